@@ -23,7 +23,7 @@ from node.zone.name import from_text, to_text
 from node.zone.rrset import make_rrset
 from node.zone.zone import Replacement, with_changes
 from tests.node.dns.signed_zones import Elsewhere
-from tests.node.dns.tables import AnswerTable, is_left_to_python, packet
+from tests.node.dns.tables import AnswerTable, packet
 from tests.node.dns.zones import zones
 
 _MARK = "QDNS_FUZZ_SANITIZED"
@@ -149,8 +149,7 @@ class _Both:
 
     def native_says(self, query: bytes, address: bytes) -> bytes | None:
         """Return what the compiled reader says."""
-        said = self.native.answer(query, address)
-        return self.python_says(query) if said is None and is_left_to_python(query) else said
+        return self.native.answer(query, address)
 
     def ready_says(self, query: bytes) -> bytes | None:
         """Return what the Python reader says of a packet like one that it knows, else what it says of any."""

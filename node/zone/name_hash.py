@@ -1,6 +1,6 @@
 """Hashed names of NSEC3 records (RFC 5155 section 5). UDP workers use it, too."""
 
-import hashlib
+from hashlib import sha1
 
 _LETTERS = b"0123456789abcdefghijklmnopqrstuv".ljust(256, b"\0")
 _SPLITS = tuple(
@@ -8,14 +8,27 @@ _SPLITS = tuple(
     for half in (80, 40, 20, 10, 5)
 )
 """Each step moves the upper halves of all groups of bits, until every byte has 5 bits. ``base64`` takes three times as long."""
+_PAIRS = [first << 8 | second for first in _LETTERS[:32] for second in _LETTERS[:32]]
+"""The two letters of 10 bits, as a number."""
+
+
+def _hash(name: bytes, iterations: int, salt: bytes) -> bytes:
+    while iterations >= 0:
+        name = sha1(name + salt, usedforsecurity=False).digest()
+        iterations -= 1
+    return name
+
+
+def hash_prefix(name: bytes, iterations: int, salt: bytes) -> int:
+    """Return the first 8 letters of ``hash_label`` as a big-endian number."""
+    bits = int.from_bytes(_hash(name, iterations, salt)[:5], "big")
+    high = _PAIRS[bits >> 30] << 16 | _PAIRS[bits >> 20 & 1023]
+    return high << 32 | _PAIRS[bits >> 10 & 1023] << 16 | _PAIRS[bits & 1023]
 
 
 def hash_label(name: bytes, iterations: int, salt: bytes) -> bytes:
     """Return the first label of the owner of a name's NSEC3 record."""
-    digest = hashlib.sha1(name + salt, usedforsecurity=False).digest()
-    for _ in range(iterations):
-        digest = hashlib.sha1(digest + salt, usedforsecurity=False).digest()
-    bits = int.from_bytes(digest, "big")
+    bits = int.from_bytes(_hash(name, iterations, salt), "big")
     for upper_halves, distance in _SPLITS:
         bits += (bits & upper_halves) * distance
     return bits.to_bytes(32, "big").translate(_LETTERS)

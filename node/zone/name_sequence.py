@@ -3,7 +3,7 @@
 A zone version has the owners of its NSEC and NSEC3 records in such sequences. The next version shares most blocks.
 """
 
-from bisect import bisect_left, bisect_right, insort
+from bisect import bisect_left, bisect_right
 from collections.abc import Collection, Iterable, Iterator
 from functools import lru_cache
 from itertools import islice
@@ -12,8 +12,6 @@ from node.zone.name import Name, sort_key
 
 BLOCK = 512
 """A block with twice as many names is split."""
-_SORTED_FROM = 32
-"""From this number of new names in a block on, sorting all is faster."""
 
 Block = tuple[Name, ...]
 _cached_key = lru_cache(maxsize=16_384)(sort_key)
@@ -63,12 +61,18 @@ class NameSequence:
         block = self._blocks[number]
         return block[bisect_right(block, key, key=_cached_key) - 1]
 
-    def before(self, name: Name) -> Name:
-        """Return the last name before this one; the last of all if there is none."""
-        key = _cached_key(name)
-        number = max(0, self._block_of(key))
-        position = bisect_left(self._blocks[number], key, key=_cached_key) - 1
-        return self._blocks[number][position] if position >= 0 else self._blocks[number - 1][-1]
+    def before_each(self, names: Iterable[Name]) -> Iterator[Name]:
+        """Yield the last name before each of these; the last of all if there is none."""
+        block: Block = ()
+        number = position = 0
+        for name in names:
+            position += 1
+            if position >= len(block) or block[position] != name:  # zones are signed in order
+                key = _cached_key(name)
+                number = max(0, self._block_of(key))
+                block = self._blocks[number]
+                position = bisect_left(block, key, key=_cached_key)
+            yield block[position - 1] if position else self._blocks[number - 1][-1]
 
     def after(self, name: Name) -> Name:
         """Return the first name after this one; the first of all if there is none."""
@@ -82,10 +86,10 @@ class NameSequence:
         """Return the sequence with and without these names; they may be there already, or not."""
         if not added and not removed:
             return self
-        edits: dict[int, tuple[set[Name], set[Name]]] = {}
+        edits: dict[int, tuple[list[Name], list[Name]]] = {}
         for which, names in enumerate((added, removed)):
-            for name in names:
-                edits.setdefault(max(0, self._block_of(_cached_key(name))), (set(), set()))[which].add(name)
+            for number, part in self._by_block(names):
+                edits.setdefault(number, ([], []))[which].extend(part)
         after = NameSequence()
         blocks: list[Block] = []
         done = 0
@@ -96,18 +100,32 @@ class NameSequence:
         after._blocks = (*blocks, *self._blocks[done:])
         return after
 
+    def _by_block(self, names: Collection[Name]) -> Iterator[tuple[int, list[Name]]]:
+        """Yield the numbers of the blocks to which the names belong, each with its names in order."""
+        ordered, start = sorted(set(names), key=_cached_key), 0
+        while start < len(ordered):
+            number, end = max(0, self._block_of(_cached_key(ordered[start]))), len(ordered)
+            if number + 1 < len(self._blocks):
+                end = bisect_left(ordered, _first_key(self._blocks[number + 1]), start, key=_cached_key)
+            yield number, ordered[start:end]
+            start = end
+
 
 def _first_key(block: Block) -> tuple[bytes, ...]:
     return _cached_key(block[0])
 
 
-def _edit(block: Block, added: set[Name], removed: set[Name]) -> list[Name]:
-    names = [name for name in block if name not in removed] if removed else list(block)
-    new = added.difference(names)
-    if len(new) >= _SORTED_FROM:
-        return sorted([*names, *new], key=_cached_key)
-    for name in new:
-        insort(names, name, key=_cached_key)
+def _edit(block: Block, added: list[Name], removed: list[Name]) -> list[Name]:
+    """Return the block's names after a change; ``added`` are in order."""
+    names, position = list(block), 0
+    for name in removed:
+        found = bisect_left(names, _cached_key(name), key=_cached_key)
+        if names[found : found + 1] == [name]:
+            del names[found]
+    for name in added:
+        position = bisect_left(names, _cached_key(name), position, key=_cached_key) + 1
+        if names[position - 1 : position] != [name]:
+            names.insert(position - 1, name)
     return names
 
 

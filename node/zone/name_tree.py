@@ -36,7 +36,8 @@ class NameNode(msgspec.Struct, frozen=True, gc=False):
         """The RRsets, sorted by type."""
         if not self.packed:
             return self.plain
-        return tuple(sorted((*self.plain, *_unpack(self.plain[0].name, self.packed)), key=_rrset_type))
+        rrsets = (*self.plain, *_unpack(self.plain[0].name, self.packed))
+        return rrsets if self.plain[-1].type < RRSIG else tuple(sorted(rrsets, key=_rrset_type))
 
     @property
     def exists(self) -> bool:
@@ -80,13 +81,17 @@ def pack(node: NameNode) -> NameNode:
     packed = [each for each in rrsets if each.type in _PACKED_TYPES and not (each.comment or each.disabled)]
     if not packed or len(packed) == len(rrsets):
         return node
+    plain = tuple([each for each in rrsets if each not in packed])
+    return NameNode(plain, node.children, node.index, node.visible_children, _pack(packed))
+
+
+def _pack(rrsets: list[RRset]) -> bytes:
     parts = []
-    for rrset in packed:
+    for rrset in rrsets:
         parts.append(_HEAD.pack(rrset.type, rrset.ttl, len(rrset.rdatas)))
         for rdata in rrset.rdatas:
             parts += (len(rdata).to_bytes(2, "big"), rdata)
-    plain = tuple([each for each in rrsets if each not in packed])
-    return NameNode(plain, node.children, node.index, node.visible_children, b"".join(parts))
+    return b"".join(parts)
 
 
 @lru_cache(maxsize=2048)
@@ -159,6 +164,20 @@ class TreeEditor:
         self._touched[name] = after
         if not before.visible_children:  # else its children make it exist and visible
             self._count(name, after.exists - before.exists, after.is_visible - before.is_visible)
+
+    def put_generated(self, name: Name, signatures: RRset | None, type_: int, denial: RRset | None) -> None:
+        """Put the RRSIG records of a name and its NSEC or NSEC3, like two calls of ``put``."""
+        before = self.get(name)
+        plain = before.plain
+        is_usual = 0 < len(plain) <= _PACKED_RRSETS_MAX - 2 and plain[-1].type < RRSIG and not plain[0].disabled
+        if before.packed or not is_usual or signatures is None or (denial and type_ != NSEC):
+            self.put(name, type_, denial)
+            self.put(name, RRSIG, signatures)
+            return
+        # The first signatures of a name change no counts, and can be packed at once.
+        added = [signatures] if denial is None else [signatures, denial]
+        self.added += reversed(added)
+        self._touched[name] = msgspec.structs.replace(before, packed=_pack(added))
 
     def keep_name(self, name: Name) -> None:
         """Make a name exist even without RRsets, like an empty non-terminal."""

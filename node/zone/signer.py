@@ -3,7 +3,6 @@
 All nodes make the same bytes: they depend on the zone, its keys and its signing time only.
 """
 
-import base64
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import lru_cache
 from math import inf
@@ -16,10 +15,8 @@ from node.zone.lease import LeaseKey
 from node.zone.name import (
     NAME_BYTES_MAX,
     Name,
-    from_labels,
     is_wildcard,
     is_within,
-    iter_labels,
     parent,
     sort_key,
 )
@@ -92,10 +89,8 @@ def read_parameters(parameters: RRset | None) -> tuple[int, bytes] | None:
 
 def hashed_owner(name: Name, apex: Name, iterations: int, salt: bytes) -> Name | None:
     """Return the owner of a name's NSEC3 (section 5), None if it would be too long."""
-    label = hash_label(name, iterations, salt)
-    if len(label) + 1 + len(apex) > NAME_BYTES_MAX:
-        return None
-    return from_labels([label, *iter_labels(apex)])
+    owner = b"\x20" + hash_label(name, iterations, salt) + apex
+    return Name(owner) if len(owner) <= NAME_BYTES_MAX else None
 
 
 class TooManyNames(Exception):
@@ -130,6 +125,8 @@ class Signer:
         self._renewed_end = (time_s + RENEWAL_S).to_bytes(4, "big")
         self._is_hashed = is_hashed
         self._denial_type = NSEC3 if is_hashed else NSEC
+        self._last_parent: tuple[Nodes, Name, bool] = {}, zone, False
+        """The parent of the last name, and whether names below it are hidden. Most names share their parent."""
         self.names_left: float = inf
         """How many more names may be signed."""
 
@@ -226,8 +223,8 @@ class Signer:
             rrsets = self._signed(name, own[name] if name in own else self._own_rrsets(nodes, name))
             if denial is not None:
                 rrsets = [*rrsets, denial]
-            editor.put(name, self._denial_type, denial)
-            editor.put(name, RRSIG, self._signatures(before.nodes.get(name, NO_NODE), rrsets))
+            signatures = self._signatures(before.nodes.get(name, NO_NODE), rrsets)
+            editor.put_generated(name, signatures, self._denial_type, denial)
 
     def _affected(self, before: Nodes, after: Nodes, touched: Iterable[Name]) -> dict[Name, None]:
         """Add the names below a new or removed delegation or DNAME, and for NSEC3 the names above."""
@@ -271,19 +268,21 @@ class Signer:
         return False
 
     def _is_hidden(self, nodes: Nodes, name: Name) -> bool:
-        while name != self._zone:
-            name = parent(name)
-            node = nodes.get(name)
-            if node is not None and self._hides(node, name):
-                return True
-        return False
+        if name == self._zone:
+            return False
+        above = parent(name)
+        if nodes is not self._last_parent[0] or above != self._last_parent[1]:
+            hides = self._hides(nodes.get(above, NO_NODE), above) or self._is_hidden(nodes, above)
+            self._last_parent = nodes, above, hides
+        return self._last_parent[2]
 
     def _own_rrsets(self, nodes: Nodes, name: Name) -> list[RRset]:
         """Return the RRsets of a name without generated and hidden ones; of a delegation only NS and DS."""
-        rrsets = _content(nodes.get(name, NO_NODE))
+        node = nodes.get(name, NO_NODE)
+        rrsets = _content(node)
         if not rrsets or self._is_hidden(nodes, name):
             return []
-        if name != self._zone and NS in [rrset.type for rrset in rrsets]:
+        if name != self._zone and (servers := node.get(NS)) and not servers.disabled:
             return [rrset for rrset in rrsets if rrset.type in (NS, DS)]
         return rrsets
 
@@ -295,7 +294,8 @@ class Signer:
         """Return the RRSIG records of a name; valid ones of unchanged RRsets stay."""
         if not rrsets:
             return None
-        usable = self._usable_signatures(before.get(RRSIG))
+        present = before.get(RRSIG)
+        usable = self._usable_signatures(present) if present else {}
         unchanged = before.rrsets if usable else ()
         rdatas = []
         new = 0
@@ -327,16 +327,18 @@ class Signer:
     def is_current(self, zone: Zone, name: Name) -> bool:
         """Return whether a name has all signatures and its NSEC or NSEC3, and none ends soon."""
         rrsets = self._own_rrsets(zone.nodes, name)
-        owner = self._owner(name)
-        if owner is not None and self._bitmap(zone.nodes, name, rrsets, is_empty=False) is not None:
+        signed, signatures = self._signed(name, rrsets), zone.get(name, RRSIG)
+        if signed and signatures is None:
+            return False
+        if self._bitmap(zone.nodes, name, rrsets, is_empty=False) is not None and (owner := self._owner(name)):
             present = zone.get(owner, self._denial_type)
             if present is None or present.ttl != self._denial_ttl(zone.nodes):
                 return False
         denial = zone.get(name, self._denial_type)
-        usable = self._usable_signatures(zone.get(name, RRSIG))
+        usable = self._usable_signatures(signatures)
         return all(
             rrset.type.to_bytes(2, "big") + key.id in usable
-            for rrset in (*self._signed(name, rrsets), *((denial,) if denial else ()))
+            for rrset in (*signed, *((denial,) if denial else ()))
             for key in self._keys_for(rrset)
         )
 
@@ -357,8 +359,8 @@ class Signer:
         gone = [owner for owner, bitmap in bitmaps.items() if bitmap is None and old[owner] is not None]
         owners = before.nsec3_owners if self._is_hashed else before.nsec_owners
         following = owners.with_changes(new, gone)
-        links = {following.before(owner): owner for owner in new}
-        for owner in (*new, *(following.before(owner) for owner in gone if following)):
+        links = dict(zip(following.before_each(new), new, strict=True))
+        for owner in (*new, *following.before_each(gone if following else ())):
             if owner not in links:
                 links[owner] = following.after(owner)
         ttl = self._denial_ttl(after)
@@ -395,7 +397,7 @@ class Signer:
     def _encode_next(self, owner: Name) -> bytes:
         if not self._is_hashed:
             return owner
-        return _NSEC3_HEAD + base64.b32hexdecode(next(iter_labels(owner)).upper())
+        return _NSEC3_HEAD + int(owner[1:33], 32).to_bytes(20, "big")
 
     def _split(self, denial: RRset) -> tuple[bytes, bytes]:
         """Return the record data up to the next owner, and the types."""
@@ -410,8 +412,9 @@ class Signer:
 def _covered_bytes(head: bytes, rrset: RRset) -> bytes:
     """Return what a signature covers (RFC 4034 section 3.1.8.1); ``head`` is its record data without the signature."""
     owner = rrset.name + head[:2] + b"\x00\x01" + head[4:8]
-    records = [owner + len(rdata).to_bytes(2, "big") + rdata for rdata in canonical_rdatas(rrset)]
-    return head + b"".join(records)
+    for rdata in canonical_rdatas(rrset):
+        head += owner + len(rdata).to_bytes(2, "big") + rdata
+    return head
 
 
 def has_signed(key: ZoneKey, rrset: RRset, signatures: RRset | None) -> bool:

@@ -12,28 +12,29 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from node.dns.denial import Chain
 from node.dns.table import layout
 from node.dns.table.heap import Heap
-from node.zone.name_hash import hash_label
+from node.dns.table.packed_records import unpack_records
+from node.zone.name_hash import hash_label, hash_prefix
 
 _OFFSET = struct.Struct("<I")
 _ENTRIES = layout.BLOCK_HEAD.size + layout.ENTRIES_HEAD.size
 _PROOF = layout.BLOCK_HEAD.size
+_KEY = _PROOF + layout.PROOF_HEAD.size
 _HASHED_LABEL_BYTES = 33
 _NAME_BYTES_MAX = 255
 _HEADER_BYTES = 12
-_FIXED_BYTES = 10
-"""Type, class, TTL and size of the rdata."""
+_TTL_AT = 4
+"""In a record without its owner."""
 _BYTES = [bytes((byte,)) for byte in range(256)]
 
 
 def chain_key(name: bytes, apex: bytes) -> bytes:
     """Return the key of a name in the zone of this apex."""
-    labels, position, end = [], 0, len(name) - len(apex)
+    key, position, end = b"", 0, len(name) - len(apex)
     while position < end:
         after = position + 1 + name[position]
-        label = name[position + 1 : after]
-        labels.append(label.replace(b"\1", b"\1\2").replace(b"\0", b"\1\1") + b"\0")
+        key = name[position + 1 : after].replace(b"\1", b"\1\2").replace(b"\0", b"\1\1") + b"\0" + key
         position = after
-    return b"".join(reversed(labels))
+    return key
 
 
 def _split_owner(key: bytes, apex: bytes, name: bytes) -> tuple[bytes, bytes]:
@@ -76,8 +77,8 @@ def _end_up_to(
 
 
 def _proof_key(buffer: mmap.mmap, proof: int) -> bytes:
-    start = proof + _PROOF + layout.PROOF_HEAD.size
-    return buffer[start : start + layout.PROOF_HEAD.unpack_from(buffer, proof + _PROOF)[0]]
+    start = proof + _KEY
+    return buffer[start : start + (buffer[start - 2] | buffer[start - 1] << 8)]
 
 
 def _entry(buffer: mmap.mmap, block: int, count: int, number: int) -> int:
@@ -89,6 +90,10 @@ def _entry(buffer: mmap.mmap, block: int, count: int, number: int) -> int:
 def _first_key(buffer: mmap.mmap, leaf: int) -> bytes:
     (count,) = layout.ENTRIES_HEAD.unpack_from(buffer, leaf + layout.BLOCK_HEAD.size)
     return _proof_key(buffer, _entry(buffer, leaf, count, 0))
+
+
+_LEVELS = (_first_key, _proof_key)
+"""They return the key of an entry of the root, and of a leaf."""
 
 
 class TableChain(Chain[int]):
@@ -112,26 +117,37 @@ class TableChain(Chain[int]):
 
     def newest_root(self) -> int:
         """Return the offset of the root now, or 0 while names of the zone change."""
-        return int(self._words[self._word])
+        return self._words[self._word]
 
     def find(self, name: bytes, *, is_exact: bool = False) -> list[int]:
         """See ``Chain.find``."""
-        if self._parameters is None:
-            key = chain_key(name, self.apex)
-        elif len(self.apex) + _HASHED_LABEL_BYTES > _NAME_BYTES_MAX:
+        if self.is_hashed and len(self.apex) + _HASHED_LABEL_BYTES > _NAME_BYTES_MAX:
             return []
+        proof = self.at_or_before(name, self.root)
+        return [] if is_exact and _proof_key(self._buffer, proof) != self._key(name) else [proof]
+
+    def at_or_before(self, name: bytes, root: int) -> int:
+        """Return the last record up to the name's, or the last of all. A flood of random names calls it for each."""
+        words, block = self._words, root
+        if self._parameters is None:
+            prefix = _prefix(chain_key(name, self.apex))
         else:
-            key = hash_label(name, *self._parameters) + b"\0"
-        buffer, words, prefix, block = self._buffer, self._words, _prefix(key), self.root
-        for key_of in (_first_key, _proof_key):  # the last entry up to the key, or the last of all
+            iterations, salt = self._parameters
+            prefix = hash_prefix(name, iterations, salt)
+        for key_of in _LEVELS:
             start = (block + _ENTRIES) >> 3
-            count = words[start - 1] >> 32  # the other half is the size of the block
-            number = bisect_right(words, prefix, start, start + count) - start
-            if number and words[start + number - 1] == prefix:
-                number = self._count_up_to(key, block, number, key_of)
-            (units,) = _OFFSET.unpack_from(buffer, 8 * (start + count) + 4 * ((number or count) - 1))
+            end = start + (words[start - 1] >> 32)  # the other half is the size of the block
+            after = bisect_right(words, prefix, start, end)
+            if words[after - 1] == prefix:
+                after = start + self._count_up_to(self._key(name), block, after - start, key_of)
+            (units,) = _OFFSET.unpack_from(words, 8 * end + 4 * ((after - start or end - start) - 1))
             block = units * layout.UNIT_BYTES
-        return [] if is_exact and _proof_key(buffer, block) != key else [block]
+        return block
+
+    def _key(self, name: bytes) -> bytes:
+        if self._parameters is None:
+            return chain_key(name, self.apex)
+        return hash_label(name, *self._parameters) + b"\0"
 
     def owner(self, proof: int) -> bytes:
         """Return the owner of a proof's records."""
@@ -142,22 +158,14 @@ class TableChain(Chain[int]):
 
         ``start`` is their offset in the response. There are none if the ``present`` records contain them.
         """
-        position = proof + _PROOF
-        key_size, size = layout.PROOF_HEAD.unpack_from(self._buffer, position)
-        position += layout.PROOF_HEAD.size + key_size
-        data = self._buffer[position : position + size]
-        end = _FIXED_BYTES + (data[8] << 8 | data[9])
-        if data[:end] in present:
+        key = _proof_key(self._buffer, proof)
+        records = unpack_records(self._buffer, proof + _KEY + len(key), self.apex)
+        if records[0][_TTL_AT:] in present:
             return b"", 0
-        labels, suffix = _split_owner(self._buffer[position - key_size : position], self.apex, name)
+        labels, suffix = _split_owner(key, self.apex, name)
         pointer = (0xC000 | _HEADER_BYTES + len(name) - len(suffix)).to_bytes(2, "big")
         again = (0xC000 | start).to_bytes(2, "big") if labels else pointer
-        parts, count = [labels, pointer, data[:end]], 1
-        while end + _FIXED_BYTES <= size:
-            begin, end = end, end + _FIXED_BYTES + (data[end + 8] << 8 | data[end + 9])
-            parts += (again, data[begin:end])
-            count += 1
-        return b"".join(parts), count
+        return labels + pointer + again.join(records), len(records)
 
     def _count_up_to(self, key: bytes, block: int, end: int, key_of: Callable[[mmap.mmap, int], bytes]) -> int:
         """Return how many of the first entries of a block have this key or a smaller one."""
@@ -193,7 +201,7 @@ class ChainWriter:
         self._leaves = _Entries()
 
     def update(self, proofs: Iterable[tuple[bytes, bytes]]) -> bool:
-        """Write proofs by key; an empty one is removed. Return whether this hid the chain, which was visible.
+        """Write packed records by key; empty ones are removed. Return whether this hid the chain, which was visible.
 
         Readers see the new chain after ``show``, which must wait until the names have changed, too.
         """
@@ -201,7 +209,8 @@ class ChainWriter:
         read: dict[int, _Entries] = {}
         changed: set[int] = set()
         old: list[int] = []
-        for key, proof in proofs:
+        for key, records in proofs:
+            proof = records and layout.PROOF_HEAD.pack(len(key)) + key + records
             number = max(0, _end_up_to(key, leaves.prefixes, 0, len(leaves.prefixes), self._first_key) - 1)
             if number not in read:
                 read[number] = self._read_leaf(number)
@@ -253,27 +262,26 @@ class ChainWriter:
 
     def _replace(self, leaf: _Entries, key: bytes, proof: bytes, old: list[int]) -> bool:
         """Add, replace or remove a proof; return whether that changed the leaf."""
-        buffer = self._heap.buffer
+        buffer, prefixes, offsets = self._heap.buffer, leaf.prefixes, leaf.offsets
 
         def key_at(place: int) -> bytes:
-            return _proof_key(buffer, leaf.offsets[place] * layout.UNIT_BYTES)
+            return _proof_key(buffer, offsets[place] * layout.UNIT_BYTES)
 
-        end = len(leaf.offsets)
-        if end and key_at(end - 1) > key:  # a new zone comes in order
-            end = _end_up_to(key, leaf.prefixes, 0, end, key_at)
-        start = end
-        if end:
-            present = leaf.offsets[end - 1] * layout.UNIT_BYTES
-            if _proof_key(buffer, present) == key:
-                if proof == buffer[present + _PROOF : present + _PROOF + len(proof)] != b"":
-                    return False
-                old.append(present)
-                start -= 1
-        if start == end and not proof:
-            return False
-        offsets = [self._heap.put(proof) // layout.UNIT_BYTES] if proof else []
-        leaf.replace(start, end, array("Q", [_prefix(key)] * len(offsets)), array("I", offsets))
-        return True
+        place, is_present = len(offsets), False
+        if place and key_at(place - 1) >= key:  # a new zone comes in order
+            place = _end_up_to(key, prefixes, 0, place, key_at)
+            is_present = place > 0 and key_at(place - 1) == key
+        if is_present:
+            place -= 1
+            present = offsets[place] * layout.UNIT_BYTES
+            if proof == buffer[present + _PROOF : present + _PROOF + len(proof)] != b"":
+                return False
+            old.append(present)
+            del prefixes[place], offsets[place]
+        if proof:
+            prefixes.insert(place, _prefix(key))
+            offsets.insert(place, self._heap.put(proof) // layout.UNIT_BYTES)
+        return is_present or bool(proof)
 
     def _write_leaf(self, number: int, leaf: _Entries) -> None:
         """Replace a leaf, or split it into several."""

@@ -187,11 +187,15 @@ def is_unchanged(before: Zone, after: Zone, name: Name) -> bool:
     old, new = before.node(name), after.node(name)
     if old is new:
         return True
-    if old is None or new is None or exists(before, name) != exists(after, name):
+    if old is None or new is None:
         return False
-    if name != after.name:
-        return (old.plain, old.packed) == (new.plain, new.packed)
-    return _lasting_rrsets(old, soa_signatures(before)) == _lasting_rrsets(new, soa_signatures(after))
+    if name != after.name and (old.plain, old.packed) != (new.plain, new.packed):
+        return False
+    if exists(before, name) != exists(after, name):
+        return False
+    return name != after.name or _lasting_rrsets(old, soa_signatures(before)) == _lasting_rrsets(
+        new, soa_signatures(after)
+    )
 
 
 def _lasting_rrsets(apex: NameNode, varying: tuple[bytes, ...]) -> list[tuple[RRset, list[bytes]]]:
@@ -207,15 +211,14 @@ def _lasting_rrsets(apex: NameNode, varying: tuple[bytes, ...]) -> list[tuple[RR
     ]
 
 
-def changed_ancestors(before: Zone, after: Zone, name: Name) -> Iterator[Name]:
-    """Yield the names above that were created or removed as empty non-terminals."""
-    if name == after.name:
-        return
-    for above in iter_ancestors(parent(name)):
-        if above == after.name:
-            return
-        if before.node(above) is not after.node(above) and exists(before, above) != exists(after, above):
-            yield above
+def changed_ancestors(before: Zone, after: Zone, names: Iterable[Name]) -> Iterator[Name]:
+    """Yield the names above these that were created or removed as empty non-terminals."""
+    for first in dict.fromkeys([parent(name) for name in names if name != after.name]):
+        for above in iter_ancestors(first):
+            if above == after.name:
+                break
+            if before.node(above) is not after.node(above) and exists(before, above) != exists(after, above):
+                yield above
 
 
 def neighbours(before: Zone, after: Zone, names: Iterable[Name]) -> Iterator[Name]:
@@ -225,10 +228,12 @@ def neighbours(before: Zone, after: Zone, names: Iterable[Name]) -> Iterator[Nam
         (before.nsec3_owners, after.nsec3_owners, NSEC3),
     ):
         if old is not new and new:
-            for name in names:
-                present = [enabled_rrset(zone.node(name), type_) is not None for zone in (before, after)]
-                if present[0] != present[1]:
-                    yield new.before(name)
+            yield from new.before_each(
+                name
+                for name in names
+                if (enabled_rrset(before.node(name), type_) is None)
+                != (enabled_rrset(after.node(name), type_) is None)
+            )
 
 
 def changed_names(before: Zone, after: Zone, changed: Changed | None) -> list[Name]:

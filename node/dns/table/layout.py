@@ -8,7 +8,7 @@ its offset in one aligned word.
 import struct
 
 MAGIC = int.from_bytes(b"qdnstabl", "little")
-FORMAT = 4
+FORMAT = 5
 """Increase it with every change of this file: a worker with another format is replaced, not adopted."""
 
 # --- header words (indexes into the buffer seen as 64-bit words) ----------------------------------
@@ -81,8 +81,7 @@ POINTER = struct.Struct("<H")
 ANSWER_HAS_SIGNED = 1
 """Clients that want DNSSEC records get another answer: the record between the zero and the body."""
 ANSWER_HAS_SIGNATURES = 4
-"""That answer has the same records and their signatures, which are in this place: size, number, records."""
-SIGNATURES_HEAD = struct.Struct("<HB")
+"""That answer has the same records and their signatures, which are in this place as packed records."""
 ANSWER_SOA_SIGNED = 2
 """After the SOA comes its RRSIG, whose rdata readers replace with the current one."""
 
@@ -100,6 +99,14 @@ The serial word has the serial in its low half. The high half is the offset of t
 word is the offset of the chain's root, or 0 while names of the zone change.
 """
 
+# --- packed records: DNSSEC records without what readers know ---------------------------------------
+PACKED_HEAD = struct.Struct("<HB")
+"""Size of the records in a response, with pointers as owners, and their number."""
+PACKED_RECORD = struct.Struct("!HBIH")
+"""Type, number of omitted bytes, TTL, size of the whole rdata. The rdata follows, an RRSIG's without the zone's name."""
+SIGNER_AT = 18
+"""Offset of that name (RFC 4034 section 3.1)."""
+
 # --- chains: the NSEC or NSEC3 records of a zone in canonical order --------------------------------
 ENTRIES_HEAD = struct.Struct("<I")
 """Number of entries in a root or leaf. Then follow the entries' prefixes (64 bits each), and their
@@ -109,9 +116,8 @@ are proofs.
 A prefix is the first 8 bytes of the key as a big-endian number, padded with zeros.
 """
 LEAF_ENTRIES_MAX = 512
-PROOF_HEAD = struct.Struct("<HH")
-"""Size of the key, size of the records. Then follow the key, and the records without their owners: the NSEC or NSEC3 record
-first, then its RRSIGs.
+PROOF_HEAD = struct.Struct("<H")
+"""Size of the key. Then follow the key, and packed records: the NSEC or NSEC3 record first, then its RRSIGs.
 
 The key has the labels of the owner below the apex, the highest first. A 0 byte follows each label; in labels byte 0
 becomes 1 1, and byte 1 becomes 1 2. So keys sort as bytes.

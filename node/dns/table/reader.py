@@ -12,8 +12,10 @@ from zlib import crc32
 
 from node.dns.table import layout
 from node.dns.table.chain import TableChain, ends_with
+from node.dns.table.packed_records import unpack_records
 
 COUNTS = struct.Struct("!HHHH")
+_QUERIED_NAME = b"\xc0\x0c"
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,9 +37,7 @@ class MissingNames:
         assert chain is not None
         while len(child) > len(self.base) + 1 + child[0]:
             child = child[1 + child[0] :]
-        chain.root = self.root
-        (proof,) = chain.find(child)
-        return proof if chain.newest_root() == self.root else 0
+        return chain.at_or_before(child, self.root) if chain.newest_root() == self.root else 0
 
 
 @dataclass(slots=True)
@@ -101,8 +101,8 @@ class Stored:
     has_soa_signature: bool = False
 
 
-def read_answer(buffer: mmap.mmap, position: int, *, dnssec: bool = False) -> Stored:
-    """Parse an answer's record; ``dnssec`` selects the answer with DNSSEC records."""
+def read_answer(buffer: mmap.mmap, position: int, *, signer: bytes = b"") -> Stored:
+    """Parse an answer's record; ``signer``, the name of its zone, selects the answer with DNSSEC records."""
     fields = layout.ANSWER.unpack_from(buffer, position)
     _, record, body_bytes, total, required, flags, answers, authorities, additionals, cell = fields[:10]
     serial_at, turn_at, stride, turned, pointers, options = fields[10:]
@@ -114,16 +114,15 @@ def read_answer(buffer: mmap.mmap, position: int, *, dnssec: bool = False) -> St
     while length := buffer[place]:
         avoid.append(buffer[place + 1 : place + 1 + length])
         place += 1 + length
-    if dnssec and options & layout.ANSWER_HAS_SIGNED:
+    if signer and options & layout.ANSWER_HAS_SIGNED:
         stored = read_answer(buffer, place + 1)
         stored.is_signed = True
         return stored
     body = buffer[end - body_bytes : end]
-    if dnssec and options & layout.ANSWER_HAS_SIGNATURES:
-        size, count = layout.SIGNATURES_HEAD.unpack_from(buffer, place + 1)
-        place += 1 + layout.SIGNATURES_HEAD.size
-        body += buffer[place : place + size]
-        answers, total, required = answers + count, total + size, required + size
+    if signer and options & layout.ANSWER_HAS_SIGNATURES:
+        signatures = unpack_records(buffer, place + 1, signer)
+        body = _QUERIED_NAME.join((body, *signatures))
+        answers, total, required = answers + len(signatures), len(body), len(body)
     template = Prepared(
         flags,
         COUNTS.pack(1, answers, authorities, additionals),
@@ -227,8 +226,8 @@ class Reader:
         self.refusal_flags = 0
         self.opt = self.refusal_opt = b""
         self._slots = self._mask = self._base = 0
-        self._dnssec = False
-        """The client of the current query wants DNSSEC records."""
+        self._signer = b""
+        """The zone of the current query if its client wants DNSSEC records."""
         self.zones_word = 0
         """Offset of the list from which ``zones`` was read."""
 
@@ -292,7 +291,7 @@ class Reader:
             return refusal
         if not zone.served:
             return None
-        self._dnssec, zone.chain.root = dnssec, zone.chain.newest_root()
+        self._signer, zone.chain.root = zone.apex if dnssec else b"", zone.chain.newest_root()
         found = self._search(zone, name, type_)
         if dnssec and zone.chain.newest_root() != zone.chain.root:
             return None  # names of the zone have changed meanwhile
@@ -471,7 +470,7 @@ class Reader:
     def _negative(self, zone: _Zone, name: bytes, kind: int) -> Prepared | None:
         """Return the zone's negative answer: ``kind`` 0 for NODATA, 1 for NXDOMAIN."""
         suffix = name
-        templates = zone.signed_templates if self._dnssec else zone.templates
+        templates = zone.signed_templates if self._signer else zone.templates
         while suffix not in templates:
             if len(suffix) <= len(zone.apex):
                 return None
@@ -489,7 +488,7 @@ class Reader:
         self, position: int, shift: int, child: bytes, *, exact: bool, is_leased: bool = False
     ) -> Prepared | None:
         """Parse an answer's record and fit it to the question; None if compression would differ."""
-        stored = read_answer(self.buffer, position, dnssec=self._dnssec)
+        stored = read_answer(self.buffer, position, signer=self._signer)
         if child and child[1 : 1 + child[0]] in stored.avoid:
             return None
         ready = fit_answer(stored, shift, self.buffer, self.words)
@@ -529,7 +528,7 @@ class Reader:
                 suffix = self.buffer[position + 1 : position + 1 + length]
                 position += 1 + length
                 stored = zone.templates[suffix] = read_answer(self.buffer, position)
-                zone.signed_templates[suffix] = read_answer(self.buffer, position, dnssec=True)
+                zone.signed_templates[suffix] = read_answer(self.buffer, position, signer=apex)
                 position = stored.end
             zones[zone.apex] = zone
         return zones

@@ -13,14 +13,16 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import pairwise
 
+import msgspec
+
 from node.dns import message
 from node.dns.lookup import Answer, Kind, lookup, zone_for
 from node.dns.message import COMPRESSIBLE, Response
 from node.dns.query import IN, Edns, Query, Question
 from node.dns.selection import SelectionRule, has_selection
 from node.dns.table import layout
-from node.dns.table.chain import chain_key
 from node.dns.table.dependencies import DependencyTracker, exists
+from node.dns.table.packed_records import pack_records
 from node.dns.tree_walk import NAME_STARTS, NameStatus, enabled_rrset, locate
 from node.dns.zone_chain import ZoneChain, has_chain
 from node.zone.name import ROOT, Name, is_wildcard, is_within, parent
@@ -48,19 +50,20 @@ _FIXED = struct.Struct("!HHHIH")
 _OWNER = 0xC00C
 _TURNED_BYTES = {1: 4, 28: 16}
 _FLAGS = 0x8400
+_HIDING = {NS: layout.NODE_CUT, DNAME: layout.NODE_DNAME}
 
 
-def _records(type_: int, ttl: int, rdatas: Iterable[bytes]) -> bytes:
-    """Return records whose owner is the queried name."""
-    return b"".join([_FIXED.pack(_OWNER, type_, IN, ttl, len(rdata)) + rdata for rdata in rdatas])
-
-
-def _plain_answer(rrset: RRset, signatures: list[bytes]) -> bytes:
-    """Return the answer that has one RRset, without ``message.render``."""
-    body, signed = _records(rrset.type, rrset.ttl, rrset.rdatas), b""
-    if signatures:
-        signed = _records(RRSIG, rrset.ttl, signatures)
-        signed = layout.SIGNATURES_HEAD.pack(len(signed), len(signatures)) + signed
+def _plain_answer(rrset: RRset, signatures: RRset | None, apex: Name, bytes_max: int) -> bytes | None:
+    """Return the answer that has one RRset, without ``message.render``; None if it is too large."""
+    body = signed = b""
+    for rdata in rrset.rdatas:
+        body += _FIXED.pack(_OWNER, rrset.type, IN, rrset.ttl, len(rdata)) + rdata
+    if signatures is not None:
+        covering = rrset.type.to_bytes(2, "big")
+        records = [(RRSIG, rdata) for rdata in signatures.rdatas if rdata[:2] == covering]
+        signed = pack_records(records, rrset.ttl, apex) if records else b""
+    if len(body) + len(signed) > bytes_max:
+        return None
     size, count = len(body), len(rrset.rdatas)
     width = _TURNED_BYTES.get(rrset.type)
     turn = (12, 12 + width, count) if width and 1 < count <= layout.TURNED_MAX else (0, 0, 0)
@@ -191,8 +194,7 @@ Zones = Mapping[Name, Zone]
 Choices = Mapping[Name, SelectionRule]
 
 
-@dataclass(frozen=True, slots=True)
-class RenderedNode:
+class RenderedNode(msgspec.Struct, frozen=True):
     """A block without its head, and its dependencies."""
 
     block: bytes
@@ -242,37 +244,38 @@ class Renderer:
         self.payload_bytes = payload_bytes
         self._choices = choices
         self._cell_of = cell_of
+        self._apex: tuple[NameNode | None, bool, bool] = None, False, False
+        """The apex of the last zone, whether it allows answers without a lookup, and whether it has a chain."""
 
     def node(self, zones: Zones, number: int, zone: Zone, name: Name) -> RenderedNode | None:
         """Return the block of a name, or None if the name does not exist."""
-        if not exists(zone, name):
-            return None
-        return self.plain_node(number, zone, name) or self.any_node(zones, number, zone, name)
+        plain = self.plain_node(number, zone, name)
+        return plain or (self.any_node(zones, number, zone, name) if exists(zone, name) else None)
 
     def plain_node(self, number: int, zone: Zone, name: Name) -> RenderedNode | None:
         """Return the block of a name without a lookup, or None if it needs one."""
-        node = zone.node(name)
-        apex = zone.node(zone.name)
-        if name in self._choices() or name == zone.name or is_wildcard(name):
-            return None
-        if node is None or any(rrset.type in _WITH_MEANING for rrset in node.plain):
-            return None
-        if apex is None or enabled_rrset(apex, SOA) is None:
+        node, apex = zone.nodes.get(name), zone.nodes.get(zone.name)
+        if apex is not self._apex[0]:
+            is_plain = enabled_rrset(apex, SOA) is not None and (has_chain(zone) or not zone.is_signed)
+            self._apex = apex, is_plain, has_chain(zone)
+        _, is_plain, is_chained = self._apex
+        if not is_plain or node is None or name in self._choices() or name == zone.name or is_wildcard(name):
             return None
         signed = enabled_rrset(node, RRSIG)
-        if not has_chain(zone) and (signed is not None or apex.get(RRSIG) is not None):
+        if signed is not None and not is_chained:
             return None
-        shown = [rrset for rrset in node.plain if not rrset.disabled and rrset.type not in GENERATED_TYPES]
         records = []
-        for rrset in shown:
-            covering = rrset.type.to_bytes(2, "big")
-            signatures = [rdata for rdata in signed.rdatas if rdata[:2] == covering] if signed else []
-            if sum(_FIXED.size + len(rdata) for rdata in (*rrset.rdatas, *signatures)) > self.payload_bytes:
+        for rrset in node.plain:
+            if rrset.type in _WITH_MEANING:
                 return None
-            records.append(_plain_answer(rrset, signatures))
-        if len(shown) >= layout.NO_ENTRY or (not shown and node.rrsets):
+            if not rrset.disabled and rrset.type not in GENERATED_TYPES:
+                record = _plain_answer(rrset, signed, zone.name, self.payload_bytes)
+                if record is None:
+                    return None
+                records.append(record)
+        if len(records) >= layout.NO_ENTRY or (not records and (node.plain or not node.is_visible)):
             return None
-        return _rendered(number, name, 0, 0 if shown else layout.NO_ENTRY, records)
+        return _rendered(number, name, 0, 0 if records else layout.NO_ENTRY, records)
 
     def any_node(self, zones: Zones, number: int, zone: Zone, name: Name) -> RenderedNode | None:
         """Return the block of a name from lookups, or None if the name does not exist."""
@@ -321,18 +324,10 @@ class Renderer:
         return head + zone.name + salt + b"".join(templates)
 
     def proof(self, chain: ZoneChain, owner: Name) -> bytes:
-        """Return the NSEC or NSEC3 record of this owner with its signatures; empty if there is none."""
-        records = [
-            _RECORD_FIXED.pack(each.type, IN, each.ttl, len(rdata)) + rdata
-            for each in chain.proof(owner)
-            for rdata in each.rdatas
-        ]
-        if not records:
-            return b""
-        key = chain_key(owner, chain.apex)
-        data = b"".join(records)
-        head = layout.PROOF_HEAD.pack(len(key), min(len(data), _TOTAL_BYTES_MAX))
-        return head + key + data[:_TOTAL_BYTES_MAX]
+        """Return the NSEC or NSEC3 record of this owner with its signatures, packed; empty if there is none."""
+        rrsets = chain.proof(owner)
+        records = [(each.type, rdata) for each in rrsets for rdata in each.rdatas]
+        return pack_records(records, rrsets[0].ttl, chain.apex) if records else b""
 
     def constants(self, refusal: Callable[[Query], bytes]) -> bytes:
         """Return the block of constants; ``refusal`` answers a query outside all zones."""
@@ -562,8 +557,11 @@ def _is_same(first: Answer, second: Answer) -> bool:
 
 def node_flags(zone: Zone, node: NameNode | None, name: Name) -> int:
     """Return the flags that say what hides the names below."""
-    is_cut = name != zone.name and enabled_rrset(node, NS) is not None
-    return layout.NODE_CUT * is_cut | layout.NODE_DNAME * (enabled_rrset(node, DNAME) is not None)
+    flags = 0
+    for rrset in () if node is None else node.plain:
+        if rrset.type in _HIDING and not rrset.disabled:
+            flags |= _HIDING[rrset.type]
+    return flags & ~layout.NODE_CUT if name == zone.name else flags
 
 
 def _alias_target(tracker: DependencyTracker, name: Name) -> NameNode | None:

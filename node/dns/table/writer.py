@@ -233,12 +233,12 @@ class TableWriter:
         names = changed_names(before, after, changed)
         affected = [name for name in names if not is_unchanged(before, after, name)]
         is_hidden = apex in self._chains and self._chains[apex].update(self._proofs(after, names))
-        for name in names:
-            affected += changed_ancestors(before, after, name)
+        affected += changed_ancestors(before, after, names)
         affected += neighbours(before, after, names)
         for name in affected:
             stale[apex, name] = None
-            stale.update(dict.fromkeys(self._dependents.get(name, ())))
+            if name in self._dependents:
+                stale.update(dict.fromkeys(self._dependents[name]))
         if apex in self._chains:
             cuts += _sort_cuts(before, after, affected, stale)
         self._zones[apex] = after
@@ -466,8 +466,8 @@ def _sort_cuts(before: Zone, after: Zone, names: Iterable[Name], stale: dict[Key
     new: list[Name] = []
     gone: list[Name] = []
     for name in dict.fromkeys(names):
-        was_hiding, is_hiding = (bool(node_flags(zone, zone.node(name), name)) for zone in (before, after))
-        if was_hiding != is_hiding:
+        is_hiding = bool(node_flags(after, after.node(name), name))
+        if is_hiding != bool(node_flags(before, before.node(name), name)):
             (new if is_hiding else gone).append(name)
     for name in sorted(gone, key=len, reverse=True):
         del stale[after.name, name]

@@ -2,11 +2,17 @@
  * Denial of existence with the NSEC or NSEC3 records of the answer table; node/dns/denial.py has the rules.
  */
 #define _GNU_SOURCE
+#include <stddef.h>
 #include <string.h>
 
 #include "native.h"
 
-enum { HASH_BYTES = 20, HASHED_KEY_BYTES = 33, HASH_BLOCK = 64, RECORD_HEAD = 10 };
+enum { HASH_BYTES = 20, HASHED_KEY_BYTES = 33, HASH_BLOCK = 64, SIGNER_AT = 18 };
+
+/* layout.PACKED_RECORD, in network order. */
+struct packed_record {
+    uint8_t type[2], omitted, ttl[4], size[2], rdata[];
+};
 
 /* The root or a leaf of a zone's chain (layout.CHAIN_HEAD). The offsets of leaves or proofs follow, in units. */
 struct branch {
@@ -17,7 +23,7 @@ struct branch {
 /* An NSEC or NSEC3 record with its signatures, without their owner (layout.PROOF_HEAD); the records follow the key. */
 struct __attribute__((packed)) proof {
     uint32_t block_bytes;
-    uint16_t key_bytes, records_bytes;
+    uint16_t key_bytes;
     uint8_t key[];
 };
 
@@ -179,16 +185,17 @@ static const struct proof *find(const struct search *s, const uint8_t *name, int
 
 /* --- proving -------------------------------------------------------------------------------------------------- */
 
-/* Return the size of a record without its owner. */
-static size_t record_bytes(const uint8_t *record) { return RECORD_HEAD + (size_t)(record[8] << 8 | record[9]); }
+static size_t rdata_bytes(const struct packed_record *record) { return (size_t)(record->size[0] << 8 | record->size[1]); }
 
 /* Add a record unless it is there; return false if Python must answer. */
 static bool add(const struct search *s, const struct proof *proof)
 {
     struct proofs *proofs = s->proofs;
-    const uint8_t *record = proof->key + proof->key_bytes;
+    const struct packed_records *packed = (const void *)(proof->key + proof->key_bytes);
+    const uint8_t *from_ttl = packed->records + offsetof(struct packed_record, ttl);
+    size_t bytes = 6 + rdata_bytes((const void *)packed->records);
     int shared = 0, labels = 0;
-    if (proofs->present && memmem(proofs->present, (size_t)proofs->present_bytes, record, record_bytes(record))) return true;
+    if (proofs->present && memmem(proofs->present, (size_t)proofs->present_bytes, from_ttl, bytes)) return true;
     for (int i = 0; i < proofs->count; i++)
         if (proofs->each[i].proof == proof) return true;
     for (int i = 0; i < proof->key_bytes && i < s->asked.length && proof->key[i] == s->asked.bytes[i]; i++)
@@ -198,11 +205,8 @@ static bool add(const struct search *s, const struct proof *proof)
     proofs->each[proofs->count].proof = proof;
     proofs->each[proofs->count].own_bytes = own;
     proofs->each[proofs->count++].shared_at = HEADER_BYTES + s->q->starts[s->apex - labels];
-    proofs->bytes += own + proof->records_bytes;
-    for (const uint8_t *end = record + proof->records_bytes; record < end; record += record_bytes(record)) {
-        proofs->records++;
-        proofs->bytes += 2; /* the pointer to the owner */
-    }
+    proofs->bytes += own + packed->bytes;
+    proofs->records += packed->count;
     return true;
 }
 
@@ -244,13 +248,37 @@ bool prove(const uint8_t *table, uint64_t root, const struct question *q, const 
     return absent < 0 || add(&s, find_label(&s, absent, &is_match));
 }
 
-/* Write the records behind a message of this length; return its new length. */
-int write_proofs(const struct proofs *proofs, uint8_t *message, int length)
+/* Write records behind a message of this length; return its new length. The first points to `first_at`, others to `owner_at`. */
+int write_records(const struct packed_records *packed, const struct zone *zone, int first_at, int owner_at,
+                  uint8_t *message, int length)
+{
+    const struct packed_record *record = (const void *)packed->records;
+    for (int i = 0; i < packed->count; i++) {
+        uint8_t *out = message + length, *rdata = out + 12;
+        size_t stored = rdata_bytes(record) - record->omitted, done = 0;
+        write16(out, 0xC000u | (unsigned)(i ? owner_at : first_at));
+        memcpy(out + 2, record->type, 2);
+        write16(out + 4, 1); /* class IN */
+        memcpy(out + 6, record->ttl, 4);
+        memcpy(out + 10, record->size, 2);
+        if (record->omitted) {
+            memcpy(rdata, record->rdata, done = SIGNER_AT);
+            memcpy(rdata + SIGNER_AT, zone->apex, record->omitted);
+        }
+        memcpy(rdata + done + record->omitted, record->rdata + done, stored - done);
+        length += 12 + (int)rdata_bytes(record);
+        record = (const void *)(record->rdata + stored);
+    }
+    return length;
+}
+
+/* Write the proofs behind a message of this length; return its new length. */
+int write_proofs(const struct proofs *proofs, const struct zone *zone, uint8_t *message, int length)
 {
     for (int i = 0; i < proofs->count; i++) {
         const struct proof *proof = proofs->each[i].proof;
         const uint8_t *record = proof->key + proof->key_bytes, *label = record - proofs->each[i].own_bytes;
-        int pointer = proofs->each[i].shared_at, owner_at = length;
+        int pointer = proofs->each[i].shared_at, owner_at = proofs->each[i].own_bytes ? length : pointer;
         uint8_t *end = message + (length += proofs->each[i].own_bytes);
         for (size_t bytes; label < record; label += bytes + 1) { /* the key has the highest label first */
             bytes = strlen((const char *)label);
@@ -258,14 +286,7 @@ int write_proofs(const struct proofs *proofs, uint8_t *message, int length)
             *end = (uint8_t)bytes;
             memcpy(end + 1, label, bytes);
         }
-        for (const uint8_t *last = record + proof->records_bytes; record < last;) {
-            size_t bytes = record_bytes(record);
-            write16(message + length, 0xC000u | (unsigned)pointer);
-            memcpy(message + length + 2, record, bytes);
-            length += 2 + (int)bytes;
-            record += bytes;
-            if (proofs->each[i].own_bytes) pointer = owner_at;
-        }
+        length = write_records((const void *)record, zone, pointer, owner_at, message, length);
     }
     return length;
 }

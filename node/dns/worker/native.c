@@ -22,7 +22,7 @@
 
 #include "native.h"
 
-enum { TABLE_FORMAT = 4, WORD_SLOTS = 2, WORD_ZONES = 3, WORD_NOTICES = 6, WORD_LEASES = 7 };
+enum { TABLE_FORMAT = 5, WORD_SLOTS = 2, WORD_ZONES = 3, WORD_NOTICES = 6, WORD_LEASES = 7 };
 enum { WORD_CONSTANTS = 4, NOTICE_ALL = 4, NOTICES = 1024, NOTICE_BYTES = 272, NOTICES_OFFSET = 8192 };
 enum { HAS_SIGNED = 1, SOA_SIGNED = 2, HAS_SIGNATURES = 4, SIGNATURE_AFTER_SERIAL = 32 };
 enum { COUNT_SHORT = 128, COUNT_ANSWER, COUNT_OVERSIZED, COUNT_UNSENT };
@@ -50,12 +50,6 @@ struct __attribute__((packed)) constants {
     uint32_t block_bytes;
     uint16_t payload_bytes, refusal_flags;
     uint8_t opt_bytes, refusal_opt_bytes, opts[];
-};
-
-/* The signatures of a record with one RRset; they follow its body for clients that want them. */
-struct __attribute__((packed)) signatures {
-    uint16_t bytes;
-    uint8_t count, records[];
 };
 
 struct network {
@@ -97,7 +91,8 @@ struct answer {
     int source_bytes;
     uint32_t serial;
     const uint8_t *soa_signature; /* its size and its rdata */
-    const struct signatures *signatures;
+    const struct zone *zone;
+    const struct packed_records *signatures; /* of a record with one RRset; they follow its body */
     bool is_signed;
     uint64_t chain; /* offset of the root of the zone's NSEC or NSEC3 records */
     struct proofs proofs;
@@ -190,11 +185,11 @@ static const struct node *find(const struct reader *r, const struct zone *zone, 
     return NULL;
 }
 
-/* Return the closest enclosing zone. */
-static const struct zone *zone_of(const struct reader *r, const struct question *q)
+/* Return the closest enclosing zone of the question's name from a label on. */
+static const struct zone *zone_of(const struct reader *r, const struct question *q, int label)
 {
     const uint8_t *list = r->table + r->zones_word;
-    for (int label = 0; label <= q->labels; label++) {
+    for (; label <= q->labels; label++) {
         int bytes = q->bytes - q->starts[label];
         const uint8_t *name = q->name + q->starts[label];
         if (!r->is_apex_length[bytes]) continue;
@@ -225,7 +220,7 @@ static void use(const struct question *q, const struct record *record, struct an
         while (*at) at += 1 + *at;
         answer->is_signed = record->options & HAS_SIGNED;
         if (answer->is_signed) record = (const struct record *)(at + 1);
-        else answer->signatures = (const struct signatures *)(at + 1);
+        else answer->signatures = (const struct packed_records *)(at + 1);
     }
     answer->record = record;
     answer->flags = record->flags;
@@ -283,6 +278,7 @@ static bool take(const struct reader *r, const struct question *q, const struct 
     }
     if (!record && q->type == TYPE_ANY && head[2]) return false;
     if (!record && !other) return deny(r, q, zone, encloser, NODATA, answer);
+    if (!record && q->type == TYPE_DS) return false; /* of an alias: another zone may have it */
     use(q, record ? record : other, answer);
     if (encloser && is_avoided(answer->record, q->name + q->starts[encloser - 1])) return false;
     answer->shift = q->bytes - node->name_bytes;
@@ -311,6 +307,7 @@ static bool expand(const struct reader *r, const struct question *q, const struc
 {
     uint8_t wildcard[NAME_BYTES_MAX + 2] = {1, '*'};
     int bytes = q->bytes - q->starts[encloser];
+    if (q->type == TYPE_DS && zone_of(r, q, 0) != zone) return false; /* a zone of ours without a delegation */
     if (bytes + 2 > NAME_BYTES_MAX) return deny(r, q, zone, encloser, NXDOMAIN, answer);
     memcpy(wildcard + 2, q->name + q->starts[encloser], (size_t)bytes);
     const struct node *node = find(r, zone, wildcard, bytes + 2);
@@ -331,7 +328,7 @@ static bool search(const struct reader *r, const struct question *q, const struc
         if (!node) continue;
         if (encloser < 0) encloser = label, found = node;
         uint8_t flags = node->name[node->name_bytes];
-        if (flags & NODE_CUT) stop = node, is_cut = true;
+        if (flags & NODE_CUT && (label || q->type != TYPE_DS)) stop = node, is_cut = true;
         else if (flags & NODE_DNAME && label) stop = node, is_cut = false;
     }
     if (stop) return is_cut && refer(q, stop, answer);
@@ -414,13 +411,16 @@ static bool read_serial(const struct reader *r, struct answer *answer)
 /* Find the answer; return false if Python must answer. */
 static bool resolve(const struct reader *r, const struct question *q, uint64_t now_ms, struct answer *answer)
 {
-    /* types that are not prepared, and DS, which the parent zone answers */
-    if (!q->type || q->type == TYPE_OPT || q->type == TYPE_DS || (q->type >= 128 && q->type < 255)) return false;
+    /* types that are not prepared */
+    if (!q->type || q->type == TYPE_OPT || (q->type >= 128 && q->type < 255)) return false;
     if (q->type == TYPE_RRSIG || q->type == TYPE_NSEC || q->type == TYPE_NSEC3) return false;
-    const struct zone *zone = zone_of(r, q);
+    const struct zone *zone = zone_of(r, q, 0), *parent;
+    if (q->type == TYPE_DS && zone && zone->apex_bytes == q->bytes && (parent = zone_of(r, q, 1)))
+        zone = parent; /* RFC 4035 section 3.1.4.1 */
     memset(answer, 0, sizeof *answer);
     if (zone) {
         if (!zone->is_served) return false;
+        answer->zone = zone;
         answer->chain = word_of(r, zone->cell + 1);
         if (!search(r, q, zone, now_ms, answer) || !read_serial(r, answer)) return false;
         /* proofs fit the names if the chain is still the same; it is 0 while names change */
@@ -481,9 +481,9 @@ static int respond(struct reader *r, const uint8_t *packet, int bytes, const uin
         length += record->body_bytes;
         if (signature_bytes) {
             counts[1] += answer.signatures->count;
-            memcpy(out + length, answer.signatures->records, (size_t)signature_bytes);
+            length = write_records(answer.signatures, answer.zone, HEADER_BYTES, HEADER_BYTES, out, length);
         }
-        length = write_proofs(&answer.proofs, out, length + signature_bytes);
+        length = write_proofs(&answer.proofs, answer.zone, out, length);
     }
     write16(out + 2, flags);
     for (int i = 0; i < 4; i++) write16(out + 4 + 2 * i, counts[i]);

@@ -31,6 +31,12 @@ struct question {
     bool has_opt, wants_dnssec;
 };
 
+/* Records of one owner (layout.PACKED_HEAD); `bytes` is their size in a response. */
+struct __attribute__((packed)) packed_records {
+    uint16_t bytes;
+    uint8_t count, records[];
+};
+
 /* The NSEC or NSEC3 records that a reader adds to an answer, unless they are among those that are `present`. */
 struct proofs {
     const uint8_t *present;
@@ -48,7 +54,9 @@ enum denied { NODATA, NXDOMAIN, EXPANSION };
 #pragma GCC visibility push(hidden)
 bool prove(const uint8_t *table, uint64_t root, const struct question *q, const struct zone *zone, int encloser,
            enum denied denied, struct proofs *proofs);
-int write_proofs(const struct proofs *proofs, uint8_t *message, int length);
+int write_records(const struct packed_records *packed, const struct zone *zone, int first_at, int owner_at,
+                  uint8_t *message, int length);
+int write_proofs(const struct proofs *proofs, const struct zone *zone, uint8_t *message, int length);
 #pragma GCC visibility pop
 
 static inline uint16_t read16(const uint8_t *at) { return (uint16_t)(at[0] | at[1] << 8); }

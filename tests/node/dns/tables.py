@@ -74,14 +74,6 @@ class AnswerTable:
         return [outcome.packet for outcome in outcomes if isinstance(outcome, Send)]
 
 
-def is_left_to_python(query: bytes) -> bool:
-    """Return whether the compiled reader leaves the query to Python: one for DS."""
-    position = 12
-    while position < len(query) and query[position]:
-        position += 1 + query[position]
-    return query[position + 1 : position + 3] == b"\x00\x2b"
-
-
 def refusal(query: Query) -> bytes:
     """Return the response of ``respond`` to a query outside all zones."""
     view_ = view({})

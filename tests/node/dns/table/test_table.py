@@ -353,7 +353,7 @@ def test_common_queries_are_answered_from_table(edns: int | None) -> None:
         query = packet(from_text(name), type_from_text(type_), edns=edns, dnssec=edns == 4096)
         before = table.cache.line[stats.NATIVE]
         assert table.answer(query) in table.expected(query), question
-        assert table.native is None or table.cache.line[stats.NATIVE] - before == (type_ != "DS"), question
+        assert table.native is None or table.cache.line[stats.NATIVE] - before == 1, question
 
 
 def test_query_during_rebuild_of_zone() -> None:

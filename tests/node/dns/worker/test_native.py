@@ -26,7 +26,7 @@ from node.zone.zone import Zone
 from scripts.fuzz import mutated
 from tests.node.dns.signed_zones import Elsewhere
 from tests.node.dns.table.test_table import random_queries, random_zones
-from tests.node.dns.tables import LOOPBACK, AnswerTable, is_left_to_python, packet
+from tests.node.dns.tables import LOOPBACK, AnswerTable, packet
 from tests.node.dns.zones import TCP, view, zones
 
 pytestmark = pytest.mark.skipif(
@@ -78,8 +78,6 @@ class Pair:
         """Query both, and return the response of the compiled reader. Addresses may have another order."""
         response = self.native.answer(query, address)
         expected = self.python(query, address)
-        if response is None and is_left_to_python(query):
-            return response
         assert (expected is None, expected == b"") == (response is None, response == b""), (
             query,
             expected,
@@ -139,7 +137,7 @@ def test_stream_is_answered_as_by_respond(zone_map: dict[Name, Zone], seed: int)
     reader.use_table(table.writer.heap.buffer)
     for zones_now in (zone_map, dict(list(zone_map.items())[1:])):
         table.change(zones_now, None)
-        queries = [each for each in random_queries(seed, 60) if not is_left_to_python(each)]
+        queries = list(random_queries(seed, 60))
         data = bytearray(b"".join(map(framed, queries)) + b"\x00")
         counted = sum(count for _, _, count in stats.answers(reader.counters["tls"]))
         answered = 0
@@ -179,8 +177,7 @@ def test_counters_are_equal() -> None:
     pair = Pair(zones({"example.": "www A 192.0.2.1\nal CNAME www\nsub NS ns.sub\nns.sub A 192.0.2.9\n"}))
     asked = 0
     for query in random_queries(3, 500):
-        if not is_left_to_python(query):
-            asked += bool(pair.compare(query))
+        asked += bool(pair.compare(query))
     for query in (b"short", bytes(2) + b"\x80" + bytes(20)):
         assert b"" == pair.compare(query)
     sums = [words.tolist() for words in pair.words]

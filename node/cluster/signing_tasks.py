@@ -144,6 +144,9 @@ class SigningTasks:
         late_s = self._wall_s() + LATE_S  # after a restore or a long outage
         if command.complete:
             wait_s = self._until_next_step(zone)
+            after = self._cluster.state.signing.get(zone)
+            if after is not None and (state.signing[zone].step, after.step) == ("signing", "signed"):
+                progress.step, progress.ds_at_s = (after.index, after.next_s), 0.0  # without another pass
         else:
             progress.work = work
             if state.signing[zone].step in _URGENT_STEPS or state.signing[zone].valid_until_s < late_s:

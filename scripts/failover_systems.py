@@ -135,7 +135,7 @@ class System:
     servers: list[tuple[str, int]]
     words: list[list[str]]
     folder: Path
-    _processes: list[subprocess.Popen[bytes]] = field(default_factory=list)
+    processes: list[subprocess.Popen[bytes]] = field(default_factory=list)
 
     def start(self) -> None:
         """Start its processes."""
@@ -143,19 +143,19 @@ class System:
             log = (self.folder / f"log{number}").open("wb")
             environment = {**os.environ, "PYTHONPATH": str(ROOT)}
             process = subprocess.Popen(words, stdout=log, stderr=log, cwd=self.folder, env=environment)
-            self._processes.append(process)
+            self.processes.append(process)
 
     def stop(self) -> None:
         """End them."""
-        for process in self._processes:
+        for process in self.processes:
             process.terminate()
-        for process in self._processes:
+        for process in self.processes:
             try:
                 process.wait(10)
             except subprocess.TimeoutExpired:
                 process.kill()
                 process.wait(10)
-        self._processes.clear()
+        self.processes.clear()
 
 
 def ours(folder: Path, addresses: list[str], port: int, fall: int = 1) -> System:

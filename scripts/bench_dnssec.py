@@ -1,0 +1,238 @@
+"""What signing costs: a signed zone beside an unsigned one on three nodes, and in the answer table."""
+
+import argparse
+import asyncio
+import itertools
+import os
+import resource
+import shutil
+import socket
+import statistics
+import tempfile
+import time
+import tomllib
+import tracemalloc
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
+
+import dns_load
+import failover_systems as systems
+import requests
+from dns_servers import ORIGIN
+from http_client import HttpConnection
+from load_loops import closed_loop
+
+from node.dns.table.writer import TableWriter
+from node.state.state import Changed
+from node.zone.name import from_text
+from node.zone.rrset import NSEC3PARAM, SOA, A, RRset
+from node.zone.zone import Replacement, Zone, new_zone, with_changes
+from tests.live.interop.signing import signed
+from tests.node.dns.signed_zones import signer
+from tests.node.dns.tables import packet, refusal
+
+ZONES = ("plain.test", "signed.test")
+ENDPOINTS = ("127.0.1.1", "127.0.1.2")
+APEX = from_text(ORIGIN)
+WRITERS = 64
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--names", type=int, default=100_000, help="in the large zone (default %(default)s)")
+    parser.add_argument("--nsec3", action="store_true", help="instead of NSEC")
+    parser.add_argument("--parts", default="writes,signing,table,memory", help="default: %(default)s")
+
+
+def run(arguments: argparse.Namespace) -> int:
+    parts = arguments.parts.split(",")
+    print("| | unsigned | signed | ratio |\n|---|---|---|---|")
+    if {"writes", "signing"}.intersection(parts):
+        with tempfile.TemporaryDirectory(prefix="bench-dnssec-") as home:
+            nodes = Nodes(Path(home) / "nodes")
+            try:
+                nodes.start(is_hashed=arguments.nsec3)
+                if "writes" in parts:
+                    show("removal of an endpoint on all nodes, ms", *in_turns(100, nodes.remove_endpoint_ms))
+                    show(f"writes per second, {WRITERS} writers", *in_turns(5, nodes.write_rate))
+                if "signing" in parts:
+                    measure_first_signing(nodes, Path(home), arguments)
+            finally:
+                nodes.system.stop()
+    if "table" in parts:
+        measure_table(arguments.names, is_hashed=arguments.nsec3)
+    if "memory" in parts:
+        measure_zone_memory(arguments.names, is_hashed=arguments.nsec3)
+    return 0
+
+
+def show(title: str, unsigned: float, signed_: float) -> None:
+    print(f"| {title} | {unsigned:,.2f} | {signed_:,.2f} | {signed_ / unsigned:.2f} |", flush=True)
+
+
+def in_turns(rounds: int, measure: Callable[[str], float]) -> Iterator[float]:
+    """Return the medians for the unsigned and the signed zone."""
+    return map(statistics.median, zip(*(map(measure, ZONES) for _ in range(rounds)), strict=True))
+
+
+class Nodes:
+    """Three nodes with a service in each of the two zones."""
+
+    def __init__(self, folder: Path) -> None:
+        self.system = systems.ours(folder, list(ENDPOINTS), systems.free_port())
+        config = folder / "cluster.toml"
+        config.write_text(f'{config.read_text()}[encryption]\nsecret = "file:{folder}/secret"\n')
+        self._url = tomllib.loads(config.read_text())["nodes"][0]["api"]
+        self._session = requests.Session()
+        self._session.trust_env = False
+        self._numbers = itertools.count()
+
+    def start(self, *, is_hashed: bool) -> None:
+        self.system.start()
+        systems.wait_until(self._are_ready, "three nodes")
+        for zone in ZONES:
+            self.call("PUT", f"zones/{zone}", json={"nameservers": ["ns.example.net."]})
+            self.call("PUT", f"services/www.{zone}", json={"check": "push://1h", "endpoints": ENDPOINTS})
+            for address in ENDPOINTS:
+                self._force(zone, address, "up")
+        self.call("PUT", f"zones/{ZONES[1]}/dnssec", json={"nsec3": is_hashed})
+
+    def _are_ready(self) -> bool:
+        try:
+            return not any(ask(server, systems.NAME)[3] & 15 for server in self.system.servers)
+        except OSError:
+            return False
+
+    def call(self, method: str, path: str, **arguments: Any) -> Any:
+        response = self._session.request(method, f"{self._url}/v1/{path}", timeout=600, **arguments)
+        if not response.ok:
+            raise SystemExit(f"{method} {path}: {response.text}")
+        return response.json()
+
+    def _force(self, zone: str, address: str, verdict: str) -> None:
+        """Set a verdict, and wait until all nodes answer accordingly."""
+        self.call("PUT", f"services/www.{zone}/endpoints/{address}/force", json={"verdict": verdict})
+        end_s = time.monotonic() + 10
+        for server in self.system.servers:
+            while (socket.inet_aton(address) in ask(server, f"www.{zone}")) != (verdict == "up"):
+                if time.monotonic() > end_s:
+                    raise SystemExit(f"{address} is not {verdict} on {server}")
+                time.sleep(0.0002)
+
+    def remove_endpoint_ms(self, zone: str) -> float:
+        self._force(zone, ENDPOINTS[0], "up")
+        return duration_ms(self._force, zone, ENDPOINTS[0], "down")
+
+    def write_rate(self, zone: str) -> float:
+        """Change the addresses of a thousand names."""
+        place = urlsplit(self._url)
+        free = [HttpConnection(str(place.hostname), int(place.port or 0)) for _ in range(WRITERS)]
+
+        async def write() -> None:
+            connection, number = free.pop(), next(self._numbers)
+            body = f'{{"rdatas": ["{socket.inet_ntoa(number.to_bytes(4))}"]}}'.encode()
+            await connection.request("PUT", f"/v1/zones/{zone}/rrsets/n{number % 1000}/A", body)
+            free.append(connection)
+
+        async def measure() -> float:
+            done = await closed_loop(WRITERS, 2.0, write)
+            for connection in free:
+                connection.close()
+            return done["count"] / done["seconds"]
+
+        return asyncio.run(measure())
+
+    def latencies_ms(self, is_done: Callable[[int], bool]) -> tuple[float, float]:
+        """Return the 99th percentile of queries and of writes, at a rate that takes little processor time."""
+        queries, writes = [], []
+        while not is_done(len(writes)):
+            body = {"rdatas": [f'"{next(self._numbers)}"']}
+            writes.append(duration_ms(self.call, "PUT", f"zones/{ZONES[0]}/rrsets/x/TXT", json=body))
+            for server in self.system.servers * 5:
+                queries.append(duration_ms(ask, server, f"h{len(queries) % 1000}.{ORIGIN}"))
+                time.sleep(0.01)
+        return sorted(queries)[len(queries) * 99 // 100], sorted(writes)[len(writes) * 99 // 100]
+
+    def cpu_s(self) -> float:
+        """Return the mean processor time of the main processes."""
+        rows = [Path(f"/proc/{each.pid}/stat").read_text().split() for each in self.system.processes]
+        return statistics.mean(int(row[13]) + int(row[14]) for row in rows) / os.sysconf("SC_CLK_TCK")
+
+
+def ask(server: tuple[str, int], name: str) -> bytes:
+    with socket.socket(type=socket.SOCK_DGRAM) as client:
+        client.settimeout(5)
+        client.connect(server)
+        client.send(packet(from_text(name), A, edns=1232, dnssec=True))
+        return client.recv(4096)
+
+
+def duration_ms(function: Callable[..., object], *arguments: Any, **keywords: Any) -> float:
+    begun_s = time.perf_counter()
+    function(*arguments, **keywords)
+    return (time.perf_counter() - begun_s) * 1000
+
+
+def measure_first_signing(nodes: Nodes, home: Path, arguments: argparse.Namespace) -> None:
+    file, path = home / "zone", f"zones/{ORIGIN}"
+    dns_load.write_zone(file, arguments.names)
+    file.write_text("".join(f"{line}\n" for line in file.read_text().splitlines() if "CNAME" not in line))
+    nodes.call("PUT", f"{path}/file", data=file.read_bytes(), headers={"Content-Type": "text/dns"})
+    time.sleep(5)  # for answer tables and snapshots
+    quiet = nodes.latencies_ms(lambda writes: writes == 100)
+    before_s = nodes.cpu_s()
+    nodes.call("PUT", f"{path}/dnssec", json={"nsec3": arguments.nsec3})
+    busy = nodes.latencies_ms(lambda _: nodes.call("GET", f"{path}/dnssec")["step"] == "signed")
+    print(f"| first signing, processor seconds of a node | | {nodes.cpu_s() - before_s:.1f} | |")
+    if shutil.which("dnssec-signzone"):
+        before_s = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+        signed(file, ORIGIN.rstrip("."), home / "keys", "-P", *(("-3", "-", "-H", "0") * arguments.nsec3))
+        used_s = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before_s
+        print(f"| the same for `dnssec-signzone -P` | | {used_s:.1f} | |")
+    for number, what in enumerate(("queries", "writes")):
+        show(f"p99 of {what} before and during the first signing, ms", quiet[number], busy[number])
+
+
+def large_zones(names: int, *, is_hashed: bool) -> Iterator[Zone]:
+    """Yield a zone, and then the same with hashes in place of signatures."""
+    rrsets = [RRset(APEX, SOA, 300, (APEX + APEX + bytes(20),))]
+    rrsets += [RRset(from_text(f"h{number}", APEX), A, 300, (number.to_bytes(4),)) for number in range(names)]
+    zone, sign = new_zone(APEX, rrsets, 1), signer(APEX, is_hashed=is_hashed)
+    yield zone
+    if is_hashed:
+        zone = with_changes(
+            zone, [Replacement(APEX, NSEC3PARAM, RRset(APEX, NSEC3PARAM, 0, (b"\1\0\0\0\0",)))], 1
+        )
+    ordered = sign.in_order(zone)
+    while part := list(itertools.islice(ordered, 100)):
+        zone = sign.with_changes(zone, [], 1, renewed=part)
+    yield zone
+
+
+def measure_zone_memory(names: int, *, is_hashed: bool) -> None:
+    """Compare two sizes, because history and caches do not grow with a zone."""
+    sizes = []
+    for count in (names // 2, names):
+        tracemalloc.start()
+        sizes.append([tracemalloc.get_traced_memory()[0] for _ in large_zones(count, is_hashed=is_hashed)])
+        tracemalloc.stop()
+    show("zone, bytes per name", *((large - small) / (names / 2) for small, large in zip(*sizes, strict=True)))
+
+
+def measure_table(names: int, *, is_hashed: bool) -> None:
+    sizes, medians = [], []
+    for first in large_zones(names, is_hashed=is_hashed):
+        zone, writer, took_ms = first, TableWriter(1232, refusal), []
+        writer.publish({APEX: zone}, None)
+        sizes.append(writer.heap.end / names)
+        change = signer(APEX, is_hashed=is_hashed).with_changes if zone.is_signed else with_changes
+        for number in range(0, names, max(1, names // 500)):
+            name = from_text(f"h{number}-new", APEX)
+            zone = change(zone, [Replacement(name, A, RRset(name, A, 300, (bytes(4),)))], 2)
+            touched = tuple({(APEX, each.name): None for each in zone.history[-1].added})
+            took_ms.append(duration_ms(writer.publish, {APEX: zone}, Changed(names=touched, zones=(APEX,))))
+        medians.append(statistics.median(took_ms))
+        writer.close()
+    show("answer table, bytes per name", *sizes)
+    show("from applying a new name until UDP workers have it, ms", *medians)

@@ -43,14 +43,12 @@ _COMMON_HEADERS = {
 logger = structlog.get_logger()
 
 
-async def stream_events(
-    context: ApiContext, watchers: Watchers, follow: EventStream
-) -> AsyncGenerator[bytes, None]:
+async def stream_events(watchers: Watchers, follow: EventStream) -> AsyncGenerator[bytes, None]:
     """Yield pieces of the stream until the node stops or the client may not read any more."""
     after, number = follow.after, follow.number
     yield f"retry: {RETRY_MS}\n\n".encode()
     while not watchers.closed and follow.may_read():
-        state = context.state()
+        state = follow.state()
         if has_gap(state, after):
             after, number = state.index, None
             yield f"event: reset\nid: {after}\ndata: {{}}\n\n".encode()
@@ -59,7 +57,10 @@ async def stream_events(
         if events:
             after, number = events[-1].index, events[-1].number
             yield _encode_events(events, later[0] if later else None)
-        elif not await watchers.wait(HEARTBEAT_S) and follow.may_read():
+            continue
+        if state.index > after:  # events of other zones are no gap
+            after, number = state.index, None
+        if not await watchers.wait(HEARTBEAT_S) and follow.may_read():
             yield b": still here\n\n"
 
 
@@ -211,7 +212,7 @@ class ApiApp:
             return
         self._streams += 1
         try:
-            async with aclosing(stream_events(self._context, self._dispatcher.watchers, follow)) as pieces:
+            async with aclosing(stream_events(self._dispatcher.watchers, follow)) as pieces:
                 response = StreamingResponse(pieces, media_type="text/event-stream")
                 await self._send_in_time(response, scope, receive, send)
         finally:

@@ -23,8 +23,10 @@ from node.api.http_types import LOCAL, Identity, Request
 from node.api.problem_details import Problem, outcome_problem
 from node.api.rows import DAY_MS
 from node.api.sockets import UNIX
+from node.api.zone_access import identity_on
 from node.state.command_types import ApiToken, RecordTokenUses
 from node.state.state import Accepted
+from node.state.token_scopes import zones_of
 from node.state.tokens import DAYS_APART_MAX, find_token
 from node.state.users import token_rights
 from raft.proposal import Committed
@@ -93,7 +95,7 @@ async def authenticate_again(context: ApiContext, request: Request) -> None:
     outcome = await context.read_index(READ_INDEX_TIMEOUT_S)
     if not isinstance(outcome, Committed):
         raise outcome_problem(outcome)
-    request.identity = identify(context, request, has_caught_up=True)
+    request.identity = identity_on(request.route, identify(context, request, has_caught_up=True))
     require_scope(request.identity, scope)
 
 
@@ -127,10 +129,18 @@ def require_scope(identity: Identity, scope: str) -> None:
     raise Problem("forbidden", f"the token {identity.name} lacks the scope {scope}")
 
 
-def is_still_allowed(context: ApiContext, request: Request, scope: str) -> bool:
-    """Return whether the client still has the scope."""
+def require_same_zones(context: ApiContext, request: Request) -> None:
+    """Refuse a waiting client that may not read the same zones as at the start. Raises ``Problem``."""
+    identity = identify(context, request)
+    require_scope(identity, "read")
+    if zones_of(identity.scopes, "read") != zones_of(request.identity.scopes, "read"):
+        raise Problem("forbidden", f"the scopes of {identity.name} have changed", "send the request again")
+
+
+def may_still_read(context: ApiContext, request: Request) -> bool:
+    """Return whether a waiting client may read the same zones as at the start."""
     try:
-        require_scope(identify(context, request), scope)
+        require_same_zones(context, request)
     except Problem:
         return False
     return True
@@ -179,7 +189,7 @@ def find_identity(context: ApiContext, secret: str) -> Identity | None:
     for token in context.tokens:
         if hmac.compare_digest(digest.hex(), token.sha256.lower()):
             found = Identity(token.name, token.scopes)
-    for known in context.state().tokens.values():
+    for known in context.state().whole.tokens.values():
         each = known.token
         if hmac.compare_digest(digest, each.sha256) and (not each.expires_ms or now_ms < each.expires_ms):
             found = Identity(each.name, each.scopes, is_from_log=True)
@@ -188,7 +198,7 @@ def find_identity(context: ApiContext, secret: str) -> Identity | None:
 
 def _find_user_identity(context: ApiContext, secret: str, digest: bytes) -> Identity | None:
     user_name, _, name = token_name(secret).partition("/")
-    user = context.state().users.get(user_name)
+    user = context.state().whole.users.get(user_name)
     for token in (each.token for each in user.tokens) if user is not None else ():
         is_current = not token.expires_ms or context.now_ms() < token.expires_ms
         if user is None or not is_current or not hmac.compare_digest(digest, token.sha256):
@@ -212,7 +222,7 @@ def new_user_token(user: str, name: str, scopes: tuple[str, ...], expires_ms: in
 
 def has_tokens(context: ApiContext) -> bool:
     """Return whether there is any user or token, even an expired one: then clients on this machine need one, too."""
-    return bool(context.tokens or context.state().tokens or context.state().users)
+    return bool(context.tokens or context.state().whole.tokens or context.state().whole.users)
 
 
 def is_loopback(client: str) -> bool:

@@ -38,24 +38,32 @@ from node.state.command_types import (
     SignZone,
     UnsignZone,
 )
+from node.state.state import State
 from node.state.token_scopes import Need, allows
 from node.zone.lease import SUBTREE
-from node.zone.name import Name
+from node.zone.name import Name, iter_ancestors
 from node.zone.rrset import KEY_TYPES
 
 _RECORDS = "records:write"
+_ServiceCommand = (
+    PutService
+    | DeleteService
+    | PutEndpoint
+    | DeleteEndpoint
+    | SetOverrides
+    | ClearOverrides
+    | EndHolds
+    | SetMaintenance
+)
 
 
-def require_allowed(identity: Identity, command: Command, signed: Container[Name]) -> None:
-    """Refuse a command that the identity's scopes are not enough for. Raises ``Problem``.
-
-    ``signed`` are the zones that the cluster signs.
-    """
+def require_allowed(identity: Identity, command: Command, state: State) -> None:
+    """Refuse a command that the identity's scopes are not enough for. Raises ``Problem``."""
     if isinstance(command, AddUserToken) and command.user != identity.user:
         raise Problem("forbidden", f"only {command.user} can log in or create tokens as {command.user}")
     if identity.user and _is_own(identity.user, command):
         return
-    for need in dict.fromkeys((*required_scopes(command), *_key_scopes(command, signed))):
+    for need in dict.fromkeys((*required_scopes(command, state), *_key_scopes(command, state.signing))):
         if not allows(identity.scopes, need):
             raise Problem("forbidden", f"the token {identity.name} lacks the scope {need}")
 
@@ -74,7 +82,7 @@ def _is_own(user: str, command: Command) -> bool:
             return False
 
 
-def required_scopes(command: Command) -> Iterable[Need]:
+def required_scopes(command: Command, state: State) -> Iterable[Need]:
     """Return the scopes that a command needs."""
     match command:
         case RecordRefusal():
@@ -85,14 +93,37 @@ def required_scopes(command: Command) -> Iterable[Need]:
             return (Need(_RECORDS, command.zone),)
         case SignZone() | RollKey() | UnsignZone() | NoteDs():
             return (Need(_RECORDS, command.zone),)
-        case PutService() | DeleteService() | PutEndpoint() | DeleteEndpoint() | ControlPush():
+        case PutService() | DeleteService() | PutEndpoint() | DeleteEndpoint():
+            return [Need("services:write", zone) for zone in _service_zones(command, state)]
+        case ControlPush():
             return (Need("services:write"),)
         case SetOverrides() | ClearOverrides() | EndHolds() | SetMaintenance():
-            return (Need("endpoints:operate"),)
+            return [Need("endpoints:operate", zone) for zone in _service_zones(command, state)]
         case BatchCommand():
-            return [need for step in command.steps for need in required_scopes(step)]
+            return [need for step in command.steps for need in required_scopes(step, state)]
         case _:
             return (Need("cluster:admin"),)
+
+
+def _service_zones(command: _ServiceCommand, state: State) -> list[Name | None]:
+    """Return the zones in which the services of a command are or would be; None if that is unknown."""
+    match command:
+        case PutService():
+            zone, known = command.service.zone, state.services.get(command.service.fqdn)
+            return [zone] if known is None else [zone, known.service.zone]
+        case SetOverrides():
+            fqdns = [each.fqdn for each in (*command.endpoints, *command.cleared)]
+        case ClearOverrides() | EndHolds():
+            fqdns = [each.fqdn for each in command.endpoints]
+        case _:
+            fqdns = [command.fqdn]
+    return [_zone_of(state, fqdn) for fqdn in fqdns] or [None]
+
+
+def _zone_of(state: State, fqdn: Name) -> Name | None:
+    if fqdn in state.services:
+        return state.services[fqdn].service.zone
+    return next((each for each in iter_ancestors(fqdn) if each in state.zones), None)
 
 
 def _key_scopes(command: Command, signed: Container[Name]) -> Iterator[Need]:

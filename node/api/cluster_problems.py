@@ -14,6 +14,7 @@ from node.state.command_formats import newest_read, nodes_blocking_upgrade
 from node.state.state import ServiceState, State, entry_time_ms, parent_zone
 from node.state.token_scopes import Need, allows
 from node.state.tokens import has_administrator, is_administrator
+from node.state.zone_view import ZoneView
 from node.text import pluralize
 from node.zone.name import plain
 from node.zone.rrset import NS
@@ -61,6 +62,16 @@ def find_problems(context: ApiContext, state: State, replica: RaftStatus, status
     """Return the problems in the parts of the status document: critical ones, warnings, then notes."""
     now_ms, nodes = context.now_ms(), status["nodes"]
     own = next(row for row in nodes if row["name"] == context.node)
+    of_zones = [
+        *_signing_problems(state, now_ms // 1000),
+        *(
+            each
+            for row, fqdn in zip(status["services"], sort_names(state.services), strict=True)
+            for each in _service_problems(state, row, state.services[fqdn], now_ms)
+        ),
+    ]
+    if isinstance(state, ZoneView):
+        return sorted([*_quorum_problems(replica, own), *of_zones], key=_rank)
     problems = [
         *_digest_problems(nodes),
         *_restore_problems(state),
@@ -74,16 +85,15 @@ def find_problems(context: ApiContext, state: State, replica: RaftStatus, status
         *find_trust_problems(context.node, nodes),
         *find_token_problems(state, context.tokens, now_ms),
         *_config_problems(context, state, nodes),
-        *_signing_problems(state, now_ms // 1000),
-        *(
-            each
-            for row, fqdn in zip(status["services"], sort_names(state.services), strict=True)
-            for each in _service_problems(state, row, state.services[fqdn], now_ms)
-        ),
+        *of_zones,
         *(each for row in status["pushes"] for each in _push_problems(state, row, now_ms)),
         *_receiver_problems(context),
     ]
-    return sorted(problems, key=lambda each: _SEVERITIES.index(each["severity"]))
+    return sorted(problems, key=_rank)
+
+
+def _rank(problem: Row) -> int:
+    return _SEVERITIES.index(problem["severity"])
 
 
 def health_of(problems: list[Row]) -> str:

@@ -25,6 +25,7 @@ from node.state.command import Member
 from node.state.command_formats import newest_read, nodes_blocking_upgrade
 from node.state.node_tags import decode
 from node.state.state import State
+from node.state.zone_view import ZoneView
 from node.zone.name import plain
 from node.zone.zone import sort_names
 from raft.status import CertificateStatus, PeerStatus
@@ -125,7 +126,7 @@ def build_status(context: ApiContext, answers: Mapping[str, PeerAnswer]) -> Row:
         "applied_index": own["applied_index"],
         "state_digest": own["state_digest"],
         "format": {"present": state.format, "newest": newest, "blocked_by": list(blocked_by)},
-        "nodes": nodes,
+        "nodes": [readable_row(state, row) for row in nodes],
         "services": [service_row(state.services[fqdn]) for fqdn in until_cancelled(sort_names(state.services))],
         "pushes": push_rows(context),
         "zones": [
@@ -134,6 +135,14 @@ def build_status(context: ApiContext, answers: Mapping[str, PeerAnswer]) -> Row:
     }
     problems = find_problems(context, state, replica, status)
     return status | {"health": health_of(problems), "problems": problems}
+
+
+def readable_row(state: State, node: Row) -> Row:
+    """Return the status of a node; clients of some zones learn only where it is and whether it is up to date."""
+    if not isinstance(state, ZoneView):
+        return node
+    keys = ("name", "member_role", "site", "api", "dns", "role", "leader", "quorum", "state", "applied_index")
+    return _EMPTY | {key: node[key] for key in keys}
 
 
 def _member_row(state: State, name: str) -> Row:

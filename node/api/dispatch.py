@@ -37,6 +37,7 @@ from node.api.routes import SHORT_BYTES_MAX, find_route, recorded_refusal, reque
 from node.api.v1.responses import write_response
 from node.api.watchers import Watchers
 from node.api.worker_pool import make_worker_pools
+from node.api.zone_access import ZoneViews, identity_on
 from node.state.command import BatchCommand, Command, CommitImport, RequestId, format_of
 from node.state.command_formats import nodes_blocking_upgrade, unsupported_reason
 from node.state.deduplication import find_result
@@ -68,6 +69,7 @@ class Dispatcher:
         self.context = replace(
             context, ask_peers=self._peers.ask, wait_for_change=self.watchers.wait, submit=self._submit
         )
+        self._context_of = ZoneViews(self.context).context_of
 
     def close(self) -> None:
         """End waits and long work, and start no more."""
@@ -130,6 +132,7 @@ class Dispatcher:
         request.identity = identify(self.context, request)
         request.mark_authenticated()
         self._token_uses.record(request.identity)
+        request.identity = identity_on(request.route, request.identity)
         require_scope(request.identity, request.route.scope)
         if request.route.before_body is not None:
             request.route.before_body(request)
@@ -189,7 +192,7 @@ class Dispatcher:
         first = find_result(state, request_id, state.index)
         if first is not None:
             await self.context.wait_applied(first.index, WRITE_TIMEOUT_S)
-            return _result_response(request, reply, first, state)
+            return _result_response(request, reply, first, self._context_of(request).state())
         if isinstance(reply, Proposal):
             return await self._propose(request, reply, request_id)
         if not isinstance(reply, Problem):
@@ -200,7 +203,7 @@ class Dispatcher:
         result = await self._submit(request, decline, request_id)
         if isinstance(result, Refused) and (result.code, result.detail) == (decline.code, decline.detail):
             raise reply
-        return _result_response(request, reply, result, self.context.state())
+        return _result_response(request, reply, result, self._context_of(request).state())
 
     async def _run(self, request: Request, work: Callable[[], T]) -> T:
         """Do the work of a request, large work in a thread. Raises ``Problem``."""
@@ -211,7 +214,7 @@ class Dispatcher:
 
     async def _handle(self, request: Request) -> Reply:
         """Run the handler. Raises ``Problem``."""
-        return await self._run(request, partial(request.route.handler, self.context, request))
+        return await self._run(request, partial(request.route.handler, self._context_of(request), request))
 
     async def _plan(self, request: Request) -> Reply:
         """Run the handler; if it answers a write without a proposal, run it again after a read index.
@@ -251,7 +254,9 @@ class Dispatcher:
             result = await self._submit_all(request, proposal, request_id)
             is_lost = isinstance(result, Refused) and result.code == "precondition" and request_id is None
             if not is_lost or not proposal.can_replan or attempt == REPLANS_MAX:
-                respond = partial(_result_response, request, proposal, result, self.context.state())
+                respond = partial(
+                    _result_response, request, proposal, result, self._context_of(request).state()
+                )
                 if _fits_event_loop(request):
                     return respond()
                 return await asyncio.to_thread(respond)  # no limit may hide that it was committed
@@ -276,9 +281,7 @@ class Dispatcher:
     ) -> Accepted | Refused:
         """Propose a command and return its result. Raises ``Problem`` unless it is known to be committed."""
         await authenticate_again(self.context, request)
-        await self._run(
-            request, partial(require_allowed, request.identity, command, self.context.state().signing)
-        )
+        await self._run(request, partial(require_allowed, request.identity, command, self.context.state()))
         await self._require_format(command)
         outcome = await self.context.propose(
             command,

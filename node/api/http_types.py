@@ -16,9 +16,10 @@ from node.addresses import client_network
 from node.api.cancellation import raise_if_cancelled
 from node.api.context import ApiContext
 from node.api.name_order import ROWS_IN_EVENT_LOOP_MAX
+from node.health.service import Service
 from node.state.command import Command
 from node.state.state import Accepted, Refused, State
-from node.state.token_scopes import includes
+from node.state.token_scopes import includes, includes_in_zone
 
 if TYPE_CHECKING:
     from node.api.problem_details import Problem
@@ -51,6 +52,10 @@ class Identity:
     def has_scope(self, scope: str) -> bool:
         """Return whether one of the scopes includes this one, under whatever conditions."""
         return includes(self.scopes, scope)
+
+    def may_change(self, service: Service) -> bool:
+        """Return whether it may change the service, and so read the secrets of its check."""
+        return includes_in_zone(self.scopes, "services:write", service.zone)
 
     @property
     def may_write(self) -> bool:
@@ -130,6 +135,7 @@ class EventStream:
     after: int
     number: int | None
     may_read: Callable[[], bool]
+    state: Callable[[], State]
 
 
 @dataclass(frozen=True, slots=True)

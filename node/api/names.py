@@ -10,6 +10,7 @@ from node.api.request_body import invalid_body
 from node.state.command import ZoneSettings
 from node.state.state import State
 from node.state.zone_settings import nameservers_of, settings_of, zone_settings
+from node.state.zone_view import ZoneView
 from node.zone.name import (
     BadName,
     Name,
@@ -144,6 +145,8 @@ def no_zone_problem(state: State, name: Name) -> Problem:
 
 def _zones_hint(state: State) -> str:
     names = [plain(name) for name in sorted(nsmallest(_SHOWN_ZONES_MAX, state.zones), key=sort_key)]
+    if isinstance(state, ZoneView):
+        return f"your scopes are only for: {', '.join(sorted(map(plain, state.readable)))}"
     if not names:
         return "there are no zones yet; create one: qdns zone create NAME"
     more = len(state.zones) - len(names)

@@ -40,8 +40,9 @@ from node.state.command_types import (
     WithdrawVotes,
 )
 from node.state.state import AuditEntry, AuditLog, Changed, Event, State
+from node.state.token_scopes import SCOPES_MAX
 from node.state.zone_settings import zone_settings
-from node.zone.name import Name, is_within, plain, sort_key
+from node.zone.name import Name, is_within, plain, sort_key, to_text
 from node.zone.rrset import AAAA, DS, SOA, A, RRset
 from node.zone.signer import SIGNING_TYPES
 from node.zone.zone import Zone, serial_of, soa_with_serial
@@ -138,6 +139,7 @@ def with_restored(log: AuditLog, rows: list[tuple[int, AuditEntry]]) -> AuditLog
 def entry_size(entry: AuditEntry) -> int:
     """Return about how many bytes an entry takes."""
     texts = sum(len(part) for event in entry.events for part in event)
+    texts += sum(map(len, entry.zones))
     return _RECORD_BYTES + len(entry.changes) + texts + len(entry.actor) + len(entry.reason)
 
 
@@ -200,7 +202,11 @@ def make_entry(before: State, after: State, changed: Changed, entry: Entry) -> A
     if len(encoded) > 2 * ENTRY_BYTES_MAX:  # thousands of services
         encoded = _encode(AuditedChanges(missing=TOO_LARGE))
     events = tuple((event.kind, event.subject, event.text) for event in changed.events[:EVENTS_MAX])
-    return AuditEntry(changed.events[0].index, entry.at_ms, entry.actor, entry.reason, b"", events, encoded)
+    zones = {event.zone for event in changed.events} | {to_text(zone) for zone in changed.zones}
+    own = () if "" in zones or len(zones) > SCOPES_MAX else tuple(sorted(zones))
+    return AuditEntry(
+        changed.events[0].index, entry.at_ms, entry.actor, entry.reason, b"", events, encoded, own
+    )
 
 
 def _find_changes(before: State, after: State, changed: Changed) -> AuditedChanges:

@@ -35,7 +35,7 @@ from node.state.state import (
 from node.zone import serial as serials
 from node.zone.keys import Keyring
 from node.zone.lease import LeaseKey
-from node.zone.name import NAME_BYTES_MAX, Name, is_within, to_text
+from node.zone.name import NAME_BYTES_MAX, Name, from_text, is_within, to_text
 from node.zone.rrset import CDNSKEY, CDS, CNAME, GENERATED_TYPES, NS, NSEC3PARAM, SOA, RRset, make_rrset
 from node.zone.signer import SIGNING_TYPES, Signer, TooManyNames
 from node.zone.zone import Delta, Replacement, Zone, with_changes, with_serial
@@ -96,8 +96,14 @@ class Draft:
                 actor=entry.actor,
                 reason=entry.reason,
                 data={key: value for key, value in data.items() if value},
+                zone=self._zone_of_service(data["service"]) if data.get("service") else data.get("zone", ""),
             )
         )
+
+    def _zone_of_service(self, text: str) -> str:
+        fqdn = from_text(text)
+        known = self.state.services.get(fqdn) or self.base.services.get(fqdn)
+        return "" if known is None else to_text(known.service.zone)
 
     def mark_service(self, fqdn: Name) -> None:
         """Record that a service changed."""

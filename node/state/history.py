@@ -15,6 +15,7 @@ from immutables import Map
 from node.health.service import Endpoint
 from node.state.command import Member
 from node.state.state import EndpointState, Event, ServiceState, State, newest_events, oldest_event_number
+from node.state.zone_view import ZoneView, update_view
 from node.zone.name import Name, from_text
 from node.zone.zone import Zone, zone_at
 
@@ -118,6 +119,7 @@ class PastState(NamedTuple):
 
 def oldest_index(state: State) -> int:
     """Return the oldest log index with a known State; 0 for the beginning."""
+    state = state.whole
     oldest = oldest_event_number(state)
     index = state.events[oldest].index if oldest else 0
     for event in state.events.values():
@@ -140,6 +142,8 @@ def state_at(state: State, index: int, fqdns: Collection[Name] | None = None) ->
 
     Raises ``HistoryUnavailable``.
     """
+    if isinstance(state, ZoneView):
+        return _view_at(state, index, fqdns)
     require_history(state, index)
     known = state.services
     if fqdns is not None:
@@ -174,6 +178,14 @@ def state_at(state: State, index: int, fqdns: Collection[Name] | None = None) ->
         leases=Map({key: each for key, each in state.leases.items() if each.since <= index}),
         targets=Map(),
     )
+    return PastState(then, notes)
+
+
+def _view_at(view: ZoneView, index: int, fqdns: Collection[Name] | None) -> PastState:
+    """Go back in the whole State: one event has the former services of all zones that its entry changed."""
+    past = state_at(view.whole, index, fqdns)
+    then = update_view(view, past.state)
+    notes = {name: each for name, each in past.notes.items() if name in view.readable or name in then.services}
     return PastState(then, notes)
 
 

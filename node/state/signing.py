@@ -61,7 +61,7 @@ def is_kept(state: State, zone: Name, rrset: RRset) -> bool:
     These are NS and DS records, and signals of the first DS (RFC 9615).
     """
     if rrset.type == DS:
-        return rrset.name in state.signing
+        return rrset.name in state.whole.signing
     if rrset.type == NS:
         return rrset.name != zone and rrset.comment == DELEGATED
     return rrset.type in (CDS, CDNSKEY) and rrset.name.startswith(b"\x07_dsboot")

@@ -313,6 +313,8 @@ class Event(msgspec.Struct, frozen=True, omit_defaults=True):
     data: dict[str, str] = {}
     undo: bytes = b""
     """What the entry changed in services and members, for ``node.state.history``. It may hold secrets and is never shown."""
+    zone: str = ""
+    """The zone whose readers may see it; empty if it is about the cluster."""
 
 
 class AuditEntry(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -328,6 +330,8 @@ class AuditEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     """Kind, subject and text of the first events."""
     changes: bytes = b""
     """Encoded ``node.state.audit.AuditedChanges``. It may hold secrets of health checks and is never shown as it is."""
+    zones: tuple[str, ...] = ()
+    """The zones that it changed; empty if it also changed something else, or more zones than a client can name."""
 
 
 class AuditLog(msgspec.Struct, frozen=True):
@@ -461,6 +465,11 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
     sealed: "Map[tuple[SealedKind, str], SealedTable]" = Map()
     """Notification receivers and TSIG keys, without those in configuration files."""
 
+    @property
+    def whole(self) -> "State":
+        """The State itself, unless it is a ``ZoneView``. Never show its contents to the client of a view."""
+        return self
+
 
 class Changed(msgspec.Struct, frozen=True, omit_defaults=True):
     """What an entry changed, for components that follow the State."""
@@ -535,6 +544,7 @@ def events_since_ms(state: State) -> int | None:
 
     The first event of a cluster is in its first entry, also after a restore.
     """
+    state = state.whole
     return state.events[oldest_event_number(state)].at_ms if state.events else None
 
 
@@ -555,6 +565,7 @@ def newest_events(state: State) -> Iterator[Event]:
 
 def has_gap(state: State, index: int) -> bool:
     """Return whether events after this log index may be forgotten."""
+    state = state.whole
     oldest = oldest_event_number(state)
     return oldest > 0 and bool(state.events) and state.events[oldest].index > index
 

@@ -12,6 +12,7 @@ from node.zone.name import Name, from_text, plain
 from node.zone.rrset import TXT, type_from_text, type_to_text
 
 CHARACTERS_MAX = 300
+SCOPES_MAX = 16
 _OPERATE = ("endpoints:operate", "heartbeat")
 _INCLUDES = {
     "read": {"read"},
@@ -25,7 +26,11 @@ _INCLUDES = {
     "cluster:admin": {"read", "records:write", "services:write", *_OPERATE, "cluster:admin"},
 }
 WORDS = tuple(_INCLUDES)
-_CONDITIONS = {"records:write": ("zone", "name", "type"), "acme": ("zone",), "heartbeat": ("zone", "name")}
+_CONDITIONS = {
+    **dict.fromkeys(("read", "acme", "endpoints:operate", "services:write", "write"), ("zone",)),
+    "records:write": ("zone", "name", "type"),
+    "heartbeat": ("zone", "name"),
+}
 _CHALLENGES = Grant((b"_acme-challenge", b"**"), frozenset({TXT}))
 
 
@@ -71,8 +76,8 @@ class Scope:
 
     def covers(self, other: "Scope") -> bool:
         """Return whether the other one permits nothing more. Different patterns of names are never compared."""
-        if other.word == "read":  # it has no conditions, and conditions restrict no reads
-            return "read" in _INCLUDES[self.word]
+        if other.word == "read":  # names and types restrict no reads
+            return "read" in _INCLUDES[self.word] and self.zone in (None, other.zone)
         return (
             _INCLUDES[other.word] <= _INCLUDES[self.word]
             and self.zone in (None, other.zone)
@@ -136,6 +141,19 @@ def includes_in_zone(scopes: Iterable[str], word: str, zone: Name) -> bool:
     """Return whether one of these scopes includes the word for anything in a zone."""
     valid = (scope for scope in map(_read_or_none, scopes) if scope is not None)
     return any(word in _INCLUDES[scope.word] and scope.zone in (None, zone) for scope in valid)
+
+
+@functools.lru_cache(maxsize=4096)
+def zones_of(scopes: tuple[str, ...], word: str) -> frozenset[Name] | None:
+    """Return the zones in which these scopes include the word; None for all."""
+    valid = (scope for scope in map(_read_or_none, scopes) if scope is not None)
+    zones = {scope.zone for scope in valid if word in _INCLUDES[scope.word]}
+    return None if None in zones else frozenset(zone for zone in zones if zone is not None)
+
+
+def without_zones(scopes: Iterable[str]) -> tuple[str, ...]:
+    """Return the scopes that are not limited to a zone."""
+    return tuple(text for text in scopes if (scope := _read_or_none(text)) is not None and scope.zone is None)
 
 
 @functools.lru_cache(maxsize=4096)

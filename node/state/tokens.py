@@ -7,11 +7,10 @@ import msgspec
 from node.state.command_types import ApiToken, PutToken, RecordTokenUses, RevokeToken
 from node.state.draft import Draft
 from node.state.state import Refused, Result, State, TokenState
-from node.state.token_scopes import BadScope, Need, allows, read_scope
+from node.state.token_scopes import SCOPES_MAX, BadScope, Need, allows, read_scope
 from node.state.zones import check_index
 
 TOKENS_MAX = 1_000
-SCOPES_MAX = 16
 DAY_MAX = 2_932_896
 """9999-12-31."""
 DAYS_APART_MAX = 1

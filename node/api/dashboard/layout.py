@@ -25,6 +25,7 @@ from node.api.routes import Route
 from node.api.rows import Row, event_row
 from node.state.audit import find_entry
 from node.state.state import State, iter_events_after
+from node.state.zone_view import ZoneView
 
 if TYPE_CHECKING:
     import jinja2
@@ -239,6 +240,7 @@ def render_page(
         "others": elsewhere,
         "moves": request.identity == LOCAL,
         "part": part,
+        "reads_all": not isinstance(state, ZoneView),
         "command": command,
         "may": {name: request.identity.has_scope(scope) for name, scope in _PERMISSIONS.items()},
         "form_field": FIELD,

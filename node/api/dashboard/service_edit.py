@@ -45,7 +45,7 @@ def get_service_edit(context: ApiContext, request: Request) -> Response:
     """Show the forms for a service and its endpoints."""
     known = find_service(context.state(), request.values["fqdn"])
     return _edit_page(
-        context, request, full_row(known, with_secrets=request.identity.has_scope("services:write"))
+        context, request, full_row(known, with_secrets=request.identity.may_change(known.service))
     )
 
 

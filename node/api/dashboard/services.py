@@ -23,6 +23,7 @@ from node.api.v1 import overrides
 from node.api.v1.services import SPANS, find_service, full_row, probe_interval_rows
 from node.health.verdict import quorum
 from node.state.state import Event, ServiceState
+from node.state.zone_view import ZoneView
 from node.zone.name import plain, to_text
 
 EVENTS_SHOWN = 12
@@ -67,7 +68,9 @@ def _read_action(sent: Mapping[str, str]) -> tuple[Handler, dict[str, Any] | Non
 
 @page("/")
 async def get_overview(context: ApiContext, request: Request) -> Reply:
-    """Show the status of the cluster."""
+    """Show the status of the cluster; clients of some zones begin with these."""
+    if isinstance(context.state(), ZoneView):
+        return RedirectResponse("/zones", 303)
 
     def show(context: ApiContext, status: Row) -> Response:
         shown = sorted(status["services"], key=_is_healthy)[:SERVICES_SHOWN]
@@ -148,7 +151,7 @@ async def get_service(context: ApiContext, request: Request) -> Reply:
         raise Problem("bad_request", f"span={span} is none of {', '.join(SPANS)}")
 
     def show(context: ApiContext, status: Row, answers: Answers) -> Response:
-        with_secrets = request.identity.has_scope("services:write")
+        with_secrets = request.identity.may_change(known.service)
         row = full_row(known, with_secrets=with_secrets)
         _add_details(context, [row], status)
         names = [node["name"] for node in status["nodes"]]

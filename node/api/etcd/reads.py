@@ -13,7 +13,7 @@ from typing import Any
 
 from starlette.responses import PlainTextResponse, Response
 
-from node.api.authentication import identify, require_scope
+from node.api.authentication import require_same_zones
 from node.api.cancellation import until_cancelled
 from node.api.context import ApiContext
 from node.api.etcd.keys import (
@@ -377,7 +377,7 @@ async def _watch(context: ApiContext, request: Request, key: Key, form: Form) ->
             return etcd_response(context, change, state.index)
         if not await context.wait_for_change(ends_s - time.monotonic()):
             return Response(headers=headers(context, context.state().index), media_type=JSON)
-        require_scope(identify(context, request), "read")
+        require_same_zones(context, request)
 
 
 @etcd_route("GET", "/version", None)

@@ -26,6 +26,7 @@ from node.api.routes import Route, find_route
 from node.api.rows import Row, definition_row, settings_row
 from node.api.v1.responses import write_response
 from node.api.v1.staging import split_steps
+from node.api.zone_access import identity_on
 from node.health.service import Endpoint, Service
 from node.state import backup, snapshot
 from node.state import plan as wire
@@ -99,7 +100,7 @@ def _step(context: ApiContext, request: Request, operation: Operation) -> Step:
     alone_only = Problem("invalid", f"{operation.method} {operation.path} is not possible in a batch")
     if not route.makes_entry:
         raise alone_only
-    require_scope(request.identity, route.scope)
+    require_scope(identity_on(route, request.identity), route.scope)
     conditions = {"if-match": operation.if_match, "if-none-match": operation.if_none_match}
     headers = {key: value for key, value in conditions.items() if value is not None}
     body = b"" if operation.body is None else encode(operation.body)

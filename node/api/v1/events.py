@@ -6,7 +6,7 @@ from itertools import islice
 from starlette.responses import Response
 
 from node.api import schemas
-from node.api.authentication import is_still_allowed
+from node.api.authentication import may_still_read
 from node.api.cancellation import until_cancelled
 from node.api.context import ApiContext
 from node.api.http_types import Compute, EventStream, Reply, Request, compute_if_large, json_response
@@ -122,7 +122,7 @@ def list_events(context: ApiContext, request: Request) -> Reply:
     if "text/event-stream" in request.headers.get("accept", ""):
         last = request.headers.get("last-event-id") or request.query.get("after")
         index, number = _read_cursor(last) if last else (state.index, None)
-        return EventStream(index, number, lambda: is_still_allowed(context, request, "read"))
+        return EventStream(index, number, lambda: may_still_read(context, request), context.state)
     limit, patterns = read_limit(request), read_patterns(request.query.get("kind", ""))
     return compute_if_large(
         len(state.events) * (_PATTERNS_PER_ROW + len(patterns)),

@@ -77,8 +77,8 @@ def _page(state: State, request: Request) -> Response:
         and (verdict is None or any(each.verdict == verdict for _, each in state.services[fqdn].endpoints))
     ]
     names, after = page_of_names(found, request, read_limit(request, 1_000))
-    with_secrets = request.identity.has_scope("services:write")
-    rows = [full_row(state.services[name], with_secrets=with_secrets) for name in names]
+    shown = (state.services[name] for name in names)
+    rows = [full_row(each, with_secrets=request.identity.may_change(each.service)) for each in shown]
     return json_response(list_response(request, rows, after), state.index)
 
 
@@ -87,7 +87,7 @@ def get_service(context: ApiContext, request: Request) -> Response:
     """Show a service."""
     state = context.state()
     known = find_service(state, request.values["fqdn"])
-    row = full_row(known, with_secrets=request.identity.has_scope("services:write"))
+    row = full_row(known, with_secrets=request.identity.may_change(known.service))
     return live_object_response(row, known.index, state.index)
 
 

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from starlette.responses import PlainTextResponse, Response
 
 from node.api import schemas
-from node.api.cluster_status import compute_with_status, cors_headers, local_row, thread_context
+from node.api.cluster_status import compute_with_status, cors_headers, local_row, readable_row, thread_context
 from node.api.context import ApiContext
 from node.api.http_types import Compute, Reply, Request, json_response
 from node.api.metrics import CONTENT_TYPE, expose
@@ -30,7 +30,7 @@ def get_metrics(context: ApiContext, _request: Request) -> Compute:
 async def get_status(context: ApiContext, request: Request) -> Reply:
     """Show nodes, services and problems."""
     if request.query.get("scope") == "local":
-        return json_response(local_row(context), context.state().index)
+        return json_response(readable_row(context.state(), local_row(context)), context.state().index)
     return await compute_with_status(
         context, lambda context, status: json_response(status, context.state().index)
     )

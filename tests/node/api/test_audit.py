@@ -105,7 +105,7 @@ def test_preview_of_an_impossible_undo(api: Api) -> None:
 
 def test_undo_needs_the_scopes_of_its_changes(api: Api) -> None:
     api.put("/v1/tokens/admin", json=body("admin", secret=ADMIN))
-    api.put("/v1/tokens/ci", json=body("records:write zone=other.test"), headers=bearer(ADMIN))
+    api.put("/v1/tokens/ci", json=body("read", "records:write zone=other.test"), headers=bearer(ADMIN))
     index = api.put(RECORD, json={"rdatas": ["192.0.2.1"]}, headers=bearer(ADMIN)).json()["index"]
     path = f"/v1/audit/{index}/undo"
     assert 200 == api.get(path, headers=bearer(SECRET)).status_code

@@ -57,7 +57,7 @@ def test_token(cluster: FakeCluster) -> None:
         (("write",), 200, 200),
         (("admin",), 200, 200),
         (("cluster:admin",), 200, 200),
-        (("records:write zone=example.net",), 403, 403),
+        (("records:write zone=example.net",), 404, 403),
         (("records:write zone=example.org type=A",), 200, 403),
         (("acme",), 403, 403),
         (("records:write owner=me",), 403, 403),

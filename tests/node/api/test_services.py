@@ -7,6 +7,7 @@ import pytest
 from node.api.authorization import required_scopes
 from node.state.command import BatchCommand, ChangeZone
 from node.state.command_types import DeleteRRset
+from node.state.state import State
 from node.state.token_scopes import Need
 from node.zone.name import from_text
 from node.zone.rrset import A
@@ -342,5 +343,5 @@ def test_replace_records_needs_scope() -> None:
         (ChangeZone(from_text("example.org"), (DeleteRRset(from_text("a.example.org"), A),)),)
     )
     assert [Need("records:write", from_text("example.org"), from_text("a.example.org"), A)] == list(
-        required_scopes(command)
+        required_scopes(command, State())
     )

@@ -43,25 +43,13 @@ def test_lifecycle(kept: Api) -> None:
     assert [("admin", ""), ("ci", "admin")] == [
         (each["name"], each["created_by"]) for each in listed.json()["items"]
     ]
-    events = kept.get("/v1/events", headers=bearer(SECRET))
+    events = kept.get("/v1/events", headers=bearer(ADMIN))
     told = events.json()["items"][-1]
     assert ("token.created", "ci", "admin") == (told["kind"], told["subject"], told["actor"])
     assert digest_of(SECRET) not in listed.text + events.text
     assert 200 == kept.call("DELETE", "/v1/tokens/ci", headers=bearer(ADMIN)).status_code
     assert 401 == kept.get("/v1/events", headers=bearer(SECRET)).status_code
     assert 404 == kept.call("DELETE", "/v1/tokens/ci", headers=bearer(ADMIN)).status_code
-
-
-def test_scopes_with_conditions(kept: Api) -> None:
-    """A token of another zone reads this one, as SECURITY.md says; a scope that promises less is refused."""
-    kept.put("/v1/tokens/ci", json=body("records:write zone=other.test"), headers=bearer(ADMIN))
-    path = "/v1/zones/example.org"
-    assert 200 == kept.get(f"{path}/rrsets", headers=bearer(SECRET)).status_code
-    record = {"rdatas": ["192.0.2.1"]}
-    refused = kept.put(f"{path}/rrsets/x.example.org/A", json=record, headers=bearer(SECRET))
-    assert 403 == refused.status_code
-    promised = kept.put("/v1/tokens/narrow", json=body("read zone=example.org"), headers=bearer(ADMIN))
-    assert (422, True) == (promised.status_code, "nothing can follow" in promised.text)
 
 
 def test_expiry(kept: Api) -> None:
@@ -128,7 +116,7 @@ def test_loopback_after_last_token(kept: Api) -> None:
     ("name", "given", "said"),
     [
         ("ci", body("records:wirte"), "is no scope"),
-        ("ci", body("read zone=example.org"), "nothing can follow"),
+        ("ci", body("admin zone=example.org"), "nothing can follow"),
         ("ci", body("records:write zone=example.org zone=example.net"), "one thing twice"),
         ("ci", body("records:write type=NONSENSE"), "NONSENSE"),
         ("ci", body("records:write name=a..b"), "a..b"),
@@ -178,7 +166,7 @@ NARROW = "records:write zone=example.org name=**.lab.example.org type=A,TXT"
         ("records:write zone=example.net", "DELETE", "/v1/zones/example.org", None, 403),
         ("acme", "PUT", RECORD.format("_acme-challenge.www.example.org", "TXT"), {"rdatas": ['"t"']}, 200),
         ("acme", "PUT", RECORD.format("_acme-challenge.www.example.org", "A"), {"rdatas": ["192.0.2.1"]}, 403),
-        ("acme zone=example.net", "PUT", RECORD.format("_acme-challenge.example.org", "TXT"), {"rdatas": ['"t"']}, 403),
+        ("acme zone=example.net", "PUT", RECORD.format("_acme-challenge.example.org", "TXT"), {"rdatas": ['"t"']}, 404),
         ("acme", "PUT", "/v2/keys/helix/org/example/www/TXT?value=x", None, 403),
         ("acme", "PATCH", "/api/v1/servers/localhost/zones/example.org.", {
             "rrsets": [{"name": "www.example.org.", "type": "TXT", "changetype": "REPLACE", "ttl": 5,

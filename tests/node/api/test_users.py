@@ -102,7 +102,7 @@ def test_changes_of_own_account_are_limited(users: Api) -> None:
         users.context.login_attempts.add("user alice", time.monotonic())
     create, revoke = ({"action": f"{each}-token", "name": "ci", "user": "x"} for each in ("create", "revoke"))
     statuses = [
-        send(users, secret, **each, scopes="read").status_code
+        send(users, secret, **each, scopes="read zone=example.org").status_code
         for each in (create, revoke) * (ATTEMPTS_MAX // 2)
     ]
     assert [200, 303] * (ATTEMPTS_MAX // 2) == statuses
@@ -124,7 +124,9 @@ def test_own_tokens(users: Api) -> None:
     identity = find_identity(users.context, token[0])
     assert identity is not None
     with pytest.raises(Problem, match="only alice can"):
-        require_allowed(identity, AddUserToken("alice", ApiToken("more", bytes(32), ("read",))), ())
+        require_allowed(
+            identity, AddUserToken("alice", ApiToken("more", bytes(32), ("read",))), users.cluster.state
+        )
     assert "alice/ci" in users.get("/v1/tokens", headers=bearer(ADMIN)).text
     assert 200 == users.call("DELETE", "/v1/tokens/alice%2Fci", headers=bearer(ADMIN)).status_code
     assert 401 == users.get("/v1/status", headers=bearer(token[0])).status_code

@@ -1,0 +1,85 @@
+"""Keeps clients to the zones in their scopes.
+
+Two rules do this, and handlers need not know them:
+
+1. A scope with ``zone=`` counts only on the paths in ``ZONE_PATHS``.
+2. If a client may not read all zones, its handlers get a ``ZoneView`` in place of the State.
+
+Add a path only if its handlers take all that they show from the State, and change things only by commands.
+"""
+
+from dataclasses import replace
+from functools import lru_cache
+
+import msgspec
+from immutables import Map
+
+from node.api.context import ApiContext
+from node.api.http_types import Identity, Request
+from node.api.problem_details import Problem
+from node.api.routes import Route
+from node.state.state import State
+from node.state.token_scopes import without_zones, zones_of
+from node.state.zone_view import ZoneView, update_view
+
+VIEWS_MAX = 256
+_PATHS = {
+    "/": ". account tokens audit undo/{index} events query search records new-zone new-service",
+    "/zones": ". {zone} {zone}/edit {zone}/file",
+    "/services": ". {fqdn} {fqdn}/edit",
+    "/v1": "status batch plan apply explain search dnssec overrides probe-history zone-files",
+    "/v1/acme": "present cleanup",
+    "/v1/audit": ". {index}/undo",
+    "/v1/events": ". {index}",
+    "/v1/records": "plan apply",
+    "/v1/services": ". {fqdn} {fqdn}/endpoints {fqdn}/simulate {fqdn}/failover {fqdn}/maintenance",
+    "/v1/services/{fqdn}/endpoints/{address}": ". heartbeat drain force",
+    "/v1/zones": ". {zone} {zone}/file {zone}/check {zone}/rrsets {zone}/rrsets/{name}/{type}",
+    "/v1/zones/{zone}/dnssec": ". roll ds-seen",
+    "/v2": "keys/{key...} members members/leader machines stats/self",
+    "/api": ". v1/servers",
+    "/api/v1/servers/localhost": ". config statistics search-data zones",
+    "/api/v1/servers/localhost/zones/{id}": ". metadata notify rectify export cryptokeys cryptokeys/{key}",
+}
+ZONE_PATHS = frozenset(
+    base if each == "." else f"{base.rstrip('/')}/{each}"
+    for base, below in _PATHS.items()
+    for each in below.split()
+)
+
+
+def identity_on(route: Route, identity: Identity) -> Identity:
+    """Return the identity with the scopes that count on a route. Raises ``Problem`` if only the others permit it."""
+    if route.scope is None or route.pattern in ZONE_PATHS:
+        return identity
+    reduced = replace(identity, scopes=without_zones(identity.scopes))
+    if identity.has_scope(route.scope) and not reduced.has_scope(route.scope):
+        detail = f"{identity.name} has the scope {route.scope} only for some zones, and this is about all"
+        raise Problem("forbidden", detail, f"ask an administrator for the scope {route.scope} without zone=")
+    return reduced
+
+
+class ZoneViews:
+    """Gives each request the context that its client may see."""
+
+    def __init__(self, context: ApiContext) -> None:
+        self._context = context
+        self._latest = lru_cache(VIEWS_MAX)(lambda zones: [ZoneView(readable=zones)])
+        """The last view of some zones. Threads may overwrite each other's: any one is a correct start for the next."""
+
+    def context_of(self, request: Request) -> ApiContext:
+        """Return the context for the handler of an authenticated request."""
+        scope, user = request.route.scope, request.identity.user
+        zones = zones_of(request.identity.scopes, "heartbeat" if scope == "heartbeat" else "read")
+        if scope is None or zones is None:
+            return self._context
+        latest = self._latest(zones)
+
+        def state() -> State:
+            view = latest[0] = update_view(latest[0], self._context.state())
+            own = view.whole.users.get(user)
+            return view if own is None else msgspec.structs.replace(view, users=Map({user: own}))
+
+        return replace(
+            self._context, state=state, pushes=tuple, receivers=tuple, tsig_keys=tuple, unreadable=dict
+        )

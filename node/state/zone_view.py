@@ -1,0 +1,94 @@
+"""The State as a client sees it that may read only some zones.
+
+A view begins empty and gets what belongs to these zones. So a new field of the State stays hidden until it is added here.
+"""
+
+from collections.abc import Callable
+from typing import TypeVar
+
+from immutables import Map
+
+from node.state.state import AuditEntry, AuditLog, Event, State
+from node.zone.name import Name, to_text
+
+T = TypeVar("T")
+Logged = TypeVar("Logged", Event, AuditEntry)
+
+
+class ZoneView(State, frozen=True):
+    """Some zones with their services, leases, events and audit entries. The last two are numbered without gaps."""
+
+    source: State = State()
+    readable: frozenset[Name] = frozenset()
+
+    @property
+    def whole(self) -> State:
+        """The State that this is a view of."""
+        return self.source
+
+
+def update_view(view: ZoneView, state: State) -> ZoneView:
+    """Return the view of another State. Of events and audit entries it reads only those that are new."""
+    if view.source is state:
+        return view
+    if state.index < view.index or state.restored != view.source.restored:
+        view = ZoneView(readable=view.readable)
+    old, zones, services, leases = view.source, view.readable, view.services, view.leases
+    texts = {to_text(zone) for zone in zones}
+    if state.services is not old.services:
+        services = Map({fqdn: each for fqdn, each in state.services.items() if each.service.zone in zones})
+    if state.leases is not old.leases:
+        leases = Map({key: each for key, each in state.leases.items() if key.zone in zones})
+    events, events_next = _follow(
+        (view.events, view.events_next),
+        state.events,
+        range(state.events_next - len(state.events), state.events_next),
+        old.events_next,
+        lambda event: event.zone in texts,
+    )
+    entries, entries_next = _follow(
+        (view.audit.entries, view.audit.next),
+        state.audit.entries,
+        range(max(state.audit.oldest, state.audit.first_own), state.audit.next),
+        old.audit.next,
+        lambda entry: bool(entry.zones) and texts.issuperset(entry.zones),
+    )
+    return ZoneView(
+        source=state,
+        readable=zones,
+        index=state.index,
+        format=state.format,
+        seeded=state.seeded,
+        members=state.members,
+        learners=state.learners,
+        zones=_select(state.zones, zones),
+        signing=_select(state.signing, zones),
+        serial_policies=_select(state.serial_policies, zones),
+        services=services,
+        leases=leases,
+        events=events,
+        events_next=events_next,
+        audit=AuditLog(entries, entries_next),
+    )
+
+
+def _select(by_zone: "Map[Name, T]", zones: frozenset[Name]) -> "Map[Name, T]":
+    return Map({zone: by_zone[zone] for zone in zones if zone in by_zone})
+
+
+def _follow(
+    shown: "tuple[Map[int, Logged], int]",
+    source: "Map[int, Logged]",
+    kept: range,
+    first_new: int,
+    is_readable: Callable[[Logged], bool],
+) -> "tuple[Map[int, Logged], int]":
+    """Update the shown items and their next number: add new ones of the source, drop those before ``kept``."""
+    items, end = shown[0].mutate(), shown[1]
+    while kept and len(items) and items[end - len(items)].index < source[kept.start].index:
+        del items[end - len(items)]
+    for number in range(max(first_new, kept.start), kept.stop):
+        if is_readable(source[number]):
+            items[end] = source[number]
+            end += 1
+    return items.finish(), end

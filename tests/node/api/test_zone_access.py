@@ -1,0 +1,214 @@
+"""A client with scopes for some zones learns nothing of the others, on any route."""
+
+import asyncio
+import re
+from itertools import product
+from typing import Any
+
+import httpx
+import msgspec
+import pytest
+
+from node.api.app import stream_events
+from node.api.context import TsigKey
+from node.api.dispatch import Dispatcher
+from node.api.http_types import EventStream, Request
+from node.api.routes import ROUTES, Route, find_route
+from node.api.zone_access import ZONE_PATHS
+from node.state import draft
+from node.state.command import BatchCommand, ChangeZone, DeleteService, DeleteZone, PutService, PutZone
+from node.state.command_types import ApiToken, PutRRset, PutTarget, PutToken, PutUser, SignZone, Target
+from node.state.notification_progress import ReceiverStatus
+from node.state.state import Accepted, newest_events
+from node.state.token_scopes import covers
+from node.state.zone_view import ZoneView, update_view
+from node.zone.name import Name, from_text
+from node.zone.rrset import A, make_rrset
+from tests.node.api.conftest import KEYRING, NOW_MS, SETTINGS, ZONE, Api, FakeCluster, service
+from tests.node.api.test_dashboard import fields
+from tests.node.api.test_tokens import bearer, digest_of
+
+OTHER = from_text("rival.test")
+TOKEN = "qdns_customer_1"
+OWN = bearer(TOKEN)
+MARKS = re.compile(r"covert|203\.0\.113\.")
+"""Everything that the client must not see has one of these, and no request has."""
+CHECK = {"check": "tcp://{}:80", "endpoints": ["192.0.2.10"]}
+
+
+def grant(cluster: FakeCluster, *scopes: str) -> None:
+    cluster.do(PutToken(ApiToken("customer", bytes.fromhex(digest_of(TOKEN)), scopes)))
+
+
+def record(zone: Name, label: str, address: bytes = bytes((203, 0, 113, 1))) -> ChangeZone:
+    return ChangeZone(zone, (PutRRset(make_rrset(from_text(label, zone), A, 60, [address])),))
+
+
+def foreign_service(label: str, zone: Name = OTHER) -> PutService:
+    made = service("192.0.2.10", "203.0.113.2", fqdn=from_text(label, zone))
+    return PutService(msgspec.structs.replace(made, zone=zone))
+
+
+@pytest.fixture(name="api")
+def _api(cluster: FakeCluster) -> Api:
+    """Indexes 2 to 5 are about others; 3 and 4 also about the client's zone."""
+    unknown = from_text("covert.test")
+    others = (PutZone(OTHER, SETTINGS), PutZone(unknown, SETTINGS), *map(foreign_service, ("www", "covert")))
+    for command in (
+        BatchCommand(others),
+        BatchCommand((record(OTHER, "covert-a"), record(ZONE, "a", bytes(4)))),
+        BatchCommand((DeleteService(from_text("covert", OTHER)), record(ZONE, "b", bytes(4)))),
+        SignZone(unknown, KEYRING.new_key(unknown), NOW_MS // 1000),
+        PutTarget(Target("covert", "rfc2136", "203.0.113.3:53", (ZONE, unknown))),
+        PutUser("covert", ("read",)),
+    ):
+        assert isinstance(cluster.do(command), Accepted)
+    grant(cluster, "write zone=example.org")
+    return Api(
+        cluster,
+        queried_names=lambda: {"covert.test": 1},
+        receivers=lambda: [ReceiverStatus("covert", "webhook", "covert.test", None)],
+        tsig_keys=lambda: [TsigKey("covert", "hmac-sha256", (), transfer=True)],
+        unreadable=lambda: {("tsig", "covert-key"): "no secret"},
+    )
+
+
+def urls(route: Route, zone: str) -> list[str]:
+    """Return requests of a route for a zone, and for everything."""
+    values = {
+        "zone": [zone], "id": [f"{zone}."], "fqdn": [f"www.{zone}"], "name": [f"www.{zone}"], "type": ["A"],
+        "address": ["192.0.2.10"], "index": ["2", "3", "4"], "key...": ["", "helix"],
+    }  # fmt: skip
+    parts = (values.get(each[1:-1], ["1"]) if "{" in each else [each] for each in route.pattern.split("/"))
+    queries = [
+        "q=192.0.2.10", "q=*ver*", "q=ver", f"name=www.{zone}", "name=192.0.2.10", "name=192.0.2.10&at=3", "at=3",
+        "at=4", "done=3", "recursive=true", "scope=local", f"service=www.{zone}", "after=0",
+    ]  # fmt: skip
+    if route.pattern.startswith("/v1/"):
+        queries = [each for each in queries if any(each.startswith(f"{one.name}=") for one in route.parameters)]
+    elif route.method != "GET" or "{" in route.pattern.replace("{key...}", ""):
+        queries = []
+    return [f"{'/'.join(path)}?{query}" for path in product(*parts) for query in ("", *queries)]
+
+
+def leaking(api: Api, routes: list[Route], *zones: str) -> set[str]:
+    """Return the routes whose responses show something of others."""
+    form = fields(api.get("/new-zone", headers=OWN), name="a", type="A", new_ttl="9", action="delete")
+
+    async def walk(client: httpx.AsyncClient) -> set[str]:
+        found = set()
+        for route in routes:
+            body: Any = {"type": "A", "new_ttl": 9} if "/records/" in route.pattern else {}
+            options = {"data": form} if route.is_form else {"json": body}
+            for url in dict.fromkeys(each for zone in zones for each in urls(route, zone)):
+                response = await client.request(route.method, url, headers=OWN, **options)
+                assert response.status_code not in (401, 500), url
+                if MARKS.search(response.text):
+                    found.add(route.pattern)
+        return found
+
+    found: set[str] = api.run(walk)
+    return found
+
+
+def test_no_route_shows_or_changes_other_zones(api: Api) -> None:
+    before = api.cluster.state
+    routes = sorted((each for each in ROUTES if each.scope is not None), key=lambda each: each.method != "GET")
+    assert set() == leaking(api, routes, "rival.test", "example.org")
+    assert before.zones[OTHER] is api.cluster.state.zones[OTHER]
+    assert before.services[from_text("www", OTHER)] is api.cluster.state.services[from_text("www", OTHER)]
+
+
+def test_the_walk_finds_what_a_reader_of_all_zones_sees(api: Api) -> None:
+    grant(api.cluster, "read", "acme")
+    paths = {"/v1/search", "/v1/explain", "/v1/audit", "/v1/events/{index}", "/metrics", "/v2/keys/{key...}"}
+    paths |= {"/api/v1/servers/localhost/search-data", "/zones/{zone}", "/v1/records/plan", "/v1/status"}
+    routes = [each for each in ROUTES if each.pattern in paths and each.scope == "read"]
+    assert paths == leaking(api, routes, "rival.test")
+
+
+def test_routes_are_closed_unless_they_are_listed(api: Api) -> None:
+    assert {each.pattern for each in ROUTES} >= ZONE_PATHS
+    for route in ROUTES:
+        if route.scope is not None and route.pattern not in ZONE_PATHS:
+            assert api.call(route.method, urls(route, "example.org")[0], headers=OWN).status_code in (401, 403)
+
+
+def test_own_zone_with_history_and_undo(api: Api) -> None:
+    written = api.put("/v1/services/new.example.org", json=CHECK, headers=OWN).json()["index"]
+    assert [written] == [each["index"] for each in api.get("/v1/audit", headers=OWN).json()["items"]]
+    assert 200 == api.call("POST", f"/v1/audit/{written}/undo", json={}, headers=OWN).status_code
+    assert "a.example.org" in api.get("/v1/events/3", headers=OWN).text
+    assert "192.0.2.10" in api.get(f"/v1/explain?name=new.example.org&at={written}", headers=OWN).text
+    for path in ("/", "/services/www.example.org", "/events", "/search?q=www", "/v1/status"):
+        page = api.get(path, headers=OWN, follow_redirects=True)
+        assert (200, True) == (page.status_code, "example.org" in page.text)
+        for link in set(re.findall(r'<a href="(/[^"]*)"', page.text)):
+            assert 200 == api.get(link, headers=OWN, follow_redirects=True).status_code, link
+
+
+def test_a_template_must_be_readable(api: Api) -> None:
+    for more, status in (((), 404), (("read zone=rival.test",), 200)):
+        grant(api.cluster, "write zone=new.test", *more)
+        assert status == api.put("/v1/zones/new.test", json={"template": "rival.test"}, headers=OWN).status_code
+
+
+@pytest.mark.parametrize("more", [(), ("read",)])
+def test_services_of_other_zones_stay(api: Api, more: tuple[str, ...]) -> None:
+    check = {"kind": "http", "port": 80, "headers": {"X": "password"}}
+    grant(api.cluster, "write")
+    assert 200 == api.put("/v1/services/www.rival.test", json=CHECK | {"check": check}, headers=OWN).status_code
+    grant(api.cluster, "write zone=example.org", *more)
+    before = api.cluster.state.services
+    for name, zone in product(("www.rival.test", "new.rival.test", "a.b"), (None, "example.org", "rival.test")):
+        api.put(f"/v1/services/{name}", json=CHECK | {"zone": zone}, headers=OWN)
+    for action in ("maintenance", "endpoints/192.0.2.10/drain", "endpoints/192.0.2.9"):
+        assert api.put(f"/v1/services/www.rival.test/{action}", json={}, headers=OWN).status_code in (403, 404)
+    assert before is api.cluster.state.services
+    assert "password" not in api.get("/v1/services", headers=OWN).text
+    assert 403 == api.call("POST", "/v1/notify/ops/test", headers=OWN).status_code
+
+
+def test_users_cannot_make_tokens_that_read_more() -> None:
+    own = ("records:write zone=example.org name=a.example.org",)
+    assert [True, False, False] == [
+        covers(own, f"read{each}") for each in (" zone=example.org", " zone=org", "")
+    ]
+
+
+def test_watches_skip_other_zones(api: Api) -> None:
+    watched = api.get("/v2/keys/helix?wait=true&recursive=true&waitIndex=2", headers=OWN)
+    assert "/helix/org/example/a/A" == watched.json()["node"]["key"]
+
+
+@pytest.mark.parametrize("scope", ["read", "read zone=example.org"])
+def test_streams_end_when_the_zones_change(api: Api, scope: str) -> None:
+    grant(api.cluster, scope)
+
+    async def follow() -> bytes:
+        dispatcher, seen = Dispatcher(api.context), b""
+        headers = {"accept": "text/event-stream", "last-event-id": "0", "x-api-key": TOKEN}
+        request = Request("GET", "/v1/events", *find_route("GET", "/v1/events"), headers=headers)
+        stream = await dispatcher.respond(request, lambda _limit: asyncio.Future())
+        assert isinstance(stream, EventStream)
+        async for piece in stream_events(dispatcher.watchers, stream):
+            seen += piece
+            if b"example.org" in piece:
+                grant(api.cluster, "read zone=new.test")
+        dispatcher.close()
+        return seen
+
+    assert (scope == "read") == (b"rival.test" in asyncio.run(follow()))
+
+
+def test_views_follow_the_events(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    """They forget with the State, and a deleted zone's events do not pass to its parent."""
+    monkeypatch.setattr(draft, "EVENTS_MAX", 30)
+    child, view = from_text("child", ZONE), ZoneView(readable=frozenset({ZONE}))
+    cluster.do(BatchCommand((PutZone(child, SETTINGS), foreign_service("covert", child))))
+    cluster.do(BatchCommand((DeleteService(from_text("covert", child)), DeleteZone(child))))
+    for number in range(40):
+        view = update_view(view, cluster.state)
+        assert not MARKS.search(str([each.subject for each in newest_events(view)]))
+        cluster.do(record(ZONE, f"a{number}"))
+    assert list(newest_events(cluster.state)) == list(newest_events(update_view(view, cluster.state)))

@@ -139,11 +139,11 @@ class LoginAttempts:
     def __init__(self) -> None:
         self._attempts: OrderedDict[str, tuple[float, int]] = OrderedDict()
 
-    def wait_s(self, address: str, now_s: float) -> int:
+    def wait_s(self, address: str, now_s: float, limit: int = ATTEMPTS_MAX) -> int:
         """Return for how many seconds the address must wait; 0 if it may try now."""
         since_s, count = self._attempts.get(address, (now_s, 0))
         left_s = since_s + WINDOW_S - now_s
-        return max(1, int(left_s)) if count >= ATTEMPTS_MAX and left_s > 0 else 0
+        return max(1, int(left_s)) if count >= limit and left_s > 0 else 0
 
     def add(self, address: str, now_s: float) -> None:
         """Count one."""

@@ -57,7 +57,7 @@ def post_account(context: ApiContext, request: Request) -> Reply:
     sent, user = request.form, request.identity.user
     is_log_out = sent.get("action") == "log-out" and sent.get("user", user) == user
     if is_log_out or sent.get("action") in ("create-token", "revoke-token"):
-        count_attempt(context, user, is_authenticated=True)
+        count_attempt(context, f"to change the account of {user}")
     match sent.get("action"):
         case "password":
             return Compute(partial(_change_password, context, request), kind="passwords")

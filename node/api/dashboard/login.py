@@ -19,7 +19,7 @@ from node.api.authentication import (
     token_name,
     too_many_logins,
 )
-from node.api.context import ApiContext
+from node.api.context import ATTEMPTS_MAX, ApiContext
 from node.api.dashboard.layout import render_problem_page, static_file
 from node.api.http_types import Compute, Identity, Proposal, Reply, Request
 from node.api.problem_details import Problem
@@ -84,27 +84,34 @@ def find_user_by_password(context: ApiContext, request: Request, name: str, pass
     """Return the user if the password is right. Raises ``Problem`` after too many attempts.
 
     Takes as long for an unknown user. Call it in the thread for passwords.
+
+    While many addresses guess the password of a user, each has one try a minute. So none can lock another one out.
     """
-    wait_s = context.login_attempts.wait_s(request.network, time.monotonic())
+    attempts, now_s = context.login_attempts, time.monotonic()
+    anywhere, here = f"wrong {name[:100]}", f"{request.network} {name[:100]}"
+    tries = 1 if attempts.wait_s(anywhere, now_s) else ATTEMPTS_MAX
+    wait_s = attempts.wait_s(request.network, now_s) or attempts.wait_s(here, now_s, tries)
     if wait_s:
         raise too_many_logins(f"from {request.network}", wait_s)
-    count_attempt(context, name, is_authenticated=request.identity.user == name)
     user = context.state().users.get(name)
-    return user if is_password(password, user.password if user is not None else "") else None
+    if is_password(password, user.password if user is not None else ""):
+        count_attempt(context, f"to log in as {name}")
+        return user
+    attempts.add(anywhere, now_s)
+    attempts.add(here, now_s)
+    return None
 
 
-def count_attempt(context: ApiContext, user: str, *, is_authenticated: bool) -> None:
-    """Count a log-in or a change of the own account. Raises ``Problem`` after too many.
+def count_attempt(context: ApiContext, what: str, limit: int = ATTEMPTS_MAX) -> None:
+    """Count an attempt, such as ``to log in as alice``. Raises ``Problem`` after ``limit`` in a minute.
 
-    Otherwise somebody who may only read could push everything out of the event list and the audit log. Strangers who
-    guess the password do not keep an authenticated user from the account.
+    Otherwise somebody who may only read could push everything out of the event list and the audit log.
     """
-    kind = "account" if is_authenticated else "user"
-    attempts, key, now_s = context.login_attempts, f"{kind} {user[:100]}", time.monotonic()
-    wait_s = attempts.wait_s(key, now_s)
+    attempts, now_s = context.login_attempts, time.monotonic()
+    wait_s = attempts.wait_s(what, now_s, limit)
     if wait_s:
-        raise too_many_logins(f"as {user[:100]}", wait_s)
-    attempts.add(key, now_s)
+        raise too_many_logins(what, wait_s)
+    attempts.add(what, now_s)
 
 
 def _enter(request: Request, secret: str) -> Response:

@@ -28,6 +28,8 @@ PATH = "/login/oidc"
 COOKIE = "qdns_oidc"
 TIMEOUT_S = 5.0
 CLOCK_SKEW_S = 60
+REQUESTS_MAX = 60
+"""From one address in a minute. A log-in takes two, and a whole office may share the address."""
 _COOKIE_FLAGS = f"Path={PATH}; HttpOnly; SameSite=Lax"
 """Lax: the browser comes back from the provider's site."""
 _ALGORITHMS = [
@@ -50,7 +52,7 @@ logger = structlog.get_logger()
 @Route("GET", PATH, None, render_problem=render_problem_page, documented=False)
 def begin_login(context: ApiContext, request: Request) -> Compute:
     """Redirect to the provider."""
-    return Compute(partial(_begin, _require_settings(context), request), kind="oidc")
+    return Compute(partial(_begin, _admit(context, request), request), kind="oidc")
 
 
 def _begin(settings: OidcSettings, request: Request) -> Response:
@@ -66,7 +68,7 @@ def _begin(settings: OidcSettings, request: Request) -> Response:
 @Route("GET", f"{PATH}/callback", None, render_problem=render_problem_page, documented=False)
 def finish_login(context: ApiContext, request: Request) -> Compute:
     """Start a session for the user whom the provider names."""
-    return Compute(partial(_finish, context, _require_settings(context), request), kind="oidc")
+    return Compute(partial(_finish, context, _admit(context, request), request), kind="oidc")
 
 
 def _finish(context: ApiContext, settings: OidcSettings, request: Request) -> Proposal:
@@ -80,7 +82,7 @@ def _finish(context: ApiContext, settings: OidcSettings, request: Request) -> Pr
     name, scopes = read_user(settings, claims)
     if any(name == each.name for each in context.tokens):
         raise Problem("conflict", f"{name} is a token of this node's configuration")
-    count_attempt(context, name, is_authenticated=True)
+    count_attempt(context, f"to log in as {name[:100]}")
     subject, guarded = f"{settings.issuer} {claims['sub']}", has_no_other_way(context, request)
     account = PutUser(name, scopes, subject=subject, keeps_administrator=guarded)
     user = context.state().users.get(name) or UserState(name, scopes)
@@ -122,10 +124,12 @@ def read_user(settings: OidcSettings, claims: dict[str, Any]) -> tuple[str, tupl
     return name, tuple(scopes)
 
 
-def _require_settings(context: ApiContext) -> OidcSettings:
+def _admit(context: ApiContext, request: Request) -> OidcSettings:
+    """Count a request that makes this node call the provider, and return the settings. Raises ``Problem``."""
     settings = context.oidc()
     if settings is None:
         raise Problem("not_found", "this node has no [api.oidc] in its configuration")
+    count_attempt(context, f"of single sign-on from {request.network}", REQUESTS_MAX)
     return settings
 
 

@@ -13,7 +13,7 @@ import pytest
 from joserfc import jwk, jwt
 
 from node.api.context import OidcSettings
-from node.api.dashboard.oidc import read_user
+from node.api.dashboard.oidc import REQUESTS_MAX, read_user
 from node.api.problem_details import Problem
 from node.state.command_types import ApiToken, PutToken, PutUser
 from tests.node.api.conftest import Api, FakeCluster
@@ -169,3 +169,11 @@ def test_no_role(claims: Mapping[str, Any]) -> None:
     settings = OidcSettings("https://id", "qdns", "", "openid", "sub", ROLES)
     with pytest.raises(Problem, match="no role"):
         read_user(settings, {"sub": "1", **claims})
+
+
+def test_requests_are_limited_by_address(api: Api) -> None:
+    statuses = [api.get("/login/oidc/callback").status_code for _ in range(REQUESTS_MAX + 1)]
+    assert [403] * REQUESTS_MAX + [429] == statuses
+    assert 429 == api.get("/login/oidc").status_code
+    api.client_address = "192.0.2.1"
+    assert 303 == api.get("/login/oidc").status_code

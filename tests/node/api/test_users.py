@@ -81,25 +81,22 @@ def test_log_out_revokes_session(users: Api) -> None:
     assert 401 == users.get("/v1/status", headers=bearer(second)).status_code
 
 
-def test_failed_log_ins_are_limited_by_user(users: Api) -> None:
-    """Other addresses do not help; another user can still log in."""
-
-    async def guess(client: httpx.AsyncClient) -> list[int]:
-        statuses = []
-        for user in (*["bob"] * (ATTEMPTS_MAX + 1), "alice"):
-            users.context.login_attempts._attempts.pop("127.0.0.1", None)
-            sent = await client.post("/login", data={"user": user, "password": PASSWORD})
-            statuses.append(sent.status_code)
-        return statuses
-
-    assert [401] * ATTEMPTS_MAX + [429, 303] == users.run(guess)
+def test_wrong_passwords_lock_out_only_their_address(users: Api) -> None:
+    """Further addresses get one guess each."""
+    for address, passwords, statuses in (
+        ("192.0.2.1", ["wrong"] * ATTEMPTS_MAX + [PASSWORD], [401] * ATTEMPTS_MAX + [429]),
+        ("192.0.2.2", ["wrong", PASSWORD], [401, 429]),
+        ("192.0.2.3", [PASSWORD, PASSWORD], [303, 303]),
+    ):
+        users.client_address = address
+        assert statuses == [log_in(users, password=each).status_code for each in passwords]
 
 
 def test_changes_of_own_account_are_limited(users: Api) -> None:
     """Whatever else the form has; strangers who guess the password do not use up the limit."""
     secret = session_of(users)
     for _ in range(ATTEMPTS_MAX):
-        users.context.login_attempts.add("user alice", time.monotonic())
+        users.context.login_attempts.add("wrong alice", time.monotonic())
     create, revoke = ({"action": f"{each}-token", "name": "ci", "user": "x"} for each in ("create", "revoke"))
     statuses = [
         send(users, secret, **each, scopes="read zone=example.org").status_code

@@ -56,6 +56,7 @@ from node.health.service import ENDPOINTS_MAX, FALLBACKS_MAX, TAGS_MAX, canonica
 from node.health.verdict import Rule, read_rule
 from node.logs import LogFormat, LogLevel
 from node.notify.notification import NAMES, Severity, matches
+from node.state.target_types import TARGET_TYPES, TargetType
 from node.validation import Faults, Listed, Model, Parse, Require, read
 from node.zone.rrset import type_from_text
 
@@ -441,17 +442,9 @@ class ChecksTable(Table):
     exec: dict[Word, ExecTable] = field(default_factory=dict)
 
 
-_API_KEYS = "token! url"
-_PUSH_KEYS = {
+_PUSH_KEYS = dict.fromkeys(TARGET_TYPES, "token! url") | {
     "rfc2136": "server! tsig fence",
     "powerdns": "url! token!",
-    "desec": _API_KEYS,
-    "gandi": _API_KEYS,
-    "hetzner": _API_KEYS,
-    "digitalocean": _API_KEYS,
-    "cloudflare": _API_KEYS,
-    "dynu": _API_KEYS,
-    "route53": _API_KEYS,
 }
 
 
@@ -459,9 +452,7 @@ class PushTable(Table, kw_only=True):
     """[[push]]: a name server or DNS API that receives our records."""
 
     name: Word | None = None
-    type: Literal[
-        "rfc2136", "powerdns", "desec", "gandi", "hetzner", "digitalocean", "cloudflare", "dynu", "route53"
-    ]
+    type: TargetType
     server: ServerAddress | None = None
     url: ApiUrl | None = None
     token: SecretText | None = None

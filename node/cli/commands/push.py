@@ -20,10 +20,7 @@ from node.cli.output import Column, Json, Printer, age_column, confirm, report, 
 from node.cli.session import Session
 from node.cli.status_view import PUSH_STATES
 from node.cli.times import ago
-
-PUSH_TYPES = (
-    "rfc2136", "powerdns", "desec", "gandi", "hetzner", "digitalocean", "cloudflare", "dynu", "route53",
-)  # fmt: skip
+from node.state.target_types import TARGET_TYPES
 
 COLUMNS = (
     Column("TARGET", "target"),
@@ -117,7 +114,7 @@ def _show(row: Json, out: Printer) -> None:
     ),
 )
 @click.argument("target")
-@click.argument("type_", metavar="TYPE", type=click.Choice(PUSH_TYPES))
+@click.argument("type_", metavar="TYPE", type=click.Choice(TARGET_TYPES))
 @click.option("--zone", "zones", multiple=True, required=True, metavar="ZONE", help="Zone to push; repeatable.")
 @click.option("--server", metavar="IP[:PORT]", help="Name server, for rfc2136.")
 @click.option("--tsig", metavar="KEY", help="TSIG key, for rfc2136.")

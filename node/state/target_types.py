@@ -1,0 +1,8 @@
+"""The types of push targets. The command line reads them, so this module imports nothing slow."""
+
+from typing import Literal, get_args
+
+TargetType = Literal[
+    "rfc2136", "powerdns", "desec", "gandi", "hetzner", "digitalocean", "cloudflare", "dynu", "route53"
+]
+TARGET_TYPES: tuple[str, ...] = get_args(TargetType)

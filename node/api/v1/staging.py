@@ -1,15 +1,25 @@
 """Large changes in parts, which take effect together with the last log entry."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from itertools import filterfalse
 
 import msgspec
 
-from node.state.command import BatchCommand, ChangeZone, CommitImport, PutZone, StageImport, Step, ZoneSettings
+from node.state.command import (
+    BatchCommand,
+    ChangeZone,
+    CommitImport,
+    DeleteService,
+    PutZone,
+    StageImport,
+    Step,
+    ZoneSettings,
+)
 from node.state.command_types import Change, DeleteRRset, PutRRset
 from node.state.record_changes import ENTRY_RRSETS_MAX
 from node.state.state import State
-from node.zone.name import Name, sort_key
-from node.zone.rrset import SOA
+from node.zone.name import Name, iter_ancestors, sort_key
+from node.zone.rrset import AAAA, CNAME, DNAME, NS, SOA, A
 from node.zone.zone import serial_of
 
 PART_CHANGES = 500
@@ -77,28 +87,53 @@ def split_steps(
 
     A small change needs no staging.
     """
-    zones = [
-        step
-        for step in steps
+    zones = {
+        number: step
+        for number, step in enumerate(steps)
         if isinstance(step, ChangeZone) or (isinstance(step, PutZone) and step.zone not in state.zones)
-    ]
-    if _fits_entry(state, zones):
+    }
+    if _fits_entry(state, list(zones.values())):
         return (), BatchCommand(steps)
+    taken = _taken_by({step.fqdn for step in steps if isinstance(step, DeleteService)})
     parts: list[StageImport] = []
-    commits: list[Step] = []
-    for number, step in enumerate(zones):
-        changes, zone_id = _changes(step), f"{id_}.{number}"
+    first: list[Step] = []
+    rest: list[Step] = []
+    for number, original in enumerate(steps):
+        step, zone_id = zones.get(number), f"{id_}.{number}"
+        if step is None:
+            rest.append(original)
+            continue
         present, signing = state.zones.get(step.zone), state.signing.get(step.zone)
         create = step.settings if isinstance(step, PutZone) else None
         serial = present.serial if present is not None else None
         is_hashed = signing is not None and signing.nsec3
-        staged = list(stage_changes(zone_id, step.zone, changes, serial, create, is_hashed=is_hashed))
+        changes, later = _changes(step), tuple(filter(taken, _changes(step)))
+        staged = list(
+            stage_changes(zone_id, step.zone, filterfalse(taken, changes), serial, create, is_hashed=is_hashed)
+        )
         parts += staged
-        commits.append(CommitImport(zone_id, step.zone, len(staged), _given_serial(step)))
+        # A copy was made of the zone as it is now, so it comes before all other steps.
+        (rest if present is None else first).append(
+            CommitImport(zone_id, step.zone, len(staged), _given_serial(step))
+        )
+        if later:
+            rest.append(ChangeZone(step.zone, later))
         if isinstance(step, PutZone) and step.serial_policy is not None:
-            commits.append(PutZone(step.zone, step.settings, serial_policy=step.serial_policy))
-    # The copies were made of the zones as they are now, so they come first.
-    return tuple(batch_parts(parts)), BatchCommand((*commits, *(step for step in steps if step not in zones)))
+            rest.append(PutZone(step.zone, step.settings, serial_policy=step.serial_policy))
+    return tuple(batch_parts(parts)), BatchCommand((*first, *rest))
+
+
+def _taken_by(services: set[Name]) -> Callable[[Change], bool]:
+    """Return a test for changes that must wait until these services are deleted: they replace or hide one."""
+    above = {name for fqdn in services for name in iter_ancestors(fqdn)}
+
+    def is_taken(change: Change) -> bool:
+        target = change if isinstance(change, DeleteRRset) else change.rrset
+        if target.type in (NS, DNAME):
+            return target.name in above
+        return target.type in (A, AAAA, CNAME) and target.name in services
+
+    return is_taken
 
 
 def _fits_entry(state: State, steps: list[ChangeZone | PutZone]) -> bool:

@@ -1,11 +1,15 @@
 """Large changes in parts."""
 
+import pytest
+
 from node.api.v1.staging import split_steps
 from node.state.command import PutZone
+from node.state.plan import DesiredState, make_plan
 from node.state.record_changes import ENTRY_RRSETS_MAX
 from node.state.state import Accepted
 from node.zone.name import from_text
-from node.zone.rrset import A, make_rrset
+from node.zone.rrset import CNAME, NS, A, make_rrset
+from tests.node.api.conftest import WWW, FakeCluster
 from tests.node.state.conftest import SETTINGS, ZONE, seeded
 
 
@@ -20,3 +24,20 @@ def test_serial_policies_are_set() -> None:
     for each in (*staging, command):
         assert isinstance(cluster.do(each).result, Accepted)
     assert dict(cluster.state.serial_policies) == {name: "date", ZONE: "date"}
+
+
+@pytest.mark.parametrize(("type_", "rdata"), [(A, bytes(4)), (CNAME, b"\1a\0"), (NS, b"\1a\0")])
+def test_records_replace_a_service(cluster: FakeCluster, type_: int, rdata: bytes) -> None:
+    """Nothing changes before the last entry."""
+    before, apex = cluster.state, cluster.state.services[WWW].service.zone
+    owners = (from_text(f"a{number}", apex) for number in range(ENTRY_RRSETS_MAX))
+    rrsets = (make_rrset(WWW, type_, 60, [rdata]), *(make_rrset(owner, A, 60, [bytes(4)]) for owner in owners))
+    plan = make_plan(before, DesiredState((PutZone(apex, SETTINGS, rrsets),)), prune=True)
+    staging, command = split_steps(before, plan.steps, "id")
+    assert staging
+    for each in (*staging, command):
+        assert before.zones is cluster.state.zones
+        result = cluster.do(each)
+        assert isinstance(result, Accepted), result
+    assert WWW not in cluster.state.services
+    assert rrsets == tuple(cluster.state.zones[apex].get(each.name, each.type) for each in rrsets)

@@ -152,7 +152,7 @@ def test_only_administrators_know_private_keys(cluster: FakeCluster) -> None:
 
 def test_a_token_for_one_zone_signs_that_zone(cluster: FakeCluster) -> None:
     other = with_token(cluster, "records:write zone=example.net")
-    assert 403 == other.put(PATH, json={}, headers=bearer()).status_code
+    assert 404 == other.put(PATH, json={}, headers=bearer()).status_code
     own = with_token(cluster, "records:write zone=example.org")
     assert 200 == own.put(PATH, json={}, headers=bearer()).status_code
 

@@ -164,7 +164,7 @@ def test_outdated_plan_and_scopes(cluster: FakeCluster, api: Api) -> None:
     apply(api, **MOVE, zone="customer1.test")
     assert 412 == post(api, "apply", **MOVE, plan=plan).status_code
     api.put("/v1/tokens/admin", json=body("admin", secret=ADMIN))
-    api.put("/v1/tokens/ci", json=body("records:write zone=customer2.test"), headers=bearer(ADMIN))
+    api.put("/v1/tokens/ci", json=body("read", "records:write zone=customer2.test"), headers=bearer(ADMIN))
     refused = post(api, "apply", bearer(SECRET), **MOVE)
     assert (403, True) == (refused.status_code, "zone=customer0.test" in refused.json()["detail"])
     assert 200 == post(api, "apply", bearer(SECRET), **MOVE, zone="customer2.test").status_code

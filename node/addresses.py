@@ -29,6 +29,20 @@ def parse_endpoint(text: str, default_port: int | None = None) -> tuple[str, int
     return str(ipaddress.ip_address(match[1])), port
 
 
+def parse_server(text: str) -> str:
+    """Read the address of a name server, by default on port 53, as ``ip:port``. Raises ``ValueError``."""
+    return join(*parse_endpoint(text, 53))
+
+
+def is_server(text: str) -> bool:
+    """Say whether a text is the ``ip:port`` of one server."""
+    try:
+        address = ipaddress.ip_address(parse_endpoint(text)[0])
+    except ValueError:
+        return False
+    return bool(int(address))
+
+
 def join(host: str, port: int) -> str:
     """Write address and port, an IPv6 address in brackets."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

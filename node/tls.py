@@ -30,6 +30,8 @@ class CertificateFiles:
 
     cert: Path
     key: Path
+    ca: Path | None = None
+    """CA certificates; if set, each client needs a certificate from one of them."""
 
 
 class Certificate:
@@ -59,6 +61,7 @@ class Certificate:
             self._marks = marks
             return False
         self.files, self._current, self._marks = wanted, fresh, marks
+        self.context.verify_mode = fresh.verify_mode  # a connection takes it before ``_choose``
         logger.info("certificate.loaded", cert=str(wanted.cert))
         return True
 
@@ -78,13 +81,21 @@ def _loaded(files: CertificateFiles, alpn: tuple[str, ...]) -> ssl.SSLContext:
     except OSError as error:  # ssl.SSLError is one
         reason = error.strerror or str(error)
         raise BadCertificate(f"{files.cert} and {files.key} do not match or are not valid: {reason}") from None
+    if files.ca is not None:
+        try:
+            context.load_verify_locations(files.ca)
+        except OSError as error:
+            raise BadCertificate(
+                f"cannot read CA certificates from {files.ca}: {error.strerror or error}"
+            ) from None
+        context.verify_mode = ssl.CERT_REQUIRED
     return context
 
 
 def _marks(files: CertificateFiles) -> Marks:
-    """Return time, inode and size of both files, zeros for a missing one."""
+    """Return time, inode and size of the files, zeros for a missing one."""
     found = []
-    for path in (files.cert, files.key):
+    for path in filter(None, (files.cert, files.key, files.ca)):
         try:
             status = path.stat()
             found.append((status.st_mtime_ns, status.st_ino, status.st_size))

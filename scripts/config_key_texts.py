@@ -44,7 +44,13 @@ TEXTS: dict[str, dict[str, str]] = {
         "forward": "resolvers for names outside the cluster's zones; default: such queries are refused",
         "forward_for": "networks whose queries are forwarded",
     },
-    "CertificateTable": {"cert": "certificate chain", "key": "reference to the certificate's key"},
+    "DnsTlsTable": {"cert": "certificate chain", "key": "reference to the certificate's key", "transfer_ca": "CA of other name servers; with it, TLS clients need a certificate and transfers need TLS"},
+    "CatalogTable": {
+        "name": "name of the catalog zone; see [secondaries](secondaries.md)",
+        "zones": "patterns of the members' names; `!` excludes, and the last match decides",
+        "group": "groups of members, by pattern",
+        "secondaries": "servers that get NOTIFY for the catalog and its members",
+    },
     "RateLimitTable": {
         "responses_per_second": "maximum responses per second for one network",
         "slip": "send every Nth limited response truncated, so that clients retry over TCP; `0`: drop all",

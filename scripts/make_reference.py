@@ -92,9 +92,9 @@ token = "file:/etc/quorumdns/api-token"
 """
 ORDER = (
     ("ClusterTable", "[cluster]"), ("ClusterTlsTable", "[cluster] tls"), ("NodeTable", "[[nodes]]"),
-    ("RaftTable", "[raft]"), ("DnsTable", "[dns]"), ("CertificateTable", "[dns] tls"),
+    ("RaftTable", "[raft]"), ("DnsTable", "[dns]"), ("DnsTlsTable", "[dns] tls"),
     ("RateLimitTable", "[dns] rate_limit"), ("EncryptionTable", "[encryption]"), ("ZoneTable", "[[zones]]"),
-    ("ZoneDnssecTable", "[[zones]] dnssec"), ("HealthTable", "[health]"),
+    ("ZoneDnssecTable", "[[zones]] dnssec"), ("CatalogTable", "[[catalogs]]"), ("HealthTable", "[health]"),
     ("FlapLimitTable", "Flap limit"), ("ServiceTable", "[[services]]"), ("EndpointTable", "Endpoints of a service"),
     ("CheckTable", "Health check of a service"), ("PartTable", "Parts of a health check"),
     ("TlsCheckTable", "TLS of a health check"), ("ChecksTable", "[checks]"), ("ExecTable", "[checks.exec.NAME]"),

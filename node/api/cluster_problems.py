@@ -88,6 +88,7 @@ def find_problems(context: ApiContext, state: State, replica: RaftStatus, status
         *of_zones,
         *(each for row in status["pushes"] for each in _push_problems(state, row, now_ms)),
         *_receiver_problems(context),
+        *_transfer_problems(nodes),
     ]
     return sorted(problems, key=_rank)
 
@@ -113,6 +114,12 @@ def _digest_problems(nodes: list[Row]) -> Iterator[Row]:
             sides = " and ".join(", ".join(names) for names in digests.values())
             text = f"the states of {sides} differ at index {index}; replace the node that differs: qdns node replace"
             yield _problem("digest_mismatch", "critical", text, "qdns status -o wide")
+
+
+def _transfer_problems(nodes: list[Row]) -> Iterator[Row]:
+    for row in nodes:
+        for text in row["secondary_warnings"]:
+            yield _problem("secondary_behind", "warning", f"the secondary {text}", "qdns zone secondaries")
 
 
 def _restore_problems(state: State) -> Iterator[Row]:

@@ -62,6 +62,7 @@ def local_row(context: ApiContext) -> Row:
         "certificate": _certificate_row(replica.certificate, context.now_ms()),
         "refusals": dict(replica.refusals),
         "unreadable": [f"{kind} {name}: {why}" for (kind, name), why in sorted(context.unreadable().items())],
+        "secondary_warnings": list(context.secondary_warnings()),
         "clock_ms": context.now_ms(),
     }
 
@@ -238,6 +239,7 @@ _EMPTY: Row = {
     "answers": {},
     "refusals": {},
     "unreadable": [],
+    "secondary_warnings": [],
     "clock_offset_s": None,
     "round_trip_ms": None,
 }

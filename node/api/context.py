@@ -18,6 +18,7 @@ from node.state.command import FORMAT, Command
 from node.state.command_types import SealedKind, SealedTable, Target
 from node.state.notification_progress import ReceiverStatus
 from node.state.push_targets import PushProgress
+from node.state.secondary_lag import SecondaryLag
 from node.state.service_explanation import Explanation
 from node.state.state import Accepted, Changed, Refused, State
 from node.zone.keys import NO_KEYRING, Keyring
@@ -155,6 +156,10 @@ class LoginAttempts:
             self._attempts.popitem(last=False)
 
 
+async def _no_secondaries(zones: Sequence[Name]) -> Mapping[Name, Sequence[SecondaryLag]]:
+    return dict.fromkeys(zones, ())
+
+
 _SET_BY_DISPATCHER: Any = None
 
 
@@ -220,6 +225,11 @@ class ApiContext:
     """Validates a table as in [[push]], but with its token, which it encrypts. Raises ``Problem``."""
     unreadable: Callable[[], Mapping[tuple[SealedKind, str], str]] = dict
     """Receivers and TSIG keys of the cluster that this node cannot use, and why."""
+    survey_secondaries: Callable[[Sequence[Name]], Awaitable[Mapping[Name, Sequence[SecondaryLag]]]] = (
+        _no_secondaries
+    )
+    """Asks the secondaries about the first of these zones."""
+    secondary_warnings: Callable[[], Sequence[str]] = tuple
     probes: Callable[[], ProbeSummary] = ProbeSummary
     counters: NodeCounters = field(default_factory=lambda: NodeCounters(""))
     config_hash: Callable[[], str] = str

@@ -11,6 +11,7 @@ import node.api.dashboard.oidc
 import node.api.dashboard.pages
 import node.api.dashboard.receivers
 import node.api.dashboard.records
+import node.api.dashboard.secondaries
 import node.api.dashboard.service_edit
 import node.api.dashboard.services
 import node.api.dashboard.status_page
@@ -24,6 +25,7 @@ import node.api.powerdns.cryptokeys
 import node.api.powerdns.handlers
 import node.api.v1.audit
 import node.api.v1.bulk
+import node.api.v1.catalogs
 import node.api.v1.dnssec
 import node.api.v1.events
 import node.api.v1.nodes

@@ -14,12 +14,22 @@ from node.api.models import check_row
 from node.health.check import public_check, write_check
 from node.health.flap_damping import Hold
 from node.health.service import Endpoint, Maintenance, Override, Service
+from node.state.catalogs import catalog_of
 from node.state.command import ZoneSettings
 from node.state.command_types import SealedKind, Target
 from node.state.health_evaluation import current_selection
 from node.state.notification_progress import ReceiverStatus
 from node.state.push_targets import PushProgress, describe_delivery
-from node.state.state import Delivery, EndpointState, Event, Receiver, ServiceState, State, newest_events
+from node.state.state import (
+    Delivery,
+    EndpointState,
+    Event,
+    Receiver,
+    ServiceState,
+    State,
+    is_catalog,
+    newest_events,
+)
 from node.state.tokens import DAY_MAX
 from node.state.zone_settings import settings_index, zone_settings
 from node.zone.name import plain, to_text
@@ -67,9 +77,11 @@ def zone_row(state: State, zone: Zone) -> Row:
     """Show a zone with its settings."""
     settings = settings_row(zone_settings(zone))
     policy = state.serial_policies.get(zone.name, "increment")
+    catalog = catalog_of(state, zone.name)
     return make_row(
         schemas.Zone, zone, **settings, zone=plain(zone.name), rrsets=zone.rrset_count,
-        index=settings_index(zone), serial_policy=policy,
+        index=settings_index(zone), serial_policy=policy, catalog=plain(catalog.name) if catalog else None,
+        kind="catalog" if is_catalog(state, zone.name) else "primary",
     )  # fmt: skip
 
 

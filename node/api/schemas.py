@@ -169,6 +169,8 @@ class Zone(ZoneSummary):
     retry_s: int
     expire_s: int
     serial_policy: str
+    kind: Literal["primary", "catalog"]
+    catalog: Annotated[str | None, msgspec.Meta(description="the catalog of this cluster that lists it")]
 
 
 class DnssecKey(TypedDict):
@@ -423,7 +425,7 @@ class PlanChange(TypedDict):
     """A difference between the cluster and what is wanted."""
 
     change: Literal["added", "changed", "removed", "left"]
-    kind: Literal["zone", "record", "service", "endpoint", "target"]
+    kind: Literal["zone", "catalog", "record", "service", "endpoint", "target"]
     name: str
     before: Annotated[dict[str, Any] | None, msgspec.Meta(description="in the cluster")]
     after: Annotated[dict[str, Any] | None, msgspec.Meta(description="as wanted")]
@@ -764,6 +766,7 @@ class Node(TypedDict):
     error: Annotated[str | None, msgspec.Meta(description="why it is not ready, and what to do")]
     certificate: Certificate | None
     refusals: Annotated[dict[str, str], msgspec.Meta(description="by node: why there is no connection")]
+    secondary_warnings: Annotated[list[str], msgspec.Meta(description="what the leader finds at secondaries")]
     unreadable: Annotated[
         list[str],
         msgspec.Meta(description="receivers and TSIG keys of the cluster that it cannot use, and why"),

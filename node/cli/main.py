@@ -150,6 +150,7 @@ COMMANDS: CommandModules = {
     "endpoints": (f"{_PACKAGE}.endpoint:list_endpoints", ""),
     "zone": (f"{_PACKAGE}.zone:zone", "Manage zones."),
     "zones": (f"{_PACKAGE}.zone:list_zones", ""),
+    "catalog": (f"{_PACKAGE}.catalog:catalog", "Manage catalog zones for secondaries."),
     "import": (f"{_PACKAGE}.import_zones:import_", "Import the zones of another DNS server."),
     "compare": (f"{_PACKAGE}.compare:compare", "Compare DNS answers with another server."),
     "dnssec": (f"{_PACKAGE}.dnssec:dnssec", "Sign zones and manage their keys."),

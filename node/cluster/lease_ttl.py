@@ -78,6 +78,7 @@ class LeaseAwareZones:
         self._cache: dict[Name, tuple[Zone, Signer | None, Zone]] = {}
         """Replicated zones, their signers and what is answered instead."""
         self._shown: tuple[State, Zones] | None = None
+        self._unserved: dict[Name, Zone] = {}
         self._leader: tuple[int, str] | None = None
         self._has_caught_up = False
         self._has_leader = False
@@ -91,6 +92,7 @@ class LeaseAwareZones:
         if shown is None or shown[0].zones is not state.zones or shown[0].signing is not state.signing:
             affected = {*self._limited, *self._empty.values()}
             changed = {name: self._served(state, state.zones[name]) for name in affected if name in state.zones}
+            changed |= self._empty_zones(state, shown[0] if shown else None)
             shown = self._shown = (state, state.zones.update(changed) if changed else state.zones)
         return shown[1]
 
@@ -314,6 +316,12 @@ class LeaseAwareZones:
         return max(1, int(sure_s / 2))
 
     # --- zones to answer from --------------------------------------------------------------------
+
+    def _empty_zones(self, state: State, before: State | None) -> dict[Name, Zone]:
+        """Return an empty zone for each one that is not served: UDP workers leave its queries to ``respond``."""
+        if before is None or before.catalogs is not state.catalogs:
+            self._unserved = {name: self._unserved.get(name) or Zone(name, 0) for name in state.catalogs}
+        return self._unserved
 
     def _forget_served(self, zone: Name) -> None:
         self._cache.pop(zone, None)

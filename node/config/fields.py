@@ -9,7 +9,16 @@ from urllib.parse import urlsplit
 
 from msgspec import Meta, field
 
-from node.addresses import Network, is_any, is_loopback, join, parse_api_url, parse_endpoint, parse_url
+from node.addresses import (
+    Network,
+    is_any,
+    is_loopback,
+    join,
+    parse_api_url,
+    parse_endpoint,
+    parse_server,
+    parse_url,
+)
 from node.config.secret import Secret, parse_secret
 from node.health.flap_damping import Failback, FlapLimit, read_failback
 from node.health.service import canonical_address
@@ -151,10 +160,6 @@ def _listen_address(text: str) -> str:
     return join(*parse_endpoint(text))
 
 
-def _server_address(text: str) -> str:
-    return join(*parse_endpoint(text, default_port=53))
-
-
 def _host_port(text: str) -> None:
     """Check ``stats.example.net:8125`` or an address with a port."""
     parse_api_url(f"http://{text}")
@@ -174,7 +179,7 @@ NodeAddress = Annotated[str, Parse(_node_address)]
 BindAddress = Annotated[str, Parse(_bind_address)]
 ListenAddress = Annotated[str, Parse(_listen_address)]
 ScopeText = Annotated[str, Parse(_scope)]
-ServerAddress = Annotated[str, Parse(_server_address)]
+ServerAddress = Annotated[str, Parse(parse_server)]
 HostPort = Annotated[str, Require(_host_port)]
 StatsdPrefix = Annotated[str, Require(_prefix)]
 ApiAddress = Annotated[str, Parse(parse_api_url)]
@@ -263,7 +268,7 @@ def _secondary(text: str) -> Secondary:
     if rest and not rest.startswith(_KEY):
         raise ValueError(f'{rest!r} is not "key:NAME"; write "203.0.113.53" or "203.0.113.53:53 key:NAME"')
     key = parse_key_name(rest.removeprefix(_KEY)) if rest else ""
-    return Secondary(_server_address(address), key)
+    return Secondary(parse_server(address), key)
 
 
 def _grant(text: str) -> Grant:

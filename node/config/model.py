@@ -25,6 +25,7 @@ from node.config.secret import Secret
 from node.health.service import Service
 from node.state.command import Member, PutZone, Seed
 from node.state.command_types import Target
+from node.zone.catalog import Catalog
 from node.zone.name import Name
 
 NodeSource = Literal["flag", "environment", "file", "address", "only", "unknown"]
@@ -79,6 +80,7 @@ class Config:
     """Zones, services and push targets to seed an empty cluster with."""
     services: tuple[Service, ...]
     targets: tuple[Target, ...]
+    catalogs: tuple[Catalog, ...]
     signed_zones: Mapping[Name, ZoneDnssecTable]
     """Zones that the leader signs, whether or not this file seeded them."""
     push_tokens: Mapping[str, Secret]
@@ -98,4 +100,4 @@ class Config:
     def seed(self) -> Seed:
         """Return the command that seeds an empty cluster."""
         members = tuple(Member(each.name, each.raft, each.api, each.site) for each in self.nodes)
-        return Seed(members, self.zones, self.services, self.targets)
+        return Seed(members, self.zones, self.services, self.targets, catalogs=self.catalogs)

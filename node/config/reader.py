@@ -104,6 +104,7 @@ def load_source(
         zones=tuple(each.command for each in zones),
         services=tuple(each for each, _ in services),
         targets=tuple(each for each, _ in targets),
+        catalogs=tuple(map(seed.catalog_of, root.catalogs)),
         signed_zones={zone.name: zone.dnssec for zone in root.zones if zone.dnssec is not None},
         push_tokens={
             target.name: table.token
@@ -204,7 +205,7 @@ def shared_hash(config: Config) -> str:
         [each.text for each in dns.allow_transfer],
         None if dns.allow_update is None else [each.text for each in dns.allow_update],
         [(each.address, each.key) for each in dns.also_notify],
-        config.zones,
+        (*config.zones, *config.catalogs),
         config.services,
         config.targets,
         sorted((key.name, key.algorithm) for key in config.tsig),

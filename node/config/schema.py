@@ -58,6 +58,7 @@ from node.logs import LogFormat, LogLevel
 from node.notify.notification import NAMES, Severity, matches
 from node.state.target_types import TARGET_TYPES, TargetType
 from node.validation import Faults, Listed, Model, Parse, Require, read
+from node.zone.catalog import read_pattern
 from node.zone.rrset import type_from_text
 
 
@@ -273,10 +274,16 @@ class RaftTable(Table):
 
 
 class CertificateTable(Table):
-    """``tls`` of [dns]: PEM files, read again when they change."""
+    """A certificate and its key."""
 
     cert: FilePath
     key: KeyFile
+
+
+class DnsTlsTable(CertificateTable):
+    """``tls`` of [dns]: PEM files, read again when they change."""
+
+    transfer_ca: FilePath | None = None
 
 
 class RateLimitTable(Table):
@@ -297,7 +304,7 @@ class DnsTable(Table):
 
     listen: Annotated[list[ListenAddress], Listed] | None = None
     tls_listen: Annotated[list[ListenAddress], Listed] = field(default_factory=list)
-    tls: CertificateTable | None = None
+    tls: DnsTlsTable | None = None
     default_ttl: Ttl = 5
     udp_payload: Annotated[int, Meta(ge=512, le=4096)] = 1232
     nsid: Label = "{node}"
@@ -365,6 +372,18 @@ class ZoneTable(Table):
         servers = data.get("nameservers")
         hosts = {"nameservers": [complete(each) for each in servers]} if isinstance(servers, list) else {}
         return {**data, **hosts} | ({"contact": complete(data["contact"])} if "contact" in data else {})
+
+
+ZonePattern = Annotated[str, Parse(read_pattern)]
+
+
+class CatalogTable(Table):
+    """[[catalogs]]: a catalog zone, which tells secondaries which zones to serve."""
+
+    name: DomainName
+    zones: Annotated[list[ZonePattern], Listed] = default_text(["*"])
+    group: dict[ZonePattern, str] = field(default_factory=dict)
+    secondaries: Annotated[list[ServerAddress], Listed] = field(default_factory=list)
 
 
 class HealthTable(Table):
@@ -550,6 +569,7 @@ class Root(Table):
     dns: DnsTable = default_text({})
     encryption: EncryptionTable = default_text({})
     zones: list[ZoneTable] = field(default_factory=list)
+    catalogs: list[CatalogTable] = field(default_factory=list)
     health: HealthTable = default_text({})
     checks: ChecksTable = default_text({})
     services: list[ServiceTable] = field(default_factory=list)

@@ -14,14 +14,25 @@ from node.config.errors import Diagnostic
 from node.config.model import Node
 from node.config.nodes import DNS_PORT, answers_at
 from node.config.parse import Draft
-from node.config.schema import PushTable, ZoneTable
+from node.config.schema import CatalogTable, PushTable, ZoneTable
 from node.config.toml import Path as KeyPath
 from node.health.service import Service
-from node.state.command import ENTRY_BYTES_MAX, Entry, Member, PutService, PutZone, Seed, ZoneSettings, encode
-from node.state.command_types import PutTarget, Target
+from node.state.command import (
+    ENTRY_BYTES_MAX,
+    Entry,
+    Member,
+    PutService,
+    PutZone,
+    Seed,
+    Step,
+    ZoneSettings,
+    encode,
+)
+from node.state.command_types import PutCatalog, PutTarget, Target
 from node.state.machine import apply_entry
 from node.state.state import Refused, State
 from node.state.zone_settings import nameservers_of, settings_of
+from node.zone.catalog import Catalog
 from node.zone.check import iter_missing_dots
 from node.zone.name import Name, from_text, to_text
 from node.zone.rrset import DEFAULT_TTL, NS, SOA
@@ -107,6 +118,7 @@ class BuiltZone:
 def build_zones(draft: Draft) -> list[BuiltZone]:
     """Return the valid zones."""
     draft.check_unique("this zone is already in the file", "zones")
+    draft.check_unique("this catalog is already in the file", "catalogs")
     built = []
     for path, table in draft.tables("zones"):
         contents = _contents(draft, table, path)
@@ -115,6 +127,11 @@ def build_zones(draft: Draft) -> list[BuiltZone]:
             command = PutZone(table.name, settings, contents.rrsets)
             built.append(BuiltZone(command, path, contents.places))
     return built
+
+
+def catalog_of(table: CatalogTable) -> Catalog:
+    """Return the catalog of a table."""
+    return Catalog(table.name, tuple(table.zones), tuple(table.group.items()), tuple(table.secondaries))
 
 
 def _contents(draft: Draft, table: ZoneTable, path: KeyPath) -> ZoneFileContents | None:
@@ -210,10 +227,11 @@ def check_seed(
     """Apply the seed to an empty state, one command at a time, so that each refusal has a path."""
     members = tuple(Member(each.name, each.raft, each.api, each.site) for each in nodes)
     state = State(members=members)
-    steps: list[tuple[PutZone | PutService | PutTarget, KeyPath]] = [
+    steps: list[tuple[Step, KeyPath]] = [
         *((zone.command, zone.path) for zone in zones),
         *((PutService(service), path) for service, path in services),
         *((PutTarget(target), path) for target, path in targets),
+        *((PutCatalog(catalog_of(table)), path) for path, table in draft.tables("catalogs")),
     ]
     for step, path in steps:
         applied = apply_entry(state, state.index + 1, Entry(step, at_ms=0))

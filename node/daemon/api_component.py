@@ -144,6 +144,8 @@ def _context(
         push_target=components.tables.push_target,
         unreadable=lambda: components.tables.unreadable,
         test_receiver=partial(_test_receiver, components.notifier, settings.node),
+        survey_secondaries=components.dns.monitor.survey,
+        secondary_warnings=lambda: components.dns.monitor.warnings,
         probes=prober.summary,
         liveness=components.liveness.check,
         counters=components.counters,

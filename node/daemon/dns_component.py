@@ -22,6 +22,7 @@ from node.dns.server.counters import dns_metrics
 from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.server.forwarder import Forwarder
 from node.dns.server.notify import Notifier, Zones
+from node.dns.server.secondary_monitor import SecondaryMonitor
 from node.dns.sockets import ListenFailed
 from node.dns.worker import stats
 from node.dns.worker.supervisor import SupervisorSettings
@@ -49,7 +50,8 @@ class DnsComponent:
         self._cookies = _Cookies(settings)
         self._rules = _SelectionRules(settings.node)
         self._forwarder = None if settings.forward is None else Forwarder(settings.forward)
-        self._notifier = Notifier(settings.notify, lambda: cluster.state.zones, self._is_leader)
+        self._notifier = Notifier(settings.notify, lambda: cluster.state, self._is_leader)
+        self.monitor = SecondaryMonitor(lambda: cluster.state, lambda: self.settings.notify)
         self._home: tempfile.TemporaryDirectory[str] | None = None
         self.is_leaving = False
         """Leave the UDP workers running at the end, for a new process."""
@@ -83,6 +85,7 @@ class DnsComponent:
             is_stale,
             self._rules.of(state),
             self._cluster.signer,
+            state=state,
         )
 
     async def start(self) -> None:
@@ -118,6 +121,7 @@ class DnsComponent:
         self._zones.watch(self._extend_leases)
         self.state_changed(None)
         self._tasks.append(asyncio.create_task(self._follow_cluster()))
+        self._tasks.append(asyncio.create_task(self.monitor.run(self._is_leader)))
         if self._certificate is not None:
             self._tasks.append(asyncio.create_task(self._certificate.watch()))
 

@@ -109,7 +109,9 @@ def dns_settings(
         ),
         cookie_master=_cookie_master(config, secret),
         tls_listen=node.dns_tls,
-        tls=None if dns.tls is None else CertificateFiles(dns.tls.cert, dns.tls.key.file(environ)),
+        tls=None
+        if dns.tls is None
+        else CertificateFiles(dns.tls.cert, dns.tls.key.file(environ), dns.tls.transfer_ca),
         limiter=None
         if limit is None
         else LimiterSettings(
@@ -177,6 +179,7 @@ def _access(config: Config) -> Access:
         update_networks=None if update is None or _is_open(update, keys=False) else _networks(update),
         transfer_keys=_key_names(dns.allow_transfer),
         transfer_networks=_networks(dns.allow_transfer),
+        transfers_need_tls=dns.tls is not None and dns.tls.transfer_ca is not None,
     )
 
 

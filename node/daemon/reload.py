@@ -68,6 +68,7 @@ def compare(old: Config, new: Config) -> Difference:
     }
     apply = {
         "zones": (old.zones, new.zones),
+        "catalogs": (old.catalogs, new.catalogs),
         "services": (old.services, new.services),
         "push": (old.targets, new.targets),
     }

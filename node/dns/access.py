@@ -25,6 +25,8 @@ class Access:
     """Networks in ``allow_update``; None allows any address."""
     transfer_keys: frozenset[Name] = frozenset()
     transfer_networks: tuple[Network, ...] = LOOPBACK
+    transfers_need_tls: bool = False
+    """The TLS listener requires client certificates, and no transfer may avoid it."""
 
     def transfer_problem(self, key: Name | None, address: str) -> str | None:
         """Return why a client may not transfer a zone, or None. One listed key or address is enough."""

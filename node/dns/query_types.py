@@ -10,6 +10,7 @@ from node.dns.query import QUERY, Query
 from node.dns.selection import SelectionRule
 from node.dns.tsig import Key, Signature
 from node.state.command import ChangeZone
+from node.state.state import State
 from node.zone.name import ROOT, Name
 from node.zone.signer import Signer as ZoneSigner
 from node.zone.zone import Zone
@@ -59,6 +60,8 @@ class View:
     """Selection rules of the names whose answers differ by client or by turn."""
     signer: Callable[[Name], ZoneSigner | None] = lambda _: None
     """Returns the signer of a zone that the cluster signs."""
+    state: State = field(default_factory=State)
+    """Says why a zone is empty in ``zones``."""
 
     @property
     def log_zones(self) -> Mapping[Name, Zone]:
@@ -114,6 +117,7 @@ class Stream:
 
     messages: Iterator[bytes]
     type: int
+    zone: Name = ROOT
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,3 +150,8 @@ class Exchange:
     signature: Signature | None = None
     turn: int = 0
     """Number of the response, to rotate records."""
+
+    @property
+    def key_name(self) -> Name | None:
+        """The name of the TSIG key that signed the query, or None."""
+        return None if self.signature is None or self.signature.key is None else self.signature.key.name

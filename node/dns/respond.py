@@ -15,7 +15,6 @@ from node.dns.lookup import Kind, lookup
 from node.dns.message import ExtendedError, Response
 from node.dns.query import CHAOS, IN, QUERY, UPDATE, Edns, Query, parse
 from node.dns.query_types import (
-    INVALID_DATA,
     NOT_READY,
     NOT_SUPPORTED,
     Client,
@@ -105,7 +104,7 @@ def answer_from_zones(exchange: Exchange) -> Response | ForwardQuery:
     if found.kind is Kind.OUTSIDE:
         return forward_or_refuse(exchange)
     if found.kind is Kind.BROKEN:
-        return Response(message.SERVFAIL, error=ExtendedError(INVALID_DATA, "the zone has no SOA"))
+        return zone_steps.answer_unserved(exchange, question)
     is_ordered = has_selection(exchange.view.choices, found.answer)
     return Response(
         found.kind.rcode,
@@ -202,7 +201,7 @@ def respond(packet: bytes, client: Client, view: View, rotation: int = 0, now_s:
     if isinstance(result, ForwardQuery):
         return _make_forward(exchange)
     assert query.question is not None
-    return Stream(_sign_stream(exchange, result), query.question.type)
+    return Stream(_sign_stream(exchange, result), query.question.type, query.question.name)
 
 
 def _run_steps(exchange: Exchange) -> Result:

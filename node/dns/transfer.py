@@ -33,9 +33,11 @@ def ixfr(query: Query, zone: Zone, soa: RRset, serial: int, limit: int = MESSAGE
 
 def changes_since(zone: Zone, serial: int) -> tuple[Delta, ...] | None:
     """Return the changes from a serial to this zone version, or None if the history does not have it."""
-    for number, delta in enumerate(zone.history):
+    newest = []
+    for delta in reversed(zone.history):  # most secondaries lack only the last few
+        newest.append(delta)
         if delta.serial_from == serial:
-            return zone.history[number:]
+            return tuple(reversed(newest))
     return None
 
 

@@ -4,13 +4,15 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from node.dns import message
+from node.dns.lookup import lookup, zone_for
 from node.dns.message import AUTHORITY, BadRecord, ExtendedError, Response, iter_records
 from node.dns.query import UPDATE, Question
-from node.dns.query_types import NOT_AUTHORITATIVE, PROHIBITED, Exchange
+from node.dns.query_types import INVALID_DATA, NOT_AUTHORITATIVE, PROHIBITED, Exchange
 from node.dns.transfer import axfr, ixfr
 from node.dns.tree_walk import enabled_rrset
 from node.dns.tsig import BADKEY, BADSIG, BADTIME, key_text
 from node.dns.update import BadUpdate, ParsedUpdate, read_update
+from node.state.state import is_catalog
 from node.zone.name import to_text
 from node.zone.rrset import SOA, RRset
 from node.zone.zone import Zone
@@ -73,14 +75,29 @@ def transfer(exchange: Exchange) -> Response | Iterator[bytes] | None:
     if question is None or question.type not in (AXFR, IXFR):
         return None
     zone = exchange.view.log_zones.get(question.name)
-    key = None if exchange.signature is None or exchange.signature.key is None else exchange.signature.key.name
-    problem = exchange.view.settings.access.transfer_problem(key, exchange.client.address)
+    access = exchange.view.settings.access
+    problem = access.transfer_problem(exchange.key_name, exchange.client.address)
+    if access.transfers_need_tls and exchange.client.transport != "tls":
+        problem = "transfer_ca is set, so a transfer needs TLS and a client certificate"
     if problem:
         return Response(message.REFUSED, error=ExtendedError(PROHIBITED, problem))
     soa = None if zone is None else enabled_rrset(zone.node(zone.name), SOA)
     if zone is None or soa is None:
         return Response(message.NOTAUTH, error=ExtendedError(NOT_AUTHORITATIVE, "this is no zone of ours"))
     return _send_zone(exchange, question, zone, soa)
+
+
+def answer_unserved(exchange: Exchange, question: Question) -> Response:
+    """Answer for a zone that is not served. Clients that may transfer a catalog can query it (RFC 9432 section 7)."""
+    view = exchange.view
+    zone = zone_for(view.log_zones, question.name, question.type)
+    if zone is None or not is_catalog(view.state, zone.name):
+        return Response(message.SERVFAIL, error=ExtendedError(INVALID_DATA, "the zone has no SOA"))
+    problem = view.settings.access.transfer_problem(exchange.key_name, exchange.client.address)
+    if problem:
+        return Response(message.REFUSED, error=ExtendedError(PROHIBITED, problem))
+    found = lookup({zone.name: zone}, question.name, question.type)
+    return Response(found.kind.rcode, found.authoritative, found.answer, found.authority, source=found.source)
 
 
 def _send_zone(exchange: Exchange, question: Question, zone: Zone, soa: RRset) -> Response | Iterator[bytes]:

@@ -36,6 +36,9 @@ _PROBLEMS: dict[str, tuple[Severity, str]] = {
 """Severity, and the event that resolves the problem, which has the same severity."""
 _RESOLVED: dict[str, Severity] = {end: severity for severity, end in _PROBLEMS.values() if end}
 _OTHERS = (
+    "catalog.changed",
+    "catalog.created",
+    "catalog.deleted",
     "cluster.format_raised",
     "cluster.seeded",
     "dnssec.step_changed",

@@ -39,9 +39,17 @@ from node.state.command_types import (
     Target,
     WithdrawVotes,
 )
-from node.state.state import AuditEntry, AuditLog, Changed, Event, State
+from node.state.state import (
+    AuditEntry,
+    AuditLog,
+    Changed,
+    Event,
+    State,
+    is_automatic,
+)
 from node.state.token_scopes import SCOPES_MAX
 from node.state.zone_settings import zone_settings
+from node.zone.catalog import Catalog
 from node.zone.name import Name, is_within, plain, sort_key, to_text
 from node.zone.rrset import AAAA, DS, SOA, A, RRset
 from node.zone.signer import SIGNING_TYPES
@@ -99,6 +107,7 @@ class AuditedChanges(msgspec.Struct, frozen=True, omit_defaults=True):
     targets: tuple[tuple[str, Target | None, Target | None], ...] = ()
     missing: str = ""
     """Why the rest of the changes is not here."""
+    catalogs: tuple[tuple[Name, Catalog | None, Catalog | None], ...] = ()
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -213,6 +222,8 @@ def _find_changes(before: State, after: State, changed: Changed) -> AuditedChang
     zones = []
     policies = _differences(before.serial_policies, after.serial_policies)
     for name in sorted({*changed.zones, *(name for name, *_ in policies)}):
+        if is_automatic(before, name) or is_automatic(after, name):
+            continue
         was, now = zone_definition(before, name), zone_definition(after, name)
         if was is not None and now is not None:  # the settings are in the records
             was = msgspec.structs.replace(was, settings=now.settings)
@@ -240,6 +251,9 @@ def _find_changes(before: State, after: State, changed: Changed) -> AuditedChang
         tuple(maintenance),
         () if before.targets is after.targets else tuple(_differences(before.targets, after.targets)),
         missing,
+        catalogs=()
+        if before.catalogs is after.catalogs
+        else tuple(_differences(catalog_definitions(before), catalog_definitions(after))),
     )
 
 
@@ -249,6 +263,11 @@ def _differences(old: Mapping[K, V], new: Mapping[K, V]) -> Iterator[tuple[K, V 
         was, now = old.get(key), new.get(key)
         if was != now:
             yield key, was, now
+
+
+def catalog_definitions(state: State) -> dict[Name, Catalog]:
+    """Return the catalogs by name."""
+    return {name: each.catalog for name, each in state.catalogs.items()}
 
 
 def zone_definition(state: State, name: Name) -> PutZone | None:
@@ -271,6 +290,8 @@ def _find_records(before: State, after: State, changed: Changed) -> tuple[tuple[
     found: list[RecordPair] = []
     size = 0
     for apex in sorted({*changed.zones, *names}):
+        if is_automatic(before, apex) or is_automatic(after, apex):
+            continue
         old, new = before.zones.get(apex), after.zones.get(apex)
         touched = _touched_names(old, new, names.get(apex, ()))
         if isinstance(touched, str):

@@ -27,6 +27,7 @@ from immutables import Map
 from node.health.service import service_problem
 from node.state import snapshot
 from node.state.audit import with_restored
+from node.state.catalogs import catalog_problem
 from node.state.command import FORMAT, RestorePieces, StartRestore
 from node.state.draft import Draft
 from node.state.sealed_tables import table_problem
@@ -222,6 +223,7 @@ _ROWS = (
     "deliveries",
     "leases",
     "serial-policies",
+    "catalogs",
     "tokens",
     "users",
     "signing",
@@ -326,9 +328,11 @@ def finish_restore(draft: Draft, restoring: RestoreProgress) -> None:
     content = restoring.content
     names = {member.name for member in draft.state.members}
     lost = sorted(_unknown_nodes(content, names))
-    draft.update(signing=content.signing)
+    draft.update(signing=content.signing, catalogs=content.catalogs)
+    draft.writable.update(content.zones)
     for name in sorted(content.zones):
         draft.put_zone(_with_valid_signature(draft, content.zones[name], restoring.serial_step))
+    draft.created.clear()  # the catalogs list them already
     for fqdn in sorted(content.services):
         draft.mark_service(fqdn)
     draft.update(
@@ -461,6 +465,10 @@ def _restored_rows(kind: str, rows: list[Any], content: State, index: int) -> di
         case "serial-policies":
             _require_names(*(name for name, _ in rows))
             return {"serial_policies": dict(rows)}
+        case "catalogs":
+            for each in rows:
+                _require_zone(content, each.catalog.name, catalog_problem(each.catalog))
+            return {kind: {each.catalog.name: msgspec.structs.replace(each, index=index) for each in rows}}
         case "signing":
             for name, signing in rows:
                 _require_signing(content, name, signing)
@@ -479,6 +487,12 @@ def _restored_rows(kind: str, rows: list[Any], content: State, index: int) -> di
                 if error is not None:
                     raise BadState(f"the token {each.token.name}: {error}")
             return {"tokens": {each.token.name: msgspec.structs.replace(each, index=index) for each in rows}}
+
+
+def _require_zone(content: State, zone: Name, problem: str | None) -> None:
+    _require_names(zone)
+    if problem is not None or zone not in content.zones:
+        raise BadState(f"{to_text(zone)}: {problem or 'the zone is missing'}")
 
 
 def _require_service(service_state: ServiceState) -> None:

@@ -18,6 +18,7 @@ from node.state.command_types import (
     Change,
     ClearOverrides,
     ControlPush,
+    DeleteCatalog,
     DeleteSealed,
     DeleteTarget,
     DeleteUser,
@@ -27,6 +28,7 @@ from node.state.command_types import (
     LeaseRequest,
     NoteDs,
     Prerequisite,
+    PutCatalog,
     PutSealed,
     PutTarget,
     PutToken,
@@ -44,6 +46,7 @@ from node.state.command_types import (
     UnsignZone,
     WithdrawVotes,
 )
+from node.zone.catalog import Catalog
 from node.zone.lease import LeaseKey
 from node.zone.name import Name
 from node.zone.rrset import DEFAULT_TTL, RRset
@@ -91,6 +94,7 @@ class Seed(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="op", tag=
     zones: tuple["PutZone", ...] = ()
     services: tuple[Service, ...] = ()
     targets: tuple[Target, ...] = ()
+    catalogs: tuple[Catalog, ...] = ()
 
 
 class PutZone(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="op", tag="put-zone"):
@@ -283,6 +287,8 @@ class RecordRefusal(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="
 Step = (
     PutZone
     | DeleteZone
+    | PutCatalog
+    | DeleteCatalog
     | ChangeZone
     | PutService
     | DeleteService
@@ -315,6 +321,8 @@ Command = (
     Seed
     | PutZone
     | DeleteZone
+    | PutCatalog
+    | DeleteCatalog
     | ChangeZone
     | PutService
     | DeleteService

@@ -9,6 +9,7 @@ from typing import Annotated, Literal
 import msgspec
 
 from node.health.service import OverrideKind
+from node.zone.catalog import Catalog
 from node.zone.keys import ZoneKey
 from node.zone.lease import LeaseKey
 from node.zone.name import Name
@@ -141,6 +142,22 @@ class DeleteSealed(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="o
     kind: SealedKind
     name: str
     if_index: int | None = None
+
+
+class PutCatalog(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="op", tag="put-catalog"):
+    """Create or replace a catalog. ``force`` allows patterns that match no zone or remove most members."""
+
+    catalog: Catalog
+    if_index: int | None = None
+    force: bool = False
+
+
+class DeleteCatalog(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="op", tag="delete-catalog"):
+    """Delete a catalog; with members only by ``force``."""
+
+    name: Name
+    if_index: int | None = None
+    force: bool = False
 
 
 class PutRRset(msgspec.Struct, frozen=True, tag_field="op", tag="put", gc=False):

@@ -28,14 +28,17 @@ from node.state.state import (
     Result,
     StagedImport,
     State,
+    is_automatic,
+    is_read_only,
     is_signed_elsewhere,
     parent_zone,
+    why_read_only,
     with_index,
 )
 from node.zone import serial as serials
 from node.zone.keys import Keyring
 from node.zone.lease import LeaseKey
-from node.zone.name import NAME_BYTES_MAX, Name, from_text, is_within, to_text
+from node.zone.name import NAME_BYTES_MAX, Name, from_text, is_within, plain, to_text
 from node.zone.rrset import CDNSKEY, CDS, CNAME, GENERATED_TYPES, NS, NSEC3PARAM, SOA, RRset, make_rrset
 from node.zone.signer import SIGNING_TYPES, Signer, TooManyNames
 from node.zone.zone import Delta, Replacement, Zone, with_changes, with_serial
@@ -68,6 +71,13 @@ class Draft:
         self.state = base
         self.index = index
         self.entry = entry
+        self.created: set[Name] = set()
+        self.deleted: set[Name] = set()
+        """Zones that this entry created and deleted; one may be in both."""
+        self.catalogs: dict[Name, bool] = {}
+        """Catalogs that this entry put or deleted, and whether by force."""
+        self.writable: set[Name] = set()
+        """Zones that only the cluster writes, while it does so."""
         self._events: list[Event] = []
         self._names: dict[tuple[Name, Name], None] = {}
         self._zones: dict[Name, None] = {}
@@ -112,18 +122,23 @@ class Draft:
     def put_zone(self, zone: Zone, touched: Collection[Name] | None = None) -> None:
         """Put a zone version in which only RRsets at the names ``touched`` may differ, None for any.
 
-        Refuses the entry if the zone is signed and has a service, whose addresses could not change.
+        Refuses the entry if the zone is read-only and has a service, whose addresses could not change.
         """
         tenants = (fqdn for fqdn, each in self.state.services.items() if each.service.zone == zone.name)
-        service_name = min(tenants, default=None) if is_signed_elsewhere(self.state, zone) else None
+        service_name = min(tenants, default=None) if is_read_only(self.state, zone) else None
         if service_name is not None:
-            why = f"the service {to_text(service_name)} changes its records, which would make the signatures invalid"
-            detail = f"{to_text(zone.name)} cannot be a zone that is signed elsewhere: {why}"
+            why = f"the service {to_text(service_name)} changes its records"
+            detail = (
+                f"{to_text(zone.name)} cannot be a zone that is {why_read_only(self.state, zone.name)}: {why}"
+            )
             self._refusal = self.refused("conflict", detail, f"qdns service delete {to_text(service_name)}")
+        if is_automatic(self.state, zone.name) and zone.name not in self.writable:
+            self._refusal = self.refuse_read_only(zone.name)
         before = self.state.zones.get(zone.name)
         self._zones[zone.name] = None
         self.update(zones=self.state.zones.set(zone.name, zone))
         if before is None:
+            self.created.add(zone.name)
             self._restore_removed_records(zone.name)
             self.delegate(zone)
         else:
@@ -142,7 +157,7 @@ class Draft:
         """
         parent = parent_zone(self.state, zone.name)
         servers = zone.get(zone.name, NS)
-        if parent is None or servers is None or is_signed_elsewhere(self.state, parent):
+        if parent is None or servers is None or is_read_only(self.state, parent):
             return
         present = parent.get(zone.name, NS)
         is_missing = parent.name in self.state.signing and (present is None or present.disabled)
@@ -163,7 +178,7 @@ class Draft:
             host = Name(rdata.lower())
             name = Name(b"\x07_dsboot" + zone.name[:-1] + b"\x07_signal" + host)
             home = parent_zone(self.state, name)
-            if home is None or is_signed_elsewhere(self.state, home):
+            if home is None or is_read_only(self.state, home):
                 continue
             if len(name) > NAME_BYTES_MAX or is_within(host, zone.name):
                 continue
@@ -177,6 +192,7 @@ class Draft:
     def drop_zone(self, name: Name) -> None:
         """Delete a zone."""
         before = self.state.zones[name]
+        self.deleted.add(name)
         self._zones[name] = None
         self.update(zones=self.state.zones.delete(name))
         self.remember_removed(0, name, _removed_records(before, None, None), only_all=True)
@@ -258,7 +274,7 @@ class Draft:
         if after is zone:
             return
         if is_signed_elsewhere(self.state, zone) and not is_whole:
-            self._refusal = self.refuse_signed(zone.name)
+            self._refusal = self.refuse_read_only(zone.name)
         self.put_zone(after, {each.name for each in replacements})
         latest = after.history[-1] if after.history else None
         touched = replacements if latest is None else (*latest.removed, *latest.added)
@@ -360,9 +376,12 @@ class Draft:
         """Return that the command was refused."""
         return Refused(self.index, code, detail, hint)
 
-    def refuse_signed(self, zone: Name) -> Refused:
-        """Refuse to change a zone that is signed elsewhere."""
+    def refuse_read_only(self, zone: Name) -> Refused:
+        """Refuse to change a zone that ``is_read_only``."""
         text = to_text(zone)
+        if zone in self.state.catalogs:
+            detail = f"{text} is a catalog, and the cluster writes its records"
+            return self.refused("conflict", detail, f"qdns catalog show {plain(zone)}")
         detail = f"{text} is signed elsewhere, and a change here would make its signatures invalid"
         return self.refused(
             "conflict", detail, f"sign the new version there, then: qdns zone import {text} FILE"

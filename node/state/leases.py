@@ -12,7 +12,7 @@ import msgspec
 from node.state.command import ChangeZone, ExpireLeases, LeasePeriod
 from node.state.command_types import AddRdatas, LeaseRequest, Prerequisite, PutRRset
 from node.state.draft import Draft
-from node.state.state import Lease, Refused, Result, is_signed_elsewhere
+from node.state.state import Lease, Refused, Result, is_read_only
 from node.zone.lease import SUBTREE, LeaseKey, without_record
 from node.zone.name import Name, is_within, to_text
 from node.zone.rrset import (
@@ -67,7 +67,7 @@ def shorten_ttls(overlay: Overlay, requests: tuple[LeaseRequest, ...]) -> None:
 
 def update_leases(draft: Draft, before: Zone, overlay: Overlay, command: ChangeZone) -> Refused | None:
     """End the leases of replaced or deleted RRsets, then apply the command's lease requests."""
-    if is_signed_elsewhere(draft.state, draft.state.zones[before.name]):
+    if is_read_only(draft.state, draft.state.zones[before.name]):
         end_zone_leases(draft, before.name)  # signed records cannot expire
     elif draft.state.leases:
         for (name, type_), rrset in overlay.items():
@@ -142,8 +142,8 @@ def _request_problem(draft: Draft, zone_name: Name, request: LeaseRequest) -> Re
         )
     if not request.ttl_s:
         return None
-    if is_signed_elsewhere(draft.state, zone):
-        return draft.refuse_signed(zone.name)
+    if is_read_only(draft.state, zone):
+        return draft.refuse_read_only(zone.name)
     if key.type in UNLEASABLE_TYPES and zone.name in draft.state.signing:
         detail = f"{describe_lease(key)} cannot be leased in a signed zone: all names below would be signed at its end"
         return draft.refused("invalid", detail)
@@ -202,7 +202,7 @@ def end_zone_leases(draft: Draft, zone: Name) -> None:
 
 def end_obsolete_leases(draft: Draft, zone: Zone) -> None:
     """End the leases of records that a new version of the zone lacks; all if it is signed."""
-    if is_signed_elsewhere(draft.state, zone):
+    if is_read_only(draft.state, zone):
         end_zone_leases(draft, zone.name)
     for key in sorted(each for each in draft.state.leases if each.zone == zone.name and each.type != SUBTREE):
         if not key.applies_to(zone.get(key.name, key.type)):

@@ -14,6 +14,7 @@ import msgspec
 from node.health.service import Check
 from node.state import (
     backup,
+    catalogs,
     deduplication,
     leases,
     notification_progress,
@@ -60,6 +61,7 @@ from node.state.command_types import (
     Change,
     ClearOverrides,
     ControlPush,
+    DeleteCatalog,
     DeleteRRset,
     DeleteSealed,
     DeleteTarget,
@@ -68,6 +70,7 @@ from node.state.command_types import (
     HoldPush,
     KeepSignatures,
     NoteDs,
+    PutCatalog,
     PutSealed,
     PutTarget,
     PutToken,
@@ -109,6 +112,7 @@ def _iter_names(command: Any) -> Iterator[Name]:
                 yield from _iter_names(PutService(service))
             for target in command.targets:
                 yield from target.zones
+            yield from (catalog.name for catalog in command.catalogs)
         case BatchCommand():
             for step in command.steps:
                 yield from _iter_names(step)
@@ -127,6 +131,10 @@ def _iter_names(command: Any) -> Iterator[Name]:
         case StageImport():
             yield from (command.zone, *(_of_settings(command.create) if command.create else ()))
             yield from _of_changes(command.changes)
+        case PutCatalog():
+            yield command.catalog.name
+        case DeleteCatalog():
+            yield command.name
         case CommitImport():
             yield command.zone
         case ExpireLeases():
@@ -213,12 +221,20 @@ def _apply_new(keyring: Keyring, state: State, index: int, entry: Entry) -> Appl
         return draft.finish(draft.refused("conflict", text, "qdns status"))
     if error is not None:
         return draft.finish(draft.refused("invalid", f"{error[:20].hex()} is not a name in its canonical form"))
-    return draft.finish(_run(draft, entry.command))
+    result = _run(draft, entry.command)
+    if (
+        draft.state.catalogs
+        and (draft.created or draft.deleted or draft.catalogs)
+        and not isinstance(result, Refused)
+    ):
+        result = catalogs.update_members(draft) or draft.accepted(result.serial)
+    return draft.finish(result)
 
 
 def _run(draft: Draft, command: Any) -> Result:
     result = _ACTIONS[type(command)](draft, command)
     draft.make_later_changes()
+    draft.writable.clear()
     return result
 
 
@@ -259,6 +275,7 @@ def _seed(draft: Draft, command: Seed) -> Result:
         *command.zones,
         *(PutService(service) for service in command.services),
         *(PutTarget(target) for target in command.targets),
+        *map(PutCatalog, command.catalogs),
     )
     for step in steps:
         result = _run(draft, step)
@@ -309,6 +326,8 @@ _ACTIONS: dict[type, Callable[[Draft, Any], Result]] = {
     Seed: _seed,
     PutZone: _put_zone,
     DeleteZone: zones.delete_zone,
+    PutCatalog: catalogs.put_catalog,
+    DeleteCatalog: catalogs.delete_catalog,
     ChangeZone: _change_zone,
     PutService: services.put_service,
     DeleteService: services.delete_service,

@@ -19,21 +19,28 @@ import msgspec
 
 from node.health.check import describe_check
 from node.health.service import Endpoint, Service
+from node.state.audit import catalog_definitions
 from node.state.command import ChangeZone, DeleteService, DeleteZone, PutService, PutZone, Step, ZoneSettings
 from node.state.command_types import (
     Change,
+    DeleteCatalog,
     DeleteRRset,
     DeleteTarget,
     Prerequisite,
+    PutCatalog,
     PutRRset,
     PutTarget,
     Target,
 )
 from node.state.health_evaluation import describe_changes
 from node.state.signing import is_kept, own_rrset
-from node.state.state import State, is_signed_elsewhere
+from node.state.state import (
+    State,
+    is_signed_elsewhere,
+)
 from node.state.zone_settings import apex_rrsets, settings_of, zone_settings
 from node.text import pluralize
+from node.zone.catalog import Catalog
 from node.zone.lease import SUBTREE
 from node.zone.name import Name, iter_ancestors, iter_labels, plain, sort_key
 from node.zone.rrset import AAAA, NS, SOA, TXT, A, RRset, is_same, rdata_to_text, type_to_text
@@ -54,6 +61,7 @@ class DesiredState(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unkno
     zones: tuple[PutZone, ...] = ()
     services: tuple[Service, ...] = ()
     targets: tuple[Target, ...] = ()
+    catalogs: tuple[Catalog, ...] = ()
 
 
 class PlanHeader(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -97,6 +105,7 @@ def decode(body: bytes, pause: Callable[[], None] = lambda: None) -> PlanRequest
         rrsets: dict[bytes, list[RRset]] = {}
         services: list[Service] = []
         targets: list[Target] = []
+        catalogs: list[Catalog] = []
         count = 0
         while line := lines.readline(LINE_BYTES_MAX + 1):
             pause()
@@ -107,6 +116,7 @@ def decode(body: bytes, pause: Callable[[], None] = lambda: None) -> PlanRequest
             for zone in part.zones:
                 zones.setdefault(zone.zone, zone)
                 rrsets.setdefault(zone.zone, []).extend(zone.rrsets)
+            catalogs += part.catalogs
             services += part.services
             targets += part.targets
         if count != header.parts:
@@ -121,7 +131,9 @@ def decode(body: bytes, pause: Callable[[], None] = lambda: None) -> PlanRequest
         msgspec.structs.replace(zone, rrsets=tuple(rrsets[name])) for name, zone in zones.items()
     )
     return PlanRequest(
-        DesiredState(zones_with_rrsets, tuple(services), tuple(targets)), header.prune, header.plan
+        DesiredState(zones_with_rrsets, tuple(services), tuple(targets), catalogs=tuple(catalogs)),
+        header.prune,
+        header.plan,
     )
 
 
@@ -136,6 +148,8 @@ def _parts(desired: DesiredState) -> Iterator[DesiredState]:
     for zone in desired.zones:
         for rrsets in _split_rrsets(zone.rrsets):
             yield DesiredState(zones=(msgspec.structs.replace(zone, rrsets=rrsets),))
+    for catalog in desired.catalogs:
+        yield DesiredState(catalogs=(catalog,))
     for service in desired.services:
         yield DesiredState(services=(service,))
     for target in desired.targets:
@@ -159,7 +173,7 @@ _CHALLENGE = b"_acme-challenge"
 _VALUES_SHOWN_MAX = 4
 
 
-Definition = ZoneSettings | RRset | Service | Endpoint | Target
+Definition = ZoneSettings | Catalog | RRset | Service | Endpoint | Target
 """Objects that a difference can be about."""
 
 
@@ -167,7 +181,7 @@ class PlanDifference(msgspec.Struct, frozen=True):
     """One difference; ``left`` is an object that only the cluster has and that stays."""
 
     change: Literal["added", "removed", "changed", "left"]
-    kind: Literal["zone", "record", "service", "endpoint", "target"]
+    kind: Literal["zone", "catalog", "record", "service", "endpoint", "target"]
     name: str
     text: str = ""
     """The change, for people."""
@@ -251,6 +265,14 @@ class PlanBuilder:
         if changes:
             self.steps.append(ChangeZone(zone, tuple(changes), tuple(required)))
 
+    def change_catalog(self, name: Name, before: Catalog | None, after: Catalog | None) -> None:
+        """Add the change of a catalog. A deletion needs no force here: people confirm it with the plan."""
+        known = self.state.catalogs.get(name)
+        index = known.index if known else 0
+        text = f"zones {' '.join(after.zones)}" if after else "secondaries may delete its members"
+        self.add("catalog", plain(name), before, after, describe_changes(before, after) or text)
+        self.steps.append(PutCatalog(after, index) if after else DeleteCatalog(name, index, force=True))
+
     def finish(self) -> "Plan":
         """Return the plan."""
         digest = hashlib.blake2b(digest_size=8)
@@ -298,6 +320,7 @@ def make_plan(
     builder.steps[:0] = gone
     _plan_targets(builder)
     _plan_unnamed_zones(builder)
+    _plan_catalogs(builder)
     return builder.finish()
 
 
@@ -361,11 +384,20 @@ def _is_from_operator(builder: PlanBuilder, zone: Name, rrset: RRset) -> bool:
 
 
 def _plan_unnamed_zones(builder: PlanBuilder) -> None:
-    named = {each.zone for each in builder.desired.zones}
+    named = {each.zone for each in builder.desired.zones} | set(builder.state.catalogs)
     for name in sorted(builder.state.zones, key=sort_key):
         settings = zone_settings(builder.state.zones[name])
         if name not in named and not builder.keeps_unnamed("zone", plain(name), settings):
             builder.steps.append(DeleteZone(name))
+
+
+def _plan_catalogs(builder: PlanBuilder) -> None:
+    present, wanted = catalog_definitions(builder.state), {each.name: each for each in builder.desired.catalogs}
+    for name in sorted({*present, *wanted}, key=sort_key):
+        if name not in wanted and not builder.prune:
+            builder.keeps_unnamed("catalog", plain(name), present[name])
+        elif present.get(name) != wanted.get(name):
+            builder.change_catalog(name, present.get(name), wanted.get(name))
 
 
 # --- services -------------------------------------------------------------------------------------

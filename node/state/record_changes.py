@@ -7,7 +7,7 @@ import msgspec
 from node.state.draft import CHANGED_NAMES_MAX
 from node.state.plan import Plan, PlanBuilder, record_name
 from node.state.signing import is_kept
-from node.state.state import State, is_signed_elsewhere
+from node.state.state import State, is_read_only, why_read_only
 from node.text import Glob
 from node.zone.name import Name, plain, sort_key
 from node.zone.rrset import AAAA, DS, NS, SOA, A, RRset, lowercase_names, make_rrset, rdata_to_text
@@ -44,7 +44,7 @@ class RecordPlanBuilder(PlanBuilder):
     def add_zone(self, zone: Zone, pairs: Sequence[Pair]) -> None:
         """Add the changes of a zone, without the records that others decide about."""
         changed: list[Pair] = []
-        is_foreign = is_signed_elsewhere(self.state, zone)
+        is_foreign = is_read_only(self.state, zone)
         own = {each.name for pair in pairs for each in pair if each and is_kept(self.state, zone.name, each)}
         for before, after in pairs:
             rrset = before or after
@@ -52,7 +52,7 @@ class RecordPlanBuilder(PlanBuilder):
             if rrset.type in (A, AAAA) and rrset.name in self.managed:
                 continue
             if is_foreign:
-                why = "the zone is signed elsewhere"
+                why = f"the zone is {why_read_only(self.state, zone.name)}"
             elif rrset.type in (NS, DS) and rrset.name in own:
                 why = "the cluster writes it for another of its zones"
             elif self.is_leased(zone.name, rrset):

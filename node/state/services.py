@@ -38,7 +38,7 @@ from node.state.state import (
     Result,
     ServiceState,
     Vote,
-    is_signed_elsewhere,
+    is_read_only,
 )
 from node.state.zones import check_index, closest_zone, find_hiding_rrset
 from node.text import pluralize
@@ -247,8 +247,8 @@ def _service_problem(draft: Draft, service: Service) -> Refused | None:
         return draft.refused(
             "invalid", f"{text} lies in the zone {to_text(zone.name)}, not {to_text(service.zone)}"
         )
-    if is_signed_elsewhere(draft.state, zone):
-        return draft.refuse_signed(zone.name)
+    if is_read_only(draft.state, zone):
+        return draft.refuse_read_only(zone.name)
     hidden_by = find_hiding_rrset(zone, service.fqdn)
     if hidden_by is not None:
         what = f"{to_text(hidden_by.name)} {type_to_text(hidden_by.type)}"

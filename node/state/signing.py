@@ -12,7 +12,16 @@ import msgspec
 from node.state.command_types import KeepSignatures, NoteDs, RollKey, SignZone, UnsignZone
 from node.state.draft import DELEGATED, KEY_TTL, Draft
 from node.state.leases import UNLEASABLE_TYPES, describe_lease
-from node.state.state import Refused, Result, SigningStep, State, ZoneSigning, is_signed_elsewhere, parent_zone
+from node.state.state import (
+    Refused,
+    Result,
+    SigningStep,
+    State,
+    ZoneSigning,
+    is_automatic,
+    is_read_only,
+    parent_zone,
+)
 from node.state.zones import zone_not_found
 from node.zone.keys import BadKey, ZoneKey, key_problem
 from node.zone.name import Name, is_within, to_text
@@ -97,6 +106,8 @@ def sign_zone(draft: Draft, command: SignZone) -> Result:
         return _take_back_unsign(draft, present, command)
     if present is not None:
         return draft.refused("conflict", f"{text} is signed already", f"qdns dnssec status {text}")
+    if is_automatic(draft.state, zone.name):
+        return draft.refuse_read_only(zone.name)
     error = _signing_refusal(draft, zone, command)
     below = sorted(each for each in draft.state.zones if each != zone.name and is_within(each, zone.name))
     missing = [
@@ -419,7 +430,7 @@ def _update_parent(draft: Draft, name: Name) -> None:
     draft.signal_ds(draft.state.zones[name])
     signing = draft.state.signing[name]
     zone = parent_zone(draft.state, name)
-    if zone is None or zone.get(name, NS) is None or is_signed_elsewhere(draft.state, zone):
+    if zone is None or zone.get(name, NS) is None or is_read_only(draft.state, zone):
         return
     ds, present = signing.ds_key.ds(name), zone.get(name, DS)
     has_ds = signing.wants_ds and signing.time_s >= signing.ds_from_s

@@ -20,6 +20,7 @@ from node.state.state import (
     AuditEntry,
     AuditLog,
     CachedResult,
+    CatalogState,
     Delivery,
     Event,
     Learner,
@@ -67,6 +68,7 @@ ROWS: dict[str, Any] = {
     "audit": tuple[int, AuditEntry],
     "leases": tuple[LeaseKey, Lease],
     "serial-policies": tuple[Name, Policy],
+    "catalogs": CatalogState,
     "receivers": tuple[str, Receiver],
     "tokens": TokenState,
     "users": UserState,
@@ -196,6 +198,7 @@ def _sorted_rows(state: State) -> Iterator[tuple[str, Iterator[Any]]]:
     yield "deliveries", ((key, state.deliveries[key]) for key in sorted(state.deliveries))
     yield "leases", ((key, state.leases[key]) for key in sorted(state.leases))
     yield "serial-policies", ((key, state.serial_policies[key]) for key in sorted(state.serial_policies))
+    yield "catalogs", (state.catalogs[key] for key in sorted(state.catalogs))
     yield "receivers", ((key, state.receivers[key]) for key in sorted(state.receivers))
     yield "tokens", (state.tokens[key] for key in sorted(state.tokens))
     yield "users", (state.users[key] for key in sorted(state.users))
@@ -391,6 +394,7 @@ class SnapshotReader:
             audit=AuditLog(Map(dict(rows["audit"])), *head.audit),
             leases=Map(dict(rows["leases"])),
             serial_policies=Map(dict(rows["serial-policies"])),
+            catalogs=Map({each.catalog.name: each for each in rows["catalogs"]}),
             receivers=Map(dict(rows["receivers"])),
             imports=Map(
                 {

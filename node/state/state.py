@@ -17,6 +17,7 @@ from node.health.verdict import HealthVerdict
 from node.state.command import Member
 from node.state.command_types import ApiToken, RecordFailure, SealedKind, SealedTable, Target
 from node.text import Glob
+from node.zone.catalog import Catalog
 from node.zone.keys import Keyring, ZoneKey
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, iter_ancestors
@@ -286,6 +287,13 @@ class ZoneSigning(msgspec.Struct, frozen=True, omit_defaults=True):
         return records
 
 
+class CatalogState(msgspec.Struct, frozen=True):
+    """A catalog, and the log index at which its definition last changed."""
+
+    catalog: Catalog
+    index: int
+
+
 class StagedImport(msgspec.Struct, frozen=True, omit_defaults=True):
     """A copy of a zone that takes the parts of an import and is not served."""
 
@@ -443,6 +451,8 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
     imports: "Map[str, StagedImport]" = Map()
     serial_policies: "Map[Name, Policy]" = Map()
     """Zones with a policy other than ``increment``."""
+    catalogs: "Map[Name, CatalogState]" = Map()
+    """Zones that the cluster generates from its list of zones."""
     node_requests: ResultCache = ResultCache()
     """Results of the nodes' own requests."""
     client_requests: ResultCache = ResultCache()
@@ -516,8 +526,35 @@ def is_signed_elsewhere(state: State, zone: Zone) -> bool:
     return zone.name not in state.signing and zone.is_signed
 
 
+def is_catalog(state: State, name: Name) -> bool:
+    """Return whether a zone is a catalog."""
+    return name in state.catalogs
+
+
+def is_served(state: State, name: Name) -> bool:
+    """Return whether a zone answers the queries of all clients."""
+    return not is_catalog(state, name)
+
+
+def is_automatic(state: State, name: Name) -> bool:
+    """Return whether the cluster alone writes the records of a zone."""
+    return name in state.catalogs
+
+
+def is_read_only(state: State, zone: Zone) -> bool:
+    """Return whether single records of a zone cannot be changed."""
+    return is_automatic(state, zone.name) or is_signed_elsewhere(state, zone)
+
+
+def why_read_only(state: State, name: Name) -> str:
+    """Return what a read-only zone is, to follow "it is"."""
+    return "a catalog" if name in state.catalogs else "signed elsewhere"
+
+
 def parent_zone(state: State, name: Name) -> Zone | None:
     """Return the zone of this cluster that delegates a zone, None if that is on other servers."""
+    if is_catalog(state, name):
+        return None
     between: list[Name] = []
     for above in iter_ancestors(name):
         zone = state.zones.get(above) if above != name else None

@@ -13,7 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from node.health.service import Endpoint, Maintenance, Override, Service, find_endpoint
-from node.state.audit import AuditedChanges, read_changes, zone_definition
+from node.state.audit import AuditedChanges, catalog_definitions, read_changes, zone_definition
 from node.state.command import ChangeZone, DeleteService, DeleteZone, PutService, PutZone, Step
 from node.state.command_types import (
     ClearOverrides,
@@ -126,6 +126,8 @@ def find_differences(entry: AuditEntry, pause: Callable[[], None]) -> tuple[Plan
             builder.change_zone(*zone)
         for apex, pairs in _by_zone(changes).items():
             builder.change_records(apex, pairs)
+        for catalog in changes.catalogs:
+            builder.change_catalog(*catalog)
         for service in changes.services:
             builder.change_service(*service)
         for override in changes.overrides:
@@ -163,6 +165,9 @@ def plan_undo(state: State, entry: AuditEntry, pause: Callable[[], None]) -> Pla
     services = _undo_services(builder, changes)
     builder.managed = services.keys() & state.services.keys()
     _undo_zones(builder, changes, entry.index, {each.zone for each in services.values()})
+    for apex, was, became in changes.catalogs:
+        present = catalog_definitions(state).get(apex)
+        _undo(builder, "catalog", plain(apex), was, became, present, partial(builder.change_catalog, apex))
     for name, old, new in changes.targets:
         _undo(builder, "target", name, old, new, state.targets.get(name), partial(builder.change_target, name))
     _keep_missing(builder, entry, changes)

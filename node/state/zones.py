@@ -10,7 +10,7 @@ from node.state import leases
 from node.state.command import ChangeZone, DeleteZone, PutZone, ZoneSettings
 from node.state.command_types import AddRdatas, Change, DeleteRRset, Prerequisite, PutRRset
 from node.state.draft import Draft, is_own_delegation
-from node.state.state import Refused, Result, ServiceState, is_signed_elsewhere, parent_zone
+from node.state.state import Refused, Result, ServiceState, is_read_only, parent_zone
 from node.state.zone_settings import apex_rrsets, settings_index
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, is_wildcard, is_within, iter_ancestors, to_text
@@ -225,6 +225,8 @@ def delete_zone(draft: Draft, command: DeleteZone) -> Result:
     zone = draft.state.zones.get(command.zone)
     if zone is None:
         return zone_not_found(draft, command.zone)
+    if zone.name in draft.state.catalogs:
+        return draft.refuse_read_only(zone.name)
     error = check_index(draft, command.if_index, settings_index(zone))
     if error:
         return error
@@ -240,7 +242,7 @@ def delete_zone(draft: Draft, command: DeleteZone) -> Result:
         draft.update(signing=draft.state.signing.delete(command.zone))
         draft.signal_ds(zone)
     above = parent_zone(draft.state, command.zone)
-    if above is not None and not is_signed_elsewhere(draft.state, above):
+    if above is not None and not is_read_only(draft.state, above):
         _undelegate(draft, above, zone, was_signed=was_signed)
     if command.zone in draft.state.serial_policies:
         draft.update(serial_policies=draft.state.serial_policies.delete(command.zone))

@@ -24,7 +24,7 @@ from node.api.v1.responses import write_response
 from node.state.command import ChangeZone
 from node.state.command_types import PutRRset
 from node.state.signing import find_own_rrset
-from node.state.state import State
+from node.state.state import State, is_automatic
 from node.state.token_scopes import Need, allows, includes_in_zone
 from node.zone.name import Name, is_within, plain, to_text
 from node.zone.rrset import RRset, rdata_to_text, type_to_text
@@ -69,7 +69,7 @@ def get_zone(context: ApiContext, request: Request) -> Reply:
 
 def _zone_page(context: ApiContext, state: State, zone: Zone, request: Request) -> Response:
     rows, after = rrsets.matching_rows(context, state, zone, request)
-    scopes = request.identity.scopes
+    scopes = () if is_automatic(state, zone.name) else request.identity.scopes
     for row in rows:
         name, type_ = read_name(row["name"]), read_type(row["type"])
         row["may_edit"] = allows(scopes, Need("records:write", zone.name, name, type_))

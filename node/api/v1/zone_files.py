@@ -30,7 +30,7 @@ from node.api.v1.staging import PART_BYTES, PART_CHANGES, change_bytes, signed_n
 from node.state.command import ChangeZone, Command, CommitImport, PutZone, StageImport, ZoneSettings
 from node.state.command_types import Change, DeleteRRset, PutRRset
 from node.state.signing import find_own_rrset, is_kept, own_rrsets
-from node.state.state import Accepted, Refused, State, is_signed_elsewhere
+from node.state.state import Accepted, Refused, State, is_served, is_signed_elsewhere
 from node.state.token_scopes import Need, includes_in_zone
 from node.zone.check import check_zone, iter_signing_findings
 from node.zone.diff import RRsetDifference, iter_diff_lines, zone_differences
@@ -271,7 +271,11 @@ def get_check(context: ApiContext, request: Request) -> Response | Compute:
     zone = named_zone(state, request.values["zone"])
 
     def work() -> Response:
-        found = check_zone(zone.iter_rrsets(), zone.name, _pause, now_s=int(time.time()))
+        found = (
+            check_zone(zone.iter_rrsets(), zone.name, _pause, now_s=int(time.time()))
+            if is_served(state, zone.name)
+            else []
+        )
         if zone.name in state.signing:
             found += iter_signing_findings(zone.iter_rrsets(), zone.name)
         items = [

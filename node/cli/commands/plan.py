@@ -112,7 +112,11 @@ def request_plan(session: Session, path: str, body: Json | bytes) -> Json:
 def _body(config: "Config", *, prune: bool, agreed: str = "") -> bytes:
     from node.state.plan import DesiredState, encode
 
-    return encode(DesiredState(config.zones, config.services, config.targets), prune=prune, plan=agreed)
+    return encode(
+        DesiredState(config.zones, config.services, config.targets, catalogs=config.catalogs),
+        prune=prune,
+        plan=agreed,
+    )
 
 
 def _has_changes(found: Json) -> bool:

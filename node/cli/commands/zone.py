@@ -13,6 +13,7 @@ import click
 from node.cli import terminal
 from node.cli.api_address import segment
 from node.cli.atomic_files import is_standard_output, replacing, unwritable
+from node.cli.commands.secondaries import list_secondaries
 from node.cli.errors import ExitCode, Failure, os_reason, usage
 from node.cli.main import Command, Group
 from node.cli.options import Duration, client_options, complete_zones, reason_option, yes_option
@@ -402,6 +403,7 @@ qdns zone create customer.example --template customer.template"""
 
 COLUMNS = (
     Column("ZONE", lambda row: row["zone"] or "."),
+    Column("KIND", lambda row: row.get("kind", "primary")),
     Column("SERIAL", "serial", right=True),
     Column("RRSETS", "rrsets", right=True),
     Column("NAMESERVERS", lambda row: " ".join(row.get("nameservers") or ()) or "-"),
@@ -439,6 +441,7 @@ def _show_settings(row: Json, out: Printer) -> None:
     out.fields(
         (
             ("nameservers", " ".join(row.get("nameservers") or ()) or None),
+            ("catalog", row.get("catalog")),
             ("contact", row.get("contact")),
             ("default ttl", _seconds(row.get("default_ttl"))),
             ("negative ttl", _seconds(row.get("negative_ttl"))),
@@ -517,5 +520,5 @@ def delete_zone(session: Session, name: str, yes: bool, reason: str) -> None:
     report(session.out, "deleted", f"zone {name} and all its records", reply)
 
 
-for command in (import_zone, export_zone, check_zone, diff_zone):
+for command in (import_zone, export_zone, check_zone, diff_zone, list_secondaries):
     zone.add_command(command)

@@ -11,6 +11,7 @@ import struct
 import time
 from collections.abc import Awaitable, Callable, Generator, Iterator, Mapping
 from dataclasses import dataclass, field, replace
+from itertools import chain, islice
 
 import structlog
 
@@ -29,6 +30,8 @@ from node.dns.sockets import (
     read_address,
     set_datagram_options,
 )
+from node.zone.name import plain
+from node.zone.rrset import type_to_text
 from raft.proposal import NotCommitted
 from raft.proposal import Outcome as ProposalOutcome
 
@@ -103,7 +106,7 @@ def _response_source(ancillary: Ancillary) -> Ancillary:
 logger = structlog.get_logger()
 
 _FAILURES_LOGGED_MAX = 100
-_REFUSALS_PER_S = 10
+_LINES_PER_S = 10
 """Maximum number of log lines per second, so that clients cannot fill the disk."""
 
 SocketKey = tuple[str, str]
@@ -158,7 +161,8 @@ class DnsServer:
         """All listening sockets."""
         self._rotation = 0
         self.limit(settings.limiter)
-        self._refusals = LineLimit(_REFUSALS_PER_S)
+        self._refusals = LineLimit(_LINES_PER_S)
+        self._transfer_lines = LineLimit(_LINES_PER_S)
         self._datagrams: list[DatagramListener] = []
         self.streams = StreamListeners(settings.stream, self._answer, self._count_connection)
 
@@ -254,7 +258,7 @@ class DnsServer:
             return self._forwarded(packet, client, outcome)
         if isinstance(outcome, Stream):
             self.counters.count(transport, outcome)
-            return self._send_transfer(packet, outcome.messages)
+            return self._start_transfer(packet, client, outcome)
         return self._finish(client, outcome)
 
     def _finish(self, client: Client, outcome: Send | Drop) -> bytes | None:
@@ -320,18 +324,33 @@ class DnsServer:
             sent = self._internal_error(packet, error)
         return self._finish(client, sent)
 
+    def _start_transfer(self, packet: bytes, client: Client, stream: Stream) -> Reply:
+        if self._transfer_lines.admits(time.monotonic()):
+            zone, type_ = plain(stream.zone), type_to_text(stream.type)
+            logger.info(
+                "transfer.started", zone=zone, type=type_, client=client.address, tls=client.transport == "tls"
+            )
+        return self._send_transfer(packet, stream.messages)
+
     def _send_transfer(self, packet: bytes, messages: Iterator[bytes]) -> Messages:
-        """Send a zone if there are not too many transfers; an internal error ends the transfer."""
-        if self._transfers >= self.settings.transfers_max:
-            yield message.bare_error(packet, message.SERVFAIL)
-            return
-        self._transfers += 1
+        """Send a zone if there are not too many transfers; an internal error ends the transfer.
+
+        A transfer of one message does not count: all secondaries ask for a change at the same time.
+        """
         try:
-            yield from messages
+            first = list(islice(messages, 2))
+            if len(first) == 1:
+                yield first[0]
+            elif self._transfers >= self.settings.transfers_max:
+                yield message.bare_error(packet, message.SERVFAIL)
+            else:
+                self._transfers += 1
+                try:
+                    yield from chain(first, messages)
+                finally:
+                    self._transfers -= 1
         except Exception as error:
             self._internal_error(packet, error)
-        finally:
-            self._transfers -= 1
 
     def _internal_error(self, packet: bytes, error: Exception) -> Send | Drop:
         self.counters.failures += 1

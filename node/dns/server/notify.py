@@ -3,7 +3,8 @@
 The leader sends NOTIFY for each changed zone, and for all zones when it becomes the leader: the old leader may
 have stopped between applying a change and sending. Each secondary has its own schedule:
 
-- A change is sent at once, for up to ``batch_max`` zones at a time.
+- A change is sent at once, for up to ``batch_max`` zones at a time, catalogs first.
+- Further changes of a zone within a second share one NOTIFY at the end of that second.
 - If a secondary does not respond, one zone is retried after 1, 2, 4 and 8 s, then every 10 s without end. When
 it responds, all others follow at once.
 - If it responds for other zones only, the ignored zone is retried with doubled intervals of up to an hour.
@@ -12,10 +13,9 @@ it responds, all others follow at once.
 
 import asyncio
 import contextlib
+import functools
 import heapq
-import secrets
 import socket
-import time
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from itertools import islice
@@ -23,11 +23,12 @@ from itertools import islice
 import structlog
 
 from node.dns.message import notify_message
-from node.dns.query import NOTIFY, parse
-from node.dns.server.forwarder import query_udp
+from node.dns.server.requester import Requester
 from node.dns.sockets import ListenAddress, read_address
 from node.dns.tree_walk import enabled_rrset
-from node.dns.tsig import Key, sign_request
+from node.dns.tsig import Key
+from node.state.catalogs import catalog_of
+from node.state.state import State
 from node.zone.name import Name, from_wire, iter_ancestors
 from node.zone.rrset import AAAA, NS, SOA, A
 from node.zone.zone import Zone
@@ -38,8 +39,6 @@ Zones = Mapping[Name, Zone]
 _PORT = 53
 _SILENCES_LOGGED = 5
 """After this number of retries, about half a minute, a warning is logged."""
-_ZONES_AT_ONCE = 100
-"""Zones processed before the event loop continues."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,15 +61,29 @@ class NotifySettings:
     retry_max_s: float = 10.0
     ignored_max_s: float = 3_600.0
     """Longest interval for a zone that a secondary ignores while it responds for others."""
+    interval_s: float = 1.0
+    """Shortest time between two changes of a zone that are announced."""
+    takeover_per_s: int = 1_000
+    """Messages per second with which a new leader announces all zones."""
     batch_max: int = 16
     """Concurrent messages to one secondary."""
-    messages_max: int = 256
-    """Concurrent messages to all secondaries."""
 
 
-def targets(zones: Zones, zone: Zone, settings: NotifySettings) -> tuple[ListenAddress, ...]:
-    """Return the configured targets and the zone's name servers except the primary in the SOA (RFC 1996 section 2.3)."""
-    found = {read_address(text): None for text in settings.also}
+@functools.lru_cache(maxsize=64)
+def _read_addresses(texts: tuple[str, ...]) -> dict[ListenAddress, None]:
+    return dict.fromkeys(map(read_address, texts))
+
+
+def targets(state: State, name: Name, settings: NotifySettings) -> dict[ListenAddress, None]:
+    """Return the configured targets, those of the zone's catalog, and its name servers except the primary in the SOA.
+
+    See RFC 1996 section 2.3. An unknown zone has none.
+    """
+    zones, zone = state.zones, state.zones.get(name)
+    if zone is None:
+        return {}
+    catalog = state.catalogs[name].catalog if name in state.catalogs else catalog_of(state, name)
+    found = _read_addresses(settings.also) | _read_addresses(catalog.secondaries if catalog else ())
     servers = enabled_rrset(zone.node(zone.name), NS)
     soa = enabled_rrset(zone.node(zone.name), SOA)
     for rdata in servers.rdatas if servers is not None and settings.name_servers else ():
@@ -79,7 +92,7 @@ def targets(zones: Zones, zone: Zone, settings: NotifySettings) -> tuple[ListenA
         for address in _addresses(zones, from_wire(rdata)):
             if address not in settings.own_addresses:
                 found[ListenAddress(address, _PORT)] = None
-    return tuple(found)
+    return found
 
 
 def _addresses(zones: Zones, name: Name) -> list[str]:
@@ -99,7 +112,8 @@ def _addresses(zones: Zones, name: Name) -> list[str]:
 class _Secondary:
     """The pending and scheduled notifications of one secondary."""
 
-    def __init__(self) -> None:
+    def __init__(self, target: ListenAddress) -> None:
+        self.requester = Requester(target)
         self.now: dict[Name, int] = {}
         """Pending zones, with the number of times that each was ignored."""
         self._later: dict[Name, tuple[float, int]] = {}
@@ -139,25 +153,41 @@ class Notifier:
     """Sends notifications with the newest serial, on the schedule in the module's docstring."""
 
     def __init__(
-        self, settings: NotifySettings, zones: Callable[[], Zones], is_leader: Callable[[], bool]
+        self, settings: NotifySettings, state: Callable[[], State], is_leader: Callable[[], bool]
     ) -> None:
         self.settings = settings
-        self.zones = zones
+        self.state = state
         self.is_leader = is_leader
         self._secondaries: dict[ListenAddress, _Secondary] = {}
-        self._in_flight = asyncio.Semaphore(settings.messages_max)
+        self._recent: dict[Name, bool] = {}
+        """Zones that were announced within ``interval_s``, and whether they changed again."""
+        self._messages: dict[Name, tuple[bytes, dict[ListenAddress, None]]] = {}
+        """NOTIFY and targets by zone, valid for ``_messages_of``."""
+        self._messages_of: tuple[object, object] = None, None
         self._notifying_all: asyncio.Task[None] | None = None
 
     def zones_changed(self, names: Iterable[Name]) -> None:
         """Notify of these zones if this node is the leader. Call it in the event loop."""
-        zones = self.zones()
         for name in names if self.is_leader() else ():
-            zone = zones.get(name)
-            for target in targets(zones, zone, self.settings) if zone is not None else ():
-                secondary = self._secondaries.setdefault(target, _Secondary())
-                secondary.add(name)
-                if secondary.task is None:
-                    secondary.task = asyncio.get_running_loop().create_task(self._serve(target, secondary))
+            if name in self._recent:
+                self._recent[name] = True
+            elif self._announce(name):
+                self._recent[name] = False
+                asyncio.get_running_loop().call_later(self.settings.interval_s, self._end_interval, name)
+
+    def _end_interval(self, name: Name) -> None:
+        if self._recent.pop(name, False):
+            self.zones_changed([name])
+
+    def _announce(self, name: Name) -> int:
+        """Queue a zone for its secondaries; return their number."""
+        found = targets(self.state(), name, self.settings)
+        for target in found:
+            if target not in self._secondaries:
+                secondary = self._secondaries[target] = _Secondary(target)
+                secondary.task = asyncio.get_running_loop().create_task(self._serve(target, secondary))
+            self._secondaries[target].add(name)
+        return len(found)
 
     def became_leader(self) -> None:
         """Notify of all zones. Call it in the event loop."""
@@ -166,12 +196,14 @@ class Notifier:
         self._notifying_all = asyncio.get_running_loop().create_task(self._notify_all())
 
     async def _notify_all(self) -> None:
-        names = sorted(self.zones())
-        for first in range(0, len(names), _ZONES_AT_ONCE):
-            self.zones_changed(names[first : first + _ZONES_AT_ONCE])
-            await asyncio.sleep(0)
+        state = self.state()
+        for name in dict.fromkeys((*state.catalogs, *state.zones)):
+            if not self.is_leader():
+                return
+            await asyncio.sleep(self._announce(name) / self.settings.takeover_per_s)
 
     async def stop(self) -> None:
+        self._recent.clear()
         if self._notifying_all is not None:
             self._notifying_all.cancel()
         tasks = [each.task for each in self._secondaries.values() if each.task is not None]
@@ -207,18 +239,23 @@ class Notifier:
         except Exception:
             logger.exception("notify.failed", target=str(target))
         finally:
+            secondary.requester.close()
             del self._secondaries[target]
 
     async def _pause(self, secondary: _Secondary, pause_s: float) -> None:
         """Wait, but not longer than until the next change."""
         with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(secondary.has_news.wait(), pause_s)
+            async with asyncio.timeout(pause_s):
+                await secondary.has_news.wait()
 
     async def _notify_some(self, target: ListenAddress, secondary: _Secondary, count: int) -> bool:
         """Notify of some zones and schedule what follows; return whether there was any response."""
-        names = list(islice(secondary.now, count))
+        catalogs = [name for name in self.state().catalogs if name in secondary.now and count > 1]
+        names = list(dict.fromkeys((*catalogs, *islice(secondary.now, count))))
         ignored = {name: secondary.now.pop(name) for name in names}
-        answered = await asyncio.gather(*(self._notify_zone(name, target) for name in names))
+        sent = [self._send(name, target, secondary) for name in names]
+        # Any rcode ends the retries (RFC 1996 section 3.12).
+        answered = [response is None or await response is not None for response in sent]
         now_s = _now_s()
         for name, is_answered in zip(names, answered, strict=True):
             if is_answered and name in secondary.reminders:
@@ -233,32 +270,26 @@ class Notifier:
                 secondary.now.setdefault(name, ignored[name])
         return any(answered)
 
-    async def _notify_zone(self, name: Name, target: ListenAddress) -> bool:
-        """Notify of a zone; return True if no retry is needed."""
-        async with self._in_flight:
-            zones = self.zones()
-            zone = zones.get(name)
-            if zone is None or target not in targets(zones, zone, self.settings):
-                return True
-            return await self._send(zone, target)
-
-    async def _send(self, zone: Zone, target: ListenAddress) -> bool:
-        """Send one NOTIFY; return whether there was a response, with any rcode (RFC 1996 section 3.12)."""
-        id_ = secrets.randbelow(65_536)
-        packet = notify_message(id_, zone.name, enabled_rrset(zone.node(zone.name), SOA))
-        key = self.settings.keys.get(target)
-        if key is not None:
-            packet = sign_request(packet, key, int(time.time()))
-
-        def is_response(data: bytes) -> bool:
-            answer = parse(data)
-            return answer is not None and answer.is_answer and (answer.id, answer.opcode) == (id_, NOTIFY)
-
-        try:
-            async with asyncio.timeout(self.settings.answer_s):
-                return await query_udp(target, packet, is_response) is not None
-        except (TimeoutError, OSError):
-            return False
+    def _send(
+        self, name: Name, target: ListenAddress, secondary: _Secondary
+    ) -> asyncio.Future[bytes | None] | None:
+        """Send one NOTIFY and return its response; None if the secondary no longer needs it."""
+        state, settings = self.state(), self.settings
+        if self._messages_of[0] is not state or self._messages_of[1] is not settings:
+            self._messages, self._messages_of = {}, (state, settings)
+        if name not in state.zones:
+            return None
+        if name not in self._messages:
+            self._messages[name] = (
+                notify_message(0, name, state.zones[name].get(name, SOA)),
+                targets(state, name, settings),
+            )
+        packet, wanted = self._messages[name]
+        return (
+            secondary.requester.ask(packet, settings.keys.get(target), settings.answer_s)
+            if target in wanted
+            else None
+        )
 
 
 def _now_s() -> float:

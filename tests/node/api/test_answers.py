@@ -18,6 +18,7 @@ from node.state.command_types import (
     EndpointKey,
     HoldPush,
     LeaseRequest,
+    PutCatalog,
     PutRRset,
     PutToken,
     PutUser,
@@ -29,7 +30,9 @@ from node.state.command_types import (
 )
 from node.state.notification_progress import ReceiverStatus
 from node.state.plan import DesiredState, encode
+from node.state.secondary_lag import SecondaryLag
 from node.state.state import Receiver
+from node.zone.catalog import Catalog
 from node.zone.lease import LeaseKey
 from node.zone.name import from_text
 from node.zone.rrset import A
@@ -51,6 +54,7 @@ NAMES = {
     "users": "alice",
     "notify": "ops",
     "tsig": "push",
+    "catalogs": "catalog.invalid",
 }
 QUERIES = {
     "/v1/search": "?q=example",
@@ -88,6 +92,7 @@ def _full() -> Api:
         ReportPush("knot", "ns1", 1, ok=False, detail="timed out"),
         HoldPush("knot", "ns1", 1, ZONE, 7, 8),
         PutToken(ApiToken("admin", b"\x01" * 32, ("admin",))),
+        PutCatalog(Catalog(from_text("catalog.invalid"), ("*",))),
         PutUser("alice", ("read",)),
     ):
         cluster.do(command)
@@ -109,6 +114,7 @@ def _full() -> Api:
             ReceiverStatus("new", "mail", "a@example.org", None),
         ],
         probe_history=lambda *_: [(5, 4, 2, 7), None],
+        survey_secondaries=_survey,
         push_diff=_push_diff,
         change_nodes=_changed,
         record_heartbeat=lambda *_: True,
@@ -121,6 +127,10 @@ def _full() -> Api:
 
 async def _changed(*_: object, **__: object) -> Committed:
     return Committed(77, None)
+
+
+async def _survey(zones: list[bytes]) -> dict[bytes, list[SecondaryLag]]:
+    return {zone: [SecondaryLag("example.org", "192.0.2.53:53", "behind", 1, 2, 5)] for zone in zones}
 
 
 async def _tested(_name: str) -> str:
@@ -204,6 +214,8 @@ WRITES: tuple[tuple[str, str, Mapping[str, Any]], ...] = (
     ("DELETE", "/v1/tokens/{name}", {}),
     ("PUT", "/v1/notify/{name}", {"json": {"type": "webhook", "url": "https://chat.test"}}),
     ("DELETE", "/v1/notify/{name}", {}),
+    ("PUT", "/v1/catalogs/{name}", {"json": {"zones": ["*"]}}),
+    ("DELETE", "/v1/catalogs/{name}?force=true", {}),
     ("PUT", "/v1/tsig/{name}", {"json": {"secret": "c2VjcmV0"}}),
     ("DELETE", "/v1/tsig/{name}", {}),
     ("POST", "/v1/audit/{index}/undo", {"json": {}}),
@@ -238,6 +250,9 @@ listen = ["127.0.0.1:{port}"]
 fqdn = "www.example.org"
 endpoints = ["127.0.0.2"]
 healthcheck = "tcp://{}:1"
+
+[[catalogs]]
+name = "catalog.invalid"
 
 [[push]]
 name = "knot"

@@ -49,6 +49,7 @@ from node.state.command_types import (
     ApplySchedule,
     ClearOverrides,
     ControlPush,
+    DeleteCatalog,
     DeleteRRset,
     DeleteSealed,
     DeleteTarget,
@@ -60,6 +61,7 @@ from node.state.command_types import (
     LeaseRequest,
     NoteDs,
     Prerequisite,
+    PutCatalog,
     PutRRset,
     PutSealed,
     PutTarget,
@@ -84,6 +86,7 @@ from node.state.command_types import (
 )
 from node.state.machine import apply
 from node.state.state import State
+from node.zone.catalog import Catalog
 from node.zone.keys import Keyring
 from node.zone.lease import LeaseKey
 from node.zone.name import from_text
@@ -170,6 +173,8 @@ COMMANDS: tuple[Command, ...] = (
     RevokeUserTokens("alice", ("0a1b",)),
     PutSealed(SealedTable("receiver", "ops", b"encrypted", "webhook hooks.example.net", 3), 4),
     DeleteSealed("tsig", "ns-xfr", 5),
+    PutCatalog(Catalog(WWW, ("*", "!a.*"), (("b.*", "group"),), ("192.0.2.53:53",)), 6, force=True),
+    DeleteCatalog(WWW, 7, force=True),
 )
 ENTRIES = tuple(
     Entry(command, 1_700_000_000_000 + number, "actor", "reason", RequestId("client", number, b"\x01" * 8, 4))

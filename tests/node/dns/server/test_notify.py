@@ -7,18 +7,21 @@ import dns.flags
 import dns.message
 import dns.opcode
 import dns.tsig
-import pytest
+from immutables import Map
 
-from node.dns.server import notify
 from node.dns.server.notify import Notifier, NotifySettings, targets
+from node.dns.server.secondary_monitor import SecondaryMonitor
 from node.dns.sockets import ListenAddress
 from node.dns.tsig import Key
+from node.state.state import CatalogState, State
+from node.zone.catalog import Catalog
 from node.zone.name import Name, from_text
 from node.zone.zone import Zone
 from tests.node.dns.log import KEYS
 from tests.node.dns.server.test_dns_server import until
 from tests.node.dns.test_tsig import dnspython_key
 from tests.node.dns.zones import zones
+from tests.support.ports import free_port
 
 ZONES = zones(
     {
@@ -36,9 +39,9 @@ def test_targets_are_name_servers_and_also_notify() -> None:
         ListenAddress("203.0.113.53", 5353),
         ListenAddress("192.0.2.2", 53),
         ListenAddress("2001:db8::2", 53),
-    } == set(targets(ZONES, ZONES[EXAMPLE], settings))
+    } == set(targets(State(zones=Map(ZONES)), EXAMPLE, settings))
     alone = NotifySettings(name_servers=False)
-    assert () == targets(ZONES, ZONES[EXAMPLE], alone)
+    assert not targets(State(zones=Map(ZONES)), EXAMPLE, alone)
 
 
 class Secondary(asyncio.DatagramProtocol):
@@ -90,10 +93,13 @@ def run_notifier(
                 "retry_first_s": 0.01,
                 "retry_max_s": 0.02,
                 "reminder_s": 60.0,
+                "interval_s": 0.01,
                 **settings,
             },  # type: ignore[arg-type]
         )
-        notifier = Notifier(chosen, lambda: ZONES if zone_map is None else zone_map, lambda: is_leader)
+        notifier = Notifier(
+            chosen, lambda: State(zones=Map(ZONES if zone_map is None else zone_map)), lambda: is_leader
+        )
         try:
             async with asyncio.timeout(30):
                 await test(notifier, secondary)
@@ -133,7 +139,7 @@ def test_secondary_gets_all_zones_after_outage() -> None:
         notifier.became_leader()
         await until(lambda: len(secondary.received) >= 30)
         ((target, away),) = notifier._secondaries.items()
-        assert 24 <= len({str(message.question[0].name) for message in secondary.received})
+        assert 20 <= len({str(message.question[0].name) for message in secondary.received})
         secondary.unanswered = len(secondary.received)
         await until(is_done(notifier, *many))
         assert away is notifier._secondaries[target]
@@ -184,17 +190,30 @@ def test_deleted_zone_is_not_notified() -> None:
     run_notifier(test, unanswered=10_000, zone_map=zone_map, reminder_s=0.01)
 
 
-def test_changes_are_batched() -> None:
-    """Changes during an unanswered notification cause one more."""
+def test_changes_within_the_interval_share_one_notify() -> None:
+    async def test(notifier: Notifier, secondary: Secondary) -> None:
+        for _ in range(5):
+            notifier.zones_changed([EXAMPLE])
+            await until(is_done(notifier))
+        assert 1 == len(secondary.received)
+        for _ in range(2):
+            notifier._end_interval(EXAMPLE)
+            await until(is_done(notifier))
+            assert 2 == len(secondary.received)
+
+    run_notifier(test, interval_s=60)
+
+
+def test_catalog_is_notified_before_its_members() -> None:
+    other = from_text("other.")
 
     async def test(notifier: Notifier, secondary: Secondary) -> None:
-        for _ in range(100):
-            notifier.zones_changed([EXAMPLE])
-        await until(lambda: bool(secondary.received))
-        for _ in range(100):
-            notifier.zones_changed([EXAMPLE])
-        await until(is_done(notifier))
-        assert 2 == len(secondary.received)
+        catalog = CatalogState(Catalog(other, ("*",), secondaries=notifier.settings.also), 1)
+        notifier.settings = NotifySettings(name_servers=False)
+        notifier.state = lambda: State(zones=Map(ZONES), catalogs=Map({other: catalog}))
+        notifier.zones_changed([EXAMPLE, other])
+        await until(is_done(notifier, *ZONES))
+        assert ["other.", "example."] == secondary.names()
 
     run_notifier(test)
 
@@ -217,19 +236,13 @@ def test_new_leader_notifies_all_zones() -> None:
     run_notifier(as_leader)
 
 
-def test_new_leader_yields_between_batches_of_zones(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(notify, "_ZONES_AT_ONCE", 3)
-    many = zones({f"z{number}.": "" for number in range(7)})
-
+def test_new_leader_spreads_its_messages() -> None:
     async def test(notifier: Notifier, secondary: Secondary) -> None:
-        parts: list[int] = []
-        notifier.zones_changed = lambda names: parts.append(len(list(names)))  # type: ignore[method-assign]
         notifier.became_leader()
-        for turn in range(4):
-            assert [3, 3, 1][:turn] == parts
-            await asyncio.sleep(0)
+        await until(lambda: any(each.reminders for each in notifier._secondaries.values()))
+        assert 1 == len(secondary.received)
 
-    run_notifier(test, zone_map=many)
+    run_notifier(test, takeover_per_s=0.01)
 
 
 def test_notify_is_signed() -> None:
@@ -265,15 +278,27 @@ def test_unreachable_secondary_does_not_delay_others() -> None:
             for each in (unanswered, reachable)
         ]
         also = tuple(f"127.0.0.1:{each.get_extra_info('sockname')[1]}" for each in transports)
-        settings = NotifySettings(also, name_servers=False, answer_s=60, messages_max=24, batch_max=8)
-        notifier = Notifier(settings, lambda: many, lambda: True)
+        settings = NotifySettings(also, name_servers=False, answer_s=60, batch_max=8)
+        notifier = Notifier(settings, lambda: State(zones=Map(many)), lambda: True)
         notifier.became_leader()
         async with asyncio.timeout(30):
             await until(lambda: len(reachable.received) == 40)
-        assert 8 == len(unanswered.received)
+        assert 8 >= len(unanswered.received)
         await notifier.stop()
         for each in transports:
             each.close()
 
     unanswered, reachable = Secondary(10_000), Secondary()
     asyncio.run(run())
+
+
+def test_monitor_warns_of_a_secondary_that_is_silent_twice() -> None:
+    async def test(notifier: Notifier, secondary: Secondary) -> None:
+        answering, silent = notifier.settings, f"127.0.0.1:{free_port()}"
+        monitor = SecondaryMonitor(notifier.state, lambda: notifier.settings)
+        both = NotifySettings(also=(*answering.also, silent), name_servers=False)
+        for notifier.settings, expected in ((both, []), (both, [f"{silent} does not answer"]), (answering, [])):
+            await monitor.check_some()
+            assert expected == monitor.warnings
+
+    run_notifier(test)

@@ -1,0 +1,57 @@
+"""Catalogs, and the serials of secondaries."""
+
+from typing import Any
+
+from starlette.responses import Response
+
+from node.api.context import ApiContext
+from node.api.dashboard.layout import form, page, render_page
+from node.api.dashboard.preview import call_api, propose_or_preview
+from node.api.dashboard.zones import read_field
+from node.api.http_types import Reply, Request, compute_if_large
+from node.api.names import read_name
+from node.api.v1.catalogs import catalog_rows, delete_catalog, put_catalog, survey_page
+from node.text import split_list
+from node.zone.name import plain
+
+
+@page("/secondaries")
+async def show_secondaries(context: ApiContext, request: Request) -> Response:
+    """Show which serial each secondary has."""
+    rows, after = await survey_page(context, request)
+    return render_page(
+        "secondaries.html.j2", context, request, part="zones", command="qdns zone secondaries", rows=rows, after=after
+    )  # fmt: skip
+
+
+@page("/catalogs")
+def show_catalogs(context: ApiContext, request: Request) -> Reply:
+    """Show the catalogs, and the form to create or change one."""
+    state = context.state()
+
+    def show() -> Response:
+        rows = catalog_rows(state)
+        name = request.form.get("edit") or request.query.get("edit")
+        return render_page(
+            "catalogs.html.j2", context, request, part="zones", command="qdns catalog list", catalogs=rows,
+            edited=next((row for row in rows if row["name"] == name), None),
+        )  # fmt: skip
+
+    return compute_if_large(len(state.zones), show)
+
+
+@form("/catalogs", "cluster:admin", is_heavy=True)
+def post_catalog(context: ApiContext, request: Request) -> Reply:
+    """Preview or make a change of a catalog, or its deletion."""
+    sent = request.form
+    name = plain(read_field("name", lambda: read_name(sent.get("edit") or sent.get("name", ""))))
+    if "delete" in sent:
+        proposal = call_api(delete_catalog, context, request, {"name": name}, query={"force": "true"})
+    else:
+        body: dict[str, Any] = {key: split_list(sent.get(key, "")) for key in ("zones", "secondaries")}
+        body["group"] = dict(each.partition("=")[::2] for each in split_list(sent.get("group", "")))
+        proposal = call_api(put_catalog, context, request, {"name": name}, body)
+    return propose_or_preview(
+        context, request, proposal, part="zones", title=f"Catalog {name}", command="qdns catalog list",
+        next_path="/catalogs",
+    )  # fmt: skip

@@ -1,0 +1,294 @@
+"""The command ``qdns catalog``."""
+
+import base64
+import re
+import shlex
+import zlib
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
+
+import click
+
+from node.addresses import is_any, is_loopback, join, parse_endpoint
+from node.cli.api_address import segment
+from node.cli.errors import usage
+from node.cli.main import Group
+from node.cli.options import client_options, complete_zones, reason_option, yes_option
+from node.cli.output import Column, Json, Printer, confirm, report
+from node.cli.session import Session
+from node.text import pluralize
+
+Address = tuple[str, int]
+DIRECTORIES = {
+    "bind": "/var/cache/bind",
+    "knot": "/var/lib/knot",
+    "nsd": "/var/lib/nsd",
+    "powerdns": "/var/lib/powerdns",
+}
+COLUMNS = (
+    Column("CATALOG", "name"),
+    Column("SERIAL", "serial", right=True),
+    Column("MEMBERS", lambda row: len(row["members"]), right=True),
+    Column("ZONES", "zones"),
+    Column("SECONDARIES", "secondaries", flexible=True),
+)
+_CREATE = "qdns catalog create catalog.invalid --secondary 203.0.113.53"
+
+
+@click.group(cls=Group, example=_CREATE)
+def catalog() -> None:
+    """Manage catalog zones for secondaries.
+
+    A catalog lists zones (RFC 9432). Secondaries that follow it add and delete these zones by themselves.
+    """
+
+
+def _path(name: str) -> str:
+    return f"/v1/catalogs/{segment(name)}"
+
+
+@catalog.command("list", example="qdns catalog list")
+@client_options
+def list_catalogs(session: Session) -> None:
+    """List the catalogs that the cluster makes."""
+    session.show_list("/v1/catalogs", COLUMNS, "name")
+
+
+@catalog.command("show", example="qdns catalog show catalog.invalid")
+@click.argument("name")
+@client_options
+def show_catalog(session: Session, name: str) -> None:
+    """Show a catalog with its members."""
+    session.out.show(session.client.get(_path(name)), _show)
+
+
+def _show(row: Json, out: Printer) -> None:
+    out.heading(f"{row['name']}   serial {row['serial']}   {pluralize(len(row['members']), 'member')}")
+    first, *others = row["members"] or ["none: no zone matches the patterns"]
+    out.fields(
+        (
+            ("zones", " ".join(row["zones"])),
+            ("groups", " ".join(map("=".join, row["group"].items())) or None),
+            ("secondaries", " ".join(row["secondaries"]) or "only those of [dns] also_notify"),
+            ("members", first),
+            *(("", each) for each in others),
+        )
+    )
+
+
+def _definition_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    for option in (
+        click.option("--force", is_flag=True, help="Allow patterns that match no zone or remove most members."),
+        click.option(
+            "--group", multiple=True, metavar="PATTERN=GROUP", help="Group of some members; repeatable."
+        ),
+        click.option(
+            "--secondary",
+            "secondaries",
+            multiple=True,
+            metavar="ADDRESS",
+            help="Server that gets NOTIFY; repeatable.",
+        ),
+        click.option(
+            "--zones", multiple=True, metavar="PATTERN", help="Members; !PATTERN excludes; repeatable (*)."
+        ),
+    ):
+        command = option(command)
+    return command
+
+
+def _body(present: Json, *, force: bool = False, **lists: tuple[str, ...]) -> Json:
+    """Return the present definition with the given lists; an empty text clears one. Raises ``Failure``."""
+    given: Json = {key: list(filter(None, texts)) for key, texts in lists.items() if texts}
+    if "group" in given:
+        if not all("=" in each for each in given["group"]):
+            raise usage("--group needs a pattern and a group", "--group '*.example=signed'")
+        given["group"] = dict(each.split("=", 1) for each in given["group"])
+    return (
+        {key: present[key] for key in ("zones", "group", "secondaries") if key in present}
+        | given
+        | {"force": force}
+    )
+
+
+@catalog.command("create", example=_CREATE)
+@click.argument("name")
+@_definition_options
+@reason_option
+@client_options
+def create_catalog(session: Session, name: str, reason: str, **given: Any) -> None:
+    """Create a catalog.
+
+    Of several patterns that match a zone, the last one decides.
+    """
+    body, hint = _body({"zones": ["*"]}, **given), f"qdns catalog show {name}"
+    reply = session.client.create(f"catalog {name}", _path(name), body, reason=reason, hint=hint)
+    report(session.out, "created", f"catalog {name}", reply)
+
+
+@catalog.command("set", example="qdns catalog set catalog.invalid --zones '*' --zones '!*.internal'")
+@click.argument("name")
+@_definition_options
+@reason_option
+@client_options
+def set_catalog(session: Session, name: str, reason: str, **given: Any) -> None:
+    """Change a catalog.
+
+    Each option replaces its whole list; '' clears it. Secondaries delete the zones that no longer match.
+    """
+    row = session.client.get(_path(name))
+    reply = session.client.write(
+        "PUT", _path(name), _body(row, **given), reason=reason, unchanged_since=row["index"]
+    )
+    report(session.out, "changed", f"catalog {name}", reply)
+
+
+@catalog.command("move", example="qdns catalog move example.org second.invalid")
+@click.argument("zone", shell_complete=complete_zones)
+@click.argument("name", metavar="CATALOG")
+@reason_option
+@client_options
+def move_zone(session: Session, zone: str, name: str, reason: str) -> None:
+    """Move a zone to another catalog.
+
+    The old catalog names the new one (coo) until you run qdns catalog set on it.
+    """
+    member, new = session.client.get(f"/v1/zones/{segment(zone)}"), session.client.get(_path(name))
+    zone = member["zone"]
+    steps = [(new, zone)]
+    if member["catalog"] not in (None, new["name"]):
+        steps.insert(0, (session.client.get(_path(member["catalog"])), f"!{zone}"))
+    operations = [
+        {
+            "method": "PUT",
+            "path": _path(row["name"]),
+            "if_match": f'"{row["index"]}"',
+            "body": _body(
+                row, force=True, zones=(*(each for each in row["zones"] if each.lstrip("!") != zone), pattern)
+            ),
+        }
+        for row, pattern in steps
+    ]
+    reply = session.client.write("POST", "/v1/batch", {"operations": operations}, reason=reason)
+    report(session.out, "moved", f"zone {zone} to {name}", reply)
+
+
+@catalog.command("delete", example="qdns catalog delete catalog.invalid --force")
+@click.argument("name")
+@click.option("--force", is_flag=True, help="Delete it although it has members.")
+@yes_option
+@reason_option
+@client_options
+def delete_catalog(session: Session, name: str, force: bool, yes: bool, reason: str) -> None:
+    """Delete a catalog.
+
+    Its members stay in the cluster. Secondaries delete them when they drop the catalog.
+    """
+    confirm("delete catalog", name, yes=yes)
+    reply = session.client.write("DELETE", _path(name) + ("?force=true" if force else ""), reason=reason)
+    report(session.out, "deleted", f"catalog {name}", reply)
+
+
+@catalog.command("config", example="qdns catalog config catalog.invalid --for bind --key ns-xfr.key")
+@click.argument("name")
+@click.option("--for", "server", type=click.Choice(list(DIRECTORIES)), required=True, help="Name server.")
+@click.option(
+    "--key", type=click.Path(path_type=Path), metavar="FILE", help="TSIG key, as qdns tsig create prints it."
+)
+@click.option("--listen", metavar="ADDRESS", help="Address of the secondary (all, port 53).")
+@click.option("--primary", multiple=True, metavar="ADDRESS", help="Address of a node; repeatable (all nodes).")
+@click.option("--directory", metavar="PATH", help="Data directory of the secondary (as on Debian).")
+@click.option("--tls", metavar="NAME", help="Use TLS; the name in the nodes' certificates (bind, nsd).")
+@click.option("--static", is_flag=True, help="List the present members, for NSD before 4.9.")
+@client_options
+def print_config(
+    session: Session,
+    name: str,
+    server: str,
+    key: Path | None,
+    listen: str | None,
+    primary: tuple[str, ...],
+    directory: str | None,
+    tls: str | None,
+    static: bool,
+) -> None:
+    """Print the configuration of a secondary.
+
+    For PowerDNS it is a shell script. With --key the output contains the secret. With --tls the secondary needs ca.pem,
+    cert.pem and key.pem in its data directory.
+    """
+    if tls and server not in ("bind", "nsd"):
+        raise usage(f"--tls is for bind and nsd, not for {server}")
+    if static and server != "nsd":
+        raise usage(f"--static is for nsd; {server} follows the catalog")
+    row = session.client.get(_path(name))
+    primaries = [_read_address(each, 853 if tls else 53) for each in primary]
+    primaries = primaries or [(host, 853 if tls else port) for host, port in _node_addresses(session)]
+    first = zlib.crc32((listen or "").encode()) % len(primaries)  # secondaries prefer different nodes
+    values = {
+        "catalog": _plain_name(row["name"]),
+        "members": row["members"] if static else None,
+        "groups": sorted(set(row["group"].values())),
+        "primaries": primaries[first:] + primaries[:first],
+        "senders": sorted({host for host, _ in primaries}),
+        "listen": listen and _read_address(listen, 53),
+        "directory": directory or DIRECTORIES[server],
+        "key": _read_key(key),
+        "tls": tls and _plain_name(tls),
+    }
+    text = _render(server, values)
+    session.out.show({"config": text}, lambda _, out: out.write(text))
+    if key is None:
+        click.echo("without --key, [dns] allow_transfer must list the address of the secondary", err=True)
+
+
+def _render(server: str, values: Json) -> str:
+    import jinja2
+
+    templates = jinja2.Environment(loader=jinja2.PackageLoader("node.cli", "secondaries"), trim_blocks=True)  # noqa: S701 - not HTML
+    templates.filters |= {"quote": shlex.quote, "endpoint": lambda address: join(*address)}
+    return templates.get_template(f"{server}.j2").render(values).rstrip()
+
+
+def _plain_name(name: str) -> str:
+    """Return a name that needs no escapes in any of the formats. Raises ``Failure``."""
+    if not re.fullmatch(r"[A-Za-z0-9_.-]+", name):
+        raise usage(f"{name} cannot be written into a configuration", "use letters, digits, dots and hyphens")
+    return name
+
+
+def _read_key(path: Path | None) -> Json | None:
+    from node.cli.sources.transfer import read_key
+
+    key = read_key(path)
+    if key is None:
+        return None
+    name, algorithm = (_plain_name(str(each).rstrip(".")) for each in (key.name, key.algorithm))
+    return {"name": name, "algorithm": algorithm, "secret": base64.b64encode(key.secret).decode()}
+
+
+def _read_address(text: str, port: int) -> Address:
+    try:
+        return parse_endpoint(text, port)
+    except ValueError as error:
+        raise usage(str(error)) from None
+
+
+def _node_addresses(session: Session) -> list[Address]:
+    """Return where the nodes answer DNS; the address of its API for a node that listens on all. Raises ``Failure``."""
+    found: list[Address] = []
+    for node in session.client.get("/v1/status")["nodes"]:
+        api = urlsplit(node["api"]).hostname or ""
+        try:
+            own = [
+                parse_endpoint(api if is_any(host) else host, port)
+                for host, port in map(parse_endpoint, node["dns"])
+            ]
+        except ValueError:
+            own = []
+        if not own:
+            raise usage(f"the DNS address of {node['name']} is unknown", "add --primary ADDRESS for each node")
+        found += [each for each in own if not is_loopback(each[0])] or own
+    return list(dict.fromkeys(found))

@@ -1,0 +1,121 @@
+"""Asks secondaries for their serials. A transfer that was sent does not prove that the secondary serves it."""
+
+import asyncio
+import contextlib
+import struct
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+
+import structlog
+
+from node.dns.message import ANSWER, BadRecord, iter_records
+from node.dns.query import IN, parse
+from node.dns.server.notify import NotifySettings, targets
+from node.dns.server.requester import Requester
+from node.dns.sockets import ListenAddress
+from node.state.secondary_lag import SecondaryLag, Serial, find_lag
+from node.state.state import State, is_served
+from node.zone.name import Name
+from node.zone.rrset import SOA
+
+logger = structlog.get_logger()
+
+QUERIES_MAX = 256
+"""A survey ends with the zone that reaches this number."""
+ZONES_MAX = 256
+ANSWER_S = 0.75
+PERIOD_S = 10.0
+WARNINGS_MAX = 20
+_BURST = 32
+"""More queries at once may overflow the socket of a secondary."""
+
+
+class SecondaryMonitor:
+    """Surveys on request. The leader also goes through all zones, one survey every ``PERIOD_S``."""
+
+    def __init__(self, state: Callable[[], State], settings: Callable[[], NotifySettings]) -> None:
+        self._state = state
+        self._settings = settings
+        self._surveys = asyncio.Semaphore(4)
+        self._rest: list[Name] = []
+        self._suspects: list[Name] = []
+        self.warnings: list[str] = []
+        """One for each configured secondary with a problem."""
+
+    async def survey(
+        self, names: Sequence[Name], *, name_servers: bool = True
+    ) -> dict[Name, list[SecondaryLag]]:
+        """Ask the targets of NOTIFY about the first of these zones. The result has each zone that is done."""
+        state, settings = self._state(), self._settings()
+        settings = settings if name_servers else replace(settings, name_servers=False)
+        found: dict[Name, list[SecondaryLag]] = {}
+        asked: dict[ListenAddress, list[Name]] = {}
+        for name in names[:ZONES_MAX]:
+            found[name] = []
+            for target in targets(state, name, settings) if is_served(state, name) else ():
+                asked.setdefault(target, []).append(name)
+            if sum(map(len, asked.values())) >= QUERIES_MAX:
+                break
+        async with self._surveys:
+            answers = await asyncio.gather(*(self._ask(*each) for each in asked.items()))
+        state, now_ms = self._state(), int(1000 * time.time())
+        for target, serials in zip(asked, answers, strict=True):
+            for name in filter(state.zones.__contains__, asked[target]):
+                found[name].append(find_lag(state, name, str(target), serials.get(name, "unreachable"), now_ms))
+        return found
+
+    async def _ask(self, target: ListenAddress, names: list[Name]) -> dict[Name, Serial]:
+        """Return the answers of one secondary; give up when it is silent twice."""
+        serials: dict[Name, Serial] = {}
+        key, silences = self._settings().keys.get(target), 0
+        with contextlib.closing(Requester(target)) as requester:
+            while silences < 2 and (some := [name for name in names if name not in serials][:_BURST]):
+                responses = await asyncio.gather(
+                    *(requester.ask(_soa_query(name), key, ANSWER_S) for name in some)
+                )
+                serials |= {
+                    name: _serial_in(each, name) for name, each in zip(some, responses, strict=True) if each
+                }
+                silences += not any(responses)
+        return serials
+
+    async def run(self, is_leader: Callable[[], bool]) -> None:
+        """Keep ``warnings`` up to date, until cancelled."""
+        while True:
+            await asyncio.sleep(PERIOD_S)
+            if not is_leader() or not (self._settings().also or self._state().catalogs):
+                self.warnings = []
+                continue
+            try:
+                await self.check_some()
+            except Exception:
+                logger.exception("dns.failed")
+
+    async def check_some(self) -> None:
+        """Check the next zones. A problem becomes a warning when the following check finds it again."""
+        again = await self.survey(self._suspects, name_servers=False)
+        self._rest = self._rest or list(self._state().zones)
+        fresh = await self.survey(self._rest, name_servers=False)
+        del self._rest[: len(fresh)]
+        warnings = {lag.secondary: lag.warning for lags in again.values() for lag in lags if lag.warning}
+        suspects = {
+            lag.secondary: name for name, lags in (fresh | again).items() for lag in lags if lag.warning
+        }
+        self.warnings = sorted(warnings.values())[:WARNINGS_MAX]
+        self._suspects = sorted(set(suspects.values()))
+
+
+def _soa_query(zone: Name) -> bytes:
+    return struct.pack("!4xH6x", 1) + zone + struct.pack("!HH", SOA, IN)
+
+
+def _serial_in(packet: bytes, zone: Name) -> Serial:
+    """Return the serial in an authoritative response."""
+    response = parse(packet)
+    if response is not None and response.question is not None and response.flags & 0x0400:
+        with contextlib.suppress(BadRecord):
+            for record in iter_records(packet):
+                if (record.section, record.name, record.type) == (ANSWER, zone, SOA):
+                    return int.from_bytes(record.rdata[-20:-16], "big")
+    return "missing"

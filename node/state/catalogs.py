@@ -1,0 +1,195 @@
+"""Apply changes of catalogs, and keep their zones equal to the list of zones (RFC 9432).
+
+The members are found at the end of an entry, so one entry can move a zone from one catalog to another.
+"""
+
+from collections.abc import Collection
+
+from node.addresses import is_server
+from node.state.command import ZoneSettings
+from node.state.command_types import DeleteCatalog, PutCatalog
+from node.state.draft import Draft
+from node.state.state import CatalogState, Refused, Result, State, is_catalog
+from node.state.zone_settings import apex_rrsets
+from node.state.zones import check_index, shadow_problem
+from node.text import pluralize
+from node.zone.catalog import (
+    CATALOG_NAME_BYTES_MAX,
+    INVALID,
+    Catalog,
+    iter_members,
+    member_records,
+    new_label,
+    new_owner,
+    read_pattern,
+    version_rrset,
+)
+from node.zone.name import ROOT, Name, plain, to_text
+from node.zone.rrset import STRING_BYTES_MAX, TTL_MAX
+from node.zone.serial import MODULUS
+from node.zone.zone import Replacement, new_zone
+
+CATALOGS_MAX = 16
+PATTERNS_MAX = 64
+SECONDARIES_MAX = 256
+_SETTINGS = ZoneSettings((INVALID,), INVALID, 0, 0, refresh_s=60, retry_s=10, expire_s=TTL_MAX)
+
+Owners = dict[Name, Catalog | None]
+"""The catalog of each zone."""
+
+
+def catalog_of(state: State, zone: Name) -> Catalog | None:
+    """Return the catalog of this cluster that lists a zone, or None."""
+    return next(iter(_selecting(state, zone)), None)
+
+
+def members_of(state: State, catalog: Name) -> dict[Name, bytes]:
+    """Return the members with their labels, in any order, without those that moved to another catalog."""
+    zone = state.zones[catalog]
+    return {name: label for name, label in iter_members(zone) if new_owner(zone, label) is None}
+
+
+def _selecting(state: State, zone: Name) -> list[Catalog]:
+    if zone not in state.zones or is_catalog(state, zone):
+        return []
+    return [each.catalog for each in state.catalogs.values() if each.catalog.selects(zone)]
+
+
+def catalog_problem(catalog: Catalog) -> str | None:
+    """Return why a definition is invalid, or None."""
+    if catalog.name == ROOT or len(catalog.name) > CATALOG_NAME_BYTES_MAX:
+        return f"the name of a catalog has 1 to {CATALOG_NAME_BYTES_MAX - 2} characters"
+    if not 0 < len(catalog.zones) <= PATTERNS_MAX or len(catalog.groups) > PATTERNS_MAX:
+        return f"a catalog has 1 to {PATTERNS_MAX} patterns of zones, and at most as many of groups"
+    if plain(catalog.name) in catalog.zones:
+        return f"the catalog {plain(catalog.name)} cannot be its own member"
+    if not all(0 < len(group.encode()) <= STRING_BYTES_MAX for _, group in catalog.groups):
+        return f"the name of a group has 1 to {STRING_BYTES_MAX} bytes"
+    if len(catalog.secondaries) > SECONDARIES_MAX or not all(map(is_server, catalog.secondaries)):
+        return f"a catalog has at most {SECONDARIES_MAX} secondaries, each with the IP address of one server"
+    try:
+        for pattern in (*catalog.zones, *dict(catalog.groups)):
+            read_pattern(pattern)
+    except ValueError as error:
+        return str(error)
+    return None
+
+
+def put_catalog(draft: Draft, command: PutCatalog) -> Result:
+    """Create or replace a catalog; ``update_members`` fills it."""
+    catalog, name = command.catalog, command.catalog.name
+    old, sentence = draft.state.catalogs.get(name), catalog_problem(catalog)
+    if sentence is not None:
+        return draft.refused("invalid", sentence)
+    error = check_index(draft, command.if_index, old.index if old else 0)
+    error = error or (None if old else _name_problem(draft, name))
+    if error:
+        return error
+    draft.catalogs[name] = command.force
+    draft.writable.add(name)
+    if old is None or old.catalog != catalog:
+        draft.update(catalogs=draft.state.catalogs.set(name, CatalogState(catalog, draft.index)))
+        draft.add_event(
+            "catalog.changed" if old else "catalog.created", to_text(name), f"zones {' '.join(catalog.zones)}"
+        )
+    if old is None:
+        serial = draft.entry.at_ms // 1000 % MODULUS  # secondaries may have a former catalog of this name
+        draft.put_zone(
+            new_zone(name, [*apex_rrsets(name, _SETTINGS), version_rrset(name)], draft.index, serial)
+        )
+    return draft.accepted()
+
+
+def _name_problem(draft: Draft, name: Name) -> Refused | None:
+    if name in draft.state.zones:
+        return draft.refused(
+            "conflict", f"{plain(name)} is a zone", "choose another name, such as catalog.invalid"
+        )
+    if len(draft.state.catalogs) >= CATALOGS_MAX:
+        return draft.refused("conflict", f"there are {CATALOGS_MAX} catalogs, which is the limit")
+    return shadow_problem(draft, name)
+
+
+def delete_catalog(draft: Draft, command: DeleteCatalog) -> Result:
+    """Delete a catalog; its members stay zones of the cluster."""
+    name, old = command.name, draft.state.catalogs.get(command.name)
+    if old is None:
+        return draft.refused("not-found", f"there is no catalog {plain(name)}", "qdns catalog list")
+    error = check_index(draft, command.if_index, old.index)
+    if error:
+        return error
+    count = len(members_of(draft.state, name))
+    if count and not command.force:
+        detail = f"{plain(name)} lists {pluralize(count, 'zone')}, which secondaries may delete with it"
+        return draft.refused("conflict", detail, f"qdns catalog delete {plain(name)} --force")
+    draft.drop_zone(name)
+    draft.update(catalogs=draft.state.catalogs.delete(name))
+    draft.catalogs[name] = True
+    draft.add_event("catalog.deleted", to_text(name), pluralize(count, "member"))
+    return draft.accepted()
+
+
+def update_members(draft: Draft) -> Refused | None:
+    """Write the zones that an entry created or deleted into the catalogs; all zones if it changed a catalog."""
+    state = draft.state
+    owners: Owners = {}
+    for name in sorted({*draft.created, *draft.deleted, *(state.zones if draft.catalogs else ())}):
+        found = _selecting(state, name)
+        if len(found) > 1:
+            both = " and ".join(sorted(plain(each.name) for each in found))
+            hint = f"add the pattern !{plain(name)} to one of them"
+            return draft.refused("conflict", f"{plain(name)} would be in the catalogs {both}", hint)
+        owners[name] = found[0] if found else None
+    # New zones are in no catalog yet, so their cost does not grow with the number of members.
+    read = sorted(state.catalogs) if draft.catalogs or draft.deleted else []
+    labels: dict[Name, bytes] = {}
+    changes: dict[Name, list[Replacement]] = {}
+    for name in read:
+        members = members_of(state, name)
+        error = _selection_problem(draft, state.catalogs[name].catalog, members, owners)
+        if error:
+            return error
+        labels |= {member: label for member, label in members.items() if member not in draft.deleted}
+        if leaving := _leaving_records(draft, name, owners):
+            changes[name] = leaving  # first: secondaries must see a move here before they see the new catalog
+    for name, owner in owners.items():
+        if owner is not None:
+            label = labels.get(name) or new_label(name, draft.index)
+            changes.setdefault(owner.name, []).extend(
+                member_records(owner.name, label, name, owner.group_of(name))
+            )
+    for name, records in changes.items():
+        zone = state.zones[name]
+        draft.writable.add(name)
+        draft.change_zone(zone, [each for each in records if each.rrset != zone.get(each.name, each.type)])
+    return None
+
+
+def _leaving_records(draft: Draft, catalog: Name, owners: Owners) -> list[Replacement]:
+    """Remove former members. One that moved stays, with its new catalog, until this one is put again."""
+    zone = draft.state.zones[catalog]
+    records: list[Replacement] = []
+    for name, label in sorted(each for each in iter_members(zone) if each[0] in owners):
+        owner = None if name in draft.deleted else owners[name]
+        if owner is None or (catalog in draft.catalogs and new_owner(zone, label) == owner.name):
+            records += member_records(catalog, label, None)
+        elif owner.name != catalog:
+            records += member_records(catalog, label, name, owner.group_of(name), owner.name)
+    return records
+
+
+def _selection_problem(
+    draft: Draft, catalog: Catalog, before: Collection[Name], owners: Owners
+) -> Refused | None:
+    """Refuse patterns that look like a mistake, unless the command forces them."""
+    if draft.catalogs.get(catalog.name, True):
+        return None
+    text = plain(catalog.name)
+    lost = sum(owners[name] is None and name not in draft.deleted for name in before)
+    if 2 * lost > len(before):
+        detail = f"secondaries would delete {lost} of {pluralize(len(before), 'zone')} of {text}"
+        return draft.refused("conflict", detail, "check the patterns, or use qdns catalog set with --force")
+    if catalog.name in draft.created and "*" not in catalog.zones and catalog not in owners.values():
+        detail = f"the patterns of {text} match no zone: {' '.join(catalog.zones)}"
+        return draft.refused("invalid", detail, "check the patterns, or use qdns catalog create with --force")
+    return None

@@ -1,0 +1,53 @@
+"""How far a secondary is behind, from the serial that it answers with."""
+
+from typing import Literal
+
+import msgspec
+
+from node.state.catalogs import catalog_of
+from node.state.state import State, iter_events_after
+from node.state.zone_settings import settings_index, zone_settings
+from node.zone.name import Name, plain
+from node.zone.serial import is_newer
+
+LATE_S = 60
+"""A secondary that is behind for longer, or for longer than the SOA refresh, gets a warning."""
+
+Serial = int | Literal["missing", "unreachable"]
+"""The serial in a secondary's answer, or why there is none."""
+
+
+class SecondaryLag(msgspec.Struct, frozen=True):
+    """One zone on one secondary."""
+
+    zone: str
+    secondary: str
+    state: Literal["current", "behind", "ahead", "missing", "unreachable"]
+    serial: int | None
+    cluster_serial: int
+    behind_s: int | None = None
+    """Age of the oldest change that it lacks, as far as history and events go back."""
+    warning: str = ""
+
+
+def find_lag(state: State, name: Name, secondary: str, serial: Serial, now_ms: int) -> SecondaryLag:
+    """Compare the answer of a secondary (``ip:port``) with a zone of the State."""
+    zone, text = state.zones[name], plain(name)
+    if serial == zone.serial:
+        return SecondaryLag(text, secondary, "current", zone.serial, zone.serial)
+    if serial == "unreachable":
+        return SecondaryLag(text, secondary, serial, None, zone.serial, None, f"{secondary} does not answer")
+    oldest = zone.history[0].index if zone.history else settings_index(zone)
+    index = next((delta.index for delta in zone.history if delta.serial_from == serial), oldest)
+    event = next(iter_events_after(state, index - 1), None)
+    behind_s = None if event is None else max(0, now_ms - event.at_ms) // 1000
+    is_late = behind_s is None or behind_s > min(LATE_S, zone_settings(zone).refresh_s)
+    if serial == "missing":  # only a catalog says that the secondary should have the zone
+        catalog = catalog_of(state, name)
+        is_expected = is_late and catalog is not None and secondary in catalog.secondaries
+        warning = f"{secondary} does not serve {text}" if is_expected else ""
+        return SecondaryLag(text, secondary, serial, None, zone.serial, None, warning)
+    warning = f"{secondary} has serial {serial} of {text}, the cluster has {zone.serial}"
+    if is_newer(serial, zone.serial):
+        return SecondaryLag(text, secondary, "ahead", serial, zone.serial, None, warning)
+    return SecondaryLag(text, secondary, "behind", serial, zone.serial, behind_s, warning if is_late else "")

@@ -1,0 +1,92 @@
+"""The records of a catalog zone (RFC 9432), and which zones a catalog selects."""
+
+import functools
+from collections.abc import Iterator
+from hashlib import blake2b
+
+import msgspec
+
+from node.text import Glob
+from node.zone.name import NAME_BYTES_MAX, Name, parent, plain
+from node.zone.rrset import PTR, TXT, RRset
+from node.zone.zone import Replacement, Zone
+
+INVALID = Name(b"\x07invalid\x00")
+_ZONES, _VERSION, _GROUP, _COO = b"\x05zones", b"\x07version", b"\x05group", b"\x03coo"
+_LABEL_BYTES = 10
+CATALOG_NAME_BYTES_MAX = NAME_BYTES_MAX - len(_GROUP + _ZONES) - 1 - 2 * _LABEL_BYTES
+_glob = functools.lru_cache(maxsize=4096)(Glob)
+
+
+class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The definition of a catalog that the cluster generates."""
+
+    name: Name
+    zones: tuple[str, ...]
+    """Patterns of zone names with ``*`` and ``?``; one that starts with ``!`` excludes. The last match decides."""
+    groups: tuple[tuple[str, str], ...] = ()
+    """Patterns with the group of their zones. The last match decides."""
+    secondaries: tuple[str, ...] = ()
+    """Servers (``ip:port``) that get NOTIFY for the catalog and its members."""
+
+    def selects(self, zone: Name) -> bool:
+        """Return whether the patterns include a zone."""
+        text = plain(zone)
+        matches = (each for each in reversed(self.zones) if _glob(each.removeprefix("!")).matches(text))
+        return not next(matches, "!").startswith("!")
+
+    def group_of(self, zone: Name) -> str:
+        """Return the group of a member; empty for none."""
+        return next((group for each, group in reversed(self.groups) if _glob(each).matches(plain(zone))), "")
+
+
+def read_pattern(text: str) -> str:
+    """Return a pattern of zone names in lower case and without the final dot. Raises ``ValueError``."""
+    pattern = text.lower().rstrip(".")
+    is_plain = text.isascii() and text.isprintable() and " " not in text
+    if not is_plain or not 0 < len(pattern.removeprefix("!")) <= NAME_BYTES_MAX:
+        raise ValueError(f'{text[:80]!r} is not a pattern of zone names; write "*.example" or "!test.example"')
+    return pattern
+
+
+def version_rrset(catalog: Name) -> RRset:
+    """Return the schema version (section 4.2.1)."""
+    return RRset(Name(_VERSION + catalog), TXT, 0, (b"\x012",))
+
+
+def new_label(member: Name, index: int) -> bytes:
+    """Return the label of a zone that joins at a log index. A new label makes secondaries start again (section 5.4)."""
+    return blake2b(member + b"%d" % index, digest_size=_LABEL_BYTES).hexdigest().encode()
+
+
+def iter_members(catalog: Zone) -> Iterator[tuple[Name, bytes]]:
+    """Yield the member zones with their labels, in any order (section 4.1)."""
+    above = _ZONES + catalog.name
+    for name, node in catalog.nodes.items():
+        rrset = node.get(PTR)
+        if rrset is not None and parent(name) == above:
+            yield from ((Name(rdata.lower()), name[1 : 1 + name[0]]) for rdata in rrset.rdatas)
+
+
+def new_owner(catalog: Zone, label: bytes) -> Name | None:
+    """Return the catalog that a member moves to, or None (section 4.3.1)."""
+    rrset = catalog.get(Name(_COO + _member_node(catalog.name, label)), PTR)
+    return None if rrset is None or len(rrset.rdatas) > 1 else Name(rrset.rdatas[0].lower())
+
+
+def member_records(
+    catalog: Name, label: bytes, member: Name | None, group: str = "", owner: Name | None = None
+) -> Iterator[Replacement]:
+    """Yield the records at a label; without a member they are deleted. ``owner`` is the catalog that it moves to."""
+    node, text = _member_node(catalog, label), group.encode()
+    for prefix, type_, rdata in (
+        (b"", PTR, member),
+        (_GROUP, TXT, text and bytes((len(text),)) + text),
+        (_COO, PTR, owner),
+    ):
+        name = Name(prefix + node)
+        yield Replacement(name, type_, RRset(name, type_, 0, (rdata,)) if rdata else None)
+
+
+def _member_node(catalog: Name, label: bytes) -> bytes:
+    return bytes((len(label),)) + label + _ZONES + catalog

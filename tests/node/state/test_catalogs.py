@@ -1,0 +1,167 @@
+"""Generated catalog zones (RFC 9432)."""
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from node.state import backup, snapshot
+from node.state.audit import find_entry
+from node.state.catalogs import members_of
+from node.state.command import (
+    BatchCommand,
+    ChangeZone,
+    Command,
+    CommitImport,
+    DeleteZone,
+    PutZone,
+    RestorePieces,
+    StageImport,
+    StartRestore,
+)
+from node.state.command_types import DeleteCatalog, PutCatalog, PutRRset, SignZone
+from node.state.plan import DesiredState, decode, encode, make_plan
+from node.state.secondary_lag import Serial, find_lag
+from node.state.state import Accepted, Refused, State
+from node.state.undo import plan_undo
+from node.zone.catalog import Catalog, iter_members, new_owner
+from node.zone.name import from_text
+from node.zone.rrset import TXT
+from tests.node.state.conftest import SETTINGS, WWW, ZONE, Cluster, rrset, seeded
+from tests.node.state.examples import _ZONE_KEY, KEYRING
+
+ONE, TWO, SHOP = map(from_text, ("one.invalid", "two.invalid", "shop.example"))
+ALL = Catalog(ONE, ("*",), (("shop.*", "shops"),), ("192.0.2.53:53",))
+
+
+def accept(cluster: Cluster, *commands: Command) -> None:
+    for command in commands:
+        result = cluster.do(command).result
+        assert isinstance(result, Accepted), result
+
+
+def refusal(cluster: Cluster, command: Command) -> str:
+    result = cluster.do(command).result
+    assert isinstance(result, Refused)
+    return result.detail
+
+
+def restored(state: State) -> State:
+    other, pieces = Cluster(), tuple(backup.pieces_for_log(snapshot.dump(state)))
+    accept(other, StartRestore("sum", state.members, 1, 100), RestorePieces("sum", 0, pieces))
+    return other.state
+
+
+def undo_last(cluster: Cluster) -> None:
+    entry = find_entry(cluster.state.audit, cluster.state.index)
+    assert entry is not None
+    accept(cluster, BatchCommand(plan_undo(cluster.state, entry, lambda: None).steps))
+
+
+_ZONES = st.sampled_from([SHOP, from_text("a.test"), TWO])
+_NAMES = st.sampled_from([ONE, TWO])
+_PATTERNS = st.sampled_from([("*",), ("*.test",), ("*", "!*.test"), ("shop.*",)])
+_STEPS = st.one_of(
+    _ZONES.map(lambda zone: PutZone(zone, SETTINGS)),
+    _ZONES.map(lambda zone: ChangeZone(zone, (), create=SETTINGS)),
+    _ZONES.map(DeleteZone),
+    st.builds(lambda name, zones: PutCatalog(Catalog(name, zones), force=True), _NAMES, _PATTERNS),
+    _NAMES.map(lambda name: DeleteCatalog(name, force=True)),
+)
+
+
+@given(st.lists(st.lists(_STEPS, min_size=1, max_size=3), max_size=15))
+def test_a_catalog_lists_each_selected_zone_once(entries: list[list[Command]]) -> None:
+    cluster = seeded()
+    for steps in entries:
+        state = cluster.do(BatchCommand(tuple(steps))).state
+        for name, known in state.catalogs.items():
+            selected = {
+                zone for zone in state.zones if zone not in state.catalogs and known.catalog.selects(zone)
+            }
+            assert selected == set(members_of(state, name))
+            listed = [zone for zone, _ in iter_members(state.zones[name])]
+            assert len(listed) == len(set(listed) & set(state.zones))
+
+
+def test_a_zone_that_is_created_again_has_another_label(cluster: Cluster) -> None:
+    accept(
+        cluster, PutCatalog(ALL), StageImport("id", SHOP, 0, (), create=SETTINGS), CommitImport("id", SHOP, 1)
+    )
+    before = members_of(cluster.state, ONE)
+    group = cluster.state.zones[ONE].get(from_text(f"group.{before[SHOP].decode()}.zones", ONE), TXT)
+    assert (b"\x05shops",) == group.rdatas
+    accept(cluster, BatchCommand((DeleteZone(SHOP), PutZone(SHOP, SETTINGS))))
+    after = members_of(cluster.state, ONE)
+    assert (True, False) == (before[ZONE] == after[ZONE], before[SHOP] == after[SHOP])
+
+
+def test_a_moved_zone_keeps_its_label(cluster: Cluster) -> None:
+    accept(cluster, PutCatalog(ALL), PutZone(SHOP, SETTINGS))
+    label, rest = members_of(cluster.state, ONE)[SHOP], PutCatalog(Catalog(ONE, ("*", "!shop.*")))
+    accept(cluster, BatchCommand((PutCatalog(Catalog(TWO, ("shop.*",))), rest)))
+    assert ({SHOP: label}, TWO) == (members_of(cluster.state, TWO), new_owner(cluster.state.zones[ONE], label))
+    accept(cluster, rest)
+    assert [ZONE] == list(dict(iter_members(cluster.state.zones[ONE])))
+
+
+_WRITE = ChangeZone(ONE, (PutRRset(rrset("a.one.invalid.", "TXT", "a")),))
+
+
+@pytest.mark.parametrize(
+    ("command", "words"),
+    [
+        (PutCatalog(Catalog(TWO, ("two.invalid",))), "its own member"),
+        (PutCatalog(Catalog(WWW, ("*",))), "the service www"),
+        (PutCatalog(Catalog(TWO, ("*.org",))), "would be in the catalogs one.invalid and two.invalid"),
+        (PutCatalog(Catalog(ZONE, ("*",))), "is a zone"),
+        (PutCatalog(Catalog(TWO, ("*.net",))), "match no zone"),
+        (PutCatalog(Catalog(ONE, ("*.net",))), "would delete 1 of 1"),
+        (PutCatalog(Catalog(ONE, ("*",), (), ("0.0.0.0:53",))), "IP address"),
+        (DeleteCatalog(ONE), "lists 1 zone"),
+        (DeleteZone(ONE), "is a catalog"),
+        (PutZone(ONE, SETTINGS), "is a catalog"),
+        (_WRITE, "is a catalog"),
+        (BatchCommand((PutCatalog(ALL), _WRITE)), "is a catalog"),
+    ],
+)
+def test_refusals(cluster: Cluster, command: Command, words: str) -> None:
+    accept(cluster, PutCatalog(ALL))
+    assert words in refusal(cluster, command)
+
+
+def test_a_signed_zone_does_not_delegate_a_catalog(cluster: Cluster) -> None:
+    cluster.keyring, name = KEYRING, from_text("catalog", ZONE)
+    accept(cluster, SignZone(ZONE, _ZONE_KEY, 1_700_000_000), PutCatalog(Catalog(name, ("*",))))
+    assert cluster.state.zones[ZONE].node(name) is None
+
+
+def test_plan_backup_and_undo(cluster: Cluster) -> None:
+    desired = decode(encode(DesiredState(catalogs=(ALL,)))).desired
+    accept(cluster, BatchCommand(make_plan(cluster.state, desired).steps))
+    assert () == make_plan(cluster.state, desired).steps
+    assert DeleteZone(ONE) not in make_plan(cluster.state, desired, prune=True).steps
+    for state in (restored(cluster.state), snapshot.load(snapshot.dump(cluster.state))):
+        assert ALL == state.catalogs[ONE].catalog
+        assert list(members_of(cluster.state, ONE).items()) == list(iter_members(state.zones[ONE]))
+    for command in (DeleteCatalog(ONE, force=True), PutZone(SHOP, SETTINGS)):
+        accept(cluster, command)
+        undo_last(cluster)
+        assert [ZONE] == list(members_of(cluster.state, ONE))
+
+
+@pytest.mark.parametrize(
+    ("serial", "now_s", "expected"),
+    [
+        (2, 900, ("current", None, False)),
+        (1, 105, ("behind", 5, False)),
+        (1, 200, ("behind", 100, True)),
+        (3, 105, ("ahead", None, True)),
+        ("missing", 200, ("missing", None, True)),
+        ("unreachable", 105, ("unreachable", None, True)),
+    ],
+)
+def test_lag(cluster: Cluster, serial: Serial, now_s: int, expected: object) -> None:
+    accept(cluster, PutCatalog(ALL), PutZone(SHOP, SETTINGS))
+    cluster.do(ChangeZone(SHOP, (PutRRset(rrset("shop.example.", "TXT", "a")),)), 100_000)
+    lag = find_lag(cluster.state, SHOP, "192.0.2.53:53", serial, 1000 * now_s)
+    assert expected == (lag.state, lag.behind_s, bool(lag.warning))

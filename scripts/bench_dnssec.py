@@ -132,7 +132,7 @@ class Nodes:
         async def write() -> None:
             connection, number = free.pop(), next(self._numbers)
             body = f'{{"rdatas": ["{socket.inet_ntoa(number.to_bytes(4))}"]}}'.encode()
-            await connection.request("PUT", f"/v1/zones/{zone}/rrsets/n{number % 1000}/A", body)
+            await connection.request("PUT", f"/v1/zones/{zone}/rrsets/n{number % 1000}.{zone}/A", body)
             free.append(connection)
 
         async def measure() -> float:
@@ -148,7 +148,7 @@ class Nodes:
         queries, writes = [], []
         while not is_done(len(writes)):
             body = {"rdatas": [f'"{next(self._numbers)}"']}
-            writes.append(duration_ms(self.call, "PUT", f"zones/{ZONES[0]}/rrsets/x/TXT", json=body))
+            writes.append(duration_ms(self.call, "PUT", f"zones/{ZONES[0]}/rrsets/x.{ZONES[0]}/TXT", json=body))
             for server in self.system.servers * 5:
                 queries.append(duration_ms(ask, server, f"h{len(queries) % 1000}.{ORIGIN}"))
                 time.sleep(0.01)

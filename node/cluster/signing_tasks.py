@@ -27,8 +27,6 @@ from raft.proposal import Committed
 logger = structlog.get_logger()
 
 PERIOD_S = 1.0
-PAUSE_S = 0.01
-"""Between two parts of a large zone; applying one takes as long."""
 HOUR_S = 3_600.0
 DAY_S = 86_400
 RENEWAL_INTERVAL_S = 60.0
@@ -94,12 +92,13 @@ class SigningTasks:
 
     async def _repeat(self, work: Callable[[], Awaitable[bool]]) -> None:
         while True:
-            has_more = False
+            has_more, begun_s = False, self._monotonic_s()
             try:
                 has_more = await work()
             except Exception:
                 logger.exception("signing_task.failed")
-            await asyncio.sleep(PAUSE_S if has_more else PERIOD_S)
+            # Half of the time is left for other writes, and for slower nodes to keep up.
+            await asyncio.sleep(min(self._monotonic_s() - begun_s, PERIOD_S) if has_more else PERIOD_S)
 
     def _is_leader(self) -> bool:
         status = self._cluster.status()
@@ -136,6 +135,8 @@ class SigningTasks:
         work, progress.work = progress.work or signing_work(state, zone, self._wall_s()), None
         progress.sign_at_s = self._monotonic_s() + RETRY_S  # after an error
         command = await asyncio.to_thread(_next_command, work)
+        if command.names:  # other changes would queue behind parts that the answer table does not have yet
+            await self._cluster.wait_answered(RETRY_S, None)
         # A pass over a large zone takes hours, and the time also decides when the next step of the keys is due.
         command = msgspec.structs.replace(command, now_s=max(command.now_s, self._wall_s()))
         if not await self._propose(command, zone):

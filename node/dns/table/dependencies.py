@@ -154,15 +154,25 @@ _DIGEST_MODULUS = 2**128
 
 def answer_traits(zone: Zone) -> tuple[object, ...]:
     """Return the properties that all answers of a zone depend on."""
-    apex = zone.node(zone.name)
-    return (
-        has_chain(zone),
-        enabled_rrset(apex, SOA) is not None,
-        enabled_rrset(apex, CNAME) is not None,
-        enabled_rrset(apex, DNAME) is not None,
-        apex is not None and apex.get(RRSIG) is not None,
-        ZoneChain(zone).parameters,
-    )
+    return has_chain(zone), _apex_types(zone), zone.is_signed, ZoneChain(zone).parameters
+
+
+def begins_signing(before: Zone, after: Zone) -> bool:
+    """Say whether a large zone gets its first few signatures, which leave most answers as they are."""
+    if (
+        before.is_signed
+        or has_chain(before)
+        or before.nsec_owners
+        or before.nsec3_owners
+        or not has_chain(after)
+    ):
+        return False
+    is_begun = len(ZoneChain(after).owners) * 10 < len(before.nodes)
+    return is_begun and _apex_types(before) == _apex_types(after)
+
+
+def _apex_types(zone: Zone) -> list[int]:
+    return [type_ for type_ in (SOA, CNAME, DNAME) if enabled_rrset(zone.node(zone.name), type_)]
 
 
 def soa_signatures(zone: Zone) -> tuple[bytes, ...]:

@@ -555,6 +555,14 @@ def _is_same(first: Answer, second: Answer) -> bool:
     ) and (first.glue, first.additional) == (second.glue, second.additional)
 
 
+def names_with_lookups(zone: Zone) -> Iterator[Name]:
+    """Yield the names whose answers may have more than their own records, such as NSEC records of other names."""
+    types = _WITH_MEANING | GENERATED_TYPES
+    for name, node in zone.nodes.items():
+        if node.packed or is_wildcard(name) or not types.isdisjoint([rrset.type for rrset in node.plain]):
+            yield name
+
+
 def node_flags(zone: Zone, node: NameNode | None, name: Name) -> int:
     """Return the flags that say what hides the names below."""
     flags = 0

@@ -18,6 +18,7 @@ from node.dns.table import layout
 from node.dns.table.chain import ChainWriter, chain_key
 from node.dns.table.dependencies import (
     answer_traits,
+    begins_signing,
     changed_ancestors,
     changed_names,
     is_same_soa,
@@ -27,7 +28,7 @@ from node.dns.table.dependencies import (
     soa_signatures,
 )
 from node.dns.table.heap import Heap, Slots
-from node.dns.table.render import Choices, RenderedNode, Renderer, node_flags
+from node.dns.table.render import Choices, RenderedNode, Renderer, names_with_lookups, node_flags
 from node.dns.zone_chain import ZoneChain, has_chain
 from node.state.state import Changed
 from node.zone.lease import LeaseKey
@@ -148,6 +149,9 @@ class TableWriter:
                 continue
             if after is None:
                 vanished.append(apex)
+            elif before is not None and begins_signing(before, after):
+                self._add_chain(before, after, changed, stale)
+                hidden.append(apex)
             elif before is None or answer_traits(before) != answer_traits(after):
                 rebuilt.append(apex)
             elif self._change(before, after, changed, stale, cuts):
@@ -252,6 +256,18 @@ class TableWriter:
             self._show_zones()
             stale.update(dict.fromkeys(self._serial_users.get(apex, ())))
         return is_hidden
+
+    def _add_chain(self, before: Zone, after: Zone, changed: Changed | None, stale: dict[Key, None]) -> None:
+        """Give a zone its chain in place: while a zone is written again, its failed endpoints would stay in DNS."""
+        apex = after.name
+        self._chains[apex] = ChainWriter(self.heap, self._cells[apex] + 1)
+        self._change(before, after, changed, stale, [])
+        self._rows[apex] = self._render_row(self._numbers[apex], after)
+        self._show_zones()
+        stale.update(dict.fromkeys((apex, name) for name in names_with_lookups(after)))
+        for name, dependents in self._dependents.items():
+            if is_within(name, apex):
+                stale.update(dict.fromkeys(dependents))
 
     def _proofs(
         self, zone: Zone, names: Iterable[Name], pause: Pause = lambda: None

@@ -35,6 +35,8 @@ class Scene:
     role: RaftStatus = LEADER
     state: State = field(default_factory=State)
     proposed: list[Command] = field(default_factory=list)
+    unanswered: int = 0
+    """Parts of a zone that were signed since the leader waited for its answer table."""
     problem: str = ""
     keyring: Keyring = KEYRING
 
@@ -61,7 +63,13 @@ class Scene:
 
     async def propose(self, command: Command, *, actor: str = "", reason: str = "") -> Outcome:
         self.proposed.append(command)
+        self.unanswered += isinstance(command, KeepSignatures) and bool(command.names)
+        assert self.unanswered <= 1, "other writes would wait for all these parts"
         return Committed(self.state.index, self.do(command))
+
+    async def wait_answered(self, timeout_s: float, index: int | None) -> bool:
+        self.unanswered = 0
+        return True
 
     async def find_ds(self, zone: Name, servers: Sequence[str]) -> ParentDs:
         if self.ds is None:

@@ -123,6 +123,24 @@ def test_changes(rrsets: list[RRset], steps: list[list[RRset]], is_hashed: bool,
         compare(table, seed + number, 8)
 
 
+@given(contents(), st.booleans(), st.integers(0, 10**6))
+def test_large_zone_is_signed_in_place(rrsets: list[RRset], is_hashed: bool, seed: int) -> None:
+    """Other changes of the zone need not wait meanwhile, and answers are right after each part."""
+    more = [make_rrset(from_text(f"n{number}", APEX), A, 60, [b"1234"]) for number in range(12)]
+    zone, signed_by = new_zone(APEX, [*rrsets, *more], 1), signer(APEX, is_hashed=is_hashed)
+    table, names = AnswerTable({APEX: zone}), list(signed_by.in_order(zone))
+    parameters = Replacement(APEX, NSEC3PARAM, RRset(APEX, NSEC3PARAM, 0, (b"\1\0\0\0\0",)))
+
+    def pause() -> None:
+        assert table.writer.can_write_between(table.zones, Changed(zones=(APEX,)), 1)
+
+    for part in ([APEX], names[:8], names[8:]):
+        zone = table.zones[APEX] = signed_by.with_changes(zone, [parameters] * is_hashed, 2, renewed=part)
+        table.writer.publish(dict(table.zones), None, pause)
+        table.cache.catch_up()
+        compare(table, seed, 8)
+
+
 @pytest.mark.parametrize("style", ["nsec", "nsec3", "nsec3-opt-out"])
 def test_common_queries_are_answered_from_table(style: str) -> None:
     zone_map = {apex: STYLES[style].sign(zone) for apex, zone in zones(PLAIN).items()}

@@ -65,7 +65,18 @@ def names_problem(draft: Draft, zone: Zone, overlay: Overlay) -> Refused | None:
         error = error or _types_problem(draft, zone, name, changes)
         if error:
             return error
-    return _hiding_problem(draft, zone, overlay)
+    return _ds_problem(draft, zone, overlay) or _hiding_problem(draft, zone, overlay)
+
+
+def _ds_problem(draft: Draft, zone: Zone, overlay: Overlay) -> Refused | None:
+    """Refuse a DS without a delegation (RFC 4035 section 2.4): BIND rejects signed denials of the names below it."""
+    for name in [name for name, type_ in overlay if type_ in (NS, DS)]:
+        servers, ds = (overlay.get((name, type_), zone.get(name, type_)) for type_ in (NS, DS))
+        if ds is not None and not ds.disabled and (servers is None or servers.disabled):
+            text = to_text(name)
+            hint = "add the NS records first" if (name, DS) in overlay else f"qdns record remove {text} DS"
+            return draft.refused("conflict", f"{text} cannot have a DS without NS records", hint)
+    return None
 
 
 def _conflict_candidates(zone: Zone, overlay: Overlay, services: "Map[Name, ServiceState]") -> Changes:

@@ -5,7 +5,7 @@ from functools import cached_property
 from itertools import chain
 
 from node.zone.name import ROOT, Name, is_within, iter_ancestors, iter_labels, to_text
-from node.zone.rrset import AAAA, CNAME, DNAME, MX, NS, SOA, SRV, TXT, A, RRset, names_in, type_to_text
+from node.zone.rrset import AAAA, CNAME, DNAME, DS, MX, NS, SOA, SRV, TXT, A, RRset, names_in, type_to_text
 from node.zone.signatures import Finding, Level, SignatureCheck
 from node.zone.signer import RENEWAL_S
 from node.zone.zone import free_gradually
@@ -147,6 +147,8 @@ class _ZoneCheck:
         others = [type_to_text(type_) for type_ in sorted(types) if type_ not in _BESIDE_CNAME]
         if CNAME in types and others and name != self.origin:
             yield Finding("error", name, CNAME, f"is beside {', '.join(others)} (RFC 1034 section 3.6.2)")
+        if DS in types and NS not in types:
+            yield Finding("error", name, DS, "has no NS records beside it (RFC 4035 section 2.4)")
         if DNAME in types and NS in types and name != self.origin:
             yield Finding("error", name, DNAME, "is beside NS (RFC 6672 section 2.3)")
         first = next(iter_labels(name), b"")
@@ -187,9 +189,10 @@ class _ZoneCheck:
         for type_ in sorted(types):
             if is_name_cut or type_ not in (A, AAAA) or not self._is_glue(name):
                 what = "DNAME" if is_name_cut else "delegation"
-                yield Finding(
-                    "warning", name, type_, f"lies below the {what} {to_text(cut)} and is never answered"
-                )
+                text = f"lies below the {what} {to_text(cut)} and is never answered"
+                if is_name_cut:  # RFC 6672 section 2.4
+                    text += "; secondaries with Knot DNS or NSD refuse the zone"
+                yield Finding("warning", name, type_, text)
 
     def _serves(self, cut: Name, name: Name) -> bool:
         return any(rdata.lower() == name for rdata in self.names[cut][NS].rdatas)

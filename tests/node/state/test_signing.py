@@ -713,3 +713,16 @@ def test_name_servers_signal_the_ds_until_the_parent_zone_has_it() -> None:
     assert name in cluster.zone.nodes
     cluster.do(DeleteZone(child))
     assert name not in cluster.zone.nodes
+
+
+def test_ds_needs_a_delegation() -> None:
+    cluster = signed(nsec3=True)
+    servers, ds = rrset("sub", "NS", "ns.example.net."), rrset("sub", "DS", f"1 13 2 {'0A' * 32}")
+    for changes, is_accepted in (
+        ((PutRRset(ds),), False),
+        ((PutRRset(ds), PutRRset(servers)), True),
+        ((DeleteRRset(ds.name, NS),), False),
+        ((PutRRset(msgspec.structs.replace(servers, disabled=True)),), False),
+        ((DeleteRRset(ds.name, ANY),), True),
+    ):
+        assert is_accepted == isinstance(cluster.do(ChangeZone(ZONE, changes)).result, Accepted), changes

@@ -64,8 +64,12 @@ def test_valid_zone_has_no_problems() -> None:
             "warning: a.sub.example.com. TXT: lies below the delegation sub.example.com. and is never answered",
         ),
         (
+            f"d DS 1 13 2 {'0A' * 32}",
+            "error: d.example.com. DS: has no NS records beside it (RFC 4035 section 2.4)",
+        ),
+        (
             "d DNAME example.org.\na.d A 192.0.2.1",
-            "warning: a.d.example.com. A: lies below the DNAME d.example.com. and is never answered",
+            "warning: a.d.example.com. A: lies below the DNAME d.example.com. and is never answered; secondaries with Knot DNS or NSD refuse the zone",
         ),
         (
             "a_b A 192.0.2.1",

@@ -8,7 +8,9 @@ import re
 import subprocess
 import sys
 import tarfile
+import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -26,12 +28,14 @@ from tests.support.servers import TSIG_NAME
 from tests.support.wait import wait_until
 
 CHANGES = int(os.environ.get("QDNS_DNSSEC_CHANGES", "60"))
+MINUTES = int(os.environ.get("QDNS_DNSSEC_MINUTES", "0"))
+"""The changes are spread over this time."""
 BATCH = 20 if CHANGES < 1_000 else 100
 """Changes between two validations."""
 SNAPSHOT_ENTRIES = 100
 pytestmark = [
     pytest.mark.live,
-    pytest.mark.timeout(240 + CHANGES),
+    pytest.mark.timeout(240 + CHANGES + 60 * MINUTES),
     pytest.mark.xdist_group("dnssec"),
     pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
     pytest.mark.skipif(bool(missing()), reason=f"not installed: {', '.join(missing())}"),
@@ -42,17 +46,20 @@ ZONE = "example.org"
 PATH = f"/v1/zones/{ZONE}"
 PORT = 5303
 RECORDS = {
-    "A": "192.0.2.1",
+    "A": ENDPOINT,
     "TXT": '"x"',
-    "MX": "10 Mail.b",
-    "CNAME": "ns1",
-    "NS": "ns.sub",
+    "MX": f"10 Mail.b.{ZONE}.",
+    "CNAME": f"ns1.{ZONE}.",
+    "NS": f"ns1.{ZONE}.",
     "DS": f"1 13 2 {'0A' * 32}",
-    "DNAME": "ns1",
+    "DNAME": f"ns1.{ZONE}.",
 }
 CUT_LABELS = ("sub", "b", "r", "zz")
-LABELS = (*CUT_LABELS, "a", "x.b", "y.x.b", "*.b", "*", "p.q.r", "_x._tcp.b", "ns.sub")
-DENIED = ("no", "no.b", "n.o.r", "q.r", "www", "k.a")
+LABELS = (*CUT_LABELS, "a", "x.b", "y.x.b", "*.b", "*", "p.q.r", "_x._tcp.b", "ns.sub", "y.x.a", "*.a")
+DNAME_LABEL = "dn"
+"""Knot DNS and NSD refuse zones with records below a DNAME."""
+DENIED = ("no", "no.b", "n.o.r", "q.r", "www", "k.a", "x.dn")
+NEVER_DELEGATED = ("no", "www", "a", "k.a", "x.a", "y.x.a", "x.dn")
 
 
 @dataclass
@@ -99,8 +106,8 @@ def _world(tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequ
                 print(f"--- {each.program}", *each.log().splitlines()[-15:], sep="\n")
 
 
-def change(world: World, numbers: random.Random) -> None:
-    """Change one RRset or the health of an endpoint, through any node."""
+def change(world: World, numbers: random.Random) -> bool:
+    """Change one RRset or the health of an endpoint, through any node; return whether the cluster accepted it."""
     node = numbers.choice(world.nodes.numbers)
     if numbers.random() < 0.3:
         path = f"/v1/services/www.{ZONE}/endpoints/{ENDPOINT}/force"
@@ -108,16 +115,29 @@ def change(world: World, numbers: random.Random) -> None:
             "PUT", node, path, json={"verdict": numbers.choice(["up", "down"]), "allow_empty": True}
         )
         assert done.status_code == 200, done.text
-        return
+        return True
     type_ = numbers.choice(sorted(RECORDS))
-    label = numbers.choice(CUT_LABELS if type_ in ("NS", "DS", "DNAME") else LABELS)
-    path = f"{PATH}/rrsets/{label}/{type_}"
+    label = numbers.choice({"NS": CUT_LABELS, "DS": CUT_LABELS, "DNAME": (DNAME_LABEL,)}.get(type_, LABELS))
+    path = f"{PATH}/rrsets/{label}.{ZONE}/{type_}"
     if numbers.random() < 0.35:
         done = world.nodes.api("DELETE", node, path)
     else:
         body = {"ttl": numbers.choice([30, 300]), "rdatas": [RECORDS[type_]]}
         done = world.nodes.api("PUT", node, path, json=body)
-    assert done.status_code in (200, 201, 204, 404, 409, 422), done.text  # a CNAME beside other data is refused
+    assert done.ok or done.status_code == 404 or re.search("CNAME beside|DS without", done.text), done.text
+    return done.ok
+
+
+def change_while_resolving(world: World, numbers: random.Random) -> None:
+    """Make one change while the resolver validates names."""
+
+    def resolve(labels: list[str]) -> list[str]:
+        return [world.unbound.ask(f"{label}.{ZONE}", "A") for label in labels]
+
+    with ThreadPoolExecutor(1) as pool:
+        results = pool.submit(resolve, numbers.sample(NEVER_DELEGATED, 5))
+        assert any(change(world, numbers) for _ in range(100))
+        assert {"secure"} == set(results.result()), world.unbound.log()[-2000:]
 
 
 def zones(world: World) -> list[dns.zone.Zone]:
@@ -136,7 +156,7 @@ def is_delegated(zone: dns.zone.Zone, label: str) -> bool:
 
 def test_validators_accept_a_changing_zone(world: World, tmp_path: Path) -> None:
     """Names, wildcards, delegations, DNAMEs and services come and go."""
-    numbers = random.Random(CHANGES)
+    numbers, begun_s = random.Random(CHANGES), time.monotonic()
     for done in itertools.count(0, BATCH):
         found = zones(world)
         assert all(each == found[0] for each in found)
@@ -159,13 +179,15 @@ def test_validators_accept_a_changing_zone(world: World, tmp_path: Path) -> None
             assert "fully validated" in text, text
         if done >= CHANGES:
             break
-        for _ in range(BATCH):
-            change(world, numbers)
+        for number in range(done + 1, done + BATCH + 1):
+            change_while_resolving(world, numbers)
+            time.sleep(max(0.0, begun_s + 60 * MINUTES * number / CHANGES - time.monotonic()))
         if (done // BATCH) % 5 == 4:  # in long runs only: a node restarts from its snapshot and journal
             node = numbers.choice(world.nodes.numbers)
             world.nodes.kill(node)
             world.nodes.start(node)
             world.nodes.wait_ready()
+    assert any(label in found[0] for label in LABELS)
     assert "IXFR" in next(each.log() for each in world.secondaries if each.program == "knotd")
 
 
@@ -192,7 +214,7 @@ def test_no_private_key_is_in_clear(world: World, tmp_path: Path) -> None:
             secrets += encodings(base64.b64decode(key["private_key"].split("PrivateKey: ")[1].split()[0]))
     assert len(secrets) >= 12
     for number in range(SNAPSHOT_ENTRIES):
-        nodes.api("PUT", 1, f"{PATH}/rrsets/key{number % 2}/TXT", json={"rdatas": [f'"{number}"']})
+        nodes.api("PUT", 1, f"{PATH}/rrsets/key{number % 2}.{ZONE}/TXT", json={"rdatas": [f'"{number}"']})
     wait_until(lambda: "snapshot.written" in nodes.log(1), "a snapshot")
     report = tmp_path / "report.tar.gz"
     config = str(nodes.folder / "cluster.toml")

@@ -29,9 +29,9 @@ def parse_endpoint(text: str, default_port: int | None = None) -> tuple[str, int
     return str(ipaddress.ip_address(match[1])), port
 
 
-def parse_server(text: str) -> str:
-    """Read the address of a name server, by default on port 53, as ``ip:port``. Raises ``ValueError``."""
-    return join(*parse_endpoint(text, 53))
+def parse_server(text: str, *, is_tls: bool = False) -> str:
+    """Read the address of a name server, by default on port 53 or 853, as ``ip:port``. Raises ``ValueError``."""
+    return join(*parse_endpoint(text, 853 if is_tls else 53))
 
 
 def is_server(text: str) -> bool:

@@ -92,6 +92,19 @@ def _loaded(files: CertificateFiles, alpn: tuple[str, ...]) -> ssl.SSLContext:
     return context
 
 
+def client_context(files: CertificateFiles | None) -> ssl.SSLContext:
+    """Return the context for transfers from primaries (RFC 9103). Raises ``OSError``.
+
+    With ``files.ca`` it trusts this CA alone and shows our certificate; else it trusts the CAs of the system.
+    """
+    context = ssl.create_default_context(cafile=files.ca if files else None)
+    context.minimum_version = ssl.TLSVersion.TLSv1_3
+    context.set_alpn_protocols(list(DOT))
+    if files is not None and files.ca is not None:
+        context.load_cert_chain(files.cert, files.key, password="")
+    return context
+
+
 def _marks(files: CertificateFiles) -> Marks:
     """Return time, inode and size of the files, zeros for a missing one."""
     found = []

@@ -63,6 +63,10 @@ TEXTS: dict[str, dict[str, str]] = {
     },
     "ZoneTable": {
         "name": "name of the zone",
+        "primary": "servers to transfer the zone from; see [secondary zones](secondaries.md#secondary-zones)",
+        "tsig": "key for transfers from the primaries",
+        "tls": "name in the primaries' certificates; with it, transfers use TLS",
+        "catalog": "the zone is a catalog, and its members come from the same primaries",
         "nameservers": "NS records of the zone; default: the nodes in this file",
         "contact": "mailbox in the SOA record, as a name or an e-mail address",
         "default_ttl": "TTL of records without their own TTL, in seconds; default: 3600",

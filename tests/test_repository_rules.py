@@ -22,6 +22,7 @@ SINGLE_IMPORTERS = {
         "node/zone/zone_file.py",
         "node/zone/signatures.py",
         "node/dns/message.py",
+        "node/dns/server/transfer_client.py",
         "node/push/",
         "node/cluster/parent_ds.py",
         "node/cli/",

@@ -88,7 +88,7 @@ def find_problems(context: ApiContext, state: State, replica: RaftStatus, status
         *of_zones,
         *(each for row in status["pushes"] for each in _push_problems(state, row, now_ms)),
         *_receiver_problems(context),
-        *_transfer_problems(nodes),
+        *_transfer_problems(state, nodes),
     ]
     return sorted(problems, key=_rank)
 
@@ -116,7 +116,25 @@ def _digest_problems(nodes: list[Row]) -> Iterator[Row]:
             yield _problem("digest_mismatch", "critical", text, "qdns status -o wide")
 
 
-def _transfer_problems(nodes: list[Row]) -> Iterator[Row]:
+def _transfer_problems(state: State, nodes: list[Row]) -> Iterator[Row]:
+    """One lost primary may have thousands of zones, so each kind of problem names only the first."""
+    troubled = [(name, each) for name, each in state.secondary_zones.items() if each.problem]
+    for code, what, found in (
+        ("zone_expired", "expired", [name for name, each in troubled if each.status == "expired"]),
+        (
+            "refresh_failed",
+            "not refreshed",
+            [name for name, each in troubled if each.failures and each.status != "expired"],
+        ),
+        ("members_left_out", "followed in part", [name for name, each in troubled if not each.failures]),
+    ):
+        if found:
+            first = min(found)
+            more = f" and {len(found) - 1} more are" if len(found) > 1 else " is"
+            text = f"the secondary zone {plain(first)}{more} {what}: {state.secondary_zones[first].problem}"
+            yield _problem(
+                code, "critical" if what == "expired" else "warning", text, "qdns zone show", plain(first)
+            )
     for row in nodes:
         for text in row["secondary_warnings"]:
             yield _problem("secondary_behind", "warning", f"the secondary {text}", "qdns zone secondaries")

@@ -35,6 +35,7 @@ import node.api.v1.push
 import node.api.v1.records
 import node.api.v1.rrsets
 import node.api.v1.search
+import node.api.v1.secondary_zones
 import node.api.v1.services
 import node.api.v1.status
 import node.api.v1.tokens

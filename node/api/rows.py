@@ -20,6 +20,8 @@ from node.state.command_types import SealedKind, Target
 from node.state.health_evaluation import current_selection
 from node.state.notification_progress import ReceiverStatus
 from node.state.push_targets import PushProgress, describe_delivery
+from node.state.secondary_types import SecondaryZone
+from node.state.secondary_zones import expiry_ms
 from node.state.state import (
     Delivery,
     EndpointState,
@@ -32,7 +34,7 @@ from node.state.state import (
 )
 from node.state.tokens import DAY_MAX
 from node.state.zone_settings import settings_index, zone_settings
-from node.zone.name import plain, to_text
+from node.zone.name import Name, plain, to_text
 from node.zone.rrset import AAAA, A, RRset, rdata_to_text, type_to_text
 from node.zone.zone import Zone
 
@@ -45,7 +47,7 @@ def _keys(schema: Any) -> tuple[str, ...]:
     return tuple(key for key in get_type_hints(schema) if key in schema.__required_keys__)
 
 
-def make_row(schema: Any, source: object, **values: Any) -> Row:
+def make_row(schema: Any, source: object, /, **values: Any) -> Row:
     """Return an object of this type of ``schemas``; keys without a value are attributes of ``source``."""
     return {key: values[key] if key in values else getattr(source, key) for key in _keys(schema)}
 
@@ -78,10 +80,33 @@ def zone_row(state: State, zone: Zone) -> Row:
     settings = settings_row(zone_settings(zone))
     policy = state.serial_policies.get(zone.name, "increment")
     catalog = catalog_of(state, zone.name)
+    source = source_row(state, zone.name)
     return make_row(
         schemas.Zone, zone, **settings, zone=plain(zone.name), rrsets=zone.rrset_count,
         index=settings_index(zone), serial_policy=policy, catalog=plain(catalog.name) if catalog else None,
-        kind="catalog" if is_catalog(state, zone.name) else "primary",
+        kind="catalog" if is_catalog(state, zone.name) else "secondary" if source else "primary", source=source,
+    )  # fmt: skip
+
+
+def source_definition(source: SecondaryZone) -> Row:
+    """Show where a secondary zone comes from."""
+    return {
+        "primaries": list(source.primaries),
+        "tsig": source.tsig,
+        "tls": source.tls,
+        "is_catalog": source.is_catalog,
+    }
+
+
+def source_row(state: State, name: Name) -> Row | None:
+    """Show the source and timers of a secondary zone; None for another zone."""
+    known = state.secondary_zones.get(name)
+    if known is None:
+        return None
+    return make_row(
+        schemas.ZoneSource, known, **source_definition(known.source), catalog=known.catalog and plain(known.catalog),
+        is_pending=bool(known.requested), refreshed_at=format_time(known.refreshed_ms), next_at=format_time(known.due_ms),
+        expires_at=None if known.status == "empty" else format_time(expiry_ms(state, known)),
     )  # fmt: skip
 
 

@@ -157,6 +157,24 @@ class ZoneSummary(TypedDict):
     rrsets: Annotated[int, msgspec.Meta(description="how many there are")]
 
 
+class ZoneSource(TypedDict):
+    """Where a secondary zone comes from, and its last refresh."""
+
+    primaries: list[str]
+    tsig: str
+    tls: str
+    is_catalog: bool
+    catalog: Annotated[str | None, msgspec.Meta(description="the catalog that added the zone")]
+    status: Literal["empty", "loaded", "expired"]
+    is_pending: Annotated[bool, msgspec.Meta(description="a refresh was requested and has not ended")]
+    refreshed_at: str | None
+    next_at: str | None
+    expires_at: str | None
+    failures: int
+    problem: str
+    index: Index
+
+
 class Zone(ZoneSummary):
     """A zone with its settings."""
 
@@ -169,7 +187,8 @@ class Zone(ZoneSummary):
     retry_s: int
     expire_s: int
     serial_policy: str
-    kind: Literal["primary", "catalog"]
+    kind: Literal["primary", "secondary", "catalog"]
+    source: ZoneSource | None
     catalog: Annotated[str | None, msgspec.Meta(description="the catalog of this cluster that lists it")]
 
 

@@ -89,7 +89,12 @@ class LeaseAwareZones:
         """The zones to answer from, for the newest State."""
         state = self._cluster.state
         shown = self._shown
-        if shown is None or shown[0].zones is not state.zones or shown[0].signing is not state.signing:
+        if (
+            shown is None
+            or shown[0].zones is not state.zones
+            or shown[0].signing is not state.signing
+            or shown[0].secondary_zones is not state.secondary_zones
+        ):
             affected = {*self._limited, *self._empty.values()}
             changed = {name: self._served(state, state.zones[name]) for name in affected if name in state.zones}
             changed |= self._empty_zones(state, shown[0] if shown else None)
@@ -319,8 +324,19 @@ class LeaseAwareZones:
 
     def _empty_zones(self, state: State, before: State | None) -> dict[Name, Zone]:
         """Return an empty zone for each one that is not served: UDP workers leave its queries to ``respond``."""
-        if before is None or before.catalogs is not state.catalogs:
-            self._unserved = {name: self._unserved.get(name) or Zone(name, 0) for name in state.catalogs}
+        if (
+            before is None
+            or before.catalogs is not state.catalogs
+            or before.secondary_zones is not state.secondary_zones
+        ):
+            hidden = [
+                name
+                for name, each in state.secondary_zones.items()
+                if each.status != "loaded" or each.source.is_catalog
+            ]
+            self._unserved = {
+                name: self._unserved.get(name) or Zone(name, 0) for name in (*state.catalogs, *hidden)
+            }
         return self._unserved
 
     def _forget_served(self, zone: Name) -> None:

@@ -25,6 +25,7 @@ from node.config.secret import Secret
 from node.health.service import Service
 from node.state.command import Member, PutZone, Seed
 from node.state.command_types import Target
+from node.state.secondary_types import SecondaryZone
 from node.zone.catalog import Catalog
 from node.zone.name import Name
 
@@ -81,6 +82,7 @@ class Config:
     services: tuple[Service, ...]
     targets: tuple[Target, ...]
     catalogs: tuple[Catalog, ...]
+    secondary_zones: tuple[SecondaryZone, ...]
     signed_zones: Mapping[Name, ZoneDnssecTable]
     """Zones that the leader signs, whether or not this file seeded them."""
     push_tokens: Mapping[str, Secret]
@@ -100,4 +102,11 @@ class Config:
     def seed(self) -> Seed:
         """Return the command that seeds an empty cluster."""
         members = tuple(Member(each.name, each.raft, each.api, each.site) for each in self.nodes)
-        return Seed(members, self.zones, self.services, self.targets, catalogs=self.catalogs)
+        return Seed(
+            members,
+            self.zones,
+            self.services,
+            self.targets,
+            catalogs=self.catalogs,
+            secondary_zones=self.secondary_zones,
+        )

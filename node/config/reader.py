@@ -105,6 +105,7 @@ def load_source(
         services=tuple(each for each, _ in services),
         targets=tuple(each for each, _ in targets),
         catalogs=tuple(map(seed.catalog_of, root.catalogs)),
+        secondary_zones=tuple(seed.source_of(zone) for zone in root.zones if zone.primary),
         signed_zones={zone.name: zone.dnssec for zone in root.zones if zone.dnssec is not None},
         push_tokens={
             target.name: table.token
@@ -205,7 +206,7 @@ def shared_hash(config: Config) -> str:
         [each.text for each in dns.allow_transfer],
         None if dns.allow_update is None else [each.text for each in dns.allow_update],
         [(each.address, each.key) for each in dns.also_notify],
-        (*config.zones, *config.catalogs),
+        (*config.zones, *config.catalogs, *config.secondary_zones),
         config.services,
         config.targets,
         sorted((key.name, key.algorithm) for key in config.tsig),

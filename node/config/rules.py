@@ -84,7 +84,11 @@ def check_dns(draft: Draft, nodes: Sequence[Node]) -> None:
             code="no-certificate",
             suggestion='add to [dns]: tls = { cert = "/path/cert.pem", key = "file:/path/key.pem" }',
         )
-    if dns.tls is not None and not dns.tls_listen and draft.is_whole("dns", "tls_listen"):
+    if (
+        dns.tls is not None
+        and not (dns.tls_listen or dns.tls.transfer_ca)
+        and draft.is_whole("dns", "tls_listen")
+    ):
         draft.warning(
             ("dns", "tls"),
             "the certificate is not used: tls_listen is empty",

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 import msgspec
 from msgspec import Meta, field
 
-from node.addresses import parse_url
+from node.addresses import parse_server, parse_url
 from node.config.errors import did_you_mean
 from node.config.fields import (
     AllowedEntry,
@@ -353,11 +353,21 @@ class ZoneTable(Table):
     records: str | None = None
     file: FilePath | None = None
     dnssec: IsSigned | ZoneDnssecTable = default_text(False)
+    primary: Annotated[list[Annotated[str, Require(parse_server)]], Listed] = field(default_factory=list)
+    tsig: KeyName | None = None
+    tls: str | None = None
+    catalog: bool = False
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Check that the records are in one place."""
         if self.records is not None and self.file is not None:
             yield "file", "use either records or file, not both"
+        for key in ("nameservers", "contact", "default_ttl", "negative_ttl", "records", "file", "dnssec"):
+            if self.primary and getattr(self, key) is not None:
+                yield key, f"a secondary zone gets all its records from the primary; remove {key}"
+        for key in ("tsig", "tls", "catalog"):
+            if getattr(self, key) and not self.primary:
+                yield key, f'{key} is for a secondary zone; add primary = "192.0.2.53"'
 
     @classmethod
     def completed(cls, data: Mapping[str, Any]) -> Mapping[str, Any]:

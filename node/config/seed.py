@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from node.addresses import host_of, is_loopback
+from node.addresses import host_of, is_loopback, parse_server
 from node.config.errors import Diagnostic
 from node.config.model import Node
 from node.config.nodes import DNS_PORT, answers_at
@@ -30,6 +30,7 @@ from node.state.command import (
 )
 from node.state.command_types import PutCatalog, PutTarget, Target
 from node.state.machine import apply_entry
+from node.state.secondary_types import PutSecondary, SecondaryZone
 from node.state.state import Refused, State
 from node.state.zone_settings import nameservers_of, settings_of
 from node.zone.catalog import Catalog
@@ -116,11 +117,14 @@ class BuiltZone:
 
 
 def build_zones(draft: Draft) -> list[BuiltZone]:
-    """Return the valid zones."""
+    """Return the valid zones, without secondary zones."""
     draft.check_unique("this zone is already in the file", "zones")
     draft.check_unique("this catalog is already in the file", "catalogs")
     built = []
     for path, table in draft.tables("zones"):
+        if table.primary:
+            check_key(draft, (*path, "tsig"), table.tsig)
+            continue
         contents = _contents(draft, table, path)
         settings = None if contents is None else _settings(draft, table, path, contents)
         if contents is not None and settings is not None:
@@ -132,6 +136,12 @@ def build_zones(draft: Draft) -> list[BuiltZone]:
 def catalog_of(table: CatalogTable) -> Catalog:
     """Return the catalog of a table."""
     return Catalog(table.name, tuple(table.zones), tuple(table.group.items()), tuple(table.secondaries))
+
+
+def source_of(table: ZoneTable) -> SecondaryZone:
+    """Return the secondary zone of a table with ``primary``."""
+    primaries = tuple(parse_server(each, is_tls=bool(table.tls)) for each in table.primary)
+    return SecondaryZone(table.name, primaries, table.tsig or "", table.tls or "", table.catalog)
 
 
 def _contents(draft: Draft, table: ZoneTable, path: KeyPath) -> ZoneFileContents | None:
@@ -231,6 +241,7 @@ def check_seed(
         *((zone.command, zone.path) for zone in zones),
         *((PutService(service), path) for service, path in services),
         *((PutTarget(target), path) for target, path in targets),
+        *((PutSecondary(source_of(table)), path) for path, table in draft.tables("zones") if table.primary),
         *((PutCatalog(catalog_of(table)), path) for path, table in draft.tables("catalogs")),
     ]
     for step, path in steps:

@@ -22,13 +22,14 @@ from node.dns.server.counters import dns_metrics
 from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.server.forwarder import Forwarder
 from node.dns.server.notify import Notifier, Zones
+from node.dns.server.refresher import Refresher
 from node.dns.server.secondary_monitor import SecondaryMonitor
 from node.dns.sockets import ListenFailed
 from node.dns.worker import stats
 from node.dns.worker.supervisor import SupervisorSettings
 from node.dns.worker.udp_workers import UdpWorkers
 from node.state.state import Changed, State
-from node.tls import BadCertificate, Certificate
+from node.tls import BadCertificate, Certificate, client_context
 from node.zone.name import Name
 
 logger = structlog.get_logger()
@@ -52,6 +53,13 @@ class DnsComponent:
         self._forwarder = None if settings.forward is None else Forwarder(settings.forward)
         self._notifier = Notifier(settings.notify, lambda: cluster.state, self._is_leader)
         self.monitor = SecondaryMonitor(lambda: cluster.state, lambda: self.settings.notify)
+        self._refresher = Refresher(
+            lambda: cluster.state,
+            cluster.propose,
+            self._is_leader,
+            lambda: self.settings.respond.keys,
+            lambda: client_context(self.settings.tls),
+        )
         self._home: tempfile.TemporaryDirectory[str] | None = None
         self.is_leaving = False
         """Leave the UDP workers running at the end, for a new process."""
@@ -103,7 +111,7 @@ class DnsComponent:
             datagrams=not settings.udp_workers,
             limiter=settings.limiter,
         )
-        self.server = DnsServer(server, self.view, self._cluster.propose, self._ask)
+        self.server = DnsServer(server, self.view, self._cluster.propose, self._ask, self._refresher.notified)
         if settings.inherited:
             await self._await_readiness()
         for_workers = {
@@ -122,6 +130,7 @@ class DnsComponent:
         self.state_changed(None)
         self._tasks.append(asyncio.create_task(self._follow_cluster()))
         self._tasks.append(asyncio.create_task(self.monitor.run(self._is_leader)))
+        self._tasks.append(asyncio.create_task(self._refresher.run()))
         if self._certificate is not None:
             self._tasks.append(asyncio.create_task(self._certificate.watch()))
 
@@ -193,6 +202,7 @@ class DnsComponent:
 
     def state_changed(self, changed: Changed | None) -> None:
         """Send NOTIFY for changed zones; None: any zone may have changed."""
+        self._refresher.state_changed()
         if changed is None:
             self._notifier.became_leader()
         elif changed.zones:

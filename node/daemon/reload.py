@@ -67,7 +67,7 @@ def compare(old: Config, new: Config) -> Difference:
         "log": (old.log.level, new.log.level),
     }
     apply = {
-        "zones": (old.zones, new.zones),
+        "zones": ((old.zones, old.secondary_zones), (new.zones, new.secondary_zones)),
         "catalogs": (old.catalogs, new.catalogs),
         "services": (old.services, new.services),
         "push": (old.targets, new.targets),

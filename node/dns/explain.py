@@ -11,7 +11,7 @@ from node.state.health_evaluation import names_without_records
 from node.state.history import state_at
 from node.state.leases import describe_lease
 from node.state.service_explanation import Explanation, Line, delivery_lines, explain_service
-from node.state.state import State
+from node.state.state import State, is_loaded, is_served
 from node.text import pluralize
 from node.zone.name import NAME_BYTES_MAX, Name, is_within, to_text
 from node.zone.name_tree import NameNode
@@ -36,6 +36,9 @@ _RCODES: Mapping[int, str] = {0: "NOERROR", 2: "SERVFAIL", 3: "NXDOMAIN", 5: "RE
 
 def explain(state: State, name: Name, type_: int) -> Explanation:
     """Explain the answer to a query of class IN."""
+    home = zone_for(state.zones, name, type_)
+    if home is not None and not is_served(state, home.name):
+        return _explain_unserved(state, home.name, name, type_)
     zones = state.zones
     for apex, names in names_without_records(state).items():
         zones = zones.set(apex, with_served_rrsets(zones[apex], (), names))
@@ -67,6 +70,22 @@ def explain(state: State, name: Name, type_: int) -> Explanation:
         records,
         (head, *lines),
         endpoints,
+    )
+
+
+def _explain_unserved(state: State, zone: Name, name: Name, type_: int) -> Explanation:
+    if is_loaded(state, zone):
+        kind, why = Kind.OUTSIDE, "is a catalog: only clients that may transfer it get answers"
+    else:
+        known = state.secondary_zones[zone]
+        kind, why = (
+            Kind.BROKEN,
+            f"is an {known.status} secondary zone: {known.problem or 'its first transfer is running'}",
+        )
+    head = Line(0, f"{to_text(name)} {type_to_text(type_)} is answered with {_RCODES[kind.rcode]}, no records")
+    lines = head, Line(1, f"{to_text(zone)} {why}")
+    return Explanation(
+        state.index, to_text(name), type_to_text(type_), kind.value[0], kind.rcode, (), lines, ()
     )
 
 

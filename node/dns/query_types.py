@@ -93,6 +93,8 @@ class Send:
     """The query has a valid server cookie, so its address is not forged."""
     note: str = ""
     """Why an update, transfer or signed request was refused, for the log."""
+    notified: Name | None = None
+    """A secondary zone that needs a refresh."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,7 +13,7 @@ from node.dns import forward, message, zone_steps
 from node.dns.forward import ForwardQuery, forward_or_refuse
 from node.dns.lookup import Kind, lookup
 from node.dns.message import ExtendedError, Response
-from node.dns.query import CHAOS, IN, QUERY, UPDATE, Edns, Query, parse
+from node.dns.query import CHAOS, IN, NOTIFY, QUERY, UPDATE, Edns, Query, parse
 from node.dns.query_types import (
     NOT_READY,
     NOT_SUPPORTED,
@@ -30,15 +30,15 @@ from node.dns.query_types import (
 from node.dns.selection import has_selection, select_rdatas
 from node.dns.tsig import Signer, Unsigned, verify_request
 from node.dns.update import update_response
-from node.dns.zone_steps import UpdateRequest
+from node.dns.zone_steps import Notified, UpdateRequest
 from node.zone.name import Name, from_text
 from node.zone.rrset import ANY, RRSIG, TXT, RRset
 from raft.proposal import Outcome as ProposalOutcome
 
 
 def refuse_opcode(exchange: Exchange) -> Response | None:
-    """Accept queries and updates only (RFC 1035 section 4.1.1). This server is never a secondary, so it ignores NOTIFY."""
-    return None if exchange.query.opcode in (QUERY, UPDATE) else Response(message.NOTIMP)
+    """Accept queries, NOTIFY and updates only (RFC 1035 section 4.1.1)."""
+    return None if exchange.query.opcode in (QUERY, NOTIFY, UPDATE) else Response(message.NOTIMP)
 
 
 def refuse_malformed(exchange: Exchange) -> Response | None:
@@ -163,7 +163,7 @@ def _chaos_text(view: View, name: Name) -> bytes:
 NSID, KEEPALIVE = 3, 11
 PADDING_BLOCK_BYTES = 468
 
-Result = Response | UpdateRequest | ForwardQuery | Iterator[bytes]
+Result = Response | Notified | UpdateRequest | ForwardQuery | Iterator[bytes]
 Step = Callable[[Exchange], Result | None]
 
 STEPS: tuple[Step, ...] = (
@@ -175,6 +175,7 @@ STEPS: tuple[Step, ...] = (
     answer_chaos,
     refuse_class,
     wait_until_ready,
+    zone_steps.notify,
     zone_steps.update,
     zone_steps.transfer,
     answer_from_zones,
@@ -196,6 +197,10 @@ def respond(packet: bytes, client: Client, view: View, rotation: int = 0, now_s:
     result = _run_steps(exchange)
     if isinstance(result, Response):
         return _make_send(exchange, result, rotation)
+    if isinstance(result, Notified):
+        return replace(
+            _make_send(exchange, Response(message.NOERROR, authoritative=True), 0), notified=result.zone
+        )
     if isinstance(result, UpdateRequest):
         return _make_proposal(exchange, result)
     if isinstance(result, ForwardQuery):
@@ -279,10 +284,10 @@ def _make_send(exchange: Exchange, response: Response, rotation: int) -> Send:
 
 
 def _is_logged(exchange: Exchange) -> bool:
-    """Say whether a refusal is logged: that of an update, a transfer or a signed request."""
+    """Say whether a refusal is logged: that of an update, a NOTIFY, a transfer or a signed request."""
     question = exchange.query.question
     wants_zone = question is not None and question.type in (zone_steps.AXFR, zone_steps.IXFR)
-    return exchange.query.opcode == UPDATE or wants_zone or exchange.signature is not None
+    return exchange.query.opcode in (NOTIFY, UPDATE) or wants_zone or exchange.signature is not None
 
 
 def _render(exchange: Exchange, response: Response, rotation: int, reserved_bytes: int) -> bytes:

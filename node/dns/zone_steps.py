@@ -1,19 +1,20 @@
-"""Steps of ``respond`` for TSIG, updates and transfers."""
+"""Steps of ``respond`` for TSIG, NOTIFY, updates and transfers."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+from node.addresses import host_of, read_plain
 from node.dns import message
 from node.dns.lookup import lookup, zone_for
-from node.dns.message import AUTHORITY, BadRecord, ExtendedError, Response, iter_records
-from node.dns.query import UPDATE, Question
+from node.dns.message import ANSWER, AUTHORITY, BadRecord, ExtendedError, Response, iter_records
+from node.dns.query import NOTIFY, UPDATE, Question
 from node.dns.query_types import INVALID_DATA, NOT_AUTHORITATIVE, PROHIBITED, Exchange
 from node.dns.transfer import axfr, ixfr
 from node.dns.tree_walk import enabled_rrset
 from node.dns.tsig import BADKEY, BADSIG, BADTIME, key_text
 from node.dns.update import BadUpdate, ParsedUpdate, read_update
-from node.state.state import is_catalog
-from node.zone.name import to_text
+from node.state.state import is_catalog, is_loaded
+from node.zone.name import Name, to_text
 from node.zone.rrset import SOA, RRset
 from node.zone.zone import Zone
 
@@ -28,6 +29,17 @@ class UpdateRequest:
     actor: str
 
 
+@dataclass(frozen=True, slots=True)
+class Notified:
+    """An accepted NOTIFY; ``zone`` is None if it announces the serial that we have."""
+
+    zone: Name | None
+
+
+_NOT_LOADED = Response(
+    message.SERVFAIL,
+    error=ExtendedError(INVALID_DATA, "the secondary zone has expired, or was not transferred yet"),
+)
 _SIGNATURE_SENTENCES = {
     BADSIG: "BADSIG: the signature was not made with the key {key} as it is known here",
     BADKEY: "BADKEY: there is no key {key} of this algorithm here",
@@ -42,6 +54,25 @@ def check_signature(exchange: Exchange) -> Response | None:
         return None
     sentence = _SIGNATURE_SENTENCES[signature.error].format(key=key_text(signature.key_name))
     return Response(message.NOTAUTH, error=ExtendedError(PROHIBITED, sentence))
+
+
+def notify(exchange: Exchange) -> Response | Notified | None:
+    """Accept a NOTIFY from the address of a primary, or with the key of the zone (RFC 1996 section 3.10)."""
+    question, state = exchange.query.question, exchange.view.state
+    if exchange.query.opcode != NOTIFY:
+        return None
+    if question is None or question.type != SOA:
+        return Response(message.FORMERR)
+    known = state.secondary_zones.get(question.name)
+    if known is None:
+        sentence = f"{to_text(question.name)} is not a secondary zone of this server"
+        return Response(message.NOTAUTH, error=ExtendedError(NOT_AUTHORITATIVE, sentence))
+    has_key = exchange.key_name is not None and key_text(exchange.key_name) == known.source.tsig
+    if not has_key and str(read_plain(exchange.client.address)) not in map(host_of, known.source.primaries):
+        sentence = f"{exchange.client.address} is not a primary of {to_text(question.name)}"
+        return Response(message.REFUSED, error=ExtendedError(PROHIBITED, sentence))
+    is_known = _client_serial(exchange, ANSWER) == state.zones[question.name].serial
+    return Notified(None if is_known and not (known.failures or known.forced) else question.name)
 
 
 def update(exchange: Exchange) -> Response | UpdateRequest | None:
@@ -84,13 +115,17 @@ def transfer(exchange: Exchange) -> Response | Iterator[bytes] | None:
     soa = None if zone is None else enabled_rrset(zone.node(zone.name), SOA)
     if zone is None or soa is None:
         return Response(message.NOTAUTH, error=ExtendedError(NOT_AUTHORITATIVE, "this is no zone of ours"))
-    return _send_zone(exchange, question, zone, soa)
+    return (
+        _send_zone(exchange, question, zone, soa) if is_loaded(exchange.view.state, zone.name) else _NOT_LOADED
+    )
 
 
 def answer_unserved(exchange: Exchange, question: Question) -> Response:
     """Answer for a zone that is not served. Clients that may transfer a catalog can query it (RFC 9432 section 7)."""
     view = exchange.view
     zone = zone_for(view.log_zones, question.name, question.type)
+    if zone is not None and not is_loaded(view.state, zone.name):
+        return _NOT_LOADED
     if zone is None or not is_catalog(view.state, zone.name):
         return Response(message.SERVFAIL, error=ExtendedError(INVALID_DATA, "the zone has no SOA"))
     problem = view.settings.access.transfer_problem(exchange.key_name, exchange.client.address)
@@ -106,7 +141,7 @@ def _send_zone(exchange: Exchange, question: Question, zone: Zone, soa: RRset) -
         if is_datagram:  # RFC 5936 section 4.2 leaves it undefined
             return Response(message.REFUSED, error=ExtendedError(PROHIBITED, "a transfer needs TCP"))
         return axfr(exchange.query, zone, soa)
-    serial = _client_serial(exchange)
+    serial = _client_serial(exchange, AUTHORITY)
     if serial is None:
         return Response(message.FORMERR)
     if is_datagram:  # a secondary that is behind retries over TCP (RFC 1995 section 2)
@@ -114,11 +149,11 @@ def _send_zone(exchange: Exchange, question: Question, zone: Zone, soa: RRset) -
     return ixfr(exchange.query, zone, soa, serial)
 
 
-def _client_serial(exchange: Exchange) -> int | None:
-    """Return the client's serial from the SOA in the authority section (RFC 1995 section 3)."""
+def _client_serial(exchange: Exchange, section: int) -> int | None:
+    """Return the client's serial from the SOA in a section (RFC 1995 section 3, RFC 1996 section 3.7)."""
     try:
         for record in iter_records(exchange.packet):
-            if record.section == AUTHORITY and record.type == SOA and len(record.rdata) > 20:
+            if record.section == section and record.type == SOA and len(record.rdata) > 20:
                 return int.from_bytes(record.rdata[-20:-16], "big")
     except BadRecord:
         pass

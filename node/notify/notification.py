@@ -29,6 +29,8 @@ _PROBLEMS: dict[str, tuple[Severity, str]] = {
     "push.held": ("warning", "push.released"),
     "node.votes_cleared": ("warning", ""),
     "dnssec.ds_missing": ("warning", "dnssec.ds_seen"),
+    "zone.refresh_failed": ("warning", "zone.refreshed"),
+    "zone.expired": ("critical", "zone.refreshed"),
     "notification.failed": ("warning", ""),
     "notification.abandoned": ("warning", ""),
     "events.missed": ("warning", ""),
@@ -93,6 +95,8 @@ _OTHERS = (
     "zone.created",
     "zone.deleted",
     "zone.imported",
+    "zone.primaries_changed",
+    "zone.promoted",
     "zone.serial_policy_changed",
 )
 NAMES: tuple[str, ...] = tuple(sorted({*_PROBLEMS, *_RESOLVED, *_OTHERS}))

@@ -39,6 +39,7 @@ from node.state.command_types import (
     Target,
     WithdrawVotes,
 )
+from node.state.secondary_types import FinishRefresh, FollowCatalog, SecondaryZone
 from node.state.state import (
     AuditEntry,
     AuditLog,
@@ -69,6 +70,8 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 _AUTOMATIC = (
+    FinishRefresh,
+    FollowCatalog,
     ApplySchedule,
     CastVotes,
     ClearVotes,
@@ -108,6 +111,7 @@ class AuditedChanges(msgspec.Struct, frozen=True, omit_defaults=True):
     missing: str = ""
     """Why the rest of the changes is not here."""
     catalogs: tuple[tuple[Name, Catalog | None, Catalog | None], ...] = ()
+    sources: tuple[tuple[Name, SecondaryZone | None, SecondaryZone | None], ...] = ()
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -251,6 +255,7 @@ def _find_changes(before: State, after: State, changed: Changed) -> AuditedChang
         tuple(maintenance),
         () if before.targets is after.targets else tuple(_differences(before.targets, after.targets)),
         missing,
+        sources=_changed_sources(before, after, changed),
         catalogs=()
         if before.catalogs is after.catalogs
         else tuple(_differences(catalog_definitions(before), catalog_definitions(after))),
@@ -263,6 +268,23 @@ def _differences(old: Mapping[K, V], new: Mapping[K, V]) -> Iterator[tuple[K, V 
         was, now = old.get(key), new.get(key)
         if was != now:
             yield key, was, now
+
+
+def _changed_sources(
+    before: State, after: State, changed: Changed
+) -> tuple[tuple[Name, SecondaryZone | None, SecondaryZone | None], ...]:
+    """Leave out zones that were or became the cluster's own: undo would lose their records."""
+    if before.secondary_zones is after.secondary_zones or any(
+        each.kind == "zone.promoted" for each in changed.events
+    ):
+        return ()
+    found = _differences(source_definitions(before), source_definitions(after))
+    return tuple((name, was, now) for name, was, now in found if was is not None or name not in before.zones)
+
+
+def source_definitions(state: State) -> dict[Name, SecondaryZone]:
+    """Return the secondary zones by name, without those that a catalog added."""
+    return {name: each.source for name, each in state.secondary_zones.items() if each.catalog is None}
 
 
 def catalog_definitions(state: State) -> dict[Name, Catalog]:

@@ -31,6 +31,7 @@ from node.state.catalogs import catalog_problem
 from node.state.command import FORMAT, RestorePieces, StartRestore
 from node.state.draft import Draft
 from node.state.sealed_tables import table_problem
+from node.state.secondary_zones import restored_secondary, source_problem
 from node.state.snapshot import (
     ROWS,
     BadState,
@@ -224,6 +225,7 @@ _ROWS = (
     "leases",
     "serial-policies",
     "catalogs",
+    "secondary-zones",
     "tokens",
     "users",
     "signing",
@@ -328,10 +330,10 @@ def finish_restore(draft: Draft, restoring: RestoreProgress) -> None:
     content = restoring.content
     names = {member.name for member in draft.state.members}
     lost = sorted(_unknown_nodes(content, names))
-    draft.update(signing=content.signing, catalogs=content.catalogs)
+    draft.update(signing=content.signing, catalogs=content.catalogs, secondary_zones=content.secondary_zones)
     draft.writable.update(content.zones)
     for name in sorted(content.zones):
-        draft.put_zone(_with_valid_signature(draft, content.zones[name], restoring.serial_step))
+        draft.put_zone(_with_foreign_serial(draft, content.zones[name], restoring.serial_step))
     draft.created.clear()  # the catalogs list them already
     for fqdn in sorted(content.services):
         draft.mark_service(fqdn)
@@ -363,9 +365,9 @@ def finish_restore(draft: Draft, restoring: RestoreProgress) -> None:
     )
 
 
-def _with_valid_signature(draft: Draft, zone: Zone, serial_step: int) -> Zone:
-    """Return a zone that is signed elsewhere with the serial that its signature covers."""
-    if not is_signed_elsewhere(draft.state, zone):
+def _with_foreign_serial(draft: Draft, zone: Zone, serial_step: int) -> Zone:
+    """Return a secondary zone, or one that is signed elsewhere, with the serial that it came with."""
+    if not is_signed_elsewhere(draft.state, zone) and zone.name not in draft.state.secondary_zones:
         return zone
     return with_serial(zone, (zone.serial - serial_step) % serials.MODULUS, ())
 
@@ -469,6 +471,11 @@ def _restored_rows(kind: str, rows: list[Any], content: State, index: int) -> di
             for each in rows:
                 _require_zone(content, each.catalog.name, catalog_problem(each.catalog))
             return {kind: {each.catalog.name: msgspec.structs.replace(each, index=index) for each in rows}}
+        case "secondary-zones":
+            for each in rows:
+                for name in (each.source.name, each.catalog or each.source.name):
+                    _require_zone(content, name, source_problem(each.source))
+            return {"secondary_zones": {each.source.name: restored_secondary(each, index) for each in rows}}
         case "signing":
             for name, signing in rows:
                 _require_signing(content, name, signing)

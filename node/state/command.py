@@ -46,6 +46,14 @@ from node.state.command_types import (
     UnsignZone,
     WithdrawVotes,
 )
+from node.state.secondary_types import (
+    FinishRefresh,
+    FollowCatalog,
+    PromoteZone,
+    PutSecondary,
+    RequestRefresh,
+    SecondaryZone,
+)
 from node.zone.catalog import Catalog
 from node.zone.lease import LeaseKey
 from node.zone.name import Name
@@ -95,6 +103,7 @@ class Seed(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="op", tag=
     services: tuple[Service, ...] = ()
     targets: tuple[Target, ...] = ()
     catalogs: tuple[Catalog, ...] = ()
+    secondary_zones: tuple[SecondaryZone, ...] = ()
 
 
 class PutZone(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="op", tag="put-zone"):
@@ -289,6 +298,8 @@ Step = (
     | DeleteZone
     | PutCatalog
     | DeleteCatalog
+    | PutSecondary
+    | PromoteZone
     | ChangeZone
     | PutService
     | DeleteService
@@ -323,11 +334,16 @@ Command = (
     | DeleteZone
     | PutCatalog
     | DeleteCatalog
+    | PutSecondary
+    | PromoteZone
     | ChangeZone
     | PutService
     | DeleteService
     | PutEndpoint
     | DeleteEndpoint
+    | RequestRefresh
+    | FinishRefresh
+    | FollowCatalog
     | CastVotes
     | ClearVotes
     | ExpireLeases

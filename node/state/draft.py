@@ -379,6 +379,9 @@ class Draft:
     def refuse_read_only(self, zone: Name) -> Refused:
         """Refuse to change a zone that ``is_read_only``."""
         text = to_text(zone)
+        if zone in self.state.secondary_zones:
+            hint = f"change it on its primary, or take it over: qdns zone promote {plain(zone)}"
+            return self.refused("conflict", f"{text} is a secondary zone", hint)
         if zone in self.state.catalogs:
             detail = f"{text} is a catalog, and the cluster writes its records"
             return self.refused("conflict", detail, f"qdns catalog show {plain(zone)}")

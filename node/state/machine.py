@@ -21,6 +21,7 @@ from node.state import (
     overrides,
     push_targets,
     sealed_tables,
+    secondary_zones,
     services,
     signing,
     tokens,
@@ -89,6 +90,7 @@ from node.state.command_types import (
 )
 from node.state.draft import Draft
 from node.state.members import seeded_learners, seeded_members
+from node.state.secondary_types import FinishRefresh, FollowCatalog, PromoteZone, PutSecondary, RequestRefresh
 from node.state.state import Applied, Changed, Refused, Result, State, with_index
 from node.text import pluralize
 from node.zone.keys import NO_KEYRING, Keyring
@@ -113,6 +115,7 @@ def _iter_names(command: Any) -> Iterator[Name]:
             for target in command.targets:
                 yield from target.zones
             yield from (catalog.name for catalog in command.catalogs)
+            yield from (source.name for source in command.secondary_zones)
         case BatchCommand():
             for step in command.steps:
                 yield from _iter_names(step)
@@ -131,11 +134,16 @@ def _iter_names(command: Any) -> Iterator[Name]:
         case StageImport():
             yield from (command.zone, *(_of_settings(command.create) if command.create else ()))
             yield from _of_changes(command.changes)
-        case PutCatalog():
-            yield command.catalog.name
-        case DeleteCatalog():
-            yield command.name
-        case CommitImport():
+        case (
+            PutCatalog()
+            | DeleteCatalog()
+            | PutSecondary()
+            | RequestRefresh()
+            | FinishRefresh()
+            | FollowCatalog()
+        ):
+            yield from _of_transfers(command)
+        case CommitImport() | PromoteZone():
             yield command.zone
         case ExpireLeases():
             yield from (name for grant in command.grants for name in (grant.key.zone, grant.key.name))
@@ -163,6 +171,22 @@ def _iter_names(command: Any) -> Iterator[Name]:
             yield command.zone
         case ReportPush():
             yield from (name for each in command.failures for name in (each.zone, each.name))
+
+
+def _of_transfers(command: Any) -> Iterator[Name]:
+    match command:
+        case PutCatalog():
+            yield command.catalog.name
+        case DeleteCatalog():
+            yield command.name
+        case PutSecondary():
+            yield command.source.name
+        case RequestRefresh():
+            yield from command.zones
+        case FinishRefresh():
+            yield from (command.zone, *_of_changes(command.changes))
+        case FollowCatalog():
+            yield from (command.zone, *command.members)
 
 
 def _of_settings(settings: ZoneSettings) -> tuple[Name, ...]:
@@ -275,6 +299,7 @@ def _seed(draft: Draft, command: Seed) -> Result:
         *command.zones,
         *(PutService(service) for service in command.services),
         *(PutTarget(target) for target in command.targets),
+        *map(PutSecondary, command.secondary_zones),
         *map(PutCatalog, command.catalogs),
     )
     for step in steps:
@@ -325,7 +350,12 @@ def _record_refusal(draft: Draft, command: RecordRefusal) -> Result:
 _ACTIONS: dict[type, Callable[[Draft, Any], Result]] = {
     Seed: _seed,
     PutZone: _put_zone,
-    DeleteZone: zones.delete_zone,
+    DeleteZone: secondary_zones.delete_zone,
+    PutSecondary: secondary_zones.put_secondary,
+    PromoteZone: secondary_zones.promote_zone,
+    RequestRefresh: secondary_zones.request_refresh,
+    FinishRefresh: secondary_zones.finish_refresh,
+    FollowCatalog: secondary_zones.follow_catalog,
     PutCatalog: catalogs.put_catalog,
     DeleteCatalog: catalogs.delete_catalog,
     ChangeZone: _change_zone,

@@ -19,7 +19,7 @@ import msgspec
 
 from node.health.check import describe_check
 from node.health.service import Endpoint, Service
-from node.state.audit import catalog_definitions
+from node.state.audit import catalog_definitions, source_definitions
 from node.state.command import ChangeZone, DeleteService, DeleteZone, PutService, PutZone, Step, ZoneSettings
 from node.state.command_types import (
     Change,
@@ -33,6 +33,10 @@ from node.state.command_types import (
     Target,
 )
 from node.state.health_evaluation import describe_changes
+from node.state.secondary_types import (
+    PutSecondary,
+    SecondaryZone,
+)
 from node.state.signing import is_kept, own_rrset
 from node.state.state import (
     State,
@@ -62,6 +66,7 @@ class DesiredState(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unkno
     services: tuple[Service, ...] = ()
     targets: tuple[Target, ...] = ()
     catalogs: tuple[Catalog, ...] = ()
+    secondary_zones: tuple[SecondaryZone, ...] = ()
 
 
 class PlanHeader(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -106,6 +111,7 @@ def decode(body: bytes, pause: Callable[[], None] = lambda: None) -> PlanRequest
         services: list[Service] = []
         targets: list[Target] = []
         catalogs: list[Catalog] = []
+        sources: list[SecondaryZone] = []
         count = 0
         while line := lines.readline(LINE_BYTES_MAX + 1):
             pause()
@@ -117,6 +123,7 @@ def decode(body: bytes, pause: Callable[[], None] = lambda: None) -> PlanRequest
                 zones.setdefault(zone.zone, zone)
                 rrsets.setdefault(zone.zone, []).extend(zone.rrsets)
             catalogs += part.catalogs
+            sources += part.secondary_zones
             services += part.services
             targets += part.targets
         if count != header.parts:
@@ -131,7 +138,13 @@ def decode(body: bytes, pause: Callable[[], None] = lambda: None) -> PlanRequest
         msgspec.structs.replace(zone, rrsets=tuple(rrsets[name])) for name, zone in zones.items()
     )
     return PlanRequest(
-        DesiredState(zones_with_rrsets, tuple(services), tuple(targets), catalogs=tuple(catalogs)),
+        DesiredState(
+            zones_with_rrsets,
+            tuple(services),
+            tuple(targets),
+            catalogs=tuple(catalogs),
+            secondary_zones=tuple(sources),
+        ),
         header.prune,
         header.plan,
     )
@@ -150,6 +163,8 @@ def _parts(desired: DesiredState) -> Iterator[DesiredState]:
             yield DesiredState(zones=(msgspec.structs.replace(zone, rrsets=rrsets),))
     for catalog in desired.catalogs:
         yield DesiredState(catalogs=(catalog,))
+    for source in desired.secondary_zones:
+        yield DesiredState(secondary_zones=(source,))
     for service in desired.services:
         yield DesiredState(services=(service,))
     for target in desired.targets:
@@ -173,7 +188,7 @@ _CHALLENGE = b"_acme-challenge"
 _VALUES_SHOWN_MAX = 4
 
 
-Definition = ZoneSettings | Catalog | RRset | Service | Endpoint | Target
+Definition = ZoneSettings | Catalog | SecondaryZone | RRset | Service | Endpoint | Target
 """Objects that a difference can be about."""
 
 
@@ -273,6 +288,13 @@ class PlanBuilder:
         self.add("catalog", plain(name), before, after, describe_changes(before, after) or text)
         self.steps.append(PutCatalog(after, index) if after else DeleteCatalog(name, index, force=True))
 
+    def change_source(self, name: Name, before: SecondaryZone | None, after: SecondaryZone | None) -> None:
+        """Add the change of a secondary zone. Its step is refused for a zone that is the cluster's own."""
+        known = self.state.secondary_zones.get(name)
+        text = f"from {' '.join(after.primaries)}" if after else ""
+        self.add("zone", plain(name), before, after, describe_changes(before, after) or text)
+        self.steps.append(PutSecondary(after, known.index if known else 0) if after else DeleteZone(name))
+
     def finish(self) -> "Plan":
         """Return the plan."""
         digest = hashlib.blake2b(digest_size=8)
@@ -319,6 +341,10 @@ def make_plan(
     _plan_services(builder)
     builder.steps[:0] = gone
     _plan_targets(builder)
+    sources = source_definitions(state)
+    for source in desired.secondary_zones:
+        if sources.get(source.name) != source:
+            builder.change_source(source.name, sources.get(source.name), source)
     _plan_unnamed_zones(builder)
     _plan_catalogs(builder)
     return builder.finish()
@@ -385,6 +411,8 @@ def _is_from_operator(builder: PlanBuilder, zone: Name, rrset: RRset) -> bool:
 
 def _plan_unnamed_zones(builder: PlanBuilder) -> None:
     named = {each.zone for each in builder.desired.zones} | set(builder.state.catalogs)
+    named |= {each.name for each in builder.desired.secondary_zones}
+    named |= {name for name, each in builder.state.secondary_zones.items() if each.catalog is not None}
     for name in sorted(builder.state.zones, key=sort_key):
         settings = zone_settings(builder.state.zones[name])
         if name not in named and not builder.keeps_unnamed("zone", plain(name), settings):

@@ -7,6 +7,7 @@ from node.state.draft import Draft
 from node.state.notification_progress import RECEIVERS_MAX
 from node.state.state import Result
 from node.state.zones import check_index
+from node.zone.name import plain
 
 TABLES_MAX = 1_000
 NAME_CHARACTERS_MAX = 255
@@ -61,6 +62,11 @@ def delete_sealed(draft: Draft, command: DeleteSealed) -> Result:
     users = [each.name for each in draft.state.targets.values() if each.tsig.lower().rstrip(".") == old.name]
     if command.kind == "tsig" and users:
         return draft.refused("conflict", f"the push target {min(users)} uses this key", "qdns push list")
+    zones = [name for name, each in draft.state.secondary_zones.items() if each.source.tsig == old.name]
+    if command.kind == "tsig" and zones:
+        return draft.refused(
+            "conflict", f"the secondary zone {plain(min(zones))} uses this key", "qdns zone list"
+        )
     receivers = draft.state.receivers
     if command.kind == "receiver" and command.name in receivers:
         draft.update(receivers=receivers.delete(command.name))

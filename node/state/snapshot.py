@@ -16,6 +16,7 @@ from node.health.service import Service
 from node.state import deduplication
 from node.state.command import FORMAT, Member
 from node.state.command_types import SealedTable, Target
+from node.state.secondary_types import SecondaryState
 from node.state.state import (
     AuditEntry,
     AuditLog,
@@ -69,6 +70,7 @@ ROWS: dict[str, Any] = {
     "leases": tuple[LeaseKey, Lease],
     "serial-policies": tuple[Name, Policy],
     "catalogs": CatalogState,
+    "secondary-zones": SecondaryState,
     "receivers": tuple[str, Receiver],
     "tokens": TokenState,
     "users": UserState,
@@ -199,6 +201,7 @@ def _sorted_rows(state: State) -> Iterator[tuple[str, Iterator[Any]]]:
     yield "leases", ((key, state.leases[key]) for key in sorted(state.leases))
     yield "serial-policies", ((key, state.serial_policies[key]) for key in sorted(state.serial_policies))
     yield "catalogs", (state.catalogs[key] for key in sorted(state.catalogs))
+    yield "secondary-zones", (state.secondary_zones[key] for key in sorted(state.secondary_zones))
     yield "receivers", ((key, state.receivers[key]) for key in sorted(state.receivers))
     yield "tokens", (state.tokens[key] for key in sorted(state.tokens))
     yield "users", (state.users[key] for key in sorted(state.users))
@@ -395,6 +398,7 @@ class SnapshotReader:
             leases=Map(dict(rows["leases"])),
             serial_policies=Map(dict(rows["serial-policies"])),
             catalogs=Map({each.catalog.name: each for each in rows["catalogs"]}),
+            secondary_zones=Map({each.source.name: each for each in rows["secondary-zones"]}),
             receivers=Map(dict(rows["receivers"])),
             imports=Map(
                 {

@@ -16,6 +16,7 @@ from node.health.service import Maintenance, Override, Service
 from node.health.verdict import HealthVerdict
 from node.state.command import Member
 from node.state.command_types import ApiToken, RecordFailure, SealedKind, SealedTable, Target
+from node.state.secondary_types import SecondaryState
 from node.text import Glob
 from node.zone.catalog import Catalog
 from node.zone.keys import Keyring, ZoneKey
@@ -453,6 +454,8 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
     """Zones with a policy other than ``increment``."""
     catalogs: "Map[Name, CatalogState]" = Map()
     """Zones that the cluster generates from its list of zones."""
+    secondary_zones: "Map[Name, SecondaryState]" = Map()
+    """Zones that the cluster transfers from other name servers."""
     node_requests: ResultCache = ResultCache()
     """Results of the nodes' own requests."""
     client_requests: ResultCache = ResultCache()
@@ -527,18 +530,25 @@ def is_signed_elsewhere(state: State, zone: Zone) -> bool:
 
 
 def is_catalog(state: State, name: Name) -> bool:
-    """Return whether a zone is a catalog."""
-    return name in state.catalogs
+    """Return whether a zone is a catalog, of this cluster or of another server."""
+    return name in state.catalogs or (
+        name in state.secondary_zones and state.secondary_zones[name].source.is_catalog
+    )
+
+
+def is_loaded(state: State, name: Name) -> bool:
+    """Return False for a secondary zone that was never transferred or has expired."""
+    return name not in state.secondary_zones or state.secondary_zones[name].status == "loaded"
 
 
 def is_served(state: State, name: Name) -> bool:
     """Return whether a zone answers the queries of all clients."""
-    return not is_catalog(state, name)
+    return is_loaded(state, name) and not is_catalog(state, name)
 
 
 def is_automatic(state: State, name: Name) -> bool:
     """Return whether the cluster alone writes the records of a zone."""
-    return name in state.catalogs
+    return name in state.catalogs or name in state.secondary_zones
 
 
 def is_read_only(state: State, zone: Zone) -> bool:
@@ -548,6 +558,8 @@ def is_read_only(state: State, zone: Zone) -> bool:
 
 def why_read_only(state: State, name: Name) -> str:
     """Return what a read-only zone is, to follow "it is"."""
+    if name in state.secondary_zones:
+        return "transferred from a primary"
     return "a catalog" if name in state.catalogs else "signed elsewhere"
 
 

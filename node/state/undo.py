@@ -13,7 +13,13 @@ import msgspec
 from msgspec.structs import replace
 
 from node.health.service import Endpoint, Maintenance, Override, Service, find_endpoint
-from node.state.audit import AuditedChanges, catalog_definitions, read_changes, zone_definition
+from node.state.audit import (
+    AuditedChanges,
+    catalog_definitions,
+    read_changes,
+    source_definitions,
+    zone_definition,
+)
 from node.state.command import ChangeZone, DeleteService, DeleteZone, PutService, PutZone, Step
 from node.state.command_types import (
     ClearOverrides,
@@ -126,6 +132,8 @@ def find_differences(entry: AuditEntry, pause: Callable[[], None]) -> tuple[Plan
             builder.change_zone(*zone)
         for apex, pairs in _by_zone(changes).items():
             builder.change_records(apex, pairs)
+        for source in changes.sources:
+            builder.change_source(*source)
         for catalog in changes.catalogs:
             builder.change_catalog(*catalog)
         for service in changes.services:
@@ -168,6 +176,11 @@ def plan_undo(state: State, entry: AuditEntry, pause: Callable[[], None]) -> Pla
     for apex, was, became in changes.catalogs:
         present = catalog_definitions(state).get(apex)
         _undo(builder, "catalog", plain(apex), was, became, present, partial(builder.change_catalog, apex))
+    sources = source_definitions(state)
+    for apex, before, after in changes.sources:
+        _undo(
+            builder, "zone", plain(apex), before, after, sources.get(apex), partial(builder.change_source, apex)
+        )
     for name, old, new in changes.targets:
         _undo(builder, "target", name, old, new, state.targets.get(name), partial(builder.change_target, name))
     _keep_missing(builder, entry, changes)

@@ -62,6 +62,7 @@ def update_view(view: ZoneView, state: State) -> ZoneView:
         members=state.members,
         learners=state.learners,
         zones=_select(state.zones, zones),
+        secondary_zones=_select(state.secondary_zones, zones),
         signing=_select(state.signing, zones),
         serial_policies=_select(state.serial_policies, zones),
         services=services,

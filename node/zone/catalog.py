@@ -68,6 +68,22 @@ def iter_members(catalog: Zone) -> Iterator[tuple[Name, bytes]]:
             yield from ((Name(rdata.lower()), name[1 : 1 + name[0]]) for rdata in rrset.rdatas)
 
 
+def read_members(catalog: Zone) -> dict[Name, bytes]:
+    """Return the members of another server's catalog. Raises ``ValueError`` if it is broken (section 5.1)."""
+    wanted = version_rrset(catalog.name)
+    version = catalog.get(wanted.name, TXT)
+    if version is None or version.rdatas != wanted.rdatas:
+        raise ValueError(f'it needs the one record {plain(wanted.name)} TXT "2"')
+    members: dict[Name, bytes] = {}
+    labels = set()
+    for name, label in iter_members(catalog):
+        if name in members or label in labels:
+            raise ValueError(f"{plain(name)} is in it twice, or shares its label")
+        members[name] = label
+        labels.add(label)
+    return members
+
+
 def new_owner(catalog: Zone, label: bytes) -> Name | None:
     """Return the catalog that a member moves to, or None (section 4.3.1)."""
     rrset = catalog.get(Name(_COO + _member_node(catalog.name, label)), PTR)

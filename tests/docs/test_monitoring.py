@@ -44,7 +44,14 @@ def test_every_event_is_listed_with_its_severity() -> None:
     listed = set(re.findall(r"`([a-z]+\.[a-z_]+)`", text)) - {"verdict.changed"}
     assert set(NAMES) == listed
     assert rows == {name: event_severity(event(name)) for name in rows}
-    ends = {"endpoint.up", "service.up", "service.fail_open_ended", "push.released", "dnssec.ds_seen"}
+    ends = {
+        "endpoint.up",
+        "service.up",
+        "service.fail_open_ended",
+        "push.released",
+        "dnssec.ds_seen",
+        "zone.refreshed",
+    }
     assert ends == {name for name in listed - set(rows) if event_severity(event(name)) != "info"}
 
 

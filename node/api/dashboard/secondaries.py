@@ -1,16 +1,19 @@
-"""Catalogs, and the serials of secondaries."""
+"""Catalogs, the serials of secondaries, and secondary zones."""
 
+from shlex import quote
 from typing import Any
 
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.dashboard.layout import form, page, render_page
+from node.api.dashboard.layout import form, page, redirect_after, render_page, url_part
 from node.api.dashboard.preview import call_api, propose_or_preview
 from node.api.dashboard.zones import read_field
 from node.api.http_types import Reply, Request, compute_if_large
 from node.api.names import read_name
+from node.api.rows import source_row
 from node.api.v1.catalogs import catalog_rows, delete_catalog, put_catalog, survey_page
+from node.api.v1.secondary_zones import promote_zone, put_source, refresh_zone
 from node.text import split_list
 from node.zone.name import plain
 
@@ -54,4 +57,33 @@ def post_catalog(context: ApiContext, request: Request) -> Reply:
     return propose_or_preview(
         context, request, proposal, part="zones", title=f"Catalog {name}", command="qdns catalog list",
         next_path="/catalogs",
+    )  # fmt: skip
+
+
+@page("/secondary-zone")
+def show_source(context: ApiContext, request: Request) -> Response:
+    """Show the form for a new secondary zone, or for the one in ``zone``."""
+    name = request.form.get("zone") or request.query.get("zone")
+    return render_page(
+        "source.html.j2", context, request, part="zones", command="qdns zone follow ZONE --primary ADDRESS",
+        name=name, source=source_row(context.state(), read_name(name)) if name else None,
+    )  # fmt: skip
+
+
+@form("/secondary-zone", "cluster:admin", is_heavy=True)
+def post_source(context: ApiContext, request: Request) -> Reply:
+    """Preview or make a change of the primaries, unless ``action`` is refresh or promote."""
+    sent = request.form
+    name = plain(read_field("name", lambda: read_name(sent.get("zone") or sent.get("name", ""))))
+    values, path, title = {"zone": name}, f"/zones/{url_part(name)}", f"Secondary zone {name}"
+    if sent.get("action") == "refresh":
+        return redirect_after(call_api(refresh_zone, context, request, values), path)
+    if sent.get("action") == "promote":
+        proposal, title = call_api(promote_zone, context, request, values), f"Make {name} the cluster's own"
+    else:
+        body: dict[str, Any] = {key: sent.get(key, "") for key in ("tsig", "tls")}
+        body |= {"primaries": split_list(sent.get("primaries", "")), "is_catalog": "is_catalog" in sent}
+        proposal = call_api(put_source, context, request, values, body)
+    return propose_or_preview(
+        context, request, proposal, part="zones", title=title, command=f"qdns zone show {quote(name)}", next_path="/zones"
     )  # fmt: skip

@@ -12,9 +12,9 @@ from node.api.names import named_zone
 from node.api.problem_details import Problem
 from node.api.rows import zone_row
 from node.api.v1.responses import write_response
-from node.api.v1.staging import PART_CHANGES
 from node.api.v1.zone_files import get_file, plan_file, require_any_scope
 from node.api.v1.zones import delete_zone, put_zone
+from node.state.staging import PART_CHANGES
 from node.text import pluralize, split_list
 from node.zone.name import Name, plain
 

@@ -23,10 +23,9 @@ from node.api.models import BatchBody, Operation
 from node.api.problem_details import Problem, refusal_problem
 from node.api.request_body import read_model
 from node.api.routes import Route, find_route
-from node.api.rows import Row, definition_row, settings_row
+from node.api.rows import Row, definition_row, settings_row, source_definition
 from node.api.v1.catalogs import catalog_definition
 from node.api.v1.responses import write_response
-from node.api.v1.staging import split_steps
 from node.api.zone_access import identity_on
 from node.health.service import Endpoint, Service
 from node.state import backup, snapshot
@@ -35,6 +34,8 @@ from node.state.command import ENTRY_BYTES_MAX, BatchCommand, Command, Entry, Pu
 from node.state.command_types import PutCatalog, PutTarget, Target
 from node.state.machine import apply_entry, bad_name
 from node.state.plan import Definition, Plan, PlanDifference, TooManyDifferences, make_plan
+from node.state.secondary_types import PutSecondary, SecondaryZone
+from node.state.staging import split_steps
 from node.state.state import Accepted, Refused, State
 from node.zone.catalog import Catalog
 from node.zone.name import plain
@@ -189,6 +190,8 @@ def _defined_row(value: Definition | None) -> Row | None:
             return settings_row(value)
         case Catalog():
             return catalog_definition(value)
+        case SecondaryZone():
+            return source_definition(value)
         case Service():
             return _service_row(value)
         case Endpoint():
@@ -283,6 +286,7 @@ def _read(request: Request) -> wire.PlanRequest:
 
 def _as_steps(desired: wire.DesiredState) -> list[object]:
     return [
+        *map(PutSecondary, desired.secondary_zones),
         *map(PutCatalog, desired.catalogs),
         *map(PutService, desired.services),
         *map(PutTarget, desired.targets),

@@ -26,10 +26,10 @@ from node.api.problem_details import Problem, refusal_problem
 from node.api.query_params import read_flag
 from node.api.request_body import invalid_body
 from node.api.routes import FLAG, Parameter, Route
-from node.api.v1.staging import PART_BYTES, PART_CHANGES, change_bytes, signed_names, stage_changes
 from node.state.command import ChangeZone, Command, CommitImport, PutZone, StageImport, ZoneSettings
 from node.state.command_types import Change, DeleteRRset, PutRRset
 from node.state.signing import find_own_rrset, is_kept, own_rrsets
+from node.state.staging import PART_BYTES, PART_CHANGES, change_bytes, signed_names, stage_changes
 from node.state.state import Accepted, Refused, State, is_served, is_signed_elsewhere
 from node.state.token_scopes import Need, includes_in_zone
 from node.zone.check import check_zone, iter_signing_findings

@@ -17,7 +17,6 @@ from node.api.names import read_name
 from node.api.problem_details import Problem, refusal_problem
 from node.api.query_params import read_flag
 from node.api.routes import FLAG, Parameter, Route
-from node.api.v1.staging import batch_parts
 from node.api.v1.zone_files import (
     FILE_BYTES_MAX,
     ImportPlan,
@@ -26,6 +25,7 @@ from node.api.v1.zone_files import (
     require_any_scope,
 )
 from node.state.command import BatchCommand, StageImport, Step
+from node.state.staging import batch_parts
 from node.state.state import Refused, State
 from node.state.zone_import import IMPORTS_MAX
 from node.zone.name import Name, plain

@@ -113,7 +113,13 @@ def _body(config: "Config", *, prune: bool, agreed: str = "") -> bytes:
     from node.state.plan import DesiredState, encode
 
     return encode(
-        DesiredState(config.zones, config.services, config.targets, catalogs=config.catalogs),
+        DesiredState(
+            config.zones,
+            config.services,
+            config.targets,
+            catalogs=config.catalogs,
+            secondary_zones=config.secondary_zones,
+        ),
         prune=prune,
         plan=agreed,
     )

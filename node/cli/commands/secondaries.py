@@ -1,13 +1,17 @@
 """The commands of ``qdns zone`` about other name servers."""
 
+import time
+
 import click
 
-from node.cli.errors import ExitCode
+from node.cli.api_address import segment
+from node.cli.errors import ExitCode, Failure
 from node.cli.main import Command
-from node.cli.options import client_options, complete_zones
-from node.cli.output import Column, state_column
+from node.cli.options import client_options, complete_tsig_keys, complete_zones, reason_option, yes_option
+from node.cli.output import Column, Json, confirm, report, state_column
 from node.cli.session import Session
-from node.cli.times import span
+from node.cli.times import ago, span, until
+from node.text import pluralize
 
 _STATES = {
     "current": "● current",
@@ -17,6 +21,7 @@ _STATES = {
     "unreachable": "✕ unreachable",
 }
 _WARNINGS_SHOWN_MAX = 10
+WAIT_S = 15.0
 COLUMNS = (
     Column("ZONE", "zone"),
     Column("SECONDARY", "secondary"),
@@ -44,3 +49,109 @@ def list_secondaries(session: Session, name: str | None) -> None:
         click.echo(f"warning: {warning}", err=True)
     if warnings:
         raise click.exceptions.Exit(ExitCode.DEGRADED)
+
+
+def source_fields(source: Json | None) -> list[tuple[str, object]]:
+    """Return the lines of ``qdns zone show`` about a secondary zone."""
+    if source is None:
+        return []
+    is_loaded = source["status"] == "loaded"
+    return [
+        ("primaries", " ".join(source["primaries"])),
+        ("tsig", source["tsig"] or None),
+        ("tls", source["tls"] or None),
+        ("added by", source["catalog"]),
+        (
+            "status",
+            f"● loaded, expires {until(source['expires_at'])}" if is_loaded else f"✕ {source['status']}",
+        ),
+        ("refreshed", source["refreshed_at"] and ago(source["refreshed_at"])),
+        ("next check", "now" if source["is_pending"] else until(source["next_at"])),
+        ("problem", source["problem"] or None),
+    ]
+
+
+def _await_refresh(session: Session, name: str, index: int) -> None:
+    """Show the result of the refresh that a write requested. Raises ``Failure`` if it failed."""
+    end_s, hint = time.monotonic() + WAIT_S, f"qdns zone show {name}"
+    while True:
+        row = session.client.get(f"/v1/zones/{segment(name)}", min_index=index)
+        source = row["source"] or {}
+        if not source.get("is_pending"):
+            break
+        if time.monotonic() > end_s:
+            click.echo(f"the transfer continues: {hint}", err=True)
+            return
+        time.sleep(0.1)
+    if source.get("failures"):
+        raise Failure(
+            f"the transfer of {name} failed and will be repeated",
+            ExitCode.DEGRADED,
+            facts=[source["problem"]],
+            hint=hint,
+        )
+    if session.out.is_for_people:
+        session.out.line(f"loaded  zone {name}   serial {row['serial']}   {pluralize(row['rrsets'], 'RRset')}")
+    if source.get("problem"):
+        click.echo(f"warning: {source['problem']}", err=True)
+
+
+@click.command("follow", cls=Command, example="qdns zone follow example.net --primary 192.0.2.53 --tsig ns-xfr")
+@click.argument("name", metavar="ZONE")
+@click.option(
+    "--primary",
+    "primaries",
+    multiple=True,
+    required=True,
+    metavar="ADDRESS",
+    help="Server that has the zone; repeatable.",
+)
+@click.option("--tsig", metavar="KEY", shell_complete=complete_tsig_keys, help="Name of the TSIG key.")
+@click.option("--tls", metavar="NAME", help="Use TLS; the name in the primaries' certificates.")
+@click.option(
+    "--catalog", "is_catalog", is_flag=True, default=None, help="It is a catalog: transfer its members too."
+)
+@click.option("--replace", is_flag=True, help="Give up a zone of the cluster, with its records.")
+@reason_option
+@client_options
+def follow_zone(session: Session, name: str, reason: str, **given: object) -> None:
+    """Be a secondary for another server's zone.
+
+    Run it again to change the primaries; --tsig and --tls stay, unless you give ''. Exit code 10 if the transfer fails.
+    """
+    path = f"/v1/zones/{segment(name)}"
+    present = (session.client.find(path) or {}).get("source") or {}
+    body = {key: present[key] for key in given if key in present}
+    body |= {key: value for key, value in given.items() if value is not None}
+    reply = session.client.write("PUT", f"{path}/source", body, reason=reason)
+    report(session.out, "following", f"zone {name}", reply)
+    _await_refresh(session, name, reply["index"])
+
+
+@click.command("refresh", cls=Command, example="qdns zone refresh example.net")
+@click.argument("name", metavar="ZONE", shell_complete=complete_zones)
+@click.option("--force", is_flag=True, help="Take the whole zone, also an older one or an emptied catalog.")
+@client_options
+def refresh_zone(session: Session, name: str, force: bool) -> None:
+    """Ask the primaries of a secondary zone now.
+
+    Exit code 10 if the transfer fails.
+    """
+    reply = session.client.write("POST", f"/v1/zones/{segment(name)}/refresh{'?force=true' if force else ''}")
+    report(session.out, "requested", f"refresh of {name}", reply)
+    _await_refresh(session, name, reply["index"])
+
+
+@click.command("promote", cls=Command, example="qdns zone promote example.net")
+@click.argument("name", metavar="ZONE", shell_complete=complete_zones)
+@yes_option
+@reason_option
+@client_options
+def promote_zone(session: Session, name: str, yes: bool, reason: str) -> None:
+    """Make a secondary zone the cluster's own.
+
+    Transfers end; records and serial stay. For a catalog, all its members are promoted, and the catalog is deleted.
+    """
+    confirm("promote zone", name, yes=yes)
+    reply = session.client.write("POST", f"/v1/zones/{segment(name)}/promote", reason=reason)
+    report(session.out, "promoted", f"zone {name}", reply)

@@ -13,7 +13,13 @@ import click
 from node.cli import terminal
 from node.cli.api_address import segment
 from node.cli.atomic_files import is_standard_output, replacing, unwritable
-from node.cli.commands.secondaries import list_secondaries
+from node.cli.commands.secondaries import (
+    follow_zone,
+    list_secondaries,
+    promote_zone,
+    refresh_zone,
+    source_fields,
+)
 from node.cli.errors import ExitCode, Failure, os_reason, usage
 from node.cli.main import Command, Group
 from node.cli.options import Duration, client_options, complete_zones, reason_option, yes_option
@@ -401,9 +407,15 @@ _CREATE = """\
 qdns zone create example.org --ns ns1.example.org --ns ns2.example.org
 qdns zone create customer.example --template customer.template"""
 
+
+def _kind(row: Json) -> str:
+    status = (row.get("source") or {}).get("status", "loaded")
+    return f"{row.get('kind', 'primary')}{'' if status == 'loaded' else f', {status}'}"
+
+
 COLUMNS = (
     Column("ZONE", lambda row: row["zone"] or "."),
-    Column("KIND", lambda row: row.get("kind", "primary")),
+    Column("KIND", _kind),
     Column("SERIAL", "serial", right=True),
     Column("RRSETS", "rrsets", right=True),
     Column("NAMESERVERS", lambda row: " ".join(row.get("nameservers") or ()) or "-"),
@@ -436,10 +448,15 @@ def show_zone(session: Session, name: str) -> None:
 
 
 def _show_settings(row: Json, out: Printer) -> None:
+    if (row.get("source") or {}).get("status") == "empty":
+        out.heading(f"{row['zone']}   not transferred yet")
+        out.fields(source_fields(row["source"]))
+        return
     out.heading(f"{row['zone']}   serial {row['serial']}   {pluralize(row['rrsets'], 'RRset')}")
     times = (f"{key} {row[f'{key}_s']} s" for key in ("refresh", "retry", "expire") if f"{key}_s" in row)
     out.fields(
         (
+            *source_fields(row.get("source")),
             ("nameservers", " ".join(row.get("nameservers") or ()) or None),
             ("catalog", row.get("catalog")),
             ("contact", row.get("contact")),
@@ -520,5 +537,14 @@ def delete_zone(session: Session, name: str, yes: bool, reason: str) -> None:
     report(session.out, "deleted", f"zone {name} and all its records", reply)
 
 
-for command in (import_zone, export_zone, check_zone, diff_zone, list_secondaries):
+for command in (
+    import_zone,
+    export_zone,
+    check_zone,
+    diff_zone,
+    list_secondaries,
+    follow_zone,
+    refresh_zone,
+    promote_zone,
+):
     zone.add_command(command)

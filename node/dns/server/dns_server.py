@@ -30,7 +30,7 @@ from node.dns.sockets import (
     read_address,
     set_datagram_options,
 )
-from node.zone.name import plain
+from node.zone.name import Name, plain
 from node.zone.rrset import type_to_text
 from raft.proposal import NotCommitted
 from raft.proposal import Outcome as ProposalOutcome
@@ -146,11 +146,14 @@ class DnsServer:
         view: Callable[[], View],
         propose: Callable[..., Awaitable[ProposalOutcome]] | None = None,
         forward: Callable[..., Awaitable[bytes | None]] | None = None,
+        notified: Callable[[Name], None] = lambda _zone: None,
     ) -> None:
         self.settings = settings
         self.view = view
         self.propose = propose
         self.forward = forward
+        self.notified = notified
+        """Called for a secondary zone when its primary announces a change."""
         self._proposals: dict[tuple[str, bytes], asyncio.Task[bytes | None]] = {}
         self._transfers = 0
         self.counters = Counters()
@@ -249,6 +252,8 @@ class DnsServer:
             view = self.view()
             outcome = respond(packet, client, view, self._rotation, int(time.time()))
             if isinstance(outcome, Send):
+                if outcome.notified is not None:
+                    self.notified(outcome.notified)
                 outcome = self._limited(packet, client, view, outcome)
         except Exception as error:
             outcome = self._internal_error(packet, error)

@@ -28,7 +28,7 @@ from node.dns.sockets import ListenAddress, read_address
 from node.dns.tree_walk import enabled_rrset
 from node.dns.tsig import Key
 from node.state.catalogs import catalog_of
-from node.state.state import State
+from node.state.state import State, is_loaded
 from node.zone.name import Name, from_wire, iter_ancestors
 from node.zone.rrset import AAAA, NS, SOA, A
 from node.zone.zone import Zone
@@ -77,10 +77,10 @@ def _read_addresses(texts: tuple[str, ...]) -> dict[ListenAddress, None]:
 def targets(state: State, name: Name, settings: NotifySettings) -> dict[ListenAddress, None]:
     """Return the configured targets, those of the zone's catalog, and its name servers except the primary in the SOA.
 
-    See RFC 1996 section 2.3. An unknown zone has none.
+    See RFC 1996 section 2.3. A zone that is unknown or not loaded has none.
     """
     zones, zone = state.zones, state.zones.get(name)
-    if zone is None:
+    if zone is None or not is_loaded(state, name):
         return {}
     catalog = state.catalogs[name].catalog if name in state.catalogs else catalog_of(state, name)
     found = _read_addresses(settings.also) | _read_addresses(catalog.secondaries if catalog else ())

@@ -10,7 +10,9 @@ import dns.message
 import dns.query
 import dns.rcode
 import dns.tsig
+import dns.update
 import dns.xfr
+import dns.zone
 import pytest
 import trustme
 
@@ -29,7 +31,7 @@ from tests.support.catalog_secondaries import (
 )
 from tests.support.netns import Lab, why_not
 from tests.support.nodes import API_PORT, API_TOKEN, Nodes, three_nodes
-from tests.support.servers import TSIG_NAME, TSIG_SECRET
+from tests.support.servers import TSIG_NAME, TSIG_SECRET, Daemon, Knot, Named
 from tests.support.wait import wait_until
 
 pytestmark = [
@@ -42,6 +44,7 @@ pytestmark = [
 
 AUTHORITY = trustme.CA()
 KEY = dns.tsig.Key(TSIG_NAME, TSIG_SECRET)
+PRIMARY = Lab.extra(8)
 ADDRESSES = {kind: Lab.extra(number) for number, kind in enumerate(PROGRAMS, 2)}
 
 
@@ -64,7 +67,7 @@ def _nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Nodes]:
 
 def run_example(nodes: Nodes, heading: str, number: int = 0) -> str:
     script = blocks(ROOT / "docs" / "secondaries.md", "sh", heading=heading)[number]
-    script = script.replace("203.0.113.53", ADDRESSES["bind"])
+    script = script.replace("203.0.113.53", ADDRESSES["bind"]).replace("192.0.2.53", PRIMARY)
     api = f"http://{Lab.address(nodes.leader() or 1)}:{API_PORT}"
     return user_shell(nodes.folder)(f"export QDNS_API={api} QDNS_TOKEN={API_TOKEN}\n{script}")
 
@@ -106,6 +109,77 @@ def test_secondaries_follow_the_catalog(nodes: Nodes) -> None:
         assert ["unreachable", "current", "current", "current"] == [row["state"] for row in rows]
 
 
+def records_at(address: str, zone: str) -> set[str]:
+    messages = dns.query.xfr(address, zone, keyring=KEY, relativize=False, lifetime=20)
+    return {line for message in messages for rrset in message.answer for line in rrset.to_text().splitlines()}
+
+
+def update(primary: Daemon, name: str, *record: str) -> None:
+    change = dns.update.UpdateMessage(primary.zone, keyring=KEY)
+    change.replace(name, 60, *record)
+    assert dns.rcode.NOERROR == dns.query.tcp(change, primary.address, 10).rcode()
+
+
+def wait_for_copy(nodes: Nodes, primary: Daemon) -> None:
+    serial = serial_at(primary.address, primary.zone)
+    for address in map(Lab.address, nodes.numbers):
+        wait_until(
+            lambda address=address: serial_at(address, primary.zone) == serial, f"{address} has {serial}"
+        )
+        assert records_at(primary.address, primary.zone) == records_at(address, primary.zone)
+
+
+def test_hidden_primary_with_signed_zone_and_catalog(nodes: Nodes) -> None:
+    """Knot DNS notifies one follower; the SOA refresh is an hour."""
+    follower = next(number for number in nodes.numbers if number != nodes.leader())
+    knot = Knot(nodes.folder.parent / "hidden", PRIMARY, 53, "example.net")
+    (knot.folder / "zones" / "member.test.zone").write_text(
+        "@ 60 SOA ns. host. 7 3600 600 86400 5\n@ 60 NS ns.\n"
+    )
+    config = knot.folder / "knot.conf"
+    config.write_text(
+        config.read_text()
+        .partition("zone:\n")[0]
+        .replace(f"    key: {TSIG_NAME}", f"    key: [{TSIG_NAME}, hidden]")
+        .replace("key:\n", f"key:\n  - id: hidden\n    algorithm: hmac-sha256\n    secret: {TSIG_SECRET}\n")
+        + f"""    acl: update
+remote:
+  - id: follower
+    address: {Lab.address(follower)}
+    via: {PRIMARY}
+zone:
+  - domain: example.net
+    notify: follower
+    dnssec-signing: on
+  - domain: catalog.example
+    catalog-role: generate
+  - domain: member.test
+    catalog-role: member
+    catalog-zone: catalog.example
+log:
+  - target: stderr
+    any: info
+"""
+    )
+    (nodes.folder / "hidden.secret").write_text(TSIG_SECRET)
+    with running([knot]):
+        wait_until(lambda: serial_at(PRIMARY, "example.net"), "Knot DNS has signed the zone")
+        assert "● loaded" in run_example(nodes, "Secondary zones")
+        for address in ("192.0.2.1", "192.0.2.2"):
+            update(knot, "www", "A", address)
+            wait_for_copy(nodes, knot)
+        assert 2 == len(re.findall(r"IXFR, outgoing.*started", knot.log()))
+        denial = dns.query.udp(
+            dns.message.make_query("no.example.net", "A", want_dnssec=True), Lab.address(1), 10
+        )
+        assert {"SOA", "NSEC", "RRSIG"} == {each.rdtype.name for each in denial.authority}
+        assert "member.test" in run_example(nodes, "Catalogs of other servers")
+        wait_until(lambda: serial_at(Lab.address(1), "member.test") == 7, "the member is served")
+        assert "REFUSED" == rcode("catalog.example")
+        assert "promoted" in run_example(nodes, "Migration")
+        assert "loaded" in run_example(nodes, "Migration", 1)
+
+
 def test_transfers_with_client_certificates(nodes: Nodes) -> None:
     config = nodes.folder / "cluster.toml"
     config.write_text(config.read_text().replace("tls = {", 'tls = { transfer_ca = "../ca.pem",'))
@@ -124,3 +198,36 @@ def test_transfers_with_client_certificates(nodes: Nodes) -> None:
     with running(servers):
         wait_for_zone(nodes, servers, "example.org")
     assert re.search(r"transfer.started.*tls\W+true", "".join(map(nodes.log, nodes.numbers)), re.IGNORECASE)
+
+
+def test_timers_of_a_zone_from_bind_over_tls_survive_the_leader(nodes: Nodes) -> None:
+    """BIND sends no NOTIFY, and requires the certificate that the test before has set up."""
+    named = Named(nodes.folder.parent / "named", PRIMARY, 53, "short.test")
+    issue(named.folder)
+    config, zone = named.folder / "named.conf", named.folder / "zone"
+    tls = 'tls own { ca-file "ca.pem"; cert-file "cert.pem"; key-file "key.pem"; };\n'
+    config.write_text(
+        tls + config.read_text().replace("notify no;", f"notify no; listen-on tls own {{ {PRIMARY}; }};")
+    )
+    zone.write_text(zone.read_text().replace("3600 600 86400", "2 2 3") + "$GENERATE 1-1200 h$ TXT $\n")
+    leader = nodes.leader()
+    others = [number for number in nodes.numbers if number != leader]
+    follow = f"zone follow short.test --primary {PRIMARY} --tsig {TSIG_NAME} --tls"
+    with running([named]):
+        wait_until(lambda: serial_at(PRIMARY, "short.test"), "BIND answers")
+        qdns(nodes, f"{follow} wrong.example.org", code=10)
+        assert "SERVFAIL" == rcode("short.test", leader)
+        assert "1202 RRsets" in qdns(nodes, f"{follow} ns.example.org")
+        nodes.signal(leader, signal.SIGTERM)
+        nodes.wait_ended(leader)
+        update(named, "www", "A", "192.0.2.1")
+        wait_until(
+            lambda: nodes.everywhere({"192.0.2.1"}, *others, name="www.short.test"), "the change arrives"
+        )
+    wait_until(
+        lambda: {rcode("www.short.test", number) for number in others} == {"SERVFAIL"}, "the zone expires"
+    )
+    assert "zone_expired" in nodes.api("GET", others[0], "/v1/status").text
+    qdns(nodes, "zone promote short.test --yes")
+    wait_until(lambda: nodes.everywhere({"192.0.2.1"}, *others, name="www.short.test"), "it is served again")
+    qdns(nodes, "record set www.short.test A 192.0.2.2")

@@ -221,6 +221,9 @@ WRITES: tuple[tuple[str, str, Mapping[str, Any]], ...] = (
     ("POST", "/v1/audit/{index}/undo", {"json": {}}),
     ("PUT", "/v1/push/{name}", {"json": {"type": "rfc2136", "server": "192.0.2.53", "zones": ["example.org"]}}),
     ("DELETE", "/v1/push/{name}", {}),
+    ("PUT", "/v1/zones/{zone}/source", {"json": {"primaries": ["127.0.0.1:1"], "replace": True}}),
+    ("POST", "/v1/zones/{zone}/refresh", {}),
+    ("POST", "/v1/zones/{zone}/promote", {}),
     ("DELETE", "/v1/zones/{zone}", {}),
 )  # fmt: skip
 
@@ -234,8 +237,9 @@ def test_writes_match_openapi(full: Api, described: Description) -> None:
     }
     assert is_tested_here == known
     for method, path, options in WRITES:
-        if path == "/v1/zones/{zone}" and method == "DELETE":  # in which no service may live
+        if path == "/v1/zones/{zone}/source":  # it can have no services and leases
             full.call("DELETE", "/v1/services/steady.example.org")
+            full.call("DELETE", "/v1/zones/example.org/rrsets/leased.example.org/A")
         answer = full.call(method, filled(path), **options)
         assert 200 == answer.status_code, (method, path, answer.text)
         pattern = path.partition("?")[0]

@@ -5,8 +5,9 @@ import asyncio
 import httpx
 import pytest
 
-from node.api.v1 import staging, zone_files
+from node.api.v1 import zone_files
 from node.api.v1.zone_files import SMALL_FILE_BYTES
+from node.state import staging
 from node.state.command import ChangeZone, PutZone, StageImport
 from node.state.command_types import LeaseRequest, PutRRset
 from node.zone.lease import LeaseKey

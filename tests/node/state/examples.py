@@ -85,6 +85,14 @@ from node.state.command_types import (
     WithdrawVotes,
 )
 from node.state.machine import apply
+from node.state.secondary_types import (
+    FinishRefresh,
+    FollowCatalog,
+    PromoteZone,
+    PutSecondary,
+    RequestRefresh,
+    SecondaryZone,
+)
 from node.state.state import State
 from node.zone.catalog import Catalog
 from node.zone.keys import Keyring
@@ -175,6 +183,11 @@ COMMANDS: tuple[Command, ...] = (
     DeleteSealed("tsig", "ns-xfr", 5),
     PutCatalog(Catalog(WWW, ("*", "!a.*"), (("b.*", "group"),), ("192.0.2.53:53",)), 6, force=True),
     DeleteCatalog(WWW, 7, force=True),
+    PutSecondary(SecondaryZone(ZONE, ("192.0.2.53:853",), "key", "ns.test", is_catalog=True), 8, replace=True),
+    PromoteZone(ZONE, 9),
+    RequestRefresh((ZONE,), force=True),
+    FinishRefresh(ZONE, 9, 1, 2, (PutRRset(_RRSET),), "id", "why"),
+    FollowCatalog(ZONE, 9, 1, (WWW,), (b"label",)),
 )
 ENTRIES = tuple(
     Entry(command, 1_700_000_000_000 + number, "actor", "reason", RequestId("client", number, b"\x01" * 8, 4))

@@ -337,7 +337,7 @@ def test_all_fields_of_state_are_handled() -> None:
     }
     not_restored |= {"receivers", "evaluate_from"}
     of_cluster = {"seeded", "members", "restoring", "restored"}
-    restored = {"zones", "serial_policies", "catalogs", "services"}
+    restored = {"zones", "serial_policies", "catalogs", "secondary_zones", "services"}
     restored |= {
         "targets",
         "target_indexes",

@@ -1,0 +1,265 @@
+"""Keeps secondary zones up to date.
+
+Any node accepts a NOTIFY and writes a request into the log. The leader alone asks the primaries, and writes the
+differences into the log. So a version is transferred once, and all nodes serve it from the same entry on.
+"""
+
+import asyncio
+import contextlib
+import ssl
+import time
+from collections import Counter
+from collections.abc import Awaitable, Callable, Mapping
+from itertools import islice
+from uuid import uuid4
+
+import structlog
+from msgspec.structs import replace
+
+from node.dns.server.transfer_client import BadResponse, IncomingTransfer, TransferFailed, Unreachable, receive
+from node.dns.tsig import Key
+from node.state.command import Command
+from node.state.command_types import Change, DeleteRRset
+from node.state.health_evaluation import format_some
+from node.state.secondary_types import FinishRefresh, FollowCatalog, RequestRefresh, SecondaryState
+from node.state.secondary_zones import MEMBERS_PER_ENTRY, followed_members, member_problem
+from node.state.staging import stage_changes
+from node.state.state import Refused, State
+from node.zone.catalog import new_owner, read_members
+from node.zone.name import Name, plain
+from node.zone.zone import Replacement, with_served_rrsets
+from raft.proposal import Committed, Outcome
+
+logger = structlog.get_logger()
+
+TRANSFERS_MAX = 32
+TRANSFERS_PER_PRIMARY_MAX = 8
+"""BIND serves 10 at a time."""
+REQUESTS_MAX = 1_000
+"""Zones in one log entry."""
+REQUEST_PAUSE_S = 0.1
+"""A NOTIFY can be forged, so a flood of them must cause few log entries."""
+UNREACHABLE_S = 10.0
+"""So long no further zone waits for a primary that timed out."""
+DELETIONS_ALLOWED = 5
+"""A catalog may lose more members at once only if at least half of them stay (RFC 9432 section 6)."""
+_SCAN_PAUSE_S = 0.02
+_RETRY_S = 1.0
+_CLOCK_OFFSET_MS_MAX = 60_000
+
+
+class _NotCommitted(Exception):
+    """The log did not take an entry; the primary is not to blame."""
+
+
+class Refresher:
+    """``keys`` returns the TSIG keys, ``tls`` the context for primaries. ``propose`` is ``Cluster.propose``."""
+
+    def __init__(
+        self,
+        state: Callable[[], State],
+        propose: Callable[..., Awaitable[Outcome]],
+        is_leader: Callable[[], bool],
+        keys: Callable[[], Mapping[Name, Key]],
+        tls: Callable[[], ssl.SSLContext],
+    ) -> None:
+        self._state = state
+        self._propose = propose
+        self._is_leader = is_leader
+        self._keys = keys
+        self._tls = tls
+        self._notified: dict[Name, None] = {}
+        self._has_notified = asyncio.Event()
+        self._has_work = asyncio.Event()
+        self._seen: object = None
+        self._running: dict[Name, tuple[str, asyncio.Task[None]]] = {}
+        """First primary and task by zone."""
+        self._unreachable: dict[str, float] = {}
+
+    def notified(self, zone: Name) -> None:
+        """Request a refresh, as soon as the log takes it."""
+        self._notified[zone] = None
+        self._has_notified.set()
+
+    def state_changed(self) -> None:
+        """Look for zones that are due, if secondary zones changed."""
+        if self._state().secondary_zones is not self._seen:
+            self._has_work.set()
+
+    async def run(self) -> None:
+        """Work until cancelled."""
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._write_requests())
+            while True:
+                self._has_work.clear()
+                self._seen = self._state().secondary_zones
+                if self._is_leader():
+                    self._start_due(tasks)
+                else:
+                    for _, task in self._running.values():
+                        task.cancel()
+                await asyncio.sleep(_SCAN_PAUSE_S)
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(_RETRY_S if self._seen else None):
+                        await self._has_work.wait()
+
+    async def _write_requests(self) -> None:
+        while await self._has_notified.wait():
+            zones = tuple(islice(self._notified, REQUESTS_MAX))
+            for zone in zones:
+                del self._notified[zone]
+            if not isinstance(await self._propose(RequestRefresh(zones), actor="notify"), Committed):
+                self._notified |= dict.fromkeys(zones)
+            if not self._notified:
+                self._has_notified.clear()
+            await asyncio.sleep(REQUEST_PAUSE_S)
+
+    def _start_due(self, tasks: asyncio.TaskGroup) -> None:
+        """Start the zones that were checked longest ago. A check in the future is from a wrong clock."""
+        state, now_ms = self._state(), int(1000 * time.time())
+        self._running = {name: each for name, each in self._running.items() if not each[1].done()}
+        self._unreachable = {
+            each: end_s for each, end_s in self._unreachable.items() if end_s > time.monotonic()
+        }
+        due = [
+            known
+            for known in state.secondary_zones.values()
+            if known.requested or not known.checked_ms - _CLOCK_OFFSET_MS_MAX <= now_ms < known.due_ms
+        ]
+        counts = Counter(primary for primary, _ in self._running.values())
+        for known in sorted(due, key=lambda each: each.checked_ms):
+            name, primary = known.source.name, known.source.primaries[0]
+            if (
+                counts[primary] < TRANSFERS_PER_PRIMARY_MAX
+                and len(self._running) < TRANSFERS_MAX
+                and name not in self._running
+            ):
+                counts[primary] += 1
+                self._running[name] = primary, tasks.create_task(self._refresh_and_wake(state, name))
+
+    async def _refresh_and_wake(self, state: State, name: Name) -> None:
+        if not await self.refresh(state, name):
+            await asyncio.sleep(_RETRY_S)
+        self._has_work.set()
+
+    async def refresh(self, state: State, name: Name) -> bool:
+        """Ask the primaries of a zone; return whether the log has the result, which may be a failure."""
+        result = FinishRefresh(name, state.index, state.zones[name].serial)
+        try:
+            await self._update(state, result)
+        except _NotCommitted:
+            return False
+        except Exception as error:
+            if not isinstance(error, TransferFailed):
+                logger.exception("transfer.failed", zone=plain(name))
+            try:
+                await self._write(replace(result, problem=str(error) or type(error).__name__))
+            except (TransferFailed, _NotCommitted):
+                return False
+        return True
+
+    async def _update(self, state: State, result: FinishRefresh) -> None:
+        name, known = result.zone, state.secondary_zones[result.zone]
+        transfer = await self._ask_primaries(state, known)
+        changes = transfer.iter_changes()
+        if known.source.is_catalog:  # members first: a new leader repeats the transfer and finds the rest
+            listed = await asyncio.to_thread(list, changes)
+            members, problem = await asyncio.to_thread(_plan_members, state, known, listed)
+            for first in range(0, len(members), MEMBERS_PER_ENTRY):
+                names, labels = zip(*members[first : first + MEMBERS_PER_ENTRY], strict=True)
+                await self._write(FollowCatalog(name, result.since, result.if_serial, names, labels))
+            changes, result = iter(listed), replace(result, problem=problem)
+        parts = stage_changes(uuid4().hex, name, changes, result.if_serial, None, is_hashed=False)
+        some = await asyncio.to_thread(list, islice(parts, 2))
+        if len(some) == 1:
+            result = replace(result, changes=some.pop().changes)
+        while some:
+            for part in some:
+                await self._write(part)
+            result = replace(result, staged=some[0].id)
+            some = await asyncio.to_thread(list, islice(parts, 2))
+        await self._write(replace(result, serial=transfer.serial))
+
+    async def _write(self, command: Command) -> None:
+        outcome = await self._propose(command, actor="transfer")
+        if not isinstance(outcome, Committed):
+            if getattr(outcome, "reason", "") == "too-large":
+                raise TransferFailed("an RRset is too large for the log")
+            raise _NotCommitted
+        if isinstance(outcome.result, Refused):
+            raise TransferFailed(outcome.result.detail)
+
+    async def _ask_primaries(self, state: State, known: SecondaryState) -> IncomingTransfer:
+        """Return the first newer version, or else an answer with our serial. Raises ``TransferFailed``."""
+        same, problems = None, []
+        for primary in known.source.primaries:
+            try:
+                transfer = await self._ask(state, known, primary)
+            except TransferFailed as error:
+                if isinstance(error, Unreachable):
+                    self._unreachable[primary] = time.monotonic() + UNREACHABLE_S
+                problems.append(f"{primary}: {error}")
+                continue
+            if transfer.has_version:
+                return transfer
+            if transfer.serial == transfer.zone.serial:
+                same = transfer
+            else:
+                problems.append(f"{primary}: its serial {transfer.serial} is older; {_force_hint(known)}")
+        if same is None:
+            raise TransferFailed("; ".join(problems))
+        return same
+
+    async def _ask(self, state: State, known: SecondaryState, primary: str) -> IncomingTransfer:
+        source, zone = known.source, state.zones[known.source.name]
+        key = (
+            next((each for name, each in self._keys().items() if plain(name) == source.tsig), None)
+            if source.tsig
+            else None
+        )
+        if source.tsig and key is None:
+            raise TransferFailed(f"the leader has no TSIG key {source.tsig}")
+        if primary in self._unreachable:
+            raise TransferFailed("timed out")
+        tls = await asyncio.to_thread(self._tls) if source.tls else None
+        if not known.forced:
+            with contextlib.suppress(BadResponse):
+                return await receive(IncomingTransfer(zone, key, is_whole=False), primary, tls, source.tls)
+        whole = IncomingTransfer(zone, key, is_whole=True, is_forced=bool(known.forced))
+        return await receive(whole, primary, tls, source.tls)
+
+
+def _force_hint(known: SecondaryState) -> str:
+    return f"if that is intended: qdns zone refresh {plain(known.source.name)} --force"
+
+
+def _plan_members(
+    state: State, known: SecondaryState, changes: list[Change]
+) -> tuple[list[tuple[Name, bytes]], str]:
+    """Return the members of a catalog that change, with their labels, and which are left out. Raises ``TransferFailed``."""
+    zone = state.zones[known.source.name]
+    replacements = (
+        Replacement(each.name, each.type, None)
+        if isinstance(each, DeleteRRset)
+        else Replacement(each.rrset.name, each.rrset.type, each.rrset)
+        for each in changes
+    )
+    zone = with_served_rrsets(zone, replacements)
+    try:
+        wanted = read_members(zone)
+    except ValueError as error:
+        raise TransferFailed(f"the catalog is broken: {error}") from None
+    present = {name: state.secondary_zones[name].label for name in followed_members(state, zone.name)}
+    members = [(name, b"") for name in present if name not in wanted]
+    if len(members) > max(DELETIONS_ALLOWED, len(present) // 2) and not known.forced:
+        raise TransferFailed(
+            f"the catalog deletes {len(members)} of {len(present)} zones; {_force_hint(known)}"
+        )
+    left_out = []
+    for name, label in sorted(wanted.items() - present.items()):
+        problem = member_problem(state, known.source, name)
+        if problem is None:
+            members.append((name, label))
+        elif new_owner(zone, label) is None:
+            left_out.append(f"{plain(name)} ({problem})")
+    return members, f"left out: {format_some(left_out)}" if left_out else ""

@@ -1,0 +1,209 @@
+"""Transfers a zone from a primary: IXFR (RFC 1995) or AXFR (RFC 5936), with TSIG, over TCP or TLS (RFC 9103)."""
+
+import asyncio
+import os
+import ssl
+from collections.abc import Iterator
+
+import dns.exception
+import dns.message
+import dns.rcode
+import dns.rdatatype
+import dns.rrset
+import dns.tsig
+
+from node.addresses import host_of, port_of
+from node.dns.query import IN
+from node.dns.tsig import Key
+from node.state.command_types import Change, DeleteRRset, PutRRset
+from node.state.zone_import import IMPORT_RRSETS_MAX
+from node.zone.name import Name, is_within, plain
+from node.zone.rrset import (
+    RRSIG,
+    SOA,
+    TTL_MAX,
+    RRset,
+    dnspython_name,
+    lowercase_names,
+    make_rrset,
+    type_to_text,
+)
+from node.zone.serial import is_newer
+from node.zone.zone import Zone, serial_of
+
+CONNECT_S = 5.0
+MESSAGE_S = 30.0
+TRANSFER_S = 1_800.0
+BYTES_MAX = 256 * 1024 * 1024
+"""Of all names and record data, without compression."""
+_SHORT_BYTES = 1024
+"""Longer messages are read in a thread."""
+
+
+class TransferFailed(Exception):
+    """The message says why."""
+
+
+class Unreachable(TransferFailed):
+    """The primary did not accept a connection in time."""
+
+
+class BadResponse(TransferFailed):
+    """The primary answered with an error, or with records that do not fit. AXFR may work where IXFR does not."""
+
+
+class IncomingTransfer:
+    """The records of one transfer so far. Unless ``is_forced``, it ends at once if the serial is not newer."""
+
+    def __init__(self, zone: Zone, key: Key | None, *, is_whole: bool, is_forced: bool = False) -> None:
+        self.zone = zone
+        self.serial = zone.serial
+        """The serial of the primary."""
+        self.is_done = self.has_version = False
+        self._is_whole, self._is_forced = is_whole, is_forced
+        self._is_deleting = False
+        self._reached = zone.serial
+        """The serial that the differences have led to."""
+        self._records = self._bytes = 0
+        self._rrsets: dict[tuple[Name, int], tuple[int, dict[bytes, bytes]]] = {}
+        """TTL and records of each RRset that the transfer touched; the keys of records ignore case."""
+        self._previous: dns.message.Message | None = None
+        self.query = dns.message.make_query(dnspython_name(zone.name), "AXFR" if is_whole else "IXFR", flags=0)
+        if not is_whole:
+            soa = dns.rrset.from_text(dnspython_name(zone.name), 0, "IN", "SOA", f". . {zone.serial} 0 0 0 0")
+            self.query.authority.append(soa)
+        if key is not None:
+            self.query.use_tsig(
+                dns.tsig.Key(dnspython_name(key.name), key.secret, dnspython_name(key.algorithm))
+            )
+
+    def read(self, packet: bytes) -> None:
+        """Add the next message. Raises ``TransferFailed``."""
+        query, previous = self.query, self._previous
+        try:
+            response = self._previous = dns.message.from_wire(
+                packet,
+                query.keyring,
+                query.mac,
+                tsig_ctx=previous.tsig_ctx if previous else None,
+                multi=True,
+                one_rr_per_rrset=True,
+            )
+        except (dns.exception.DNSException, ValueError) as error:
+            raise TransferFailed(f"its response is unusable: {error}") from None
+        if response.id != query.id or response.rcode() != dns.rcode.NOERROR:
+            raise BadResponse(
+                f"it answers {dns.rcode.to_text(response.rcode()) if response.rcode() else 'with another ID'}"
+            )
+        if not response.answer:
+            raise BadResponse("it answers without records")
+        for each in response.answer:
+            if each.rdclass != IN or not each:
+                raise BadResponse(f"{each.name} has a record that is not of class IN")
+            if not self.is_done:
+                self._add(
+                    RRset(Name(each.name.to_digestable()), int(each.rdtype), each.ttl, (each[0].to_wire(),))
+                )
+        # Messages in between need no signature: the next one covers them (RFC 8945 section 5.3.1).
+        if query.keyring is not None and not response.had_tsig and (previous is None or self.is_done):
+            raise TransferFailed("its response has no TSIG signature")
+
+    def _add(self, record: RRset) -> None:
+        self._records += 1
+        self._bytes += len(record.name) + len(record.rdatas[0])
+        if self._records > IMPORT_RRSETS_MAX or self._bytes > BYTES_MAX:
+            raise TransferFailed(f"the zone has more than {IMPORT_RRSETS_MAX} records or {BYTES_MAX >> 20} MiB")
+        is_soa = (record.name, record.type) == (self.zone.name, SOA)
+        if self._records == 1:
+            if not is_soa:
+                raise BadResponse("the transfer does not start with the SOA record")
+            self.serial = serial_of(record)
+            self.has_version = self._is_forced or is_newer(self.serial, self.zone.serial)
+            self.is_done = not self.has_version
+            self._rrsets[record.name, SOA] = record.ttl, {b"": record.rdatas[0]}
+        elif is_soa:
+            self._turn(serial_of(record))
+        else:
+            self._is_whole = self._is_whole or self._records == 2  # RFC 1995 section 4
+            if is_within(record.name, self.zone.name):
+                self._change(record)
+
+    def _turn(self, serial: int) -> None:
+        """An SOA ends the transfer, or starts the deleted or the added records of a difference."""
+        if self._is_deleting:
+            self._is_deleting, self._reached = False, serial
+        elif serial != (self.serial if self._is_whole else self._reached):
+            raise BadResponse(f"serial {serial} does not fit the records before it")
+        elif serial == self.serial:
+            self.is_done = True
+        else:
+            self._is_deleting = True
+
+    def _change(self, record: RRset) -> None:
+        place, (rdata,) = (record.name, record.type), record.rdatas
+        if place not in self._rrsets:
+            old = None if self._is_whole else self.zone.get(*place)
+            self._rrsets[place] = (
+                (old.ttl, {lowercase_names(old.type, each): each for each in old.rdatas})
+                if old
+                else (record.ttl, {})
+            )
+        (ttl, rdatas), key = self._rrsets[place], lowercase_names(record.type, rdata)
+        if not self._is_deleting:
+            rdatas[key] = rdata
+            is_lowest = self._is_whole or record.type == RRSIG  # RFC 2181 section 5.2
+            self._rrsets[place] = min(ttl, record.ttl) if is_lowest else record.ttl, rdatas
+        elif rdatas.pop(key, None) is None:
+            raise BadResponse(
+                f"it deletes a record of {plain(record.name)} {type_to_text(record.type)} that is not there"
+            )
+
+    def iter_changes(self) -> Iterator[Change]:
+        """Yield once what turns the zone into the primary's version. Deletions come first: they make way for a CNAME."""
+        zone, rrsets = self.zone, self._rrsets
+        if not self.has_version:
+            return
+        for name, node in zone.nodes.items() if self._is_whole else ():
+            yield from (DeleteRRset(name, each.type) for each in node.rrsets if (name, each.type) not in rrsets)
+        yield from (DeleteRRset(*place) for place, (_, rdatas) in rrsets.items() if not rdatas)
+        while rrsets:  # freeing them all at once would stop other threads
+            place, (ttl, rdatas) = rrsets.popitem()
+            rrset = make_rrset(*place, ttl if ttl <= TTL_MAX else 0, list(rdatas.values()))
+            if rdatas and rrset != zone.get(*place):
+                yield PutRRset(rrset)
+
+
+async def receive(
+    transfer: IncomingTransfer, primary: str, tls: ssl.SSLContext | None, tls_name: str
+) -> IncomingTransfer:
+    """Run a transfer from ``ip:port`` to its end. Raises ``TransferFailed``."""
+    writer = None
+    try:
+        async with asyncio.timeout(CONNECT_S):
+            reader, writer = await asyncio.open_connection(
+                host_of(primary), port_of(primary), ssl=tls, server_hostname=tls_name or None
+            )
+        writer.write(transfer.query.to_wire(prepend_length=True))
+        async with asyncio.timeout(TRANSFER_S):
+            while not transfer.is_done:
+                async with asyncio.timeout(MESSAGE_S):
+                    packet = await reader.readexactly(int.from_bytes(await reader.readexactly(2), "big"))
+                if len(packet) > _SHORT_BYTES:
+                    await asyncio.to_thread(transfer.read, packet)
+                else:
+                    transfer.read(packet)
+                    await asyncio.sleep(0)
+    except TimeoutError:
+        raise (TransferFailed if writer else Unreachable)("timed out") from None
+    except EOFError:
+        raise BadResponse("it closed the connection before the end") from None
+    except ssl.SSLError as error:
+        raise TransferFailed(f"TLS failed: {getattr(error, 'verify_message', None) or error.reason}") from None
+    except OSError as error:
+        raise TransferFailed(
+            os.strerror(error.errno).lower() if error.errno else "the connection failed"
+        ) from None
+    finally:
+        if writer is not None:
+            writer.transport.abort()
+    return transfer

@@ -1,0 +1,93 @@
+"""Secondary zones, which the cluster transfers from other name servers: definition, state and commands."""
+
+from typing import Annotated, Literal
+
+import msgspec
+
+from node.state.command_types import Change
+from node.zone.name import Name
+
+
+class SecondaryZone(msgspec.Struct, frozen=True, omit_defaults=True):
+    """Where a zone comes from."""
+
+    name: Name
+    primaries: tuple[str, ...]
+    """``ip:port``, tried in this order."""
+    tsig: str = ""
+    """The name of a key, not its secret."""
+    tls: str = ""
+    """The name in the primaries' certificates; empty for transfers without TLS."""
+    is_catalog: bool = False
+    """Its members become secondary zones with the same primaries (RFC 9432)."""
+
+
+class SecondaryState(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A secondary zone with its timers, in milliseconds since 1970 UTC by the leader's clock."""
+
+    source: SecondaryZone
+    index: int
+    """Log index at which ``source`` last changed."""
+    status: Literal["empty", "loaded", "expired"]
+    refreshed_ms: int = 0
+    """When a primary last confirmed the zone; it expires counted from here."""
+    checked_ms: int = 0
+    due_ms: int = 0
+    requested: int = 0
+    """Log index of a NOTIFY or request that no refresh has covered yet, or 0."""
+    forced: int = 0
+    """The same for a request to take the whole zone, whatever its serial."""
+    failures: int = 0
+    problem: str = ""
+    """Why the last refresh failed, or which members of a catalog it left out."""
+    catalog: Name | None = None
+    """The catalog that added it."""
+    label: bytes = b""
+    """Its label there."""
+
+
+class PutSecondary(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="op", tag="put-secondary"):
+    """Create a secondary zone or change its source. ``replace`` allows a zone that is the cluster's own."""
+
+    source: SecondaryZone
+    if_index: int | None = None
+    replace: bool = False
+
+
+class PromoteZone(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="op", tag="promote-zone"):
+    """Make a secondary zone the cluster's own. A catalog is deleted, and its members are promoted."""
+
+    zone: Name
+    if_index: int | None = None
+
+
+class RequestRefresh(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="op", tag="request-refresh"):
+    """Let the leader ask the primaries now; see ``SecondaryState.forced``. Other zones are ignored."""
+
+    zones: tuple[Name, ...]
+    force: bool = False
+
+
+class FinishRefresh(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="op", tag="finish-refresh"):
+    """The result of a refresh that started at log index ``since``, when the zone had ``if_serial``."""
+
+    zone: Name
+    since: int
+    if_serial: int
+    serial: Annotated[int, msgspec.Meta(ge=0, lt=2**32)] | None = None
+    """The primary's serial; None if the refresh failed."""
+    changes: tuple[Change, ...] = ()
+    staged: str = ""
+    """ID of the import that has the changes, if they need several entries."""
+    problem: str = ""
+
+
+class FollowCatalog(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="op", tag="follow-catalog"):
+    """Add or delete some members of a transferred catalog; the conditions are those of ``FinishRefresh``."""
+
+    zone: Name
+    since: int
+    if_serial: int
+    members: tuple[Name, ...]
+    labels: tuple[bytes, ...]
+    """One for each member; empty deletes it."""

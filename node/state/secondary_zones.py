@@ -1,0 +1,327 @@
+"""Apply the commands of secondary zones (RFC 1034 section 4.3.5) and of catalogs that the cluster follows.
+
+The timers are in the State, so they survive a change of leader, and a zone expires on all nodes at once. Until its
+first transfer a zone has a placeholder SOA and is not served.
+"""
+
+import re
+
+from msgspec.structs import replace
+
+from node.addresses import is_server
+from node.state import zones
+from node.state.command import ChangeZone, DeleteZone, PutZone, ZoneSettings
+from node.state.draft import Draft
+from node.state.secondary_types import (
+    FinishRefresh,
+    FollowCatalog,
+    PromoteZone,
+    PutSecondary,
+    RequestRefresh,
+    SecondaryState,
+    SecondaryZone,
+)
+from node.state.state import Refused, Result, State, parent_zone
+from node.state.zone_settings import zone_settings
+from node.text import one_line
+from node.zone.catalog import CATALOG_NAME_BYTES_MAX, INVALID, new_owner
+from node.zone.name import Name, is_within, plain, to_text
+from node.zone.rrset import NS
+from node.zone.serial import is_newer
+from node.zone.zone import Delta, Replacement, Zone, with_serial
+
+ZONES_MAX = 50_000
+PRIMARIES_MAX = 16
+MEMBERS_PER_ENTRY = 100
+INTERVAL_S_MIN, INTERVAL_S_MAX = 2, 86_400
+"""Limits for refresh and retry of an SOA: each check costs a log entry."""
+_PROBLEM_CHARACTERS_MAX = 500
+_PLACEHOLDER = ZoneSettings((INVALID,), INVALID, default_ttl=5)
+
+
+def source_problem(source: SecondaryZone) -> str | None:
+    """Return why a definition is invalid, or None."""
+    if not 0 < len(source.primaries) <= PRIMARIES_MAX or not all(map(is_server, source.primaries)):
+        return f"a secondary zone has 1 to {PRIMARIES_MAX} primaries, each with the IP address of one server"
+    if len(source.tsig) > 255:
+        return "the name of a TSIG key has at most 255 characters"
+    if source.tls and not re.fullmatch(r"[\w:-]{1,63}(\.[\w-]{1,63}){0,15}", source.tls, re.ASCII):
+        return f'tls is the name in the certificate of the primary, such as "ns.example.net", not {source.tls[:80]!r}'
+    if source.is_catalog and len(source.name) > CATALOG_NAME_BYTES_MAX:
+        return f"the name of a catalog has at most {CATALOG_NAME_BYTES_MAX - 2} characters"
+    return None
+
+
+def followed_members(state: State, catalog: Name) -> list[Name]:
+    """Return the zones that a catalog added, sorted."""
+    return sorted(name for name, each in state.secondary_zones.items() if each.catalog == catalog)
+
+
+def restored_secondary(known: SecondaryState, index: int) -> SecondaryState:
+    """Return a zone of a backup with the log index of this cluster, to be refreshed at once."""
+    return replace(known, index=index, requested=index, forced=known.forced and index)
+
+
+def _store(draft: Draft, known: SecondaryState) -> None:
+    draft.update(secondary_zones=draft.state.secondary_zones.set(known.source.name, known))
+
+
+def _forget(draft: Draft, name: Name) -> None:
+    draft.update(secondary_zones=draft.state.secondary_zones.delete(name))
+
+
+# --- operators ------------------------------------------------------------------------------------
+
+
+def put_secondary(draft: Draft, command: PutSecondary) -> Result:
+    """Create a secondary zone, or change where a zone and the members of a catalog come from."""
+    source, name = command.source, command.source.name
+    old, sentence = draft.state.secondary_zones.get(name), source_problem(source)
+    if sentence is not None:
+        return draft.refused("invalid", sentence)
+    error = zones.check_index(draft, command.if_index, old.index if old else 0)
+    if old is None:
+        error = error or _own_zone_refusal(draft, command) or _add(draft, source)
+    elif old.source.is_catalog != source.is_catalog:
+        detail = f"{plain(name)} is {'a' if old.source.is_catalog else 'no'} catalog"
+        error = error or draft.refused("conflict", detail, "delete the zone first")
+    else:
+        error = error or _member_refusal(draft, old)
+    if error or (old is not None and old.source == source):
+        return error or draft.accepted()
+    for each in (name, *followed_members(draft.state, name)) if source.is_catalog else (name,):
+        known = draft.state.secondary_zones[each]
+        own = replace(source, name=each, is_catalog=known.source.is_catalog)
+        _store(draft, replace(known, source=own, index=draft.index, requested=draft.index))
+    _add_event(draft, "zone.primaries_changed", name, " ".join(source.primaries))
+    return draft.accepted()
+
+
+def _own_zone_refusal(draft: Draft, command: PutSecondary) -> Refused | None:
+    state, name = draft.state, command.source.name
+    text = plain(name)
+    if name not in state.zones:
+        return None
+    if name in state.catalogs or command.source.is_catalog:
+        return draft.refused("conflict", f"{text} exists already")
+    if name in state.signing:
+        return draft.refused("conflict", f"the cluster signs {text}", f"qdns dnssec unsign {text}")
+    if any(key.zone == name for key in state.leases):
+        return draft.refused("conflict", f"{text} has leased records or directories", "delete them first")
+    if not command.replace:
+        detail = f"{text} is the cluster's own zone, and the primary's records would replace its records"
+        return draft.refused("conflict", detail, f"qdns zone follow {text} --primary ADDRESS --replace")
+    return None
+
+
+def _member_refusal(draft: Draft, known: SecondaryState) -> Refused | None:
+    if known.catalog is None:
+        return None
+    detail = f"{plain(known.source.name)} comes from the catalog {plain(known.catalog)}"
+    return draft.refused("conflict", detail, "change the catalog on its primary")
+
+
+def _add(draft: Draft, source: SecondaryZone) -> Refused | None:
+    """Add a secondary zone. An existing zone is served until the first transfer replaces it."""
+    if len(draft.state.secondary_zones) >= ZONES_MAX:
+        return draft.refused("conflict", f"there are {ZONES_MAX} secondary zones, which is the limit")
+    zone = draft.state.zones.get(source.name)
+    known = SecondaryState(source, draft.index, "empty", forced=draft.index)
+    _store(draft, known if zone is None else replace(known, status="loaded", refreshed_ms=draft.entry.at_ms))
+    draft.writable.add(source.name)
+    if zone is not None:
+        draft.put_zone(zone, ())  # refuses it if it has a service
+        return None
+    result = zones.put_zone(draft, PutZone(source.name, _PLACEHOLDER))
+    return result if isinstance(result, Refused) else None
+
+
+def delete_zone(draft: Draft, command: DeleteZone) -> Result:
+    """Delete any zone. The members of a catalog stay, as secondary zones on their own."""
+    known = draft.state.secondary_zones.get(command.zone)
+    if known is None:
+        return zones.delete_zone(draft, command)
+    for name in followed_members(draft.state, command.zone) if known.source.is_catalog else ():
+        _store(draft, replace(draft.state.secondary_zones[name], catalog=None, label=b""))
+    _forget(draft, command.zone)
+    return _member_refusal(draft, known) or zones.delete_zone(draft, command)
+
+
+def promote_zone(draft: Draft, command: PromoteZone) -> Result:
+    """End the transfers and keep the records, also expired ones: the primary may be lost."""
+    known = draft.state.secondary_zones.get(command.zone)
+    if known is None:
+        return draft.refused("not-found", f"there is no secondary zone {plain(command.zone)}", "qdns zone list")
+    error = zones.check_index(draft, command.if_index, known.index)
+    if error:
+        return error
+    names = followed_members(draft.state, command.zone) if known.source.is_catalog else [command.zone]
+    for name in (command.zone, *names):
+        if draft.state.secondary_zones[name].status == "empty":
+            return draft.refused(
+                "conflict", f"{plain(name)} was never transferred", f"qdns zone show {plain(name)}"
+            )
+    for name in names:
+        _forget(draft, name)
+        draft.put_zone(draft.state.zones[name], ())
+        _add_event(draft, "zone.promoted", name, f"serial {draft.state.zones[name].serial}")
+    return delete_zone(draft, DeleteZone(command.zone)) if known.source.is_catalog else draft.accepted()
+
+
+def _add_event(draft: Draft, kind: str, zone: Name, text: str) -> None:
+    draft.add_event(kind, to_text(zone), text, zone=to_text(zone))
+
+
+# --- refreshes ------------------------------------------------------------------------------------
+
+
+def request_refresh(draft: Draft, command: RequestRefresh) -> Result:
+    """Mark zones for the leader."""
+    for known in filter(None, map(draft.state.secondary_zones.get, command.zones)):
+        _store(
+            draft, replace(known, requested=draft.index, forced=draft.index if command.force else known.forced)
+        )
+    return draft.accepted()
+
+
+def _unchanged(draft: Draft, command: FinishRefresh | FollowCatalog) -> SecondaryState | Refused:
+    known = draft.state.secondary_zones.get(command.zone)
+    if (
+        known is None
+        or known.index > command.since
+        or draft.state.zones[command.zone].serial != command.if_serial
+    ):
+        return draft.refused("precondition", f"{plain(command.zone)} changed during its transfer")
+    return known
+
+
+def finish_refresh(draft: Draft, command: FinishRefresh) -> Result:
+    """Store the new version or the failure, and set the timers."""
+    before, name, now_ms = _unchanged(draft, command), command.zone, draft.entry.at_ms
+    if isinstance(before, Refused):
+        return before
+    draft.writable.add(name)
+    problem = one_line(command.problem, _PROBLEM_CHARACTERS_MAX)
+    requested, forced = (index if index > command.since else 0 for index in (before.requested, before.forced))
+    known = replace(before, checked_ms=now_ms, requested=requested, problem=problem)
+    if command.serial is None:
+        known = _after_failure(draft, known)
+    else:
+        error = _store_version(draft, command, command.serial, is_first=before.status == "empty")
+        if error:
+            return error
+        if before.failures:
+            _add_event(draft, "zone.refreshed", name, f"serial {command.serial}")
+        settings = zone_settings(draft.state.zones[name])
+        due_ms = now_ms + _interval_ms(min(settings.refresh_s, settings.expire_s))
+        known = replace(known, status="loaded", refreshed_ms=now_ms, due_ms=due_ms, failures=0, forced=forced)
+    _store(draft, known)
+    if known.status != before.status:
+        draft.put_zone(draft.state.zones[name], ())  # its answers change
+    return draft.accepted(command.serial)
+
+
+def _after_failure(draft: Draft, known: SecondaryState) -> SecondaryState:
+    """Retry after 2, 8, 32 ... seconds, at most after the SOA retry, and a last time before the zone expires."""
+    name, now_ms = known.source.name, draft.entry.at_ms
+    settings = zone_settings(draft.state.zones[name])
+    if not known.failures:
+        _add_event(draft, "zone.refresh_failed", name, known.problem)
+    due_ms = now_ms + _interval_ms(min(settings.retry_s, 2 * 4 ** min(known.failures, 10)))
+    end_ms = expiry_ms(draft.state, known)
+    if known.status == "loaded" and now_ms >= end_ms:
+        _add_event(draft, "zone.expired", name, f"no refresh for {settings.expire_s} s: {known.problem}")
+        known = replace(known, status="expired")
+    return replace(
+        known, failures=known.failures + 1, due_ms=min(due_ms, end_ms) if now_ms < end_ms else due_ms
+    )
+
+
+def expiry_ms(state: State, known: SecondaryState) -> int:
+    """Return when a zone expires without a further refresh."""
+    return known.refreshed_ms + 1000 * zone_settings(state.zones[known.source.name]).expire_s
+
+
+def _interval_ms(seconds: int) -> int:
+    return 1000 * min(max(seconds, INTERVAL_S_MIN), INTERVAL_S_MAX)
+
+
+def _store_version(draft: Draft, command: FinishRefresh, serial: int, *, is_first: bool) -> Refused | None:
+    zone = draft.state.zones[command.zone]
+    if command.staged:
+        staged = draft.state.imports.get(command.staged)
+        if staged is None or (staged.zone.name, staged.base_serial) != (zone.name, zone.serial):
+            return draft.refused("precondition", "the parts of the transfer are gone")
+        draft.put_import(command.staged, None)
+        _replace_zone(draft, staged.zone, serial)
+    elif command.changes:
+        laid = zones.apply_changes(draft, zone, ChangeZone(zone.name, command.changes, serial=serial))
+        if isinstance(laid, Refused):
+            return laid
+        replacements = [Replacement(name, type_, rrset) for (name, type_), rrset in laid.items()]
+        if is_newer(serial, zone.serial) and not is_first:
+            draft.change_zone(zone, replacements, serial=serial, keep_serial=True, is_whole=True)
+        else:
+            _replace_zone(draft, draft.next_version(zone, replacements, serial), serial)
+    return None
+
+
+def _replace_zone(draft: Draft, zone: Zone, serial: int) -> None:
+    """Put a version that the history does not lead to: our own secondaries get it as a whole."""
+    draft.put_zone(with_serial(zone, serial, (Delta(serial, serial, draft.index, (), ()),)))
+    _add_event(draft, "zone.imported", zone.name, f"serial {serial}, from the primary")
+
+
+# --- catalogs -------------------------------------------------------------------------------------
+
+
+def member_problem(state: State, catalog: SecondaryZone, name: Name) -> str | None:
+    """Return why a catalog may not have this member, or None. It never takes names from others (RFC 9432 section 5.2)."""
+    known = state.secondary_zones.get(name)
+    if known is not None and known.catalog is not None:
+        is_given = catalog.name in (known.catalog, new_owner(state.zones[known.catalog], known.label))
+        return None if is_given else f"it is in the catalog {plain(known.catalog)}"
+    if name in state.zones:
+        return (
+            None if known is not None and known.source == _member_source(catalog, name) else "it exists already"
+        )
+    above = parent_zone(state, name)
+    if above is not None and above.get(name, NS) is None:
+        sibling = state.secondary_zones.get(above.name)
+        if sibling is None or sibling.catalog != catalog.name:
+            return f"{plain(above.name)} does not delegate it"
+    homes = (each.service.zone for fqdn, each in state.services.items() if is_within(fqdn, name))
+    return "it has a service" if any(len(home) <= len(name) for home in homes) else None
+
+
+def _member_source(catalog: SecondaryZone, name: Name) -> SecondaryZone:
+    return replace(catalog, name=name, is_catalog=False)
+
+
+def follow_catalog(draft: Draft, command: FollowCatalog) -> Result:
+    """Add and delete members; those that the catalog may not have are left out."""
+    catalog = _unchanged(draft, command)
+    if isinstance(catalog, Refused):
+        return catalog
+    if not catalog.source.is_catalog or not len(command.labels) == len(command.members) <= MEMBERS_PER_ENTRY:
+        return draft.refused(
+            "invalid", f"an entry has up to {MEMBERS_PER_ENTRY} members of a catalog, with labels"
+        )
+    for name, label in zip(command.members, command.labels, strict=True):
+        old = draft.state.secondary_zones.get(name)
+        if label and member_problem(draft.state, catalog.source, name) is None:
+            source = _member_source(catalog.source, name)
+            error = None if old else _add(draft, source)
+            if error:
+                return error
+            known = draft.state.secondary_zones[name]
+            if known.label not in (b"", label):  # the zone starts again (section 5.4)
+                known = replace(known, forced=draft.index)
+            known = replace(known, source=source, index=draft.index, requested=draft.index)
+            _store(draft, replace(known, catalog=command.zone, label=label))
+        elif not label and old is not None and old.catalog == command.zone:
+            _forget(draft, name)
+            result = zones.delete_zone(draft, DeleteZone(name))
+            if isinstance(result, Refused):
+                return result
+    return draft.accepted()

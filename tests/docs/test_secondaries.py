@@ -1,0 +1,17 @@
+"""The configurations of docs/secondaries.md. tests/live/cluster/test_catalogs.py runs its commands."""
+
+from pathlib import Path
+
+from node.zone.name import plain
+from tests.docs.commands import ROOT, blocks
+from tests.node.config.helpers import accepted
+from tests.node.state.conftest import Cluster
+
+
+def test_the_configurations_seed_a_cluster(tmp_path: Path) -> None:
+    config = accepted("".join(blocks(ROOT / "docs" / "secondaries.md", "toml")), base=tmp_path)
+    state = Cluster().do(config.seed()).state
+    assert ["catalog.invalid", "example.net"] == [
+        plain(name) for name in (*state.catalogs, *state.secondary_zones)
+    ]
+    assert tmp_path / "transfer-ca.pem" == config.dns.tls.transfer_ca

@@ -1,0 +1,267 @@
+"""Secondary zones: one State follows another through real transfers on loopback."""
+
+import asyncio
+import ssl
+import time
+
+import dns.message
+import dns.opcode
+import dns.rrset
+import pytest
+from msgspec.structs import replace
+
+from node.dns.explain import explain
+from node.dns.query_types import Client, RespondSettings, View
+from node.dns.respond import respond
+from node.dns.server.dns_server import DnsServer, DnsSettings
+from node.dns.server.refresher import Refresher
+from node.dns.server.transfer_client import IncomingTransfer, TransferFailed
+from node.state import snapshot
+from node.state.command import (
+    BatchCommand,
+    ChangeZone,
+    Command,
+    CommitImport,
+    DeleteZone,
+    PutService,
+    PutZone,
+    StageImport,
+)
+from node.state.command_types import DeleteRRset, LeaseRequest, PutCatalog, PutRRset, SignZone
+from node.state.plan import DesiredState, decode, encode, make_plan
+from node.state.secondary_types import (
+    FinishRefresh,
+    PromoteZone,
+    PutSecondary,
+    RequestRefresh,
+    SecondaryState,
+    SecondaryZone,
+)
+from node.state.secondary_zones import followed_members
+from node.zone.catalog import Catalog
+from node.zone.lease import LeaseKey
+from node.zone.name import Name, from_text
+from node.zone.rrset import SOA, TXT
+from raft.proposal import Committed
+from tests.node.dns.log import KEYS
+from tests.node.dns.test_tsig import dnspython_key
+from tests.node.state.conftest import SETTINGS, ZONE, Cluster, rrset, seeded, service
+from tests.node.state.examples import _ZONE_KEY
+from tests.node.state.test_catalogs import ONE, SHOP, TWO, accept, refusal, restored, undo_last
+from tests.support.ports import free_port
+
+KEY = KEYS[from_text("xfr")]
+
+
+def view_of(cluster: Cluster) -> View:
+    return View(cluster.state.zones, True, "ns1", RespondSettings(keys=KEYS), state=cluster.state)
+
+
+def put(name: str, text: str = "a", type_: str = "TXT") -> PutRRset:
+    return PutRRset(rrset(f"{name}.shop.example.", type_, text))
+
+
+class Pair:
+    """A primary, and a secondary whose first primary never answers."""
+
+    def __init__(self) -> None:
+        self.primary, self.ours, self.address = seeded(), seeded(), f"127.0.0.1:{free_port()}"
+        self.source = SecondaryZone(SHOP, ("127.0.0.1:1", self.address), "xfr")
+        self.types: list[str] = []
+        accept(self.primary, PutZone(SHOP, SETTINGS, tuple(put(f"n{each}").rrset for each in range(20))))
+
+    def refresh(self, zone: Name = SHOP, now_s: int = 1, *, is_up: bool = True) -> SecondaryState:
+        async def propose(command: Command, actor: str) -> Committed:
+            result = self.ours.do(command, 1000 * now_s).result
+            return Committed(result.index, result)
+
+        async def run() -> None:
+            server = DnsServer(DnsSettings((self.address,) if is_up else ()), lambda: view_of(self.primary))
+            await server.start()
+            refresher = Refresher(
+                lambda: self.ours.state, propose, lambda: True, lambda: KEYS, ssl.create_default_context
+            )
+            assert await refresher.refresh(self.ours.state, zone)
+            self.types = [type_ for _, type_ in server.counters.queries]
+            await server.stop()
+
+        asyncio.run(run())
+        return self.ours.state.secondary_zones[zone]
+
+    def follow(self, catalog: Name) -> SecondaryState:
+        accept(self.ours, PutSecondary(replace(self.source, name=catalog, is_catalog=True)))
+        return self.refresh(catalog)
+
+    def is_equal(self) -> bool:
+        return self.primary.state.zones[SHOP].digest == self.ours.state.zones[SHOP].digest
+
+
+@pytest.fixture(name="pair")
+def _pair() -> Pair:
+    pair = Pair()
+    accept(pair.ours, PutSecondary(pair.source))
+    assert ("loaded", True) == (pair.refresh().status, pair.is_equal())
+    return pair
+
+
+def test_differences_are_one_entry_and_large_ones_are_staged(pair: Pair) -> None:
+    alias = put("n2", "elsewhere.", "CNAME")
+    accept(
+        pair.primary,
+        ChangeZone(SHOP, (put("n1", "b"),)),
+        ChangeZone(SHOP, (DeleteRRset(alias.rrset.name, TXT), alias)),
+    )
+    index = pair.ours.state.index
+    pair.refresh()
+    assert (True, ["IXFR"], index + 1) == (pair.is_equal(), pair.types, pair.ours.state.index)
+    assert (1, 3) == (pair.ours.state.zones[SHOP].history[-1].serial_from, pair.ours.state.zones[SHOP].serial)
+    accept(pair.primary, ChangeZone(SHOP, tuple(put(f"m{each}") for each in range(1_100))))
+    pair.refresh()
+    assert (True, index + 5, 0) == (pair.is_equal(), pair.ours.state.index, len(pair.ours.state.imports))
+
+
+def test_differences_that_do_not_fit_cause_axfr_and_older_serials_need_force(pair: Pair) -> None:
+    other = PutZone(SHOP, SETTINGS, tuple(put(f"x{each}").rrset for each in range(20)))
+    accept(pair.primary, DeleteZone(SHOP), other, ChangeZone(SHOP, (put("x1", "b"),)))
+    pair.refresh()
+    assert (True, ["IXFR", "AXFR"]) == (pair.is_equal(), pair.types)
+    accept(pair.primary, DeleteZone(SHOP), other)
+    assert "serial 1 is older" in pair.refresh().problem
+    accept(pair.ours, RequestRefresh((SHOP,), force=True))
+    assert ("", True) == (pair.refresh().problem, pair.is_equal())
+
+
+def test_timers(pair: Pair) -> None:
+    assert 1000 * (1 + SETTINGS.refresh_s) == pair.refresh().due_ms
+    assert [2, 8, 32, 128, 512, 600] == [pair.refresh(is_up=False).due_ms // 1000 - 1 for _ in range(6)]
+    last = pair.refresh(now_s=SETTINGS.expire_s, is_up=False)
+    assert ("loaded", 1000 * (1 + SETTINGS.expire_s)) == (last.status, last.due_ms)
+    assert "expired" == pair.refresh(now_s=1 + SETTINGS.expire_s, is_up=False).status
+    transfer = dns.message.make_query("shop.example", "AXFR").to_wire()
+    assert (
+        2
+        == respond(transfer, Client("127.0.0.1", "tcp"), view_of(pair.ours)).rcode
+        == explain(pair.ours.state, SHOP, SOA).rcode
+    )
+    assert "loaded" == pair.refresh(now_s=2 + SETTINGS.expire_s).status
+
+
+def test_what_happens_during_a_transfer_counts(pair: Pair) -> None:
+    result = FinishRefresh(SHOP, pair.ours.state.index, 1, 1)
+    accept(pair.ours, RequestRefresh((SHOP,)), result)
+    assert pair.ours.state.secondary_zones[SHOP].requested
+    for command in (PutSecondary(replace(pair.source, tsig="")), PromoteZone(SHOP)):
+        accept(pair.ours, command)
+        assert "changed during" in refusal(pair.ours, result)
+
+
+def test_only_transfers_write_until_the_zone_is_promoted(pair: Pair) -> None:
+    write = ChangeZone(SHOP, (put("new"),))
+    for command in (
+        write,
+        replace(write, serial=9),
+        ChangeZone(SHOP, (), leases=(LeaseRequest(LeaseKey(SHOP, put("n1").rrset.name, TXT), 5),)),
+        PutZone(SHOP, replace(SETTINGS, retry_s=1)),
+        BatchCommand((StageImport("id", SHOP, 0, write.changes), CommitImport("id", SHOP, 1))),
+        PutService(replace(service("192.0.2.1", fqdn=SHOP), zone=SHOP)),
+        SignZone(SHOP, _ZONE_KEY, 1_700_000_000),
+    ):
+        assert "is a secondary zone" in refusal(pair.ours, command)
+    accept(pair.ours, PromoteZone(SHOP), write)
+    assert "own zone" in refusal(pair.ours, PutSecondary(pair.source))
+    assert "the service" in refusal(pair.ours, PutSecondary(replace(pair.source, name=ZONE), replace=True))
+
+
+def test_plan_backup_and_undo(pair: Pair) -> None:
+    state = pair.ours.state
+    for copy in (restored(state), snapshot.load(snapshot.dump(state))):
+        assert (state.zones[SHOP].digest, pair.source) == (
+            copy.zones[SHOP].digest,
+            copy.secondary_zones[SHOP].source,
+        )
+    desired = decode(encode(DesiredState(secondary_zones=(pair.source,)))).desired
+    accept(pair.ours, DeleteZone(SHOP))
+    assert (PutSecondary(pair.source, 0),) == make_plan(pair.ours.state, desired).steps
+    undo_last(pair.ours)
+    assert () == make_plan(pair.ours.state, desired).steps
+    assert "never transferred" in refusal(pair.ours, PromoteZone(SHOP))
+
+
+@pytest.mark.parametrize(
+    ("zone", "address", "is_signed", "serial", "expected"),
+    [
+        ("shop.example.", "127.0.0.1", False, 2, (0, SHOP)),
+        ("shop.example.", "127.0.0.1", False, 1, (0, None)),
+        ("shop.example.", "192.0.2.1", True, 2, (0, SHOP)),
+        ("shop.example.", "192.0.2.1", False, 2, (5, None)),
+        ("example.org.", "127.0.0.1", True, 2, (9, None)),
+    ],
+)
+def test_notify(pair: Pair, zone: str, address: str, is_signed: bool, serial: int, expected: object) -> None:
+    message = dns.message.make_query(zone, "SOA")
+    message.set_opcode(dns.opcode.NOTIFY)
+    message.answer.append(dns.rrset.from_text(zone, 0, "IN", "SOA", f". . {serial} 0 0 0 0"))
+    if is_signed:
+        message.use_tsig(dnspython_key(KEY))
+    sent = respond(message.to_wire(), Client(address, "udp"), view_of(pair.ours), now_s=int(time.time()))
+    assert expected == (sent.rcode, sent.notified)
+
+
+@pytest.mark.parametrize(("number", "is_stripped"), [(0, True), (-1, True), (-1, False)])
+def test_forged_messages_are_refused(pair: Pair, number: int, is_stripped: bool) -> None:
+    accept(pair.primary, ChangeZone(SHOP, tuple(put(f"m{each}", "x" * 250) for each in range(100))))
+    transfer = IncomingTransfer(pair.ours.state.zones[SHOP], KEY, is_whole=True)
+    stream = respond(
+        transfer.query.to_wire(), Client("127.0.0.1", "tcp"), view_of(pair.primary), now_s=int(time.time())
+    )
+    packets = list(stream.messages)
+    real = packets[number]
+    packets[number] = (
+        real[:11] + b"\0" + real[12 : real.rindex(KEY.name)] if is_stripped else real.replace(b"xxxx", b"yyyy")
+    )
+    with pytest.raises(TransferFailed, match="TSIG"):
+        list(map(transfer.read, packets))
+
+
+def test_catalog_adds_and_deletes_only_its_own_members() -> None:
+    pair, many = Pair(), [from_text(f"z{each}.test") for each in range(120)]
+    accept(
+        pair.primary,
+        *(PutZone(each, SETTINGS) for each in (*many, from_text("mail", ZONE))),
+        PutCatalog(Catalog(ONE, ("*",))),
+    )
+    assert (
+        "left out: mail.example.org (example.org does not delegate it), example.org (it exists already)"
+        == pair.follow(ONE).problem
+    )
+    assert sorted([*many, SHOP]) == followed_members(pair.ours.state, ONE)
+    assert "comes from the catalog" in refusal(pair.ours, DeleteZone(SHOP))
+    accept(pair.primary, PutCatalog(Catalog(ONE, ("shop.*",)), force=True))
+    assert "deletes 120 of 121" in pair.refresh(ONE).problem
+    accept(pair.ours, RequestRefresh((ONE,), force=True))
+    pair.refresh(ONE)
+    pair.refresh()
+    accept(pair.ours, PromoteZone(ONE))
+    assert ({ZONE, SHOP}, 0, True) == (
+        set(pair.ours.state.zones),
+        len(pair.ours.state.secondary_zones),
+        pair.is_equal(),
+    )
+
+
+def test_member_starts_again_and_moves(pair: Pair) -> None:
+    accept(pair.primary, PutCatalog(Catalog(ONE, ("shop.*",))))
+    pair.follow(ONE)
+    accept(pair.primary, DeleteZone(SHOP), PutZone(SHOP, SETTINGS))
+    pair.refresh(ONE)
+    assert (ONE, True) == (pair.refresh().catalog, pair.is_equal())
+    accept(
+        pair.primary, BatchCommand((PutCatalog(Catalog(ONE, ("none",))), PutCatalog(Catalog(TWO, ("shop.*",)))))
+    )
+    assert "is in the catalog one.invalid" in pair.follow(TWO).problem
+    assert ["", "", ""] == [pair.refresh(each).problem for each in (ONE, TWO, ONE)]
+    assert [SHOP] == followed_members(pair.ours.state, TWO)
+
+
+def test_zone_without_version_is_no_catalog() -> None:
+    assert 'needs the one record version.shop.example TXT "2"' in Pair().follow(SHOP).problem

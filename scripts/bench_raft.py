@@ -2,31 +2,21 @@
 
 Ours in process: tasks in the leader's process, as its API has them; what is committed is applied to zones.
 etcd: one gRPC connection with the leader, a stream for each writer, from a process that does nothing else.
-Through the public path: keep-alive connections with our HTTP API and with etcd's JSON gateway.
 """
 
 import argparse
 import asyncio
-import contextlib
 import os
 import platform
 import statistics
 import subprocess
 import tempfile
-from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TypeVar
 
-from raft_cluster import Cluster, Load
+from raft_cluster import Load
 from raft_etcd import Etcd
-from raft_quorumdns import Ours, OursHttp
-
-CONNECTIONS = 64
-RESTARTS = 2
-
-A = TypeVar("A", bound=Cluster)
-B = TypeVar("B", bound=Cluster)
+from raft_quorumdns import Ours
 
 
 @dataclass
@@ -72,10 +62,10 @@ def _cell(values: list[float], row: Row) -> str:
     if not values:
         return "-"
     best = max(values) if row.more_is_better else min(values)
-    return f"{_number(statistics.median(values))} ({_number(best)})"
+    return f"{number_text(statistics.median(values))} ({number_text(best)})"
 
 
-def _number(value: float) -> str:
+def number_text(value: float) -> str:
     return f"{value:,.0f}" if value >= 100 else f"{value:.2f}" if value < 10 else f"{value:.1f}"
 
 
@@ -90,9 +80,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--rounds", type=int, default=3, help="runs of each kind (default %(default)s)")
     parser.add_argument("--kills", type=int, default=10, help="leaders killed (default %(default)s)")
     parser.add_argument(
-        "--records", type=int, nargs="+", default=[100_000, 1_000_000], help="to restart with (default: both)"
-    )
-    parser.add_argument(
         "--folder", type=Path, help="where the nodes keep their files (default: a temporary one)"
     )
     parser.add_argument("--quick", action="store_true", help="every row, from runs too short to mean anything")
@@ -101,33 +88,23 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(arguments: argparse.Namespace) -> int:
     if arguments.quick:
         arguments.seconds, arguments.rounds, arguments.kills = 0.3, 1, 1
-        arguments.records = [2_000]
     table = Table()
     try:
         with tempfile.TemporaryDirectory(prefix="bench-raft-", dir=arguments.folder) as home:
             asyncio.run(_measure(arguments, Path(home), table))
     finally:
-        _show_environment()
+        show_environment()
         table.show()
     return 0
 
 
 async def _measure(arguments: argparse.Namespace, home: Path, table: Table) -> None:
-    async with _started(Ours(home / "ours"), Etcd(home / "etcd")) as (ours, etcd):
+    async with Ours(home / "ours") as ours, Etcd(home / "etcd") as etcd:
         for _ in range(arguments.rounds):
             await _measure_in_process(ours, etcd, arguments.seconds, table)
         for _ in range(arguments.kills):
             for each in (ours, etcd):
                 table.add("kill -9 of the leader to the next write, s", each.name, await each.fail_over_s())
-    async with _started(OursHttp(home / "nodes"), Etcd(home / "gateway")) as (nodes, gateway):
-        for _ in range(arguments.rounds):
-            for node in (nodes, gateway):
-                load = await node.write_http(CONNECTIONS, arguments.seconds)
-                table.add_load(f"writes over HTTP, {CONNECTIONS} connections", node.name, load)
-    for records in arguments.records:
-        folder = home / f"of-{records}"
-        async with _started(Ours(folder / "ours"), Etcd(folder / "etcd")) as (ours, etcd):
-            await _measure_with(ours, etcd, records, table)
 
 
 async def _measure_in_process(ours: Ours, etcd: Etcd, seconds: float, table: Table) -> None:
@@ -141,32 +118,7 @@ async def _measure_in_process(ours: Ours, etcd: Etcd, seconds: float, table: Tab
             table.add_load(f"entries of 1,000 records, {title}", each.name, load, records=1000)
 
 
-async def _measure_with(ours: Ours, etcd: Etcd, records: int, table: Table) -> None:
-    """Measure what the number of records makes slow."""
-    what = f"with {records:,} records"
-    for each in (ours, etcd):
-        await each.fill(records)
-    for each in (ours, etcd):
-        for _ in range(RESTARTS):
-            took_s, processor_s, memory_mib = await each.restart()
-            table.add(f"{what}: restart, s", each.name, took_s)
-            table.add(f"{what}: restart, processor s", each.name, processor_s)
-            table.add(f"{what}: memory, MiB", each.name, memory_mib)
-
-
-@contextlib.asynccontextmanager
-async def _started(ours: A, etcd: B) -> AsyncIterator[tuple[A, B]]:
-    """Let two clusters run, and end them however it goes."""
-    try:
-        await ours.start()
-        await etcd.start()
-        yield ours, etcd
-    finally:
-        ours.stop()
-        etcd.stop()
-
-
-def _show_environment() -> None:
+def show_environment() -> None:
     etcd = subprocess.run(
         ["etcd", "--version"], capture_output=True, text=True, check=True
     ).stdout.splitlines()[0]

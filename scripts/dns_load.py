@@ -1,18 +1,23 @@
 """Load for name servers: Debian's dnsperf where it is installed, and a small generator of our own."""
 
+import base64
 import contextlib
+import hmac
+import itertools
 import random
 import re
 import shutil
 import socket
 import struct
 import subprocess
+import tempfile
 import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from dns_servers import ORIGIN
+from dns_servers import ORIGIN, UPDATE_SECRET
 
+_update_numbers = itertools.count()
 _SOCKETS = 8
 _SO_TIMESTAMPNS = 35
 _SENT_AT_ONCE_MAX = 16
@@ -45,7 +50,7 @@ def write_zone(path: Path, names: int) -> None:
         "$TTL 300",
         "@ SOA ns1 hostmaster 1 7200 900 1209600 60",
         "@ NS ns1",
-        "ns1 A 192.0.2.1",
+        "ns1 A 127.0.0.1",
     ]
     lines += [
         f"h{number} A 10.{number >> 16 & 255}.{number >> 8 & 255}.{number & 255}" for number in range(names)
@@ -80,17 +85,60 @@ def has_dnsperf() -> bool:
     return shutil.which("dnsperf") is not None
 
 
-def saturate(port: int, queries: Path, seconds: float, *, opt: str, core: int, over: str = "udp") -> Load:
-    """Ask as much as is answered: a closed loop. Connections stay open."""
+def saturate(
+    port: int, queries: Path, seconds: float, *, opt: str, core: int, over: str = "udp", is_timed: bool = False
+) -> Load:
+    """Ask as much as is answered: a closed loop. Connections stay open. Timing each answer slows dnsperf down."""
     if not has_dnsperf():
         return closed_loop(port, queries, seconds, opt=opt)
     words = ["taskset", "-c", str(core), "dnsperf", "-s", "127.0.0.1", "-p", str(port), "-d", str(queries)]
     words += ["-l", str(seconds), "-c", str(_SOCKETS), "-q", "400", "-T", "1", "-m", MODES[over]]
     words += [opt] if opt else []
-    done = subprocess.run(words, check=True, capture_output=True, text=True)
-    rate = re.search(r"Queries per second:\s+([\d.]+)", done.stdout)
-    lost = re.search(r"Queries lost:\s+(\d+)", done.stdout)
-    return Load(float(rate[1]) if rate else 0.0, int(lost[1]) if lost else 0)
+    words += ["-v"] if is_timed else []
+    with tempfile.TemporaryFile("w+") as output:
+        subprocess.run(words, check=True, stdout=output, stderr=subprocess.DEVNULL)
+        output.seek(0)
+        text = output.read()
+    rate = re.search(r"Queries per second:\s+([\d.]+)", text)
+    lost = re.search(r"Queries lost:\s+(\d+)", text)
+    times = [float(each) * 1e6 for each in re.findall(r"^> .* ([\d.]+)$", text, re.MULTILINE)]
+    return Load(float(rate[1]) if rate else 0.0, int(lost[1]) if lost else 0, *_quantiles(times or [0.0]))
+
+
+def _quantiles(times: list[float]) -> tuple[float, float]:
+    times.sort()
+    return times[len(times) // 2], times[len(times) * 99 // 100]
+
+
+def send_updates(port: int, clients: int, seconds: float) -> Load:
+    """Let each client add one name after the other, by signed updates over UDP."""
+    sent_s: dict[bytes, float] = {}
+    times: list[float] = []
+    with _client(port) as client:
+        client.settimeout(10)
+        began_s = time.perf_counter()
+        while sent_s or not times or time.perf_counter() < began_s + seconds:
+            while len(sent_s) < clients and (not sent_s or time.perf_counter() < began_s + seconds):
+                packet = _signed_update(next(_update_numbers))
+                sent_s[packet[:2]] = time.perf_counter()
+                client.send(packet)
+            answer = client.recv(4096)
+            if answer[3] & 15:
+                raise SystemExit(f"an update was refused with rcode {answer[3] & 15}")
+            times.append((time.perf_counter() - sent_s.pop(answer[:2])) * 1e6)
+    return Load(len(times) / (time.perf_counter() - began_s), 0, *_quantiles(times))
+
+
+def _signed_update(number: int) -> bytes:
+    """Return an update with TSIG (RFC 8945 section 4.3); a library would need longer than the servers."""
+    head = struct.pack("!5H", number & 0xFFFF, 5 << 11, 1, 0, 1)
+    body = b"\x05bench\x07example\x00\x00\x06\x00\x01\x09u%08d\xc0\x0c" % number
+    body += struct.pack("!HHIHI", 1, 1, 300, 4, number)
+    key, fields = b"\x05bench\x00", b"\x0bhmac-sha256\x00" + struct.pack("!HIH", 0, int(time.time()), 300)
+    signed = head + bytes(2) + body + key + struct.pack("!HI", 255, 0) + fields + bytes(4)
+    mac = hmac.digest(base64.b64decode(UPDATE_SECRET), signed, "sha256")
+    rdata = fields + b"\x00\x20" + mac + head[:2] + bytes(4)
+    return head + b"\x00\x01" + body + key + struct.pack("!HHIH", 250, 255, 0, len(rdata)) + rdata
 
 
 def closed_loop(port: int, queries: Path, seconds: float, *, opt: str, window: int = 64) -> Load:
@@ -141,8 +189,7 @@ def at_rate(port: int, queries: Path, seconds: float, rate: int) -> Load:
                     if left is not None:
                         seconds_ns, rest_ns = struct.unpack("qq", told[0][2])
                         times.append((seconds_ns * 10**9 + rest_ns - left) / 1000)
-    times.sort()
-    return Load(len(times) / seconds, total - len(times), times[len(times) // 2], times[len(times) * 99 // 100])
+    return Load(len(times) / seconds, total - len(times), *_quantiles(times))
 
 
 def read_packets(queries: Path, opt: str) -> list[bytes]:

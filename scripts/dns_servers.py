@@ -1,5 +1,6 @@
 """The servers that answers are measured on: ours, and those of other people that are installed."""
 
+import contextlib
 import ctypes
 import os
 import shutil
@@ -10,10 +11,15 @@ import sys
 import time
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 from build_native import build
+from process_usage import process_tree, processor_s
 
 ORIGIN = "bench.example."
+QUERY = b"\x00\x01\x00\x00\x00\x01" + bytes(6) + b"\x02h1\x05bench\x07example\x00\x00\x01\x00\x01"
+UPDATE_SECRET = "YSBzZWNyZXQgb2YgdGhlIGJlbmNobWFyaywgZm9yIGxvb3BiYWNr"
+"""Of the TSIG key "bench"."""
 
 OURS = """
 import asyncio, signal, sys
@@ -74,12 +80,13 @@ zone:
     zonefile-sync: -1
 """
 BIND = """options {{
-  directory "{home}"; pid-file none; session-keyfile none; recursion no; tcp-clients 1000;
+  directory "{home}"; pid-file none; session-keyfile none; recursion no; notify no; dnssec-validation no; tcp-clients 1000;
   listen-on port {port} {{ 127.0.0.1; }}; listen-on port {tls_port} tls own {{ 127.0.0.1; }}; listen-on-v6 {{ none; }};
 }};
 tls own {{ cert-file "{home}/cert.pem"; key-file "{home}/key.pem"; }};
 controls {{ }};
-zone "{origin}" {{ type primary; file "{zone}"; }};
+key bench {{ algorithm hmac-sha256; secret "{secret}"; }};
+zone "{origin}" {{ type primary; file "{zone}"; allow-update {{ key bench; }}; }};
 """
 NSD = """server:
   ip-address: 127.0.0.1@{port}
@@ -128,21 +135,9 @@ class Server:
         """Return the port for ``udp``, ``tcp`` or ``tls``."""
         return self.tls_port if transport == "tls" else self.port
 
-    def pids(self) -> list[int]:
-        """Return the process and all below it."""
-        found = [self.process.pid]
-        for pid in found:
-            for task in Path(f"/proc/{pid}/task").glob("*/children"):
-                found += [int(each) for each in task.read_text().split()]
-        return found
-
     def cpu_s(self) -> float:
         """Return the processor time used so far."""
-        ticks = 0
-        for pid in self.pids():
-            columns = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-            ticks += int(columns[11]) + int(columns[12])
-        return ticks / os.sysconf("SC_CLK_TCK")
+        return processor_s(self.process.pid)
 
     def memory_mib(self) -> float:
         """Return the memory of what answers, shared pages counted once.
@@ -150,8 +145,8 @@ class Server:
         Of ours that is the table, wherever it is mapped, and the UDP workers; the control process is left out.
         """
         if self.name not in OURS_NAMES:
-            return sum(_mapped_kib(pid, "Pss") for pid in self.pids()) / 1024
-        control, *udp_workers = self.pids()
+            return sum(_mapped_kib(pid, "Pss") for pid in process_tree(self.process.pid)) / 1024
+        control, *udp_workers = process_tree(self.process.pid)
         rest = sum(_mapped_kib(pid, "Pss") - _mapped_kib(pid, "Pss", _TABLE) for pid in udp_workers)
         return (rest + _mapped_kib(control, "Rss", _TABLE)) / 1024
 
@@ -177,7 +172,7 @@ def _mapped_kib(pid: int, measure: str, name: str = "") -> int:
     return total
 
 
-def _on(cores: set[int]) -> None:
+def stay_on(cores: set[int]) -> None:
     """Stay on these cores, at the priority that all have: our UDP workers would raise theirs where they may."""
     os.sched_setaffinity(0, cores)
     ctypes.CDLL(None).prctl(_DROP_CAPABILITY, _SYS_NICE, 0, 0, 0)
@@ -194,7 +189,7 @@ def start(name: str, zone_file: Path, home: Path, workers: int, cores: set[int])
     """Start a server on loopback, on these cores, and wait until it answers."""
     home.mkdir(parents=True)
     port, tls_port = _free_port(), _free_port()
-    _write_certificate(home)
+    write_certificate(home)
     values = {
         "port": port,
         "tls_port": tls_port,
@@ -202,6 +197,7 @@ def start(name: str, zone_file: Path, home: Path, workers: int, cores: set[int])
         "zone": zone_file,
         "origin": ORIGIN,
         "workers": workers,
+        "secret": UPDATE_SECRET,
     }
     config = home / "config"
     if name in OURS_NAMES:
@@ -238,34 +234,34 @@ def start(name: str, zone_file: Path, home: Path, workers: int, cores: set[int])
             stdout=log,
             stderr=log,
             cwd=Path(__file__).resolve().parents[1],
-            preexec_fn=lambda: _on(cores),  # noqa: PLW1509 - no threads here
+            preexec_fn=lambda: stay_on(cores),  # noqa: PLW1509 - no threads here
         )
     server = Server(name, port, tls_port, process, home)
-    _await_answer(server)
+    if not await_answer(port, process):
+        raise SystemExit(f"{name} does not answer: {(home / 'log').read_text()[-500:]}")
     return server
 
 
-def _await_answer(server: Server) -> None:
-    query = b"\x00\x01\x00\x00\x00\x01" + bytes(6) + b"\x02h1\x05bench\x07example\x00\x00\x01\x00\x01"
+def await_answer(port: int, process: "subprocess.Popen[Any]") -> bool:
+    """Wait until a server answers with the address of h1; return False if it ends first."""
     deadline = time.monotonic() + 600
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client:
         client.settimeout(0.2)
-        client.connect(("127.0.0.1", server.port))
-        while time.monotonic() < deadline and server.process.poll() is None:
-            try:
-                client.send(query)
-                if client.recv(4096)[3] & 15 == 0:
-                    return
-            except OSError:
-                time.sleep(0.1)
-    raise SystemExit(f"{server.name} does not answer: {(server.home / 'log').read_text()[-500:]}")
+        client.connect(("127.0.0.1", port))
+        while time.monotonic() < deadline and process.poll() is None:
+            with contextlib.suppress(OSError):
+                client.send(QUERY)
+                if client.recv(4096).count(b"\x00\x04\x0a\x00\x00\x01"):
+                    return True
+            time.sleep(0.01)
+    return False
 
 
 def _program(name: str) -> str:
     return shutil.which(name) or shutil.which(name, path="/usr/sbin:/sbin") or ""
 
 
-def _write_certificate(home: Path) -> None:
+def write_certificate(home: Path) -> None:
     words = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
     words += ["-subj", "/CN=bench", "-keyout", str(home / "key.pem"), "-out", str(home / "cert.pem")]
     subprocess.run(words, check=True, capture_output=True)

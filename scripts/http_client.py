@@ -16,13 +16,11 @@ class HttpConnection:
         self._reader: asyncio.StreamReader | None = None
         self._writer: asyncio.StreamWriter | None = None
 
-    async def request(self, method: str, path: str, body: bytes) -> bytes:
-        """Send a JSON body and return that of the answer. Raises ``RequestFailed``, ``OSError``."""
+    async def request(self, method: str, path: str, body: bytes, kind: str = "application/json") -> bytes:
+        """Send a body and return that of the answer. Raises ``RequestFailed``, ``OSError``."""
         if self._writer is None or self._reader is None:
             self._reader, self._writer = await asyncio.open_connection(self._host, self._port)
-        head = (
-            f"{method} {path} HTTP/1.1\r\nHost: {self._host}:{self._port}\r\nContent-Type: application/json\r\n"
-        )
+        head = f"{method} {path} HTTP/1.1\r\nHost: {self._host}:{self._port}\r\nContent-Type: {kind}\r\n"
         head += f"Content-Length: {len(body)}\r\n\r\n"
         self._writer.write(head.encode() + body)
         try:

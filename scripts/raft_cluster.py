@@ -1,4 +1,4 @@
-"""Three nodes on loopback whose log is measured, whoever made it, for ``bench_raft.py``."""
+"""A cluster on loopback that is measured: ours, or etcd."""
 
 import os
 import signal
@@ -8,10 +8,11 @@ import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
 import http_client
 from load_loops import closed_loop
+from process_usage import process_tree, processor_s
 
 NODES = 3
 READY_S = 300.0
@@ -26,7 +27,7 @@ class Load:
     p99_ms: float
     longest_ms: float
     processor_us: float
-    """Of all three nodes, for one round of the loop."""
+    """Of all nodes, for one round of the loop."""
 
 
 class Cluster:
@@ -34,9 +35,21 @@ class Cluster:
 
     name = ""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, size: int = NODES) -> None:
+        self._size = size
         self._folder = folder
         self._processes: dict[int, subprocess.Popen[str]] = {}
+
+    async def __aenter__(self) -> Self:
+        try:
+            await self.start()
+        except BaseException:
+            self.stop()
+            raise
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self.stop()
 
     async def start(self) -> None:
         """Start all nodes; return when one leads."""
@@ -44,16 +57,21 @@ class Cluster:
         await self._start_all()
 
     async def _start_all(self) -> None:
-        for number in range(NODES):
+        for number in range(self._size):
             self._launch(number)
-        for number in range(NODES):
+        for number in range(self._size):
             await self._wait_ready(number)
 
     def stop(self) -> None:
         """Kill what still runs."""
-        for process in self._processes.values():
-            process.kill()
-            process.wait()
+        for number, process in self._processes.items():
+            if process.poll() is None:
+                self._kill(number)
+
+    @property
+    def pids(self) -> list[int]:
+        """The first process of each node."""
+        return [process.pid for process in self._processes.values()]
 
     async def write(self, writers: int, seconds: float, records: int = 1) -> Load:
         """Put so many records in every entry."""
@@ -78,35 +96,29 @@ class Cluster:
         dead = await self.leader()
         self._kill(dead)
         begun_s = time.monotonic()
-        at_s = await self._first_write([number for number in range(NODES) if number != dead])
+        at_s = await self._first_write([number for number in range(self._size) if number != dead])
         self._launch(dead)
         await self._wait_ready(dead)
         return at_s - begun_s
 
-    async def restart(self) -> tuple[float, float, float]:
-        """Kill a follower and start it; return the seconds until it serves what was committed.
-
-        With them: the seconds of a processor that took, and the MiB it holds then.
-        """
-        number = (await self.leader() + 1) % NODES
-        self._kill(number)
+    async def restart_s(self) -> float:
+        """Kill all processes of the first node and start it; return the seconds until it serves a record."""
+        self._kill(0)
         begun_s = time.monotonic()
-        self._launch(number)
-        await self._wait_ready(number)
-        took_s = time.monotonic() - begun_s
-        return took_s, _processor_s(self._processes[number]), self.memory_mib(number)
+        self._launch(0)
+        await self._first_read()
+        return time.monotonic() - begun_s
 
-    def memory_mib(self, number: int) -> float:
-        """Return what a node holds in memory."""
-        pages = int(Path(f"/proc/{self._processes[number].pid}/statm").read_text().split()[1])
-        return pages * os.sysconf("SC_PAGE_SIZE") / 2**20
+    async def _first_read(self) -> None:
+        raise NotImplementedError
 
     def _kill(self, number: int) -> None:
-        self._processes[number].send_signal(signal.SIGKILL)
+        for pid in process_tree(self._processes[number].pid):
+            os.kill(pid, signal.SIGKILL)
         self._processes[number].wait()
 
     def _processor_s(self) -> float:
-        return sum(map(_processor_s, self._processes.values()))
+        return sum(map(processor_s, self.pids))
 
     async def _loaded(self, work: Callable[[], Awaitable[dict[str, Any]]]) -> Load:
         before_s = self._processor_s()
@@ -115,11 +127,6 @@ class Cluster:
         took = done["took_ms"]
         count = done["count"]
         return Load(count / done["seconds"], took["p50"], took["p99"], took["max"], used_s / count * 1e6)
-
-
-def _processor_s(process: "subprocess.Popen[str]") -> float:
-    fields = Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 async def http_loop(
@@ -138,6 +145,8 @@ async def http_loop(
         idle.append(client)
 
     try:
+        for client in idle:  # one by one: servers limit connections that have sent no request yet
+            await act(client)
         return await closed_loop(connections, seconds, once)
     finally:
         for client in idle:

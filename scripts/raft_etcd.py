@@ -1,7 +1,8 @@
-"""etcd as ``bench_raft.py`` measures it: three members with their defaults, which wait for the disk."""
+"""etcd as the benchmarks measure it: members with their defaults, which wait for the disk."""
 
 import asyncio
 import base64
+import contextlib
 import itertools
 import json
 import subprocess
@@ -20,10 +21,10 @@ class Etcd(Cluster):
 
     name = "etcd"
 
-    def __init__(self, folder: Path) -> None:
-        super().__init__(folder)
-        ports = free_ports(2 * NODES)
-        self._peers, self.ports = ports[:NODES], ports[NODES:]
+    def __init__(self, folder: Path, size: int = NODES) -> None:
+        super().__init__(folder, size)
+        ports = free_ports(2 * size)
+        self._peers, self.ports = ports[:size], ports[size:]
         self._number = 0
         self._connection: tuple[int, etcd_client.EtcdConnection] | None = None
 
@@ -72,7 +73,7 @@ class Etcd(Cluster):
         """Return who leads: the member whose own identity its status names as the leader's."""
         until_s = time.monotonic() + READY_S
         while time.monotonic() < until_s:
-            for number in range(NODES):
+            for number in range(self._size):
                 status = await self._status(number)
                 if status is not None and status.get("leader", "0") == status["header"]["member_id"]:
                     return number
@@ -101,7 +102,7 @@ class Etcd(Cluster):
     def _launch(self, number: int) -> None:
         if self._connection is not None and self._connection[0] == number:
             self._connection = None
-        name = [f"e{each}" for each in range(NODES)]
+        name = [f"e{each}" for each in range(self._size)]
         peer, client = (f"http://127.0.0.1:{ports[number]}" for ports in (self._peers, self.ports))
         options = {
             "name": name[number],
@@ -135,6 +136,16 @@ class Etcd(Cluster):
                 client.close()
                 return
         raise TimeoutError(f"e{number} is not healthy")
+
+    async def _first_read(self) -> None:
+        body = json.dumps({"key": base64.b64encode(b"h1.bench.test.").decode()}).encode()
+        async with asyncio.timeout(READY_S):
+            while True:
+                client = http_client.HttpConnection("127.0.0.1", self.ports[0])
+                with contextlib.closing(client), contextlib.suppress(OSError, http_client.RequestFailed):
+                    if b"kvs" in await client.request("POST", "/v3/kv/range", body):
+                        return
+                await asyncio.sleep(0.01)
 
     async def _first_write(self, numbers: list[int]) -> float:
         connections = [await etcd_client.connect(self.ports[number]) for number in numbers]

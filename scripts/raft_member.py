@@ -50,7 +50,6 @@ class MemberProcess:
             "seed": self.seed,
             "write": self.write,
             "read": self.read,
-            "fill": self.fill,
             "first": self.first,
         }
         return await acts[order.pop("do")](**order)
@@ -82,17 +81,6 @@ class MemberProcess:
             assert isinstance(outcome, Committed), outcome
 
         return await closed_loop(readers, seconds, barrier)
-
-    async def fill(self, records: int) -> dict[str, Any]:
-        """Put so many records, a thousand an entry, four entries at once."""
-        rest = iter(range(records // 1000))
-
-        async def work() -> None:
-            for _ in rest:
-                await self._put(1000)
-
-        await asyncio.gather(*(work() for _ in range(4)))
-        return {}
 
     async def first(self) -> dict[str, Any]:
         """Write until a write is committed; say when that was."""

@@ -1,6 +1,7 @@
-"""Our nodes as ``bench_raft.py`` measures them: the log with its state alone, and whole nodes."""
+"""Our nodes as the benchmarks measure them: the log with its state alone, and whole nodes."""
 
 import asyncio
+import contextlib
 import ipaddress
 import json
 import os
@@ -11,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import http_client
+from dns_servers import UPDATE_SECRET, await_answer, stay_on, write_certificate
 from raft_cluster import NODES, READY_S, Cluster, Load, free_ports, http_loop
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -24,10 +26,16 @@ secret = "file:{folder}/secret"
 data_dir = "{folder}/{{node}}"
 [dns]
 listen = ["{{address}}:{dns_port}"]
+tls_listen = ["{{address}}:{tls_port}"]
+tls = {{ cert = "{folder}/cert.pem", key = "file:{folder}/key.pem" }}
+[[tsig]]
+name   = "bench"
+secret = "file:{folder}/secret"
+grant  = ["**.bench.example A"]
 [[zones]]
-name        = "bench.test"
-nameservers = ["ns1.bench.test"]
-records     = "ns1 300 A 192.0.2.53"
+name        = "bench.example"
+nameservers = ["ns1.bench.example"]
+records     = "ns1 300 A 127.0.0.1"
 """
 
 
@@ -43,12 +51,12 @@ class Ours(Cluster):
     async def start(self) -> None:
         """Start all nodes and make the zone: they are ready when they hold something."""
         self._folder.mkdir(parents=True)
-        for number in range(NODES):
+        for number in range(self._size):
             self._launch(number)
-        for number in range(NODES):
+        for number in range(self._size):
             await self._answer(number)
         await self._ask(await self.leader(), do="seed")
-        for number in range(NODES):
+        for number in range(self._size):
             await self._until_ready(number)
 
     async def write(self, writers: int, seconds: float, records: int = 1) -> Load:
@@ -62,15 +70,11 @@ class Ours(Cluster):
         leader = await self.leader()
         return await self._loaded(lambda: self._ask(leader, do="read", readers=readers, seconds=seconds))
 
-    async def fill(self, records: int) -> None:
-        """Put so many records."""
-        await self._ask(await self.leader(), do="fill", records=records)
-
     async def leader(self) -> int:
         """Return who leads."""
         until_s = time.monotonic() + READY_S
         while time.monotonic() < until_s:
-            for number in range(NODES):
+            for number in range(self._size):
                 if (await self._ask(number, do="status"))["leads"]:
                     return number
         raise TimeoutError("no node of ours leads")
@@ -123,26 +127,43 @@ class OursHttp(Cluster):
 
     name = "ours"
 
-    def __init__(self, folder: Path) -> None:
-        super().__init__(folder)
-        self._log, self._api, self._dns = free_ports(3)
+    def __init__(self, folder: Path, size: int = NODES, cores: set[int] | None = None) -> None:
+        super().__init__(folder, size)
+        self._cores = cores or os.sched_getaffinity(0)
+        self._log, self._api, self.port, self.tls_port = free_ports(4)
         self._number = 0
 
     async def start(self) -> None:
         """Write their configuration and start them."""
         self._folder.mkdir(parents=True)
         secret = self._folder / "secret"
-        secret.write_text("a secret of the benchmark, for loopback only")
+        secret.write_text(UPDATE_SECRET)
+        write_certificate(self._folder)
         secret.chmod(0o600)
         nodes = "".join(
             f'[[nodes]]\nname = "n{number}"\nraft = "{address}:{self._log}"\napi = "http://{address}:{self._api}"\n'
-            for number, address in enumerate(ADDRESSES)
+            for number, address in enumerate(ADDRESSES[: self._size])
         )
-        text = CONFIG.format(folder=self._folder, nodes=nodes, dns_port=self._dns)
+        text = CONFIG.format(folder=self._folder, nodes=nodes, dns_port=self.port, tls_port=self.tls_port)
         (self._folder / "cluster.toml").write_text(text)
         await self._start_all()
-        for number in range(NODES):
+        for number in range(self._size):
             await self._wait_zone(number)
+
+    async def import_zone(self, file: bytes) -> None:
+        """Replace the zone by a zone file."""
+        with contextlib.closing(http_client.HttpConnection(ADDRESSES[0], self._api)) as client:
+            await client.request("PUT", "/v1/zones/bench.example/file", file, "text/dns")
+
+    async def add_zones(self, numbers: range) -> None:
+        """Create empty zones, one after the other."""
+        with contextlib.closing(http_client.HttpConnection(ADDRESSES[0], self._api)) as client:
+            for number in numbers:
+                await client.request("PUT", f"/v1/zones/z{number}.example", b'{"nameservers": ["localhost."]}')
+
+    async def _first_read(self) -> None:
+        if not await asyncio.to_thread(await_answer, self.port, self._processes[0]):
+            raise RuntimeError("n0 does not answer")
 
     async def write_http(self, connections: int, seconds: float) -> Load:
         """Put records through the leader's HTTP API."""
@@ -150,7 +171,7 @@ class OursHttp(Cluster):
 
         async def put(client: http_client.HttpConnection) -> None:
             self._number += 1
-            path = f"/v1/zones/bench.test/rrsets/h{self._number}.bench.test/A"
+            path = f"/v1/zones/bench.example/rrsets/w{self._number}.bench.example/A"
             body = {"ttl": 300, "rdatas": [str(ipaddress.IPv4Address(self._number))]}
             await client.request("PUT", path, json.dumps(body).encode())
 
@@ -160,7 +181,7 @@ class OursHttp(Cluster):
         """Return who leads."""
         until_s = time.monotonic() + READY_S
         while time.monotonic() < until_s:
-            for number in range(NODES):
+            for number in range(self._size):
                 status = await self._status(number)
                 if status is not None and status["leader"] is not None:
                     return int(status["leader"].removeprefix("n"))
@@ -172,6 +193,7 @@ class OursHttp(Cluster):
         self._processes[number] = subprocess.Popen(
             [sys.executable, "-m", "node", "run", "-c", config, "--node", f"n{number}"],
             cwd=ROOT,
+            preexec_fn=lambda: stay_on(self._cores),  # noqa: PLW1509 - other threads only wait
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
@@ -193,7 +215,7 @@ class OursHttp(Cluster):
         """Wait until the node knows of the zone that the file seeds."""
         until_s = time.monotonic() + READY_S
         while time.monotonic() < until_s:
-            if await self._get(number, "/v1/zones/bench.test") is not None:
+            if await self._get(number, "/v1/zones/bench.example") is not None:
                 return
             await asyncio.sleep(0.05)
         raise TimeoutError(f"n{number} has no zone")

@@ -13,14 +13,8 @@ LOADS = (
     "writes, 64 writers",
     "reads of the latest, 64 readers",
     "entries of 1,000 records, 1 writer",
-    "writes over HTTP, 64 connections",
 )
-OTHERS = (
-    "kill -9 of the leader to the next write, s",
-    "with 2,000 records: restart, s",
-    "with 2,000 records: restart, processor s",
-    "with 2,000 records: memory, MiB",
-)
+OTHERS = ("kill -9 of the leader to the next write, s",)
 
 
 @pytest.mark.live

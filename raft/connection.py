@@ -63,7 +63,7 @@ class Connection(asyncio.Protocol):
         self._outbox_bytes = 0
         self._bulk: deque[bytes] = deque()
         self._bulk_bytes = 0
-        self._flush_planned = False
+        self._flush_planned = self._has_sent = False
         self._deadline = loop.call_later(HANDSHAKE_MAX_S, self._on_timeout)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -126,13 +126,17 @@ class Connection(asyncio.Protocol):
             self._bulk_bytes += len(message)
             self._plan_flush()
         else:
+            self._has_sent = True
             self._put(_MESSAGE + message)
         if self.backlog_bytes > BACKLOG_BYTES_MAX:
             self.refuse(Refusal("backlog", f"{self.backlog_bytes} bytes wait"))
         return not self.closed
 
     def ping(self) -> None:
-        self._put(_PING)
+        """Send a sign of life, unless a message was one since the last call."""
+        if not self._has_sent:
+            self._put(_PING)
+        self._has_sent = False
 
     def choose(self) -> None:
         """Use this connection, and notify the peer."""

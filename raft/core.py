@@ -95,6 +95,8 @@ class Core(Replication):
         check_version()
         self._host = host
         self._sent_commit_index = 0
+        self.awaited_round = 0
+        """The latest round that a read waits for."""
         self._transfer_until_s = 0.0
         self._uncommitted: deque[tuple[int, int]] = deque()
         """Index and size of each command of this leader term that may not be committed yet."""
@@ -141,7 +143,9 @@ class Core(Replication):
         if self.role == LEADER:
             self._run_leader()
         self.transport.flush()
-        self.apply_committed()
+        if self.is_behind:
+            self.transport.push()
+            self.apply_committed()
         if now_s() >= self._seal_due_s:
             self._seal_due_s = now_s() + _SEAL_S
             self.log.onOneSecondTimer()
@@ -151,14 +155,16 @@ class Core(Replication):
     def _run_leader(self) -> None:
         """Commit what a majority holds, and send what is new while this node's disk writes it, too."""
         self.commit_by_majority()
-        if self._has_to_send():
+        wants_reply = self._has_to_send()
+        if wants_reply or self.commit_index > self._sent_commit_index:
             self.round += 1
             self._sent_commit_index = self.commit_index
-            self.send_entries()
+            self.send_entries(wants_reply=wants_reply)
         last = self.last_index  # the flush may end a connection, whose callbacks may append entries
         self.transport.flush()
-        self.durable_index = last
-        self.commit_by_majority()  # a single node need not wait for the next tick
+        if self.durable_index != last:
+            self.durable_index = last
+            self.commit_by_majority()  # a single node need not wait for the next tick
 
     def _was_paused(self) -> bool:
         """Return whether this process did not run for a while, so that received messages come first. Never true twice in a row."""
@@ -168,7 +174,7 @@ class Core(Replication):
         return self._was_still
 
     def _has_to_send(self) -> bool:
-        if now_s() >= self.append_due_s or self.commit_index > self._sent_commit_index:
+        if now_s() >= self.append_due_s:
             return True
         return any(self.can_send_to(node) for node in self.connected if node in self.next_index)
 
@@ -361,12 +367,25 @@ class Core(Replication):
         if self._fault is not None:
             return
         try:
+            is_routine = self._is_routine(node, message)
             self._handlers.get(message["type"], self._host.on_request)(node, message)
+            if is_routine:
+                return
         except (KeyError, TypeError, ValueError, IndexError) as error:
             logger.warning("message.malformed", peer=node.id, kind=str(message.get("type")), detail=repr(error))
         except Exception as error:
             self._fault = error
         self._host.wake()
+
+    def _is_routine(self, node: Node, message: Message) -> bool:
+        """Return whether a message is only a sign of life, which makes nothing due."""
+        if message["type"] != "append_reply":
+            return message["type"] in ("ping", "pong")
+        return bool(
+            message["term"] == self.term
+            and message["matched"] == self.match_index.get(node) == self.last_index
+            and self.acknowledged_rounds.get(node.id, 0) >= self.awaited_round
+        )
 
     # --- called by PySyncObj --------------------------------------------------------
 
@@ -412,8 +431,8 @@ def _configuration(journal: Any) -> SyncObjConf:
         autoTick=False,
         journalFile=journal,
         raftMinTimeout=ELECTION_TIMEOUT_S,
-        raftMaxTimeout=2 * ELECTION_TIMEOUT_S,
-        appendEntriesPeriod=HEARTBEAT_S,
+        raftMaxTimeout=1.5 * ELECTION_TIMEOUT_S,
+        appendEntriesPeriod=HEARTBEAT_S / 2,  # not used, but PySyncObj wants less than a third of the timeout
         appendEntriesUseBatch=True,
         connectionTimeout=_NEVER_S,
         commandsWaitLeader=False,

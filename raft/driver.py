@@ -47,8 +47,9 @@ def _log_refusal(address: str, reason: str) -> None:
     logger.warning("connection.refused", address=address, detail=reason)
 
 
-TICK_S = 0.1
-"""Maximum time between two ticks; messages and requests start one at once."""
+TICK_S = 0.125
+"""Maximum time between two ticks; messages and requests start one at once. Heartbeats come more often, so an idle node
+wakes up only for them."""
 STATUS_S = 0.01
 """Minimum time between two updates of the status while log entries are committed."""
 WAITING_TICK_S = 0.01
@@ -67,7 +68,10 @@ class Driver:
         self._settings = settings
         self._machine = machine
         self._loop = loop
-        self._wake = asyncio.Event()
+        self._ended: asyncio.Future[None] = loop.create_future()
+        self._is_woken = True
+        """Whether the next turn needs no timer. ``run`` makes the first."""
+        self._timer: asyncio.TimerHandle | None = None
         self._stop_at_s: float | None = None
         self._transfer_requested = False
         self._refusals: dict[str, str] = {}
@@ -108,7 +112,7 @@ class Driver:
         self.compaction = self._make_compaction()
         self.compaction.load()
         self.changes = MembershipChanges(self.core)
-        self.dispatcher = RequestDispatcher(settings, self._loop, self.core, self.changes, self._wake.set)
+        self.dispatcher = RequestDispatcher(settings, self._loop, self.core, self.changes, self.wake)
         self._is_open = True
         self._require_member()
         self.core.reconfigure()
@@ -151,33 +155,40 @@ class Driver:
 
     async def run(self) -> None:
         """Tick until stopped. Raises ``RaftError`` if the log cannot continue."""
-        while self._stop_at_s is None or now_s() < self._stop_at_s:
-            self._wake.clear()
-            self.core.tick()
-            if not self._is_checked:
-                self._is_checked = True
-                self._require_member()
-            self.dispatcher.run()
-            self.changes.run()
-            self.compaction.run()
-            self._note_status()
-            if self._stop_at_s is not None and self._may_stop():
-                return
-            if not self.core.is_behind:
-                await self._pause()
-            else:
-                await asyncio.sleep(0)
+        self._turn()
+        await self._ended
 
-    async def _pause(self) -> None:
+    def _turn(self) -> None:
+        """A callback: a task that waits with a timeout costs more than most ticks."""
+        self._is_woken = False
+        if self._ended.done():
+            return
+        try:
+            self._tick()
+            if self._stop_at_s is not None and (now_s() >= self._stop_at_s or self._may_stop()):
+                self._ended.set_result(None)
+            elif self.core.is_behind:
+                self.wake()
+            elif not self._is_woken:
+                self._timer = self._loop.call_later(self._pause_s(), self._turn)
+        except BaseException as error:
+            self._ended.set_exception(error)
+
+    def _tick(self) -> None:
+        self.core.tick()
+        if not self._is_checked:
+            self._is_checked = True
+            self._require_member()
+        self.dispatcher.run()
+        self.changes.run()
+        self.compaction.run()
+        self._note_status()
+
+    def _pause_s(self) -> float:
         tick_s = TICK_S if self._status_of == self._status_key() else STATUS_S
         if self.dispatcher.has_waiting:
             tick_s = min(tick_s, WAITING_TICK_S)
-        wait_s = min(tick_s, max(0.0, self.core.next_due_s - now_s()))
-        try:
-            async with asyncio.timeout(wait_s):
-                await self._wake.wait()
-        except TimeoutError:
-            pass
+        return min(tick_s, max(0.0, self.core.next_due_s - now_s()))
 
     def reload(self) -> None:
         self._transport.reload()
@@ -191,7 +202,7 @@ class Driver:
         """Refuse new requests, transfer leadership if this node leads, then end ``run``."""
         self._stop_at_s = until_s
         self.dispatcher.is_stopping = True
-        self._wake.set()
+        self.wake()
 
     def _may_stop(self) -> bool:
         """Return whether this node does not lead, or no other voter is connected; else start a leadership transfer."""
@@ -240,17 +251,22 @@ class Driver:
         self.dispatcher.on_disconnected(node)
 
     def wake(self) -> None:
-        self._wake.set()
+        """Tick after the messages and requests that have arrived."""
+        if not self._is_woken:
+            self._is_woken = True
+            if self._timer is not None:
+                self._timer.cancel()
+            self._loop.call_soon(self._turn)
 
     def entries_truncated(self, index: int) -> None:
         self.dispatcher.pending_entries.truncate_from(index)
 
     def leader_changed(self) -> None:
         self.dispatcher.leader_changed()
-        self._wake.set()
+        self.wake()
 
     def _status_key(self) -> tuple[Any, ...]:
-        """Return what the status must show soon; it may show the rest up to ``TICK_S`` later."""
+        """Return what the status must show soon; it may show the rest up to two ticks later."""
         core = self.core
         return (
             core.role,

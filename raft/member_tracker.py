@@ -119,7 +119,8 @@ class MemberTracker(LibraryState):
     @property
     def is_voter(self) -> bool:
         """Whether this node counts in a majority."""
-        return self.member is not None and self.member.role == "voter"
+        member = self.member
+        return member is not None and member.role == "voter"
 
     def new_cluster_id(self) -> str:
         """Return an ID for the cluster that this node bootstraps."""
@@ -208,6 +209,8 @@ class MemberTracker(LibraryState):
 
     def drop_removed(self) -> None:
         """Drop removed nodes after ``REMOVED_S``, and all of them if this node does not lead."""
+        if not self._removed_until_s:
+            return
         gone = [
             node for node, until_s in self._removed_until_s.items() if self.role != LEADER or now_s() > until_s
         ]

@@ -22,6 +22,8 @@ class MembershipChanges:
 
     def __init__(self, core: Core) -> None:
         self._core = core
+        self._complete: Membership | None = None
+        """A membership without learners, in which all data directories are recorded."""
 
     @property
     def is_pending(self) -> bool:
@@ -86,6 +88,12 @@ class MembershipChanges:
         """Record data directories and promote learners that have caught up; one change at a time."""
         core = self._core
         core.drop_removed()
+        current = core.membership_log.current
+        if current is self._complete or all(
+            each.data_dir_id and each.role != "learner" for each in current.members
+        ):
+            self._complete = current
+            return
         if core.role != LEADER or core.is_transferring_leadership or self.is_pending or not core.data_dir_id:
             return
         change = next((found for node in self._nodes() if (found := self._due(node)) is not None), None)

@@ -7,6 +7,7 @@ uses.
 
 import hashlib
 import importlib.metadata
+import time
 from operator import attrgetter
 from pathlib import Path
 from typing import Any, Final
@@ -82,6 +83,7 @@ def _take_journal(journal: Any) -> Journal:
     return journal if journal is not None else VolatileJournal()
 
 
+library.monotonicTime = time.monotonic  # its own clock drifts against that of the event loop
 library.createJournal = _take_journal
 library.createPoller = lambda _kind: _NoPoller()
 
@@ -152,12 +154,12 @@ for _mangled in _hidden:
 
 def now_s() -> float:
     """Return PySyncObj's monotonic clock in seconds; a simulation replaces it there."""
-    return float(library.monotonicTime())
+    return library.monotonicTime()  # type: ignore[no-any-return]  # the library has no types
 
 
 def random_timeout_s(minimum_s: float) -> float:
-    """Return a random time between the minimum and twice as long; a simulation replaces PySyncObj's generator."""
-    return minimum_s * (1.0 + float(library.random.random()))
+    """Return a random time between the minimum and 1.5 times as long; a simulation replaces PySyncObj's generator."""
+    return minimum_s * (1.0 + float(library.random.random()) / 2)
 
 
 __all__ = [

@@ -71,7 +71,8 @@ class Replication(Election):
             return
         last = self._append_new_entries(message["entries"], matched)
         self.advance_commit(min(message["commit_index"], last))
-        self._reply(node, message, matched=last, hint=last + 1)
+        if "no_reply" not in message:
+            self._reply(node, message, matched=last, hint=last + 1)
 
     def _matching_index(self, message: Message) -> int | None:
         """Return the last index before the entries if the log matches the leader's there, else None."""
@@ -190,12 +191,17 @@ class Replication(Election):
             exit_code=EXIT_DISK_FAULT,
         )
 
-    def send_entries(self) -> None:
-        """Send every follower its missing entries, or a heartbeat."""
-        self.append_due_s = now_s() + self.heartbeat_s
+    def send_entries(self, *, wants_reply: bool = True) -> None:
+        """Send every follower its missing entries, or a heartbeat; without ``wants_reply`` only the commit index."""
+        if wants_reply:
+            self.append_due_s = now_s() + self.heartbeat_s
         for node in sorted(self.voters | self.learners, key=lambda each: str(each.id)):
-            if node in self.connected:
+            if node not in self.connected:
+                continue
+            if wants_reply:
                 self._send_to(node)
+            elif self.next_index[node] > self.base_index:
+                self.transport.send(node, self._message(self.next_index[node] - 1, []) | {"no_reply": True})
 
     def can_send_to(self, node: Node) -> bool:
         """Return whether the follower lacks entries, or a snapshot, and can receive them now."""

@@ -20,7 +20,7 @@ from raft.proposal import Committed, NotCommitted, Outcome, Unknown
 from raft.pysyncobj_adapter import LEADER, Node, now_s
 from raft.settings import RaftSettings
 
-LEADER_WAIT_TIMEOUTS = 6
+LEADER_WAIT_TIMEOUTS = 5
 """A proposal waits for a leader as long as so many minimum election timeouts; 1.5 s in a local network."""
 READS_MAX = 10_000
 """Maximum number of reads that wait for one round of messages, including those of other nodes."""
@@ -178,7 +178,7 @@ class RequestDispatcher:
             request.future.set_result(NotCommitted("refused", str(refusal)))
             return True
         if position is None:
-            request.not_before_s = now_s() + self.core.heartbeat_s
+            request.not_before_s = now_s() + self.core.heartbeat_s / 2
             return False
         self._wait_at(*position, request.future)
         return True
@@ -220,7 +220,7 @@ class RequestDispatcher:
             )
 
     def _retry_later(self, request: _Request) -> None:
-        request.not_before_s = now_s() + self.core.heartbeat_s
+        request.not_before_s = now_s() + self.core.heartbeat_s / 2
         self._requests.append(request)
 
     def _start_waiting(self) -> None:
@@ -321,7 +321,7 @@ class RequestDispatcher:
 
     def _confirm_leadership(self, read: _Read) -> None:
         """The next round of messages proves that this node still leads."""
-        read.round = self.core.round + 1
+        read.round = self.core.awaited_round = self.core.round + 1
         self.core.append_due_s = 0.0
         self._reads.append(read)
 

@@ -4,21 +4,20 @@ Every second, a node measures the round trip to each connected node. It uses onl
 nodes may have different timeouts. Only the speed of elections depends on them (Raft §5.6).
 
 The minimum election timeout covers a heartbeat interval and one lost packet, which TCP repeats after 200 ms
-and a round trip. Each node waits a random time between this minimum and twice as long.
+and a round trip. Each node waits a random time between this minimum and 1.5 times as long.
 """
 
 from collections import deque
-from statistics import median
 from typing import Any, Final
 
 from raft.frames import require_integers
 from raft.member_tracker import MemberTracker
 from raft.pysyncobj_adapter import Node, now_s
 
-ELECTION_TIMEOUT_S: Final = 0.25
+ELECTION_TIMEOUT_S: Final = 0.3
 """Minimum election timeout between nodes without a measurable distance."""
-HEARTBEAT_S: Final = 0.05
-"""Minimum heartbeat interval."""
+HEARTBEAT_S: Final = 0.1
+"""Minimum heartbeat interval. Heartbeats are most of what an idle node does."""
 ROUND_TRIP_S_MAX: Final = 0.5
 """A longer round trip counts as this one: a node that replies late must not delay elections for long."""
 _MEASUREMENTS: Final = 15
@@ -40,8 +39,8 @@ class Timeouts(MemberTracker):
 
     @property
     def heartbeat_s(self) -> float:
-        """Half the round trip to the nearest node; the election timeout of every follower covers that."""
-        return max(HEARTBEAT_S, min(self.round_trips_s.values(), default=0.0) / 2)
+        """The round trip to the nearest node; the election timeout of every follower covers that."""
+        return max(HEARTBEAT_S, min(self.round_trips_s.values(), default=0.0))
 
     def measure_round_trips(self) -> None:
         for node in sorted(self.connected, key=lambda each: str(each.id)):
@@ -69,4 +68,4 @@ class Timeouts(MemberTracker):
         took_s = now_s() - message["sent_us"] / 1e6
         measured_s = self._measured_s.setdefault(node, deque(maxlen=_MEASUREMENTS))
         measured_s.append(min(max(took_s, 0.0), ROUND_TRIP_S_MAX))
-        self.round_trips_s[node] = median(measured_s)
+        self.round_trips_s[node] = sorted(measured_s)[(len(measured_s) - 1) // 2]

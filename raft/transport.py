@@ -123,7 +123,7 @@ class Peer:
 
 PING_INTERVAL_S: Final = 1.0
 SILENCE_MAX_S: Final = 4.0
-"""A connection without any data for this long is closed; pings come four times as often."""
+"""A connection without any data for this long is closed; a live peer sends at least twice as often."""
 
 _LOOK_PINGS: Final = 2
 """Check the TLS files for changes at every second ping."""

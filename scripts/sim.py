@@ -33,12 +33,11 @@ def main() -> int:
     parser.add_argument("--seed", type=int, help="run this one alone and show what it did")
     parser.add_argument("--length", type=float, default=LENGTH_S, help="virtual seconds of trouble")
     parser.add_argument("--workers", type=int, default=os.cpu_count(), help="processes; all cores unless given")
-    parser.add_argument(
-        "--round-trip", type=float, metavar="MS", help="instead, measure three sites with 1 %% lost packets"
-    )
+    parser.add_argument("--round-trip", type=float, metavar="MS", help="instead, measure three sites")
+    parser.add_argument("--loss", type=float, default=1.0, help="lost packets between sites, in percent (1)")
     wanted = parser.parse_args()
     if wanted.round_trip is not None:
-        return _measure_sites(wanted.round_trip / 1000, wanted.length)
+        return _measure_sites(wanted.round_trip / 1000, wanted.loss / 100, wanted.length)
     if wanted.seed is not None:
         return _run_one(wanted.seed, wanted.length)
     seeds = range(wanted.first, wanted.first + wanted.seeds)
@@ -55,8 +54,8 @@ def _run_one(seed: int, length_s: float) -> int:
     return 0
 
 
-def _measure_sites(round_trip_s: float, length_s: float) -> int:
-    found = measure(distant(round_trip_s, loss=0.01), length_s, failovers=20)
+def _measure_sites(round_trip_s: float, loss: float, length_s: float) -> int:
+    found = measure(distant(round_trip_s, loss), length_s, failovers=20)
     print(f"elections without a cause in {length_s:g} s: {found.elections}")
     print(
         f"write on the leader: {1000 * found.leader_write_s:.0f} ms, elsewhere: {1000 * found.other_write_s:.0f} ms"

@@ -96,7 +96,7 @@ def test_single_voter_commits_only_synced_entries(clock: Clock) -> None:
     harness = CoreHarness(clock)
     harness.win_election()
     harness.core.learners, harness.core.voters = harness.core.voters, set()
-    harness.tick(0.06)
+    harness.tick(0.11)
     committed = harness.core.commit_index
     harness.core.append(b"x")
     at_sync = recorded_before_sync(harness, lambda: harness.core.commit_index)
@@ -111,7 +111,7 @@ def test_entries_are_sent_once_unless_the_follower_asks(clock: Clock) -> None:
     harness.win_election()
     harness.core.append(b"x")
     harness.tick()
-    assert [[]] == entries_of(harness.tick(0.06), "n2")
+    assert [[]] == entries_of(harness.tick(0.11), "n2")
     again = harness.receive("n2", type="append_reply", term=1, round=1, matched=None, next=3)
     assert [[(b"\0x", 3, 1)]] == entries_of(again, "n2")
 
@@ -124,7 +124,7 @@ def test_bytes_in_flight_to_a_follower_are_limited(clock: Clock) -> None:
     sent = entries_of(harness.tick(), "n2")
     size = sum(len(command) for batch in sent for command, _, _ in batch)
     assert INFLIGHT_BYTES_MAX <= size <= INFLIGHT_BYTES_MAX + APPEND_BYTES_MAX
-    assert [[]] == entries_of(harness.tick(0.06), "n2")
+    assert [[]] == entries_of(harness.tick(0.11), "n2")
     more = entries_of(harness.acknowledge("n2", sent[-1][-1][1]), "n2")
     assert sent[-1][-1][1] + 1 == more[0][0][1]
 
@@ -176,7 +176,7 @@ def test_follower_waiting_for_a_snapshot_gets_one_message_per_heartbeat(clock: C
     harness.win_election()
     harness.core.snapshot_sender = StubSnapshotSender()
     harness.core.next_index[harness.peers["n2"]] = 1
-    to_n2 = [each for to, each in harness.tick(0.06) if to == "n2"]
+    to_n2 = [each for to, each in harness.tick(0.11) if to == "n2"]
     assert [None] == [each["serialized"] for each in to_n2]
     harness.core.snapshot_sender = StubSnapshotSender(b"a", b"b")
     to_n2 = [each["serialized"] for to, each in harness.tick() if to == "n2"]

@@ -493,7 +493,6 @@ class SimulatedCluster:
             (raft.driver, "SnapshotStore", lambda path, cluster: SnapshotStore(path, cluster, self._disk())),
             (raft.driver, "peer_node", _stable_node),
             (raft.member_tracker, "peer_node", _stable_node),
-            (raft.driver, "TICK_S", 0.1),
             (raft.compaction, "TRAILING_ENTRIES", 10),
             (raft.compaction, "CHUNK_BYTES", 500),
             (raft.compaction, "SENDING_BYTES", 10_000),

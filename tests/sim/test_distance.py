@@ -2,10 +2,12 @@
 
 from dataclasses import replace
 from statistics import mean
+from unittest.mock import patch
 
 import pytest
 
 from raft import compaction
+from raft.core import Core
 from raft.proposal import Committed
 from raft.pysyncobj_adapter import LEADER
 from raft.timeouts import ELECTION_TIMEOUT_S, HEARTBEAT_S
@@ -84,3 +86,24 @@ def test_write_that_waited_for_the_election_is_sent_at_once() -> None:
         cluster.run_until(cluster.now_s + 0.01)
         assert leader.last_index > (leader.term_start_index or 0) > 0
         assert leader.last_index == max(leader.next_index.values()) - 1
+
+
+def test_idle_nodes_tick_once_per_heartbeat() -> None:
+    with fault_free_cluster(conditions=distant(0.002)) as cluster:
+        cluster.run_until(cluster.now_s + 2.0)
+        with patch.object(Core, "tick", autospec=True, side_effect=Core.tick) as tick:
+            cluster.run_until(cluster.now_s + 50 * HEARTBEAT_S)
+        assert 45 < tick.call_count / len(cluster.names) < 55
+
+
+def test_followers_learn_of_a_commit_at_once_and_reply_once_per_write() -> None:
+    with fault_free_cluster(conditions=distant(0.002)) as cluster:
+        cluster.run_until(cluster.now_s + 2.0)
+        leader = cluster.find_leader()
+        cluster.write(leader)  # the next heartbeat is far away now
+        cluster.run_until(cluster.now_s + 0.01)
+        with patch.object(Core, "_reply", autospec=True, side_effect=Core._reply) as reply:
+            cluster.write(leader)
+            cluster.run_until(cluster.now_s + 0.01)
+        assert 2 == reply.call_count
+        assert 1 == len({cluster.driver(name).core.applied_index for name in cluster.names})

@@ -220,7 +220,7 @@ def test_isolated_leader_steps_down_within_an_election_timeout() -> None:
         leader = cluster.find_leader()
         for name in cluster.followers():
             cluster.network.block(name, leader)
-        assert cluster.wait(lambda: cluster.driver(leader).core.role != LEADER) < 0.6
+        assert cluster.wait(lambda: cluster.driver(leader).core.role != LEADER) < 0.75
 
 
 def test_snapshot_is_taken_when_a_busy_log_becomes_quiet() -> None:

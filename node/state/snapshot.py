@@ -36,7 +36,7 @@ from node.state.state import (
     UserState,
     ZoneSigning,
 )
-from node.zone.builder import ZoneBuilder
+from node.zone.builder import ZoneBuilder, ZonePart, iter_parts
 from node.zone.lease import LeaseKey
 from node.zone.name import ROOT, Name, sort_key, to_text
 from node.zone.rrset import AAAA, GENERATED_TYPES, SOA, A, RRset, is_same, rdata_to_text, type_to_text
@@ -230,13 +230,13 @@ def _restore_head(restoring: RestoreProgress) -> _RestoreHead:
 def _dump_zone(zone: Zone, *, is_sorted: bool) -> Iterator[bytes]:
     head = ZoneHead(zone.name, zone.serial, _to_bytes(zone.digest), tuple(zone.history))
     yield _encode(["zone", head])
-    yield from _dump_rows("rrsets", _rrset_rows(zone, is_sorted=is_sorted))
+    yield from _dump_names("", zone, is_sorted=is_sorted)
 
 
-def _rrset_rows(zone: Zone, *, is_sorted: bool) -> Iterator[tuple[int, RRset]]:
+def _dump_names(prefix: str, zone: Zone, *, is_sorted: bool) -> Iterator[bytes]:
     if is_sorted:
-        return ((zone.nodes[rrset.name].index, rrset) for rrset in zone.iter_rrsets())
-    return ((node.index, rrset) for node in zone.nodes.values() for rrset in node.rrsets)
+        return _dump_rows(f"{prefix}rrsets", ((zone.nodes[each.name].index, each) for each in zone.iter_rrsets()))
+    return (_encode([f"{prefix}part", part]) for part in iter_parts(zone, _BATCH_ROWS))
 
 
 class _ImportHead(msgspec.Struct, frozen=True):
@@ -269,7 +269,7 @@ def _import_parts(id_: str, staged: StagedImport) -> tuple[Any, ...]:
 def _dump_import(id_: str, staged: StagedImport, *, is_sorted: bool) -> Iterator[bytes]:
     zone = staged.zone
     yield _encode(["import", _import_head(id_, staged)])
-    yield from _dump_rows("import-rrsets", _rrset_rows(zone, is_sorted=is_sorted))
+    yield from _dump_names("import-", zone, is_sorted=is_sorted)
 
 
 def _dump_rows(kind: str, rows: Iterable[Any]) -> Iterator[bytes]:
@@ -342,6 +342,9 @@ class SnapshotReader:
             self.start_zone(decode_value(value, ZoneHead))
         elif kind == "rrsets":
             self.add_rrsets(decode_value(value, list[tuple[int, RRset]]))
+        elif kind in ("part", "import-part"):
+            builder = self._builders[-1] if kind == "part" else self.imports[-1][1]
+            builder.add_part(decode_value(value, ZonePart))
         elif kind in ROWS:
             self.rows[kind].extend(decode_value(value, list[ROWS[kind]]))  # type: ignore[valid-type]
         elif kind == "import":

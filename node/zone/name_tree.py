@@ -18,7 +18,7 @@ from node.zone.name import Name, parent
 from node.zone.rrset import NSEC, RRSIG, RRset
 
 
-class NameNode(msgspec.Struct, frozen=True, gc=False):
+class NameNode(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A name of the zone with its RRsets and the number of direct children."""
 
     plain: tuple[RRset, ...] = ()

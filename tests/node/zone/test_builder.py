@@ -6,7 +6,7 @@ import msgspec
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.zone.builder import Row, ZoneBuilder
+from node.zone.builder import Row, ZoneBuilder, ZonePart, iter_parts
 from node.zone.name import Name
 from node.zone.rrset import A
 from node.zone.zone import Replacement, Zone, with_changes
@@ -40,13 +40,19 @@ def test_built_zone_equals_original(
     for begin in range(0, len(rows), step):
         builder.add_rrsets(rows[begin : begin + step])
     assert zone == builder.finish()
+    assert zone == from_parts(zone, former, step)
+
+
+def from_parts(zone: Zone, former: Zone, step: int) -> Zone:
+    builder = ZoneBuilder(APEX, zone.serial, zone.digest, zone.history, former.nodes)
+    for part in iter_parts(zone, step):
+        builder.add_part(msgspec.msgpack.decode(msgspec.msgpack.encode(part), type=ZonePart))
+    return builder.finish()
 
 
 def test_unchanged_nodes_are_shared() -> None:
     """A snapshot then costs little memory."""
     zone = apply_changes(empty(), [(name, A, "put") for name in NAMES[1:]], 2)
-    builder = ZoneBuilder(APEX, zone.serial, zone.digest, zone.history, zone.nodes)
-    builder.add_rrsets([(index, msgspec.structs.replace(rrset)) for index, rrset in rows_of(zone)])
-    rebuilt = builder.finish()
+    rebuilt = from_parts(zone, zone, 2)
     assert zone == rebuilt
     assert all(zone.nodes[name] is rebuilt.nodes[name] for name in zone.nodes)

@@ -11,8 +11,6 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 from urllib.parse import urlsplit
 
-import requests
-
 from node.api.context import PeerAnswer
 
 DEADLINE_S = 1.0
@@ -84,6 +82,8 @@ class Peers:
 
     def _ask(self, url: str, path: str, token: str) -> PeerAnswer:
         """Fetch one answer; runs in a thread and never raises."""
+        import requests  # noqa: PLC0415 - slow to load
+
         where = urlsplit(url).netloc
         asked_at_s = time.time()
         try:
@@ -100,6 +100,8 @@ class Peers:
 
 def _fetch(url: str, headers: Mapping[str, str], verify: str | bool) -> Mapping[str, Any]:
     """Read one row within the deadline and the size limit. Raises ``RequestException`` or ``ValueError``."""
+    import requests  # noqa: PLC0415 - slow to load
+
     ends_s = time.monotonic() + DEADLINE_S
     with requests.Session() as session:
         session.trust_env = False

@@ -26,6 +26,7 @@ from node.api.app import ApiApp
 from node.api.context import ApiContext
 from node.api.problem_details import Problem, problem_response
 from node.api.sockets import UNIX, ApiError, ApiSettings, address_text, open_listener, peer_user
+from node.timers import next_period
 from node.tls import TlsProtocol
 
 
@@ -408,7 +409,7 @@ class ApiServer:
         if self._app is not None:
             self._app.close()
         if self._server is not None and self._serving is not None:
-            self._server.should_exit = True
+            self._server.stopping.set()
             await asyncio.wait((self._serving,), timeout=self._settings.stop_s)
             if self._app is not None:
                 self._app.abandon()
@@ -429,6 +430,7 @@ class _Server(uvicorn.Server):
 
     def __init__(self, config: uvicorn.Config, settings: ApiSettings) -> None:
         super().__init__(config)
+        self.stopping = asyncio.Event()
         self.listening = asyncio.Event()
         self._settings = settings
 
@@ -441,6 +443,19 @@ class _Server(uvicorn.Server):
         self.servers = [await self._listening(each) for each in sockets or ()]
         self.started = True
         self.listening.set()
+
+    async def main_loop(self) -> None:
+        """Wait for ``stopping``; uvicorn would look ten times a second."""
+        dating = asyncio.create_task(self._keep_date())
+        try:
+            await self.stopping.wait()
+        finally:
+            dating.cancel()
+
+    async def _keep_date(self) -> None:
+        while True:
+            await self.on_tick(0)  # sets the header Date
+            await next_period(1.0)
 
     async def _listening(self, bound: socket.socket) -> asyncio.Server:
         tls = None if bound.family == socket.AF_UNIX else self._settings.tls

@@ -3,7 +3,6 @@
 The leader decides by its own clock and writes the decision to the log as a command. Doing a task twice is harmless.
 """
 
-import asyncio
 import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
@@ -16,6 +15,7 @@ from node.state.command_types import ApplySchedule
 from node.state.node_tags import THIS_PROGRAM, NodeTags, decode
 from node.state.overrides import due_services
 from node.state.state import Accepted, Refused, State
+from node.timers import next_period
 from raft.proposal import Committed, NotCommitted, Outcome
 from raft.status import RaftStatus
 
@@ -46,7 +46,7 @@ class LeaderTasks:
         cluster: Cluster,
         seed: Callable[[], Seed],
         settings: LeaderTaskSettings,
-        sleep: Callable[[float], Awaitable[None]] = asyncio.sleep,
+        sleep: Callable[[float], Awaitable[None]] = next_period,
         monotonic_s: Callable[[], float] = time.monotonic,
         own: NodeTags = THIS_PROGRAM,
         wall_ms: Callable[[], int] = now_ms,

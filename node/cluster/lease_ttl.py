@@ -24,6 +24,7 @@ from node.cluster.cluster import Cluster
 from node.state.command import ExpireLeases, LeasePeriod
 from node.state.leases import names_below
 from node.state.state import Changed, State
+from node.timers import next_period
 from node.zone.lease import SUBTREE, LeaseKey, without_record
 from node.zone.name import Name, iter_ancestors
 from node.zone.rrset import AAAA, CNAME, NS, SOA, A, RRset
@@ -169,7 +170,7 @@ class LeaseAwareZones:
                 self.step()
             except Exception:
                 logger.exception("lease.failed")
-            await asyncio.sleep(PERIOD_S)
+            await next_period(PERIOD_S)
 
     def _end_due(self, node: str) -> None:
         """Propose the end of expired leases, the oldest first."""

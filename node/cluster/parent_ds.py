@@ -4,8 +4,6 @@ import asyncio
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-import dns.asyncquery
-import dns.asyncresolver
 import dns.exception
 import dns.flags
 import dns.message
@@ -59,6 +57,8 @@ async def find_parent_ds(zone: Name, servers: Sequence[str] = ()) -> ParentDs:
 
 async def _parent_servers(zone: Name) -> list[list[str]]:
     """Return the addresses of each name server of the parent zone. Raises ``DNSException``."""
+    import dns.asyncresolver  # noqa: PLC0415 - few nodes need its memory
+
     resolver = dns.asyncresolver.Resolver()
     above = dnspython_name(zone).parent()
     parent = await dns.asyncresolver.zone_for_name(above, resolver=resolver)
@@ -85,6 +85,8 @@ async def _ask_host(zone: Name, addresses: Sequence[str]) -> ParentDs:
 
 async def _ask(zone: Name, address: str) -> ParentDs:
     """Raises ``DNSException``, ``OSError``, ``EOFError``."""
+    import dns.asyncquery  # noqa: PLC0415 - few nodes need its memory
+
     name = dnspython_name(zone)
     query = dns.message.make_query(
         name, dns.rdatatype.DS, use_edns=True

@@ -19,6 +19,7 @@ from node.state.command import Command
 from node.state.command_types import KeepSignatures, NoteDs, SignZone
 from node.state.signing import signing_work
 from node.state.state import Accepted, State, ZoneSigning, parent_zone
+from node.timers import next_period
 from node.zone.keys import ALGORITHMS, ZoneKey
 from node.zone.name import Name, plain
 from node.zone.rrset import DS
@@ -98,7 +99,8 @@ class SigningTasks:
             except Exception:
                 logger.exception("signing_task.failed")
             # Half of the time is left for other writes, and for slower nodes to keep up.
-            await asyncio.sleep(min(self._monotonic_s() - begun_s, PERIOD_S) if has_more else PERIOD_S)
+            pause_s = min(self._monotonic_s() - begun_s, PERIOD_S)
+            await (asyncio.sleep(pause_s) if has_more else next_period(PERIOD_S))
 
     def _is_leader(self) -> bool:
         status = self._cluster.status()

@@ -27,6 +27,7 @@ from node.notify.notifier import Notifier
 from node.probe.prober import Prober
 from node.push.errors import PushError
 from node.push.pusher import Pusher
+from node.timers import next_period
 from node.tls import HTTP, BadCertificate, Certificate
 from node.version import version
 
@@ -77,7 +78,7 @@ class ApiComponent:
         while True:
             context.replication_history.record(context.replica(), context.now_ms())
             context.query_history.record(context.answers, context.now_ms())
-            await asyncio.sleep(RECORD_INTERVAL_S)
+            await next_period(RECORD_INTERVAL_S)
 
     def reload(self, settings: ApiComponentSettings) -> None:
         """Use other tokens and another certificate; the listening addresses stay."""

@@ -29,12 +29,13 @@ from node.dns.worker import stats
 from node.dns.worker.supervisor import SupervisorSettings
 from node.dns.worker.udp_workers import UdpWorkers
 from node.state.state import Changed, State
+from node.timers import next_period
 from node.tls import BadCertificate, Certificate, client_context
 from node.zone.name import Name
 
 logger = structlog.get_logger()
 
-_POLL_S = 0.2
+_POLL_S = 0.25
 _READY_POLL_S = 0.02
 _READY_TIMEOUT_S = 10.0
 
@@ -237,7 +238,7 @@ class DnsComponent:
                 was_leader = self._check_cluster(was_leader=was_leader)
             except Exception:
                 logger.exception("dns.failed")
-            await asyncio.sleep(_POLL_S)
+            await next_period(_POLL_S)
 
     def _check_cluster(self, *, was_leader: bool) -> bool:
         """Return whether this node is the leader."""

@@ -8,8 +8,6 @@ from datetime import UTC, datetime
 from email.message import EmailMessage
 from email.utils import format_datetime
 
-import aiosmtplib
-
 from node.notify.notification import Notification, NotificationError
 from node.notify.settings import Mail
 from node.text import one_line
@@ -20,6 +18,8 @@ _REPLY_CHARACTERS_MAX = 120
 
 
 async def send_mail(channel: Mail, notifications: Sequence[Notification]) -> str:
+    import aiosmtplib  # noqa: PLC0415 - few nodes need its memory
+
     try:
         async with asyncio.timeout(DEADLINE_S):
             refused, _ = await aiosmtplib.send(

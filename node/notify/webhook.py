@@ -12,8 +12,6 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
-import requests
-
 from node.notify.notification import Notification, NotificationError
 from node.notify.settings import Webhook
 from node.text import one_line
@@ -47,6 +45,8 @@ async def send_webhook(
     }
     if channel.secret is not None:
         headers["Qdns-Signature"] = signature(channel.secret, body, int(clock_s()))
+    import requests  # noqa: PLC0415 - few nodes need its memory
+
     loop = asyncio.get_running_loop()
     try:
         async with asyncio.timeout(DEADLINE_S):
@@ -64,6 +64,8 @@ async def send_webhook(
 
 
 def _post(url: str, body: bytes, headers: dict[str, str]) -> tuple[int, str]:
+    import requests  # noqa: PLC0415 - few nodes need its memory
+
     with requests.Session() as session:
         session.trust_env = False
         with session.post(

@@ -1,31 +1,23 @@
 """Creates push clients."""
 
-from collections.abc import Callable
+from importlib import import_module
 
 from node.push.delivery import PushClient
 from node.push.errors import PushError
-from node.push.providers.cloudflare import Cloudflare
-from node.push.providers.desec import DeSec
-from node.push.providers.digitalocean import DigitalOcean
-from node.push.providers.dynu import Dynu
-from node.push.providers.gandi import Gandi
-from node.push.providers.hetzner import Hetzner
-from node.push.providers.powerdns import PowerDns
-from node.push.providers.route53 import Route53
-from node.push.rfc2136 import Rfc2136
 from node.push.settings import PusherSettings, TsigSecret, token_key
 from node.state.command_types import Target
 
-_PROVIDERS: dict[str, Callable[[str, str], PushClient]] = {
-    "powerdns": PowerDns,
-    "desec": DeSec,
-    "gandi": Gandi,
-    "hetzner": Hetzner,
-    "digitalocean": DigitalOcean,
-    "cloudflare": Cloudflare,
-    "dynu": Dynu,
-    "route53": Route53,
+_PROVIDERS = {
+    "powerdns": "PowerDns",
+    "desec": "DeSec",
+    "gandi": "Gandi",
+    "hetzner": "Hetzner",
+    "digitalocean": "DigitalOcean",
+    "cloudflare": "Cloudflare",
+    "dynu": "Dynu",
+    "route53": "Route53",
 }
+"""Classes by module. They are imported when a target needs them: their libraries take megabytes."""
 
 
 def create_client(target: Target, settings: PusherSettings) -> PushClient:
@@ -34,6 +26,8 @@ def create_client(target: Target, settings: PusherSettings) -> PushClient:
     if target.kind == "rfc2136":
         if target.tsig and secret is None:
             raise _missing("no-key", f'TSIG key "{target.tsig}"; run qdns tsig create, or add it as [[tsig]]')
+        from node.push.rfc2136 import Rfc2136  # noqa: PLC0415 - few nodes need its memory
+
         return Rfc2136(target.server, target.tsig, secret if isinstance(secret, TsigSecret) else None)
     if target.kind not in _PROVIDERS:
         raise PushError("permanent", "kind", f'this version does not know push targets of type "{target.kind}"')
@@ -43,7 +37,9 @@ def create_client(target: Target, settings: PusherSettings) -> PushClient:
         raise _missing(
             "no-token", f'token "{target.token}" for this type and URL; run qdns push add, or add it'
         )
-    return _PROVIDERS[target.kind](target.url, secret)
+    module = import_module(f"node.push.providers.{target.kind}")
+    client: PushClient = getattr(module, _PROVIDERS[target.kind])(target.url, secret)
+    return client
 
 
 def credential(target: Target, settings: PusherSettings) -> TsigSecret | str | None:

@@ -235,7 +235,9 @@ def _dump_zone(zone: Zone, *, is_sorted: bool) -> Iterator[bytes]:
 
 def _dump_names(prefix: str, zone: Zone, *, is_sorted: bool) -> Iterator[bytes]:
     if is_sorted:
-        return _dump_rows(f"{prefix}rrsets", ((zone.nodes[each.name].index, each) for each in zone.iter_rrsets()))
+        return _dump_rows(
+            f"{prefix}rrsets", ((zone.nodes[each.name].index, each) for each in zone.iter_rrsets())
+        )
     return (_encode([f"{prefix}part", part]) for part in iter_parts(zone, _BATCH_ROWS))
 
 

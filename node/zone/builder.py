@@ -36,7 +36,9 @@ def iter_parts(zone: Zone, names_max: int) -> Iterator[ZonePart]:
     items = iter(zone.nodes.items())
     while some := list(islice(items, names_max)):
         nodes = [node for _, node in some if node.plain]
-        yield ZonePart(nodes, {name: node for name, node in some if not node.plain} if len(nodes) < len(some) else {})
+        yield ZonePart(
+            nodes, {name: node for name, node in some if not node.plain} if len(nodes) < len(some) else {}
+        )
     nsec, nsec3 = iter(zone.nsec_owners), iter(zone.nsec3_owners)
     while any(owners := (list(islice(nsec, names_max)), list(islice(nsec3, names_max)))):
         yield ZonePart([], {}, *owners)
@@ -75,7 +77,9 @@ class ZoneBuilder:
         self._nodes.update(added)
         self._count += part.rrset_count
         for owners, names in zip(self._owners, (part.nsec_owners, part.nsec3_owners), strict=True):
-            owners.extend([self._nodes[name].plain[0].name for name in names])  # one object for both saves memory
+            owners.extend(
+                [self._nodes[name].plain[0].name for name in names]
+            )  # one object for both saves memory
 
     def add_rrsets(self, rows: list[Row]) -> None:
         """Add RRsets, as backups have them."""

@@ -1,7 +1,9 @@
 """The commands ``qdns run``, ``dev``, ``version`` and ``completion``."""
 
+import contextlib
 import gc
 import os
+import sys
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -16,6 +18,8 @@ from node.cli.session import Session
 from node.import_check import foreign_package
 
 _SHELLS = ("bash", "zsh", "fish")
+_M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
+_KEPT_BYTES_MAX = 1024 * 1024
 
 
 @click.command(cls=Command, example="qdns version")
@@ -77,7 +81,7 @@ def run(
     if restore_cluster is not None and restore is None:
         raise usage("--restore-cluster needs --restore", "add --restore FILE")
     require_own_packages()
-    gc.disable()  # until the node has started: see keep_pauses_short()
+    _prepare_process()
     config = load_config(session.settings.config, os.environ, node)
     from node.daemon import run as daemon
 
@@ -102,12 +106,28 @@ def dev(session: Session, with_demo: bool, data: Path | None, dns_port: int, api
     """
     del session
     require_own_packages()
-    gc.disable()  # until the node has started: see keep_pauses_short()
+    _prepare_process()
     from node.daemon import run as daemon
     from node.daemon.settings import DevSettings
 
     settings = DevSettings(data_dir=data, dns_port=dns_port, api_port=api_port, with_demo=with_demo)
     return daemon.run_dev(settings, ready=lambda info: _announce(info.lines))
+
+
+def _prepare_process() -> None:
+    """Keep the start of a node short and its memory small; call it before the node is imported."""
+    import ctypes
+
+    gc.disable()  # until the node has started: see tune_interpreter()
+    # Without fixed limits, glibc keeps freed blocks of up to 32 MiB for each thread, such as those of scrypt.
+    with contextlib.suppress(AttributeError):
+        for parameter in (_M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD):
+            ctypes.CDLL(None).mallopt(parameter, _KEPT_BYTES_MAX)
+    if "rich" not in sys.modules:  # structlog would load it for a kind of tracebacks that we do not use
+        sys.modules["rich"] = None  # type: ignore[assignment]
+        import structlog  # noqa: F401
+
+        del sys.modules["rich"]
 
 
 def _announce(lines: Iterable[str]) -> None:

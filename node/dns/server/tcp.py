@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from node.addresses import read_plain
 from node.dns.query import HEADER_BYTES
 from node.dns.query_types import Transport
+from node.timers import next_period
 from node.tls import TlsProtocol
 
 _FRAMES_PER_TURN = 32
@@ -96,7 +97,7 @@ class StreamListeners:
 
     async def _sweep(self) -> None:
         while True:
-            await asyncio.sleep(_SWEEP_S)
+            await next_period(_SWEEP_S)
             now = asyncio.get_running_loop().time()
             for connection in list(self.connections):
                 if connection.is_over(now):

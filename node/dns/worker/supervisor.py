@@ -37,11 +37,14 @@ from node.dns.worker.process import (
     still_running,
     write_state,
 )
+from node.timers import next_period
 
 logger = structlog.get_logger()
 
 _ADOPT_S = 2.0
-_CHECK_INTERVAL_S = 0.1
+_CHECK_INTERVAL_S = 0.25
+_ENDING_S = 0.05
+"""A process closes its connection a moment before it has ended."""
 _PING_INTERVAL_S, _HUNG_S = 2.0, 15.0
 _NAMES_MAX = 10_000
 _SILENT_S = 10.0
@@ -151,6 +154,7 @@ class Supervisor:
 
     def _abandon(self) -> None:
         """Undo a failed start: end new workers, leave adopted ones running."""
+        self._is_stopping = True
         for slot in self.slots:
             self._unlink(slot)
             if slot.process is not None:
@@ -309,11 +313,15 @@ class Supervisor:
 
     async def _supervise(self) -> None:
         while True:
-            try:
+            self._check_now()
+            await next_period(_CHECK_INTERVAL_S)
+
+    def _check_now(self) -> None:
+        try:
+            if not self._is_stopping:
                 self._check_workers(time.monotonic())
-            except Exception:
-                logger.exception("udp_worker.supervision_failed")
-            await asyncio.sleep(_CHECK_INTERVAL_S)
+        except Exception:
+            logger.exception("udp_worker.supervision_failed")
 
     def _check_workers(self, now: float) -> None:
         """Replace workers that have ended; kill those that hang."""
@@ -327,7 +335,7 @@ class Supervisor:
         for slot in self.slots:
             if is_ping:
                 self._send(slot, ipc.PING)
-            if is_running(slot):
+            if slot.link is not None or is_running(slot):
                 silent_s = now - slot.last_message_at
                 if silent_s > (_SILENT_S if slot.link is None else _HUNG_S):
                     logger.error("udp_worker.hung", number=slot.number, pid=slot.pid)
@@ -371,8 +379,8 @@ class Supervisor:
                 return
             if not message:
                 self._unlink(slot)
-                if not self._is_stopping:
-                    self._check_workers(time.monotonic())
+                self._check_now()
+                asyncio.get_running_loop().call_later(_ENDING_S, self._check_now)
                 return
             slot.last_message_at = time.monotonic()
             if not slot.speaks_our_format:

@@ -30,6 +30,7 @@ from node.dns.worker.policy import Policy
 from node.dns.worker.process import Answer, WorkerSlot, can_identify_processes
 from node.dns.worker.supervisor import Supervisor, SupervisorSettings
 from node.state.state import Changed, merge_changes
+from node.timers import next_period
 from node.zone.name import BadName, Name, from_wire, plain
 from node.zone.zone import Zone
 
@@ -257,7 +258,7 @@ class UdpWorkers:
                 self._is_begun = True
                 self._seen, self._is_withdrawn = view, view.is_stale
                 self._queue(None, self._index)
-            await asyncio.sleep(_STALE_INTERVAL_S)
+            await next_period(_STALE_INTERVAL_S)
 
     def _work(self) -> None:
         pauses = 0

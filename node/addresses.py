@@ -3,6 +3,7 @@
 import ipaddress
 import re
 from collections.abc import Iterable
+from functools import lru_cache
 from urllib.parse import urlsplit
 
 IPV6_PREFIX_BITS = 64
@@ -76,6 +77,7 @@ def parse_url(text: str) -> str:
     return text.rstrip("/")
 
 
+@lru_cache(maxsize=256)
 def is_loopback(host: str) -> bool:
     """Say whether an address, or the name ``localhost``, can be reached from this machine only."""
     return host == "localhost" or (_is_address(host) and ipaddress.ip_address(host).is_loopback)
@@ -124,6 +126,7 @@ _HOST = re.compile(r"[0-9A-Za-z._:-]{1,253}")
 _SHOWN_CHARACTERS = 80
 
 
+@lru_cache(maxsize=256)
 def client_network(client: str) -> str:
     """Return the /64 network of an IPv6 address, and any other client as it is."""
     try:

@@ -152,6 +152,10 @@ add_callsite = CallsiteParameterAdder(
 )
 
 
+def _add_callsite_for_component(logger_: Any, method: str, event: EventDict) -> EventDict:
+    return event if "component" in event else add_callsite(logger_, method, event)
+
+
 def add_component(_logger: object, _method: str, event: EventDict) -> EventDict:
     event.setdefault("component", component_of(event.get("pathname", "")))
     return event
@@ -267,7 +271,7 @@ def configure_logging(level: str = "info", log_format: LogFormat = "auto") -> No
             structlog.contextvars.merge_contextvars,
             _drop_below_level,
             structlog.processors.add_log_level,
-            add_callsite,
+            add_callsite if chosen == "journal" else _add_callsite_for_component,
             add_component,
             repeats,
             *_rendering(chosen),
@@ -288,7 +292,7 @@ def _factory(chosen: LogFormat) -> Any:
     if chosen == "journal":
         logger = JournalLogger()
         return lambda *_: logger
-    return structlog.PrintLoggerFactory(file=sys.stderr)
+    return structlog.WriteLoggerFactory(file=sys.stderr)
 
 
 def _rendering(chosen: LogFormat) -> list[Any]:

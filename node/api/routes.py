@@ -153,14 +153,11 @@ def find_route(method: str, path: str) -> tuple[Route, Mapping[str, str]]:
     """Return the route for a request and the variable segments of its path. Raises ``Problem``."""
     segments = path.strip("/").split("/")
     method = "GET" if method == "HEAD" else method
-    allowed: list[str] = []
-    for parts, route in (*_BY_LENGTH.get(len(segments), ()), *_BY_LENGTH[0]):
-        values = _match_segments(parts, segments)
-        if values is None:
-            continue
-        if route.method == method:
+    candidates = (*_BY_LENGTH.get(len(segments), ()), *_BY_LENGTH[0])
+    for parts, route in candidates:
+        if route.method == method and (values := _match_segments(parts, segments)) is not None:
             return route, values
-        allowed.append(route.method)
+    allowed = [route.method for parts, route in candidates if _match_segments(parts, segments) is not None]
     if not allowed:
         raise Problem("not_found", f"no such path: {path}", "see /openapi.json")
     methods = ", ".join(dict.fromkeys(allowed))

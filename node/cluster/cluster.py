@@ -481,8 +481,11 @@ _WARNING_EVENTS = frozenset(
 
 
 def log_events(events: tuple[Event, ...]) -> None:
-    """Write one line for each committed change."""
+    """Write one line for each committed change; of changes of a zone that were committed together, for the last."""
+    last = {event.subject: event for event in events if event.kind == "zone.changed"}
     for event in events:
+        if event.kind == "zone.changed" and event is not last[event.subject]:
+            continue
         details = {key: value for key, value in event.data.items() if key != "service"}
         write = logger.info
         if event.kind in _DEBUG_EVENTS:

@@ -228,6 +228,8 @@ def _find_changes(before: State, after: State, changed: Changed) -> AuditedChang
     for name in sorted({*changed.zones, *(name for name, *_ in policies)}):
         if is_automatic(before, name) or is_automatic(after, name):
             continue
+        if name in before.zones and name in after.zones and before.serial_policies is after.serial_policies:
+            continue
         was, now = zone_definition(before, name), zone_definition(after, name)
         if was is not None and now is not None:  # the settings are in the records
             was = msgspec.structs.replace(was, settings=now.settings)
@@ -264,7 +266,7 @@ def _find_changes(before: State, after: State, changed: Changed) -> AuditedChang
 
 def _differences(old: Mapping[K, V], new: Mapping[K, V]) -> Iterator[tuple[K, V | None, V | None]]:
     """Yield what differs between two maps, in the order of the keys."""
-    for key in sorted({*old, *new}):  # type: ignore[type-var]
+    for key in () if old is new else sorted({*old, *new}):  # type: ignore[type-var]
         was, now = old.get(key), new.get(key)
         if was != now:
             yield key, was, now

@@ -170,6 +170,8 @@ def _split(text: str) -> tuple[list[bytes], bool]:
     """Split text into labels; return also whether it ended with a dot."""
     if not text.isascii():
         return _split_international(text)
+    if "\\" not in text and all(simple := text.removesuffix(".").encode().split(b".")):
+        return simple, text.endswith(".")
     labels: list[bytes] = []
     label = bytearray()
     position = 0

@@ -8,6 +8,7 @@ import functools
 import itertools
 import re
 from collections.abc import Callable, Iterable
+from functools import lru_cache
 
 import dns.exception
 import dns.name
@@ -396,6 +397,7 @@ def rdata_from_wire(type_: int, message: bytes, start: int, length: int) -> byte
         raise BadRdata(rdata_error(type_, message[start : start + length].hex(), error)) from None
 
 
+@lru_cache(maxsize=256)
 def dnspython_name(name: Name) -> dns.name.Name:
     """Return a name as dnspython has it."""
     return dns.name.from_wire(name, 0)[0]

@@ -96,8 +96,8 @@ class Heap:
         """Return the oldest epoch that a reader may still use."""
         line = layout.READER_WORD
         step = layout.READER_WORDS
-        seen = self.words[line : line + layout.READERS_MAX * step].tolist()[::step]
-        return min((epoch for epoch in seen if epoch), default=layout.IDLE)
+        seen = self.words[line : line + layout.READERS_MAX * step : step].tolist()
+        return min(filter(None, seen), default=layout.IDLE)
 
     def _take(self, size: int) -> int:
         free = self._free.get(size)

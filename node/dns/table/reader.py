@@ -192,7 +192,7 @@ class BadTable(Exception):
 class _Zone:
     """A zone in the reader's memory."""
 
-    __slots__ = ("apex", "cell", "chain", "flags", "key", "served", "signed_templates", "templates")
+    __slots__ = ("apex", "cell", "chain", "flags", "key", "row", "served", "signed_templates", "templates")
 
     def __init__(self, number: int, cell: int, served: int, flags: tuple[int, int], chain: TableChain) -> None:
         self.key = number.to_bytes(4, "little")
@@ -201,6 +201,8 @@ class _Zone:
         self.apex = chain.apex
         self.flags = flags
         self.chain = chain
+        self.row = b""
+        """The bytes that it was read from."""
         self.templates: dict[bytes, Stored] = {}
         """Negative answers by the suffix of the question."""
         self.signed_templates: dict[bytes, Stored] = {}
@@ -512,7 +514,13 @@ class Reader:
         (count,) = layout.ZONES_HEAD.unpack_from(self.buffer, position)
         position += layout.ZONES_HEAD.size
         zones = {}
+        known = {zone.key: zone for zone in self.zones.values()}
         for _ in range(count):
+            begin, zone = position, known.get(self.buffer[position : position + 4])
+            if zone is not None and self.buffer[begin : begin + len(zone.row)] == zone.row:
+                zones[zone.apex] = zone  # no query is answered meanwhile, and there may be thousands
+                position += len(zone.row)
+                continue
             fields = layout.ZONE_HEAD.unpack_from(self.buffer, position)
             number, cell, served, size, nodata, nxdomain, templates, is_hashed, iterations, salt_size = fields
             position += layout.ZONE_HEAD.size
@@ -530,7 +538,7 @@ class Reader:
                 stored = zone.templates[suffix] = read_answer(self.buffer, position)
                 zone.signed_templates[suffix] = read_answer(self.buffer, position, signer=apex)
                 position = stored.end
-            zones[zone.apex] = zone
+            zones[zone.apex], zone.row = zone, self.buffer[begin:position]
         return zones
 
 

@@ -195,6 +195,8 @@ class UdpWorkers:
 
         ``index`` selects one log entry; None waits for everything published so far.
         """
+        if self._shown is not None and not (self._unshown or self._supervisor.is_replacing):
+            return True
         wanted = [each for each in self._unshown if index is None or each.since < index <= each.index]
         try:
             async with asyncio.timeout(timeout_s):

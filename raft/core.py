@@ -41,6 +41,8 @@ class Outbox:
         """Send a message now, or with the next ``flush``. False if it certainly does not arrive."""
         if message["type"] == "append_entries":
             message["round"] = self._core.round
+            if self._core.is_degraded:
+                message["degraded"] = True
         if message["type"] not in SYNC_FIRST:
             return self._send_now(node, message)
         if self._unsent or self._core.log.needs_sync:
@@ -296,6 +298,7 @@ class Core(Replication):
         self.leader = self.selfNode
         self.set_role(LEADER)
         self.last_reply_s.clear()
+        self.is_degraded = False
         self.acknowledged_rounds.clear()
         self._uncommitted.clear()
         self._uncommitted_bytes = 0

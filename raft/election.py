@@ -18,6 +18,10 @@ from raft.timeouts import Timeouts
 
 Message = dict[str, Any]
 
+DEGRADED_TIMEOUTS = 3
+"""Election timeouts that leader and followers wait for each other in a degraded cluster. That covers a packet which is
+lost twice; otherwise the other voters cover it."""
+
 
 class Election(Timeouts):
     """The part of the core that elects the leader."""
@@ -27,6 +31,8 @@ class Election(Timeouts):
 
     def __init__(self, *arguments: Any, **keywords: Any) -> None:
         self.elections = 0
+        self.is_degraded = False
+        """The leader misses voters, and needs all others for a majority. It tells its followers."""
         self._pre_vote_term = 0
         self._pre_votes: set[str] = set()
         self._votes: set[str] = set()
@@ -52,12 +58,16 @@ class Election(Timeouts):
             self.set_role(FOLLOWER)
             self.leader_changed()
         self.leader_contact_s = now_s()
-        self._hears_until_s = self.leader_contact_s + self.election_timeout_s(node)
+        self._hears_until_s = self.leader_contact_s + self._patience_s()
         self.reset_election_timer()
 
     def reset_election_timer(self) -> None:
         """Wait for another election timeout."""
-        self.election_deadline_s = now_s() + random_timeout_s(self.election_timeout_s(self.leader))
+        self.election_deadline_s = now_s() + random_timeout_s(self._patience_s())
+
+    def _patience_s(self) -> float:
+        is_longer = self.is_degraded and self.leader is not None
+        return self.election_timeout_s(self.leader) * (DEGRADED_TIMEOUTS if is_longer else 1)
 
     def observe_term(self, node: Node, term: int) -> None:
         """Become follower if a voter or learner has a later term. Replicas cannot raise the term.
@@ -99,12 +109,16 @@ class Election(Timeouts):
 
     def _check_majority(self) -> None:
         now = now_s()
-        heard = sum(
-            1
+        silences = {
+            node: (now - self.last_reply_s.get(node, 0.0)) / self.election_timeout_s(node)
             for node in self.voters
-            if now - self.last_reply_s.get(node, 0.0) < 2 * self.election_timeout_s(node)
-        )
-        if heard + self.is_voter < self.majority:
+        }
+        needed, heard = self.majority - self.is_voter, sum([each < 1 for each in silences.values()])
+        if heard >= needed:
+            self.is_degraded = heard == needed < len(silences)
+            return
+        longer = self.connected if self.is_degraded else set()
+        if sum(each < (DEGRADED_TIMEOUTS if node in longer else 2) for node, each in silences.items()) < needed:
             self.step_down()
 
     def _start_pre_vote(self) -> None:

@@ -60,6 +60,7 @@ class Replication(Election):
             return
         if self.role == LEADER and message["term"] == self.term:
             self.fail(f"two leaders, {self.selfNode.id} and {node.id}, lead in term {self.term}")
+        self.is_degraded = "degraded" in message
         self.follow_leader(node, message["term"])
         if "prevLogIdx" not in message:
             self.on_snapshot_chunk(node, message)

@@ -107,3 +107,19 @@ def test_followers_learn_of_a_commit_at_once_and_reply_once_per_write() -> None:
             cluster.run_until(cluster.now_s + 0.01)
         assert 2 == reply.call_count
         assert 1 == len({cluster.driver(name).core.applied_index for name in cluster.names})
+
+
+def test_packet_that_is_lost_twice_on_the_last_link_causes_no_election() -> None:
+    with fault_free_cluster(conditions=distant(0.04)) as cluster:
+        cluster.run_until(cluster.now_s + 2.0)
+        leader, (away, last) = cluster.find_leader(), cluster.followers()
+        term = cluster.driver(leader).core.term
+        cluster.network.block(leader, away)
+        for _ in range(3):
+            cluster.run_until(cluster.now_s + 1.0)
+            cluster.network.block(leader, last)
+            cluster.run_until(cluster.now_s + 0.85)
+            cluster.network.unblock(leader, last)
+        assert {term} == {cluster.driver(name).core.term for name in cluster.names}
+        cluster.crash(leader, power=True)
+        assert cluster.wait(lambda: cluster.leader() is not None) < 2.5

@@ -16,6 +16,7 @@ import ipaddress
 import random
 import secrets
 import time
+from functools import lru_cache
 from urllib.parse import urlsplit
 
 from node.api.context import ApiContext
@@ -235,6 +236,7 @@ def is_loopback(client: str) -> bool:
     return (mapped or address).is_loopback
 
 
+@lru_cache(maxsize=16)
 def is_local_host(host: str) -> bool:
     """Return whether a Host header is an address or localhost, which no foreign DNS name can replace."""
     name = host.rpartition(":")[0] if not host.endswith("]") and ":" in host else host

@@ -10,7 +10,7 @@ from node.dns.table import layout
 _GRACE_S = 0.05
 """Delay before a block is reused, for stores that a processor has not made visible yet."""
 _LARGE_BYTES = 2**20
-"""The memory of such blocks goes back to the system. Their sizes are multiples of it, so that others fit into their place."""
+"""The memory of such blocks goes back to the system."""
 
 
 class TableFull(Exception):
@@ -42,8 +42,9 @@ class Heap:
     def put(self, data: bytes) -> int:
         """Write a block and return its offset. Readers see it when a word points to it."""
         size = layout.padded_size(layout.BLOCK_HEAD.size + len(data))
-        if size > _LARGE_BYTES:
-            size = -(-size // _LARGE_BYTES) * _LARGE_BYTES
+        if size > mmap.PAGESIZE:  # few sizes, or a block that keeps growing would never reuse memory
+            step = 1 << size.bit_length() - 4
+            size = -(-size // step) * step
         offset = self._take(size)
         self.buffer[offset : offset + 4 + len(data)] = layout.BLOCK_HEAD.pack(size) + data
         return offset

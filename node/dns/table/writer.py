@@ -106,6 +106,7 @@ class TableWriter:
         self._unsettled: set[Name] = set()
         """Zones whose SOA changed, while some answers still have the old one: its signature is not shown."""
         self._rows: dict[Name, bytes] = {}
+        self._shown_rows = b""
         self._failures = 0
         self._depends: dict[Key, frozenset[Name]] = {}
         self._dependents: dict[Name, set[Key]] = {}
@@ -453,6 +454,14 @@ class TableWriter:
     def _show_zones(self) -> None:
         old = self.heap.words[layout.WORD_ZONES]
         rows = b"".join(self._rows.values())
+        before, self._shown_rows = self._shown_rows, rows
+        begin = old + layout.BLOCK_HEAD.size + layout.ZONES_HEAD.size
+        (size,) = layout.BLOCK_HEAD.unpack_from(self.heap.buffer, old)
+        if old and begin + len(rows) <= old + size and rows.startswith(before):  # no copy for each new zone
+            self.heap.buffer[begin + len(before) : begin + len(rows)] = rows[len(before) :]
+            self.heap.publish(old >> 3, len(self._rows) << 32 | size)
+            self.heap.add_notice(layout.NOTICE_ALL)
+            return
         self.heap.publish(layout.WORD_ZONES, self.heap.put(layout.ZONES_HEAD.pack(len(self._rows)) + rows))
         self.heap.add_notice(layout.NOTICE_ALL)
         if old:

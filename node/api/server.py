@@ -364,6 +364,9 @@ class LimitedProtocol(HttpToolsProtocol):
 
 logger = structlog.get_logger()
 
+_LAST_REQUESTS_S = 0.1
+"""Requests that are on their way learn that the node stops, before their connections are closed."""
+
 
 class ApiServer:
     """The HTTP API of one node."""
@@ -449,6 +452,7 @@ class _Server(uvicorn.Server):
         dating = asyncio.create_task(self._keep_date())
         try:
             await self.stopping.wait()
+            await asyncio.sleep(_LAST_REQUESTS_S)
         finally:
             dating.cancel()
 

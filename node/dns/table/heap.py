@@ -43,7 +43,7 @@ class Heap:
         """Write a block and return its offset. Readers see it when a word points to it."""
         size = layout.padded_size(layout.BLOCK_HEAD.size + len(data))
         if size > mmap.PAGESIZE:  # few sizes, or a block that keeps growing would never reuse memory
-            step = 1 << size.bit_length() - 4
+            step = _LARGE_BYTES if size > _LARGE_BYTES else 1 << size.bit_length() - 4
             size = -(-size // step) * step
         offset = self._take(size)
         self.buffer[offset : offset + 4 + len(data)] = layout.BLOCK_HEAD.pack(size) + data

@@ -255,6 +255,7 @@ def test_worker_with_changed_files_is_started(tmp_path: Path, monkeypatch: pytes
 
 
 def test_sample_of_queried_names(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(supervisor, "_CHECK_INTERVAL_S", 0.02)
     monkeypatch.setattr(supervisor, "_PING_INTERVAL_S", 0.05)
 
     async def scenario() -> None:

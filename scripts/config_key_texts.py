@@ -32,6 +32,7 @@ TEXTS: dict[str, dict[str, str]] = {
         "udp_payload": "maximum size of a response over UDP, in bytes",
         "nsid": "server identifier for clients that request it (RFC 5001)",
         "version": "response to `version.bind CH TXT`; empty: refused",
+        "client_subnet": "EDNS Client Subnet (RFC 7871) decides about the [class of a client](classes.md)",
         "cookies": "DNS cookies (RFC 7873, RFC 9018)",
         "cookie_secret": "references to cookie secrets shared with other servers, newest first; default: derived from the cluster's secret, changed daily",
         "rate_limit": "response rate limit over UDP; `false`: none",
@@ -166,6 +167,11 @@ TEXTS: dict[str, dict[str, str]] = {
         "observe_only": "result for display only",
     },
     "TlsCheckTable": {"verify": "verification of name and certificate chain", "warn_expiry": "time before the certificate expires from which to warn"},
+    "ClassTable": {
+        "name": "name of the [client class](classes.md)",
+        "networks": "its own networks; they come before those of maps",
+        "sites": "sites of endpoints for the selection `nearest`, the nearest first",
+    },
     "PushTable": {
         "name": "name for display; default: type and server",
         "type": "protocol or provider",

@@ -185,8 +185,8 @@ def installed() -> list[str]:
     return [*ours, *(name for name, program in programs.items() if _program(program))]
 
 
-def start(name: str, zone_file: Path, home: Path, workers: int, cores: set[int]) -> Server:
-    """Start a server on loopback, on these cores, and wait until it answers."""
+def start(name: str, zone_file: Path, home: Path, workers: int, cores: set[int], more: str = "") -> Server:
+    """Start a server on loopback, on these cores, and wait until it answers. ``more`` configures knot or gdnsd."""
     home.mkdir(parents=True)
     port, tls_port = _free_port(), _free_port()
     write_certificate(home)
@@ -217,7 +217,7 @@ def start(name: str, zone_file: Path, home: Path, workers: int, cores: set[int])
         config.write_text(BIND.format(**values))
         words = [_program("named"), "-g", "-c", str(config), "-n", str(workers)]
     elif name == "knot":
-        config.write_text(KNOT.format(**values))
+        config.write_text(more + KNOT.format(**values))
         words = [_program("knotd"), "-c", str(config)]
     elif name == "nsd":
         config.write_text(NSD.format(**values))
@@ -226,7 +226,7 @@ def start(name: str, zone_file: Path, home: Path, workers: int, cores: set[int])
         for folder in ("zones", "run", "state"):
             (home / folder).mkdir()
         (home / "zones" / ORIGIN.rstrip(".")).symlink_to(zone_file)
-        config.write_text(GDNSD.format(**values))
+        config.write_text(more + GDNSD.format(**values))
         words = [_program("gdnsd"), "-c", str(home), "start"]
     with (home / "log").open("wb") as log:
         process = subprocess.Popen(

@@ -7,6 +7,7 @@ from collections.abc import Container, Iterable, Iterator
 
 from node.api.http_types import Identity
 from node.api.problem_details import Problem
+from node.state.class_types import ChangeClassRRset
 from node.state.command import (
     BatchCommand,
     ChangeZone,
@@ -87,6 +88,8 @@ def required_scopes(command: Command, state: State) -> Iterable[Need]:
     match command:
         case RecordRefusal():
             return ()
+        case ChangeClassRRset():
+            return (Need(_RECORDS, *command.key[:3]),)
         case ChangeZone():
             return _record_scopes(command)
         case PutZone() | DeleteZone() | StageImport() | CommitImport():

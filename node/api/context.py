@@ -189,7 +189,7 @@ class ApiContext:
     """Checks ``raft``, ``dns`` and ``probes``: returns the problem of each, empty if it works. Takes about a second
     if one of them hangs.
     """
-    explain: Callable[[State, Name, int], Explanation]
+    explain: Callable[[State, Name, int, str], Explanation]
     """Explains a DNS answer."""
     explain_at: Callable[[State, Name, int, int], Explanation]
     """Explains the answer at an earlier log index. Raises ``HistoryUnavailable``."""

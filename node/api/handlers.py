@@ -5,6 +5,7 @@ from starlette.responses import RedirectResponse, Response
 
 import node.api.dashboard.account
 import node.api.dashboard.audit
+import node.api.dashboard.classes
 import node.api.dashboard.login
 import node.api.dashboard.new_zone
 import node.api.dashboard.oidc
@@ -26,6 +27,7 @@ import node.api.powerdns.handlers
 import node.api.v1.audit
 import node.api.v1.bulk
 import node.api.v1.catalogs
+import node.api.v1.classes
 import node.api.v1.dnssec
 import node.api.v1.events
 import node.api.v1.nodes

@@ -447,7 +447,7 @@ class ServiceBody(Body):
         int, Meta(description="the ttl while an endpoint is undecided, down or changing; 0: always ttl")
     ] = 0
     selection: Annotated[
-        Literal["all", "weighted", "weighted-one", "sticky", "site"],
+        Literal["all", "weighted", "weighted-one", "sticky", "site", "nearest"],
         Meta(description="which of the published addresses one answer holds"),
     ] = "all"
     separate_families: Annotated[bool, Meta(description="whether A and AAAA have separate decisions")] = False

@@ -21,6 +21,8 @@ _EXAMPLES = {
     "zone": "example.org",
     "name": "www.example.org.",
     "type": "A",
+    "class": "office",
+    "map": "regions",
     "fqdn": "www.example.org",
     "address": "192.0.2.1",
     "index": "48190",

@@ -329,6 +329,7 @@ class Explanation(TypedDict):
     type: str
     kind: str
     rcode: int
+    ttls: list[int]
     records: list[str]
     lines: list[Line]
     endpoints: list[EndpointExplanation]
@@ -444,7 +445,7 @@ class PlanChange(TypedDict):
     """A difference between the cluster and what is wanted."""
 
     change: Literal["added", "changed", "removed", "left"]
-    kind: Literal["zone", "catalog", "record", "service", "endpoint", "target"]
+    kind: Literal["zone", "catalog", "record", "service", "endpoint", "target", "class"]
     name: str
     before: Annotated[dict[str, Any] | None, msgspec.Meta(description="in the cluster")]
     after: Annotated[dict[str, Any] | None, msgspec.Meta(description="as wanted")]

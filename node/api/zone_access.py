@@ -25,9 +25,13 @@ from node.state.zone_view import ZoneView, update_view
 VIEWS_MAX = 256
 _PATHS = {
     "/": ". account tokens audit undo/{index} events query search records new-zone new-service",
+    "/classes": ". {class}",
     "/zones": ". {zone} {zone}/edit {zone}/file",
     "/services": ". {fqdn} {fqdn}/edit",
     "/v1": "status batch plan apply explain search dnssec overrides probe-history zone-files",
+    "/v1/classes": ".",
+    "/v1/class-rrsets": ".",
+    "/v1/zones/{zone}/rrsets/{name}/{type}": "for/{class}",
     "/v1/acme": "present cleanup",
     "/v1/audit": ". {index}/undo",
     "/v1/events": ". {index}",

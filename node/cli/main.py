@@ -153,6 +153,7 @@ COMMANDS: CommandModules = {
     "catalog": (f"{_PACKAGE}.catalog:catalog", "Manage catalog zones for secondaries."),
     "import": (f"{_PACKAGE}.import_zones:import_", "Import the zones of another DNS server."),
     "compare": (f"{_PACKAGE}.compare:compare", "Compare DNS answers with another server."),
+    "class": (f"{_PACKAGE}.classes:class_", "Give groups of clients their own answers."),
     "dnssec": (f"{_PACKAGE}.dnssec:dnssec", "Sign zones and manage their keys."),
     "push": (f"{_PACKAGE}.push:push", "Manage push targets."),
     "notify": (f"{_PACKAGE}.notify:notify", "Manage notification receivers."),

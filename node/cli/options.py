@@ -42,6 +42,7 @@ complete_services = _completer("/v1/services", "fqdn")
 complete_tokens = _completer("/v1/tokens", "name")
 complete_targets = _completer("/v1/push", "target")
 complete_receivers = _completer("/v1/notify", "receiver")
+complete_classes = _completer("/v1/classes", "name")
 complete_tsig_keys = _completer("/v1/tsig", "name")
 
 

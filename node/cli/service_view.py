@@ -78,6 +78,7 @@ SELECTIONS = {
     "weighted-one": "one, drawn by weight",
     "sticky": "one, always the same for a client network",
     "site": "those at the node's site, or all if there are none",
+    "nearest": "those at the first healthy site of the client's class, or all",
 }
 KEPT = "kept = no majority for a change: the last verdict stays"
 

@@ -23,6 +23,7 @@ from node.config.schema import (
 )
 from node.config.secret import Secret
 from node.health.service import Service
+from node.state.class_types import ClientClass
 from node.state.command import Member, PutZone, Seed
 from node.state.command_types import Target
 from node.state.secondary_types import SecondaryZone
@@ -83,6 +84,7 @@ class Config:
     targets: tuple[Target, ...]
     catalogs: tuple[Catalog, ...]
     secondary_zones: tuple[SecondaryZone, ...]
+    classes: tuple[ClientClass, ...]
     signed_zones: Mapping[Name, ZoneDnssecTable]
     """Zones that the leader signs, whether or not this file seeded them."""
     push_tokens: Mapping[str, Secret]
@@ -107,6 +109,7 @@ class Config:
             self.zones,
             self.services,
             self.targets,
+            classes=self.classes,
             catalogs=self.catalogs,
             secondary_zones=self.secondary_zones,
         )

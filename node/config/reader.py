@@ -70,6 +70,7 @@ def load_source(
     targets = seed.build_targets(draft, members)
     rules.check_dns(draft, members)
     rules.check_signing(draft)
+    rules.check_classes(draft, services, [each for each, _ in targets])
     rules.check_receivers(draft)
     rules.check_records(draft, zones, [each for each, _ in services])
     rules.check_pushed(draft, [each for each, _ in services], targets)
@@ -106,6 +107,7 @@ def load_source(
         targets=tuple(each for each, _ in targets),
         catalogs=tuple(map(seed.catalog_of, root.catalogs)),
         secondary_zones=tuple(seed.source_of(zone) for zone in root.zones if zone.primary),
+        classes=tuple(each for each, _ in seed.build_classes(draft)),
         signed_zones={zone.name: zone.dnssec for zone in root.zones if zone.dnssec is not None},
         push_tokens={
             target.name: table.token
@@ -209,6 +211,8 @@ def shared_hash(config: Config) -> str:
         (*config.zones, *config.catalogs, *config.secondary_zones),
         config.services,
         config.targets,
+        config.classes,
+        dns.client_subnet,
         sorted((key.name, key.algorithm) for key in config.tsig),
         sorted(token.name for token in config.api.tokens),
     )

@@ -124,6 +124,21 @@ def _check_grants(draft: Draft) -> None:
             draft.warning((*path, "grant"), message, code="unused")
 
 
+def check_classes(draft: Draft, services: Sequence[tuple[Service, KeyPath]], targets: Sequence[Target]) -> None:
+    """Warn that other name servers cannot answer by client class."""
+    draft.check_unique("another class has this name", "classes")
+    dns = draft.root.dns
+    has_secondaries = bool(dns.also_notify) or any(each.transfer for each in draft.root.tsig)
+    has_secondaries |= any(each.network is None or not each.network.is_loopback for each in dns.allow_transfer)
+    paths = [(*path, "selection") for each, path in services if each.selection == "nearest"]
+    paths += [path for path, _ in draft.tables("classes")]
+    if paths and (has_secondaries or targets):
+        message = "secondaries and push targets give everybody the answers for clients without a class"
+        draft.warning(
+            paths[0], message, code="one-answer", suggestion="delegate names with classes to the nodes only"
+        )
+
+
 def check_signing(draft: Draft) -> None:
     """Zones can only be signed with a secret for their keys."""
     for path, zone in draft.tables("zones"):

@@ -59,6 +59,7 @@ from node.notify.notification import NAMES, Severity, matches
 from node.state.target_types import TARGET_TYPES, TargetType
 from node.validation import Faults, Listed, Model, Parse, Require, read
 from node.zone.catalog import read_pattern
+from node.zone.class_map import canonical_network
 from node.zone.rrset import type_from_text
 
 
@@ -309,6 +310,7 @@ class DnsTable(Table):
     udp_payload: Annotated[int, Meta(ge=512, le=4096)] = 1232
     nsid: Label = "{node}"
     version: Label = ""
+    client_subnet: bool = False
     cookies: bool = True
     cookie_secret: Annotated[list[SecretText], Listed, Meta(max_length=3)] = field(default_factory=list)
     rate_limit: Off | RateLimitTable = default_text({})
@@ -452,7 +454,7 @@ class ServiceTable(Table, kw_only=True):
     failback: FailbackText | None = None
     ttl_min: Annotated[int, Meta(ge=0, le=604_800)] = 0
     separate_families: bool = False
-    selection: Literal["all", "weighted", "weighted-one", "sticky", "site"] = "all"
+    selection: Literal["all", "weighted", "weighted-one", "sticky", "site", "nearest"] = "all"
     healthcheck: ShortCheck | CheckTable
     endpoints: list[ShortEndpoint | EndpointTable]
 
@@ -555,6 +557,14 @@ class ApiTable(Table):
     status_page: dict[str, DomainName] = field(default_factory=dict)
 
 
+class ClassTable(Table):
+    """[[classes]]: clients that get the same answers."""
+
+    name: Word
+    networks: Annotated[list[Annotated[str, Parse(canonical_network)]], Listed] = field(default_factory=list)
+    sites: Annotated[list[Word], Listed] = field(default_factory=list)
+
+
 class StatsdTable(Table):
     """[statsd]: a StatsD server, which gets metrics with the names of rrdnsd."""
 
@@ -583,6 +593,7 @@ class Root(Table):
     health: HealthTable = default_text({})
     checks: ChecksTable = default_text({})
     services: list[ServiceTable] = field(default_factory=list)
+    classes: list[ClassTable] = field(default_factory=list)
     push: list[PushTable] = field(default_factory=list)
     tsig: list[TsigTable] = field(default_factory=list)
     api: ApiTable = default_text({})

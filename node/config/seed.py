@@ -17,6 +17,7 @@ from node.config.parse import Draft
 from node.config.schema import CatalogTable, PushTable, ZoneTable
 from node.config.toml import Path as KeyPath
 from node.health.service import Service
+from node.state.class_types import ClientClass, PutClass
 from node.state.command import (
     ENTRY_BYTES_MAX,
     Entry,
@@ -52,6 +53,14 @@ def build_targets(draft: Draft, nodes: Sequence[Node]) -> list[tuple[Target, Key
         built.append((target_of(table, name), path))
     draft.check_unique("another push target has this name", "push")
     return built
+
+
+def build_classes(draft: Draft) -> list[tuple[ClientClass, KeyPath]]:
+    """Return the client classes with their paths in the file."""
+    return [
+        (ClientClass(each.name, tuple(each.networks), tuple(each.sites)), path)
+        for path, each in draft.tables("classes")
+    ]
 
 
 def target_of(table: PushTable, name: str) -> Target:
@@ -241,6 +250,7 @@ def check_seed(
         *((zone.command, zone.path) for zone in zones),
         *((PutService(service), path) for service, path in services),
         *((PutTarget(target), path) for target, path in targets),
+        *((PutClass(each), path) for each, path in build_classes(draft)),
         *((PutSecondary(source_of(table)), path) for path, table in draft.tables("zones") if table.primary),
         *((PutCatalog(catalog_of(table)), path) for path, table in draft.tables("catalogs")),
     ]

@@ -15,6 +15,7 @@ import structlog
 from node.cluster.cluster import Cluster
 from node.cluster.lease_ttl import LeaseAwareZones
 from node.daemon.dns_settings import DnsComponentSettings
+from node.dns.classes import ClassViews
 from node.dns.cookie import RollingSecrets
 from node.dns.query_types import RespondSettings, View
 from node.dns.selection import SelectionRule, selection_rules
@@ -50,7 +51,8 @@ class DnsComponent:
         self._was_ready = False
         self._quorum_at_s = time.monotonic()
         self._cookies = _Cookies(settings)
-        self._rules = _SelectionRules(settings.node)
+        self._rules = _SelectionRules()
+        self._classes = ClassViews(settings.node, cluster.keyring)
         self._forwarder = None if settings.forward is None else Forwarder(settings.forward)
         self._notifier = Notifier(settings.notify, lambda: cluster.state, self._is_leader)
         self.monitor = SecondaryMonitor(lambda: cluster.state, lambda: self.settings.notify)
@@ -95,6 +97,7 @@ class DnsComponent:
             self._rules.of(state),
             self._cluster.signer,
             state=state,
+            classes=self._classes.of(state),
         )
 
     async def start(self) -> None:
@@ -267,16 +270,15 @@ class _Cookies:
 
 
 class _SelectionRules:
-    """Selection rules of services for this node; the same object while they do not change."""
+    """Selection rules of services; the same object while they do not change."""
 
-    def __init__(self, node: str) -> None:
-        self._node = node
+    def __init__(self) -> None:
         self._state = State()
         self._rules: dict[Name, SelectionRule] = {}
 
     def of(self, state: State) -> dict[Name, SelectionRule]:
         before, self._state = self._state, state
-        if before.services is not state.services or before.members is not state.members:
-            made = selection_rules(state, self._node)
+        if before.services is not state.services:
+            made = selection_rules(state)
             self._rules = self._rules if made == self._rules else made
         return self._rules

@@ -82,6 +82,7 @@ class DnsComponentSettings:
             self.cookie_master,
             respond.require_cookies,
             respond.forward_for,
+            respond.client_subnet,
         )
 
 
@@ -102,6 +103,7 @@ def dns_settings(
         respond=RespondSettings(
             udp_payload_bytes=dns.udp_payload,
             version=dns.version,
+            client_subnet=dns.client_subnet,
             show_node=bool(dns.nsid),
             cookie_secrets=tuple(each.read_cookie_secret(environ) for each in dns.cookie_secret if dns.cookies),
             access=_access(config),

@@ -71,6 +71,7 @@ def compare(old: Config, new: Config) -> Difference:
         "catalogs": (old.catalogs, new.catalogs),
         "services": (old.services, new.services),
         "push": (old.targets, new.targets),
+        "classes": (old.classes, new.classes),
     }
     return Difference(_differing(restart), _differing(reload), _differing(apply))
 

@@ -5,9 +5,11 @@ from datetime import UTC, datetime
 
 import msgspec
 
+from node.dns.classes import ClassView, ClassViews
 from node.dns.lookup import STEPS_MAX, Kind, lookup, zone_for
 from node.dns.tree_walk import NameLocation, NameStatus, enabled_rrset, locate
-from node.state.health_evaluation import names_without_records
+from node.state.classes import match_client, unserved_reason
+from node.state.health_evaluation import format_some, names_without_records
 from node.state.history import state_at
 from node.state.leases import describe_lease
 from node.state.service_explanation import Explanation, Line, delivery_lines, explain_service
@@ -34,8 +36,8 @@ _ZONES_SHOWN_MAX = 5
 _RCODES: Mapping[int, str] = {0: "NOERROR", 2: "SERVFAIL", 3: "NXDOMAIN", 5: "REFUSED", 6: "YXDOMAIN"}
 
 
-def explain(state: State, name: Name, type_: int) -> Explanation:
-    """Explain the answer to a query of class IN."""
+def explain(state: State, name: Name, type_: int, client: str = "") -> Explanation:
+    """Explain the answer to a query of class IN from this IP address, or from a client without a class."""
     home = zone_for(state.zones, name, type_)
     if home is not None and not is_served(state, home.name):
         return _explain_unserved(state, home.name, name, type_)
@@ -43,14 +45,19 @@ def explain(state: State, name: Name, type_: int) -> Explanation:
     for apex, names in names_without_records(state).items():
         zones = zones.set(apex, with_served_rrsets(zones[apex], (), names))
     state = msgspec.structs.replace(state, zones=zones)
+    view = ClassViews().of(state) if state.classes else ClassView()
+    match = match_client(state, client) if client else None
+    number = match.known.number if match and match.known else 0
+    lines = [Line(1, f"{client} is in {match.describe()}")] if match else []
+    common, state = state, msgspec.structs.replace(state, zones=view.zones_for(zones, number))
     answer = lookup(state.zones, name, type_)
     records = tuple(
         f"{to_text(rrset.name)} {type_to_text(rrset.type)} {rdata_to_text(rrset.type, rdata)}"
         for rrset in answer.answer
         for rdata in rrset.rdatas
     )
-    lines: list[Line] = []
     last = _walk(state, name, type_, lines)
+    lines.extend(_class_lines(common, view, number, name, type_, answer.answer, last))
     known = state.services.get(last) if type_ in (A, AAAA, ANY) else None
     endpoints = explain_service(state, known) if known is not None else ()
     endpoints = tuple(each for each in endpoints if type_ == ANY or (":" in each.address) == (type_ == AAAA))
@@ -70,6 +77,7 @@ def explain(state: State, name: Name, type_: int) -> Explanation:
         records,
         (head, *lines),
         endpoints,
+        tuple(rrset.ttl for rrset in answer.answer for _ in rrset.rdatas),
     )
 
 
@@ -87,6 +95,35 @@ def _explain_unserved(state: State, zone: Name, name: Name, type_: int) -> Expla
     return Explanation(
         state.index, to_text(name), type_to_text(type_), kind.value[0], kind.rcode, (), lines, ()
     )
+
+
+def _class_lines(
+    state: State, view: ClassView, number: int, name: Name, type_: int, answer: tuple[RRset, ...], last: Name
+) -> Iterator[Line]:
+    """Yield which classes get other answers, and why this class gets its own."""
+    differing = view.differing(state.zones, name, type_)
+    if differing:
+        names = sorted(each for each in view.numbers if view.numbers[each] in differing)
+        yield Line(1, f"the answer depends on the client's class: {format_some(names)}")
+    is_replaced = False
+    for owner in dict.fromkeys((*(each.name for each in answer), last)):
+        for each in state.class_rrsets.get(owner, ()):
+            if view.numbers[each.class_name] == number and each.rrset.type in (type_, CNAME):
+                reason = unserved_reason(state, each)
+                is_replaced = owner == last and not reason
+                what = (
+                    f"the class {each.class_name} has its own {to_text(owner)} {type_to_text(each.rrset.type)}"
+                )
+                yield Line(2, f"{what}, which is not answered: {reason}" if reason else what)
+    known = state.services.get(last)
+    if known and known.service.selection == "nearest" and number in view.orders and not is_replaced:
+        for rrset in answer:
+            if rrset.type in (A, AAAA) and rrset.name == last:
+                site = view.nearest_site(known.service.zone, rrset, number)
+                result = (
+                    f"{site} is the first with a healthy endpoint" if site else "none has a healthy endpoint"
+                )
+                yield Line(2, f"of the sites {', '.join(view.orders[number])}, {result}")
 
 
 def explain_at(state: State, name: Name, type_: int, index: int) -> Explanation:

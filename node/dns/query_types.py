@@ -6,6 +6,7 @@ from typing import Literal
 
 from node.addresses import Network
 from node.dns.access import Access
+from node.dns.classes import NO_CLASSES, ClassView
 from node.dns.query import QUERY, Query
 from node.dns.selection import SelectionRule
 from node.dns.tsig import Key, Signature
@@ -41,6 +42,8 @@ class RespondSettings:
     access: Access = field(default_factory=Access)
     forward_for: tuple[Network, ...] = ()
     """Clients whose queries outside our zones are forwarded."""
+    client_subnet: bool = False
+    """EDNS Client Subnet decides about the class of a client (RFC 7871)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +65,7 @@ class View:
     """Returns the signer of a zone that the cluster signs."""
     state: State = field(default_factory=State)
     """Says why a zone is empty in ``zones``."""
+    classes: ClassView = NO_CLASSES
 
     @property
     def log_zones(self) -> Mapping[Name, Zone]:
@@ -152,6 +156,8 @@ class Exchange:
     signature: Signature | None = None
     turn: int = 0
     """Number of the response, to rotate records."""
+    subnet: bytes = b""
+    """Data of a valid option EDNS Client Subnet, if the settings allow it."""
 
     @property
     def key_name(self) -> Name | None:

@@ -7,9 +7,10 @@ clock, the sockets and the log.
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 
-from node.addresses import is_in
+from node.addresses import is_in, read_plain
 from node.dns import cookie as cookies
 from node.dns import forward, message, zone_steps
+from node.dns.client_subnet import CLIENT_SUBNET, deciding_address, read_subnet, with_scope
 from node.dns.forward import ForwardQuery, forward_or_refuse
 from node.dns.lookup import Kind, lookup
 from node.dns.message import ExtendedError, Response
@@ -31,6 +32,7 @@ from node.dns.selection import has_selection, select_rdatas
 from node.dns.tsig import Signer, Unsigned, verify_request
 from node.dns.update import update_response
 from node.dns.zone_steps import Notified, UpdateRequest
+from node.zone.class_map import find_class
 from node.zone.name import Name, from_text
 from node.zone.rrset import ANY, RRSIG, TXT, RRset
 from raft.proposal import Outcome as ProposalOutcome
@@ -100,7 +102,13 @@ def answer_from_zones(exchange: Exchange) -> Response | ForwardQuery:
     """Answer from our zones; a query outside them may be forwarded."""
     question = exchange.query.question
     assert question is not None
-    found = lookup(exchange.view.zones, question.name, question.type, dnssec=exchange.query.dnssec_ok)
+    zones, classes = exchange.view.zones, exchange.view.classes
+    number = scope = 0
+    if differing := classes.differing(zones, question.name, question.type):
+        address = deciding_address(exchange.subnet, read_plain(exchange.client.address).packed)
+        number, scope = find_class(classes.stack, address)
+    zones = classes.zones_for(zones, number if number in differing else 0)
+    found = lookup(zones, question.name, question.type, dnssec=exchange.query.dnssec_ok)
     if found.kind is Kind.OUTSIDE:
         return forward_or_refuse(exchange)
     if found.kind is Kind.BROKEN:
@@ -113,7 +121,8 @@ def answer_from_zones(exchange: Exchange) -> Response | ForwardQuery:
         found.authority,
         found.glue,
         found.additional,
-        found.source,
+        Name(found.source + bytes((number,))) if differing else found.source,  # a rate limit for each class
+        scope=scope,
         is_ordered=is_ordered,
     )
 
@@ -231,6 +240,11 @@ def _make_exchange(packet: bytes, query: Query, client: Client, view: View, now_
     if option is not None and cookies.is_well_formed_cookie(option):
         is_trusted = cookies.is_valid_cookie(option, client.address, secrets, now_s)
         exchange = replace(exchange, cookie=option, is_trusted=is_trusted)
+    if view.settings.client_subnet and query.edns is not None and query.edns.version == 0:
+        subnet = read_subnet(query.edns.options)
+        if subnet is None:
+            return replace(exchange, query=replace(query, fault="the client subnet is malformed"))
+        exchange = replace(exchange, subnet=subnet)
     if query.tsig_start is not None and query.fault is None:
         try:
             signature = verify_request(packet, query.tsig_start, view.settings.keys, now_s)
@@ -294,7 +308,9 @@ def _render(exchange: Exchange, response: Response, rotation: int, reserved_byte
     query, settings = exchange.query, exchange.view.settings
     if settings.forward_for and is_in(exchange.client.address, settings.forward_for):
         response = replace(response, recursion_available=True)
-    options = _options(exchange, query.edns) if query.edns is not None and query.edns.options else ()
+    options = (
+        _options(exchange, query.edns, response.scope) if query.edns is not None and query.edns.options else ()
+    )
     return message.render(
         query,
         replace(response, options=options) if options else response,
@@ -313,8 +329,8 @@ def _size_limit(exchange: Exchange) -> int:
     )
 
 
-def _options(exchange: Exchange, edns: Edns) -> tuple[tuple[int, bytes], ...]:
-    """Return our EDNS options: NSID (RFC 5001), the cookie, and the idle timeout (RFC 7828)."""
+def _options(exchange: Exchange, edns: Edns, scope: int = 0) -> tuple[tuple[int, bytes], ...]:
+    """Return our EDNS options: NSID (RFC 5001), the cookie, the client subnet, and the idle timeout (RFC 7828)."""
     options = []
     settings = exchange.view.settings
     if settings.show_node and edns.option(NSID) is not None:
@@ -324,6 +340,8 @@ def _options(exchange: Exchange, edns: Edns) -> tuple[tuple[int, bytes], ...]:
             exchange.cookie, exchange.client.address, settings.cookie_secrets, exchange.now_s
         )
         options.append((cookies.COOKIE, fresh))
+    if exchange.subnet:
+        options.append((CLIENT_SUBNET, with_scope(exchange.subnet, scope)))
     if exchange.client.transport != "udp" and edns.option(KEEPALIVE) is not None:
         tenths = min(int(exchange.client.idle_s * 10), 65_535)
         options.append((KEEPALIVE, tenths.to_bytes(2, "big")))

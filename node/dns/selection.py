@@ -30,25 +30,19 @@ class SelectionRule:
     selection: SelectionMode
     weights: Mapping[bytes, int]
     """By rdata; the default, for example of a fallback address, is 1."""
-    near: frozenset[bytes] = frozenset()
-    """The rdatas of endpoints at this node's site."""
 
 
-def selection_rules(state: State, node: str) -> dict[Name, SelectionRule]:
-    """Return the selection rules of this node by service name."""
-    site = next((each.site for each in state.members if each.name == node), "")
+def selection_rules(state: State) -> dict[Name, SelectionRule]:
+    """Return the selection rules by service name. Selections by site are prepared: see ``node.dns.classes``."""
     services = (known.service for known in state.services.values())
-    return {each.fqdn: _make_rule(each, site) for each in services if each.selection != "all"}
+    return {
+        each.fqdn: _make_rule(each) for each in services if each.selection not in ("all", "site", "nearest")
+    }
 
 
-def _make_rule(service: Service, site: str) -> SelectionRule:
-    packed = {each.address: ipaddress.ip_address(each.address).packed for each in service.endpoints}
-    return SelectionRule(
-        service.zone,
-        service.selection,
-        {packed[each.address]: each.weight for each in service.endpoints},
-        frozenset(packed[each.address] for each in service.endpoints if site and each.site == site),
-    )
+def _make_rule(service: Service) -> SelectionRule:
+    weights = {ipaddress.ip_address(each.address).packed: each.weight for each in service.endpoints}
+    return SelectionRule(service.zone, service.selection, weights)
 
 
 def has_selection(choices: Mapping[Name, SelectionRule], rrsets: Iterable[RRset]) -> bool:
@@ -68,9 +62,6 @@ def select_rdatas(choice: SelectionRule, rrset: RRset, client: str, turn: int) -
             return _draw_by_weight(choice, rdatas, turn)[:1]
         case "sticky":
             return (_choose_by_client(choice, rdatas, client),)
-        case "site":
-            near = tuple(each for each in rdatas if each in choice.near)
-            return _rotate(near or rdatas, turn)
         case _:
             return _rotate(rdatas, turn)
 

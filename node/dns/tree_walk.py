@@ -49,6 +49,10 @@ class NameLocation:
     encloser: Name
 
 
+class VaryingNode(NameNode, frozen=True, gc=False):
+    """A name whose records differ by client class."""
+
+
 def enabled_rrset(node: NameNode | None, type_: int) -> RRset | None:
     """Return the RRset of this type unless it is disabled."""
     rrset = None if node is None else node.get(type_)
@@ -129,6 +133,8 @@ def addresses_for(zone: Zone, rrset: RRset, *, dnssec: bool) -> list[RRset]:
             if location.status is NameStatus.CUT:
                 found += _glue(zone, target)
             continue
+        if isinstance(location.node, VaryingNode) or isinstance(zone.node(target), VaryingNode):
+            continue  # resolvers keep additional records for all their clients (RFC 7871 section 7.3.1)
         for type_ in (A, AAAA, *((rrset.type,) if rrset.type in (SVCB, HTTPS) else ())):
             addresses = enabled_rrset(location.node, type_)
             if addresses is not None:

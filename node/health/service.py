@@ -55,7 +55,7 @@ _HOST = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9._*-]+)(:[0-9]{1,5})?|[0-9A-F
 """A name or an address, perhaps with a port."""
 PARTS_MAX = 8
 """Of a composite check."""
-SelectionMode = Literal["all", "weighted", "weighted-one", "sticky", "site"]
+SelectionMode = Literal["all", "weighted", "weighted-one", "sticky", "site", "nearest"]
 CheckKind = Literal["http", "https", "tcp", "tls", "dns", "udp", "icmp", "grpc", "exec", "composite", "push"]
 CHECK_KINDS: tuple[CheckKind, ...] = get_args(CheckKind)
 Mode = Literal["active-active", "active-standby"]
@@ -164,7 +164,7 @@ class Service(msgspec.Struct, frozen=True, omit_defaults=True):
     """Whether IPv4 and IPv6 endpoints are selected separately."""
     selection: SelectionMode = "all"
     """Which published addresses a response has: all in rotation, all in weighted random order, one by weight, always the
-    same one for a client's network, or those at the node's site.
+    same one for a client's network, those at the node's site, or those at the site nearest to the client's class.
     """
 
 

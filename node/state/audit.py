@@ -15,6 +15,7 @@ from typing import Final, TypeVar
 import msgspec
 
 from node.health.service import Maintenance, Override, Service
+from node.state.class_types import ClassRRsetKey, ClientClass
 from node.state.command import (
     CastVotes,
     ClearVotes,
@@ -112,6 +113,10 @@ class AuditedChanges(msgspec.Struct, frozen=True, omit_defaults=True):
     """Why the rest of the changes is not here."""
     catalogs: tuple[tuple[Name, Catalog | None, Catalog | None], ...] = ()
     sources: tuple[tuple[Name, SecondaryZone | None, SecondaryZone | None], ...] = ()
+    classes: tuple[tuple[str, ClientClass | None, ClientClass | None], ...] = ()
+    class_rrsets: tuple[tuple[ClassRRsetKey, RRset | None, RRset | None], ...] = ()
+    class_maps: tuple[str, ...] = ()
+    """Only their names: a few versions of a map would push out all other entries."""
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -211,6 +216,8 @@ def make_entry(before: State, after: State, changed: Changed, entry: Entry) -> A
     """Return the audit entry of a log entry."""
     is_restore = isinstance(entry.command, RestorePieces)  # everything is new then
     changes = AuditedChanges() if is_restore else _find_changes(before, after, changed)
+    if (before.classes or after.classes) and not is_restore:
+        changes = _with_classes(changes, before, after)
     encoded = b"" if changes == AuditedChanges() else _encode(changes)
     if len(encoded) > 2 * ENTRY_BYTES_MAX:  # thousands of services
         encoded = _encode(AuditedChanges(missing=TOO_LARGE))
@@ -262,6 +269,32 @@ def _find_changes(before: State, after: State, changed: Changed) -> AuditedChang
         if before.catalogs is after.catalogs
         else tuple(_differences(catalog_definitions(before), catalog_definitions(after))),
     )
+
+
+def _with_classes(changes: AuditedChanges, before: State, after: State) -> AuditedChanges:
+    names, owners = (
+        changed_keys(before.classes, after.classes),
+        changed_keys(before.class_rrsets, after.class_rrsets),
+    )
+    classes = (
+        {name: state.classes[name].definition for name in names if name in state.classes}
+        for state in (before, after)
+    )
+    rrsets = (
+        {each.key: each.rrset for name in owners for each in state.class_rrsets.get(name, ())}
+        for state in (before, after)
+    )
+    return msgspec.structs.replace(
+        changes,
+        classes=tuple(_differences(*classes)),
+        class_rrsets=tuple(_differences(*rrsets)),
+        class_maps=tuple(sorted(changed_keys(before.class_maps, after.class_maps))),
+    )
+
+
+def changed_keys(old: Mapping[K, V], new: Mapping[K, V]) -> set[K]:
+    """Return the keys whose values differ."""
+    return set() if old is new else {key for key in {*old, *new} if old.get(key) != new.get(key)}
 
 
 def _differences(old: Mapping[K, V], new: Mapping[K, V]) -> Iterator[tuple[K, V | None, V | None]]:

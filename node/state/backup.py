@@ -25,7 +25,7 @@ import msgspec
 from immutables import Map
 
 from node.health.service import service_problem
-from node.state import snapshot
+from node.state import classes, snapshot
 from node.state.audit import with_restored
 from node.state.catalogs import catalog_problem
 from node.state.command import FORMAT, RestorePieces, StartRestore
@@ -228,6 +228,9 @@ _ROWS = (
     "secondary-zones",
     "tokens",
     "users",
+    "classes",
+    "class-maps",
+    "class-rrsets",
     "signing",
     "audit",
     "sealed",
@@ -287,7 +290,9 @@ def start_restore(draft: Draft, command: StartRestore) -> Result:
         if state.restoring.checksum == command.checksum:
             return draft.accepted()
         return draft.refused("conflict", f"another backup ({state.restoring.source}) is being restored already")
-    if state.zones or state.services or state.targets or state.tokens or state.users or state.sealed:
+    if any(
+        (state.zones, state.services, state.targets, state.tokens, state.users, state.sealed, state.classes)
+    ):
         return draft.refused("conflict", "the cluster was written to already; a backup goes into an empty one")
     if command.format > state.format:
         text = f"the backup's state has format {command.format}, and this cluster has {state.format}"
@@ -347,6 +352,9 @@ def finish_restore(draft: Draft, restoring: RestoreProgress) -> None:
         tokens=content.tokens,
         audit=content.audit,
         users=content.users,
+        classes=content.classes,
+        class_maps=content.class_maps,
+        class_rrsets=content.class_rrsets,
         sealed=content.sealed,
         restoring=None,
         restored=restoring.checksum,
@@ -480,6 +488,8 @@ def _restored_rows(kind: str, rows: list[Any], content: State, index: int) -> di
             for name, signing in rows:
                 _require_signing(content, name, signing)
             return {"signing": {name: msgspec.structs.replace(each, index=index) for name, each in rows}}
+        case "classes" | "class-maps" | "class-rrsets":
+            return classes.restored_rows(kind, rows, content, index)
         case "users":
             return {"users": {each.name: _restored_user(each, index) for each in rows}}
         case "sealed":

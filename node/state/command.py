@@ -12,6 +12,7 @@ from typing import Literal
 import msgspec
 
 from node.health.service import Endpoint, Service
+from node.state.class_types import ClassCommand, ClientClass
 from node.state.command_types import (
     AddUserToken,
     ApplySchedule,
@@ -104,6 +105,7 @@ class Seed(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="op", tag=
     targets: tuple[Target, ...] = ()
     catalogs: tuple[Catalog, ...] = ()
     secondary_zones: tuple[SecondaryZone, ...] = ()
+    classes: tuple[ClientClass, ...] = ()
 
 
 class PutZone(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="op", tag="put-zone"):
@@ -311,6 +313,7 @@ Step = (
     | SetMaintenance
     | PutTarget
     | DeleteTarget
+    | ClassCommand
     | PutSealed
     | SignZone
     | RollKey
@@ -375,6 +378,7 @@ Command = (
     | UnsignZone
     | NoteDs
     | KeepSignatures
+    | ClassCommand
     | PutUser
     | DeleteUser
     | AddUserToken

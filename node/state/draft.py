@@ -12,6 +12,7 @@ from typing import Any
 import msgspec
 
 from node.state.audit import is_audited, make_entry, with_entry
+from node.state.class_types import ClassRRset
 from node.state.command import BatchCommand, ChangeZone, CommitImport, DeleteZone, Entry, PutZone, StageImport
 from node.state.command_types import SignZone
 from node.state.history import make_undo
@@ -195,6 +196,9 @@ class Draft:
         self.deleted.add(name)
         self._zones[name] = None
         self.update(zones=self.state.zones.delete(name))
+        for owner, rrsets in self.state.class_rrsets.items():
+            if owner.endswith(name):
+                self.put_class_rrsets(owner, (each for each in rrsets if each.zone != name))
         self.remember_removed(0, name, _removed_records(before, None, None), only_all=True)
 
     def remember_removed(
@@ -232,6 +236,11 @@ class Draft:
                 )
                 deliveries = deliveries.set(name, msgspec.structs.replace(delivery, removed_records=removed))
         self.update(deliveries=deliveries)
+
+    def put_class_rrsets(self, name: Name, rrsets: Iterable[ClassRRset]) -> None:
+        """Set the RRsets that client classes have at a name."""
+        known, kept = self.state.class_rrsets, tuple(sorted(rrsets, key=lambda each: each.key))
+        self.update(class_rrsets=known.set(name, kept) if kept else known.delete(name))
 
     def put_lease(self, key: LeaseKey, lease: Lease | None) -> None:
         """Set a lease, or end it."""

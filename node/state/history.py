@@ -177,6 +177,7 @@ def state_at(state: State, index: int, fqdns: Collection[Name] | None = None) ->
         zones=_zones_at(state, later[::-1], index, notes),
         leases=Map({key: each for key, each in state.leases.items() if each.since <= index}),
         targets=Map(),
+        class_rrsets=Map(),
     )
     return PastState(then, notes)
 

@@ -15,6 +15,7 @@ from node.health.service import Check
 from node.state import (
     backup,
     catalogs,
+    classes,
     deduplication,
     leases,
     notification_progress,
@@ -29,6 +30,7 @@ from node.state import (
     zone_import,
     zones,
 )
+from node.state.class_types import ChangeClassRRset, DeleteClass, DeleteClassMap, PutClass, PutClassMap
 from node.state.command import (
     FORMAT,
     STEPS_MAX,
@@ -167,6 +169,8 @@ def _iter_names(command: Any) -> Iterator[Name]:
             yield from dict.fromkeys(each.fqdn for each in command.votes)
         case PutTarget():
             yield from command.target.zones
+        case ChangeClassRRset():
+            yield from (*command.key[:2], *_of_changes(command.changes))
         case HoldPush():
             yield command.zone
         case ReportPush():
@@ -252,6 +256,9 @@ def _apply_new(keyring: Keyring, state: State, index: int, entry: Entry) -> Appl
         and not isinstance(result, Refused)
     ):
         result = catalogs.update_members(draft) or draft.accepted(result.serial)
+    if draft.state.classes is not state.classes and not isinstance(result, Refused):
+        problem = classes.networks_problem(draft.state.classes)
+        result = draft.refused("conflict", problem, "remove it from one of them") if problem else result
     return draft.finish(result)
 
 
@@ -269,8 +276,16 @@ def _put_zone(draft: Draft, command: PutZone) -> Result:
 
 def _change_zone(draft: Draft, command: ChangeZone) -> Result:
     is_there = command.zone in draft.state.zones
-    result = zones.change_zone(draft, command)
+    before, result = draft.state, zones.change_zone(draft, command)
+    if before.class_rrsets and command.serial is None and not isinstance(result, Refused):
+        result = classes.refuse_unserved(draft, before, _of_changes(command.changes)) or result
     return result if is_there else _publish_services(draft, command.zone, result)
+
+
+def _sign_zone(draft: Draft, command: SignZone) -> Result:
+    before, result = draft.state, signing.sign_zone(draft, command)
+    names = {each.rrset.name for each in classes.iter_class_rrsets(before) if each.zone == command.zone}
+    return classes.refuse_unserved(draft, before, names) or result
 
 
 def _commit_import(draft: Draft, command: CommitImport) -> Result:
@@ -301,6 +316,7 @@ def _seed(draft: Draft, command: Seed) -> Result:
         *(PutTarget(target) for target in command.targets),
         *map(PutSecondary, command.secondary_zones),
         *map(PutCatalog, command.catalogs),
+        *map(PutClass, command.classes),
     )
     for step in steps:
         result = _run(draft, step)
@@ -389,11 +405,16 @@ _ACTIONS: dict[type, Callable[[Draft, Any], Result]] = {
     BatchCommand: _batch,
     RecordTokenUses: tokens.record_uses,
     WithdrawVotes: services.cast_votes,
-    SignZone: signing.sign_zone,
+    SignZone: _sign_zone,
     RollKey: signing.roll_key,
     UnsignZone: signing.unsign_zone,
     NoteDs: signing.note_ds,
     KeepSignatures: signing.keep_signatures,
+    PutClass: classes.put_class,
+    DeleteClass: classes.delete_class,
+    PutClassMap: classes.put_map,
+    DeleteClassMap: classes.delete_map,
+    ChangeClassRRset: classes.change_rrset,
     PutUser: users.put_user,
     DeleteUser: users.delete_user,
     AddUserToken: users.add_user_token,

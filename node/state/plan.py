@@ -20,6 +20,8 @@ import msgspec
 from node.health.check import describe_check
 from node.health.service import Endpoint, Service
 from node.state.audit import catalog_definitions, source_definitions
+from node.state.class_types import ChangeClassRRset, ClassRRsetKey, ClientClass, DeleteClass, PutClass
+from node.state.classes import class_uses, describe_class, describe_key, find_class_rrset
 from node.state.command import ChangeZone, DeleteService, DeleteZone, PutService, PutZone, Step, ZoneSettings
 from node.state.command_types import (
     Change,
@@ -67,6 +69,7 @@ class DesiredState(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unkno
     targets: tuple[Target, ...] = ()
     catalogs: tuple[Catalog, ...] = ()
     secondary_zones: tuple[SecondaryZone, ...] = ()
+    classes: tuple[ClientClass, ...] = ()
 
 
 class PlanHeader(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -112,6 +115,7 @@ def decode(body: bytes, pause: Callable[[], None] = lambda: None) -> PlanRequest
         targets: list[Target] = []
         catalogs: list[Catalog] = []
         sources: list[SecondaryZone] = []
+        classes: list[ClientClass] = []
         count = 0
         while line := lines.readline(LINE_BYTES_MAX + 1):
             pause()
@@ -126,6 +130,7 @@ def decode(body: bytes, pause: Callable[[], None] = lambda: None) -> PlanRequest
             sources += part.secondary_zones
             services += part.services
             targets += part.targets
+            classes += part.classes
         if count != header.parts:
             raise BadPlanRequest(f"it has {count} parts of {header.parts}")
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
@@ -142,6 +147,7 @@ def decode(body: bytes, pause: Callable[[], None] = lambda: None) -> PlanRequest
             zones_with_rrsets,
             tuple(services),
             tuple(targets),
+            classes=tuple(classes),
             catalogs=tuple(catalogs),
             secondary_zones=tuple(sources),
         ),
@@ -169,6 +175,8 @@ def _parts(desired: DesiredState) -> Iterator[DesiredState]:
         yield DesiredState(services=(service,))
     for target in desired.targets:
         yield DesiredState(targets=(target,))
+    for definition in desired.classes:
+        yield DesiredState(classes=(definition,))
 
 
 def _split_rrsets(rrsets: tuple[RRset, ...]) -> Iterator[tuple[RRset, ...]]:
@@ -188,7 +196,7 @@ _CHALLENGE = b"_acme-challenge"
 _VALUES_SHOWN_MAX = 4
 
 
-Definition = ZoneSettings | Catalog | SecondaryZone | RRset | Service | Endpoint | Target
+Definition = ZoneSettings | Catalog | SecondaryZone | RRset | Service | Endpoint | Target | ClientClass
 """Objects that a difference can be about."""
 
 
@@ -196,7 +204,7 @@ class PlanDifference(msgspec.Struct, frozen=True):
     """One difference; ``left`` is an object that only the cluster has and that stays."""
 
     change: Literal["added", "removed", "changed", "left"]
-    kind: Literal["zone", "catalog", "record", "service", "endpoint", "target"]
+    kind: Literal["zone", "catalog", "record", "service", "endpoint", "target", "class"]
     name: str
     text: str = ""
     """The change, for people."""
@@ -295,6 +303,22 @@ class PlanBuilder:
         self.add("zone", plain(name), before, after, describe_changes(before, after) or text)
         self.steps.append(PutSecondary(after, known.index if known else 0) if after else DeleteZone(name))
 
+    def change_class(self, name: str, before: ClientClass | None, after: ClientClass | None) -> None:
+        """Add the change of a client class."""
+        text = describe_changes(before, after) if before or after is None else describe_class(after)
+        self.add("class", name, before, after, text)
+        index = self.state.classes[name].index if name in self.state.classes else 0
+        self.steps.append(DeleteClass(name, index) if after is None else PutClass(after, index))
+
+    def change_class_rrset(self, key: ClassRRsetKey, before: RRset | None, after: RRset | None) -> None:
+        """Add the change of an RRset of a client class."""
+        self.add(
+            "record", describe_key(key), before, after, " -> ".join(map(_rrset, filter(None, (before, after))))
+        )
+        known = find_class_rrset(self.state, key)
+        change = DeleteRRset(key[1], key[2]) if after is None else PutRRset(after)
+        self.steps.append(ChangeClassRRset(key, (change,), known.index if known else 0))
+
     def finish(self) -> "Plan":
         """Return the plan."""
         digest = hashlib.blake2b(digest_size=8)
@@ -341,6 +365,7 @@ def make_plan(
     _plan_services(builder)
     builder.steps[:0] = gone
     _plan_targets(builder)
+    _plan_classes(builder)
     sources = source_definitions(state)
     for source in desired.secondary_zones:
         if sources.get(source.name) != source:
@@ -488,6 +513,20 @@ def _plan_targets(builder: PlanBuilder) -> None:
     for name in sorted(state.targets):
         if name not in named and not builder.keeps_unnamed("target", name, state.targets[name]):
             builder.steps.append(DeleteTarget(name, state.target_indexes.get(name, 0)))
+
+
+def _plan_classes(builder: PlanBuilder) -> None:
+    """A file has no maps and no records of classes, so it need not name the classes that these use."""
+    present = {name: each.definition for name, each in builder.state.classes.items()}
+    for wanted in builder.desired.classes:
+        before = present.pop(wanted.name, None)
+        if before != wanted:
+            builder.change_class(wanted.name, before, wanted)
+    if builder.state is not builder.state.whole:
+        return  # a file for some zones says nothing about classes
+    for name in sorted(present.keys() - class_uses(builder.state).keys()):
+        if not builder.keeps_unnamed("class", name, present[name]):
+            builder.steps.append(DeleteClass(name, builder.state.classes[name].index))
 
 
 # --- texts ----------------------------------------------------------------------------------------

@@ -25,6 +25,7 @@ _SELECTIONS = {
     "weighted-one": "one, drawn by weight,",
     "sticky": "one, the same for all clients of a network,",
     "site": "what is at the answering node's site, or all where nothing is,",
+    "nearest": "what is at the first healthy site of the client's class, or all,",
 }
 
 
@@ -57,6 +58,8 @@ class Explanation(msgspec.Struct, frozen=True):
     """Records of the answer section as text, without TTL."""
     lines: tuple[Line, ...]
     endpoints: tuple[EndpointExplanation, ...] = ()
+    ttls: tuple[int, ...] = ()
+    """Of each record of an answer."""
 
 
 def explain_service(state: State, service_state: ServiceState) -> tuple[EndpointExplanation, ...]:

@@ -7,6 +7,7 @@ equal States are equal.
 
 import hashlib
 from collections.abc import Collection, Iterable, Iterator
+from itertools import groupby
 from typing import Any, Literal, TypeVar
 
 import msgspec
@@ -14,6 +15,7 @@ from immutables import Map
 
 from node.health.service import Service
 from node.state import deduplication
+from node.state.class_types import ClassMap, ClassRRset, ClassState
 from node.state.command import FORMAT, Member
 from node.state.command_types import SealedTable, Target
 from node.state.secondary_types import SecondaryState
@@ -74,6 +76,9 @@ ROWS: dict[str, Any] = {
     "receivers": tuple[str, Receiver],
     "tokens": TokenState,
     "users": UserState,
+    "classes": ClassState,
+    "class-maps": ClassMap,
+    "class-rrsets": ClassRRset,
     "node-requests": CachedResult,
     "client-requests": CachedResult,
     "signing": tuple[Name, ZoneSigning],
@@ -205,6 +210,9 @@ def _sorted_rows(state: State) -> Iterator[tuple[str, Iterator[Any]]]:
     yield "receivers", ((key, state.receivers[key]) for key in sorted(state.receivers))
     yield "tokens", (state.tokens[key] for key in sorted(state.tokens))
     yield "users", (state.users[key] for key in sorted(state.users))
+    yield "classes", (state.classes[key] for key in sorted(state.classes))
+    yield "class-maps", (state.class_maps[key] for key in sorted(state.class_maps))
+    yield "class-rrsets", (each for key in sorted(state.class_rrsets) for each in state.class_rrsets[key])
     yield "signing", ((key, state.signing[key]) for key in sorted(state.signing))
     yield "sealed", (state.sealed[key] for key in sorted(state.sealed))
 
@@ -279,7 +287,7 @@ def _dump_rows(kind: str, rows: Iterable[Any]) -> Iterator[bytes]:
     size = 0
     for row in rows:
         batch.append(row)
-        size += len(row[1].changes) if kind == "audit" else 0
+        size += len(row[1].changes) if kind == "audit" else len(_encode(row)) if "class" in kind else 0
         is_large = size > _BATCH_BYTES or kind == "deliveries"  # each may have thousands of removed records
         if len(batch) == _BATCH_ROWS or is_large:
             yield _encode([kind, batch])
@@ -385,6 +393,7 @@ class SnapshotReader:
 
     def _state(self, head: _Head) -> State:
         rows = self.rows
+        by_name = groupby(rows["class-rrsets"], lambda each: each.rrset.name)
         return State(
             index=head.index,
             format=self.format,
@@ -418,6 +427,9 @@ class SnapshotReader:
             evaluate_from=head.evaluate_from,
             tokens=Map({each.token.name: each for each in rows["tokens"]}),
             users=Map({each.name: each for each in rows["users"]}),
+            classes=Map({each.definition.name: each for each in rows["classes"]}),
+            class_maps=Map({each.name: each for each in rows["class-maps"]}),
+            class_rrsets=Map({name: tuple(some) for name, some in by_name}),
             signing=Map(dict(rows["signing"])),
             sealed=Map({each.key: each for each in rows["sealed"]}),
         )

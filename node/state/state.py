@@ -14,6 +14,7 @@ from immutables import Map
 from node.health.flap_damping import Hold
 from node.health.service import Maintenance, Override, Service
 from node.health.verdict import HealthVerdict
+from node.state.class_types import ClassMap, ClassRRset, ClassState
 from node.state.command import Member
 from node.state.command_types import ApiToken, RecordFailure, SealedKind, SealedTable, Target
 from node.state.secondary_types import SecondaryState
@@ -475,6 +476,9 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
     users: "Map[str, UserState]" = Map()
     signing: "Map[Name, ZoneSigning]" = Map()
     """Zones that the cluster signs."""
+    classes: "Map[str, ClassState]" = Map()
+    class_maps: "Map[str, ClassMap]" = Map()
+    class_rrsets: "Map[Name, tuple[ClassRRset, ...]]" = Map()
     sealed: "Map[tuple[SealedKind, str], SealedTable]" = Map()
     """Notification receivers and TSIG keys, without those in configuration files."""
 

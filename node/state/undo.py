@@ -20,9 +20,12 @@ from node.state.audit import (
     source_definitions,
     zone_definition,
 )
+from node.state.class_types import ChangeClassRRset, DeleteClass, PutClass
+from node.state.classes import describe_key, find_class_rrset, iter_class_rrsets
 from node.state.command import ChangeZone, DeleteService, DeleteZone, PutService, PutZone, Step
 from node.state.command_types import (
     ClearOverrides,
+    DeleteRRset,
     DeleteTarget,
     EndpointKey,
     PutTarget,
@@ -110,7 +113,7 @@ class _ChangeBuilder(RecordPlanBuilder):
 def _rank(step: Step) -> int:
     """Records make way for a service, and a service needs its zone."""
     match step:
-        case DeleteService():
+        case DeleteService() | PutClass() | ChangeClassRRset(changes=(DeleteRRset(),)):
             return 0
         case PutZone(if_index=0):
             return 1
@@ -118,7 +121,7 @@ def _rank(step: Step) -> int:
             return 2
         case PutService():
             return 3
-        case DeleteZone():
+        case DeleteZone() | DeleteClass():
             return 5
         case _:
             return 4
@@ -144,11 +147,19 @@ def find_differences(entry: AuditEntry, pause: Callable[[], None]) -> tuple[Plan
             builder.change_maintenance(*maintenance)
         for target in changes.targets:
             builder.change_target(*target)
+        for definition in changes.classes:
+            builder.change_class(*definition)
+        for rrset in changes.class_rrsets:
+            builder.change_class_rrset(*rrset)
         _keep_missing(builder, entry, changes)
     return tuple(builder.differences)
 
 
 def _keep_missing(builder: _ChangeBuilder, entry: AuditEntry, changes: AuditedChanges) -> None:
+    for name in changes.class_maps:
+        builder.keep(
+            "class", f"map {name}", "former maps are not kept: use qdns class load or qdns class unload"
+        )
     if changes.missing:
         builder.keep("record", entry.events[0][1], f"the former records are unknown: {changes.missing}")
 
@@ -183,8 +194,27 @@ def plan_undo(state: State, entry: AuditEntry, pause: Callable[[], None]) -> Pla
         )
     for name, old, new in changes.targets:
         _undo(builder, "target", name, old, new, state.targets.get(name), partial(builder.change_target, name))
+    _undo_classes(builder, changes)
     _keep_missing(builder, entry, changes)
     return builder.finish()
+
+
+def _undo_classes(builder: _ChangeBuilder, changes: AuditedChanges) -> None:
+    state = builder.state
+    mapped = {name for each in state.class_maps.values() for name in each.classes}
+    for name, old, new in changes.classes:
+        present = state.classes[name].definition if name in state.classes else None
+        if old is None and name in mapped:
+            builder.keep("class", name, "it is in a map")
+        else:
+            _undo(builder, "class", name, old, new, present, partial(builder.change_class, name))
+    zones = {step.zone for step in builder.steps if isinstance(step, PutZone)}
+    for key, was, became in changes.class_rrsets:
+        known, change = find_class_rrset(state, key), partial(builder.change_class_rrset, key)
+        if key[0] in state.zones or key[0] in zones:
+            _undo(builder, "record", describe_key(key), was, became, known.rrset if known else None, change)
+        else:
+            builder.keep("record", describe_key(key), "its zone was deleted")
 
 
 def _undo(
@@ -300,7 +330,7 @@ def _has_later_records(builder: _ChangeBuilder, zone: Zone, index: int, pairs: l
         types = {A, AAAA, SOA, *GENERATED_TYPES} if name in builder.state.services else ()
         if not types or any(rrset.type not in types and rrset not in first for rrset in node.plain):
             return True
-    return False
+    return any(each.zone == zone.name and each.index > index for each in iter_class_rrsets(builder.state))
 
 
 def _former_rrset(rrset: RRset) -> RRset:

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from immutables import Map
+from msgspec.structs import replace
 
 from node.state.state import AuditEntry, AuditLog, Event, State
 from node.zone.name import Name, to_text
@@ -39,6 +40,20 @@ def update_view(view: ZoneView, state: State) -> ZoneView:
         services = Map({fqdn: each for fqdn, each in state.services.items() if each.service.zone in zones})
     if state.leases is not old.leases:
         leases = Map({key: each for key, each in state.leases.items() if key.zone in zones})
+    classes, class_rrsets = view.classes, view.class_rrsets
+    if state.classes is not old.classes:  # records need their names, but their networks may be private
+        classes = Map(
+            {
+                name: replace(each, definition=replace(each.definition, networks=()))
+                for name, each in state.classes.items()
+            }
+        )
+    if state.class_rrsets is not old.class_rrsets:
+        own = {
+            name: tuple(each for each in rrsets if each.zone in zones)
+            for name, rrsets in state.class_rrsets.items()
+        }
+        class_rrsets = Map({name: rrsets for name, rrsets in own.items() if rrsets})
     events, events_next = _follow(
         (view.events, view.events_next),
         state.events,
@@ -67,6 +82,8 @@ def update_view(view: ZoneView, state: State) -> ZoneView:
         serial_policies=_select(state.serial_policies, zones),
         services=services,
         leases=leases,
+        classes=classes,
+        class_rrsets=class_rrsets,
         events=events,
         events_next=events_next,
         audit=AuditLog(entries, entries_next),

@@ -486,7 +486,7 @@ def _apply_change(draft: Draft, zone: Zone, overlay: Overlay, change: Change) ->
         overlay[(name, type_)] = rrset
     else:
         present = overlay.get((name, type_), zone.get(name, type_))
-        combined = _combine(present, rrset, change)
+        combined = combine_rdatas(present, rrset, change)
         error = _rrset_refusal(draft, name, type_, rrset_problem(combined) if combined is not None else None)
         if error:
             return error
@@ -510,7 +510,7 @@ def _with_unique_rdatas(rrset: RRset) -> RRset:
     return msgspec.structs.replace(rrset, rdatas=unique_rdatas(rrset.type, rrset.rdatas))
 
 
-def _combine(present: RRset | None, given: RRset, change: Change) -> RRset | None:
+def combine_rdatas(present: RRset | None, given: RRset, change: Change) -> RRset | None:
     """Return the present RRset with records added or removed."""
     if present is None:
         return given if isinstance(change, AddRdatas) else None

@@ -417,6 +417,13 @@ def _covered_bytes(head: bytes, rrset: RRset) -> bytes:
     return head
 
 
+def sign_like(model: bytes, rrset: RRset, zone: Name, key: ZoneKey, sign: Sign) -> bytes:
+    """Return the record data of an RRSIG with the times of ``model``, which is one of the same name and type."""
+    _, _, labels, _, end_s, begin_s, _ = _HEAD.unpack_from(model)
+    head = _HEAD.pack(rrset.type, key.algorithm, labels, rrset.ttl, end_s, begin_s, key.tag) + zone
+    return head + sign(_covered_bytes(head, rrset))
+
+
 def has_signed(key: ZoneKey, rrset: RRset, signatures: RRset | None) -> bool:
     """Return whether one of these RRSIG records is the key's signature of an RRset at the apex, whenever it ends."""
     start = rrset.type.to_bytes(2, "big") + bytes((key.algorithm,))

@@ -180,18 +180,19 @@ def get_query(context: ApiContext, request: Request) -> Response | Compute:
 
 
 def _query_page(context: ApiContext, request: Request) -> Response:
-    name, at = (request.query.get(key, "").strip() for key in ("name", "at"))
+    name, at, client = (request.query.get(key, "").strip() for key in ("name", "at", "from"))
     type_ = request.query.get("type", "A")
     found, error, command = None, "", "qdns explain NAME"
     if name:
         try:
             found = explanation_row(context, request)
             command = f"qdns explain {quote(name)} {quote(type_)}{f' --at {quote(at)}' if at else ''}"
+            command += f" --from {quote(client)}" if client else ""
         except Problem as problem:
             error = problem.detail
     return render_page(
         "query.html.j2", context, request, part="query", command=command,
-        name=name, type=type_, at=at, types=TYPES, found=found, error=error,
+        name=name, type=type_, client=client, at=at, types=TYPES, found=found, error=error,
     )  # fmt: skip
 
 

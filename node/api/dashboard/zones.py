@@ -19,8 +19,10 @@ from node.api.request_body import invalid_body
 from node.api.rows import Row, newest_event_rows, rrset_row, zone_row
 from node.api.signed_zones import signing_row
 from node.api.v1 import rrsets
+from node.api.v1.classes import rrset_rows
 from node.api.v1.dnssec import SignBody, sign
 from node.api.v1.responses import write_response
+from node.state.classes import iter_class_rrsets
 from node.state.command import ChangeZone
 from node.state.command_types import PutRRset
 from node.state.signing import find_own_rrset
@@ -31,6 +33,7 @@ from node.zone.rrset import RRset, rdata_to_text, type_to_text
 from node.zone.zone import Zone
 
 EVENTS_SHOWN = 20
+CLASS_RRSETS_SHOWN = 100
 T = TypeVar("T")
 
 
@@ -74,6 +77,9 @@ def _zone_page(context: ApiContext, state: State, zone: Zone, request: Request) 
         name, type_ = read_name(row["name"]), read_type(row["type"])
         row["may_edit"] = allows(scopes, Need("records:write", zone.name, name, type_))
     apex = to_text(zone.name)
+    of_classes = sorted(
+        (each for each in iter_class_rrsets(state) if each.zone == zone.name), key=lambda each: each.key
+    )
     events = newest_event_rows(
         state, EVENTS_SHOWN, lambda event: event.kind.startswith(("zone.", "dnssec.")) and event.subject == apex
     )
@@ -82,6 +88,7 @@ def _zone_page(context: ApiContext, state: State, zone: Zone, request: Request) 
         zone=zone_row(state, zone), rows=rows, after=after, events=events,
         query=dict(request.query), may_add=includes_in_zone(scopes, "records:write", zone.name),
         edited=_edited(context, state, zone, request), is_signed=zone.is_signed,
+        class_rows=rrset_rows(state, of_classes[:CLASS_RRSETS_SHOWN]), class_count=len(of_classes),
         may_sign=allows(scopes, Need("records:write", zone.name)),
         dnssec=signing_row(state, zone.name) if zone.name in state.signing else None,
     )  # fmt: skip

@@ -30,6 +30,7 @@ from node.api.zone_access import identity_on
 from node.health.service import Endpoint, Service
 from node.state import backup, snapshot
 from node.state import plan as wire
+from node.state.class_types import ClientClass
 from node.state.command import ENTRY_BYTES_MAX, BatchCommand, Command, Entry, PutService, Step, ZoneSettings
 from node.state.command_types import PutCatalog, PutTarget, Target
 from node.state.machine import apply_entry, bad_name
@@ -194,7 +195,7 @@ def _defined_row(value: Definition | None) -> Row | None:
             return source_definition(value)
         case Service():
             return _service_row(value)
-        case Endpoint():
+        case Endpoint() | ClientClass():
             return msgspec.structs.asdict(value)
         case Target():
             return _target_row(value)

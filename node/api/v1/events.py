@@ -15,6 +15,7 @@ from node.api.problem_details import Problem
 from node.api.query_params import read_count, read_limit
 from node.api.routes import LIMIT, Parameter, Route
 from node.api.rows import Row, event_row, format_time, make_row
+from node.api.v1.classes import read_client
 from node.health.service import canonical_address
 from node.state.entry_details import entry_details
 from node.state.history import HistoryUnavailable, state_at
@@ -35,6 +36,7 @@ from node.zone.name import Name, plain
         ),
         Parameter("type", {"type": "string", "default": "A"}, "record type"),
         Parameter("at", {"type": "integer", "minimum": 0}, "explain the answer at this earlier log index"),
+        Parameter("from", {"type": "string"}, "IP address of the client; not with at"),
     ),
 )
 def get_explain(context: ApiContext, request: Request) -> Response | Compute:
@@ -57,6 +59,9 @@ def explanation_row(context: ApiContext, request: Request) -> Row:
     """Explain the answer to ``name`` and ``type``, now or at the log index ``at``. Raises ``Problem``."""
     state, address = context.state(), _address(request)
     index = read_count(request, "at", 0) if request.query.get("at") else 0
+    client = read_client(request.query["from"]) if request.query.get("from") else ""
+    if client and index:
+        raise Problem("bad_request", "earlier classes are not kept: give a client or a log index, not both")
     try:
         if address is not None:
             state = state_at(state, index).state if index else state
@@ -65,7 +70,9 @@ def explanation_row(context: ApiContext, request: Request) -> Row:
         else:
             name, type_ = _read_question(request)
             found = (
-                context.explain_at(state, name, type_, index) if index else context.explain(state, name, type_)
+                context.explain_at(state, name, type_, index)
+                if index
+                else context.explain(state, name, type_, client)
             )
     except HistoryUnavailable as error:
         raise not_held_problem(error) from None

@@ -170,7 +170,7 @@ def _read_after(text: str | None) -> tuple[Name | None, int]:
 def get_rrset(context: ApiContext, request: Request) -> Response:
     """Show an RRset."""
     state = context.state()
-    zone, name, type_ = _read_path(state, request)
+    zone, name, type_ = read_path(state, request)
     rrset = find_own_rrset(state, zone, name, type_)
     if rrset is None:
         raise Problem("not_found", f"{to_text(name)} has no record of type {type_to_text(type_)}")
@@ -194,7 +194,7 @@ def put_rrset(context: ApiContext, request: Request) -> Proposal:
 @Route("DELETE", "/v1/zones/{zone}/rrsets/{name}/{type}", "records:write")
 def delete_rrset(context: ApiContext, request: Request) -> Proposal:
     """Delete an RRset."""
-    zone, name, type_ = _read_path(context.state(), request)
+    zone, name, type_ = read_path(context.state(), request)
     return _propose(context, request, ChangeZone(zone.name, (DeleteRRset(name, type_),)), name, type_)
 
 
@@ -209,30 +209,40 @@ def patch_rrset(context: ApiContext, request: Request) -> Proposal:
     ttl = body.ttl
     if ttl is None:
         ttl = present.ttl if present is not None else default_ttl(context.state(), zone)
-    changes: list[Change] = []
+    changes = read_patch(body, zone, name, type_, ttl)
+    added = changes[-1].rrset.rdatas if body.add and body.lease_s is not None else ()
+    leases = tuple(LeaseRequest(LeaseKey(zone, name, type_, rdata), body.lease_s) for rdata in added)
+    return _propose(context, request, ChangeZone(zone, changes, leases=leases), name, type_)
+
+
+def read_patch(
+    body: RRsetPatch, zone: Name, name: Name, type_: int, ttl: int
+) -> tuple[AddRdatas | RemoveRdatas, ...]:
+    """Return the removal and the addition in a body. Raises ``Problem``."""
+    changes: list[AddRdatas | RemoveRdatas] = []
     if body.remove:
         changes.append(
             RemoveRdatas(make_rrset(name, type_, ttl, read_rdatas(type_, body.remove, zone, "/remove")))
         )
-    leases: tuple[LeaseRequest, ...] = ()
     if body.add:
-        added = make_rrset(name, type_, ttl, read_rdatas(type_, body.add, zone, "/add"))
-        changes.append(AddRdatas(added))
-        keys = (LeaseKey(zone, name, type_, rdata) for rdata in added.rdatas)
-        leases = () if body.lease_s is None else tuple(LeaseRequest(key, body.lease_s) for key in keys)
+        changes.append(AddRdatas(make_rrset(name, type_, ttl, read_rdatas(type_, body.add, zone, "/add"))))
     if not changes:
         raise Problem("invalid", "nothing to add and nothing to remove")
-    command = ChangeZone(zone, tuple(changes), leases=leases)
-    return _propose(context, request, command, name, type_)
+    return tuple(changes)
 
 
 def _propose(context: ApiContext, request: Request, command: ChangeZone, name: Name, type_: int) -> Proposal:
-    """Propose a change of one RRset, and answer with its records as they were understood."""
+    """Propose a change of one RRset."""
     proposal = propose_write(
         context, request, command, lambda state: present_row(context, state, command.zone, name, type_)
     )
-    written = [each.rrset for each in command.changes if not isinstance(each, DeleteRRset)]
-    rdatas = [rdata_to_text(type_, rdata) for rrset in written for rdata in rrset.rdatas]
+    return with_rdatas(proposal, command.changes)
+
+
+def with_rdatas(proposal: Proposal, changes: tuple[Change, ...]) -> Proposal:
+    """Answer with the records as they were understood."""
+    written = [each.rrset for each in changes if not isinstance(each, DeleteRRset)]
+    rdatas = [rdata_to_text(rrset.type, rdata) for rrset in written for rdata in rrset.rdatas]
     return replace(proposal, answer=partial(write_response, rdatas=rdatas)) if written else proposal
 
 
@@ -259,11 +269,12 @@ def _row(context: ApiContext, state: State, zone: Name, rrset: RRset, index: int
 
 
 def _write_target(context: ApiContext, request: Request) -> tuple[Name, Name, int]:
-    zone, name, type_ = _read_path(context.state(), request)
+    zone, name, type_ = read_path(context.state(), request)
     return zone.name, name, type_
 
 
-def _read_path(state: State, request: Request) -> tuple[Zone, Name, int]:
+def read_path(state: State, request: Request) -> tuple[Zone, Name, int]:
+    """Return zone, name and type of the path. Raises ``Problem``."""
     name = _name(state, request)
     return named_zone(state, request.values["zone"], name), name, read_type(request.values["type"])
 

@@ -29,7 +29,7 @@ _FILE = click.option(
     help="Configuration file (as for --config).",
 )
 _PRUNE = click.option(
-    "--prune", is_flag=True, help="Delete zones, services and push targets that are not in the file."
+    "--prune", is_flag=True, help="Delete zones, services, classes and push targets that are not in the file."
 )
 
 
@@ -117,6 +117,7 @@ def _body(config: "Config", *, prune: bool, agreed: str = "") -> bytes:
             config.zones,
             config.services,
             config.targets,
+            classes=config.classes,
             catalogs=config.catalogs,
             secondary_zones=config.secondary_zones,
         ),

@@ -4,6 +4,7 @@ import time
 from typing import Any
 
 import click
+import dns.edns
 import dns.exception
 import dns.flags
 import dns.message
@@ -12,6 +13,7 @@ import dns.rcode
 import dns.rdatatype
 import dns.resolver
 
+from node.addresses import read_plain
 from node.cli.commands.node import dns_server, find_node
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Command
@@ -20,10 +22,25 @@ from node.cli.output import Column, Json, Printer, table_lines
 from node.cli.session import Session
 
 
-def send_query(server: str, name: str, type_: str, timeout_s: float, *, tcp: bool = False) -> Json:
+def _read_address(_context: click.Context, _option: click.Parameter, text: str | None) -> str | None:
+    try:
+        return None if text is None else str(read_plain(text.partition("%")[0]))
+    except ValueError:
+        raise click.BadParameter(f"{text} is not an IPv4 or IPv6 address") from None
+
+
+_FROM = click.option(
+    "--from", "client", metavar="ADDRESS", callback=_read_address, help="Address of the client, for its class."
+)
+
+
+def send_query(
+    server: str, name: str, type_: str, timeout_s: float, *, tcp: bool = False, client: str | None = None
+) -> Json:
     """Query a server (``ip:port``); return rcode, flags, records and time, or ``error``.
 
-    Raises ``Failure`` for an invalid name or type.
+    ``client`` is an IP address for EDNS Client Subnet; the row has ``scope`` if the server used it. Raises ``Failure`` for
+    an invalid name or type.
     """
     row: Json = {"server": server, "rcode": None, "flags": "", "answer": [], "authority": []}
     row |= {"time_ms": None, "error": ""}
@@ -31,6 +48,8 @@ def send_query(server: str, name: str, type_: str, timeout_s: float, *, tcp: boo
         message = dns.message.make_query(name, type_)
     except (dns.exception.DNSException, ValueError) as error:
         raise usage(f"invalid query {name} {type_}: {error}", "qdns query www.example.org AAAA") from None
+    if client:
+        message.use_edns(options=[dns.edns.ECSOption(client, 128 if ":" in client else 32)])
     begun_s = time.perf_counter()
     try:
         answer = _exchange(message, server, timeout_s, tcp=tcp)
@@ -38,6 +57,9 @@ def send_query(server: str, name: str, type_: str, timeout_s: float, *, tcp: boo
         return row | {"error": _reason(error)}
     row["time_ms"] = round((time.perf_counter() - begun_s) * 1000, 1)
     row |= {"rcode": dns.rcode.to_text(answer.rcode()), "flags": dns.flags.to_text(answer.flags)}
+    for option in answer.options:
+        if isinstance(option, dns.edns.ECSOption):
+            row["scope"] = option.scopelen
     return row | {"answer": _lines(answer.answer), "authority": _lines(answer.authority)}
 
 
@@ -99,8 +121,9 @@ def query_nameservers(zone: str, timeout_s: float) -> set[str] | None:
 @click.argument("name", metavar="NAME[/ENDPOINT]|ADDRESS", shell_complete=complete_services)
 @click.argument("type_", metavar="[TYPE]", required=False)
 @click.option("--at", type=LogIndex(), metavar="INDEX", help="Log index of an earlier state.")
+@_FROM
 @client_options
-def explain(session: Session, name: str, type_: str | None, at: int | None) -> None:
+def explain(session: Session, name: str, type_: str | None, at: int | None, client: str | None) -> None:
     """Explain the answer to a DNS query.
 
     Shows votes, rules, overrides, aliases, leases and pushes. With --at it explains an earlier state, as far back as the
@@ -109,6 +132,7 @@ def explain(session: Session, name: str, type_: str | None, at: int | None) -> N
     fqdn, _, address = name.partition("/")
     wanted = type_ or ("AAAA" if ":" in address else "A")
     then = {} if at is None else {"at": str(at)}
+    then |= {"from": client} if client else {}
     found = session.client.get("/v1/explain", name=fqdn, type=wanted.upper(), **then)
     if address:
         kept = [each for each in found["endpoints"] if each["address"] == address.lower()]
@@ -165,17 +189,41 @@ RECORD_COLUMNS = (
     "--all", "asks_all", is_flag=True, help="Query all nodes and compare; exit code 12 if they differ."
 )
 @click.option("--tcp", is_flag=True, help="Use TCP only.")
+@_FROM
 @client_options
-def query(session: Session, name: str, words: tuple[str, ...], asks_all: bool, tcp: bool) -> int:
-    """Send a DNS query to the cluster's nodes."""
+def query(
+    session: Session, name: str, words: tuple[str, ...], asks_all: bool, tcp: bool, client: str | None
+) -> int:
+    """Send a DNS query to the cluster's nodes.
+
+    --from sends EDNS Client Subnet. If that is off, the node's API gives the answer for this client.
+    """
     type_, wanted = _read_words(words)
     status = session.client.get("/v1/status")
     nodes = status["nodes"] if asks_all else [find_node(status, wanted or status["node"])]
-    rows = [_query_node(session, node, name, type_, tcp=tcp) for node in nodes]
+    rows = [_query_node(session, node, name, type_, client, tcp=tcp) for node in nodes]
+    for row in rows:
+        if client and not row["error"] and "scope" not in row:
+            if asks_all or row["node"] != status["node"]:
+                raise usage(
+                    f"{row['node']} does not use EDNS Client Subnet",
+                    "leave out --all and @NODE, or set [dns] client_subnet = true",
+                )
+            row.update(_explained(session, name, type_, client))
     if asks_all:
         return _compare(session, rows, _zone_of(status, name))
     _write_response(session, rows[0])
     return ExitCode.DONE
+
+
+def _explained(session: Session, name: str, type_: str, client: str) -> Json:
+    """Return the parts of a response for another client, from the API."""
+    found = session.client.get("/v1/explain", name=name, type=type_, **{"from": client})
+    answer = [
+        dict(zip(("name", "type", "data"), record.split(" ", 2), strict=True), ttl=ttl)
+        for record, ttl in zip(found["records"], found["ttls"], strict=True)
+    ]
+    return {"rcode": dns.rcode.to_text(found["rcode"]), "answer": answer, "scope": None}
 
 
 def _read_words(words: tuple[str, ...]) -> tuple[str, str | None]:
@@ -193,11 +241,11 @@ def _zone_of(status: Json, name: str) -> str | None:
     return max(holding, key=len, default=None)
 
 
-def _query_node(session: Session, node: Json, name: str, type_: str, *, tcp: bool) -> Json:
+def _query_node(session: Session, node: Json, name: str, type_: str, client: str | None, *, tcp: bool) -> Json:
     """Query one node; errors are in the row. Raises ``Failure`` for an invalid name or type."""
     known: Json = {"node": node["name"], "serial": None}
     if node.get("dns"):
-        return known | send_query(dns_server(node), name, type_, session.timeout_s, tcp=tcp)
+        return known | send_query(dns_server(node), name, type_, session.timeout_s, tcp=tcp, client=client)
     error = node.get("error") or "has no DNS server"
     empty: Json = {
         "server": None,
@@ -225,6 +273,10 @@ def _write_response(session: Session, row: Json) -> None:
 def _write_kdig(row: Json, out: Printer) -> None:
     flags = row["flags"].lower()
     out.line(f";; {row['rcode']}   {flags}   {row['node']} {row['server']}   {row['time_ms']} ms")
+    if "scope" in row:
+        out.line(
+            ";; from the API, as client_subnet is off" if row["scope"] is None else f";; scope /{row['scope']}"
+        )
     lines = row["answer"] or row["authority"]
     if not row["answer"]:
         out.line(";; no records" + ("; authority:" if lines else ""))

@@ -4,15 +4,16 @@ import math
 import shlex
 from collections.abc import Iterable
 from dataclasses import dataclass
+from itertools import chain
 from typing import TYPE_CHECKING
 
 import click
 
 from node.cli.api_address import segment
 from node.cli.commands.bulk import replace_records, set_ttl
-from node.cli.errors import ExitCode, Failure
+from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Command, Group
-from node.cli.options import Duration, client_options, complete_zones, reason_option
+from node.cli.options import Duration, client_options, complete_classes, complete_zones, reason_option
 from node.cli.output import Column, Json, Printer, report
 from node.cli.session import Session
 
@@ -21,6 +22,13 @@ if TYPE_CHECKING:
 
 _ONE_FIELD = ("A", "AAAA", "CNAME", "DNAME", "NS", "PTR", "TXT", "SPF")
 _SET = "qdns record set www.example.org A 192.0.2.1 192.0.2.2 --ttl 60"
+_FOR = click.option(
+    "--for",
+    "class_name",
+    metavar="CLASS",
+    shell_complete=complete_classes,
+    help="Records of this client class.",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +44,11 @@ def note(rrset: Json) -> str:
     managed = f"service {rrset['managed_by']}" if rrset.get("managed_by") else ""
     disabled = "disabled" if rrset.get("disabled") else ""
     lease = _lease(rrset)
-    return "; ".join(part for part in (managed, disabled, lease, rrset.get("comment") or "") if part)
+    class_ = f"for {rrset['class_name']}" if "class_name" in rrset else ""
+    problem = f"not answered: {rrset['problem']}" if rrset.get("problem") else ""
+    return "; ".join(
+        part for part in (class_, problem, managed, disabled, lease, rrset.get("comment") or "") if part
+    )
 
 
 def _lease(row: Json) -> str:
@@ -71,25 +83,36 @@ def record() -> None:
 @click.argument("zone", required=False, shell_complete=complete_zones)
 @click.option("--name", metavar="PATTERN", help="Name pattern; * matches anything.")
 @click.option("--type", "type_", metavar="TYPE", help="Record type.")
+@_FOR
 @client_options
-def list_records(session: Session, zone: str | None, name: str | None, type_: str | None) -> None:
+def list_records(
+    session: Session, zone: str | None, name: str | None, type_: str | None, class_name: str | None
+) -> None:
     """List records."""
     zones = [zone] if zone else [each["zone"] for each in session.client.items("/v1/zones")]
     found = (rrset for each in zones for rrset in _iter_rrsets(session.client, each, name, type_))
-    _write(session.out, found)
+    own = session.client.items("/v1/class-rrsets", zone=zone, name=name, type=type_, class_name=class_name)
+    write_rrsets(session.out, own if class_name else chain(found, own))
 
 
 @record.command("get", example="qdns record get www.example.org")
 @click.argument("name")
 @click.argument("type_", metavar="[TYPE]", required=False)
+@_FOR
 @client_options
-def get_record(session: Session, name: str, type_: str | None) -> None:
+def get_record(session: Session, name: str, type_: str | None, class_name: str | None) -> None:
     """Show the records of a name."""
     client = session.client
-    found = [client.get(_path(name, type_))] if type_ else list(_iter_of_name(client, name))
+    found = [client.get(_path(name, type_, class_name))] if type_ else list(_iter_of_name(client, name))
+    if not type_:
+        own = client.items("/v1/class-rrsets", name=name, class_name=class_name)
+        found = [
+            *(() if class_name else found),
+            *(each for each in own if each["name"] == _dotted(name.lower())),
+        ]
     if not found:
         raise Failure(f"{name} has no records", ExitCode.NOT_FOUND, hint="qdns record list")
-    _write(session.out, found)
+    write_rrsets(session.out, found)
 
 
 @record.command("set", example=_SET)
@@ -100,6 +123,7 @@ def get_record(session: Session, name: str, type_: str | None) -> None:
 @click.option("--comment", metavar="TEXT", help="Comment, not shown in DNS.")
 @click.option("--disabled", is_flag=True, help="Store the records without publishing them.")
 @click.option("--lease", type=Duration(), metavar="TIME", help="Time until the records expire (never).")
+@_FOR
 @reason_option
 @client_options
 def set_record(
@@ -111,13 +135,14 @@ def set_record(
     comment: str | None,
     disabled: bool,
     lease: float | None,
+    class_name: str | None,
     reason: str,
 ) -> None:
     """Replace all records of a name and type.
 
     With --lease the records expire on all nodes after that time, unless they are set again before.
     """
-    before = session.client.find(_path(name, type_))
+    before = session.client.find(_path(name, type_, class_name))
     kept_ttl = before["ttl"] if before is not None else None
     chosen_ttl = int(ttl) if ttl is not None else kept_ttl
     body: Json = {"rdatas": _records(type_, values), "disabled": disabled}
@@ -127,8 +152,8 @@ def set_record(
     if lease is not None:
         body["lease_s"] = math.ceil(lease)
         chosen_ttl = None if chosen_ttl is None else min(chosen_ttl, max(1, math.ceil(lease) // 2))
-    reply = session.client.write("PUT", _path(name, type_), body, reason=reason)
-    shown = f"{_dotted(name)} {'' if chosen_ttl is None else chosen_ttl} {type_.upper()} {_stored(reply)}"
+    reply = session.client.write("PUT", _path(name, type_, class_name), body, reason=reason)
+    shown = f"{_dotted(name)} {'' if chosen_ttl is None else chosen_ttl} {type_.upper()} {_stored(reply, class_name)}"
     was = f"(was: {', '.join(before['rdatas'])})" if before is not None and reply.get("changed", True) else ""
     was = "   ".join(part for part in (was, _lease_note(lease, before), _text_note(type_, values)) if part)
     report(session.out, "set", " ".join(shown.split()), reply, note=was)
@@ -157,6 +182,7 @@ def _text_note(type_: str, values: tuple[str, ...]) -> str:
 @click.argument("values", nargs=-1, required=True)
 @click.option("--ttl", type=Duration(), metavar="TIME", help="TTL (present TTL, or the zone's default).")
 @click.option("--lease", type=Duration(), metavar="TIME", help="Time until the records expire (never).")
+@_FOR
 @reason_option
 @client_options
 def add_record(
@@ -166,6 +192,7 @@ def add_record(
     values: tuple[str, ...],
     ttl: float | None,
     lease: float | None,
+    class_name: str | None,
     reason: str,
 ) -> None:
     """Add records to a name and type.
@@ -174,8 +201,8 @@ def add_record(
     """
     body: Json = {"add": _records(type_, values)} | ({"ttl": int(ttl)} if ttl is not None else {})
     body |= {"lease_s": math.ceil(lease)} if lease is not None else {}
-    reply = session.client.write("PATCH", _path(name, type_), body, reason=reason)
-    shown = f"{_dotted(name)} {type_.upper()} {_stored(reply)}"
+    reply = session.client.write("PATCH", _path(name, type_, class_name), body, reason=reason)
+    shown = f"{_dotted(name)} {type_.upper()} {_stored(reply, class_name)}"
     report(session.out, "added", shown, reply, note=_text_note(type_, values))
 
 
@@ -183,19 +210,22 @@ def add_record(
 @click.argument("name")
 @click.argument("type_", metavar="TYPE")
 @click.argument("values", nargs=-1)
+@_FOR
 @reason_option
 @client_options
-def remove_record(session: Session, name: str, type_: str, values: tuple[str, ...], reason: str) -> None:
+def remove_record(
+    session: Session, name: str, type_: str, values: tuple[str, ...], class_name: str | None, reason: str
+) -> None:
     """Remove records of a name and type.
 
     Without VALUES all records of the type are removed.
     """
-    path = _path(name, type_)
+    path = _path(name, type_, class_name)
     if values:
         reply = session.client.write("PATCH", path, {"remove": _records(type_, values)}, reason=reason)
     else:
         reply = session.client.write("DELETE", path, reason=reason)
-    what = f"{_dotted(name)} {type_.upper()} {_stored(reply)}".strip()
+    what = f"{_dotted(name)} {type_.upper()} {_stored(reply, class_name)}".strip()
     report(session.out, "removed", what, reply, can_undo=True)
 
 
@@ -237,13 +267,16 @@ def _records(type_: str, values: tuple[str, ...]) -> list[str]:
     return [" ".join(values)] if is_one else list(values)
 
 
-def _stored(reply: Json) -> str:
+def _stored(reply: Json, class_name: str | None) -> str:
     """Return the records of a reply as text."""
-    return ", ".join(reply.get("rdatas", ()))
+    return (", ".join(reply.get("rdatas", ())) + (f" for {class_name}" if class_name else "")).lstrip()
 
 
-def _path(name: str, type_: str) -> str:
-    return f"/v1/zones/-/rrsets/{segment(name)}/{segment(type_.upper())}"
+def _path(name: str, type_: str, class_name: str | None) -> str:
+    if class_name == "":  # an unset variable must not change the records of all clients
+        raise usage("--for needs the name of a class", "qdns class list")
+    path = f"/v1/zones/-/rrsets/{segment(name)}/{segment(type_.upper())}"
+    return f"{path}/for/{segment(class_name)}" if class_name else path
 
 
 def _dotted(name: str) -> str:
@@ -264,7 +297,7 @@ def _iter_of_name(client: "Client", name: str) -> Iterable[Json]:
     return _iter_rrsets(client, max(holding, key=len), wanted, None)
 
 
-def _write(out: Printer, rrsets: Iterable[Json]) -> None:
+def write_rrsets(out: Printer, rrsets: Iterable[Json]) -> None:
     """Print RRsets as JSON, or as a table of records."""
     if out.format in ("json", "jsonl"):
         out.rows(list(rrsets), (), str)

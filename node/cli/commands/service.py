@@ -327,7 +327,7 @@ def _events(client: "Client", fqdn: str) -> list[Json]:
 )
 @click.option(
     "--selection",
-    type=click.Choice(("all", "weighted", "weighted-one", "sticky", "site")),
+    type=click.Choice(("all", "weighted", "weighted-one", "sticky", "site", "nearest")),
     help="Addresses in a response: all, ordered by weight, one by weight, one per client, or those at the node's site (all).",
 )
 @click.option("--replace", is_flag=True, help="Replace the existing service or records of the name.")

@@ -8,7 +8,7 @@ its offset in one aligned word.
 import struct
 
 MAGIC = int.from_bytes(b"qdnstabl", "little")
-FORMAT = 5
+FORMAT = 6
 """Increase it with every change of this file: a worker with another format is replaced, not adopted."""
 
 # --- header words (indexes into the buffer seen as 64-bit words) ----------------------------------
@@ -24,6 +24,8 @@ WORD_NOTICES = 6
 """Number of change notices written so far."""
 WORD_LEASES = 7
 """Until when leased answers are valid, in milliseconds of the monotonic clock."""
+WORD_CLASSES = 8
+"""Offset of the block with the classes of all addresses: a stack of ``node.zone.class_map``."""
 
 PAGE_BYTES = 4096
 READERS_MAX = 64
@@ -67,6 +69,14 @@ NODE_CUT, NODE_DNAME = 1, 2
 NODE_LEASED = 4
 """The answers depend on a lease: they are valid until ``WORD_LEASES``."""
 NO_ENTRY = 255
+NODE_CLASSES = 8
+"""The answers differ by client class: the node has ``VARIANTS_HEAD`` instead."""
+VARIANTS_HEAD = struct.Struct("<BBB")
+"""Flags, number of classes, number of types whose answers differ (0: all). Then follow the types (16 bits each), the
+classes (a byte each), the offset of each one's node from this one (32 bits; 0: no such name), and these nodes.
+
+The first class is 0. It stands for all that are not listed.
+"""
 
 TURNED_MAX = 255
 """Maximum number of rotated addresses, as their count is one byte."""

@@ -12,6 +12,7 @@ from zlib import crc32
 
 from node.dns.table import layout
 from node.dns.table.chain import TableChain, ends_with
+from node.dns.table.client import TableClient
 from node.dns.table.packed_records import unpack_records
 
 COUNTS = struct.Struct("!HHHH")
@@ -224,6 +225,7 @@ class Reader:
         self.zones: dict[bytes, _Zone] = {}
         self.odd: frozenset[bytes] = frozenset()
         """Names that do not exist but have an answer of their own: other zones, and suffixes with templates."""
+        self.client = TableClient(buffer, self.words)
         self.payload_bytes = 512
         self.refusal_flags = 0
         self.opt = self.refusal_opt = b""
@@ -244,6 +246,7 @@ class Reader:
 
     def refresh(self) -> bool:
         """Read zones and constants again; return whether workers may answer from the table."""
+        self.client.known.clear()
         constants = self.words[layout.WORD_CONSTANTS]
         if constants:
             self._read_constants(constants)
@@ -280,6 +283,7 @@ class Reader:
 
         ``dnssec``: the client wants DNSSEC records.
         """
+        self.client.matters = False
         if type_ in _UNPREPARED:
             return None
         zone = self._zone_of(name, type_)
@@ -321,6 +325,8 @@ class Reader:
         self.refresh_slots()
         while len(step) > end:
             node = find(key, step)
+            if node and buffer[node + 9 + len(step)]:
+                node = self.client.choose(node, step, type_ if step == name else 0)
             if node:
                 if not encloser:
                     encloser, found = step, node
@@ -334,11 +340,12 @@ class Reader:
                 child = step
             step = step[1 + step[0] :]
         if stop:
+            self.client.matters = False
             return self._refer(stop, stop_name, name, zone.key, encloser) if is_cut else None
         if encloser == name:
             return self._entry(zone, found, name, type_, name, b"")
         if not child:
-            found = find(key, name)
+            found = self.client.choose(find(key, name), name, type_)
             return self._entry(zone, found, name, type_, name, b"") if found else None
         return self._expand(zone, encloser or zone.apex, child, name, type_)
 
@@ -348,6 +355,7 @@ class Reader:
             return None  # a child zone of ours without a delegation
         wildcard = b"\x01*" + encloser
         source = 0 if len(wildcard) > _NAME_BYTES_MAX else self._find(zone.key, wildcard)
+        source = self.client.choose(source, wildcard, type_)
         if not source:
             found = self._negative(zone, name, 1)
         elif self.buffer[source + 9 + len(wildcard)]:

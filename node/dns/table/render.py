@@ -203,6 +203,8 @@ class RenderedNode(msgspec.Struct, frozen=True):
     """Names elsewhere whose change makes this block outdated."""
     serials: frozenset[Name]
     """Zones whose SOA is in an answer."""
+    variants: tuple[int, ...] = ()
+    """Where the blocks for client classes are in this one."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,9 +13,11 @@ from zlib import crc32
 
 import structlog
 
+from node.dns.classes import NO_CLASSES, ClassView
 from node.dns.query import Query
 from node.dns.table import layout
 from node.dns.table.chain import ChainWriter, chain_key
+from node.dns.table.class_nodes import render_classes
 from node.dns.table.dependencies import (
     answer_traits,
     begins_signing,
@@ -91,6 +93,10 @@ class TableWriter:
         self.heap = Heap()
         self.slots = Slots(self.heap)
         self._choices: Choices = {}
+        self.classes = NO_CLASSES
+        self.heap.publish(layout.WORD_CLASSES, self.heap.put(NO_CLASSES.stack))
+        self._class_names: dict[int, set[Name]] = {}
+        """Names with variants by zone number; the zone itself may not have them."""
         self._renderer = Renderer(payload_bytes, lambda zone: self._cells.get(zone, 0), lambda: self._choices)
         self._constants = self._renderer.constants(refusal)
         self._source: Zones = {}
@@ -128,6 +134,7 @@ class TableWriter:
         changed: Changed | None,
         pause: Pause = lambda: None,
         choices: Choices = MappingProxyType({}),
+        classes: ClassView = NO_CLASSES,
     ) -> None:
         """Write the zones; ``changed`` lists the changes, None compares everything.
 
@@ -137,6 +144,7 @@ class TableWriter:
         self._source = zones
         stale: dict[Key, None] = {}
         self._apply_choices(choices, stale)
+        self._apply_classes(classes, stale)
         rebuilt: list[Name] = []
         vanished: list[Name] = []
         hidden: list[Name] = []
@@ -205,7 +213,12 @@ class TableWriter:
             before, after = self._zones.get(apex), zones.get(apex)
             if before is None or after is None or answer_traits(before) != answer_traits(after):
                 total += sum(len(each.nodes) for each in (before, after) if each is not None)
-        return total
+        return total * (1 + len(self.classes.numbers)) if self._has_variants(changed) else total
+
+    def _has_variants(self, changed: Changed) -> bool:
+        """Say whether a change renders names for several classes. The apex is in each change, for its serial."""
+        names = (key for key in changed.names if key[0] != key[1]) if self.classes else ()
+        return any(key in self.classes for key in names)
 
     def withdraw(self) -> None:
         """Stop workers from answering from the table, until ``restore``."""
@@ -313,15 +326,30 @@ class TableWriter:
             stale[(choices.get(name) or before[name]).zone, name] = None
             stale.update(dict.fromkeys(self._dependents.get(name, ())))
 
+    def _apply_classes(self, classes: ClassView, stale: dict[Key, None]) -> None:
+        """Publish the classes of addresses, and collect the names that changed for a class."""
+        before, self.classes = self.classes, classes
+        if before is classes:
+            return
+        if before.stack != classes.stack:
+            old = self.heap.words[layout.WORD_CLASSES]
+            self.heap.publish(layout.WORD_CLASSES, self.heap.put(classes.stack))
+            self.heap.add_notice(layout.NOTICE_ALL)
+            self.heap.retire(old)
+        for key in sorted(classes.changed_since(before)):
+            stale[key] = None
+            stale.update(dict.fromkeys(self._dependents.get(key[1], ())))
+
     def _mark(self, key: Key, rendered: RenderedNode) -> bytes:
         """Return a name's block, marked if one of its answers depends on a lease."""
         if not any(map(self._leases.is_leased, (key[1], *rendered.depends))):
             self._marked.discard(key)
             return rendered.block
         self._marked.add(key)
-        place = layout.NODE_KEY_HEAD.size + len(key[1])
-        flags = rendered.block[place] | layout.NODE_LEASED
-        return rendered.block[:place] + bytes((flags,)) + rendered.block[place + 1 :]
+        block = bytearray(rendered.block)
+        for start in (0, *rendered.variants):
+            block[start + layout.NODE_KEY_HEAD.size + len(key[1])] |= layout.NODE_LEASED
+        return bytes(block)
 
     def _restructure(
         self, vanished: list[Name], rebuilt: list[Name], stale: dict[Key, None], pause: Pause
@@ -347,7 +375,7 @@ class TableWriter:
             stale.update(dict.fromkeys(self._dependents.get(name, ())))
             pause()
         for zone, number in gone:
-            for name in zone.nodes:
+            for name in itertools.chain(zone.nodes, self._class_names.pop(number, ())):
                 if zone.name not in self._zones:
                     self._marked.discard((zone.name, name))
                 self._delete(number, name)
@@ -368,7 +396,10 @@ class TableWriter:
         self._zones[zone.name] = zone
         self._numbers[zone.name] = number
         self.slots.reserve(len(zone.nodes) - len(zone.nsec3_owners))
-        for name in zone.nodes:
+        of_classes = self.classes.below if (zone.name, zone.name) in self.classes else {}
+        for name in itertools.chain(
+            zone.nodes, [name for apex, name in of_classes if apex == zone.name and name not in zone.nodes]
+        ):
             rendered = self._render(number, zone, name)
             self._register((zone.name, name), rendered)
             if rendered is not None:
@@ -387,10 +418,15 @@ class TableWriter:
     def _render(self, number: int, zone: Zone, name: Name) -> RenderedNode | None:
         """Return a name's block; on an internal error ``respond`` answers for the name."""
         try:
-            return self._renderer.node(self._source, number, zone, name)
+            if not self.classes:
+                return self._renderer.node(self._source, number, zone, name)
+            rendered = render_classes(self._renderer, self.classes, self._source, number, zone, name)
         except Exception as error:
             self._log_failure(name, error)
             return self._renderer.unprepared_node(number, zone, name)
+        if rendered is not None and rendered.variants:
+            self._class_names.setdefault(number, set()).add(name)
+        return rendered
 
     def _render_row(self, number: int, zone: Zone) -> bytes:
         """Return a zone's row; on an internal error ``respond`` answers for the zone."""
@@ -418,6 +454,7 @@ class TableWriter:
         place, old = self.slots.find(key, hash_)
         if rendered is None:
             self._marked.discard((apex, name))
+            self._class_names.get(number, set()).discard(name)
             if old:
                 self._remove(place, old, name)
             return

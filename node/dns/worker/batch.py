@@ -13,9 +13,10 @@ import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
+from node.dns.client_subnet import MAPPED
 from node.dns.worker import stats
-from node.dns.worker.cache_entry import HEAD_BYTES, TURNS, is_for_packet
-from node.dns.worker.slow_path import Client, Key, SlowPath, packed_address
+from node.dns.worker.cache_entry import HEAD_BYTES, TURNS, Known, is_for_packet
+from node.dns.worker.slow_path import Client, Key, SlowPath
 
 BATCH = 64
 PACKET_BYTES_MAX = 4096
@@ -133,7 +134,7 @@ class SystemBatch:
             ready_answers.plans,
         )
         find, ready_for = self._slow_path.cache.shared_answers.find, self._slow_path.cache.ready
-        unsent = 0
+        unsent, by_class = 0, ready_answers.by_class
         is_lower = True
         """Whether the last name was in lower case. Clients that mix upper and lower case do it in all queries."""
         received = self._words[_LENGTH_WORD : 8 * count : 8].tolist()
@@ -159,7 +160,11 @@ class SystemBatch:
                     buffer[_HEAD] = head
                     buffer[end:size] = tail
                     continue
-                known = get_known(lowered) or find(lowered)
+                known = (
+                    self._of_class(by_class[lowered], number)
+                    if lowered in by_class
+                    else get_known(lowered) or find(lowered)
+                )
             else:
                 place = ready[-1]
                 if place != TURNS:
@@ -190,6 +195,11 @@ class SystemBatch:
             unsent = number + 1
         if count > unsent:
             self._send(unsent, count)
+
+    def _of_class(self, answers: dict[int, Known], number: int) -> Known | None:
+        """Return the answer for the class of a message's sender."""
+        address, client = self._memory[self._addresses[number]], self._slow_path.cache.reader.client
+        return answers.get(client.find(address.removeprefix(MAPPED))[0])
 
     def _answer_limited(self, count: int, clients: list[Client]) -> None:
         """Answer the received messages for clients with a rate limit or recursion."""
@@ -233,7 +243,7 @@ class SystemBatch:
             self._line[stats.OVERSIZED] += 1
             return None
         packet = self._buffers[number][:length]
-        answer = self._slow_path.answer(packet, packed_address(self._key(number)))
+        answer = self._slow_path.answer(packet, self._memory[self._addresses[number]])
         if answer is None:
             self._forward(self.number, packet, self._sender(number))
         return answer
@@ -303,6 +313,9 @@ class SystemBatch:
                 words[vector // 8 + 1] = PACKET_BYTES_MAX
         self._head = memoryview(head)
         self._words = words
+        self._memory = head
+        first, width = (names + 4, 4) if family == socket.AF_INET else (names + 8, 16)
+        self._addresses = [slice(at, at + width) for at in range(first, controls, _NAME_BYTES)]
         self._fresh = bytes(self._head[: BATCH * 64])
         self._received_at, self._replies_at = base + received, base + replies
         self._reply_lengths = words[writes // 8 + 1 : (writes + 16 * BATCH) // 8 : 2]

@@ -231,7 +231,7 @@ class AnswerCache:
             return None
         lowered = packet[12 : end - 4].lower()
         key = lowered + packet[end - 4 : end]
-        entry = kind.entries.get(key)
+        entry = kind.entries.get(key) or self._of_class(kind, key)
         ways = flags & 1 | packet[3] >> 3 & 2
         if entry is None:
             self.line[stats.MISSES] += 1
@@ -241,7 +241,7 @@ class AnswerCache:
             self.line[entry.place] += 1
             self.source = entry.source
             if not entry.is_kept:
-                if entry.missing_names is not None:
+                if entry.missing_names is not None and entry.class_number is None:
                     self.shared_answers.keep(packet[2:].lower(), entry.missing_names, entry, end - 6)
                 return self._passing(entry, ways, packet[12:end])
         else:
@@ -264,7 +264,7 @@ class AnswerCache:
             return None
         lowered = packet[12 : end - 4].lower()
         key = lowered + packet[end - 4 : end]
-        entry = kind.entries.get(key)
+        entry = kind.entries.get(key) or self._of_class(kind, key)
         if entry is not None:
             self.line[stats.QUESTION_HITS] += 1
         else:
@@ -273,11 +273,15 @@ class AnswerCache:
         if entry is None:
             return None
         self.line[entry.place] += 1
-        self.source = entry.source
+        self.source, self.reader.client.matters = entry.source, entry.class_number is not None
         ways = packet[2] & 1 | packet[3] >> 3 & 2
         if not entry.is_kept:
             return self._passing(entry, ways, packet[12:end])
         return entry.heads[ways] + packet[12:end] + next(entry.turns)
+
+    def _of_class(self, kind: Kind, key: bytes) -> Entry | None:
+        entries, client = kind.by_class.get(key), self.reader.client
+        return entries.get(client.find(client.address)[0]) if entries else None
 
     def cut(self, packet: bytes) -> bytes:
         """Return a truncated response with the question only, without ID."""
@@ -307,6 +311,10 @@ class AnswerCache:
         """Cache the answer to a packet whose question was repeated, and return it; ``end`` is the end of the question."""
         known, lowered = entry.known(packet, end), packet.lower()
         answer = known[0] + packet[HEAD_BYTES:end] + next(entry.turns)
+        if entry.class_number is not None:
+            self.ready_answers.by_class.setdefault(lowered, {})[entry.class_number] = known
+            entry.packets.append(lowered)
+            return answer
         is_lower = packet[HEAD_BYTES : end - 4] == lowered[HEAD_BYTES : end - 4]
         is_short = not self._is_accounted and len(entry.tails) == 1
         if is_short and is_lower and self.ready_answers.put_whole(packet, answer, entry.place):
@@ -358,6 +366,9 @@ class AnswerCache:
         self.ready_answers.note_place(place)
         entry = Entry(kind, key, name, *made, place)
         entry.source = source
+        if (client := self.reader.client).matters:
+            entry.class_number = number = client.find(client.address)[0]
+            entry.source += bytes((number,))
         entry.missing_names = prepared.missing_names
         if prepared.missing_names and prepared.missing_names.chain and not entry.is_truncated():
             entry.proof_at = len(prepared.body)
@@ -405,7 +416,7 @@ class AnswerCache:
     def _keep(self, entry: Entry) -> None:
         """Cache an answer; the oldest one of its class is removed if the cache is full."""
         entry.is_kept = True
-        entry.kind.entries[entry.key] = entry
+        entry.kind.add(entry)
         self._names.setdefault(entry.name, []).append(entry)
         if entry.cell:
             self._cells.setdefault(entry.cell, set()).add(entry)
@@ -450,6 +461,7 @@ class AnswerCache:
         """Clear the cache and read the zones again."""
         for each in (self._plain, *self._kinds.values()):
             each.entries.clear()
+            each.by_class.clear()
         self.line[stats.FORGOTTEN] += len(self._exact_order) + len(self._loose_order)
         self.ready_answers.clear()
         for kept in (
@@ -490,11 +502,10 @@ class AnswerCache:
 
     def _forget(self, entry: Entry) -> None:
         """Remove an answer from all indexes; it stays in the eviction order until its turn."""
-        if entry.kind.entries.get(entry.key) is not entry:
+        if not entry.kind.remove(entry):
             return
-        del entry.kind.entries[entry.key]
         for packet in entry.packets:
-            self.ready_answers.pop(packet)
+            self.ready_answers.pop(packet, entry.class_number)
         entry.packets.clear()
         named = self._names[entry.name]
         named.remove(entry)

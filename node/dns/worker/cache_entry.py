@@ -24,13 +24,33 @@ tell it from another packet that is equal in lower case."""
 class Kind:
     """Queries with the same response size and the same OPT record in the response."""
 
-    __slots__ = ("dnssec_ok", "entries", "has_opt", "limit")
+    __slots__ = ("by_class", "dnssec_ok", "entries", "has_opt", "limit")
 
     def __init__(self, limit: int, *, has_opt: bool, dnssec_ok: bool) -> None:
         self.limit = limit
         self.has_opt = has_opt
         self.dnssec_ok = dnssec_ok
         self.entries: dict[bytes, Entry] = {}
+        self.by_class: dict[bytes, dict[int, Entry]] = {}
+        """Questions whose answers differ by client class, with the entries by class."""
+
+    def add(self, entry: "Entry") -> None:
+        if entry.class_number is None:
+            self.entries[entry.key] = entry
+        else:
+            self.by_class.setdefault(entry.key, {})[entry.class_number] = entry
+
+    def remove(self, entry: "Entry") -> bool:
+        """Remove an entry; return whether it was there."""
+        if entry.class_number is None:
+            return self.entries.get(entry.key) is entry and bool(self.entries.pop(entry.key))
+        entries = self.by_class.get(entry.key, {})
+        if entries.get(entry.class_number) is not entry:
+            return False
+        del entries[entry.class_number]
+        if not entries:
+            del self.by_class[entry.key]
+        return True
 
 
 class Entry:
@@ -38,6 +58,7 @@ class Entry:
 
     __slots__ = (
         "cell",
+        "class_number",
         "exact",
         "heads",
         "is_kept",
@@ -69,6 +90,8 @@ class Entry:
         self.source = name
         """The rcode and the name that the answer comes from, for the rate limit."""
         self.cell = 0
+        self.class_number: int | None = None
+        """The client class that gets this answer; None for all."""
         self.exact = self.is_kept = False
         self.missing_names: MissingNames | None = None
         """The missing names that share this answer."""
@@ -171,6 +194,8 @@ class ReadyAnswers:
         self.plans: list[Plan] = []
         self.known: dict[bytes, Known] = {}
         """For packets converted to lower case whose answer needs more than a plan."""
+        self.by_class: dict[bytes, dict[int, Known]] = {}
+        """For packets converted to lower case whose answer differs by client class."""
         self.places: list[int] = []
         """Indexes of the counters of all answers here."""
         self._numbers: dict[Plan, int] = {}
@@ -206,14 +231,18 @@ class ReadyAnswers:
             self.plans.append(plan)
         return number
 
-    def pop(self, packet: bytes) -> None:
+    def pop(self, packet: bytes, class_number: int | None) -> None:
+        if class_number is not None and packet in self.by_class:
+            self.by_class[packet].pop(class_number, None)
+            if not self.by_class[packet]:
+                del self.by_class[packet]
         self.whole.pop(packet, None)
         self.tails.pop(packet, None)
         self.known.pop(packet, None)
 
     def clear(self) -> None:
         """Remove all answers, but not the indexes of their counters."""
-        for kept in (self.whole, self.tails, self.plans, self.known, self._numbers):
+        for kept in (self.whole, self.tails, self.plans, self.known, self.by_class, self._numbers):
             kept.clear()
 
     def note_place(self, place: int) -> None:

@@ -22,7 +22,7 @@
 
 #include "native.h"
 
-enum { TABLE_FORMAT = 5, WORD_SLOTS = 2, WORD_ZONES = 3, WORD_NOTICES = 6, WORD_LEASES = 7 };
+enum { TABLE_FORMAT = 6, WORD_SLOTS = 2, WORD_ZONES = 3, WORD_NOTICES = 6, WORD_LEASES = 7, WORD_CLASSES = 8 };
 enum { WORD_CONSTANTS = 4, NOTICE_ALL = 4, NOTICES = 1024, NOTICE_BYTES = 272, NOTICES_OFFSET = 8192 };
 enum { HAS_SIGNED = 1, SOA_SIGNED = 2, HAS_SIGNATURES = 4, SIGNATURE_AFTER_SERIAL = 32 };
 enum { COUNT_SHORT = 128, COUNT_ANSWER, COUNT_OVERSIZED, COUNT_UNSENT };
@@ -76,7 +76,7 @@ struct reader {
     const struct network *exempt, *forward;
     uint64_t modulus, multiplier, limit;
     uint32_t zones_mask, rows, row, slip, exempt_count, forward_count;
-    uint8_t ipv4_prefix, ipv6_prefix, is_stream;
+    uint8_t ipv4_prefix, ipv6_prefix, is_stream, uses_subnet;
     uint8_t is_apex_length[NAME_BYTES_MAX + 1];
     uint8_t type_places[TYPES]; /* the first is for types without a counter */
     uint16_t turns[TURNS];
@@ -96,6 +96,7 @@ struct answer {
     bool is_signed;
     uint64_t chain; /* offset of the root of the zone's NSEC or NSEC3 records */
     struct proofs proofs;
+    struct client client;
 };
 
 static uint64_t word_of(const struct reader *r, uint64_t number)
@@ -132,19 +133,21 @@ static bool ends_with(const struct question *q, const uint8_t *suffix, int bytes
     return false;
 }
 
-/* Parse a query with one question and at most a bare OPT record; return false for all others. */
+/* Parse a query with one question and at most an OPT record, bare or with a client subnet; return false for all others. */
 static bool read_question(const struct reader *r, const uint8_t *packet, int bytes, struct question *q)
 {
     static const uint8_t plain[8] = {0, 1}, with_opt[8] = {0, 1, 0, 0, 0, 0, 0, 1};
     q->has_opt = !memcmp(packet + 4, with_opt, 8);
     if (!q->has_opt && memcmp(packet + 4, plain, 8)) return false;
-    q->end = bytes - (q->has_opt ? OPT_BYTES : 0);
+    q->subnet_bytes = 0;
+    if (q->has_opt && r->uses_subnet) read_subnet(packet, bytes, q);
+    q->end = bytes - (q->has_opt ? OPT_BYTES : 0) - q->subnet_bytes;
     if (q->end < HEADER_BYTES + 5) return false;
     q->wants_dnssec = false;
     q->limit_bytes = 512;
     if (q->has_opt) {
         const uint8_t *opt = packet + q->end;
-        if (opt[0] || opt[1] || opt[2] != TYPE_OPT || opt[6] || opt[9] || opt[10]) return false;
+        if (opt[0] || opt[1] || opt[2] != TYPE_OPT || opt[6] || opt[9] || opt[10] != q->subnet_bytes) return false;
         int asked = opt[3] << 8 | opt[4];
         if (asked > r->constants->payload_bytes) asked = r->constants->payload_bytes;
         if (asked > q->limit_bytes) q->limit_bytes = asked;
@@ -183,6 +186,16 @@ static const struct node *find(const struct reader *r, const struct zone *zone, 
         if (node->zone == zone->number && node->name_bytes == length && !memcmp(node->name, name, length)) return node;
     }
     return NULL;
+}
+
+/* Return the node as the client sees it; see `find_variant` for `type`. */
+static inline const struct node *for_client(const struct reader *r, const struct question *q, const struct node *node,
+                                            uint16_t type, struct answer *answer)
+{
+    if (!node || !(node->name[node->name_bytes] & NODE_CLASSES)) return node;
+    const uint8_t *stack = r->table + word_of(r, WORD_CLASSES) + 4;
+    uint32_t offset = find_variant(stack, node->name + node->name_bytes, q, type, &answer->client);
+    return offset ? (const struct node *)((const uint8_t *)node + offset) : NULL;
 }
 
 /* Return the closest enclosing zone of the question's name from a label on. */
@@ -296,6 +309,7 @@ static bool refer(const struct question *q, const struct node *cut, struct answe
     const uint8_t *head = cut->name + cut->name_bytes, *at = head + 4;
     if (head[0] & NODE_LEASED) return false;
     for (int entries = head[2]; entries; entries--) at += read16(at + 2);
+    answer->client.matters = false;
     answer->source = cut->name;
     answer->source_bytes = cut->name_bytes;
     return from_template(q, at, head[3], answer);
@@ -310,7 +324,7 @@ static bool expand(const struct reader *r, const struct question *q, const struc
     if (q->type == TYPE_DS && zone_of(r, q, 0) != zone) return false; /* a zone of ours without a delegation */
     if (bytes + 2 > NAME_BYTES_MAX) return deny(r, q, zone, encloser, NXDOMAIN, answer);
     memcpy(wildcard + 2, q->name + q->starts[encloser], (size_t)bytes);
-    const struct node *node = find(r, zone, wildcard, bytes + 2);
+    const struct node *node = for_client(r, q, find(r, zone, wildcard, bytes + 2), q->type, answer);
     if (!node) return deny(r, q, zone, encloser, NXDOMAIN, answer);
     if (node->name[node->name_bytes]) return false;
     return take(r, q, zone, node, encloser, now_ms, answer);
@@ -325,6 +339,7 @@ static bool search(const struct reader *r, const struct question *q, const struc
     int encloser = -1, label = 0;
     for (; q->bytes - q->starts[label] > zone->apex_bytes; label++) {
         const struct node *node = find(r, zone, q->name + q->starts[label], q->bytes - q->starts[label]);
+        node = for_client(r, q, node, label ? 0 : q->type, answer);
         if (!node) continue;
         if (encloser < 0) encloser = label, found = node;
         uint8_t flags = node->name[node->name_bytes];
@@ -332,7 +347,7 @@ static bool search(const struct reader *r, const struct question *q, const struc
         else if (flags & NODE_DNAME && label) stop = node, is_cut = false;
     }
     if (stop) return is_cut && refer(q, stop, answer);
-    if (label == 0) found = find(r, zone, q->name, q->bytes), encloser = 0;
+    if (label == 0) found = for_client(r, q, find(r, zone, q->name, q->bytes), q->type, answer), encloser = 0;
     if (encloser == 0) return found && take(r, q, zone, found, 0, now_ms, answer);
     return expand(r, q, zone, encloser < 0 ? label : encloser, now_ms, answer);
 }
@@ -359,6 +374,7 @@ static int check_rate(struct reader *r, const uint8_t *address, int bytes, const
         hash = (hash << 8 | (i < prefix / 8 ? address[i] : i > prefix / 8 ? 0 : address[i] & 0xFF00 >> prefix % 8 & 255)) % r->modulus;
     hash = (hash << 8 | (answer->flags & 15)) % r->modulus;
     for (int i = 0; i < answer->source_bytes; i++) hash = (hash << 8 | answer->source[i]) % r->modulus;
+    if (answer->client.matters) hash = (hash << 8 | answer->client.number) % r->modulus;
     uint64_t *places = r->accounts + (hash * r->multiplier >> 48) * r->rows;
     uint64_t own = __atomic_load_n(places + r->row, __ATOMIC_RELAXED);
     uint64_t mine = own >> 32 == second ? (uint32_t)own + (uint64_t)((uint32_t)own < UINT32_MAX) : 1;
@@ -443,19 +459,20 @@ static int respond(struct reader *r, const uint8_t *packet, int bytes, const uin
     if (bytes >= PACKET_BYTES_MAX) return count(r, COUNT_OVERSIZED, 1), DROP;
     if (bytes < HEADER_BYTES) return count(r, COUNT_SHORT, 1), DROP;
     if (packet[2] & 0x80) return count(r, COUNT_ANSWER, 1), DROP;
+    if (address_bytes == 16 && !memcmp(address, "\0\0\0\0\0\0\0\0\0\0\xff\xff", 12)) address += 12, address_bytes = 4;
+    q.address = address, q.width = address_bytes;
     if (packet[2] & 0x78 || !r->constants || !read_question(r, packet, bytes, &q)) return FORWARD;
-    if (!resolve(r, &q, now_ms, &answer)) return FORWARD;
+    if (!resolve(r, &q, now_ms, &answer) || (q.subnet_bytes && !answer.record)) return FORWARD;
     if (r->is_stream) q.limit_bytes = PACKET_BYTES_MAX;
     const struct record *record = answer.record;
     const struct constants *constants = r->constants;
     const uint8_t *opt = constants->opts + (record ? 0 : constants->opt_bytes);
     int opt_bytes = !q.has_opt ? 0 : record ? constants->opt_bytes : constants->refusal_opt_bytes;
     int signature_bytes = record && answer.signatures ? answer.signatures->bytes : 0;
-    int room = q.limit_bytes - opt_bytes - q.end - answer.proofs.bytes - signature_bytes;
+    int room = q.limit_bytes - opt_bytes - q.subnet_bytes - q.end - answer.proofs.bytes - signature_bytes;
     bool is_cut = record && record->required_bytes && record->required_bytes > room; /* 0: not prepared */
     if (is_cut && r->is_stream) return FORWARD;
     if (record && !is_cut && (record->total_bytes > room || record->body_bytes != record->total_bytes)) return FORWARD;
-    if (address_bytes == 16 && !memcmp(address, "\0\0\0\0\0\0\0\0\0\0\xff\xff", 12)) address += 12, address_bytes = 4;
     int rcode = answer.flags & 15;
     count(r, r->type_places[q.type < TYPES ? q.type : 0] * 8 + (rcode < 7 ? rcode : 7), 1);
     count(r, COUNT_NATIVE, 1);
@@ -466,6 +483,7 @@ static int respond(struct reader *r, const uint8_t *packet, int bytes, const uin
         count(r, COUNT_CUT, 1);
         is_cut = true;
         flags = 0x8200;
+        q.subnet_bytes = 0;
         opt = constants->opts;
         opt_bytes = q.has_opt ? constants->opt_bytes : 0;
     }
@@ -489,7 +507,8 @@ static int respond(struct reader *r, const uint8_t *packet, int bytes, const uin
     for (int i = 0; i < 4; i++) write16(out + 4 + 2 * i, counts[i]);
     memcpy(out + length, opt, (size_t)opt_bytes);
     if (q.wants_dnssec) out[length + OPT_FLAGS_BYTE] |= 0x80;
-    return length + opt_bytes;
+    if (q.subnet_bytes) write_subnet(&q, &answer.client, out + length + opt_bytes);
+    return length + opt_bytes + q.subnet_bytes;
 }
 
 static uint64_t now_ns(void)

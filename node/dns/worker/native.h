@@ -10,7 +10,7 @@
 #endif
 
 enum { HEADER_BYTES = 12, NAME_BYTES_MAX = 255, PROOFS_MAX = 3 };
-enum { NODE_CUT = 1, NODE_DNAME = 2, NODE_LEASED = 4 };
+enum { NODE_CUT = 1, NODE_DNAME = 2, NODE_LEASED = 4, NODE_CLASSES = 8 };
 
 /* One zone of the list (layout.ZONE_HEAD); its apex, its salt and its templates follow. */
 struct __attribute__((packed)) zone {
@@ -29,6 +29,16 @@ struct question {
     uint16_t type;
     int limit_bytes;
     bool has_opt, wants_dnssec;
+    const uint8_t *address; /* whose class counts, and its size */
+    int width, subnet_bytes;
+    uint8_t subnet[24]; /* the option EDNS Client Subnet with its code and length */
+};
+
+/* The class of the client, and the prefix length for which it holds; known once it `matters` for the answer. */
+struct client {
+    int scope;
+    uint8_t number;
+    bool matters;
 };
 
 /* Records of one owner (layout.PACKED_HEAD); `bytes` is their size in a response. */
@@ -57,6 +67,10 @@ bool prove(const uint8_t *table, uint64_t root, const struct question *q, const 
 int write_records(const struct packed_records *packed, const struct zone *zone, int first_at, int owner_at,
                   uint8_t *message, int length);
 int write_proofs(const struct proofs *proofs, const struct zone *zone, uint8_t *message, int length);
+uint32_t find_variant(const uint8_t *stack, const uint8_t *head, const struct question *q, uint16_t type,
+                      struct client *client);
+void read_subnet(const uint8_t *packet, int bytes, struct question *q);
+void write_subnet(const struct question *q, const struct client *client, uint8_t *end);
 #pragma GCC visibility pop
 
 static inline uint16_t read16(const uint8_t *at) { return (uint16_t)(at[0] | at[1] << 8); }

@@ -18,6 +18,7 @@ from node.dns.table import layout
 from node.dns.worker import stats
 from node.dns.worker.batch import BATCH, PACKET_BYTES_MAX, ForwardPacket, SystemBatch
 from node.dns.worker.cache import AnswerCache
+from node.dns.worker.policy import Policy
 from node.dns.worker.slow_path import SlowPath
 
 SOURCES = tuple(sorted(Path(__file__).parent.glob("*.[ch]")))
@@ -60,6 +61,7 @@ class _Reader(ctypes.Structure):
         ("ipv4_prefix", ctypes.c_uint8),
         ("ipv6_prefix", ctypes.c_uint8),
         ("is_stream", ctypes.c_uint8),
+        ("uses_subnet", ctypes.c_uint8),
         ("is_apex_length", ctypes.c_uint8 * (_NAME_BYTES_MAX + 1)),
         ("type_places", ctypes.c_uint8 * _TYPES),
         ("turns", ctypes.c_uint16 * 4096),
@@ -190,11 +192,12 @@ class NativeReader:
             reader.ipv4_prefix, reader.ipv6_prefix = settings.ipv4_prefix, settings.ipv6_prefix
             exempt = settings.exempt
         reader.exempt, reader.exempt_count = _networks(exempt), len(exempt)
-        self.set_recursion_for(slow_path.policy.forward_for)
+        self.set_policy(slow_path.policy)
         self.follow()
 
-    def set_recursion_for(self, networks: Sequence[Network]) -> None:
-        """Set RA in responses to these networks."""
+    def set_policy(self, policy: Policy) -> None:
+        """Set the networks whose responses have RA, and whether client subnets count."""
+        networks, self._reader.uses_subnet = policy.forward_for, policy.client_subnet
         self._reader.forward, self._reader.forward_count = _networks(networks), len(networks)
 
     def follow(self) -> None:

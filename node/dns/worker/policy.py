@@ -24,6 +24,7 @@ class Policy:
     require_cookies: bool = False
     forward_for: tuple[Network, ...] = ()
     """Clients whose queries outside our zones are forwarded; the main process answers these queries."""
+    client_subnet: bool = False
 
     def secrets_at(self, now_s: int, rolling: RollingSecrets | None) -> tuple[bytes, ...]:
         """Return the cookie secrets at a time; ``rolling`` comes from ``roll``."""
@@ -40,6 +41,7 @@ def to_row(policy: Policy) -> dict[str, Any]:
         "limiter": None if limiter is None else asdict(limiter) | {"exempt": list(map(str, limiter.exempt))},
         "cookie_secrets": [each.hex() for each in policy.cookie_secrets],
         "cookie_master": None if policy.cookie_master is None else policy.cookie_master.hex(),
+        "client_subnet": policy.client_subnet,
         "require_cookies": policy.require_cookies,
         "forward_for": list(map(str, policy.forward_for)),
     }
@@ -55,6 +57,7 @@ def from_row(row: dict[str, Any]) -> Policy:
         None if master is None else bytes.fromhex(master),
         bool(row["require_cookies"]),
         _networks(row["forward_for"]),
+        bool(row["client_subnet"]),
     )
 
 

@@ -3,7 +3,7 @@
 Most clients need no special treatment. One set operation finds out for a whole batch.
 
 The cache gets the query without its options, and reserves space for ours. The main process answers queries with
-options other than cookies.
+the option NSID.
 """
 
 import time
@@ -12,6 +12,7 @@ from dataclasses import dataclass
 
 from node.addresses import read_plain
 from node.dns import cookie as cookies
+from node.dns.client_subnet import CLIENT_SUBNET, MAPPED, deciding_address, read_subnet, with_scope
 from node.dns.rate_limit import Limiter, Verdict, network_of
 from node.dns.worker import stats
 from node.dns.worker.cache import AnswerCache
@@ -133,6 +134,10 @@ class OptionResponder:
         options = _read_options(packet[opt_start + _OPT_BYTES :])
         if options is None or any(code == _NSID for code, _ in options):
             return None
+        subnet, client = read_subnet(options) if self._policy.client_subnet else b"", cache.reader.client
+        if subnet is None:
+            return None
+        client.address = deciding_address(subnet, address)
         offered = [data for code, data in options if code == cookies.COOKIE]
         known = None
         if offered and (self._policy.cookie_secrets or self._rolling is not None):
@@ -143,9 +148,12 @@ class OptionResponder:
                 return None
         option = b"" if known is None else known.option
         bare = packet[: opt_start + _OPT_BYTES - 2] + b"\x00\x00"
-        found = cache.answer_without_options(bare, len(option))
+        found = cache.answer_without_options(bare, len(option) + (4 + len(subnet) if subnet else 0))
         if found is None:
             return None
+        if subnet:
+            scope = client.find(client.address)[1] if client.matters else 0
+            option += bytes((0, CLIENT_SUBNET, 0, len(subnet))) + with_scope(subnet, scope)
         self.is_trusted = known is not None and known.is_trusted
         return _with_option(found, option, cache)
 
@@ -221,6 +229,7 @@ class SlowPath:
 
     def answer(self, packet: bytes, address: bytes) -> bytes | None:
         """Answer a packet that is not cached, without ID; None forwards it, empty drops it."""
+        self.cache.reader.client.address = address.removeprefix(MAPPED)
         answer = self.cache.answer(packet)
         if answer is not None or len(packet) < 12:
             return answer

@@ -183,6 +183,7 @@ class UdpWorkers:
             not self._unshown  # the thread is idle
             and self._writer is self._shown
             and not (self._is_broken or self._is_outdated or self._is_withdrawn)
+            and self._writer.classes is self._seen.classes
             and self._writer.is_small(zones, changed, _AT_ONCE_MAX)
         ):
             self._write(zones, changed, lambda: None)
@@ -217,7 +218,7 @@ class UdpWorkers:
     def apply_policy(self, policy: Policy) -> Limiter | None:
         """Use another policy; return the rate limiter for this process."""
         if self.stream_reader is not None:
-            self.stream_reader.set_recursion_for(policy.forward_for)
+            self.stream_reader.set_policy(policy)
         return self._supervisor.apply_policy(policy)
 
     def settings_changed(self) -> None:
@@ -326,7 +327,7 @@ class UdpWorkers:
                 self._writer.withdraw()
             else:
                 self._writer.restore()
-            self._writer.publish(zones, changed, pause, self._seen.choices)
+            self._writer.publish(zones, changed, pause, self._seen.choices, self._seen.classes)
         except Exception:
             self.failures += 1
             self._is_broken = True
@@ -357,7 +358,7 @@ class UdpWorkers:
                 # Small changes meanwhile go to the current table, so the last round must run without a pause.
                 for each in (pause, pause, lambda: None):
                     seen = self._seen
-                    fresh.publish(seen.zones, None, each, seen.choices)
+                    fresh.publish(seen.zones, None, each, seen.choices, seen.classes)
                 closing.pop_all()
                 return fresh
             except Exception:

@@ -47,6 +47,7 @@ PAGES = (
     "/push",
     "/notify",
     "/tsig",
+    "/classes",
     "/cluster",
     "/query?name=a.b",
     "/search?q=example",

@@ -11,7 +11,9 @@ import requests
 
 from node.api.context import PushChange, TsigKey
 from node.api.routes import ROUTES
+from node.api.v1.classes import RRSET_PATH
 from node.health.flap_damping import FlapLimit
+from node.state.class_types import ChangeClassRRset, ClientClass, PutClass
 from node.state.command import ChangeZone, PutService
 from node.state.command_types import (
     ApiToken,
@@ -40,12 +42,15 @@ from raft.proposal import Committed
 from raft.status import CertificateStatus
 from tests.node.api.conftest import SEED, WWW, ZONE, Api, FakeCluster, service
 from tests.node.api.described import Description
+from tests.node.api.test_classes import map_body
+from tests.node.state.test_classes import put_map
 from tests.node.state.test_plan import record
 from tests.support.process import Process
 from tests.support.wait import wait_until
 
 NOW_MS = 1_700_000_000_000
 VALUES = {"zone": "example.org", "type": "A", "fqdn": "www.example.org", "address": "192.0.2.10", "index": "1"}
+VALUES |= {"class": "office", "map": "regions"}
 NAMES = {
     "nodes": "ns1",
     "zones": "a.example.org",
@@ -87,6 +92,9 @@ def _full() -> Api:
     for command in (
         ChangeZone(ZONE, (PutRRset(leased), PutRRset(record("a"))), leases=wishes),
         PutService(steady),
+        put_map("regions", eu="198.51.100.0/24"),
+        PutClass(ClientClass("office", ("192.0.2.0/24",))),
+        ChangeClassRRset((ZONE, record("a").name, A, "office"), (PutRRset(record("a")),)),
         SetOverrides((EndpointKey(WWW, "192.0.2.10"),), "drain", NOW_MS + 60_000),
         SetMaintenance(steady.fqdn, True),
         ReportPush("knot", "ns1", 1, ok=False, detail="timed out"),
@@ -168,6 +176,13 @@ WRITES: tuple[tuple[str, str, Mapping[str, Any]], ...] = (
     ("PATCH", "/v1/zones/{zone}/rrsets/{name}/{type}", {"json": {"add": ["192.0.2.8"]}}),
     ("DELETE", "/v1/zones/{zone}/rrsets/{name}/{type}", {}),
     ("PUT", "/v1/zones/{zone}", {"json": {"nameservers": ["ns1.example.org"], "negative_ttl": 9}}),
+    ("PUT", "/v1/classes/{class}", {"json": {"sites": ["fra"]}}),
+    ("PUT", RRSET_PATH, {"json": {"rdatas": ["192.0.2.9"]}}),
+    ("PATCH", RRSET_PATH, {"json": {"add": ["192.0.2.8"]}}),
+    ("DELETE", RRSET_PATH, {}),
+    ("DELETE", "/v1/classes/{class}", {}),
+    ("PUT", "/v1/class-maps/{map}", {"json": map_body()}),
+    ("DELETE", "/v1/class-maps/{map}", {}),
     ("PUT", ENDPOINT, {"json": {"weight": 3}}),
     ("PUT", f"{ENDPOINT}/drain", {}),
     ("DELETE", f"{ENDPOINT}/drain", {}),
@@ -281,6 +296,8 @@ def test_running_node_matches_openapi(tmp_path: Path) -> None:
         record = {"rdatas": ["192.0.2.1"]}
         written = requests.put(f"{url}/v1/zones/example.org/rrsets/a.example.org/A", json=record, timeout=10)
         assert written.ok
+        assert requests.put(f"{url}/v1/classes/office", json={}, timeout=10).ok
+        assert requests.put(url + filled(RRSET_PATH), json=record, timeout=10).ok
         admin = {"sha256": hashlib.sha256(b"secret").hexdigest(), "scopes": ["admin"]}
         assert requests.put(f"{url}/v1/tokens/admin", json=admin, timeout=10).ok
         session = requests.Session()

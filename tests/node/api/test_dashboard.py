@@ -22,7 +22,7 @@ from tests.node.api.test_page import text
 SERVICE = "/services/www.example.org"
 PAGES = (
     "/", "/services", SERVICE, f"{SERVICE}?span=24h", "/zones", "/zones/example.org", "/events", "/events?at=1",
-    "/push", "/notify", "/tsig", "/cluster", "/tokens", "/new-zone", "/zones/example.org/edit", "/new-service", f"{SERVICE}/edit", "/records", "/search", "/search?q=www", "/query", "/query?name=www.example.org", "/query?name=www.example.org&at=1",
+    "/push", "/notify", "/tsig", "/classes", "/cluster", "/tokens", "/new-zone", "/zones/example.org/edit", "/new-service", f"{SERVICE}/edit", "/records", "/search", "/search?q=www", "/query", "/query?name=www.example.org", "/query?name=www.example.org&at=1",
 )  # fmt: skip
 
 

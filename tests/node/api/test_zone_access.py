@@ -16,6 +16,7 @@ from node.api.http_types import EventStream, Request
 from node.api.routes import ROUTES, Route, find_route
 from node.api.zone_access import ZONE_PATHS
 from node.state import draft
+from node.state.class_types import ChangeClassRRset, ClientClass, PutClass
 from node.state.command import BatchCommand, ChangeZone, DeleteService, DeleteZone, PutService, PutZone
 from node.state.command_types import ApiToken, PutRRset, PutTarget, PutToken, PutUser, SignZone, Target
 from node.state.notification_progress import ReceiverStatus
@@ -61,6 +62,8 @@ def _api(cluster: FakeCluster) -> Api:
         SignZone(unknown, KEYRING.new_key(unknown), NOW_MS // 1000),
         PutTarget(Target("covert", "rfc2136", "203.0.113.3:53", (ZONE, unknown))),
         PutUser("covert", ("read",)),
+        PutClass(ClientClass("office", ("203.0.113.0/24",))),
+        ChangeClassRRset((OTHER, from_text("www", OTHER), A, "office"), record(OTHER, "www").changes),
     ):
         assert isinstance(cluster.do(command), Accepted)
     grant(cluster, "write zone=example.org")
@@ -77,7 +80,7 @@ def urls(route: Route, zone: str) -> list[str]:
     """Return requests of a route for a zone, and for everything."""
     values = {
         "zone": [zone], "id": [f"{zone}."], "fqdn": [f"www.{zone}"], "name": [f"www.{zone}"], "type": ["A"],
-        "address": ["192.0.2.10"], "index": ["2", "3", "4"], "key...": ["", "helix"],
+        "address": ["192.0.2.10"], "index": ["2", "3", "4"], "key...": ["", "helix"], "class": ["office"],
     }  # fmt: skip
     parts = (values.get(each[1:-1], ["1"]) if "{" in each else [each] for each in route.pattern.split("/"))
     queries = [
@@ -145,6 +148,14 @@ def test_own_zone_with_history_and_undo(api: Api) -> None:
         assert (200, True) == (page.status_code, "example.org" in page.text)
         for link in set(re.findall(r'<a href="(/[^"]*)"', page.text)):
             assert 200 == api.get(link, headers=OWN, follow_redirects=True).status_code, link
+
+
+def test_records_of_classes_need_the_scope_of_their_name(api: Api) -> None:
+    grant(api.cluster, "records:write zone=example.org name=a.example.org")
+    for label, status in (("a", 200), ("b", 403)):
+        path = f"/v1/zones/-/rrsets/{label}.example.org/A/for/office"
+        assert status == api.put(path, json={"rdatas": ["10.0.0.1"]}, headers=OWN).status_code
+    assert "10.0.0.1" in api.get("/v1/explain?name=a.example.org&from=203.0.113.9", headers=OWN).text
 
 
 def test_a_template_must_be_readable(api: Api) -> None:

@@ -26,13 +26,11 @@ ZONE, WWW = from_text("example."), from_text("www.example.")
 ONE, TWO, THREE = RDATAS = tuple(bytes((192, 0, 2, number)) for number in (1, 2, 3))
 RRSET = make_rrset(WWW, 1, 60, list(RDATAS))
 PLAIN = {"example.": "www A 192.0.2.1\nwww A 192.0.2.2\nwww A 192.0.2.3\nalias CNAME www\nother A 192.0.2.9"}
-SELECTIONS: tuple[SelectionMode, ...] = ("weighted", "weighted-one", "sticky", "site")
+SELECTIONS: tuple[SelectionMode, ...] = ("weighted", "weighted-one", "sticky")
 
 
-def make_rule(
-    selection: SelectionMode, weights: tuple[int, ...] = (1, 1, 1), near: tuple[bytes, ...] = ()
-) -> SelectionRule:
-    return SelectionRule(ZONE, selection, dict(zip(RDATAS, weights, strict=True)), frozenset(near))
+def make_rule(selection: SelectionMode, weights: tuple[int, ...] = (1, 1, 1)) -> SelectionRule:
+    return SelectionRule(ZONE, selection, dict(zip(RDATAS, weights, strict=True)))
 
 
 @given(st.tuples(*[st.integers(0, 50)] * 3).filter(any), st.integers(0, 2**40), st.integers(200, 600))
@@ -92,36 +90,28 @@ def test_sticky_networks_are_distributed_by_weight() -> None:
     assert 680 < selected[ONE] < 820
 
 
-def test_site_selection_prefers_own_site() -> None:
-    rule = make_rule("site", near=(ONE, THREE))
-    assert {(ONE, THREE), (THREE, ONE)} == {select_rdatas(rule, RRSET, "192.0.2.99", turn) for turn in range(2)}
-    assert {TWO} == set(select_rdatas(rule, RRset(WWW, 1, 60, (TWO,)), "192.0.2.99", 0))
-    assert 3 == len(select_rdatas(make_rule("site"), RRSET, "192.0.2.99", 0))
-
-
 def test_selection_rules_of_services() -> None:
     endpoints = (Endpoint("192.0.2.1", weight=5, site="fra"), Endpoint("192.0.2.2", site="ams"))
-    service = Service(WWW, ZONE, Check("tcp", 80), endpoints, selection="site")
+    service = Service(WWW, ZONE, Check("tcp", 80), endpoints, selection="sticky")
     plain = Service(from_text("plain.example."), ZONE, Check("tcp", 80), endpoints)
     state = State()
     for command in (Seed((Member("n1", site="fra"), Member("n2"))), PutService(service), PutService(plain)):
         state = apply(state, state.index + 1, encode(LogEntry(command, 0))).state
-    rule = selection_rules(state, "n1")
-    assert {WWW: SelectionRule(ZONE, "site", {ONE: 5, TWO: 1}, frozenset({ONE}))} == rule
-    assert frozenset() == selection_rules(state, "n2")[WWW].near
+    rule = selection_rules(state)
+    assert {WWW: SelectionRule(ZONE, "sticky", {ONE: 5, TWO: 1})} == rule
 
 
 @pytest.mark.parametrize("selection", SELECTIONS)
 @pytest.mark.parametrize("name", ["www", "alias"])
 def test_udp_and_tcp_select_the_same(selection: SelectionMode, name: str) -> None:
-    view_ = replace(view(zones(PLAIN)), choices={WWW: make_rule(selection, near=(TWO,))})
+    view_ = replace(view(zones(PLAIN)), choices={WWW: make_rule(selection)})
     request = query(f"{name}.example. A")
     for turn in range(6):
         over_udp, over_tcp = (respond(request, client, view_, turn) for client in (UDP, TCP))
         assert over_udp == over_tcp
         answer = exchange(request, view_, UDP, turn)
         addresses = [each.to_text() for each in answer.answer[-1]]
-        expected = select_rdatas(make_rule(selection, near=(TWO,)), RRSET, UDP.address, turn)
+        expected = select_rdatas(make_rule(selection), RRSET, UDP.address, turn)
         assert [str(ipaddress.ip_address(each)) for each in expected] == addresses
 
 

@@ -12,6 +12,15 @@ import msgspec
 
 from node.health.service import Check, Endpoint, Part, Service
 from node.state import snapshot
+from node.state.class_types import (
+    ChangeClassRRset,
+    ClassMap,
+    ClientClass,
+    DeleteClass,
+    DeleteClassMap,
+    PutClass,
+    PutClassMap,
+)
 from node.state.command import (
     FORMAT,
     BatchCommand,
@@ -119,6 +128,13 @@ KEYRING = Keyring(b"0123456789abcdef0123456789abcdef")
 _ZONE_KEY = KEYRING.import_key(ZONE, "Algorithm: 13 (ECDSAP256SHA256)\nPrivateKey: " + "A" * 42 + "E=\n")
 _MEMBER = Member("ns1", "192.0.2.11:7300", "http://192.0.2.11:7380", "fra")
 
+_CLASSES = (
+    PutClass(ClientClass("office", ("10.0.0.0/8",), ("fra",)), 0),
+    PutClassMap(
+        ClassMap("regions", ("eu",), bytes.fromhex("789c6366800346206602928c0c580000011b0009"), "world.csv"), 0
+    ),
+    ChangeClassRRset((ZONE, WWW, 1, "office"), (PutRRset(rrset("www", "A", "10.0.0.5")),), 0),
+)
 COMMANDS: tuple[Command, ...] = (
     Seed((_MEMBER,), (PutZone(ZONE, _SETTINGS, (_RRSET,), 1),), (_SERVICE,), (_TARGET,)),
     PutZone(ZONE, _SETTINGS, (_RRSET,), 0),
@@ -188,6 +204,9 @@ COMMANDS: tuple[Command, ...] = (
     RequestRefresh((ZONE,), force=True),
     FinishRefresh(ZONE, 9, 1, 2, (PutRRset(_RRSET),), "id", "why"),
     FollowCatalog(ZONE, 9, 1, (WWW,), (b"label",)),
+    *_CLASSES,
+    DeleteClassMap("regions", 3),
+    DeleteClass("office", 2),
 )
 ENTRIES = tuple(
     Entry(command, 1_700_000_000_000 + number, "actor", "reason", RequestId("client", number, b"\x01" * 8, 4))
@@ -230,6 +249,9 @@ HISTORY: tuple[Command, ...] = (
     AddUserToken("alice", ApiToken("laptop", b"\x03" * 32, ("read",))),
     SignZone(ZONE, _ZONE_KEY, 1_700_000_000),
     PutSealed(SealedTable("tsig", "ns-xfr", b"encrypted", "hmac-sha256 transfer")),
+    *_CLASSES,
+    PutCatalog(Catalog(from_text("catalog.invalid"), ("*",))),
+    PutSecondary(SecondaryZone(from_text("example.net"), ("192.0.2.53:53",))),
 )
 """A log that leads to a State with something of everything."""
 

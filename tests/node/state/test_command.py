@@ -71,7 +71,8 @@ def with_invalid_name(value: Any, type_: Any) -> Iterator[Any]:
     """Yield a copy for each name in the value, with that name truncated."""
     if isinstance(value, tuple):
         for number, each in enumerate(value):
-            for other in with_invalid_name(each, get_args(type_)[0]):
+            types = get_args(type_)
+            for other in with_invalid_name(each, types[0 if ... in types else number]):
                 yield (*value[:number], other, *value[number + 1 :])
     elif isinstance(value, msgspec.Struct):
         for field, hint in get_type_hints(type(value)).items():

@@ -1,0 +1,83 @@
+"""Client classes, their maps and their records."""
+
+from shlex import quote
+
+from starlette.responses import Response
+
+from node.api.context import ApiContext
+from node.api.dashboard.layout import form, page, render_page
+from node.api.dashboard.preview import call_api, propose_or_preview, read_numbers
+from node.api.http_types import Reply, Request, compute_if_large
+from node.api.problem_details import Problem
+from node.api.v1 import classes
+from node.state.classes import iter_class_rrsets
+from node.text import split_list
+
+
+@page("/classes")
+def list_classes(context: ApiContext, request: Request) -> Response:
+    """Show classes and maps, and find the class of an address."""
+    state, address = context.state(), request.query.get("address", "")
+    try:
+        found = classes.client_row(state, address)["text"] if address else ""
+    except Problem as problem:
+        found = problem.detail
+    return render_page(
+        "classes.html.j2", context, request, part="zones", command="qdns class list",
+        classes=classes.class_rows(state), maps=classes.map_rows(state), address=address, found=found,
+    )  # fmt: skip
+
+
+@page("/classes/{class}")
+def get_class(context: ApiContext, request: Request) -> Reply:
+    """Show a class with its records."""
+    state, name = context.state(), request.values["class"]
+    known = classes.named_class(state, name)
+
+    def show() -> Response:
+        rows = classes.rrset_rows(state, (each for each in iter_class_rrsets(state) if each.class_name == name))
+        edited = next((row for row in rows if row["key"] == request.query.get("edit")), {})
+        return render_page(
+            "class.html.j2", context, request, part="zones", command=f"qdns class show {name}",
+            known=known, rows=rows, edited=edited,
+        )  # fmt: skip
+
+    return compute_if_large(known["rrsets"], show)
+
+
+@form("/classes", "cluster:admin", is_heavy=True)
+def change_class(context: ApiContext, request: Request) -> Reply:
+    """Create, change or delete a class, or delete a map."""
+    if not request.identity.has_scope("cluster:admin"):
+        raise Problem("forbidden", "only administrators change classes")
+    sent = request.form
+    name, action = request.values.get("class") or sent.get("name", ""), sent.get("action", "")
+    if action == "unload":
+        title, proposal = "Delete the map", call_api(classes.delete_map, context, request, {"map": name})
+    elif action == "delete":
+        title, proposal = "Delete the class", call_api(classes.delete_class, context, request, {"class": name})
+    else:
+        body = {key: split_list(sent.get(key, "")) for key in ("networks", "sites")}
+        title, proposal = "Set the class", call_api(classes.put_class, context, request, {"class": name}, body)
+        action = "set"
+    return propose_or_preview(
+        context, request, proposal, part="zones", title=f"{title} {name}",
+        command=f"qdns class {action} {quote(name)}", next_path="/classes",
+    )  # fmt: skip
+
+
+@form("/classes/{class}", "records:write", is_heavy=True)
+def change_records(context: ApiContext, request: Request) -> Reply:
+    """Replace or delete an RRset of a class, or change the class."""
+    sent, name = request.form, classes.named_class(context.state(), request.values["class"])["name"]
+    if sent.get("action") != "records":
+        return change_class(context, request)
+    values = {"zone": "-", "name": sent.get("name", ""), "type": sent.get("type", "").upper(), "class": name}
+    rdatas = [each.strip() for each in sent.get("rdatas", "").splitlines() if each.strip()]
+    body = {"rdatas": rdatas, "comment": sent.get("comment", ""), **read_numbers(sent, "ttl")}
+    proposal = call_api(classes.put_rrset if rdatas else classes.delete_rrset, context, request, values, body)
+    words = " ".join(map(quote, ("set" if rdatas else "remove", values["name"], values["type"], *rdatas)))
+    return propose_or_preview(
+        context, request, proposal, part="zones", title=f"Change records for {name}",
+        command=f"qdns record {words} --for {name}", next_path=f"/classes/{name}",
+    )  # fmt: skip

@@ -1,0 +1,368 @@
+"""/v1/classes, /v1/class-maps, /v1/class-rrsets, /v1/clients."""
+
+import base64
+from collections import Counter
+from collections.abc import Iterable
+from functools import partial
+from typing import Annotated, TypedDict
+
+import msgspec
+from msgspec import Meta, field
+from starlette.responses import Response
+
+from node.addresses import read_plain
+from node.api import schemas
+from node.api.context import ApiContext
+from node.api.http_types import Proposal, Reply, Request, compute_if_large, json_response
+from node.api.models import RRsetBody, RRsetPatch
+from node.api.names import default_ttl, named_zone, read_rdatas, read_type
+from node.api.problem_details import Problem
+from node.api.query_params import list_page, read_name_pattern
+from node.api.request_body import Body, invalid_body, read_model
+from node.api.routes import Parameter, Route, name_parameter
+from node.api.rows import Row, rrset_row
+from node.api.v1.responses import live_object_response, propose_write
+from node.api.v1.rrsets import read_patch, read_path, with_rdatas
+from node.state import classes
+from node.state.class_types import (
+    ChangeClassRRset,
+    ClassMap,
+    ClassRRset,
+    ClassRRsetKey,
+    ClientClass,
+    DeleteClass,
+    DeleteClassMap,
+    PutClass,
+    PutClassMap,
+)
+from node.state.command_types import Change, DeleteRRset, PutRRset
+from node.state.state import State
+from node.text import Glob
+from node.validation import Parse
+from node.zone import class_map
+from node.zone.name import plain
+from node.zone.rrset import make_rrset
+
+RRSET_PATH = "/v1/zones/{zone}/rrsets/{name}/{type}/for/{class}"
+
+
+class ClassBody(Body):
+    """A client class."""
+
+    networks: Annotated[
+        list[Annotated[str, Parse(class_map.canonical_network)]],
+        Meta(max_length=classes.NETWORKS_MAX, examples=[["10.0.0.0/8"]]),
+    ] = field(default_factory=list)
+    sites: Annotated[list[str], Meta(max_length=classes.SITES_MAX, description="the nearest first")] = field(
+        default_factory=list
+    )
+
+
+class ClassMapBody(Body):
+    """A map as qdns class load compiles it."""
+
+    classes: Annotated[
+        list[str], Meta(max_length=class_map.CLASSES_MAX, description="names of the classes 1, 2 and so on")
+    ]
+    data: Annotated[
+        str,
+        Meta(
+            description="zlib, then base64. For IPv4, then IPv6: the number of ranges (32 bits, little-endian), "
+            "their first addresses ascending from zero, and a byte with the class of each, 0 for none"
+        ),
+    ]
+    source: Annotated[str, Meta(description="for people")] = ""
+
+
+class ClassRow(TypedDict):
+    """A client class."""
+
+    name: str
+    networks: list[str]
+    sites: list[str]
+    maps: list[str]
+    rrsets: int
+    index: schemas.Index
+
+
+class ClassMapRow(TypedDict):
+    """A map of networks to classes."""
+
+    name: str
+    classes: list[str]
+    ranges: int
+    source: str
+    index: schemas.Index
+
+
+class ClientRow(TypedDict):
+    """The class of an address."""
+
+    address: str
+    class_name: str | None
+    network: Annotated[str, Meta(description="all of its addresses have this class")]
+    map: Annotated[str | None, Meta(description="null for an own network")]
+    text: str
+
+
+class ClassRRsetRow(TypedDict):
+    """The records of one name and type for one class."""
+
+    key: str
+    class_name: str
+    zone: str
+    name: str
+    type: str
+    ttl: int
+    rdatas: list[str]
+    comment: str
+    problem: Annotated[str, Meta(description="why it is not in answers; empty if it is")]
+    index: schemas.Index
+
+
+def class_rows(state: State) -> list[Row]:
+    """Show all classes."""
+    counts = Counter(each.class_name for each in classes.iter_class_rrsets(state))
+    return [
+        {
+            **msgspec.structs.asdict(state.classes[name].definition),
+            "maps": sorted(each.name for each in state.class_maps.values() if name in each.classes),
+            "rrsets": counts[name],
+            "index": state.classes[name].index,
+        }
+        for name in sorted(state.classes)
+    ]
+
+
+def _named(rows: Iterable[Row], name: str) -> Row | None:
+    return next((each for each in rows if each["name"] == name), None)
+
+
+def named_class(state: State, name: str) -> Row:
+    """Show a class. Raises ``Problem``."""
+    row = _named(class_rows(state), name)
+    if row is None:
+        raise Problem("not_found", f"there is no class {name[:63]}", "qdns class list")
+    return row
+
+
+@Route("GET", "/v1/classes", "read", returns=list[ClassRow])
+def list_classes(context: ApiContext, request: Request) -> Response:
+    """List the client classes."""
+    state = context.state()
+    return json_response(list_page(request, class_rows(state), "name"), state.index)
+
+
+@Route("GET", "/v1/classes/{class}", "read", returns=ClassRow)
+def get_class(context: ApiContext, request: Request) -> Response:
+    """Show a client class."""
+    row = named_class(context.state(), request.values["class"])
+    return live_object_response(row, row["index"], context.state().index)
+
+
+@Route("PUT", "/v1/classes/{class}", "cluster:admin", ClassBody)
+def put_class(context: ApiContext, request: Request) -> Proposal:
+    """Create or replace a client class."""
+    name, body = request.values["class"], read_model(ClassBody, request)
+    command = PutClass(ClientClass(name, tuple(body.networks), tuple(body.sites)))
+    return propose_write(context, request, command, lambda state: _named(class_rows(state), name))
+
+
+@Route("DELETE", "/v1/classes/{class}", "cluster:admin")
+def delete_class(context: ApiContext, request: Request) -> Proposal:
+    """Delete a client class that has no records and is in no map."""
+    name = request.values["class"]
+    return propose_write(context, request, DeleteClass(name), lambda state: _named(class_rows(state), name))
+
+
+def read_client(text: str) -> str:
+    """Return the canonical text of a client's address. Raises ``Problem``."""
+    try:
+        return str(read_plain(text.strip()))
+    except ValueError:
+        raise Problem("bad_request", f"{text[:60]} is not an IPv4 or IPv6 address") from None
+
+
+@Route("GET", "/v1/clients/{address}", "read", returns=ClientRow)
+def get_client(context: ApiContext, request: Request) -> Response:
+    """Find the class of an IP address."""
+    return json_response(client_row(context.state(), request.values["address"]), context.state().index)
+
+
+def client_row(state: State, text: str) -> ClientRow:
+    """Show the class of an address. Raises ``Problem``."""
+    address = read_client(text)
+    match = classes.match_client(state, address)
+    return {
+        "address": address,
+        "class_name": match.known.definition.name if match.known else None,
+        "network": match.network,
+        "map": match.map or None,
+        "text": f"{address} is in {match.describe()}",
+    }
+
+
+# --- maps -----------------------------------------------------------------------------------------
+
+
+def map_rows(state: State) -> list[Row]:
+    """Show all maps."""
+    return [
+        {"name": name, "classes": each.classes, "source": each.source, "index": each.index}
+        | {"ranges": class_map.count_ranges(class_map.decompress_layer(each.data))}
+        for name, each in sorted(state.class_maps.items())
+    ]
+
+
+@Route("GET", "/v1/class-maps", "read", returns=list[ClassMapRow])
+def list_maps(context: ApiContext, request: Request) -> Response:
+    """List the maps of networks to classes; earlier ones win."""
+    state = context.state()
+    return json_response(list_page(request, map_rows(state), "name"), state.index)
+
+
+@Route(
+    "PUT",
+    "/v1/class-maps/{map}",
+    "cluster:admin",
+    ClassMapBody,
+    body_bytes_max=2 * class_map.COMPRESSED_BYTES_MAX,
+    is_heavy=True,
+)
+def put_map(context: ApiContext, request: Request) -> Proposal:
+    """Create or replace a map, and create its classes."""
+    name, body = request.values["map"], read_model(ClassMapBody, request)
+    try:
+        data = base64.b64decode(body.data, validate=True)
+        layer = class_map.decompress_layer(data)
+    except ValueError as error:
+        raise invalid_body([("/data", str(error))]) from None
+    if not class_map.is_sorted(layer) or class_map.renumber(layer, range(1, len(body.classes) + 1)) != layer:
+        raise invalid_body([("/data", "its addresses do not ascend, or one of its classes has no name")])
+    command = PutClassMap(ClassMap(name, tuple(body.classes), data, body.source))
+    return propose_write(context, request, command, lambda state: _named(map_rows(state), name))
+
+
+@Route("DELETE", "/v1/class-maps/{map}", "cluster:admin")
+def delete_map(context: ApiContext, request: Request) -> Proposal:
+    """Delete a map; its classes stay."""
+    name = request.values["map"]
+    return propose_write(context, request, DeleteClassMap(name), lambda state: _named(map_rows(state), name))
+
+
+# --- records --------------------------------------------------------------------------------------
+
+
+def rrset_rows(state: State, rrsets: Iterable[ClassRRset]) -> list[Row]:
+    """Show RRsets of classes, sorted by name."""
+    rows = [
+        {
+            key: value
+            for key, value in rrset_row(state, each.rrset, each.index).items()
+            if key in ClassRRsetRow.__annotations__
+        }
+        | {
+            "key": f"{classes.describe_key(each.key)} in {plain(each.zone)}",
+            "class_name": each.class_name,
+            "zone": plain(each.zone),
+            "problem": classes.unserved_reason(state, each) or "",
+        }
+        for each in rrsets
+    ]
+    return sorted(rows, key=lambda row: str(row["key"]))
+
+
+@Route(
+    "GET",
+    "/v1/class-rrsets",
+    "read",
+    returns=list[ClassRRsetRow],
+    query=(
+        name_parameter("records"),
+        *(
+            Parameter(key, {"type": "string"}, f"only records of this {key.removesuffix('_name')}")
+            for key in ("zone", "type", "class_name")
+        ),
+    ),
+)
+def list_rrsets(context: ApiContext, request: Request) -> Reply:
+    """List the RRsets of client classes."""
+    state, query = context.state(), request.query
+    zone = named_zone(state, query["zone"]).name if query.get("zone") else None
+    type_ = read_type(query["type"]) if query.get("type") else None
+    name = named_class(state, query["class_name"])["name"] if query.get("class_name") else None
+    pattern = Glob(read_name_pattern(request).removesuffix(".") or "*")
+    found = (
+        each
+        for each in classes.iter_class_rrsets(state)
+        if zone in (None, each.zone) and type_ in (None, each.rrset.type) and name in (None, each.class_name)
+        if pattern.matches(plain(each.rrset.name))
+    )
+    count = sum(map(len, state.class_rrsets.values()))
+    return compute_if_large(
+        count, lambda: json_response(list_page(request, rrset_rows(state, found), "key"), state.index)
+    )
+
+
+def _read_key(state: State, request: Request) -> ClassRRsetKey:
+    zone, name, type_ = read_path(state, request)
+    return zone.name, name, type_, request.values["class"]
+
+
+def _rrset_row(key: ClassRRsetKey, state: State) -> Row | None:
+    known = classes.find_class_rrset(state, key)
+    return None if known is None else rrset_rows(state, [known])[0]
+
+
+@Route("GET", RRSET_PATH, "read", returns=ClassRRsetRow)
+def get_rrset(context: ApiContext, request: Request) -> Response:
+    """Show an RRset of a client class."""
+    state = context.state()
+    row = _rrset_row(key := _read_key(state, request), state)
+    if row is None:
+        raise Problem("not_found", f"there is no {classes.describe_key(key)}")
+    return live_object_response(row, row["index"], state.index)
+
+
+@Route("PUT", RRSET_PATH, "records:write", RRsetBody, returns=schemas.RRsetWritten)
+def put_rrset(context: ApiContext, request: Request) -> Proposal:
+    """Replace an RRset of a client class."""
+    key, body = _read_key(context.state(), request), read_model(RRsetBody, request)
+    rrset = make_rrset(
+        key[1], key[2], _ttl(context.state(), key, body), read_rdatas(key[2], body.rdatas, key[0], "/rdatas")
+    )
+    return _propose(
+        context,
+        request,
+        key,
+        PutRRset(msgspec.structs.replace(rrset, comment=body.comment, disabled=body.disabled)),
+    )
+
+
+@Route("PATCH", RRSET_PATH, "records:write", RRsetPatch, returns=schemas.RRsetWritten)
+def patch_rrset(context: ApiContext, request: Request) -> Proposal:
+    """Add and remove single records of a client class."""
+    key, body = _read_key(context.state(), request), read_model(RRsetPatch, request)
+    return _propose(context, request, key, *read_patch(body, *key[:3], _ttl(context.state(), key, body)))
+
+
+@Route("DELETE", RRSET_PATH, "records:write")
+def delete_rrset(context: ApiContext, request: Request) -> Proposal:
+    """Delete an RRset of a client class."""
+    key = _read_key(context.state(), request)
+    return _propose(context, request, key, DeleteRRset(key[1], key[2]))
+
+
+def _ttl(state: State, key: ClassRRsetKey, body: RRsetBody | RRsetPatch) -> int:
+    """Return the TTL of the body, else the present one, else that for other clients. Raises ``Problem``."""
+    if body.lease_s is not None:
+        raise Problem("invalid", "records of a class cannot have a lease")
+    known = classes.find_class_rrset(state, key)
+    present = known.rrset if known else state.zones[key[0]].get(key[1], key[2])
+    return body.ttl if body.ttl is not None else present.ttl if present else default_ttl(state, key[0])
+
+
+def _propose(context: ApiContext, request: Request, key: ClassRRsetKey, *changes: Change) -> Proposal:
+    return with_rdatas(
+        propose_write(context, request, ChangeClassRRset(key, changes), partial(_rrset_row, key)), changes
+    )

@@ -1,0 +1,189 @@
+"""Compiles a map of client classes from an MMDB, CSV or geofeed (RFC 8805) file."""
+
+import csv
+import ipaddress
+import re
+import zlib
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import iso3166
+import maxminddb
+
+from node.text import split_list
+from node.zone.class_map import (
+    CLASSES_MAX,
+    COMPRESSED_BYTES_MAX,
+    LAYER_BYTES_MAX,
+    Range,
+    count_ranges,
+    make_layer,
+    network_range,
+)
+
+FILE_BYTES_MAX = 100_000_000
+_STEPS_MAX = 20_000_000
+_FIELDS = {
+    "country": (("country_code",), ("country", "iso_code"), ("country",)),
+    "continent": (("continent_code",), ("continent", "code")),
+    "asn": (("autonomous_system_number",), ("asn",)),
+}
+"""Where MaxMind, DB-IP, IPinfo and ip-location-db have each value."""
+_FORMS = {
+    "country": ("[A-Z]{2}", "DE"),
+    "continent": ("AF|AN|AS|EU|NA|OC|SA", "EU"),
+    "region": ("[A-Z]{2}-[A-Z0-9]{1,3}", "US-CA"),
+    "asn": ("AS[0-9]{1,10}", "AS64496"),
+    "class": ("[A-Z][A-Z0-9_-]{0,62}", "office"),
+}
+_REST = "*"
+
+
+@dataclass(frozen=True, slots=True)
+class CompiledMap:
+    """The names of the classes 1, 2 and so on, the compressed layer, and its number of ranges."""
+
+    classes: list[str]
+    data: bytes
+    ranges: int
+
+
+class _Grouping:
+    """Gives each value of a file, such as a country, the number of its class. Without groups each is a class."""
+
+    def __init__(self, by: str, groups: Sequence[str]) -> None:
+        self.by = by
+        self.members: dict[str, str] = {}
+        for group in groups:
+            name, _, texts = group.partition("=")
+            if not name or not split_list(texts):
+                raise ValueError(f"{group} is not a group; write it like --group near={_FORMS[by][1]}")
+            for text in split_list(texts):
+                value = text if text == _REST else self._read(text)
+                if self.members.setdefault(value, name) != name:
+                    raise ValueError(f"{value} is in both groups {self.members[value]} and {name}")
+        self.classes = list(dict.fromkeys(self.members.values()))
+        self.seen = {"": 0}
+
+    def _read(self, text: str) -> str:
+        value = f"AS{text}" if self.by == "asn" and text.isdigit() else text.upper()
+        if not re.fullmatch(_FORMS[self.by][0], value):
+            raise ValueError(
+                f"{text[:40]} does not fit --by {self.by}, which has values such as {_FORMS[self.by][1]}"
+            )
+        return value
+
+    def number_of(self, text: str) -> int:
+        if text not in self.seen:
+            value = self._read(text)
+            name = self.members.get(value, self.members.get(_REST)) if self.members else value.lower()
+            if name and name not in self.classes:
+                self.classes.append(name)
+            if len(self.classes) > CLASSES_MAX:
+                raise ValueError(
+                    f"there are more than {CLASSES_MAX} classes; join or choose values with --group"
+                )
+            self.seen[text] = self.classes.index(name) + 1 if name else 0
+        return self.seen[text]
+
+
+def compile_map(path: Path, by: str, groups: Sequence[str]) -> CompiledMap:
+    """Read a file; ``groups`` are like ``eu=DE,FR``. Raises ``OSError``, and ``ValueError`` with a sentence."""
+    grouping = _Grouping(by, groups)
+    if path.stat().st_size >= FILE_BYTES_MAX:
+        raise ValueError(
+            f"it has {FILE_BYTES_MAX // 10**6} MB or more; use a database of countries or autonomous systems"
+        )
+    with path.open("rb") as file:
+        is_binary = path.suffix == ".mmdb" or b"\0" in file.read(4096)
+    layer = make_layer((_read_mmdb if is_binary else _read_csv)(path, grouping))
+    if len(grouping.seen) == 1:
+        raise ValueError(f"it has no values for --by {by}; use another file or another --by")
+    unknown = grouping.members.keys() - {_REST, *grouping.seen, *iso3166.countries_by_alpha2}
+    if by == "country" and unknown:
+        raise ValueError(f"{min(unknown)} is not a country code; use those of ISO 3166-1, such as GB or DE")
+    if not count_ranges(layer):
+        raise ValueError("none of its networks is in one of the groups")
+    data = zlib.compress(layer)
+    if len(data) > COMPRESSED_BYTES_MAX or len(layer) >= LAYER_BYTES_MAX:
+        raise ValueError(f"{count_ranges(layer)} ranges are too many for a map; use fewer groups")
+    return CompiledMap(grouping.classes, data, count_ranges(layer))
+
+
+def _read_mmdb(path: Path, grouping: _Grouping) -> list[Range]:
+    ranges: list[Range] = [(0, 0, 0, 0)]
+    try:
+        with maxminddb.open_database(path) as database:
+            kind = database.metadata().database_type
+            if re.search("city|anonymous", kind, re.IGNORECASE):
+                raise ValueError(f"it is of the kind {kind}; use a database of countries or autonomous systems")
+            numbers: dict[int, int] = {}
+            for width, first, end, record in _iter_networks(path.read_bytes(), database.metadata()):
+                if record not in numbers:
+                    found = database.get(ipaddress.ip_address(first.to_bytes(width)))
+                    numbers[record] = grouping.number_of(_value_of(found, grouping.by))
+                if number := numbers[record]:
+                    continues = ranges[-1][2:] == (first, number) and ranges[-1][0] == width
+                    ranges.append((width, ranges.pop()[1] if continues else first, end, number))
+    except (maxminddb.InvalidDatabaseError, UnicodeDecodeError):
+        raise ValueError("it is not a whole MMDB file; unpack it, or download it again") from None
+    return ranges[1:]
+
+
+def _iter_networks(data: bytes, metadata: Any) -> Iterator[Range]:
+    """Yield the networks in the search tree of an MMDB file, each with the number of its record instead of a class.
+
+    The library's iterator decodes a record for each network: a million times for a few hundred countries.
+    """
+    count, size = metadata.node_count, metadata.record_size
+    ipv4 = None
+    waiting = [(0, 0, 128 if metadata.ip_version == 6 else 32)]
+    for _ in range(_STEPS_MAX):
+        if not waiting:
+            return
+        node, first, bits = waiting.pop()
+        if node > count:
+            end = first + (1 << bits)
+            yield 4 if end <= 2**32 else 16, first, end, node
+        elif node < count and bits and node != ipv4:  # IPv6 prefixes such as 6to4 lead to the IPv4 part again
+            ipv4 = node if (first, bits) == (0, 32) else ipv4
+            left, right = divmod(int.from_bytes(data[node * size // 4 : (node + 1) * size // 4]), 1 << size)
+            if size == 28:  # the highest four bits are in the middle
+                left = left >> 4 | (left & 15) << 24
+            waiting += (right, first + (1 << bits - 1), bits - 1), (left, first, bits - 1)
+    raise ValueError("it has too many networks")
+
+
+def _value_of(record: Any, by: str) -> str:
+    for keys in _FIELDS.get(by, ()):
+        value = record
+        for key in keys:
+            value = value.get(key) if isinstance(value, dict) else None
+        if isinstance(value, str | int):
+            return str(value)
+    return ""
+
+
+def _read_csv(path: Path, grouping: _Grouping) -> Iterator[Range]:
+    """Read lines ``NETWORK,VALUE`` or ``FIRST,LAST,VALUE``; a geofeed has the region after the country."""
+    with path.open(encoding="utf-8-sig", errors="replace") as file:
+        for line, text in enumerate(file, 1):
+            try:
+                cells = [each.strip() for each in next(csv.reader([text.partition("#")[0]]))]
+                is_heading = line == 1 and not re.search("[.:0-9]", "".join(cells[:1]))
+                if any(cells) and not is_heading:
+                    yield _read_row([*cells, "", ""], grouping)
+            except (ValueError, csv.Error) as error:
+                raise ValueError(f"line {line}: {str(error)[:200]}") from None
+
+
+def _read_row(cells: list[str], grouping: _Grouping) -> Range:
+    column = 1 + (grouping.by == "region")
+    if "/" in cells[0] or not re.search("[.:]", cells[1]):
+        return network_range(ipaddress.ip_network(cells[0]), grouping.number_of(cells[column]))
+    first, last = ipaddress.ip_address(cells[0]), ipaddress.ip_address(cells[1])
+    if first.version != last.version or int(first) > int(last):
+        raise ValueError(f"{first} to {last} is not a range of addresses")
+    return len(first.packed), int(first), int(last) + 1, grouping.number_of(cells[column + 1])

@@ -1,0 +1,187 @@
+"""The command ``qdns class``."""
+
+import base64
+from pathlib import Path
+
+import click
+
+from node.cli.api_address import segment
+from node.cli.commands.record import write_rrsets
+from node.cli.errors import os_reason, usage
+from node.cli.main import Group
+from node.cli.options import client_options, complete_classes, reason_option, yes_option
+from node.cli.output import Column, Json, Printer, confirm, report
+from node.cli.session import Session
+from node.cli.times import grouped
+from node.text import split_list
+
+COLUMNS = (
+    Column("NAME", "name"),
+    Column("NETWORKS", lambda row: " ".join(row["networks"]) or "-", flexible=True),
+    Column("MAPS", lambda row: " ".join(row["maps"]) or "-"),
+    Column("SITES", lambda row: " ".join(row["sites"]) or "-"),
+    Column("RRSETS", "rrsets", right=True),
+)
+MAP_COLUMNS = (
+    Column("NAME", "name"),
+    Column("RANGES", lambda row: grouped(row["ranges"]), right=True),
+    Column("CLASSES", lambda row: " ".join(row["classes"]), flexible=True),
+    Column("SOURCE", "source"),
+    Column("INDEX", "index", right=True, wide=True),
+)
+_SET = "qdns class set office 10.0.0.0/8 2001:db8::/32\nqdns class set eu --sites fra,nyc"
+
+
+@click.group("class", cls=Group, example=_SET)
+def class_() -> None:
+    """Give groups of clients their own answers.
+
+    A class has networks. It gets its own records (qdns record set --for CLASS), and the nearest site of services with the
+    selection nearest.
+    """
+
+
+@class_.command("list", example="qdns class list")
+@client_options
+def list_classes(session: Session) -> None:
+    """List client classes."""
+    session.show_list("/v1/classes", COLUMNS, "name")
+
+
+@class_.command("show", example="qdns class show office\nqdns class show 203.0.113.9")
+@click.argument("name", metavar="CLASS|ADDRESS", shell_complete=complete_classes)
+@client_options
+def show_class(session: Session, name: str) -> None:
+    """Show a class, or the class of an address."""
+    if "." in name or ":" in name:
+        session.out.show(
+            session.client.get(f"/v1/clients/{segment(name)}"), lambda row, out: out.line(row["text"])
+        )
+        return
+    row = session.client.get(f"/v1/classes/{segment(name)}")
+    session.out.show(
+        row | {"records": list(session.client.items("/v1/class-rrsets", class_name=name))}, _write_class
+    )
+
+
+def _write_class(row: Json, out: Printer) -> None:
+    out.heading(f"class {row['name']}")
+    for key in ("networks", "maps", "sites"):
+        out.line(f"  {key:<9} {' '.join(row[key]) or '-'}")
+    if row["records"]:
+        out.line()
+        write_rrsets(out, row["records"])
+
+
+@class_.command("set", example=_SET)
+@click.argument("name", shell_complete=complete_classes)
+@click.argument("networks", nargs=-1, metavar="[NETWORK]...")
+@click.option("--sites", metavar="SITE,...", help="Sites, the nearest first; '' for none (present sites).")
+@click.option("--no-networks", is_flag=True, help="Remove its own networks.")
+@reason_option
+@client_options
+def set_class(
+    session: Session, name: str, networks: tuple[str, ...], sites: str | None, no_networks: bool, reason: str
+) -> None:
+    """Create a class or change it.
+
+    NETWORKs replace its own networks. The longest prefix wins, and own networks come before maps.
+    """
+    if networks and no_networks:
+        raise usage("--no-networks does not go with a NETWORK", "leave out one of them")
+    path = f"/v1/classes/{segment(name)}"
+    before = session.client.find(path) or {"networks": [], "sites": []}
+    body: Json = {
+        "networks": list(networks) if networks or no_networks else before["networks"],
+        "sites": before["sites"] if sites is None else split_list(sites),
+    }
+    note = "; ".join(
+        f"{key} were: {' '.join(before[key])}" for key in body if before[key] not in ([], body[key])
+    )
+    report(
+        session.out,
+        "set",
+        f"class {name}",
+        session.client.write("PUT", path, body, reason=reason),
+        note=note and f"({note})",
+    )
+
+
+@class_.command("delete", example="qdns class delete office")
+@click.argument("name", shell_complete=complete_classes)
+@reason_option
+@client_options
+def delete_class(session: Session, name: str, reason: str) -> None:
+    """Delete a class without records or maps."""
+    reply = session.client.write("DELETE", f"/v1/classes/{segment(name)}", reason=reason)
+    report(session.out, "deleted", f"class {name}", reply, can_undo=True)
+
+
+@class_.command("load", example="qdns class load regions world.mmdb --group eu=DE,FR --group us=US,CA")
+@click.argument("name", metavar="MAP")
+@click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@click.option(
+    "--by",
+    type=click.Choice(("country", "continent", "region", "asn", "class")),
+    default="country",
+    help="Value to read from the file (country).",
+)
+@click.option(
+    "--group",
+    "groups",
+    multiple=True,
+    metavar="CLASS=VALUE,...",
+    help="Values of a class, * for all others; repeatable (a class for each value).",
+)
+@reason_option
+@client_options
+def load_map(session: Session, name: str, file: Path, by: str, groups: tuple[str, ...], reason: str) -> None:
+    """Load networks of classes from a file.
+
+    FILE is an MMDB database, a geofeed (RFC 8805), or CSV with lines NETWORK,VALUE or FIRST,LAST,VALUE. It is compiled
+    here: nodes do not need it. This replaces the map of the same name, and creates missing classes.
+    """
+    from node.cli.class_sources import compile_map
+
+    try:
+        compiled = compile_map(file, by, groups)
+    except OSError as error:
+        raise usage(f"cannot read {file}: {os_reason(error)}") from None
+    except ValueError as error:
+        raise usage(f"cannot load {file}: {error}") from None
+    body = {
+        "classes": compiled.classes,
+        "data": base64.b64encode(compiled.data).decode(),
+        "source": f"{file.name[:200]} by {by}",
+    }
+    reply = session.client.write("PUT", f"/v1/class-maps/{segment(name)}", body, reason=reason)
+    report(
+        session.out,
+        "loaded",
+        f"map {name}",
+        reply,
+        note=f"ranges: {grouped(compiled.ranges)}, classes: {len(compiled.classes)}",
+    )
+
+
+@class_.command("maps", example="qdns class maps")
+@client_options
+def list_maps(session: Session) -> None:
+    """List maps; earlier ones win."""
+    session.show_list("/v1/class-maps", MAP_COLUMNS, "name")
+
+
+@class_.command("unload", example="qdns class unload regions --yes")
+@click.argument("name", metavar="MAP")
+@yes_option
+@reason_option
+@client_options
+def unload_map(session: Session, name: str, yes: bool, reason: str) -> None:
+    """Delete a map; its classes stay."""
+    confirm("delete map", name, yes=yes)
+    report(
+        session.out,
+        "deleted",
+        f"map {name}",
+        session.client.write("DELETE", f"/v1/class-maps/{segment(name)}", reason=reason),
+    )

@@ -1,0 +1,58 @@
+"""Prepares the answers of a name for each client class. They are in one block, so they change together."""
+
+import struct
+
+from node.dns.classes import ClassView
+from node.dns.table import layout
+from node.dns.table.dependencies import DependencyTracker, exists
+from node.dns.table.render import RenderedNode, Renderer, Zones
+from node.dns.tree_walk import enabled_rrset
+from node.zone.name import Name
+from node.zone.rrset import ANY, CNAME
+from node.zone.zone import Zone
+
+
+def render_classes(
+    renderer: Renderer, view: ClassView, zones: Zones, number: int, zone: Zone, name: Name
+) -> RenderedNode | None:
+    """Return the block of a name as ``Renderer.node`` does, with variants if classes get other answers."""
+    if (zone.name, name) not in view and (plain := renderer.plain_node(number, zone, name)):
+        return plain
+    own = view.own_types(zone.name, name)
+    types: list[int] = []
+    depends: frozenset[Name] = frozenset()
+    if not exists(zone, name):
+        classes = view.creating(zone, name)
+    elif enabled_rrset(zone.node(name), CNAME):
+        tracker = DependencyTracker(zones, zone, name)
+        classes, depends = view.differing(tracker, name, ANY), tracker.depends()
+    else:
+        classes, types = set().union(*own.values()), [] if CNAME in own else [*sorted(own), ANY]
+    variants = {
+        each: renderer.node(view.zones_for(zones, each), number, view.zone_for(zone, each), name)
+        for each in (0, *sorted(classes))
+    }
+    if not classes:
+        return variants[0]
+    return _join(layout.NODE_KEY_HEAD.pack(number, len(name)) + name, variants, types, depends)
+
+
+def _join(
+    key: bytes, variants: dict[int, RenderedNode | None], types: list[int], depends: frozenset[Name]
+) -> RenderedNode:
+    flags = layout.NODE_CLASSES | (variants[0].flags if variants[0] else 0)
+    head = key + layout.VARIANTS_HEAD.pack(flags, len(variants), len(types))
+    head += struct.pack(f"<{len(types)}H", *types) + bytes(variants)
+    present = [each for each in variants.values() if each is not None]
+    # A variant has no head of its own. So its place here, after the block's head, is the offset that readers need.
+    places, end = {}, len(head) + 4 * len(variants)
+    for block in dict.fromkeys(each.block for each in present):
+        places[block], end = end, end + len(block)
+    offsets = [0 if each is None else places[each.block] for each in variants.values()]
+    return RenderedNode(
+        b"".join((head, struct.pack(f"<{len(offsets)}I", *offsets), *places)),
+        flags,
+        depends.union(*(each.depends for each in present)),
+        frozenset().union(*(each.serials for each in present)),
+        tuple(places.values()),
+    )

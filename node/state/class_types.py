@@ -1,0 +1,97 @@
+"""Client classes, their maps and their records, as commands and the State hold them."""
+
+import msgspec
+
+from node.state.command_types import Change
+from node.zone.name import Name
+from node.zone.rrset import RRset
+
+
+class ClientClass(msgspec.Struct, frozen=True, omit_defaults=True):
+    """Clients that get the same answers."""
+
+    name: str
+    networks: tuple[str, ...] = ()
+    """Its own networks in canonical text; they come before those of maps."""
+    sites: tuple[str, ...] = ()
+    """Sites of endpoints, the nearest first."""
+
+
+class ClassState(msgspec.Struct, frozen=True):
+    """A class with its number in answer tables, from 1, and the log index of its last change."""
+
+    definition: ClientClass
+    number: int
+    index: int
+
+
+class ClassMap(msgspec.Struct, frozen=True, omit_defaults=True):
+    """Networks of several classes, compiled from a database."""
+
+    name: str
+    classes: tuple[str, ...]
+    """Names of the classes 1, 2 and so on in ``data``."""
+    data: bytes
+    """A layer of ``node.zone.class_map``, compressed with zlib."""
+    source: str = ""
+    """What it was compiled from, for people."""
+    index: int = 0
+    """Log index of its last change, set when the command is applied."""
+
+
+class ClassRRset(msgspec.Struct, frozen=True):
+    """An RRset that one class gets instead of the zone's, with the log index of its last change."""
+
+    class_name: str
+    zone: Name
+    rrset: RRset
+    index: int
+
+    @property
+    def key(self) -> "ClassRRsetKey":
+        return self.zone, self.rrset.name, self.rrset.type, self.class_name
+
+
+ClassRRsetKey = tuple[Name, Name, int, str]
+"""Zone, name, type and class."""
+
+
+class PutClass(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="op", tag="put-class"):
+    """Create or replace a class."""
+
+    definition: ClientClass
+    if_index: int | None = None
+
+
+class DeleteClass(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="op", tag="delete-class"):
+    """Delete a class; refused if it has records or is in a map."""
+
+    name: str
+    if_index: int | None = None
+
+
+class PutClassMap(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="op", tag="put-class-map"):
+    """Create or replace a map, and create those of its classes that do not exist."""
+
+    map: ClassMap
+    if_index: int | None = None
+
+
+class DeleteClassMap(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="op", tag="delete-class-map"):
+    """Delete a map; its classes stay."""
+
+    name: str
+    if_index: int | None = None
+
+
+class ChangeClassRRset(
+    msgspec.Struct, frozen=True, omit_defaults=True, tag_field="op", tag="change-class-rrset"
+):
+    """Change one RRset of a class; all ``changes`` have the name and type of ``key``."""
+
+    key: ClassRRsetKey
+    changes: tuple[Change, ...]
+    if_index: int | None = None
+
+
+ClassCommand = PutClass | DeleteClass | PutClassMap | DeleteClassMap | ChangeClassRRset

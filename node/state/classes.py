@@ -1,0 +1,398 @@
+"""Apply changes of client classes, and find the class of a client.
+
+Events do not show networks: they may be personal data.
+"""
+
+import ipaddress
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from functools import lru_cache
+from typing import Any
+
+import msgspec
+from immutables import Map
+from msgspec.structs import replace
+
+from node.addresses import read_plain
+from node.state.class_types import (
+    ChangeClassRRset,
+    ClassMap,
+    ClassRRset,
+    ClassRRsetKey,
+    ClassState,
+    ClientClass,
+    DeleteClass,
+    DeleteClassMap,
+    PutClass,
+    PutClassMap,
+)
+from node.state.command_types import DeleteRRset, PutRRset
+from node.state.draft import Draft
+from node.state.state import Refused, Result, ServiceState, State
+from node.state.zones import TYPES_MAX, check_index, combine_rdatas, find_hiding_rrset, zone_not_found
+from node.text import pluralize
+from node.zone import class_map
+from node.zone.class_map import CLASSES_MAX, MAPS_MAX
+from node.zone.name import Name, is_canonical, is_within, plain, to_text
+from node.zone.name_tree import NO_NODE
+from node.zone.rrset import (
+    CNAME,
+    DNAME,
+    DS,
+    GENERATED_TYPES,
+    NS,
+    SOA,
+    RRset,
+    rrset_problem,
+    type_to_text,
+    unique_rdatas,
+)
+from node.zone.signer import SIGNING_TYPES
+from node.zone.zone import Zone
+
+NETWORKS_MAX = 5_000
+"""Own networks of all classes together. More belong into a map."""
+SITES_MAX = 64
+NAMES_MAX = 10_000
+"""Names that have records for classes."""
+NAME_BYTES_MAX = 256 * 1024
+"""Of the records that all classes have at one name."""
+SOURCE_CHARACTERS_MAX = 255
+_WORD = re.compile(r"[a-z][a-z0-9_-]{0,62}")
+_COMMON_TYPES = SIGNING_TYPES | {SOA, NS, DNAME, DS}
+"""They make the structure of a zone, which is the same for all clients."""
+
+
+def name_problem(name: str) -> str | None:
+    """Return why a class or a map cannot have this name, or None."""
+    if _WORD.fullmatch(name):
+        return None
+    return f'"{name[:70]}" is not a name: use up to 63 small letters, digits and hyphens, a letter first'
+
+
+def _class_problem(definition: ClientClass) -> str | None:
+    networks, sites = definition.networks, definition.sites
+    if len(sites) > SITES_MAX or not all(0 < len(each) < 64 for each in sites):
+        return f"a class has at most {SITES_MAX} sites, each with 1 to 63 characters"
+    if len(set(networks)) < len(networks) or len(set(sites)) < len(sites):
+        return "a network or a site is listed twice"
+    try:
+        wrong = next((each for each in networks if class_map.canonical_network(each) != each), None)
+    except ValueError as error:
+        return str(error)
+    return f"{wrong} is not in its canonical form" if wrong else name_problem(definition.name)
+
+
+def networks_problem(classes: Mapping[str, ClassState]) -> str | None:
+    """Return which network is in two classes, or None. An entry may move one, so this is checked at its end."""
+    owners: dict[str, str] = {}
+    for name in sorted(classes):
+        for network in classes[name].definition.networks:
+            if owners.setdefault(network, name) != name:
+                return f"{network} cannot be in both classes {owners[network]} and {name}"
+    return None
+
+
+def put_class(draft: Draft, command: PutClass) -> Result:
+    """Create or replace a class."""
+    new, classes = command.definition, draft.state.classes
+    old = classes.get(new.name)
+    error = check_index(draft, command.if_index, old.index if old else 0)
+    if error or (old and old.definition == new):
+        return error or draft.accepted()
+    others = [each for each in classes.values() if each is not old]
+    if len(new.networks) + sum(len(each.definition.networks) for each in others) > NETWORKS_MAX:
+        detail = f"all classes together can have {NETWORKS_MAX} own networks"
+        return draft.refused("invalid", detail, "load more from a file: qdns class load")
+    if problem := _class_problem(new):
+        return draft.refused("invalid", problem)
+    if len(others) >= CLASSES_MAX:
+        return draft.refused("conflict", f"a cluster has at most {CLASSES_MAX} classes", "qdns class list")
+    number = old.number if old else min(set(range(1, CLASSES_MAX + 1)) - {each.number for each in others})
+    draft.update(classes=classes.set(new.name, ClassState(new, number, draft.index)))
+    draft.add_event("class.changed" if old else "class.created", new.name, describe_class(new))
+    return draft.accepted()
+
+
+def describe_class(definition: ClientClass) -> str:
+    """Return the number of own networks, and the sites."""
+    sites = f", sites {' '.join(definition.sites)}" if definition.sites else ""
+    return pluralize(len(definition.networks), "own network") + sites
+
+
+def class_uses(state: State) -> dict[str, str]:
+    """Return a reason for each class that cannot be deleted."""
+    maps = (state.class_maps[name] for name in sorted(state.class_maps))
+    uses = {name: f"it is in the map {each.name}" for each in maps for name in each.classes}
+    return uses | {each.class_name: "it has records" for each in iter_class_rrsets(state)}
+
+
+def delete_class(draft: Draft, command: DeleteClass) -> Result:
+    """Delete a class that nothing uses."""
+    name, old = command.name, draft.state.classes.get(command.name)
+    if old is None:
+        return _class_not_found(draft, name)
+    if error := check_index(draft, command.if_index, old.index):
+        return error
+    if use := class_uses(draft.state).get(name):
+        return draft.refused("conflict", f"the class {name} is in use: {use}", f"qdns class show {name}")
+    draft.update(classes=draft.state.classes.delete(name))
+    draft.add_event("class.deleted", name, describe_class(old.definition))
+    return draft.accepted()
+
+
+def _class_not_found(draft: Draft, name: str) -> Refused:
+    return draft.refused("not-found", f"there is no class {name[:63]}", "qdns class list")
+
+
+# --- maps -----------------------------------------------------------------------------------------
+
+
+def _map_problem(loaded: ClassMap) -> str | None:
+    if not 0 < len(loaded.classes) <= CLASSES_MAX or len(loaded.source) > SOURCE_CHARACTERS_MAX:
+        return (
+            f"a map has 1 to {CLASSES_MAX} classes, and a source of at most {SOURCE_CHARACTERS_MAX} characters"
+        )
+    try:
+        class_map.decompress_layer(loaded.data)
+    except ValueError as error:
+        return str(error)
+    return name_problem(loaded.name)
+
+
+def put_map(draft: Draft, command: PutClassMap) -> Result:
+    """Create or replace a map."""
+    new, maps = replace(command.map, index=draft.index), draft.state.class_maps
+    old = maps.get(new.name)
+    error = check_index(draft, command.if_index, old.index if old else 0)
+    if error or (old and replace(old, index=draft.index) == new):
+        return error or draft.accepted()
+    if problem := _map_problem(new):
+        return draft.refused("invalid", problem)
+    if old is None and len(maps) >= MAPS_MAX:
+        return draft.refused("conflict", f"a cluster has at most {MAPS_MAX} maps", "qdns class unload MAP")
+    draft.update(class_maps=maps.set(new.name, new))
+    draft.add_event("class.map_loaded", new.name, new.source)
+    for name in new.classes:
+        result = None if name in draft.state.classes else put_class(draft, PutClass(ClientClass(name)))
+        if isinstance(result, Refused):
+            return result
+    return draft.accepted()
+
+
+def delete_map(draft: Draft, command: DeleteClassMap) -> Result:
+    """Delete a map."""
+    old = draft.state.class_maps.get(command.name)
+    if old is None:
+        return draft.refused("not-found", f"there is no map {command.name[:63]}", "qdns class maps")
+    draft.update(class_maps=draft.state.class_maps.delete(old.name))
+    draft.add_event("class.map_deleted", old.name, old.source)
+    return check_index(draft, command.if_index, old.index) or draft.accepted()
+
+
+@lru_cache(maxsize=2)
+def compile_stack(classes: "Map[str, ClassState]", maps: "Map[str, ClassMap]") -> bytes:
+    """Return the stack of ``node.zone.class_map``: own networks, then the maps in the order of their names."""
+    own = [found for each in classes.values() for found in _own_ranges(each)]
+    layers = [class_map.make_layer(own)] if own else []
+    for name in sorted(maps):
+        numbers = [classes[each].number for each in maps[name].classes]
+        layers.append(class_map.renumber(class_map.decompress_layer(maps[name].data), numbers))
+    return class_map.make_stack(layers)
+
+
+@lru_cache(maxsize=2 * CLASSES_MAX)
+def _own_ranges(known: ClassState) -> list[class_map.Range]:
+    return [
+        class_map.network_range(ipaddress.ip_network(each), known.number) for each in known.definition.networks
+    ]
+
+
+class ClientMatch(msgspec.Struct, frozen=True):
+    """The class of an address, or None, and a network around it in which all addresses have this class."""
+
+    known: ClassState | None
+    network: str
+    map: str = ""
+    """The map that decides; empty for an own network."""
+
+    def describe(self) -> str:
+        """Return class, network and map in words."""
+        if self.known is None:
+            return f"no class, like all of {self.network}"
+        source = f"the map {self.map}" if self.map else "its own networks"
+        return f"the class {self.known.definition.name} by {source}, like all of {self.network}"
+
+
+def match_client(state: State, address: str) -> ClientMatch:
+    """Find the class of an IP address."""
+    state, parsed = state.whole, read_plain(address)
+    number, scope = class_map.find_class(compile_stack(state.classes, state.class_maps), parsed.packed)
+    known = next((each for each in state.classes.values() if each.number == number), None)
+    network = str(ipaddress.ip_network((parsed.packed, scope), strict=False))
+    if known is None or any(
+        width == len(parsed.packed) and first <= int(parsed) < end
+        for width, first, end, _ in _own_ranges(known)
+    ):
+        return ClientMatch(known, network)
+    stacks = {
+        name: class_map.make_stack([class_map.decompress_layer(each.data)])
+        for name, each in state.class_maps.items()
+    }
+    return ClientMatch(
+        known, network, min(name for name in stacks if class_map.find_class(stacks[name], parsed.packed)[0])
+    )
+
+
+def healthy_sites(known: ServiceState) -> dict[str, list[str]]:
+    """Return the published addresses of a service by site, without those that are published although they are down."""
+    is_frozen = known.maintenance is not None and known.maintenance.active
+    down = {address for address, each in known.endpoints if each.verdict == "down" and not is_frozen}
+    down -= {address for address, each in known.overrides if each.kind == "up"}
+    sites: dict[str, list[str]] = {}
+    for each in known.service.endpoints:
+        if each.site and each.address in known.published and each.address not in down:
+            sites.setdefault(each.site, []).append(each.address)
+    return sites
+
+
+# --- records --------------------------------------------------------------------------------------
+
+
+def iter_class_rrsets(state: State) -> Iterator[ClassRRset]:
+    """Yield the RRsets of all classes, in no order."""
+    return (each for rrsets in state.class_rrsets.values() for each in rrsets)
+
+
+def find_class_rrset(state: State, key: ClassRRsetKey) -> ClassRRset | None:
+    """Return an RRset of a class, or None."""
+    return next((each for each in state.class_rrsets.get(key[1], ()) if each.key == key), None)
+
+
+def describe_key(key: ClassRRsetKey) -> str:
+    """Return name, type and class of an RRset."""
+    return f"{plain(key[1])} {type_to_text(key[2])} for {key[3]}"
+
+
+def zone_conflict(zone: Zone, rrset: RRset, *, has_keys: bool) -> str | None:
+    """Return why a class cannot get this RRset in this version of the zone, or None.
+
+    ``has_keys``: the cluster signs the zone. Its NSEC records must be true for all classes.
+    """
+    types = {
+        each.type for each in (zone.node(rrset.name) or NO_NODE).plain if not each.disabled
+    } - GENERATED_TYPES
+    if zone.is_signed and not has_keys:
+        return "the zone is signed elsewhere"
+    if has_keys and rrset.type not in types:
+        return "in a signed zone, a class can only replace records that all other clients have, too"
+    return _cname_conflict({*types, rrset.type})
+
+
+def _cname_conflict(types: set[int]) -> str | None:
+    return (
+        "a name cannot have a CNAME for some clients and other records for others" if types > {CNAME} else None
+    )
+
+
+def unserved_reason(state: State, known: ClassRRset) -> str | None:
+    """Return why an RRset of a class is not in answers, or None. An import or the end of a lease can cause this."""
+    zone = state.zones[known.zone]
+    if hider := find_hiding_rrset(zone, known.rrset.name):
+        return f"{plain(hider.name)} {type_to_text(hider.type)} hides it"
+    return zone_conflict(zone, known.rrset, has_keys=zone.name in state.signing)
+
+
+def _rrset_problem(known: ClassRRset) -> str | None:
+    if not is_canonical(known.rrset.name) or not is_within(known.rrset.name, known.zone):
+        return f"the name is not inside the zone {to_text(known.zone)}"
+    if known.rrset.type in _COMMON_TYPES:
+        return "records of this type are the same for all clients"
+    return "records of a class cannot be disabled" if known.rrset.disabled else rrset_problem(known.rrset)
+
+
+def change_rrset(draft: Draft, command: ChangeClassRRset) -> Result:
+    """Change an RRset of a class. The serial stays: secondaries do not get it."""
+    state, (zone, name, type_, class_name) = draft.state, command.key
+    if class_name not in state.classes:
+        return _class_not_found(draft, class_name)
+    if zone not in state.zones:
+        return zone_not_found(draft, zone)
+    old = find_class_rrset(state, command.key)
+    before = rrset = old.rrset if old else None
+    for change in command.changes:
+        if isinstance(change, DeleteRRset):
+            rrset = None
+        else:
+            given = replace(
+                change.rrset, name=name, type=type_, rdatas=unique_rdatas(type_, change.rrset.rdatas)
+            )
+            rrset = given if isinstance(change, PutRRset) else combine_rdatas(rrset, given, change)
+    error = check_index(draft, command.if_index, old.index if old else 0)
+    if error or rrset == before:
+        return error or draft.accepted()
+    rrsets = [each for each in state.class_rrsets.get(name, ()) if each is not old]
+    if rrset is not None:
+        rrsets.append(new := ClassRRset(class_name, zone, rrset, draft.index))
+        if problem := _rrset_problem(new) or _limit_problem(state, rrsets):
+            return draft.refused("invalid", f"{describe_key(command.key)}: {problem}")
+        if problem := unserved_reason(state, new) or _cname_conflict(
+            {each.rrset.type for each in rrsets if each.zone == zone}
+        ):
+            return draft.refused(
+                "conflict", f"{describe_key(command.key)}: {problem}", f"qdns record get {plain(name)}"
+            )
+    draft.put_class_rrsets(name, rrsets)
+    draft.add_event(
+        "class.records_changed", to_text(name), f"{type_to_text(type_)} for {class_name}", zone=to_text(zone)
+    )
+    return draft.accepted()
+
+
+def _limit_problem(state: State, rrsets: list[ClassRRset]) -> str | None:
+    if rrsets[0].rrset.name not in state.class_rrsets and len(state.class_rrsets) >= NAMES_MAX:
+        return f"at most {NAMES_MAX} names can have records for classes"
+    if (
+        len(msgspec.msgpack.encode(rrsets)) > NAME_BYTES_MAX
+        or len({each.rrset.type for each in rrsets}) > TYPES_MAX
+    ):
+        return f"all classes together can have {TYPES_MAX} types and {NAME_BYTES_MAX // 1024} KiB of records at a name"
+    return None
+
+
+def refuse_unserved(draft: Draft, before: State, names: Iterable[Name]) -> Refused | None:
+    """Refuse a change after which an RRset of a class at one of these names is no longer in answers."""
+    for name in sorted(names):
+        for each in before.class_rrsets.get(name, ()):
+            reason = unserved_reason(draft.state, each)
+            if reason and not unserved_reason(before, each):
+                hint = (
+                    f"qdns record remove {plain(name)} {type_to_text(each.rrset.type)} --for {each.class_name}"
+                )
+                return draft.refused("conflict", f"there is {describe_key(each.key)}: {reason}", hint)
+    return None
+
+
+def restored_rows(kind: str, rows: list[Any], content: State, index: int) -> dict[str, dict[Any, Any]]:
+    """Return rows of a backup by field of the State and key. Raises ``ValueError``."""
+    found: dict[Any, Any]
+    if kind == "classes":
+        found = {each.definition.name: replace(each, index=index) for each in rows}
+        classes = content.classes.update(found)
+        fits = len({each.number for each in classes.values() if 0 < each.number <= CLASSES_MAX}) == len(classes)
+        problems = [*(_class_problem(each.definition) for each in rows), networks_problem(classes)]
+    elif kind == "class-maps":
+        found = {each.name: replace(each, index=index) for each in rows}
+        fits = all(name in content.classes for each in rows for name in each.classes)
+        fits = fits and len(content.class_maps) + len(found) <= MAPS_MAX
+        problems = list(map(_map_problem, rows))
+    else:
+        found = {}
+        for each in rows:
+            name = each.rrset.name
+            found[name] = (*found.get(name, content.class_rrsets.get(name, ())), replace(each, index=index))
+        fits = all(each.class_name in content.classes and each.zone in content.zones for each in rows)
+        problems = list(map(_rrset_problem, rows)) if fits else []
+    if not fits or any(problems):
+        raise ValueError(next(filter(None, problems), "its client classes do not fit together"))
+    return {kind.replace("-", "_"): found}

@@ -1,0 +1,158 @@
+"""Maps from IP addresses to the numbers of client classes; ``classes.c`` reads the same format.
+
+A *layer* divides all addresses into ranges. It has an IPv4 part and an IPv6 part: the number of ranges (32 bits,
+little-endian), their first addresses in ascending order from zero, and a byte with the class of each. Class 0 is none.
+
+A *stack* is a byte with the number of layers, and the layers. The first layer with a class for an address decides.
+"""
+
+import ipaddress
+import zlib
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Sequence
+from functools import lru_cache
+from itertools import pairwise
+from typing import Protocol
+
+CLASSES_MAX = 250
+MAPS_MAX = 8
+COMPRESSED_BYTES_MAX = 3 * 2**20
+"""A map fits into one log entry, so all of it takes effect at one index."""
+LAYER_BYTES_MAX = 16 * 2**20
+WIDTHS = (4, 16)
+"""Bytes of an IPv4 and of an IPv6 address."""
+
+Range = tuple[int, int, int, int]
+"""Bytes of an address, first address, the address after the last one, class."""
+
+
+class Bytes(Protocol):
+    """Bytes or shared memory."""
+
+    def __getitem__(self, part: slice, /) -> bytes: ...
+
+
+def canonical_network(text: str) -> str:
+    """Return the canonical text of a network, or of a single address as one. Raises ``ValueError``."""
+    try:
+        given = ipaddress.ip_interface(text)
+    except ValueError:
+        raise ValueError(f"{text[:60]} is not a network; write 10.0.0.0/8 or 2001:db8::/32") from None
+    if "%" in text or getattr(given.ip, "ipv4_mapped", None):
+        raise ValueError(f"{text[:60]}: write an IPv4 network as such, and no zone index")
+    if given.ip != given.network.network_address:
+        raise ValueError(f"{text} has bits after its prefix; write {given.network}")
+    return str(given.network)
+
+
+def network_range(network: ipaddress.IPv4Network | ipaddress.IPv6Network, number: int) -> Range:
+    """Return the addresses of a network as a range of this class."""
+    bits, first = network.max_prefixlen, int(network.network_address)
+    return bits // 8, first, first + (1 << bits - network.prefixlen), number
+
+
+def make_layer(ranges: Iterable[Range]) -> bytes:
+    """Return a layer; a range inside another one wins. Raises ``ValueError`` for other overlaps of two classes."""
+    ordered = sorted(ranges, key=lambda each: (each[1], -each[2]))
+    parts = []
+    for width in WIDTHS:
+        starts, numbers = bytearray(), bytearray()
+        for start, number in _boundaries([each for each in ordered if each[0] == width]).items():
+            if start < 1 << 8 * width and (not numbers or numbers[-1] != number):
+                starts += start.to_bytes(width)
+                numbers.append(number)
+        parts.append(len(numbers).to_bytes(4, "little") + starts + numbers)
+    return b"".join(parts)
+
+
+def _boundaries(ordered: list[Range]) -> dict[int, int]:
+    """Return the class from each address on at which a range begins or ends, in ascending order."""
+    found = {0: 0}
+    around = [(-1, 2**130, 0)]
+    for width, first, end, number in (*ordered, (0, 2**129, 2**129, 0)):
+        while around[-1][1] <= first:
+            ended = around.pop()[1]
+            found[ended] = around[-1][2]
+        while end > around[-1][1] or (first, end) == around[-1][:2]:
+            if around.pop()[2] != number:
+                raise ValueError(
+                    f"the addresses from {ipaddress.ip_address(first.to_bytes(width))} on are in two classes"
+                )
+        around.append((first, end, number))
+        found[first] = number
+    return found
+
+
+def _iter_parts(data: Bytes, position: int, layers: int = 1) -> Iterator[tuple[int, int, int, int]]:
+    """Yield the width of each part, and the offsets of its addresses, its classes and its end."""
+    for width in WIDTHS * layers:
+        count = int.from_bytes(data[position : position + 4], "little")
+        starts, position = position + 4, position + 4 + count * (width + 1)
+        yield width, starts, position - count, position
+
+
+@lru_cache(maxsize=MAPS_MAX)
+def decompress_layer(data: bytes) -> bytes:
+    """Return a layer from its zlib form (RFC 1950). Raises ``ValueError`` unless it is safe to search."""
+    inflater = zlib.decompressobj()
+    try:
+        layer = inflater.decompress(data, LAYER_BYTES_MAX)
+    except zlib.error:
+        layer = b""
+    parts = list(_iter_parts(layer, 0))
+    from_zero = all(at < end and not any(layer[at : at + width]) for width, at, _, end in parts)
+    if len(data) > COMPRESSED_BYTES_MAX or not inflater.eof or parts[-1][3] != len(layer) or not from_zero:
+        raise ValueError("the map is damaged or too large")
+    return layer
+
+
+def is_sorted(layer: bytes) -> bool:
+    """Say whether the addresses of a layer ascend. It takes a while."""
+    return all(
+        earlier < later
+        for width, starts, numbers, _ in _iter_parts(layer, 0)
+        for earlier, later in pairwise(layer[at : at + width] for at in range(starts, numbers, width))
+    )
+
+
+def count_ranges(layer: bytes) -> int:
+    """Return the number of ranges that have a class."""
+    return sum(end - at - layer.count(0, at, end) for _, _, at, end in _iter_parts(layer, 0))
+
+
+def renumber(layer: bytes, numbers: Sequence[int]) -> bytes:
+    """Return the layer with ``numbers`` in place of the classes 1, 2 and so on."""
+    table = bytes((0, *numbers)).ljust(256, b"\0")
+    return b"".join(
+        layer[starts - 4 : at] + layer[at:end].translate(table) for _, starts, at, end in _iter_parts(layer, 0)
+    )
+
+
+def make_stack(layers: Sequence[bytes]) -> bytes:
+    """Join layers; earlier ones win."""
+    return b"".join((bytes((len(layers),)), *layers))
+
+
+def find_class(stack: Bytes, address: bytes, position: int = 0) -> tuple[int, int]:
+    """Return the class of an address (4 or 16 bytes) in the stack at ``position``, and its scope.
+
+    The scope is the prefix length of a network around the address whose addresses all have this class (RFC 7871 section
+    7.2.1).
+    """
+    width, value, scope = len(address), int.from_bytes(address), 0
+
+    def start(at: int) -> bytes:
+        return stack[at : at + width]
+
+    for size, starts, numbers, _ in _iter_parts(stack, position + 1, stack[position : position + 1][0]):
+        if size != width:
+            continue
+        places = range(starts, numbers, width)
+        after = bisect_right(places, address, 1, key=start)
+        outside = [int.from_bytes(start(places[after - 1])) - 1] if after > 1 else []
+        outside += [int.from_bytes(start(places[after]))] if after < len(places) else []
+        for other in outside:
+            scope = max(scope, 8 * width + 1 - (value ^ other).bit_length())
+        if number := stack[numbers + after - 1 : numbers + after][0]:
+            return number, scope
+    return 0, scope

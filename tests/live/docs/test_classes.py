@@ -1,0 +1,85 @@
+"""Run the examples of docs/classes.md, and a validating resolver that sends client subnets."""
+
+import shutil
+from pathlib import Path
+
+import dns.flags
+import dns.message
+import dns.query
+import pytest
+
+from tests.docs.commands import ROOT, blocks, titled
+from tests.live.conftest import Shell, user_shell
+from tests.live.dnssec.validators import Unbound
+from tests.support.ports import free_port
+from tests.support.process import Process
+
+pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]
+
+PAGE = ROOT / "docs" / "classes.md"
+CLIENTS = {"127.1.0.1": "10.0.0.5", "127.2.0.1": "192.0.2.53", "127.1.9.1": "10.0.0.5"}
+
+
+def test_the_examples(shell: Shell) -> None:
+    rest = "".join(shell(block) for block in blocks(PAGE, "sh"))
+    for expected in (
+        ";; NOERROR",
+        "10.0.0.5",
+        ";; NXDOMAIN",
+        "class us by the map regions",
+        "nyc is the first",
+        "fra is the first",
+    ):
+        assert expected in rest
+        rest = rest.partition(expected)[2]
+
+
+class SubnetResolver(Unbound):
+    def write(self) -> None:
+        super().write()
+        with (self.folder / "unbound.conf").open("a") as file:
+            file.write(titled(PAGE, "unbound.conf").replace("192.0.2.53", "127.0.0.1"))
+            file.write("  cache-max-ttl: 3600\n  do-ip6: no\n  outgoing-interface: 127.0.0.1\n")
+
+
+def ask(port: int, client: str, *, tcp: bool = False) -> tuple[str, bool]:
+    """Return the address, and whether it was validated."""
+    query = dns.message.make_query("ns1.example.org", "A", want_dnssec=True)
+    response = (dns.query.tcp if tcp else dns.query.udp)(query, "127.0.0.1", 20, port, source=client)
+    return str(response.answer[0][0]), bool(response.flags & dns.flags.AD)
+
+
+@pytest.mark.skipif(shutil.which("unbound") is None, reason="unbound is not installed")
+@pytest.mark.parametrize("reader", ["auto", "python"])
+def test_unbound_validates_and_caches_by_scope(tmp_path: Path, reader: str) -> None:
+    config = (
+        titled(PAGE, "cluster.toml").replace("10.0.0.0/8", "127.1.0.0/16")
+        + '[encryption]\nsecret = "file:secret"'
+    )
+    config = config.replace(
+        "[dns]", f'[dns]\nlisten = "127.0.0.1:{{port}}"\nreader = "{reader}"\nudp_workers = 1'
+    )
+    with Process(tmp_path, config, {"secret": "0123456789abcdef" * 4}) as node:
+
+        def qdns(words: str) -> str:
+            return user_shell(tmp_path)(f"QDNS_API=http://127.0.0.1:{node.api} qdns {words}")
+
+        qdns("dnssec sign example.org")
+        qdns("record set ns1.example.org A 10.0.0.5 --for office")
+        assert "scope /16" in qdns("query ns1.example.org --from 127.1.2.3")
+        for tcp in (False, False, False, True):  # repeated queries come from caches
+            assert CLIENTS == {each: ask(node.port, each, tcp=tcp)[0] for each in CLIENTS}
+        ds = qdns("dnssec ds example.org").partition(" IN DS ")[2].splitlines()[0]
+        resolver = SubnetResolver(
+            tmp_path / "unbound", "127.0.0.1", free_port(), "example.org", ds, [f"127.0.0.1@{node.port}"]
+        )
+        try:
+            resolver.start()
+            assert [(each, True) for each in CLIENTS.values()] == [ask(resolver.port, each) for each in CLIENTS]
+            qdns("class set office 127.2.0.0/16")
+            assert ["192.0.2.53", "10.0.0.5"] == [
+                ask(node.port, each)[0] for each in ("127.1.0.1", "127.2.0.1")
+            ]
+            assert ("10.0.0.5", True) == ask(resolver.port, "127.1.200.1"), "the whole scope is cached"
+        finally:
+            resolver.stop()

@@ -1,0 +1,62 @@
+"""Client classes in the API and the dashboard."""
+
+import base64
+import zlib
+
+from node.zone.class_map import make_layer
+from tests.node.api.conftest import Api
+from tests.node.api.test_dashboard import send
+from tests.node.api.test_dashboard_edit import commit
+from tests.node.api.test_page import text
+
+RECORDS = "/v1/zones/-/rrsets/wiki.example.org/A/for/office"
+LAYER = make_layer([(4, 1 << 24, 2 << 24, 1)])
+
+
+def map_body(layer: bytes = LAYER) -> dict[str, object]:
+    return {"classes": ["eu"], "data": base64.b64encode(zlib.compress(layer)).decode()}
+
+
+def test_records_of_a_class(api: Api) -> None:
+    assert 404 == api.put(RECORDS, json={"rdatas": ["10.0.0.6"]}).status_code
+    api.put("/v1/classes/office", json={"networks": ["10.0.0.0/8"]})
+    api.put(RECORDS, json={"rdatas": ["10.0.0.6", "10.0.0.7"], "ttl": 30})
+    api.call("PATCH", RECORDS, json={"add": ["10.0.0.8"], "remove": ["10.0.0.6"]})
+    (row,) = api.get("/v1/class-rrsets?class_name=office&name=wiki.*").json()["items"]
+    assert (30, ["10.0.0.7", "10.0.0.8"], row) == (row["ttl"], row["rdatas"], api.get(RECORDS).json())
+    rcodes = [
+        api.get(f"/v1/explain?name=wiki.example.org&from={each}").json()["rcode"]
+        for each in ("10.1.2.3", "::1")
+    ]
+    assert [0, 3] == rcodes
+    assert 412 == api.call("DELETE", RECORDS, headers={"If-Match": '"1"'}).status_code
+    assert 422 == api.put(RECORDS, json={"rdatas": ["10.0.0.6"], "lease_s": 60}).status_code
+    assert [409, 200, 200] == [
+        api.call("DELETE", each).status_code for each in ("/v1/classes/office", RECORDS, "/v1/classes/office")
+    ]
+
+
+def test_maps(api: Api) -> None:
+    for bad in (LAYER[:-1], LAYER.replace(b"\x01\0\0\0\x02", b"\x03\0\0\0\x02"), make_layer([(4, 1, 2, 2)])):
+        assert 422 == api.put("/v1/class-maps/regions", json=map_body(bad)).status_code
+    assert [True, False] == [
+        api.put("/v1/class-maps/regions", json=map_body()).json()["changed"] for _ in range(2)
+    ]
+    found = api.get("/v1/clients/1.2.3.4").json()
+    assert ("eu", "1.0.0.0/8", "regions") == (found["class_name"], found["network"], found["map"])
+    commit(api, "/classes", "map regions", action="unload", name="regions")
+    assert api.get("/v1/clients/1.2.3.4").json()["class_name"] is None
+
+
+def test_dashboard(api: Api) -> None:
+    assert "write 10.0.0.0/8" in send(api, "/classes", name="office", networks="10.0.0.1/8").text
+    commit(api, "/classes", "class office", name="office", networks="10.0.0.0/8", sites="fra, nyc")
+    record = {"action": "records", "name": "wiki.example.org", "type": "a"}
+    commit(api, "/classes/office", "wiki.example.org A for office", **record, rdatas="10.0.0.6")
+    for path in ("/classes/office", "/zones/example.org", "/query?name=wiki.example.org&from=10.1.2.3"):
+        assert "10.0.0.6" in text(api.get(path).text)
+    assert "is in the class office" in api.get("/classes?address=10.1.2.3").text
+    assert "it has records" in send(api, "/classes/office", action="delete").text
+    commit(api, "/classes/office", **record)
+    commit(api, "/classes/office", action="delete")
+    assert not api.cluster.state.classes

@@ -1,0 +1,97 @@
+"""Maps from MMDB, CSV and geofeed files."""
+
+import ipaddress
+from pathlib import Path
+
+import pytest
+from mmdb_writer import MMDBWriter
+from netaddr import IPSet
+
+from node.cli.class_sources import compile_map
+from node.zone.class_map import decompress_layer, find_class, make_stack
+
+ADDRESSES = ("192.0.2.1", "192.0.2.200", "2001:db8::1")
+FEED = "# geofeed\n192.0.2.0/24,US,US-CA,Fresno,\n\n192.0.2.200,de,,, # one host\n2001:db8::/32,US,US-NY,,\n"
+
+
+def classes(path: Path, by: str, *groups: str) -> str:
+    compiled = compile_map(path, by, groups)
+    stack = make_stack([decompress_layer(compiled.data)])
+    return " ".join(
+        ["-", *compiled.classes][find_class(stack, ipaddress.ip_address(each).packed)[0]] for each in ADDRESSES
+    )
+
+
+def mmdb(folder: Path, record: object, kind: str = "Country", padding_mib: int = 0) -> Path:
+    writer = MMDBWriter(6, kind, ipv4_compatible=True)
+    writer.insert_network(IPSet(["192.0.2.0/25", "2001:db8::/32"]), record)
+    for number in range(padding_mib):
+        writer.insert_network(IPSet([f"10.{number}.0.0/16"]), {"text": str(number).ljust(2**20)})
+    writer.to_db_file(str(folder / "world.mmdb"))
+    return folder / "world.mmdb"
+
+
+@pytest.mark.parametrize(
+    ("record", "by", "value"),
+    [
+        ({"country": {"iso_code": "DE"}}, "country", "de,FR"),
+        ({"country_code": "DE", "country": "Germany"}, "country", "DE"),
+        ({"continent": {"code": "EU"}}, "continent", "EU"),
+        ({"autonomous_system_number": 64496}, "asn", "AS64496"),
+        ({"asn": "AS64496"}, "asn", "64496"),
+    ],
+)
+def test_mmdb(tmp_path: Path, record: object, by: str, value: str) -> None:
+    assert "near - near" == classes(mmdb(tmp_path, record), by, f"near={value}")
+
+
+def test_mmdb_with_records_of_28_bits(tmp_path: Path) -> None:
+    assert "de - de" == classes(mmdb(tmp_path, {"country_code": "DE"}, padding_mib=17), "country")
+
+
+def test_unfit_mmdb(tmp_path: Path) -> None:
+    with pytest.raises(ValueError, match="of the kind GeoLite2-City"):
+        classes(mmdb(tmp_path, {"country_code": "DE"}, "GeoLite2-City"), "country")
+    path = mmdb(tmp_path, {"country_code": "DE"})
+    for size, text in (
+        (path.stat().st_size, "no values for --by asn"),
+        (100, "not a whole MMDB"),
+        (10**8, "100 MB"),
+    ):
+        with path.open("r+b") as file:
+            file.truncate(size)
+        with pytest.raises(ValueError, match=text):
+            classes(path, "asn")
+
+
+@pytest.mark.parametrize(
+    ("text", "words", "expected"),
+    [
+        (FEED, "country", "us de us"),
+        (FEED, "country na=US", "na - na"),
+        (FEED, "region west=US-CA rest=*", "west - rest"),
+        ('first,last,asn\n192.0.2.0,192.0.2.199,64496,"A, Inc."\n', "asn", "as64496 - -"),
+        ("2001:db8::/32,office", "class", "- - office"),
+    ],
+)
+def test_csv(tmp_path: Path, text: str, words: str, expected: str) -> None:
+    (tmp_path / "file").write_text(text)
+    assert expected == classes(tmp_path / "file", *words.split())
+
+
+@pytest.mark.parametrize(
+    ("line", "groups", "message"),
+    [
+        ("", "eu=DE,UK", "UK is not a country code"),
+        ("", "a=DE b=de", "DE is in both groups"),
+        ("", "eu", "not a group"),
+        ("", "eu=FR", "none of its networks"),
+        ("192.0.2.0/24,FR", "", "192.0.2.0 on are in two classes"),
+        ("192.0.2.9,192.0.2.1,FR", "", "line 6: .* not a range"),
+        ("10.0.0.0/8,France", "", "line 6: France does not fit"),
+    ],
+)
+def test_bad_input(tmp_path: Path, line: str, groups: str, message: str) -> None:
+    (tmp_path / "file").write_text(FEED + line)
+    with pytest.raises(ValueError, match=message):
+        classes(tmp_path / "file", "country", *groups.split())

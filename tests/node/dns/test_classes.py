@@ -1,0 +1,257 @@
+"""Answers by client class: right, signed, and the same from both readers, over TCP and from the main process."""
+
+import ipaddress
+import os
+import random
+import struct
+from dataclasses import replace
+
+import dns.edns
+import dns.message
+import dns.name
+import msgspec
+import pytest
+
+from node.dns.classes import ClassViews
+from node.dns.explain import explain
+from node.dns.query_types import Client, RespondSettings, Send, View
+from node.dns.respond import respond
+from node.dns.worker.native import NativeReader, StreamReader, load_library
+from node.dns.worker.policy import Policy
+from node.dns.worker.slow_path import SlowPath
+from node.health.service import Check, Endpoint, SelectionMode, Service
+from node.state.class_types import ClientClass, DeleteClassMap, PutClass
+from node.state.command import CastVotes, ChangeZone, Command, HealthVote, Member, PutService
+from node.state.command_types import DeleteRRset, KeepSignatures, PutRRset, RollKey, UnsignZone
+from node.zone.name import from_text
+from node.zone.rrset import A
+from tests.node.dns.tables import AnswerTable, packet
+from tests.node.dns.validator import validate
+from tests.node.state.conftest import WWW, ZONE, rrset
+from tests.node.state.test_classes import KEYRING, SIGN, for_class, put_map, with_classes
+
+SEEDS = int(os.environ.get("QDNS_CLASS_SEEDS", "6"))
+OFFICE, EU, US, OTHER = "10.1.2.3", "198.51.100.7", "203.0.113.9", "192.0.2.99"
+FRA, NYC, SIN = "192.0.2.1", "192.0.2.2", "192.0.2.3"
+
+
+def by_site(selection: SelectionMode) -> PutService:
+    endpoints = Endpoint(FRA, site="fra"), Endpoint(NYC, site="nyc"), Endpoint(SIN, site="sin")
+    return PutService(Service(WWW, ZONE, Check("tcp", 80), endpoints, selection=selection))
+
+
+def put(label: str, type_: str, text: str) -> ChangeZone:
+    return ChangeZone(ZONE, (PutRRset(rrset(label, type_, text)),))
+
+
+def subnet(text: str) -> bytes:
+    return dns.edns.ECSOption.from_text(text).to_wire()
+
+
+def question(label: str, type_: int = A, option: bytes | None = None, *, dnssec: bool = False) -> bytes:
+    query = packet(from_text(label, ZONE), type_, edns=1232, dnssec=dnssec)
+    return (
+        query if option is None else query[:-2] + struct.pack("!3H", 4 + len(option), 8, len(option)) + option
+    )
+
+
+class Server:
+    """A State, its table, and all ways to get an answer from them."""
+
+    def __init__(self, *commands: Command, client_subnet: bool = True) -> None:
+        self.cluster, self.views, self.table = (
+            with_classes(*commands),
+            ClassViews("ns1", KEYRING),
+            AnswerTable({}),
+        )
+        self.view = View({}, True, "ns1", RespondSettings(client_subnet=client_subnet))
+        self.python = SlowPath(self.table.cache, policy=Policy(client_subnet=client_subnet))
+        self.compiled = (NativeReader(), StreamReader()) if load_library() else None
+        if self.compiled:
+            self.compiled[0].use(self.python)
+            self.compiled[1].use_table(self.table.writer.heap.buffer)
+            self.compiled[1].set_policy(self.python.policy)
+        self.forwarded = 0
+        self.do(None)
+
+    def do(self, command: Command | None) -> None:
+        changed = None if command is None else self.cluster.do(command).changed
+        self.view = replace(
+            self.view, zones=self.cluster.state.zones, classes=self.views.of(self.cluster.state)
+        )
+        self.table.writer.publish(self.view.zones, changed, classes=self.view.classes)
+        self.table.cache.catch_up()
+
+    def vote(self, address: str, *, up: bool) -> None:
+        for node in ("ns1", "ns2"):
+            self.do(CastVotes(node, (HealthVote(WWW, address, up),)))
+
+    def respond(self, query: bytes, client: str, turn: int = 0) -> Send:
+        outcome = respond(query, Client(client, "udp"), self.view, turn)
+        assert isinstance(outcome, Send)
+        return outcome
+
+    def ask(self, query: bytes, client: str) -> dns.message.Message:
+        """Return the response after all readers have agreed on it, also from their caches."""
+        address, expected = ipaddress.ip_address(client).packed, self.respond(query, client).packet
+        cached = (self.table.cache.ready(query[2:]) or self.python.answer(query, address) for _ in range(2))
+        answers = [each and query[:2] + each for each in cached]
+        if self.compiled:
+            answers.append(self.compiled[0].answer(query, address))
+            answers.append(
+                self.compiled[1].answer_stream(bytearray(len(query).to_bytes(2) + query), address, "tcp")[1][2:]
+            )
+        self.forwarded += not all(answers)
+        for answer in filter(None, answers):
+            assert answer == expected or answer in [
+                self.respond(query, client, turn).packet for turn in (1, 2)
+            ], (query, client)
+        return dns.message.from_wire(expected)
+
+    def data(self, label: str, client: str) -> str:
+        response = self.ask(question(label), client)
+        return " ".join(sorted(map(str, response.answer[-1]))) if response.answer else response.rcode().name
+
+    def validate(self, response: dns.message.Message) -> None:
+        keys, (asked,) = self.ask(question("@", 48), OTHER).answer[0], response.question
+        validate(response, asked.name, asked.rdtype, keys.name, keys, self.cluster.state.signing[ZONE].time_s)
+
+
+def test_records_of_a_class_lie_over_the_zone() -> None:
+    server = Server(
+        put("alias", "CNAME", "mail"),
+        for_class("office", "wiki.in", "A", "10.0.0.6"),
+        for_class("eu", "*.w", "A", SIN),
+    )
+    labels = "mail", "alias", "wiki.in", "in", "x.w"
+    assert ["192.0.2.25", "192.0.2.25", "NXDOMAIN", "NXDOMAIN", "NXDOMAIN"] == [
+        server.data(each, OTHER) for each in labels
+    ]
+    assert ["10.0.0.25", "10.0.0.25", "10.0.0.6", "NOERROR", "NXDOMAIN"] == [
+        server.data(each, OFFICE) for each in labels
+    ]
+    assert (SIN, 0) == (server.data("x.w", EU), server.forwarded)
+
+
+def test_nearest_site_follows_health_even_when_failing_open() -> None:
+    server = Server(by_site("nearest"), PutClass(ClientClass("eu", sites=("fra", "nyc", "sin"))))
+    assert (FRA, f"{FRA} {NYC} {SIN}") == (server.data("www", EU), server.data("www", US))
+    for failed, expected in ((FRA, NYC), (NYC, SIN), (SIN, f"{FRA} {NYC} {SIN}")):
+        server.vote(failed, up=False)
+        assert expected == server.data("www", EU)
+    server.vote(NYC, up=True)
+    assert (NYC, 0) == (server.data("www", EU), server.forwarded)
+    assert "nyc is the first with a healthy endpoint" in str(explain(server.cluster.state, WWW, A, EU))
+
+
+def test_own_site_of_the_node_is_prepared() -> None:
+    server = Server(by_site("site"), SIGN)
+    assert f"{FRA} {NYC} {SIN}" == server.data("www", EU)
+    server.cluster.state = msgspec.structs.replace(server.cluster.state, members=(Member("ns1", site="nyc"),))
+    server.do(None)
+    server.validate(server.ask(question("www", dnssec=True), EU))
+    assert (NYC, 0) == (server.data("www", EU), server.forwarded)
+
+
+@pytest.mark.parametrize(
+    ("label", "type_", "network", "scope", "is_office"),
+    [
+        ("mail", A, "10.1.2.0/24", 8, True),
+        ("mail", A, "198.51.100.0/24", 25, False),
+        ("mail", A, "2001:db8:8000::/56", 33, False),
+        ("mail", A, "0.0.0.0/0", 0, True),
+        ("mail", 16, "10.1.2.0/24", 0, False),
+        ("x.mail", A, "10.1.2.0/24", 0, False),
+        ("@", 15, "10.1.2.0/24", 0, False),
+    ],
+)
+def test_scope(label: str, type_: int, network: str, scope: int, is_office: bool) -> None:
+    server = Server(put("@", "MX", "10 mail"))
+    response = server.ask(question(label, type_, subnet(network)), OFFICE)
+    assert [dns.edns.ECSOption.from_text(f"{network}/{scope}")] == list(response.options)
+    assert (is_office, [], 0) == ("10.0.0.25" in str(response), response.additional, server.forwarded)
+
+
+@pytest.mark.parametrize(
+    "option",
+    ["", "0001", "000308000a", "000121000a00000000", "000107000b", "000108000a00", "000110000a", "000108080a"],
+)
+def test_malformed_subnet_is_formerr(option: str) -> None:
+    assert 1 == Server().ask(question("mail", A, bytes.fromhex(option)), OTHER).rcode()
+
+
+def test_subnet_is_ignored_unless_configured() -> None:
+    response = Server(client_subnet=False).ask(question("mail", A, subnet("10.1.2.0/24")), OTHER)
+    assert ("192.0.2.25", []) == (str(response.answer[0][0]), list(response.options))
+
+
+def test_each_class_has_its_rate_limit() -> None:
+    server, query, accounts = Server(), question("mail"), set()
+    for client in (OFFICE, OTHER):
+        server.ask(query, client)
+        assert b"\0" + server.respond(query, client).source == server.table.cache.source
+        accounts.add(server.table.cache.source)
+    assert 2 == len(accounts)
+
+
+def test_signatures_are_renewed_with_the_zone_and_follow_its_key() -> None:
+    server, later_s = Server(SIGN), SIGN.now_s + 30 * 86_400
+    state = server.cluster.state
+    renew = KeepSignatures(ZONE, later_s, state.signing[ZONE].index, tuple(state.zones[ZONE].nodes))
+    signatures = set()
+    for command in (None, renew, RollKey(ZONE, KEYRING.new_key(ZONE), later_s, emergency=True)):
+        server.do(command)
+        server.validate(response := server.ask(question("mail", dnssec=True), OFFICE))
+        assert ("10.0.0.25", 0) == (str(response.answer[0][0]), server.forwarded)
+        signatures.add(response.answer[1][0])
+    assert 3 == len(signatures)
+
+
+LABELS = ("@", "a", "b", "a.b", "*.b", "c.a.b", "*", "www", "mail")
+ASKED = (*LABELS, "x", "x.b", "x.a.b")
+CLIENTS = (OFFICE, EU, US, OTHER, "2001:db8::1", "2001:db8::9", f"::ffff:{OFFICE}")
+
+
+def random_change(chance: random.Random) -> Command:
+    label, target, name = chance.choice(LABELS), chance.choice(ASKED), chance.choice(("office", "eu", "us"))
+    address = "A", f"192.0.2.{chance.randrange(256)}"
+    type_, text = chance.choice((address, address, ("CNAME", target), ("MX", f"1 {target}")))
+    weights: dict[Command, float] = {
+        put(label, type_, text): 4,
+        put(chance.choice(("a", "b")), chance.choice(("NS", "DNAME")), "mail"): 0.4,
+        ChangeZone(ZONE, (DeleteRRset(from_text(label, ZONE), 255),)): 3,
+        for_class(name, label, type_, text): 4,
+        for_class(name, label, type_): 6,
+        PutClass(ClientClass("eu", sites=tuple(chance.sample(("fra", "nyc"), chance.randrange(3))))): 1,
+        by_site(chance.choice(("all", "nearest"))): 1,
+        put_map("first", **{name: "192.0.0.0/5"}): 0.3,
+        DeleteClassMap("first"): 0.3,
+        UnsignZone(ZONE, SIGN.now_s, force=True): 0.1,
+    }
+    return chance.choices(list(weights), list(weights.values()))[0]
+
+
+@pytest.mark.parametrize("seed", range(SEEDS))
+def test_all_paths_agree_after_any_change(seed: int) -> None:
+    chance = random.Random(seed)
+    server = Server(*([msgspec.structs.replace(SIGN, nsec3=bool(seed % 2))] if seed % 3 == 0 else []))
+    for _ in range(40):
+        server.do(random_change(chance))
+        state = server.cluster.state
+        for label in ASKED:
+            client, type_ = chance.choice(CLIENTS), chance.choice((A, A, A, 5, 15, 43, 255))
+            if chance.random() < 0.5:
+                server.ask(question(label, type_, subnet(f"{client}/{128 if ':' in client else 24}")), OTHER)
+                continue
+            response = server.ask(question(label, type_, dnssec=True), client)
+            explained = explain(state, from_text(label, ZONE), type_, client)
+            sent = {
+                f"{each.name} {each.rdtype.name} {rdata}"
+                for each in response.answer
+                for rdata in each
+                if each.rdtype != 46
+            }
+            assert (explained.rcode, set(explained.records)) == (response.rcode(), sent)
+            if ZONE in state.signing and state.signing[ZONE].step == "signed" and type_ == A:
+                server.validate(response)
+    assert server.forwarded < 30 * len(ASKED)

@@ -1,0 +1,140 @@
+"""Client classes in the State: refusals, snapshots, backups, plans and undo."""
+
+import ipaddress
+import zlib
+
+import pytest
+
+from node.state import snapshot
+from node.state.audit import find_entry
+from node.state.class_types import ChangeClassRRset, ClassMap, ClientClass, DeleteClass, PutClass, PutClassMap
+from node.state.classes import iter_class_rrsets, match_client
+from node.state.command import BatchCommand, ChangeZone, Command, DeleteService, DeleteZone
+from node.state.command_types import DeleteRRset, PutRRset, SignZone
+from node.state.plan import DesiredState, decode, encode, make_plan
+from node.state.state import Accepted, Refused, State
+from node.state.undo import plan_undo
+from node.zone.class_map import make_layer, network_range
+from node.zone.keys import Keyring
+from node.zone.name import from_text
+from node.zone.rrset import type_from_text
+from tests.node.state.conftest import WWW, ZONE, Cluster, rrset, seeded
+from tests.node.state.test_restore import restore
+
+KEYRING = Keyring(bytes(32))
+SIGN = SignZone(ZONE, KEYRING.new_key(ZONE), 1_900_000_000)
+
+
+def put_map(name: str, **networks: str) -> PutClassMap:
+    ranges = (
+        network_range(ipaddress.ip_network(each), number)
+        for number, texts in enumerate(networks.values(), 1)
+        for each in texts.split()
+    )
+    return PutClassMap(ClassMap(name, tuple(networks), zlib.compress(make_layer(ranges))))
+
+
+def for_class(name: str, label: str, type_: str, *texts: str) -> ChangeClassRRset:
+    """Return the command that sets records; without any it deletes them."""
+    key = ZONE, from_text(label, ZONE), type_from_text(type_), name
+    return ChangeClassRRset(
+        key, (PutRRset(rrset(label, type_, *texts)) if texts else DeleteRRset(key[1], key[2]),)
+    )
+
+
+def with_classes(*more: Command) -> Cluster:
+    cluster = seeded()
+    cluster.keyring = KEYRING
+    for command in (
+        PutClass(ClientClass("office", ("10.0.0.0/8", "198.51.100.128/25"))),
+        put_map("regions", eu="198.51.100.0/24 2001:db8::/32", us="203.0.113.0/24 10.1.0.0/16 2001:db8::8/126"),
+        ChangeZone(ZONE, (PutRRset(rrset("mail", "A", "192.0.2.25")),)),
+        for_class("office", "mail", "A", "10.0.0.25"),
+        *more,
+    ):
+        assert isinstance(result := cluster.do(command).result, Accepted), result
+    return cluster
+
+
+def contents(state: State) -> object:
+    return (
+        {each.definition for each in state.classes.values()},
+        {(each.name, each.classes, each.data) for each in state.class_maps.values()},
+        {each.key: each.rrset for each in iter_class_rrsets(state)},
+    )
+
+
+def test_own_networks_come_first_then_maps_by_name() -> None:
+    state = with_classes(put_map("carriers", mobile="203.0.112.0/23")).state
+    assert [
+        "the class office by its own networks, like all of 10.0.0.0/8",
+        "the class eu by the map regions, like all of 198.51.100.0/25",
+        "the class mobile by the map carriers, like all of 203.0.112.0/23",
+        "no class, like all of 64.0.0.0/2",
+    ] == [
+        match_client(state, each).describe()
+        for each in ("10.1.2.3", "::ffff:198.51.100.1", "203.0.113.9", "127.0.0.1")
+    ]
+    assert not any("10.0.0.0" in repr(each) for each in state.events.values())
+
+
+@pytest.mark.parametrize(
+    ("commands", "text"),
+    [
+        ([PutClass(ClientClass("lab", ("10.0.0.0/8",)))], "both classes lab and office"),
+        ([PutClass(ClientClass("lab", ("10.0.0.1/8",)))], "write 10.0.0.0/8"),
+        ([PutClass(ClientClass("a.b"))], "is not a name"),
+        ([BatchCommand(tuple(PutClass(ClientClass(f"c{each}")) for each in range(248)))], "at most 250"),
+        ([PutClassMap(ClassMap("bad", ("eu",), b"x"))], "damaged"),
+        ([DeleteClass("office")], "it has records"),
+        ([DeleteClass("eu")], "in the map regions"),
+        ([for_class("lab", "a", "A", "10.0.0.1")], "no class lab"),
+        ([for_class("eu", "sub", "NS", "ns")], "the same for all"),
+        ([for_class("eu", "www", "CNAME", "a")], "CNAME for some"),
+        ([for_class("eu", "a", "CNAME", "b"), for_class("us", "a", "TXT", "x")], "CNAME for some"),
+        (
+            [for_class("eu", "a", "TXT", "x"), ChangeZone(ZONE, (PutRRset(rrset("a", "CNAME", "b")),))],
+            "CNAME for some",
+        ),
+        ([SIGN, for_class("eu", "mail", "TXT", "x")], "in a signed zone"),
+        ([for_class("eu", "mail", "TXT", "x"), SIGN], "in a signed zone"),
+        ([SIGN, ChangeZone(ZONE, (DeleteRRset(from_text("mail", ZONE), 1),))], "in a signed zone"),
+    ],
+)
+def test_refusals(commands: list[Command], text: str) -> None:
+    result = with_classes(*commands[:-1]).do(commands[-1]).result
+    assert isinstance(result, Refused)
+    assert text in result.detail
+
+
+def test_snapshot_and_backup_have_classes() -> None:
+    state = with_classes(for_class("eu", "mail", "A", "192.0.2.26")).state
+    assert contents(state) == contents(snapshot.load(snapshot.dump(state))) == contents(restore(state).state)
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        PutClass(ClientClass("office", sites=("fra",))),
+        BatchCommand((PutClass(ClientClass("lab")), for_class("lab", "a", "TXT", "x"))),
+        BatchCommand((for_class("office", "mail", "A"), DeleteClass("office"))),
+        BatchCommand((DeleteService(WWW), DeleteZone(ZONE))),
+    ],
+)
+def test_undo(command: Command) -> None:
+    before, cluster = contents(with_classes().state), with_classes(command)
+    entry = find_entry(cluster.state.audit, cluster.state.index)
+    assert entry is not None
+    assert before != contents(cluster.state)
+    cluster.do(BatchCommand(plan_undo(cluster.state, entry, lambda: None).steps))
+    assert before == contents(cluster.state)
+
+
+def test_plan_moves_a_network_and_prunes_only_unused_classes() -> None:
+    cluster = with_classes(PutClass(ClientClass("old")))
+    desired = decode(
+        encode(DesiredState(classes=(ClientClass("lab", ("10.0.0.0/8",)), ClientClass("office"))))
+    ).desired
+    cluster.do(BatchCommand(make_plan(cluster.state, desired, prune=True).steps))
+    assert {"eu", "us", "lab", "office"} == set(cluster.state.classes)
+    assert () == make_plan(cluster.state, desired, prune=True).steps

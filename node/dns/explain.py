@@ -123,7 +123,7 @@ def _class_lines(
                 result = (
                     f"{site} is the first with a healthy endpoint" if site else "none has a healthy endpoint"
                 )
-                yield Line(2, f"of the sites {', '.join(view.orders[number])}, {result}")
+                yield Line(2, f"its sites are {', '.join(view.orders[number])}: {result}")
 
 
 def explain_at(state: State, name: Name, type_: int, index: int) -> Explanation:

@@ -499,7 +499,6 @@ class Plan(TypedDict):
     plan: Annotated[str, msgspec.Meta(description="equal for plans that do the same")]
     changes: list[PlanChange]
     counts: PlanCounts
-    rest: Annotated[int, msgspec.Meta(description="number of RRsets that further requests would change")]
 
 
 class Applied(Plan):

@@ -52,7 +52,8 @@ from node.state.state import (
 from node.state.token_scopes import SCOPES_MAX
 from node.state.zone_settings import zone_settings
 from node.zone.catalog import Catalog
-from node.zone.name import Name, is_within, plain, sort_key, to_text
+from node.zone.name import Name, from_text, is_within, plain, sort_key, to_text
+from node.zone.name_tree import NO_NODE
 from node.zone.rrset import AAAA, DS, SOA, A, RRset
 from node.zone.signer import SIGNING_TYPES
 from node.zone.zone import Zone, serial_of, soa_with_serial
@@ -64,6 +65,8 @@ ENTRY_BYTES_MAX: Final = 1024 * 1024
 EVENTS_MAX: Final = 20
 _RECORD_BYTES = 100
 """Size of an RRset before and after, without its data."""
+_COMPARED_NAMES_MAX = 100_000
+"""Larger zones are not compared after an import: no heartbeats are sent while an entry is applied."""
 _NEW_RRSETS_MAX = 1_000
 """Records of a new zone are kept up to this number, to be shown."""
 
@@ -335,9 +338,9 @@ def zone_definition(state: State, name: Name) -> PutZone | None:
 
 def _find_records(before: State, after: State, changed: Changed) -> tuple[tuple[RecordPair, ...], str]:
     """Return the changed RRsets, or why they are not kept."""
-    if any(event.kind == "zone.imported" for event in changed.events):
-        return (), "an import replaced a whole zone"
-    names: dict[Name, set[Name]] = {}
+    names = _imported_names(before, after, changed)
+    if names is None:
+        return (), TOO_LARGE
     for apex, name in changed.names:
         names.setdefault(apex, set()).add(name)
     for fqdn in changed.services:  # the same addresses may be ordinary records on one side
@@ -365,6 +368,24 @@ def _find_records(before: State, after: State, changed: Changed) -> tuple[tuple[
             if size > ENTRY_BYTES_MAX:
                 return (), TOO_LARGE
     return tuple(found), ""
+
+
+def _imported_names(before: State, after: State, changed: Changed) -> dict[Name, set[Name]] | None:
+    """Return the names with other records in each zone that an import replaced; None if there are too many."""
+    apexes = {from_text(event.zone) for event in changed.events if event.kind == "zone.imported"}
+    pairs = [
+        (before.zones[each], after.zones[each])
+        for each in apexes
+        if each in before.zones and each in after.zones
+    ]
+    if sum(max(len(old.nodes), len(new.nodes)) for old, new in pairs) > _COMPARED_NAMES_MAX:
+        return None
+    names = {
+        old.name: {name for name, node in old.nodes.items() if node.plain != new.nodes.get(name, NO_NODE).plain}
+        | {name for name in new.nodes if name not in old.nodes}
+        for old, new in pairs
+    }
+    return None if sum(map(len, names.values())) * _RECORD_BYTES > ENTRY_BYTES_MAX else names
 
 
 def _is_other_soa(old: RRset | None, new: RRset | None) -> bool:

@@ -225,8 +225,6 @@ class Plan(msgspec.Struct, frozen=True):
     steps: tuple[Step, ...]
     digest: str
     """Digest of the differences."""
-    rest: int = 0
-    """Number of further RRsets to change: one entry cannot hold them."""
 
 
 class PlanBuilder:

@@ -4,7 +4,6 @@ from collections.abc import Callable, Container, Sequence
 
 import msgspec
 
-from node.state.draft import CHANGED_NAMES_MAX
 from node.state.plan import Plan, PlanBuilder, record_name
 from node.state.signing import is_kept
 from node.state.state import State, is_read_only, why_read_only
@@ -14,8 +13,6 @@ from node.zone.rrset import AAAA, DS, NS, SOA, A, RRset, lowercase_names, make_r
 from node.zone.signer import SIGNING_TYPES
 from node.zone.zone import Zone, sort_names
 
-ENTRY_RRSETS_MAX = 1_000
-"""RRsets that one entry changes: up to 0.2 s if each is in another zone. No heartbeats are sent meanwhile."""
 Pair = tuple[RRset | None, RRset | None]
 """An RRset as it is and as it should be; None if there is none."""
 
@@ -31,13 +28,10 @@ class Selection(msgspec.Struct, frozen=True):
 
 
 class RecordPlanBuilder(PlanBuilder):
-    """Collects changes of records up to the limits of one log entry, and counts the rest."""
+    """Collects changes of records, and says why some stay."""
 
     def __init__(self, state: State, pause: Callable[[], None]) -> None:
         super().__init__(state, pause)
-        self._rest = 0
-        self._rrsets_left = ENTRY_RRSETS_MAX
-        self._signed_left = CHANGED_NAMES_MAX
         self.managed: Container[Name] = state.services
         """Names whose addresses a service decides."""
 
@@ -61,16 +55,7 @@ class RecordPlanBuilder(PlanBuilder):
                 changed.append((before, after))
                 continue
             self.keep("record", record_name(rrset.name, rrset.type), why)
-        is_signed = zone.name in self.state.signing
-        now = changed[: min(self._rrsets_left, self._signed_left) if is_signed else self._rrsets_left]
-        self._rest += len(changed) - len(now)
-        self._rrsets_left -= len(now)
-        self._signed_left -= len(now) if is_signed else 0
-        self.change_records(zone.name, now)
-
-    def finish(self) -> Plan:
-        """Return the plan."""
-        return msgspec.structs.replace(super().finish(), rest=self._rest)
+        self.change_records(zone.name, changed)
 
 
 def plan_change(

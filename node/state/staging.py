@@ -16,12 +16,13 @@ from node.state.command import (
     ZoneSettings,
 )
 from node.state.command_types import Change, DeleteRRset, PutRRset
-from node.state.record_changes import ENTRY_RRSETS_MAX
 from node.state.state import State
 from node.zone.name import Name, iter_ancestors, sort_key
 from node.zone.rrset import AAAA, CNAME, DNAME, NS, SOA, A
 from node.zone.zone import serial_of
 
+ENTRY_RRSETS_MAX = 1_000
+"""RRsets that one entry changes: up to 0.2 s if each is in another zone. No heartbeats are sent meanwhile."""
 PART_CHANGES = 500
 PART_BYTES = 512 * 1024
 
@@ -138,7 +139,7 @@ def _taken_by(services: set[Name]) -> Callable[[Change], bool]:
 
 def _fits_entry(state: State, steps: list[ChangeZone | PutZone]) -> bool:
     changes = [change for step in steps for change in _changes(step)]
-    is_signable = all(len(_changes(step)) <= PART_CHANGES for step in steps if step.zone in state.signing)
+    is_signable = sum(len(_changes(step)) for step in steps if step.zone in state.signing) <= PART_CHANGES
     return is_signable and len(changes) <= ENTRY_RRSETS_MAX and sum(map(change_bytes, changes)) <= PART_BYTES
 
 

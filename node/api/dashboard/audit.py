@@ -47,7 +47,7 @@ def _undo_page(context: ApiContext, request: Request) -> Response:
     return render_page(
         "records_plan.html.j2", context, request, part="events", command=f"qdns undo {index}",
         title=f"Undo index {index}", action=f"/undo/{index}", back=("/audit", "Audit log"),
-        changes=changes[:CHANGES_SHOWN], count=len(changes) + plan.rest, rest=plan.rest,
+        changes=changes[:CHANGES_SHOWN], count=len(changes),
         kept=[each for each in row["changes"] if each["change"] == "left"][:CHANGES_SHOWN],
         sent={"plan": row["plan"]},
     )  # fmt: skip
@@ -58,5 +58,4 @@ def post_undo(context: ApiContext, request: Request) -> Reply:
     """Undo a log entry as it was shown."""
     plan, state = plan_entry_undo(context, request)
     reply = propose_undo(plan, state, request.form.get("plan", ""))
-    path = f"/undo/{request.values['index']}" if plan.rest else "/audit"
-    return redirect_after(reply, path) if isinstance(reply, Proposal) else reply
+    return redirect_after(reply, "/audit") if isinstance(reply, Proposal) else reply

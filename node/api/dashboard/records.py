@@ -15,7 +15,6 @@ from node.api.models import RecordsBody
 from node.api.request_body import read_model
 from node.api.v1.bulk import plan_row, propose_plan
 from node.api.v1.records import plan_records
-from node.state.plan import Plan
 
 CHANGES_SHOWN = 200
 _TEXTS = ("data", "type", "zone", "name", "new_data", "plan")
@@ -40,24 +39,17 @@ def post_records(context: ApiContext, request: Request) -> Reply:
     plan = plan_records(state, model)
     if sent.get("step") == "commit":
         reply = propose_plan(plan, model.plan, state)
-        return redirect_after(reply, *_next_page(body, plan)) if isinstance(reply, Proposal) else reply
+        return redirect_after(reply, "/events", "at") if isinstance(reply, Proposal) else reply
     row = plan_row(plan, state.index)
     changes = [each for each in row["changes"] if each["change"] != "left"]
     return render_page(
         "records_plan.html.j2", context, request, part="zones",
         command=_COMMAND, title="Change records", action="/records",
         back=(f"/records?{_query(body)}", "Change the selection"),
-        changes=changes[:CHANGES_SHOWN], count=len(changes) + plan.rest, rest=plan.rest,
+        changes=changes[:CHANGES_SHOWN], count=len(changes),
         kept=[each for each in row["changes"] if each["change"] == "left"][:CHANGES_SHOWN],
         sent={key: value for key, value in body.items() if value not in ("", None)} | {"plan": row["plan"]},
     )  # fmt: skip
-
-
-def _next_page(body: dict[str, Any], plan: Plan) -> tuple[str, str]:
-    """Return the path and the parameter of the page after a commit: the form again if there is more to change."""
-    if not plan.rest:
-        return "/events", "at"
-    return "/records", f"{_query(body)}&done"
 
 
 def _query(body: dict[str, Any]) -> str:

@@ -151,7 +151,7 @@ def get_undo(context: ApiContext, request: Request) -> Compute:
 def post_undo(context: ApiContext, request: Request) -> Reply:
     """Undo a log entry; needs the scopes of all changes.
 
-    Later changes stay. ``rest`` is the number of further RRsets: repeat the request to change them.
+    Later changes stay.
     """
     return propose_undo(*plan_entry_undo(context, request), read_model(UndoBody, request).plan)
 

@@ -156,7 +156,6 @@ def plan_row(plan: Plan, index: int) -> Row:
         "plan": plan.digest,
         "changes": [change_row(each) for each in until_cancelled(plan.differences)],
         "counts": {change: counts[change] for change in CHANGES},
-        "rest": plan.rest,
     }
 
 

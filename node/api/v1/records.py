@@ -38,10 +38,7 @@ def post_records_plan(context: ApiContext, request: Request) -> Response:
 
 @Route("POST", "/v1/records/apply", "records:write", RecordsBody, returns=schemas.Applied, is_heavy=True)
 def post_records_apply(context: ApiContext, request: Request) -> Reply:
-    """Change up to 1,000 RRsets in one log entry.
-
-    ``rest`` is the number of further RRsets: repeat the request to change them.
-    """
+    """Change up to 10,000 RRsets at once."""
     body, state = read_model(RecordsBody, request), context.state()
     return propose_plan(plan_records(state, body), body.plan, state)
 

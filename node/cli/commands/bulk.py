@@ -123,39 +123,23 @@ def _make_changes(
 ) -> int:
     """Show a plan, ask for confirmation, and make its changes. Raises ``Failure``."""
     out = session.out
-    count = len(found["changes"]) - found["counts"]["left"] + found["rest"]
+    count = len(found["changes"]) - found["counts"]["left"]
     if out.is_for_people:
         for change in found["changes"][:CHANGES_SHOWN_MAX]:
             out.line(change_line(change))
         more = len(found["changes"]) - CHANGES_SHOWN_MAX
         if more > 0:
-            out.line(f"  ... and {more + found['rest']} more")
-        steps = "several log entries, 1,000 RRsets at a time" if found["rest"] else "one log entry"
-        out.line(f"{grouped(count)} to change, in {steps}" if count else "no changes")
+            out.line(f"  ... and {more} more")
+        out.line(f"{grouped(count)} to change, all at once" if count else "no changes")
     elif dry_run or not count:
         out.document(found)
     if dry_run or not count:
         return ExitCode.DIFFERENT if count else ExitCode.DONE
     if not yes:
         _confirm(count)
-    _apply(session, path, body, found["plan"], reason)
+    reply = session.client.write("POST", path, body | {"plan": found["plan"]}, reason=reason)
+    out.result(reply, f"changed, index {reply['index']}. Undo: qdns undo {reply['index']}")
     return ExitCode.DONE
-
-
-def _apply(session: Session, path: str, body: Json, plan: str, reason: str) -> None:
-    """Make the changes, as many requests as they need. Raises ``Failure``."""
-    indexes: list[str] = []
-    reply: Json = {"rest": 1, "changed": True}
-    try:
-        while reply["rest"] and reply["changed"]:
-            agreed = {} if indexes else {"plan": plan}
-            reply = session.client.write("POST", path, body | agreed, reason=reason)
-            indexes.append(str(reply["index"]))
-    except Failure as failure:
-        done = f"changed so far at index {' '.join(indexes)}; run the command again to continue"
-        failure.facts += (done,) if indexes else ()
-        raise
-    session.out.result(reply, f"changed, index {indexes[-1]}. Undo: qdns undo {' '.join(indexes)}")
 
 
 def _confirm(count: int) -> None:

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from node.state import record_changes
+from node.state import staging
 from node.state.command import BatchCommand, ChangeZone, PutZone
 from node.state.command_types import LeaseRequest, PutRRset, SignZone
 from node.zone.lease import LeaseKey
@@ -142,20 +142,17 @@ def test_undo_of_a_delegated_zone(api: Api) -> None:
 
 
 @pytest.mark.parametrize("is_signed", [False, True])
-def test_limits_of_an_entry(api: Api, monkeypatch: pytest.MonkeyPatch, is_signed: bool) -> None:
-    """What does not fit into one entry is counted, and follows when the request is repeated."""
-    monkeypatch.setattr(record_changes, "CHANGED_NAMES_MAX" if is_signed else "ENTRY_RRSETS_MAX", 2)
+def test_large_changes_take_effect_at_once(api: Api, monkeypatch: pytest.MonkeyPatch, is_signed: bool) -> None:
+    """What does not fit into one entry is staged, and so is its undo."""
+    monkeypatch.setattr(staging, "PART_CHANGES" if is_signed else "ENTRY_RRSETS_MAX", 2)
     for zone in ZONES if is_signed else ():
         api.cluster.do(SignZone(zone, KEYRING.new_key(zone), api.cluster.now_ms // 1000))
-    first = records(api)
-    page = api.call("POST", "/records", data=hidden(send(api, "/records", **MOVE)))
-    assert "/records?data=192.0.2.80&new_data=192.0.2.81&done=" in page.headers["location"]
-    assert "60 192.0.2.80" == records(api)[2]
-    index = api.cluster.state.index
-    assert [0, 0] == [post(api, "apply", **MOVE).json()["rest"] for _ in range(2)]
+    first, changed_zones = records(api), []
+    api.cluster.subscribe(lambda _state, changed: changed_zones.append(len(changed.zones) if changed else -1))
+    index = post(api, "apply", **MOVE).json()["index"]
+    assert ({0}, 3) == (set(changed_zones[:-1]), changed_zones[-1])
     assert "60 192.0.2.81" == records(api)[2]
-    for undone in (index + 1, index):
-        undo(api, undone)
+    undo(api, index)
     assert first == records(api)
 
 

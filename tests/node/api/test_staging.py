@@ -4,8 +4,7 @@ import pytest
 
 from node.state.command import PutZone
 from node.state.plan import DesiredState, make_plan
-from node.state.record_changes import ENTRY_RRSETS_MAX
-from node.state.staging import split_steps
+from node.state.staging import ENTRY_RRSETS_MAX, split_steps
 from node.state.state import Accepted
 from node.zone.name import from_text
 from node.zone.rrset import CNAME, NS, A, make_rrset

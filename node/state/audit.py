@@ -30,6 +30,7 @@ from node.state.command import (
     StartRestore,
 )
 from node.state.command_types import (
+    ApiToken,
     ApplySchedule,
     HoldPush,
     KeepSignatures,
@@ -37,6 +38,8 @@ from node.state.command_types import (
     RecordTokenUses,
     ReportNotification,
     ReportPush,
+    SealedKind,
+    SealedTable,
     Target,
     WithdrawVotes,
 )
@@ -120,6 +123,10 @@ class AuditedChanges(msgspec.Struct, frozen=True, omit_defaults=True):
     class_rrsets: tuple[tuple[ClassRRsetKey, RRset | None, RRset | None], ...] = ()
     class_maps: tuple[str, ...] = ()
     """Only their names: a few versions of a map would push out all other entries."""
+    tables: tuple[tuple[tuple[SealedKind, str], SealedTable | None, SealedTable | None], ...] = ()
+    """Receivers and tokens of push targets, encrypted; of TSIG keys only new ones. See ``audited_table``."""
+    tokens: tuple[tuple[str, ApiToken | None, ApiToken | None], ...] = ()
+    """New tokens, and changed ones with the same secret. A former secret may be stolen, so it never comes back."""
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -271,6 +278,8 @@ def _find_changes(before: State, after: State, changed: Changed) -> AuditedChang
         catalogs=()
         if before.catalogs is after.catalogs
         else tuple(_differences(catalog_definitions(before), catalog_definitions(after))),
+        tables=() if before.sealed is after.sealed else tuple(_find_tables(before, after)),
+        tokens=() if before.tokens is after.tokens else tuple(_find_tokens(before, after)),
     )
 
 
@@ -298,6 +307,28 @@ def _with_classes(changes: AuditedChanges, before: State, after: State) -> Audit
 def changed_keys(old: Mapping[K, V], new: Mapping[K, V]) -> set[K]:
     """Return the keys whose values differ."""
     return set() if old is new else {key for key in {*old, *new} if old.get(key) != new.get(key)}
+
+
+def _find_tables(
+    before: State, after: State
+) -> Iterator[tuple[tuple[SealedKind, str], SealedTable | None, SealedTable | None]]:
+    for key, old, new in _differences(before.sealed, after.sealed):
+        if key[0] != "tsig" or old is None:
+            yield key, audited_table(old), audited_table(new)
+
+
+def audited_table(table: SealedTable | None) -> SealedTable | None:
+    """Return a table as the audit log keeps it: without its index, and a TSIG key with a hash for its content."""
+    if table is None:
+        return None
+    sealed = hashlib.sha256(table.sealed).digest() if table.kind == "tsig" else table.sealed
+    return msgspec.structs.replace(table, sealed=sealed, index=0)
+
+
+def _find_tokens(before: State, after: State) -> Iterator[tuple[str, ApiToken | None, ApiToken]]:
+    for name, old, new in _differences(before.tokens, after.tokens):
+        if new is not None and (old is None or old.token.sha256 == new.token.sha256):
+            yield name, old.token if old else None, new.token
 
 
 def _differences(old: Mapping[K, V], new: Mapping[K, V]) -> Iterator[tuple[K, V | None, V | None]]:
@@ -372,7 +403,7 @@ def _find_records(before: State, after: State, changed: Changed) -> tuple[tuple[
 
 def _imported_names(before: State, after: State, changed: Changed) -> dict[Name, set[Name]] | None:
     """Return the names with other records in each zone that an import replaced; None if there are too many."""
-    apexes = {from_text(event.zone) for event in changed.events if event.kind == "zone.imported"}
+    apexes = {from_text(event.subject) for event in changed.events if event.kind == "zone.imported"}
     pairs = [
         (before.zones[each], after.zones[each])
         for each in apexes

@@ -315,6 +315,9 @@ Step = (
     | DeleteTarget
     | ClassCommand
     | PutSealed
+    | DeleteSealed
+    | PutToken
+    | RevokeToken
     | SignZone
     | RollKey
     | UnsignZone

@@ -204,7 +204,9 @@ class PlanDifference(msgspec.Struct, frozen=True):
     """One difference; ``left`` is an object that only the cluster has and that stays."""
 
     change: Literal["added", "removed", "changed", "left"]
-    kind: Literal["zone", "catalog", "record", "service", "endpoint", "target", "class"]
+    kind: Literal[
+        "zone", "catalog", "record", "service", "endpoint", "target", "class", "receiver", "tsig", "token"
+    ]
     name: str
     text: str = ""
     """The change, for people."""

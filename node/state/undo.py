@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from node.health.service import Endpoint, Maintenance, Override, Service, find_endpoint
 from node.state.audit import (
     AuditedChanges,
+    audited_table,
     catalog_definitions,
     read_changes,
     source_definitions,
@@ -24,11 +25,18 @@ from node.state.class_types import ChangeClassRRset, DeleteClass, PutClass
 from node.state.classes import describe_key, find_class_rrset, iter_class_rrsets
 from node.state.command import ChangeZone, DeleteService, DeleteZone, PutService, PutZone, Step
 from node.state.command_types import (
+    ApiToken,
     ClearOverrides,
     DeleteRRset,
+    DeleteSealed,
     DeleteTarget,
     EndpointKey,
+    PutSealed,
     PutTarget,
+    PutToken,
+    RevokeToken,
+    SealedKind,
+    SealedTable,
     SetMaintenance,
     SetOverrides,
     Target,
@@ -104,6 +112,32 @@ class _ChangeBuilder(RecordPlanBuilder):
         index = self.state.target_indexes.get(name, 0)
         self.steps.append(DeleteTarget(name, index) if after is None else PutTarget(after, index))
 
+    def change_table(
+        self, key: tuple[SealedKind, str], before: SealedTable | None, after: SealedTable | None
+    ) -> None:
+        (kind, name), present = key, self.state.sealed.get(key)
+        index = 0 if present is None else present.index
+        if kind != "push":
+            self._add_texts(kind, name, *(each.about if each else None for each in (before, after)))
+        elif after is None:
+            return  # the token goes with its target
+        elif before is not None:
+            self.append(PlanDifference("changed", "target", name, "its token"))
+        self.steps.append(DeleteSealed(kind, name, index) if after is None else PutSealed(after, index))
+
+    def change_token(self, name: str, before: ApiToken | None, after: ApiToken | None) -> None:
+        self._add_texts("token", name, *("; ".join(each.scopes) if each else None for each in (before, after)))
+        index = self.state.tokens[name].index if name in self.state.tokens else 0
+        step = RevokeToken(name, index) if after is None else PutToken(after, index)
+        self.steps.append(replace(step, keeps_administrator=True))
+
+    def _add_texts(self, kind: Any, name: str, before: str | None, after: str | None) -> None:
+        """Add a difference of an object with secrets, by its descriptions alone."""
+        change: Any = "added" if before is None else "removed" if after is None else "changed"
+        self.append(
+            PlanDifference(change, kind, name, " -> ".join(dict.fromkeys(filter(None, (before, after)))))
+        )
+
     def finish(self) -> Plan:
         """Return the plan, with its steps in an order in which they are possible."""
         self.steps.sort(key=_rank)
@@ -151,6 +185,10 @@ def find_differences(entry: AuditEntry, pause: Callable[[], None]) -> tuple[Plan
             builder.change_class(*definition)
         for rrset in changes.class_rrsets:
             builder.change_class_rrset(*rrset)
+        for table in changes.tables:
+            builder.change_table(*table)
+        for token in changes.tokens:
+            builder.change_token(*token)
         _keep_missing(builder, entry, changes)
     return tuple(builder.differences)
 
@@ -195,6 +233,7 @@ def plan_undo(state: State, entry: AuditEntry, pause: Callable[[], None]) -> Pla
     for name, old, new in changes.targets:
         _undo(builder, "target", name, old, new, state.targets.get(name), partial(builder.change_target, name))
     _undo_classes(builder, changes)
+    _undo_secrets(builder, changes)
     _keep_missing(builder, entry, changes)
     return builder.finish()
 
@@ -215,6 +254,28 @@ def _undo_classes(builder: _ChangeBuilder, changes: AuditedChanges) -> None:
             _undo(builder, "record", describe_key(key), was, became, known.rrset if known else None, change)
         else:
             builder.keep("record", describe_key(key), "its zone was deleted")
+
+
+def _undo_secrets(builder: _ChangeBuilder, changes: AuditedChanges) -> None:
+    """Undo changes of receivers, keys and tokens, each as a whole."""
+    kept = {
+        ("push", each.name) for each in builder.differences if (each.change, each.kind) == ("left", "target")
+    }
+    for key, old, new in changes.tables:
+        table = audited_table(builder.state.sealed.get(key))
+        if key in kept or table == old:
+            continue
+        if table == new:
+            builder.change_table(key, table, old)
+        else:
+            builder.keep("target" if key[0] == "push" else key[0], key[1], "it was changed since")
+    for name, was, became in changes.tokens:
+        known = builder.state.tokens.get(name)
+        token = known.token if known else None
+        if token == became:
+            builder.change_token(name, token, was)
+        elif token != was:
+            builder.keep("token", name, "it was changed since" if token else "it was revoked since")
 
 
 def _undo(

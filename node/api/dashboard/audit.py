@@ -1,14 +1,17 @@
 """The audit log, and the preview of an undo."""
 
+from collections.abc import Iterator
 from dataclasses import replace
 
 from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.dashboard.layout import form, page, redirect_after, render_page
-from node.api.http_types import Compute, Proposal, Reply, Request
-from node.api.v1.audit import audit_page, plan_entry_undo, propose_undo
+from node.api.http_types import Compute, Download, Proposal, Reply, Request, encode
+from node.api.rows import Row
+from node.api.v1.audit import audit_page, plan_entry_undo, propose_undo, verify_hashes
 from node.api.v1.bulk import plan_row
+from node.state.state import AuditLog
 
 ENTRIES_SHOWN = 50
 CHANGES_SHOWN = 200
@@ -22,16 +25,43 @@ def get_audit(context: ApiContext, request: Request) -> Compute:
     return Compute(lambda: _audit_page(context, request))
 
 
-def _audit_page(context: ApiContext, request: Request) -> Response:
+def _read_filters(request: Request) -> tuple[dict[str, str], dict[str, str]]:
+    """Return the filters as the form has them, and as a query of the API."""
     values = {key: value.strip() for key, value in request.query.items() if value.strip() and key != "done"}
     times = {key: f"{values[key]}{time}" for key, time in _TIMES.items() if key in values}
-    entries, older = audit_page(
-        context.state().audit, replace(request, query=values | times | {"limit": str(ENTRIES_SHOWN)})
-    )
+    return values, values | times | {"limit": str(ENTRIES_SHOWN)}
+
+
+def _audit_page(context: ApiContext, request: Request, verified: Row | None = None) -> Response:
+    values, query = _read_filters(request)
+    entries, older = audit_page(context.state().audit, replace(request, query=query))
     return render_page(
-        "audit.html.j2", context, request, part="events", command="qdns event audit",
-        entries=entries, values=values, older=older,
+        "audit.html.j2", context, request, part="events", command=f"qdns event {'verify' if verified else 'audit'}",
+        entries=entries, values=values, older=older, verified=verified,
     )  # fmt: skip
+
+
+@page("/audit/verify")
+def get_verification(context: ApiContext, request: Request) -> Compute:
+    """Verify the hashes of the audit log."""
+    return Compute(lambda: _audit_page(context, request, verify_hashes(context.state().audit, "")))
+
+
+@page("/audit/export")
+def get_export(context: ApiContext, request: Request) -> Download:
+    """Download all entries that the filters select, one JSON object on each line."""
+    state, query = context.state(), _read_filters(request)[1]
+    audit_page(
+        AuditLog(), replace(request, query=query)
+    )  # a wrong filter is refused before the download begins
+
+    def lines() -> Iterator[bytes]:
+        after: str | None = str(state.audit.next)
+        while after is not None:
+            entries, after = audit_page(state.audit, replace(request, query=query | {"after": after}))
+            yield from map(encode, entries)
+
+    return Download(lines, "application/jsonl", "audit.jsonl", state.index, request.identity.name)
 
 
 @page("/undo/{index}")

@@ -6,6 +6,7 @@ Pages of other sites can neither read nor guess it.
 
 import hashlib
 import hmac
+import json
 from collections.abc import Sequence
 from dataclasses import replace
 from datetime import datetime
@@ -26,12 +27,15 @@ from node.api.rows import Row, event_row
 from node.state.audit import find_entry
 from node.state.state import State, iter_events_after
 from node.state.zone_view import ZoneView
+from node.zone.keys import CannotDecrypt, Keyring
 
 if TYPE_CHECKING:
     import jinja2
 
 FIELD = "form_token"
-_FIELDS_MAX = 40
+_FIELDS_MAX = 60
+_SEALED = "sealed"
+_SECRET_FIELDS = ("password", "secret", "token", "url")
 _PERMISSIONS = {
     "operate": "endpoints:operate",
     "steer": "services:write",
@@ -113,9 +117,27 @@ def read_form(context: ApiContext, request: Request) -> None:
     if not hmac.compare_digest(sent.get(FIELD, "").encode(), form_token(context, request).encode()):
         detail = "this form is outdated: the node has restarted"
         raise Problem("forbidden", detail, "go back, reload the page, and send it again")
+    if _SEALED in sent:
+        try:
+            sent |= json.loads(
+                Keyring(context.form_key).decrypt(sent[FIELD].encode(), bytes.fromhex(sent.pop(_SEALED)))
+            )
+        except (CannotDecrypt, ValueError):
+            raise Problem("bad_request", "this is not a preview of the dashboard") from None
     request.form = sent
     if sent.get("reason"):
         request.headers = {**request.headers, "qdns-reason": sent["reason"]}
+
+
+def fields_to_repeat(context: ApiContext, request: Request) -> dict[str, str]:
+    """Return the fields of a form that its preview sends again. Secrets are encrypted, for this client alone."""
+    sent = {key: value for key, value in request.form.items() if key not in (FIELD, "step", "reason")}
+    hidden = {key: sent.pop(key) for key in _SECRET_FIELDS if key in sent}
+    if hidden:
+        sent[_SEALED] = (
+            Keyring(context.form_key).encrypt(request.form[FIELD].encode(), json.dumps(hidden).encode()).hex()
+        )
+    return sent
 
 
 _TYPES = {"css": "text/css; charset=utf-8", "js": "text/javascript; charset=utf-8", "svg": "image/svg+xml"}

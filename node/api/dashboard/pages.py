@@ -13,8 +13,8 @@ from node.api.cluster_status import compute_with_status
 from node.api.context import ApiContext, PeerAnswer
 from node.api.dashboard.charts import chart
 from node.api.dashboard.layout import form, page, redirect_after, render_page
-from node.api.dashboard.receivers import as_api_request
-from node.api.http_types import Compute, Proposal, Reply, Request, compute_if_large
+from node.api.dashboard.receivers import edit_target
+from node.api.http_types import Compute, Reply, Request, compute_if_large
 from node.api.problem_details import Problem
 from node.api.query_params import read_count, read_limit
 from node.api.replication_history import STEP_S, STEPS, step_number
@@ -33,6 +33,7 @@ from node.api.v1.nodes import (
 from node.api.v1.search import find_rows
 from node.state.audit import find_entry
 from node.state.state import Event, State, event_matches, newest_events
+from node.state.target_types import TARGET_TYPES
 from node.text import Glob
 
 LEADER_TERMS_SHOWN = 20
@@ -142,8 +143,9 @@ def _entry_page(context: ApiContext, request: Request, index: int) -> Response:
 def list_push(context: ApiContext, request: Request) -> Response:
     """Show the push targets with the last attempt of each node."""
     return render_page(
-        "push.html.j2", context, request, part="push", command="qdns push list", targets=push_rows(context)
-    )
+        "push.html.j2", context, request, part="push", command="qdns push list", targets=push_rows(context),
+        definitions=context.state().targets, types=TARGET_TYPES,
+    )  # fmt: skip
 
 
 @page("/push/{name}/diff")
@@ -161,11 +163,10 @@ async def get_diff(context: ApiContext, request: Request) -> Response:
 
 
 @form("/push", "services:write")
-def post_action(context: ApiContext, request: Request) -> Proposal:
-    """Pause, resume, refresh or release a push target. Administrators can also add and delete them."""
-    if request.form.get("action") in ("add", "delete"):
-        change = push.put_push if request.form["action"] == "add" else push.delete_push
-        return redirect_after(change(context, as_api_request(request)), "/push")
+def post_action(context: ApiContext, request: Request) -> Reply:
+    """Pause, resume, refresh or release a push target. Administrators can also add, change and delete them."""
+    if request.form.get("action") in ("add", "change", "delete"):
+        return edit_target(context, request)
     action = next((each for each in ACTIONS if each == request.form.get("action")), None)
     if action is None:
         raise Problem("bad_request", f"{request.form.get('action')!r} is none of {', '.join(ACTIONS)}")

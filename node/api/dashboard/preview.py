@@ -1,20 +1,21 @@
 """Forms that preview a change with the handlers of the API, and then make it."""
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
 from starlette.responses import Response
 
+from node.api.authorization import require_allowed
 from node.api.cancellation import raise_if_cancelled
 from node.api.context import ApiContext
-from node.api.dashboard.layout import FIELD, redirect_after, render_page
+from node.api.dashboard.layout import fields_to_repeat, redirect_after, render_page
 from node.api.http_types import Handler, Proposal, Request
 from node.api.request_body import invalid_body
 from node.api.rows import Row, event_row
 from node.api.v1.bulk import change_row, state_after
-from node.state.audit import find_entry
+from node.state.audit import find_entry, read_changes
 from node.state.state import iter_events_after
 from node.state.undo import find_differences
 
@@ -51,6 +52,23 @@ def read_numbers(sent: Mapping[str, str], *fields: str) -> dict[str, int]:
     return {field: int(text) for field, text in texts.items()}
 
 
+def read_scopes(sent: Mapping[str, str]) -> tuple[str, ...]:
+    """Read the field ``scopes``: one on each line, or with semicolons between them."""
+    lines = sent.get("scopes", "").replace(";", "\n").splitlines()
+    return tuple(" ".join(each.split()) for each in lines if each.strip())
+
+
+def show_after(
+    reply: Proposal | Response, request: Request, show: Callable[[Request], Response]
+) -> Proposal | Response:
+    """Answer a commit with a page in place of a redirect, which could not carry a new secret."""
+    if not isinstance(reply, Proposal):
+        return reply
+    return replace(
+        reply, answer=lambda _state, accepted: show(replace(request, query={"done": str(accepted.index)}))
+    )
+
+
 def propose_or_preview(
     context: ApiContext,
     request: Request,
@@ -61,23 +79,28 @@ def propose_or_preview(
     command: str,
     next_path: str,
     lines: Sequence[str] = (),
+    details: Sequence[str] = (),
     notes: Sequence[str] = (),
+    no_undo: str = "",
 ) -> Proposal | Response:
     """Make the change if the form's ``step`` is commit, and go to ``next_path``. Else show what it would do.
 
-    ``lines`` is the difference as ``diff`` writes it; without it, the preview shows what the audit log would.
+    ``lines`` is the difference as ``diff`` writes it; without it, the preview shows what the audit log would, and then
+    the lines in ``details``. ``no_undo`` is a sentence for a change that cannot be undone.
     """
     if request.form.get("step") == "commit":
         return redirect_after(proposal, next_path)
-    changes, events = list[Row](), list[Row]()
+    require_allowed(request.identity, proposal.command, context.state().whole)
+    changes, events, can_undo = list[Row](), list[Row](), True
     if not lines:
         after = state_after(context.state(), proposal.command, context)
         entry = find_entry(after.audit, after.index)
+        can_undo = entry is not None and bool(entry.changes) and not read_changes(entry).missing
         if entry is not None:
             changes = [change_row(each) for each in find_differences(entry, raise_if_cancelled)]
-            events = [event_row(each) for each in iter_events_after(after, after.index - 1)]
-    sent = {key: value for key, value in request.form.items() if key not in (FIELD, "step", "reason")}
+        events = [event_row(each) for each in iter_events_after(after, after.index - 1)]
     return render_page(
         "preview.html.j2", context, request, part=part, command=command, title=title, path=request.path,
-        back=next_path, changes=changes, events=events, lines=lines, notes=notes, sent=sent,
+        back=next_path, changes=changes, events=events, lines=lines or details, notes=notes,
+        can_undo=can_undo, no_undo=no_undo, sent=fields_to_repeat(context, request),
     )  # fmt: skip

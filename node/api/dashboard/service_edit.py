@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from shlex import quote
 from typing import Any
 
+from msgspec.structs import asdict
 from starlette.responses import Response
 
 from node.api.context import ApiContext
@@ -25,11 +26,24 @@ from node.api.v1.services import (
     put_service,
 )
 from node.health.check import BadCheck, read_check
+from node.health.flap_damping import FlapLimit
+from node.health.verdict import Rule, read_rule, write_rule
 from node.text import split_list
 from node.zone.name import plain
 
-_NUMBERS = ("ttl", "interval_ms", "timeout_ms", "rise", "fall", "fail_open_percent", "max_answers")
-_WORDS = ("mode", "selection")
+_NUMBERS = (
+    "ttl",
+    "interval_ms",
+    "timeout_ms",
+    "rise",
+    "fall",
+    "fail_open_percent",
+    "max_answers",
+    "ttl_min",
+    "min_up",
+    "failback_after_ms",
+)
+_WORDS = ("mode", "selection", "when_down", "failback")
 _IN_ONE_LINE = ("port", "path", "tls", "grpc_service", "query_name", "query_type", "command", "lease_s")
 """Options of a check that its one-line form has."""
 
@@ -54,8 +68,9 @@ def _edit_page(context: ApiContext, request: Request, service: Row | None) -> Re
         f"qdns service edit {service['fqdn']}" if service else "qdns service create NAME ADDRESS --check CHECK"
     )
     return render_page(
-        "service_edit.html.j2", context, request, part="services", command=command, service=service
-    )
+        "service_edit.html.j2", context, request, part="services", command=command, service=service,
+        rule=write_rule(Rule(**service["rule"]) if service else Rule()), usual_limit=FlapLimit(),
+    )  # fmt: skip
 
 
 @form("/new-service", "services:write", is_heavy=True)
@@ -109,7 +124,22 @@ def _read_settings(sent: Mapping[str, str], row: Row) -> dict[str, Any]:
         for each in row.get("endpoints", ())
     ]
     body |= {key: sent[key] for key in _WORDS if sent.get(key)}
-    return body | read_numbers(sent, *_NUMBERS) | {"check": _read_check(sent, row)}
+    body |= {"fallback": split_list(sent["fallback"])} if "fallback" in sent else {}
+    return body | read_numbers(sent, *_NUMBERS) | _read_decision(sent) | {"check": _read_check(sent, row)}
+
+
+def _read_decision(sent: Mapping[str, str]) -> dict[str, Any]:
+    """Return the rule and the flap limit, if the form has them. Raises ``Problem``."""
+    numbers = read_numbers(sent, "min_voters", *FlapLimit.__struct_fields__)
+    min_voters, body = numbers.pop("min_voters", 0), dict[str, Any]()
+    if "rule" in sent:
+        try:
+            body["rule"] = asdict(read_rule(sent["rule"] or "majority", min_voters))
+        except ValueError as error:
+            raise invalid_body([("/rule", str(error))]) from None
+    if "changes" in sent:
+        body["flap_limit"] = numbers if numbers.get("changes") else None
+    return body
 
 
 def _read_check(sent: Mapping[str, str], row: Row) -> dict[str, Any]:
@@ -135,4 +165,6 @@ def _read_endpoint(sent: Mapping[str, str], row: Row) -> dict[str, Any]:
     """Return the settings of an endpoint with those of the form. Raises ``Problem``."""
     present: Row = next((each for each in row["endpoints"] if each["address"] == sent.get("address")), {})
     body = {key: present[key] for key in EndpointSettings.__struct_fields__ if key in present}
+    body |= {"site": sent["site"]} if "site" in sent else {}
+    body |= {"tags": split_list(sent["tags"])} if "tags" in sent else {}
     return body | {"name": sent.get("name", "")} | read_numbers(sent, "weight", "priority")

@@ -12,6 +12,7 @@ from node.api.cluster_status import compute_with_status
 from node.api.context import ApiContext, PeerAnswer
 from node.api.dashboard.charts import SPANS_MS, TIMELINE_MINUTES, chart, uptime, verdict_timelines
 from node.api.dashboard.layout import form, format_duration, page, redirect_after, render_page
+from node.api.dashboard.preview import call_api, propose_or_preview
 from node.api.http_types import Handler, Proposal, Reply, Request, compute_if_large
 from node.api.name_order import ROWS_PER_OBJECT
 from node.api.names import read_name
@@ -24,6 +25,7 @@ from node.api.v1.services import SPANS, find_service, full_row, probe_interval_r
 from node.health.verdict import quorum
 from node.state.state import Event, ServiceState
 from node.state.zone_view import ZoneView
+from node.text import split_list
 from node.zone.name import plain, to_text
 
 EVENTS_SHOWN = 12
@@ -36,7 +38,7 @@ Answers = Mapping[str, PeerAnswer]
 def post_action(context: ApiContext, request: Request) -> Reply:
     """Drain, force, fail over, maintain, or end one of these; a reason is required."""
     sent, path = request.form, f"/services/{request.values['fqdn']}"
-    handler, body = _read_action(sent)
+    handler, body = _read_action(sent, request.values["fqdn"])
     if not sent.get("reason"):
         raise invalid_body([("/reason", "enter a reason")])
     values = {"fqdn": request.values["fqdn"], "address": sent.get("endpoint", "")}
@@ -45,10 +47,23 @@ def post_action(context: ApiContext, request: Request) -> Reply:
     return redirect_after(reply, path) if isinstance(reply, Proposal) else RedirectResponse(path, 303)
 
 
-def _read_action(sent: Mapping[str, str]) -> tuple[Handler, dict[str, Any] | None]:
+@form("/services", "endpoints:operate", is_heavy=True)
+def post_overrides(context: ApiContext, request: Request) -> Reply:
+    """Preview or make one action on endpoints of any services."""
+    sent = request.form
+    body = {"endpoints": split_list(sent.get("endpoints", "")), "action": sent.get("action", "")}
+    until = {"for_s": read_duration_s(sent["for"])} if sent.get("for") else {}
+    return propose_or_preview(
+        context, request, call_api(overrides.post_overrides, context, request, {}, body | until), part="services",
+        title=f"{sent['action'].capitalize()} {sent['endpoints']}", command="qdns endpoint list", next_path="/services",
+    )  # fmt: skip
+
+
+def _read_action(sent: Mapping[str, str], fqdn: str) -> tuple[Handler, dict[str, Any] | None]:
     """Return the handler of the form's action, and the body it takes. Raises ``Problem``."""
     until = {"for_s": read_duration_s(sent["for"])} if sent.get("for") else {}
     options = until | ({"allow_empty": True} if "allow_empty" in sent else {})
+    start = {"from_at": f"{sent['from_at']}Z"} if sent.get("from_at") else {}
     actions: dict[str, tuple[Handler, dict[str, Any] | None]] = {
         "drain": (overrides.put_drain, options),
         "undrain": (overrides.delete_drain, None),
@@ -57,7 +72,11 @@ def _read_action(sent: Mapping[str, str]) -> tuple[Handler, dict[str, Any] | Non
         "unforce": (overrides.delete_force, None),
         "failover": (overrides.put_failover, {"to": sent.get("endpoint", "")} | options),
         "failback": (overrides.delete_failover, None),
-        "maintenance": (overrides.put_maintenance, until),
+        "end-hold": (
+            overrides.post_overrides,
+            {"endpoints": [f"{fqdn}/{sent.get('endpoint')}"], "action": "failback"},
+        ),
+        "maintenance": (overrides.put_maintenance, until | start),
         "maintained": (overrides.delete_maintenance, None),
     }
     action = sent.get("action", "")

@@ -1,23 +1,29 @@
-"""Create and revoke API tokens."""
+"""Create, change and revoke API tokens: those of the cluster, and the own ones of a user."""
 
 import hashlib
 import secrets
-from dataclasses import replace
 from shlex import quote
-from typing import Any
 
+import msgspec
 from starlette.responses import Response
 
+from node.api.authentication import new_user_token, require_scope
 from node.api.context import ApiContext
 from node.api.dashboard.layout import form, page, render_page
-from node.api.dashboard.preview import call_api, propose_or_preview, read_numbers
-from node.api.http_types import Reply, Request
+from node.api.dashboard.login import count_attempt
+from node.api.dashboard.preview import call_api, propose_or_preview, read_numbers, read_scopes, show_after
+from node.api.http_types import Proposal, Reply, Request
+from node.api.models import EXPIRES_S_MAX
+from node.api.problem_details import Problem
 from node.api.request_body import invalid_body
-from node.api.v1.tokens import delete_token, put_token, token_rows
-from node.state.state import Accepted, State
+from node.api.rows import DAY_MS
+from node.api.v1.responses import write_response
+from node.api.v1.tokens import delete_token, has_no_other_way, put_token, token_rows
+from node.state.command_types import AddUserToken, PutToken
 
 SECRET_BYTES = 24
 DAY_S = 86_400
+DAYS_MAX = EXPIRES_S_MAX // DAY_S
 
 
 @page("/tokens")
@@ -27,37 +33,77 @@ def get_tokens(context: ApiContext, request: Request) -> Response:
 
 
 def _tokens_page(context: ApiContext, request: Request, new_secret: str = "") -> Response:
-    is_admin = request.identity.has_scope("cluster:admin")
+    identity = request.identity
+    is_admin, user = identity.has_scope("cluster:admin"), context.state().users.get(identity.user)
     return render_page(
         "tokens.html.j2", context, request, part="cluster", command="qdns token list",
-        tokens=token_rows(context) if is_admin else [], new_secret=new_secret,
+        tokens=[each for each in token_rows(context) if is_admin or each["name"].startswith(f"{identity.user}/")],
+        may_own=user is not None and not user.subject, scopes=identity.scopes, new_secret=new_secret,
     )  # fmt: skip
 
 
-@form("/tokens", "cluster:admin")
+@form("/tokens", "read")
 def post_token(context: ApiContext, request: Request) -> Reply:
-    """Create a token and show its secret once, or revoke one."""
-    sent = request.form
-    name = sent.get("name", "")
+    """Preview or make a change: ``action`` is revoke, change or none. The secret of a new token is shown once."""
+    sent, user = request.form, request.identity.user
+    name, action = sent.get("name", ""), sent.get("action")
+    is_own = name.startswith(f"{user}/") if action == "revoke" else not action and "own" in sent
+    if not (user and is_own):
+        require_scope(request.identity, "cluster:admin")
+    elif sent.get("step") == "commit":
+        count_attempt(context, f"to change the account of {user}")
     if not name:
         raise invalid_body([("/name", "enter a name")])
-    if sent.get("action") == "revoke":
-        return propose_or_preview(
-            context, request, call_api(delete_token, context, request, {"name": name}), part="cluster",
-            title=f"Revoke token {name}", command=f"qdns token revoke {quote(name)}", next_path="/tokens",
-        )  # fmt: skip
-    request.form = {**sent, "index": "0"}
+    secret, no_undo = "", "Revoke the token to end it."
+    if action == "revoke":
+        title, command = f"Revoke token {name}", f"qdns token revoke {quote(name)}"
+        proposal = call_api(delete_token, context, request, {"name": name})
+        no_undo = "A revoked token stays revoked, because its secret may be stolen."
+    elif action == "change":
+        title, command, proposal = f"Scopes of token {name}", "qdns token list", _change(context, request, name)
+    else:
+        title, command = f"New token {name}", f"qdns token create {quote(name)} --scope SCOPE"
+        secret, proposal = _create(context, request, name, user if is_own else "")
+    reply = propose_or_preview(
+        context,
+        request,
+        proposal,
+        part="cluster",
+        title=title,
+        command=command,
+        next_path="/tokens",
+        no_undo=no_undo,
+    )
+    return show_after(reply, request, lambda done: _tokens_page(context, done, secret)) if secret else reply
+
+
+def _create(context: ApiContext, request: Request, name: str, user: str) -> tuple[str, Proposal]:
+    """Return the secret and the proposal of a new token of a user, or of the cluster. Raises ``Problem``."""
+    scopes, days = read_scopes(request.form), read_numbers(request.form, "days").get("days")
+    if not scopes:  # a user's token without scopes would be a session
+        raise invalid_body([("/scopes", "enter at least one scope")])
+    if days is not None and not 0 < days <= DAYS_MAX:
+        raise invalid_body([("/days", f"enter 1 to {DAYS_MAX} days, or nothing")])
+    if user:
+        secret, token = new_user_token(user, name, scopes, context.now_ms() + days * DAY_MS if days else 0)
+        return secret, Proposal(AddUserToken(user, token), write_response)
+    request.form = {**request.form, "index": "0"}
     secret = f"qdns_{name}_{secrets.token_hex(SECRET_BYTES)}"
-    days = read_numbers(sent, "days")
-    body: dict[str, Any] = {
+    body = {
         "sha256": hashlib.sha256(secret.encode()).hexdigest(),
-        "scopes": sent.get("scopes", "").splitlines(),
+        "scopes": scopes,
+        "expires_in_s": days and days * DAY_S,
     }
-    body |= {"expires_in_s": days["days"] * DAY_S} if days else {}
+    return secret, call_api(put_token, context, request, {"name": name}, body)
 
-    def answer(_state: State, _accepted: Accepted) -> Response:
-        response = _tokens_page(context, request, secret)
-        response.headers["Cache-Control"] = "no-store"
-        return response
 
-    return replace(call_api(put_token, context, request, {"name": name}, body), answer=answer, refuse=None)
+def _change(context: ApiContext, request: Request, name: str) -> Proposal:
+    """Give a token other scopes; its secret and its end stay. Raises ``Problem``."""
+    known = context.state().tokens.get(name)
+    if known is None:
+        raise Problem("not_found", f"there is no token {name}")
+    token = msgspec.structs.replace(known.token, scopes=read_scopes(request.form))
+    index = read_numbers(request.form, "index").get("index", known.index)
+    return Proposal(
+        PutToken(token, index, keeps_administrator=has_no_other_way(context, request)), write_response
+    )

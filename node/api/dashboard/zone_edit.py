@@ -7,12 +7,12 @@ from starlette.responses import Response
 from node.api.context import ApiContext
 from node.api.dashboard.layout import form, page, render_page, url_part
 from node.api.dashboard.preview import call_api, propose_or_preview, read_numbers
-from node.api.http_types import Download, Proposal, Reply, Request
+from node.api.http_types import Compute, Download, Proposal, Reply, Request
 from node.api.names import named_zone
 from node.api.problem_details import Problem
 from node.api.rows import zone_row
 from node.api.v1.responses import write_response
-from node.api.v1.zone_files import get_file, plan_file, require_any_scope
+from node.api.v1.zone_files import finding_rows, get_file, plan_file, require_any_scope
 from node.api.v1.zones import delete_zone, put_zone
 from node.state.staging import PART_CHANGES
 from node.text import pluralize, split_list
@@ -31,6 +31,20 @@ def get_zone_edit(context: ApiContext, request: Request) -> Response:
     return render_page(
         "zone_edit.html.j2", context, request, part="zones", command=f"qdns zone show {plain(zone.name)}",
         zone=zone_row(state, zone), policies=POLICIES,
+    )  # fmt: skip
+
+
+@page("/zones/{zone}/check")
+def get_zone_check(context: ApiContext, request: Request) -> Compute:
+    """Show what is wrong with the records of a zone."""
+    state = context.state()
+    zone = named_zone(state, request.values["zone"])
+    name = plain(zone.name)
+    return Compute(
+        lambda: render_page(
+            "zone_check.html.j2", context, request, part="zones", command=f"qdns zone check {name}",
+            zone=name, findings=finding_rows(state, zone),
+        )
     )  # fmt: skip
 
 

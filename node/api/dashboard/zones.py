@@ -11,17 +11,16 @@ from starlette.responses import Response
 from node.api.cluster_status import node_rows
 from node.api.context import ApiContext
 from node.api.dashboard.layout import form, page, redirect_after, render_page, url_part
-from node.api.http_types import Proposal, Reply, Request, compute_if_large
+from node.api.dashboard.preview import call_api, propose_or_preview, read_numbers
+from node.api.http_types import Handler, Proposal, Reply, Request, compute_if_large
 from node.api.names import named_zone, read_name, read_type
 from node.api.problem_details import Problem
 from node.api.query_params import page_of_names, read_limit
 from node.api.request_body import invalid_body
 from node.api.rows import Row, newest_event_rows, rrset_row, zone_row
 from node.api.signed_zones import signing_row
-from node.api.v1 import rrsets
+from node.api.v1 import dnssec, rrsets
 from node.api.v1.classes import rrset_rows
-from node.api.v1.dnssec import SignBody, sign
-from node.api.v1.responses import write_response
 from node.state.classes import iter_class_rrsets
 from node.state.command import ChangeZone
 from node.state.command_types import PutRRset
@@ -97,7 +96,7 @@ def _zone_page(context: ApiContext, state: State, zone: Zone, request: Request) 
 def _edited(context: ApiContext, state: State, zone: Zone, request: Request) -> Row | None:
     """Return the content of the form: what was sent, the RRset to edit, or None for an empty form."""
     sent = request.form
-    if request.form_problem is not None:
+    if request.form_problem is not None and "dnssec" not in sent:
         texts = {key: sent.get(key, "") for key in ("name", "type", "ttl", "comment", "step", "index")}
         rdatas = sent.get("rdatas", "").splitlines()
         return texts | {"rdatas": rdatas, "disabled": "disabled" in sent, "adds": "adds" in sent}
@@ -108,14 +107,13 @@ def _edited(context: ApiContext, state: State, zone: Zone, request: Request) -> 
     return None if row is None else row | {"adds": False}
 
 
-@form("/zones/{zone}", "records:write")
+@form("/zones/{zone}", "records:write", is_heavy=True)
 def post_record(context: ApiContext, request: Request) -> Reply:
-    """Sign the zone, preview a change of a record, or make it: ``step`` is sign, preview or commit."""
+    """Preview a change of a record or of the signing, or make it: ``step`` is preview or commit."""
     sent = request.form
     zone = named_zone(context.state(), request.values["zone"])
-    if sent.get("step") == "sign":
-        proposal = Proposal(sign(context, zone.name, SignBody()), write_response)
-        return redirect_after(proposal, f"/zones/{url_part(plain(zone.name))}")
+    if "dnssec" in sent:
+        return _change_signing(context, request, plain(zone.name))
     name = read_field("name", lambda: _name_in(zone, sent.get("name") or "@"))
     type_ = read_field("type", lambda: read_type(sent.get("type", "")))
     change = _as_request(request, zone, name, type_)
@@ -124,6 +122,23 @@ def post_record(context: ApiContext, request: Request) -> Reply:
     if sent.get("step") == "commit":
         return redirect_after(proposal, f"/zones/{url_part(plain(zone.name))}")
     return _preview(context, request, zone, name, type_, proposal)
+
+
+def _change_signing(context: ApiContext, request: Request, zone: str) -> Reply:
+    actions: dict[str, tuple[str, Handler, Mapping[str, Any], str]] = {
+        "sign": ("Sign", dnssec.put_dnssec, {"nsec3": "nsec3" in request.form}, "You can stop signing later."),
+        "roll": ("Replace the key of", dnssec.post_roll, {}, "You will have to replace the DS at the registrar."),
+        "ds-seen": ("Confirm the DS of", dnssec.post_ds_seen, read_numbers(request.form, "tag"), "If the DS is missing, resolvers may refuse the zone."),
+        "unsign": ("Stop signing", dnssec.delete_dnssec, {}, "The key is deleted when the DS is gone."),
+    }  # fmt: skip
+    action = request.form["dnssec"]
+    if action not in actions:
+        raise Problem("bad_request", f"{action!r} is none of {', '.join(actions)}")
+    verb, handler, body, no_undo = actions[action]
+    return propose_or_preview(
+        context, request, call_api(handler, context, request, {"zone": zone}, body), part="zones", title=f"{verb} {zone}",
+        command=f"qdns dnssec {action} {quote(zone)}", next_path=f"/zones/{url_part(zone)}", no_undo=no_undo,
+    )  # fmt: skip
 
 
 def read_field(field: str, read: Callable[[], T]) -> T:

@@ -18,8 +18,8 @@ from node.api.rows import Row, format_time, parse_time
 from node.api.v1.bulk import change_row, plan_row, propose_plan, state_after
 from node.api.v1.events import read_patterns
 from node.state.audit import entry_hash, find_entry, first_changed, is_about, iter_newest
-from node.state.command import BatchCommand
 from node.state.plan import Plan, TooManyDifferences
+from node.state.staging import split_steps
 from node.state.state import AuditEntry, AuditLog, State
 from node.state.undo import find_differences, plan_undo
 
@@ -105,10 +105,11 @@ def _entry_row(log: AuditLog, number: int, entry: AuditEntry) -> Row:
 def verify_audit(context: ApiContext, request: Request) -> Compute:
     """Verify the hashes of the audit log."""
     log = context.state().audit
-    return Compute(lambda: json_response(_verify(log, request.query.get("hash", ""))))
+    return Compute(lambda: json_response(verify_hashes(log, request.query.get("hash", ""))))
 
 
-def _verify(log: AuditLog, noted: str) -> Row:
+def verify_hashes(log: AuditLog, noted: str) -> Row:
+    """Verify the chain of hashes, and a hash that was noted earlier unless it is empty. Raises ``Problem``."""
     changed = first_changed(log, raise_if_cancelled)
     problem = "" if changed is None else f"entry {changed} was changed after it was made"
     return {
@@ -179,6 +180,9 @@ def plan_entry_undo(context: ApiContext, request: Request) -> tuple[Plan, State]
         plan = plan_undo(state, entry, raise_if_cancelled)
     except TooManyDifferences as error:
         raise Problem("too_large", str(error)) from None
-    if plan.steps:
-        state_after(state, BatchCommand(plan.steps), context)  # the preview shows why it would be refused
+    if plan.steps:  # the preview shows why it would be refused
+        after, (staging, last) = state, split_steps(state, plan.steps, "preview")
+        for command in (*staging, last):
+            raise_if_cancelled()
+            after = state_after(after, command, context)
     return plan, state

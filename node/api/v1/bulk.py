@@ -32,7 +32,7 @@ from node.state import backup, snapshot
 from node.state import plan as wire
 from node.state.class_types import ClientClass
 from node.state.command import ENTRY_BYTES_MAX, BatchCommand, Command, Entry, PutService, Step, ZoneSettings
-from node.state.command_types import PutCatalog, PutTarget, Target
+from node.state.command_types import DeleteSealed, PutCatalog, PutTarget, PutToken, RevokeToken, Target
 from node.state.machine import apply_entry, bad_name
 from node.state.plan import Definition, Plan, PlanDifference, TooManyDifferences, make_plan
 from node.state.secondary_types import PutSecondary, SecondaryZone
@@ -71,7 +71,8 @@ def get_backup(context: ApiContext, request: Request) -> Download:
     )
 
 
-_STEPS = get_args(Step)
+_STEPS = tuple(each for each in get_args(Step) if each not in (DeleteSealed, PutToken, RevokeToken))
+"""Not these: some of their changes cannot be undone, so an undo would restore only a part of the batch."""
 
 
 @Route("POST", "/v1/batch", "read", BatchBody, body_bytes_max=ENTRY_BYTES_MAX, is_heavy=True)

@@ -26,6 +26,7 @@ from node.api.problem_details import Problem, refusal_problem
 from node.api.query_params import read_flag
 from node.api.request_body import invalid_body
 from node.api.routes import FLAG, Parameter, Route
+from node.api.rows import Row
 from node.state.command import ChangeZone, Command, CommitImport, PutZone, StageImport, ZoneSettings
 from node.state.command_types import Change, DeleteRRset, PutRRset
 from node.state.signing import find_own_rrset, is_kept, own_rrsets
@@ -269,27 +270,28 @@ def get_check(context: ApiContext, request: Request) -> Response | Compute:
     """Check a zone."""
     state = context.state()
     zone = named_zone(state, request.values["zone"])
+    return compute_if_large(
+        zone.rrset_count,
+        lambda: json_response({"items": finding_rows(state, zone), "serial": zone.serial}, state.index),
+    )
 
-    def work() -> Response:
-        found = (
-            check_zone(zone.iter_rrsets(), zone.name, _pause, now_s=int(time.time()))
-            if is_served(state, zone.name)
-            else []
-        )
-        if zone.name in state.signing:
-            found += iter_signing_findings(zone.iter_rrsets(), zone.name)
-        items = [
-            {
-                "level": each.level,
-                "name": plain(each.name),
-                "type": type_to_text(each.type) if each.type else None,
-                "text": each.text,
-            }
-            for each in found
-        ]
-        return json_response({"items": items, "serial": zone.serial}, state.index)
 
-    return compute_if_large(zone.rrset_count, work)
+def finding_rows(state: State, zone: Zone) -> list[Row]:
+    """Check all records of a zone, and show what is wrong."""
+    if not is_served(state, zone.name):
+        return []
+    found = check_zone(zone.iter_rrsets(), zone.name, _pause, now_s=int(time.time()))
+    if zone.name in state.signing:
+        found += iter_signing_findings(zone.iter_rrsets(), zone.name)
+    return [
+        {
+            "level": each.level,
+            "name": plain(each.name),
+            "type": type_to_text(each.type) if each.type else None,
+            "text": each.text,
+        }
+        for each in found
+    ]
 
 
 def require_zone_scope(request: Request) -> None:

@@ -95,8 +95,9 @@ def set_ttl(
 def undo(session: Session, indexes: tuple[int, ...], dry_run: bool, yes: bool, reason: str) -> int:
     """Undo changes by their log index.
 
-    Undoes changes of records, zones, services, endpoints, overrides, maintenance and push targets. Later changes stay: what was
-    changed again is listed with the reason, and not changed. qdns event audit shows the indexes.
+    Undoes changes of records, zones, services, endpoints, overrides, maintenance, push targets and receivers.
+    Later changes stay: what was changed again is listed with the reason, and not changed.
+    qdns event audit shows the indexes.
     """
     return max(
         _undo(session, each, dry_run=dry_run, yes=yes, reason=reason)

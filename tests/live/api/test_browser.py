@@ -29,6 +29,7 @@ from node.state.command_types import (
 from node.zone.name import from_text
 from node.zone.rrset import make_rrset
 from tests.node.api.conftest import KEYRING, SEED, WWW, ZONE, FakeCluster
+from tests.node.api.test_cluster_tables import Node
 from tests.node.api.test_dashboard import SERVICE
 from tests.node.api.test_server import SETTINGS, serve, until
 from tests.support.ports import free_ports
@@ -55,6 +56,7 @@ PAGES = (
     "/new-zone",
     "/account",
     "/zones/example.org/edit",
+    "/zones/example.org/check",
     "/new-service",
     f"{SERVICE}/edit",
     "/tokens",
@@ -170,6 +172,7 @@ def test_copy_ds_record_with_the_keyboard(cluster: FakeCluster) -> None:
             page.context.grant_permissions(["clipboard-read", "clipboard-write"])
             page.goto("/zones/example.org")
             page.get_by_role("button", name="Sign zone").press("Enter")
+            page.get_by_role("button", name="Commit").press("Enter")
             field = page.get_by_label("DS record for the registrar")
             field.focus()
             assert field.evaluate("each => each.scrollHeight <= each.clientHeight")
@@ -219,6 +222,33 @@ def test_drain_without_javascript(cluster: FakeCluster) -> None:
     run_in_thread(cluster, work)
 
 
+def test_untouched_forms_change_nothing(cluster: FakeCluster) -> None:
+    api = Node(cluster).api(cluster)
+    service = {
+        "check": "tcp://{}:1",
+        "endpoints": [{"address": "192.0.2.1", "site": "fra", "tags": ["a", "b"]}],
+    }
+    rules = {"rule": "40%", "flap_limit": {"hold_ms": 9000}, "failback": "manual", "fallback": ["192.0.2.9"]}
+    target = {"type": "rfc2136", "server": "127.0.0.1:1", "zones": ["a.test", "b.test"], "fence": True}
+    api.put(f"/v1{SERVICE}", json=service | rules).raise_for_status()
+    api.put("/v1/push/knot", json=target | {"min_interval": "5s", "ownership": "name"}).raise_for_status()
+
+    def work(server: ApiServer) -> None:
+        with page_of(server, []) as page:
+            for path, button in (
+                (f"{SERVICE}/edit", "Show changes"),
+                (f"{SERVICE}/edit", "Change 192"),
+                ("/push", "Show changes"),
+            ):
+                page.goto(path)
+                if path == "/push":
+                    page.get_by_text("Edit or delete").click()
+                page.get_by_role("button", name=button).click()
+                page.get_by_text("No changes.").wait_for()
+
+    run_in_thread(cluster, work, push_target=api.context.push_target)
+
+
 def test_accessibility_of_every_page(cluster: FakeCluster) -> None:
     cluster.vote("192.0.2.10", True)
     cluster.vote("2001:db8::12", False, evidence="HTTP 503")
@@ -241,6 +271,7 @@ def test_accessibility_of_every_page(cluster: FakeCluster) -> None:
         with page_of(server, errors, viewport=viewport, extra_http_headers=headers) as page:
             for path in PAGES:
                 page.goto(path)
+                page.evaluate("document.querySelectorAll('details').forEach(each => each.open = true)")
                 assert (path, 360) == (path, page.evaluate("document.documentElement.scrollWidth"))
                 if AXE.exists():
                     page.evaluate(AXE.read_text())
@@ -257,14 +288,10 @@ def test_accessibility_of_every_page(cluster: FakeCluster) -> None:
 
 
 def accessibility_errors(page: Any, *rules: str) -> list[str]:
-    """Return serious and critical violations found by axe, with their first element."""
+    """Return the violations found by axe, with their first element."""
     options = {"resultTypes": ["violations"], **({"runOnly": list(rules)} if rules else {})}
     result = page.evaluate("options => axe.run(document, options)", options)
-    return [
-        f"{each['id']}: {json.dumps(each['nodes'][0]['html'])[:200]}"
-        for each in result["violations"]
-        if each["impact"] in ("serious", "critical")
-    ]
+    return [f"{each['id']}: {json.dumps(each['nodes'][0]['html'])[:200]}" for each in result["violations"]]
 
 
 @contextmanager

@@ -24,6 +24,7 @@ from node.zone.name import from_text
 from node.zone.rrset import A
 from tests.node.api.conftest import KEYRING, SEED, Api, FakeCluster
 from tests.node.api.test_dashboard import send
+from tests.node.api.test_dashboard_edit import commit
 
 SECRET = base64.b64encode(b"a TSIG secret that nobody knows!").decode()
 KEY = {"secret": SECRET, "grant": ["**.dyn.example.org A"], "transfer": True}
@@ -199,14 +200,20 @@ def test_pages(cluster: FakeCluster) -> None:
     node = Node(cluster)
     api = node.api(cluster)
     created = send(
-        api, "/tsig", action="create", name="xfr", transfer="on", grant="**.example.org A\n*.test TXT"
+        api,
+        "/tsig",
+        action="add",
+        step="commit",
+        name="xfr",
+        transfer="on",
+        grant="**.example.org A\n*.test TXT",
     )
     (key,) = node.pusher.settings.tsig.values()
     assert (200, True) == (created.status_code, key.secret in created.text)
     listed = api.get("/tsig").text
     assert ("**.example.org A" in listed, key.secret in listed) == (True, False)
     hook = {"action": "add", "type": "webhook", "name": "ops", "url": "https://hooks.test/hidden"}
-    assert 303 == send(api, "/notify", **hook).status_code
+    commit(api, "/notify", "receiver ops webhook hooks.test", **hook)
     again = send(api, "/notify", **hook)
     assert (412, False) == (again.status_code, "hooks.test" in again.text)
     mail = {
@@ -230,11 +237,49 @@ def test_pages(cluster: FakeCluster) -> None:
         "token": "hidden",
         "zones": "example.org example.net",
     }
-    assert 303 == send(api, "/push", **target).status_code
+    commit(api, "/push", "example.net", **target)
     assert 2 == len(cluster.state.targets["far"].zones)
     for path, name in (("/push", "far"), ("/notify", "ops"), ("/tsig", "xfr")):
-        assert 303 == send(api, path, action="delete", name=name, reason="CHG-7").status_code
+        commit(api, path, "Delete", action="delete", name=name)
     assert 0 == len(cluster.state.sealed)
+
+
+@pytest.mark.parametrize(
+    ("path", "added", "changed"),
+    [
+        ("/notify", {"type": "webhook", "url": "https://hooks.test/s3cret"}, {"severity": "info"}),
+        ("/push", {"type": "desec", "zones": "a.test", "token": "s3cret"}, {"type": "gandi", "zones": "a.test", "token": "s3cret2"}),
+    ],
+)  # fmt: skip
+def test_undo_restores_secrets(
+    cluster: FakeCluster, path: str, added: dict[str, str], changed: dict[str, str]
+) -> None:
+    """No page shows them."""
+    node = Node(cluster)
+    api, history = node.api(cluster), []
+    for action, given in (("add", added), ("change", changed), ("delete", {})):
+        before = (node.notifier.settings, node.pusher.settings)
+        assert "s3cret" not in send(api, path, action=action, name="ops", **given).text
+        commit(api, path, action=action, name="ops", **given)
+        assert before != (node.notifier.settings, node.pusher.settings)
+        history.append((cluster.state.index, before))
+    for index, before in reversed(history):
+        assert 303 == send(api, f"/undo/{index}").status_code
+        assert before == (node.notifier.settings, node.pusher.settings)
+    assert not any(b"s3cret" in each for each in (api.get("/v1/audit").content, *snapshot.dump(cluster.state)))
+
+
+def test_former_tsig_keys_are_gone(cluster: FakeCluster) -> None:
+    node = Node(cluster)
+    api = node.api(cluster)
+    assert 303 == send(api, f"/undo/{api.put('/v1/tsig/dyn', json=KEY).json()['index']}").status_code
+    assert {} == node.pusher.settings.tsig
+    api.put("/v1/tsig/dyn", json=KEY)
+    sealed = cluster.state.sealed["tsig", "dyn"].sealed
+    commit(api, "/tsig", "removed: transfer", "There is no undo", action="change", name="dyn")
+    assert node.pusher.settings.tsig == {"dyn": TsigSecret("hmac-sha256", SECRET)}
+    commit(api, "/tsig", "There is no undo", action="delete", name="dyn")
+    assert not any(sealed in each for each in snapshot.dump(cluster.state))
 
 
 def test_the_file_has_priority(cluster: FakeCluster) -> None:

@@ -1,11 +1,16 @@
 """Create, change and delete services, zones and tokens in the browser."""
 
 import hashlib
+import json
 import re
 
 import httpx
 import pytest
+from immutables import Map
+from msgspec.structs import replace
 
+from node.health.flap_damping import FlapLimit
+from node.health.verdict import Rule
 from node.zone.name import from_text
 from tests.node.api.conftest import WWW, ZONE, Api
 from tests.node.api.test_dashboard import SERVICE, fields, hidden, send
@@ -111,18 +116,19 @@ def test_delete_zone(api: Api) -> None:
 
 def test_token(api: Api) -> None:
     """The secret is on the page once, and only its hash in the log."""
-    page = send(api, "/tokens", name="first", scopes="admin")
+    page = api.call("POST", "/tokens", data=hidden(send(api, "/tokens", name="first", scopes="admin")))
     found = re.search(r">(qdns_first_[0-9a-f]{32,})<", page.text)
     assert found is not None
     assert "no-store" == page.headers["cache-control"]
     assert hashlib.sha256(found[1].encode()).digest() == api.cluster.state.tokens["first"].token.sha256
     headers = bearer(found[1])
     form = fields(api.get("/tokens", headers=headers))
-    created = form | {"name": "ci", "scopes": "read\nacme", "days": "30"}
+    created = form | {"name": "ci", "scopes": "read\nacme", "days": "30", "step": "commit"}
     assert 200 == api.call("POST", "/tokens", data=created, headers=headers).status_code
     assert ("read", "acme") == api.cluster.state.tokens["ci"].token.scopes
     preview = api.call("POST", "/tokens", data=form | {"name": "ci", "action": "revoke"}, headers=headers)
     assert "ci" in api.cluster.state.tokens
+    assert "There is no undo" in preview.text
     assert 303 == api.call("POST", "/tokens", data=hidden(preview), headers=headers).status_code
     assert "ci" not in api.cluster.state.tokens
 
@@ -144,6 +150,10 @@ def test_token(api: Api) -> None:
             "enter at least one name server",
         ),
         ("/tokens", {"name": "ci", "scopes": "reed"}, "reed"),
+        ("/tokens", {"name": "ci", "scopes": "admin", "days": "9999"}, "enter 1 to 3650 days"),
+        (EDIT, {"action": "settings", "check": "tcp://{}:1", "rule": "most"}, "is no rule"),
+        (EDIT, {"action": "settings", "check": "tcp://{}:1", "changes": "777"}, "flap"),
+        ("/services", {"action": "drain", "endpoints": "*/tag:none"}, "no endpoint matches"),
     ],
 )
 def test_refused_form_keeps_its_input(api: Api, path: str, given: dict[str, str], sentence: str) -> None:
@@ -152,3 +162,80 @@ def test_refused_form_keeps_its_input(api: Api, path: str, given: dict[str, str]
     assert sentence in text(page.text)
     for value in set(given.values()) - {"", given.get("action")}:
         assert value in page.text
+
+
+def test_undo_of_tokens(api: Api) -> None:
+    """It never brings back a secret."""
+    api.client_address = "unix:root"
+    for name in ("first", "ci"):
+        send(api, "/tokens", name=name, scopes="admin", step="commit")
+    created, token = api.cluster.state.index, api.cluster.state.tokens["ci"].token
+    commit(api, "/tokens", "token ci admin -&gt; read", action="change", name="ci", scopes="read")
+    commit(api, "/tokens", action="change", name="ci", scopes="acme")
+    assert 409 == api.call("POST", f"/v1/audit/{created + 1}/undo", json={}).status_code
+    for index in (created + 2, created + 1):
+        assert 303 == send(api, f"/undo/{index}").status_code
+    assert token == api.cluster.state.tokens["ci"].token
+    assert 303 == send(api, f"/undo/{created}").status_code
+    for index in (created + 1, api.cluster.state.index):
+        assert 409 == api.call("POST", f"/v1/audit/{index}/undo", json={}).status_code
+    assert "ci" not in api.cluster.state.tokens
+
+
+def test_rule_and_flap_limit(api: Api) -> None:
+    form = {"action": "settings", "check": "http://{}:80/", "per_ms": "60000"}
+    commit(api, EDIT, "rule majority -&gt; 40%", **form, rule="40%", min_voters="2", changes="4")
+    service = api.cluster.state.services[WWW].service
+    assert (Rule("fraction", 40, 2), FlapLimit(4, 60_000)) == (service.rule, service.flap_limit)
+    commit(api, EDIT, **form, changes="")
+    assert api.cluster.state.services[WWW].service.flap_limit is None
+
+
+def test_drain_by_tag(api: Api) -> None:
+    commit(api, EDIT, action="endpoint", address="192.0.2.10", tags="rack7 old")
+    commit(api, "/services", "www.example.org/192.0.2.10", action="drain", endpoints="*/tag:rack7")
+    assert ["192.0.2.10"] == list(dict(api.cluster.state.services[WWW].overrides))
+
+
+def test_manual_failback(api: Api) -> None:
+    commit(api, EDIT, action="settings", check="http://{}:80/", failback="manual")
+    for is_up in (True, False, True):
+        api.cluster.vote("192.0.2.10", is_up)
+    assert "Publish again now" in api.get(SERVICE).text
+    send(api, SERVICE, action="end-hold", endpoint="192.0.2.10", reason="repaired")
+    assert "Publish again now" not in api.get(SERVICE).text
+
+
+def test_planned_maintenance(api: Api) -> None:
+    send(api, SERVICE, action="maintenance", from_at="2023-12-01T22:00", reason="move")
+    assert "planned from 2023-12-01T22:00:00Z" in api.get(SERVICE).text
+
+
+def test_keys_of_a_zone(api: Api) -> None:
+    path = "/zones/example.org"
+    assert "is not signed" in send(api, path, dnssec="roll").text
+    commit(api, path, dnssec="sign", nsec3="on")
+    commit(api, path, dnssec="ds-seen", tag=hidden(api.get(path))["tag"])
+    commit(api, path, dnssec="unsign")
+    assert "withdraw-ds" == api.cluster.state.signing[ZONE].step
+    commit(api, path, dnssec="sign", nsec3="on")
+    api.cluster.state = replace(
+        api.cluster.state, signing=Map({ZONE: replace(api.cluster.state.signing[ZONE], step="signed")})
+    )
+    commit(api, path, dnssec="roll")
+    assert 2 == len(api.cluster.state.signing[ZONE].keys)
+
+
+def test_check_of_a_zone(api: Api) -> None:
+    (finding, *_) = api.get("/v1/zones/example.org/check").json()["items"]
+    assert finding["text"] in api.get("/zones/example.org/check").text
+
+
+def test_export_and_verification_of_the_audit_log(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.api.dashboard.audit.ENTRIES_SHOWN", 1)
+    for address in ("192.0.2.77", "192.0.2.78"):
+        commit(api, EDIT, action="endpoint", address=address)
+    entries = api.get("/v1/audit?actor=local").json()["items"]
+    assert entries == [json.loads(line) for line in api.get("/audit/export?actor=local").text.splitlines()]
+    assert 400 == api.get("/audit/export?since=then").status_code
+    assert entries[0]["hash"] in api.get("/audit/verify").text

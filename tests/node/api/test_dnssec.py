@@ -15,6 +15,7 @@ from node.zone.rrset import NS
 from tests.node.api.conftest import KEYRING, NOW_MS, SETTINGS, ZONE, Api, FakeCluster
 from tests.node.api.described import Description
 from tests.node.api.test_authentication import bearer, with_token
+from tests.node.api.test_dashboard_edit import commit
 
 PATH = "/v1/zones/example.org/dnssec"
 DAY_MS = 86_400_000
@@ -179,9 +180,8 @@ def test_the_status_warns_of_what_resolvers_refuse(api: Api) -> None:
 
 def test_the_dashboard_shows_the_ds(api: Api) -> None:
     """The card of an unsigned zone signs it; then it has the DS to copy."""
-    from tests.node.api.test_dashboard import send
 
-    assert 303 == send(api, "/zones/example.org", step="sign").status_code
+    commit(api, "/zones/example.org", "There is no undo", dnssec="sign")
     (ds,) = api.get(PATH).json()["ds"]
     assert f">{ds}</textarea>" in api.get("/zones/example.org").text
 

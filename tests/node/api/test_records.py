@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from node.state import staging
+from node.state import draft, staging
 from node.state.command import BatchCommand, ChangeZone, PutZone
 from node.state.command_types import LeaseRequest, PutRRset, SignZone
 from node.zone.lease import LeaseKey
@@ -147,6 +147,7 @@ def test_large_changes_take_effect_at_once(api: Api, monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(staging, "PART_CHANGES" if is_signed else "ENTRY_RRSETS_MAX", 2)
     for zone in ZONES if is_signed else ():
         api.cluster.do(SignZone(zone, KEYRING.new_key(zone), api.cluster.now_ms // 1000))
+    monkeypatch.setattr(draft, "CHANGED_NAMES_MAX", 2)
     first, changed_zones = records(api), []
     api.cluster.subscribe(lambda _state, changed: changed_zones.append(len(changed.zones) if changed else -1))
     index = post(api, "apply", **MOVE).json()["index"]

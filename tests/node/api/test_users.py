@@ -45,13 +45,13 @@ def session_of(api: Api) -> str:
     return response.headers["set-cookie"].partition(";")[0].partition("=")[2]
 
 
-def send(api: Api, secret: str, **fields: str) -> httpx.Response:
-    """Send a form of the account page."""
+def send(api: Api, secret: str, path: str = "/account", **fields: str) -> httpx.Response:
+    """Send a form without its preview."""
     headers = {"Cookie": f"qdns_token={secret}"}
     shown = api.get("/account", headers=headers)
     found = re.search(r'name="form_token" value="(\w+)"', shown.text)
     assert found, shown.text
-    return api.call("POST", "/account", data={"form_token": found[1], **fields}, headers=headers)
+    return api.call("POST", path, data={"form_token": found[1], "step": "commit", **fields}, headers=headers)
 
 
 def test_sessions_act_as_their_user(users: Api) -> None:
@@ -97,9 +97,9 @@ def test_changes_of_own_account_are_limited(users: Api) -> None:
     secret = session_of(users)
     for _ in range(ATTEMPTS_MAX):
         users.context.login_attempts.add("wrong alice", time.monotonic())
-    create, revoke = ({"action": f"{each}-token", "name": "ci", "user": "x"} for each in ("create", "revoke"))
+    create, revoke = {"own": "on", "name": "ci"}, {"action": "revoke", "name": "alice/ci"}
     statuses = [
-        send(users, secret, **each, scopes="read zone=example.org").status_code
+        send(users, secret, "/tokens", **each, scopes="read zone=example.org").status_code
         for each in (create, revoke) * (ATTEMPTS_MAX // 2)
     ]
     assert [200, 303] * (ATTEMPTS_MAX // 2) == statuses
@@ -109,9 +109,9 @@ def test_changes_of_own_account_are_limited(users: Api) -> None:
 def test_own_tokens(users: Api) -> None:
     """A token has at most the rights of the user, and creates no others; its secret is shown once."""
     secret = session_of(users)
-    refused = send(users, secret, action="create-token", name="ci", scopes="records:write", days="30")
+    refused = send(users, secret, "/tokens", own="on", name="ci", scopes="records:write", days="30")
     assert (403, True) == (refused.status_code, "alice lacks the scope records:write" in refused.text)
-    created = send(users, secret, action="create-token", name="ci", scopes="acme zone=example.org", days="30")
+    created = send(users, secret, "/tokens", own="on", name="ci", scopes="acme zone=example.org", days="30")
     token = re.search(r"qdns_alice/ci_\w+", created.text)
     assert token is not None, created.text
     assert 403 == users.put(RECORD, json={"rdatas": ["192.0.2.1"]}, headers=bearer(token[0])).status_code
@@ -145,6 +145,9 @@ def test_password_change_needs_present_password(users: Api) -> None:
         {"action": "put-user", "user": "eve", "scopes": "admin"},
         {"action": "put-user", "user": "alice", "password": "another long password"},
         {"action": "delete-user", "user": "admin"},
+        {"path": "/tokens", "name": "ci", "scopes": "admin"},
+        {"path": "/tokens", "action": "revoke", "name": "admin", "own": "on"},
+        {"path": "/tokens", "action": "change", "name": "admin", "scopes": "read", "own": "on"},
     ],
 )
 def test_users_do_not_manage_others(users: Api, fields: Mapping[str, str]) -> None:

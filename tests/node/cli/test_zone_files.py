@@ -67,7 +67,7 @@ def test_change_and_undo_of_many_records(run_commands: RunCommands, cluster: Fak
         f"undo {index + 1} --yes",
         "record replace A 192.0.2.25 192.0.2.26 --yes",
     )
-    change = "  ~ record mail.example.org A   300 192.0.2.25 -> 300 192.0.2.26\n1 to change, in one log entry\n"
+    change = "  ~ record mail.example.org A   300 192.0.2.25 -> 300 192.0.2.26\n1 to change, all at once\n"
     assert (12, change) == (dry_run.code, dry_run.out)
     assert (2, True) == (unasked.code, "nothing was changed: confirmation needs a terminal" in unasked.err)
     assert (0, True) == (lowered.code, "Undo: qdns --api http://127.0.0.1" in lowered.out)

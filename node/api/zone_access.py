@@ -58,7 +58,7 @@ def identity_on(route: Route, identity: Identity) -> Identity:
         return identity
     reduced = replace(identity, scopes=without_zones(identity.scopes))
     if identity.has_scope(route.scope) and not reduced.has_scope(route.scope):
-        detail = f"{identity.name} has the scope {route.scope} only for some zones, and this is about all"
+        detail = f"{identity.name} is limited to some zones, but this concerns the whole cluster"
         raise Problem("forbidden", detail, f"ask an administrator for the scope {route.scope} without zone=")
     return reduced
 

@@ -125,6 +125,8 @@ def read_form(context: ApiContext, request: Request) -> None:
         except (CannotDecrypt, ValueError):
             raise Problem("bad_request", "this is not a preview of the dashboard") from None
     request.form = sent
+    if sent.get("step") == "back":  # from a preview: the form is shown like a refused one, without an error
+        raise Problem("invalid", "")
     if sent.get("reason"):
         request.headers = {**request.headers, "qdns-reason": sent["reason"]}
 
@@ -273,7 +275,7 @@ def render_page(
         "refused": _form_problem(request),
         "typed": request.form if request.form_problem else {},
     }
-    status = 200 if request.form_problem is None else request.form_problem.status
+    status = request.form_problem.status if request.form_problem and request.form_problem.detail else 200
     return render_template(
         template,
         status_code=status,

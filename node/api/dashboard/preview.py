@@ -101,6 +101,6 @@ def propose_or_preview(
         events = [event_row(each) for each in iter_events_after(after, after.index - 1)]
     return render_page(
         "preview.html.j2", context, request, part=part, command=command, title=title, path=request.path,
-        back=next_path, changes=changes, events=events, lines=lines or details, notes=notes,
+        changes=changes, events=events, lines=lines or details, notes=notes,
         can_undo=can_undo, no_undo=no_undo, sent=fields_to_repeat(context, request),
     )  # fmt: skip

@@ -42,11 +42,13 @@ async def list_zones(context: ApiContext, request: Request) -> Reply:
     nodes, state = node_rows(context, await context.ask_peers()), context.state()
 
     def show() -> Response:
-        names, after = page_of_names(state.zones, request, read_limit(request, 200))
+        word = request.query.get("q", "").strip().lower()
+        found = (name for name in state.zones if not word or word in to_text(name))
+        names, after = page_of_names(found, request, read_limit(request, 200))
         rows = [_zone_row(state, name, nodes) for name in names]
         return render_page(
             "zones.html.j2", context, request, part="zones", command="qdns zone list",
-            zones=rows, nodes=nodes, after=after,
+            zones=rows, nodes=nodes, after=after, word=word,
         )  # fmt: skip
 
     return compute_if_large(len(state.zones), show)

@@ -239,3 +239,24 @@ def test_export_and_verification_of_the_audit_log(api: Api, monkeypatch: pytest.
     assert entries == [json.loads(line) for line in api.get("/audit/export?actor=local").text.splitlines()]
     assert 400 == api.get("/audit/export?since=then").status_code
     assert entries[0]["hash"] in api.get("/audit/verify").text
+
+
+@pytest.mark.parametrize(
+    ("path", "given"),
+    [
+        ("/new-service", {"fqdn": "new.example.org", "check": "tcp://{}:81", "rule": "any"}),
+        ("/new-zone", {"name": "new.test", "nameservers": "ns9.test"}),
+        ("/zones/example.org", {"name": "new.example.org.", "type": "A", "rdatas": "192.0.2.99"}),
+    ],
+)
+def test_back_from_a_preview_keeps_the_input(api: Api, path: str, given: dict[str, str]) -> None:
+    before = api.cluster.state
+    page = api.call("POST", path, data=hidden(send(api, path, **given)) | {"step": ["commit", "back"]})
+    assert (200, before, False) == (page.status_code, api.cluster.state, 'value="commit"' in page.text)
+    assert all(value in page.text for value in given.values())
+
+
+def test_filter_of_zones(api: Api) -> None:
+    assert [True, False] == [
+        "/zones/example.org" in api.get(f"/zones?q={each}").text for each in ("AMP", "net")
+    ]

@@ -278,7 +278,8 @@ class TableWriter:
         self._change(before, after, changed, stale, [])
         self._rows[apex] = self._render_row(self._numbers[apex], after)
         self._show_zones()
-        stale.update(dict.fromkeys((apex, name) for name in names_with_lookups(after)))
+        names = itertools.chain(names_with_lookups(after), self._class_names.get(self._numbers[apex], ()))
+        stale.update(dict.fromkeys((apex, name) for name in names))
         for name, dependents in self._dependents.items():
             if is_within(name, apex):
                 stale.update(dict.fromkeys(dependents))

@@ -21,10 +21,11 @@ from node.dns.worker.policy import Policy
 from node.dns.worker.slow_path import SlowPath
 from node.health.service import Check, Endpoint, SelectionMode, Service
 from node.state.class_types import ClientClass, DeleteClassMap, PutClass
-from node.state.command import CastVotes, ChangeZone, Command, HealthVote, Member, PutService
+from node.state.command import CastVotes, ChangeZone, Command, DeleteService, HealthVote, Member, PutService
 from node.state.command_types import DeleteRRset, KeepSignatures, PutRRset, RollKey, UnsignZone
 from node.zone.name import from_text
 from node.zone.rrset import A
+from tests.node.dns.signed_zones import Elsewhere
 from tests.node.dns.tables import AnswerTable, packet
 from tests.node.dns.validator import validate
 from tests.node.state.conftest import WWW, ZONE, rrset
@@ -255,3 +256,13 @@ def test_all_paths_agree_after_any_change(seed: int) -> None:
             if ZONE in state.signing and state.signing[ZONE].step == "signed" and type_ == A:
                 server.validate(response)
     assert server.forwarded < 30 * len(ASKED)
+
+
+def test_import_of_signatures_ends_names_of_a_class() -> None:
+    """With opt-out the chain is short, so the table changes in place."""
+    cuts = (put(f"d{number}", "NS", "ns.example.net.") for number in range(90))
+    server = Server(DeleteService(WWW), *cuts, for_class("office", "wiki", "A", "10.0.0.6"))
+    assert server.data("wiki", OFFICE) == "10.0.0.6"
+    zone = Elsewhere(iterations=0, has_opt_out=True).sign(server.cluster.state.zones[ZONE])
+    server.do(ChangeZone(ZONE, tuple(map(PutRRset, zone.iter_rrsets())), serial=zone.serial + 1))
+    assert server.data("wiki", OFFICE) == "NXDOMAIN"

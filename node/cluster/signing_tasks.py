@@ -17,7 +17,7 @@ from node.cluster.cluster import Cluster, now_ms
 from node.cluster.parent_ds import DsUnknown, ParentDs, find_parent_ds
 from node.state.command import Command
 from node.state.command_types import KeepSignatures, NoteDs, SignZone
-from node.state.signing import signing_work
+from node.state.signing import PASS_STEPS, signing_work
 from node.state.state import Accepted, State, ZoneSigning, parent_zone
 from node.timers import next_period
 from node.zone.keys import ALGORITHMS, ZoneKey
@@ -39,7 +39,6 @@ DS_INTERVAL_S = 600.0
 RETRY_S = 60.0
 DS_QUERIES_MAX = 8
 """Zones whose parents are queried at a time."""
-_URGENT_STEPS = ("signing", "resign", "unsign")
 _DIGESTS = {1: hashlib.sha1, 2: hashlib.sha256, 4: hashlib.sha384}
 
 
@@ -152,7 +151,7 @@ class SigningTasks:
                 progress.step, progress.ds_at_s = (after.index, after.next_s), 0.0  # without another pass
         else:
             progress.work = work
-            if state.signing[zone].step in _URGENT_STEPS or state.signing[zone].valid_until_s < late_s:
+            if state.signing[zone].step in PASS_STEPS or state.signing[zone].valid_until_s < late_s:
                 wait_s = 0.0
         progress.sign_at_s = self._monotonic_s() + wait_s
         return not wait_s

@@ -19,6 +19,7 @@ from node.zone.rrset import (
     AAAA,
     CNAME,
     DNAME,
+    DS,
     NS,
     SOA,
     A,
@@ -238,6 +239,8 @@ def _expire_in(draft: Draft, zone: Zone | None, keys: tuple[LeaseKey, ...]) -> N
         for name, type_ in leased[:left]:
             old = overlay.get((name, type_), zone.get(name, type_) if zone else None)
             overlay[(name, type_)] = without_record(old, key.rdata)
+            if type_ == NS and overlay[name, NS] is None:
+                overlay[name, DS] = None  # RFC 4035 section 2.4
         if len(leased) > left:
             break  # this lease and the next ones are still due
         searched = len(zone.nodes) // 1_000 if zone and key.type == SUBTREE else 0

@@ -4,8 +4,10 @@ All times come from commands: the leader writes its clock into them. A zone is s
 before the parent zone has the DS, and the CDS asks for that only when everything is signed.
 """
 
+import re
 from collections.abc import Iterator
 from datetime import UTC, datetime
+from itertools import chain, filterfalse
 
 import msgspec
 
@@ -47,6 +49,8 @@ SLACK_S = 3600
 DS_TTL_MAX = 7 * 86_400
 UNSIGNED_S_MAX = 86_400
 """Resolvers forget unsigned answers after the longest TTL of the zone. Most keep nothing for more than a day."""
+PASS_STEPS = ("signing", "resign", "unsign")
+"""They end when the leader has gone through all names."""
 _ROLL_STEPS = ("publish", "replace-ds", "resign", "retire")
 
 
@@ -154,7 +158,19 @@ def _signing_refusal(draft: Draft, zone: Zone, command: SignZone) -> Refused | N
         what = describe_lease(min(leased))
         detail = f"{text} has a lease on {what}: at its end all names below would be signed"
         return draft.refused("conflict", detail, "write the record again without a lease")
+    stray = _find_stray_denial(zone)
+    if stray is not None:
+        detail = f"{to_text(stray)} has a stray NSEC or NSEC3 record, which would break the chain"
+        return draft.refused("conflict", detail, "import the zone without it")
     return _adoption_problem(draft, zone, command) if zone.is_signed else None
+
+
+def _find_stray_denial(zone: Zone) -> Name | None:
+    """Return the owner of an NSEC or NSEC3 in an unsigned zone, or that of an NSEC3 if it is no hash."""
+    if not zone.is_signed:
+        return next(chain(zone.nsec_owners, zone.nsec3_owners), None)
+    hashed = re.compile(b"\x20[0-9a-v]{32}" + re.escape(zone.name))
+    return next(filterfalse(hashed.fullmatch, zone.nsec3_owners), None)
 
 
 def _with_first_signatures(signing: ZoneSigning, longest_ttl: int) -> ZoneSigning:
@@ -345,7 +361,7 @@ def _refuse_unsigned(draft: Draft, zone: Name) -> Refused:
 
 def _following_step(signing: ZoneSigning, command: KeepSignatures) -> tuple[SigningStep | None, int] | None:
     """Return the next step and its shortest duration in seconds, if it is due; no step ends the signing."""
-    if command.complete and signing.step in ("signing", "resign", "unsign"):
+    if command.complete and signing.step in PASS_STEPS:
         if signing.step == "resign":
             return "retire", 0 if signing.emergency else command.longest_ttl + SLACK_S
         return ("signed" if signing.step == "signing" else None), 0
@@ -430,7 +446,7 @@ def _update_parent(draft: Draft, name: Name) -> None:
     draft.signal_ds(draft.state.zones[name])
     signing = draft.state.signing[name]
     zone = parent_zone(draft.state, name)
-    if zone is None or zone.get(name, NS) is None or is_read_only(draft.state, zone):
+    if zone is None or (cut := zone.get(name, NS)) is None or cut.disabled or is_read_only(draft.state, zone):
         return
     ds, present = signing.ds_key.ds(name), zone.get(name, DS)
     has_ds = signing.wants_ds and signing.time_s >= signing.ds_from_s

@@ -1,7 +1,7 @@
 """Large changes in parts, which take effect together with the last log entry."""
 
 from collections.abc import Callable, Iterable, Iterator
-from itertools import filterfalse
+from itertools import filterfalse, groupby
 
 import msgspec
 
@@ -18,7 +18,7 @@ from node.state.command import (
 from node.state.command_types import Change, DeleteRRset, PutRRset
 from node.state.state import State
 from node.zone.name import Name, iter_ancestors, sort_key
-from node.zone.rrset import AAAA, CNAME, DNAME, NS, SOA, A
+from node.zone.rrset import AAAA, CNAME, DNAME, DS, NS, SOA, A, RRset
 from node.zone.zone import serial_of
 
 ENTRY_RRSETS_MAX = 1_000
@@ -39,8 +39,23 @@ def signed_names(change: Change, zone: Name, *, is_hashed: bool) -> int:
     """Return how many names the change may sign: with NSEC3 also those above, as in ip6.arpa."""
     if not is_hashed:
         return 1
-    name = change.name if isinstance(change, DeleteRRset) else change.rrset.name
-    return max(1, len(sort_key(name)) - len(sort_key(zone)))
+    return max(1, len(sort_key(_target(change).name)) - len(sort_key(zone)))
+
+
+def _target(change: Change) -> DeleteRRset | RRset:
+    return change if isinstance(change, DeleteRRset) else change.rrset
+
+
+def _order_ds(changes: Iterable[Change]) -> Iterator[Change]:
+    """Let a DS go before the NS records beside it, and come after them: each part is checked on its own."""
+    last = []
+    for _, at_name in groupby(changes, lambda each: _target(each).name):
+        for change in sorted(at_name, key=lambda each: _target(each).type != DS):
+            if isinstance(change, PutRRset) and change.rrset.type == DS and not change.rrset.disabled:
+                last.append(change)
+            else:
+                yield change
+    yield from last
 
 
 def stage_changes(
@@ -55,7 +70,7 @@ def stage_changes(
     """Yield the commands that stage the changes of a zone, at least one."""
     part: list[Change] = []
     number = part_bytes = part_names = 0
-    for change in changes:
+    for change in _order_ds(changes):
         size, names = change_bytes(change), signed_names(change, zone, is_hashed=is_hashed)
         if part and (part_names + names > PART_CHANGES or part_bytes + size > PART_BYTES):
             yield StageImport(id_, zone, number, tuple(part), if_serial, create)
@@ -129,8 +144,8 @@ def _taken_by(services: set[Name]) -> Callable[[Change], bool]:
     above = {name for fqdn in services for name in iter_ancestors(fqdn)}
 
     def is_taken(change: Change) -> bool:
-        target = change if isinstance(change, DeleteRRset) else change.rrset
-        if target.type in (NS, DNAME):
+        target = _target(change)
+        if target.type in (NS, DS, DNAME):
             return target.name in above
         return target.type in (A, AAAA, CNAME) and target.name in services
 

@@ -5,9 +5,12 @@ and the commit replaces the zone with the copy. Addresses that health checks cha
 change makes the commit fail.
 """
 
+import msgspec
+
 from node.state import leases, zones
 from node.state.command import ChangeZone, CommitImport, ExpireImports, StageImport
 from node.state.draft import Draft
+from node.state.signing import PASS_STEPS
 from node.state.state import Refused, Result, StagedImport, is_signed_elsewhere
 from node.state.zone_settings import apex_rrsets
 from node.text import pluralize
@@ -117,6 +120,11 @@ def _replace(draft: Draft, command: CommitImport, zone: Zone, copy: Zone) -> Res
     mark = Delta(serial, serial, draft.index, (), ())
     after = draft.with_serial(copy, serial, (mark,))
     draft.put_zone(after)
+    signing = draft.state.signing.get(zone.name)
+    if signing is not None and signing.step in PASS_STEPS:
+        # The copy lacks what the leader's pass has done meanwhile. A new index starts the pass again.
+        signing = msgspec.structs.replace(signing, index=draft.index)
+        draft.update(signing=draft.state.signing.set(zone.name, signing))
     leases.end_obsolete_leases(draft, after)
     text = to_text(zone.name)
     counts = f"{zone.rrset_count} -> {pluralize(after.rrset_count, 'RRset')}"
@@ -137,7 +145,7 @@ def _rebase(draft: Draft, zone: Zone, staged: StagedImport) -> Zone | Refused:
         (rrset.name, rrset.type)
         for delta in deltas or ()
         for rrset in (*delta.removed, *delta.added)
-        if rrset.type not in (SOA, *GENERATED_TYPES)
+        if rrset.type != SOA and (signing is None or rrset.type not in GENERATED_TYPES)
     }
     if deltas is None or not all(_is_managed(draft, *place) for place in touched):
         return zones.serial_problem(draft, zone, staged.base_serial)

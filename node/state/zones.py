@@ -70,6 +70,10 @@ def names_problem(draft: Draft, zone: Zone, overlay: Overlay) -> Refused | None:
 
 def _ds_problem(draft: Draft, zone: Zone, overlay: Overlay) -> Refused | None:
     """Refuse a DS without a delegation (RFC 4035 section 2.4): BIND rejects signed denials of the names below it."""
+    if zone.name in draft.state.secondary_zones:
+        return None  # only its primary can correct it
+    if overlay.get((zone.name, DS)) is not None:
+        return draft.refused("invalid", f"{to_text(zone.name)} DS: this record belongs into the parent zone")
     for name in [name for name, type_ in overlay if type_ in (NS, DS)]:
         servers, ds = (overlay.get((name, type_), zone.get(name, type_)) for type_ in (NS, DS))
         if ds is not None and not ds.disabled and (servers is None or servers.disabled):
@@ -125,8 +129,6 @@ def signing_problem(draft: Draft, zone: Name, changes: tuple[Change, ...]) -> Re
     for change in changes:
         if not isinstance(change, PutRRset | AddRdatas):
             continue
-        if change.rrset.type == DS and change.rrset.name == zone:
-            return draft.refused("invalid", f"{to_text(zone)} DS: this record belongs into the parent zone")
         if change.rrset.type in _SIGNING_TYPES:
             what = f"{to_text(change.rrset.name)} {type_to_text(change.rrset.type)}"
             if zone in draft.state.signing:

@@ -1,0 +1,154 @@
+"""The binary zone files of Technitium DNS Server 13 to 15, as its backups have them.
+
+A file has the zone's settings, history and private keys, then the records. Nothing has a total length, so all of it must be read.
+Records are in wire format without compression. Other numbers are little-endian, and texts follow one byte with their length.
+"""
+
+from collections.abc import Container, Iterator
+
+import dns.exception
+import dns.wire
+
+from node.cli.sources.source import Skipped, SourceZone
+from node.zone.rrset import NS, SOA, rdata_to_text, type_to_text
+from node.zone.zone_file_entries import DISABLED
+
+HEAD = b"DZ\4"
+_PRIMARY = 1
+_OTHER_KINDS = {
+    2: "secondary zone: import it from its primary server",
+    3: "stub zone",
+    4: "forwarder zone",
+    5: "forwarder zone",
+    6: "catalog zone",
+    7: "catalog zone",
+}
+_OWN_TYPES = {65280: "ANAME", 65281: "FWD", 65282: "APP", 65357: "ALIAS"}
+_DENY, _ALLOW = 0, 1
+_TIME_BYTES = 8
+_CURVE_KEY_PARTS = {13: 3, 14: 3, 15: 1, 16: 1}
+"""By DNSSEC algorithm; the others are RSA."""
+_RSA_KEY_PARTS = 8
+
+
+def read_technitium(name: str, content: bytes) -> SourceZone | Skipped:
+    """Read a file that starts with ``HEAD``; ``name`` stands for the zone if the file is damaged."""
+    try:
+        return _ZoneReader(content).read()
+    except (dns.exception.DNSException, ValueError):
+        return Skipped(name, "it is damaged or not of Technitium 13 to 15; export the zone, or transfer it")
+
+
+class _ZoneReader:
+    """Reads one file. All methods raise ``DNSException`` or ``ValueError`` for other formats."""
+
+    def __init__(self, content: bytes) -> None:
+        self._wire = dns.wire.Parser(content, len(HEAD))
+        self._notes: list[str] = []
+
+    def read(self) -> SourceZone | Skipped:
+        self._version((12, 13, 14))
+        name, kind = self._text() or ".", self._number()
+        self._skip(_TIME_BYTES)
+        if self._number():
+            return Skipped(name, "it is disabled", is_error=False)
+        if kind in _OTHER_KINDS:
+            return Skipped(name, _OTHER_KINDS[kind], is_error=False)
+        self._read_settings()
+        for _ in range(self._number()):
+            self._skip_key()
+        text = "".join(line for _ in range(self._number(4)) for line in self._iter_lines())
+        if kind != _PRIMARY or self._wire.remaining():
+            raise ValueError("unknown format")
+        return SourceZone(name, text, notes=tuple(self._notes))
+
+    def _read_settings(self) -> None:
+        """Note the settings that are not taken over."""
+        catalog, has_own_access = self._text(), self._number()
+        self._skip(2)
+        is_public = self._access() == _ALLOW
+        if catalog and not has_own_access:
+            self._notes.append(f"the catalog {catalog} decides who may query there, but everybody may here")
+        elif not is_public:
+            self._notes.append("queries are restricted there, but everybody may query here")
+        if self._access() != _DENY:
+            self._notes.append("zone transfers are allowed there: see [dns] allow_transfer and also_notify")
+        for _ in range(self._number()):  # TSIG keys for transfers
+            self._text()
+        for _ in range(self._number(4)):  # history for IXFR
+            self._record()
+            self._skip(2 + _TIME_BYTES if self._number() else 0)
+        self._skip(1)
+        for _ in range(self._number()):  # receivers of NOTIFY
+            self._skip_address()
+        if self._access() != _DENY:
+            self._notes.append("dynamic updates are allowed there: add a TSIG key with a grant")
+        for _ in range(self._number(4)):  # TSIG keys for updates, with names and types
+            self._text()
+            for _ in range(self._number()):
+                self._text()
+                self._skip(2 * self._number())
+
+    def _access(self) -> int:
+        """Return who has access, and skip the list of networks."""
+        access = self._number()
+        for _ in range(self._number()):
+            self._skip(1)
+            self._skip_address()
+            self._skip(1)
+        return access
+
+    def _skip_address(self) -> None:
+        self._skip(4 if self._version((1, 2)) == 1 else 16)
+
+    def _skip_key(self) -> None:
+        self._skip(2)
+        times, algorithm = self._version((1, 2)), self._number()
+        self._skip(5 + times * _TIME_BYTES + (0 if algorithm in _CURVE_KEY_PARTS else 4))
+        for _ in range(_CURVE_KEY_PARTS.get(algorithm, _RSA_KEY_PARTS)):
+            length = self._number()  # as in DER
+            self._skip(length if length < 0x80 else int.from_bytes(self._wire.get_bytes(length - 0x80)))
+
+    def _iter_lines(self) -> Iterator[str]:
+        """Yield the next record and its glue as lines of a zone file."""
+        type_, record = self._record()
+        self._version((9,))
+        self._version((2,))
+        prefix, comment = DISABLED if self._number() else "", " ".join(self._text().split())
+        self._skip(_TIME_BYTES)
+        if self._number(4):
+            self._notes.append("records that expire there are permanent here")
+        if type_ in _OWN_TYPES:
+            self._notes.append(f"left out: {record}: use a service or plain records")
+        else:
+            yield f"{prefix}{record}{f' ; {comment}' if comment else ''}\n"
+        if not self._version((0, 2 if type_ == SOA else 1)):
+            return
+        if type_ == NS:
+            yield from (f"{prefix}{self._record()[1]}\n" for _ in range(self._number()))
+        else:
+            self._skip(1 if type_ == SOA else 2)  # scheme of the serial, or automatic hints of SVCB and HTTPS
+
+    def _record(self) -> tuple[int, str]:
+        """Return type and text of the next record."""
+        name = self._wire.get_name()
+        type_, _, ttl = self._wire.get_struct("!HHI")
+        rdata = self._wire.get_counted_bytes(2)
+        if type_ in _OWN_TYPES:
+            return type_, f"{name} {_OWN_TYPES[type_]}"
+        return type_, f"{name} {ttl} IN {type_to_text(type_)} {rdata_to_text(type_, rdata)}"
+
+    def _version(self, known: Container[int]) -> int:
+        version = self._number()
+        if version not in known:
+            raise ValueError("unknown version")
+        return version
+
+    def _number(self, size: int = 1) -> int:
+        return int.from_bytes(self._wire.get_bytes(size), "little")
+
+    def _text(self) -> str:
+        return self._wire.get_counted_bytes().decode(errors="replace")
+
+    def _skip(self, size: int) -> None:
+        self._wire.get_bytes(size)

@@ -378,6 +378,12 @@ class _ZoneFileParser:
             self._add_warning(f"left out: it is not inside the zone {to_text(self.zone)}", name, type_)
             return
         group = self.groups.get((name, type_))
+        if group is not None and group.disabled != self.disabled:
+            # The disabled records are the problem, so that an import keeps the others.
+            if self.disabled:
+                raise _BadEntry(f"it is disabled here, unlike at {group.place}")
+            self._add_problem(f"it is disabled here, unlike at {self.place}", group.place)
+            group = None
         if group is None:
             self.groups[(name, type_)] = _RecordGroup(ttl, self.place, comment, self.disabled, rdata)
             return
@@ -387,8 +393,6 @@ class _ZoneFileParser:
                 text = f"the ttl {ttl} differs from {group.ttl} at {group.place}: all get {lower} (RFC 2181 section 5.2)"
                 self._add_warning(text, name, type_)
             group.ttl = min(group.ttl, ttl)
-        if group.disabled != self.disabled:
-            raise _BadEntry(f"it is {'' if self.disabled else 'not '}disabled here, unlike at {group.place}")
         group.comment = group.comment or comment
         group.add(rdata)
 

@@ -1,6 +1,7 @@
 """The command ``qdns import``."""
 
 import json
+import re
 import sys
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
@@ -26,6 +27,8 @@ if TYPE_CHECKING:
     from node.zone.zone_file import ZoneFileProblem
 
 NOTES_SHOWN_MAX = 20
+ZONES_SHOWN_MAX = 20
+"""Of more zones, the unchanged ones are not shown."""
 NAMES_SHOWN_MAX = 3
 RECORD_CHARACTERS_MAX = 100
 _EXAMPLE = """\
@@ -87,8 +90,8 @@ def import_(
     """Import the zones of another DNS server.
 
     SOURCE is a folder with zone files, one zone file, named.conf, knot.conf, the URL of PowerDNS's API, its SQLite database or an SQL
-    dump, an export of Cloudflare or Route 53, a file of octoDNS or tinydns, or the address of a server that allows zone
-    transfers. Without --zone, such a server is asked for the zones that the cluster has.
+    dump, an export of Cloudflare or Route 53, a backup of Technitium, a file of octoDNS or tinydns, or the address of a
+    server that allows zone transfers. Without --zone, such a server is asked for the zones that the cluster has.
 
     Shows the changes of each zone and asks for confirmation. Then all zones take effect at once. Zones that are not in the
     source stay. Exit code 3 if a zone could not be read; the others are imported all the same.
@@ -214,13 +217,15 @@ def _compare(session: Session, preview: _Preview) -> None:
     preview.rows = reply["zones"]
     preview.skipped += [Skipped(zone, reason) for zone, reason in reply["refused"].items()]
     for row in preview.rows:
+        # Without the zone's name, the same finding of many zones is one note.
+        apex = re.compile(rf"(?<=[ .]){re.escape(row['zone'])}\.(?=[ :,]|$)")
         for finding in row["findings"]:
-            preview.add_note(row["zone"], finding)
+            preview.add_note(row["zone"], apex.sub("ZONE", finding))
     if SIGNED in preview.notes:
         moved = {row["zone"] for row in session.client.items("/v1/dnssec")}
-        for zone in preview.notes.pop(SIGNED):
-            if plain_name(zone) not in moved:
-                preview.add_note(zone, SIGNED)
+        signed = [zone for zone in preview.notes.pop(SIGNED) if plain_name(zone) not in moved]
+        if signed:  # first, so that it is always shown
+            preview.notes = {SIGNED: signed} | preview.notes
 
 
 def _send(
@@ -273,8 +278,9 @@ def _show(session: Session, preview: _Preview) -> None:
         reasons = [{"name": each.name, "reason": each.reason} for each in skipped]
         out.document({"zones": preview.rows, "skipped": reasons, "notes": preview.notes})
         return
-    if preview.rows:
-        out.table(preview.rows, COLUMNS)
+    rows = [row for row in preview.rows if len(preview.rows) <= ZONES_SHOWN_MAX or _change(row) != "unchanged"]
+    if rows:
+        out.table(rows, COLUMNS)
     lines = [f"{row['zone']}: {line}" for row in preview.rows for line in row["diff"]]
     for line in lines[:DIFF_SHOWN_MAX]:
         out.line(f"  {line}")

@@ -40,8 +40,9 @@ _OTHER_TYPES = {
     "mirror": ("mirror zones are for resolvers", False),
 }
 _SETTINGS = {
+    "allow-query": "allow-query is not taken over: everybody may query here",
     "allow-transfer": "allow-transfer is not taken over: set [dns] allow_transfer",
-    "also-notify": "also-notify is not taken over: set [dns] notify",
+    "also-notify": "also-notify is not taken over: set [dns] also_notify",
     "allow-update": "allow-update is not taken over: give TSIG keys a grant",
     "update-policy": "update-policy is not taken over: give TSIG keys a grant",
     "dnssec-policy": SIGNED,
@@ -85,6 +86,8 @@ class _Server:
         self.folder = path.resolve().parent
         self.directory = self.folder
         self.skipped: list[Skipped] = []
+        self.defaults: dict[str, list[Any]] = {}
+        """Settings of ``options`` and of the view, which zones inherit."""
         self._open: set[Path] = set()
         """Files that are being read, to find one that includes itself."""
 
@@ -121,6 +124,7 @@ class _Server:
 
     def _read_options(self, block: Any) -> None:
         for words in block if isinstance(block, list) else ():
+            self.defaults.setdefault(str(words[0]), words[1:])
             if words[0] == "directory" and len(words) == 2:
                 self.directory = self.locate(str(words[1]))
 
@@ -132,7 +136,10 @@ def read_named_conf(path: Path, options: SourceOptions) -> Found:
     zones: list[list[Any]] = []
     for words in server.statements(path):
         if words[0] == "view" and len(words) > 2 and isinstance(words[-1], list):
-            views[str(words[1])] = [each for each in server.included(words[-1]) if each[0] == "zone"]
+            block = list(server.included(words[-1]))
+            views[str(words[1])] = [each for each in block if each[0] == "zone"]
+            if options.view in (None, words[1]):
+                server.defaults |= {str(each[0]): each[1:] for each in block}
         elif words[0] == "zone":
             zones.append(words)
     zones += _choose_view(views, options.view)
@@ -156,6 +163,12 @@ def _choose_view(views: dict[str, list[list[Any]]], wanted: str | None) -> list[
     return views[wanted]
 
 
+def _is_as_here(key: str, value: list[Any]) -> bool:
+    """Return whether a setting says what the cluster does by default."""
+    word = "any" if key == "allow-query" else "none"
+    return value in ([word], [[[word]]])
+
+
 def _read_zone(
     server: _Server, name: str, block: Any, views: dict[str, list[list[Any]]]
 ) -> SourceZone | Skipped:
@@ -176,7 +189,8 @@ def _read_zone(
         text = read_zone_file(path)
     except OSError as error:
         return Skipped(name, f"cannot read {path}: {os_reason(error)}")
-    notes = [note for key, note in _SETTINGS.items() if settings.get(key, ["none"]) != ["none"]]
+    given = server.defaults | settings
+    notes = [note for key, note in _SETTINGS.items() if key in given and not _is_as_here(key, given[key])]
     if path.with_name(f"{path.name}.jnl").exists():
         notes.insert(
             0, "the newest updates may be only in its journal: run rndc sync -clean, then import again"

@@ -108,6 +108,15 @@ def test_folder(run_commands: RunCommands, cluster: FakeCluster) -> None:
     assert from_text("example.com") not in cluster.state.zones
 
 
+def test_preview_of_many_zones_shows_what_matters(run_commands: RunCommands) -> None:
+    Path("zones").mkdir()
+    for number in range(25):
+        Path(f"zones/z{number}.test.zone").write_text(ZONE)
+    first, second = run_commands("import zones --yes", "import zones --dry-run")
+    assert 1 == first.out.count("there is only one name server")
+    assert 1 == second.out.count("unchanged")
+
+
 def test_changed_zone(run_commands: RunCommands, cluster: FakeCluster) -> None:
     """The preview shows the records that differ; services keep their addresses."""
     Path("example.org.zone").write_text(f"{ZONE}mail A 192.0.2.25\n")

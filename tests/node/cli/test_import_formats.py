@@ -12,7 +12,8 @@ from node.cli.commands import zone
 from node.cli.commands.import_zones import _Preview, _read
 from node.cli.errors import Failure
 from node.cli.sources.detect import read_source
-from node.cli.sources.source import SIGNED, SourceOptions
+from node.cli.sources.source import SIGNED, Skipped, SourceOptions
+from node.cli.sources.technitium import read_technitium
 
 ZONE = "@ 3600 IN SOA ns1 host 7 3600 600 604800 60\n@ 3600 IN NS ns1\nns1 60 IN A 192.0.2.53\n"
 SOA = "example.org\tSOA\tns1.example.org host.example.org 7 3600 600 604800 60\t3600\t0\t0\n"
@@ -198,7 +199,61 @@ def test_archive() -> None:
         archive.writestr("zones/example.net.zone", b"DZ\4\0")
     preview, told = read("backup.zip")
     assert ["example.org"] == [*preview.files]
-    assert "example.net: Technitium's own format: export the zone as a text file" in told
+    assert "example.net: it is damaged or not of Technitium 13 to 15" in told
+
+
+TECHNITIUM = Path(__file__).parent / "data" / "technitium-15.2.zip"
+"""A backup of sample zones that this version wrote."""
+
+
+def test_technitium_backup() -> None:
+    preview, told = read(str(TECHNITIUM))
+    assert {"example.org", "2.0.192.in-addr.arpa", "ecdsa.example", "rsa.example", "member.example"} == {
+        *preview.files
+    }
+    assert {
+        "www 300 IN A 192.0.2.80 ; Büro 4 rack 2",
+        'www 300 IN HTTPS 1 . alpn="h2" ipv4hint="192.0.2.80"',
+        "; disabled: old 300 IN A 192.0.2.9",
+        "ns.sub 300 IN AAAA 2001:db8::54",
+        "*.w 300 IN CNAME www",
+    } <= {*preview.files["example.org"].splitlines()}
+    assert ["ecdsa.example", "rsa.example"] == preview.notes[SIGNED]
+    for note in (
+        "off.example: it is disabled",
+        "forwarder zone",
+        "ANAME",
+        "APP",
+        "queries are restricted",
+        "expire",
+    ):
+        assert note in told
+
+
+def test_cut_technitium_zone_is_not_imported() -> None:
+    with zipfile.ZipFile(TECHNITIUM) as archive:
+        content = archive.read("zones/2.0.192.in-addr.arpa.zone")
+    assert all(isinstance(read_technitium("zone", content[:end]), Skipped) for end in range(len(content)))
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_partly_disabled_rrset_keeps_the_enabled_records(order: int) -> None:
+    records = ["; disabled: www 5 A 192.0.2.1\n", "www 60 A 192.0.2.2\n"]
+    Path("example.org.zone").write_text(ZONE + "".join(records[::order]))
+    preview, told = read("example.org.zone")
+    assert "www 60 IN A 192.0.2.2" in preview.files["example.org"].splitlines()
+    assert "it is disabled here" in told
+
+
+def test_zones_inherit_settings_of_named_conf() -> None:
+    Path("db").write_text(ZONE)
+    Path("named.conf").write_text(
+        "options { dnssec-policy default; allow-transfer { none; }; };\n"
+        'view all { allow-query { 10/8; }; zone a.test { file "db"; };\n'
+        'zone b.test { file "db"; dnssec-policy none; allow-query { any; }; }; };'
+    )
+    notes = read("named.conf")[0].notes
+    assert {"allow-query": ["a.test"], "signed": ["a.test"]} == {key.split()[0]: notes[key] for key in notes}
 
 
 def test_folder_with_other_files(monkeypatch: pytest.MonkeyPatch) -> None:

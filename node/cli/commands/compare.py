@@ -1,6 +1,8 @@
 """The command ``qdns compare``."""
 
 import asyncio
+import contextlib
+import struct
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -26,7 +28,7 @@ from node.cli.output import Column, Json
 from node.cli.session import Session
 from node.cli.sources.transfer import Address, iter_transfer, read_address, read_key, transfer_error
 from node.cli.times import grouped
-from node.push.rfc2136 import exchange_tcp, exchange_udp
+from node.push.rfc2136 import exchange_udp
 from node.text import pluralize
 from node.zone.name import from_text
 from node.zone.rrset import GENERATED_TYPES, SOA, dnspython_name
@@ -36,6 +38,7 @@ from node.zone.zone_file import open_text, parse
 CONCURRENT_MAX = 50
 UDP_TIMEOUT_S = 1.0
 UDP_ATTEMPTS = 3
+UDP_BYTES_MAX = 1_232
 TCP_TIMEOUT_S = 5.0
 SHOWN_MAX = 100
 QUESTIONS_MAX = 10_000
@@ -68,6 +71,54 @@ class _Answer:
 _NO_RESPONSE = _Answer("no response")
 
 
+@dataclass(slots=True)
+class _Server:
+    """Asks over TCP if possible: over UDP, response rate limits drop most of so many responses."""
+
+    address: Address
+    has_tcp: bool = True
+
+    async def ask(self, questions: list[Question]) -> list[bytes]:
+        """Return the responses to at most 65,536 questions; missing ones are empty."""
+        queries = dict(_query(number, each) for number, each in enumerate(questions))
+        responses: dict[bytes, bytes] = {}
+        while self.has_tcp and len(responses) < len(queries):  # servers may close after some queries
+            before = len(responses)
+            with contextlib.suppress(OSError, EOFError):
+                await self._ask_tcp(
+                    {id_: each for id_, each in queries.items() if id_ not in responses}, responses
+                )
+            self.has_tcp = len(responses) > before
+        limit = asyncio.Semaphore(CONCURRENT_MAX)
+        missing = [id_ for id_ in queries if id_ not in responses]
+        found = await asyncio.gather(*(self._ask_udp(queries[id_], limit) for id_ in missing))
+        responses.update(zip(missing, found, strict=True))
+        return [responses[id_] for id_ in queries]
+
+    async def _ask_tcp(self, queries: dict[bytes, bytes], responses: dict[bytes, bytes]) -> None:
+        """Send all at once, and add the responses by ID (RFC 7766 section 6.2.1.1)."""
+        async with asyncio.timeout(TCP_TIMEOUT_S):
+            reader, writer = await asyncio.open_connection(*self.address)
+        try:
+            writer.write(b"".join(len(each).to_bytes(2) + each for each in queries.values()))
+            for _ in queries:
+                async with asyncio.timeout(TCP_TIMEOUT_S):
+                    response = await reader.readexactly(int.from_bytes(await reader.readexactly(2)))
+                if response[:2] in queries:
+                    responses[response[:2]] = response
+        finally:
+            writer.transport.abort()
+
+    async def _ask_udp(self, query: bytes, limit: asyncio.Semaphore) -> bytes:
+        async with limit:
+            for _ in range(UDP_ATTEMPTS):
+                with contextlib.suppress(OSError):
+                    response = await exchange_udp(query, self.address, UDP_TIMEOUT_S)
+                    if not int.from_bytes(response[2:4]) & dns.flags.TC:
+                        return response
+        return b""
+
+
 @click.command(cls=Command, example="qdns compare 192.0.2.53\nqdns compare 192.0.2.53 example.org --skip NS")
 @click.argument("server")
 @click.argument("zones", metavar="[ZONE]...", nargs=-1)
@@ -92,32 +143,30 @@ def compare(
         raise Failure(f"{own['name']} does not answer DNS", ExitCode.NOT_FOUND, hint="set [dns] listen")
     ours = read_address(dns_server(own))
     assert ours is not None
+    other, node = _Server(address), _Server(ours)
     tsig, left_out = read_key(key), {*map(_type, skipped), *GENERATED_TYPES}
     rows: list[Json] = []
     untransferred, questions = [], 0
     names = zones or tuple(row["zone"] or "." for row in session.client.items("/v1/zones"))
     for zone in names:
-        theirs = asyncio.run(_ask(address, (dns.name.from_text(zone), SOA)))
+        apex = dns.name.from_text(zone)
+        theirs = _answer(asyncio.run(other.ask([(apex, SOA)]))[0], apex)
         if theirs == _NO_RESPONSE:
             hint = "check the address and port: qdns compare 192.0.2.53:5353"
             raise Failure(f"{server} does not answer DNS queries", ExitCode.UNREACHABLE, hint=hint)
         if not theirs.has_soa:
             rows.append(
-                {
-                    "name": dns.name.from_text(zone).to_text(),
-                    "type": "zone",
-                    "theirs": f"missing ({theirs.rcode})",
-                    "ours": "exists",
-                }
+                {"name": str(apex), "type": "zone", "theirs": f"missing ({theirs.rcode})", "ours": "exists"}
             )
             continue
         asked, reason = _questions(session, address, zone, tsig)
         if reason:
             untransferred.append(f"{zone}: {reason}")
-        wanted = sorted(each for each in asked if each[1] not in left_out)
+        wanted = [each for each in asked if each[1] not in left_out]
         questions += len(wanted)
         for start in range(0, len(wanted), QUESTIONS_MAX):
-            rows += asyncio.run(_compare(address, ours, wanted[start : start + QUESTIONS_MAX]))
+            rows += asyncio.run(_compare(other, node, wanted[start : start + QUESTIONS_MAX]))
+    rows.sort(key=lambda row: (dns.name.from_text(row["name"]), row["type"]))
     _show(session, rows, untransferred)
     if session.out.is_for_people:
         counts = f"{pluralize(len(names), 'zone')}, {grouped(questions)} questions"
@@ -143,23 +192,18 @@ def _questions(
     try:
         transferred = {(each.name, int(each.rdtype)) for each in iter_transfer(address, zone, key)}
     except (dns.exception.DNSException, OSError, EOFError, ValueError) as error:
-        names = {name for name, _ in found}
+        names = {name for name, type_ in found if type_ not in GENERATED_TYPES}
         return found | {(name, type_) for name in names for type_ in _COMMON_TYPES}, transfer_error(error)
     return found | transferred, ""
 
 
-async def _compare(theirs: Address, ours: Address, questions: list[Question]) -> list[Json]:
+async def _compare(theirs: _Server, ours: _Server, questions: list[Question]) -> list[Json]:
     """Return the questions with different answers."""
-    limit = asyncio.Semaphore(CONCURRENT_MAX)
-
-    async def ask(question: Question) -> tuple[_Answer, _Answer]:
-        async with limit:
-            return await _ask(theirs, question), await _ask(ours, question)
-
-    answers = await asyncio.gather(*map(ask, questions))
+    responses = await asyncio.gather(theirs.ask(questions), ours.ask(questions))
     rows = []
-    for (name, type_), (before, after) in zip(questions, answers, strict=True):
-        if before != after and not (type_ == SOA and _is_newer_soa(before, after)):
+    for (name, type_), old, new in zip(questions, *responses, strict=True):
+        before, after = _answer(old, name), _answer(new, name)
+        if (before != after or before == _NO_RESPONSE) and not (type_ == SOA and _is_newer_soa(before, after)):
             names = {"name": name.to_text(), "type": dns.rdatatype.to_text(dns.rdatatype.RdataType.make(type_))}
             rows.append(names | {"theirs": str(before), "ours": str(after)})
     return rows
@@ -174,28 +218,21 @@ def _is_newer_soa(before: _Answer, after: _Answer) -> bool:
     return old == new and is_newer(new_serial, old_serial)
 
 
-async def _ask(address: Address, question: Question) -> _Answer:
-    """Ask over UDP, and over TCP if there is no or only a truncated response."""
-    query = dns.message.make_query(question[0], dns.rdatatype.RdataType.make(question[1]), use_edns=0)
-    query.flags &= ~dns.flags.RD
-    wire = query.to_wire()
-    for _ in range(UDP_ATTEMPTS):
-        try:
-            response = dns.message.from_wire(await exchange_udp(wire, address, UDP_TIMEOUT_S))
-        except (OSError, TimeoutError, dns.exception.DNSException):
-            continue
-        if not response.flags & dns.flags.TC:
-            return _answer(response, question)
-        break
-    try:
-        return _answer(dns.message.from_wire(await exchange_tcp(wire, address, TCP_TIMEOUT_S)), question)
-    except (OSError, TimeoutError, EOFError, dns.exception.DNSException):
-        return _NO_RESPONSE
+def _query(number: int, question: Question) -> tuple[bytes, bytes]:
+    """Return ID and message of a query with EDNS."""
+    header, name = struct.pack("!6H", number, 0, 1, 0, 0, 1), question[0].to_digestable()
+    return header[:2], header + name + struct.pack("!HHxHH6x", question[1], 1, dns.rdatatype.OPT, UDP_BYTES_MAX)
 
 
-def _answer(response: dns.message.Message, question: Question) -> _Answer:
+def _answer(wire: bytes, name: dns.name.Name) -> _Answer:
     """Return the records of the name itself, or the delegation; what else is there has its own question."""
-    own = [each for each in response.answer if each.name == question[0] and each.rdtype not in GENERATED_TYPES]
+    if wire[6:8] == b"\0\0" and int.from_bytes(wire[2:4]) & dns.flags.AA:  # most are empty, and parsing is slow
+        return _Answer(dns.rcode.to_text(dns.rcode.from_flags(wire[3], 0)))
+    try:
+        response = dns.message.from_wire(wire)
+    except dns.exception.DNSException:
+        return _NO_RESPONSE
+    own = [each for each in response.answer if each.name == name and each.rdtype not in GENERATED_TYPES]
     found = own or [each for each in response.authority if each.rdtype == dns.rdatatype.NS]
     data = frozenset(each for rrset in found for each in _texts(rrset))
     return _Answer(dns.rcode.to_text(response.rcode()), min((each.ttl for each in found), default=0), data)

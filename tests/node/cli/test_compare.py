@@ -1,0 +1,40 @@
+"""How ``qdns compare`` asks a server."""
+
+import asyncio
+import socketserver
+import threading
+
+import dns.name
+import pytest
+
+from node.cli.commands.compare import _Server
+from tests.support.ports import free_port
+
+
+class _ShortConnection(socketserver.StreamRequestHandler):
+    """Echoes two queries in reverse order, then closes."""
+
+    def handle(self) -> None:
+        queries = [self.rfile.read(int.from_bytes(self.rfile.read(2))) for _ in range(2)]
+        self.wfile.write(b"".join(len(each).to_bytes(2) + each for each in reversed(queries)))
+
+
+class _Datagram(socketserver.DatagramRequestHandler):
+    def handle(self) -> None:
+        self.wfile.write(self.rfile.read())
+
+
+@pytest.mark.parametrize("has_tcp", [True, False])
+def test_every_question_gets_its_response(has_tcp: bool) -> None:
+    address = ("127.0.0.1", free_port())
+    names = [dns.name.from_text(f"n{number}.test") for number in range(6)]
+    server = (
+        socketserver.TCPServer(address, _ShortConnection)
+        if has_tcp
+        else socketserver.UDPServer(address, _Datagram)
+    )
+    with server:
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        responses = asyncio.run(_Server(address).ask([(name, 1) for name in names]))
+        server.shutdown()
+    assert names == [dns.name.from_wire(each, 12)[0] for each in responses]

@@ -14,10 +14,12 @@ from node.api.powerdns.rows import (
     Row,
     ZoneCreation,
     ZonePatch,
+    account_of,
     build_command,
     iter_rrset_rows,
     name_rows,
     read_rrset,
+    with_account,
     zone_row,
 )
 from node.api.powerdns.rows import ZoneSettings as PowerDnsSettings
@@ -26,13 +28,23 @@ from node.api.query_params import read_count
 from node.api.request_body import read_model
 from node.api.routes import Route
 from node.api.v1.dnssec import SignBody, sign, unsign
-from node.state.command import ENTRY_BYTES_MAX, BatchCommand, DeleteZone, PutZone, ZoneSettings
+from node.state.command import (
+    ENTRY_BYTES_MAX,
+    BatchCommand,
+    ChangeZone,
+    DeleteZone,
+    PutZone,
+    Step,
+    ZoneSettings,
+)
+from node.state.command_types import PutRRset
 from node.state.signing import own_rrset
 from node.state.state import Accepted, Refused, State
+from node.state.zone_settings import apex_rrsets
 from node.text import PATTERN_CHARACTERS_MAX, Glob
 from node.zone.name import Name, from_wire, to_text
-from node.zone.rrset import NS, RRset, type_to_text
-from node.zone.zone import Zone, new_zone, sort_names, zone_at
+from node.zone.rrset import NS, SOA, RRset, type_to_text
+from node.zone.zone import Zone, new_zone, soa_with_serial, sort_names, zone_at
 from node.zone.zone_file import format_zone_file
 
 VERSION = "4.9.12"
@@ -137,6 +149,10 @@ def post_zone(context: ApiContext, request: Request) -> Proposal:
         if not each.endswith("."):
             raise Problem("invalid", f"Nameserver is not canonical: '{each}'", "it needs a final dot")
     settings = _settings(apex, [read_name(each) for each in body.nameservers or []], rrsets)
+    if body.account:
+        if not any(each.type == SOA for each in rrsets):
+            rrsets.append(soa_with_serial(apex_rrsets(apex, settings)[0], 1))
+        rrsets = [with_account(each, body.account) if each.type == SOA else each for each in rrsets]
 
     def answer(state: State, accepted: Accepted) -> Response:
         present = state.zones.get(apex)  # None: another client has deleted it since
@@ -167,14 +183,20 @@ def patch_zone(context: ApiContext, request: Request) -> Proposal | Response:
 
 @powerdns_route("PUT", "/api/v1/servers/localhost/zones/{id}", "records:write")
 def put_zone(context: ApiContext, request: Request) -> Response | Proposal:
-    """PowerDNS: sign a zone or stop that; other settings are not kept."""
+    """PowerDNS: set the account, sign a zone or stop that; other settings are not kept."""
     state = context.state()
-    zone = find_zone(state, request).name
+    zone = find_zone(state, request)
     body = read_model(PowerDnsSettings, request) if request.body else PowerDnsSettings()
     _require_primary(body.kind)
-    if body.dnssec is None or body.dnssec == (zone in state.signing):
+    steps: list[Step] = []
+    soa = zone.get(zone.name, SOA)
+    if soa is not None and body.account is not None and body.account != account_of(zone):
+        steps.append(ChangeZone(zone.name, (PutRRset(with_account(soa, body.account)),), if_serial=zone.serial))
+    if body.dnssec is not None and body.dnssec != (zone.name in state.signing):
+        steps.append(sign(context, zone.name, SignBody()) if body.dnssec else unsign(context, zone.name))
+    if not steps:
         return Response(status_code=204)
-    return Proposal(sign(context, zone, SignBody()) if body.dnssec else unsign(context, zone), no_content)
+    return Proposal(BatchCommand(tuple(steps)) if steps[1:] else steps[0], no_content, can_replan=True)
 
 
 @powerdns_route("DELETE", "/api/v1/servers/localhost/zones/{id}", "records:write")

@@ -16,7 +16,7 @@ from node.api.authentication import require_scope
 from node.api.etcd.keys import plain_comment
 from node.api.http_types import Identity
 from node.api.name_order import NameOrder
-from node.api.names import default_ttl, read_name, read_rdatas, read_type
+from node.api.names import default_settings, default_ttl, read_name, read_rdatas, read_type
 from node.api.problem_details import Problem
 from node.api.request_body import Body
 from node.health.service import Endpoint, Service, canonical_address
@@ -28,7 +28,9 @@ from node.state.zones import CHANGES_MAX
 from node.zone.name import Name, plain, to_text
 from node.zone.rrset import (
     AAAA,
+    NS,
     RDATAS_MAX,
+    SOA,
     TXT,
     A,
     RRset,
@@ -74,10 +76,11 @@ class ZonePatch(PowerDnsBody):
 
 
 class ZoneSettings(PowerDnsBody):
-    """Settings of a zone, of which only kind and dnssec have an effect."""
+    """Settings of a zone, of which only kind, dnssec and account have an effect."""
 
     kind: str | None = None
     dnssec: bool | None = None
+    account: Annotated[str, Meta(max_length=40)] | None = None
 
 
 class ZoneCreation(ZoneSettings, kw_only=True):
@@ -89,6 +92,21 @@ class ZoneCreation(ZoneSettings, kw_only=True):
 
 
 COMMENT_CHARACTERS_MAX = 255
+_ACCOUNT = "account: "
+"""The comment of a zone's SOA record ends with this and the account. PowerDNS-Admin gives rights by accounts."""
+
+
+def with_account(soa: RRset, account: str) -> RRset:
+    """Return an SOA record that names this account, or none if it is empty."""
+    suffix = f" {_ACCOUNT}{account}" if account else ""
+    text = soa.comment.partition(_ACCOUNT)[0].rstrip()[: COMMENT_CHARACTERS_MAX - len(suffix)]
+    return msgspec.structs.replace(soa, comment=(text + suffix).lstrip())
+
+
+def account_of(zone: Zone) -> str:
+    """Return the account of a zone, empty without one."""
+    soa = zone.get(zone.name, SOA)
+    return "" if soa is None else soa.comment.partition(_ACCOUNT)[2]
 
 
 def build_command(state: State, zone: Name, given: Sequence[RRsetChange], identity: Identity) -> Command | None:
@@ -131,7 +149,13 @@ def _read_type(each: RRsetChange) -> int:
 def _change(state: State, zone: Name, each: RRsetChange, name: Name, type_: int, where: str) -> Change:
     word = each.changetype.upper()
     records = each.records or []
+    present = state.zones[zone].get(name, type_) if zone in state.zones else None
+    if word == "REPLACE" and each.records is None and present is not None:
+        return PutRRset(msgspec.structs.replace(present, comment=_comment(each, present)))
     if word == "DELETE" or (word == "REPLACE" and not records):
+        # PowerDNS-Admin creates a zone without name servers, then deletes all that its template lacks.
+        if present and (name, type_) == (zone, NS) and present.rdatas == default_settings(zone).nameservers:
+            return PutRRset(present)
         return DeleteRRset(name, type_)
     if word not in ("REPLACE", "EXTEND", "PRUNE"):
         raise Problem(
@@ -143,7 +167,9 @@ def _change(state: State, zone: Name, each: RRsetChange, name: Name, type_: int,
         return AddRdatas(rrset)
     if word == "PRUNE":
         return RemoveRdatas(rrset)
-    return PutRRset(msgspec.structs.replace(rrset, comment=_comment(each), disabled=_is_disabled(each, where)))
+    return PutRRset(
+        msgspec.structs.replace(rrset, comment=_comment(each, present), disabled=_is_disabled(each))
+    )
 
 
 def _ttl(state: State, zone: Name, each: RRsetChange, name: Name, type_: int) -> int:
@@ -155,16 +181,20 @@ def _ttl(state: State, zone: Name, each: RRsetChange, name: Name, type_: int) ->
     return present.ttl if present is not None else default_ttl(state, zone)
 
 
-def _comment(each: RRsetChange) -> str:
-    """Return the comments as one; some programs send empty ones."""
+def _comment(each: RRsetChange, present: RRset | None) -> str:
+    """Return the comments as one; some programs send empty ones. Without the key, the comment stays."""
+    if each.comments is None and present is not None:
+        return plain_comment(present)
     texts = [comment.content for comment in each.comments or [] if comment.content]
     return "; ".join(texts)[:COMMENT_CHARACTERS_MAX]
 
 
-def _is_disabled(each: RRsetChange, where: str) -> bool:
+def _is_disabled(each: RRsetChange) -> bool:
     words = {record.disabled for record in each.records or []}
     if len(words) > 1:
-        raise Problem("invalid", f"{where}/records: either all records of an RRset are disabled or none is")
+        raise Problem(
+            "invalid", f"{each.name} {each.type}: either all records of an RRset are disabled or none is"
+        )
     return words == {True}
 
 
@@ -238,7 +268,7 @@ def zone_row(zone: Zone) -> Row:
         "soa_edit": "",
         "soa_edit_api": "",
         "api_rectify": False,
-        "account": "",
+        "account": account_of(zone),
         "catalog": "",
         "last_check": 0,
         "master_tsig_key_ids": [],
@@ -267,12 +297,14 @@ def name_rows(state: State, zone: Zone, name: Name) -> Iterator[Row]:
 
 
 def _rrset_row(rrset: RRset) -> Row:
-    records = [{"content": _content(rrset.type, rdata), "disabled": rrset.disabled} for rdata in rrset.rdatas]
+    records = [
+        {"content": record_content(rrset.type, rdata), "disabled": rrset.disabled} for rdata in rrset.rdatas
+    ]
     comment = plain_comment(rrset)
     return _row(rrset.name, rrset.type, rrset.ttl, records, comment)
 
 
-def _content(type_: int, rdata: bytes) -> str:
+def record_content(type_: int, rdata: bytes) -> str:
     """Write a record. A text that was cut only for its length is one string, as PowerDNS keeps it."""
     pieces = [rdata[start : start + 256] for start in range(0, len(rdata), 256)]
     if type_ != TXT or len(pieces) < 2 or any(len(each) != each[0] + 1 for each in pieces):

@@ -228,6 +228,37 @@ def test_powerdns_admin_zones(api: Api) -> None:
     ask(api, "DELETE", f"{ZONES}/pda.test", status=204)
 
 
+def test_powerdns_admin_accounts(api: Api) -> None:
+    """It reads the account back, and takes the zone away from its users if that is missing."""
+    path = f"{ZONES}/pda.test"
+    ask(api, "POST", ZONES, {"name": "pda.test.", "account": "acme"}, 201)
+    save(api, "pda.test", [*page(api, "pda.test"), row("web.pda.test.", "A", "192.0.2.7")])
+    assert ["", "acme"] == [each["account"] for each in ask(api, "GET", ZONES)]
+    for body, expected in (
+        ({"account": "other"}, "other"),
+        ({"kind": "Native"}, "other"),
+        ({"account": ""}, ""),
+    ):
+        ask(api, "PUT", path, body, 204)
+        assert expected == ask(api, "GET", path)["account"]
+
+
+def test_powerdns_admin_template_without_name_servers(api: Api) -> None:
+    ask(api, "POST", ZONES, {"name": "pda.test.", "nameservers": []}, 201)
+    save(api, "pda.test", [row("web.pda.test.", "A", "192.0.2.7")])
+    assert {"SOA", "NS", "A"} == {each["type"] for each in page(api, "pda.test")}
+
+
+@pytest.mark.parametrize("missing", ["records", "comments"])
+def test_replace_keeps_what_is_not_sent(api: Api, missing: str) -> None:
+    before = row("web.example.org.", "A", "192.0.2.7", comment="old")
+    after = row("web.example.org.", "A", "192.0.2.8", comment="new")
+    del after[missing]
+    for each in (before, after):
+        ask(api, "PATCH", f"{ZONES}/example.org.", {"rrsets": [each]}, 204)
+    assert before | after in page(api, "example.org")
+
+
 def test_powerdns_admin_records(api: Api) -> None:
     """What was saved is shown as it was, so that saving again sends nothing but what is new."""
     zone = "example.org"

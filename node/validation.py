@@ -90,7 +90,7 @@ class Faults(list[Fault]):
 Reader = Callable[[Any, Path, Faults], Any]
 Readers = Mapping[type, Reader]
 """By the type of what is given."""
-M = TypeVar("M", bound=Model)
+M = TypeVar("M")
 INVALID: Any = object()
 
 
@@ -257,6 +257,9 @@ def _model(model: type[msgspec.Struct], value: dict[str, Any], path: Path, fault
             if key in missing and key not in value
         ]
         return INVALID
+    if model.__struct_fields__ != model.__struct_encode_fields__:
+        names = dict(zip(model.__struct_encode_fields__, model.__struct_fields__, strict=True))
+        found = {names[key]: each for key, each in found.items()}
     made = model(**found)
     problems = list(made.problems()) if isinstance(made, Model) else []
     if problems:

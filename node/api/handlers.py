@@ -21,6 +21,7 @@ import node.api.dashboard.zone_edit
 import node.api.dashboard.zones
 import node.api.etcd.reads
 import node.api.etcd.writes
+import node.api.external_dns
 import node.api.openapi
 import node.api.powerdns.cryptokeys
 import node.api.powerdns.handlers

@@ -26,7 +26,7 @@ class Body(validation.Model, forbid_unknown_fields=True):
         raise_if_cancelled()
 
 
-Model = TypeVar("Model", bound=validation.Model)
+Model = TypeVar("Model")
 
 _FAULTS_MAX = 50
 _FAULT_CHARACTERS_MAX = 1_000
@@ -37,7 +37,7 @@ _VALUES_MAX = 300_000
 
 
 def read_model(model: type[Model], request: Request) -> Model:
-    """Read the body as this model. Raises ``Problem`` with all errors and their JSON pointers."""
+    """Read the body as this model, or list of models. Raises ``Problem`` with all errors and their JSON pointers."""
     faults = Faults()
     made = validation.read(model, _read_json(request.body), faults)
     if faults or made is None:

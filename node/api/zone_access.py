@@ -41,6 +41,7 @@ _PATHS = {
     "/v1/zones": ". {zone} {zone}/file {zone}/check {zone}/rrsets {zone}/rrsets/{name}/{type}",
     "/v1/zones/{zone}/dnssec": ". roll ds-seen",
     "/v2": "keys/{key...} members members/leader machines stats/self",
+    "/external-dns": ". records adjustendpoints",
     "/api": ". v1/servers",
     "/api/v1/servers/localhost": ". config statistics search-data zones",
     "/api/v1/servers/localhost/zones/{id}": ". metadata notify rectify export cryptokeys cryptokeys/{key}",

@@ -1,0 +1,163 @@
+"""The webhook provider of Kubernetes' external-dns, version 1.
+
+external-dns sends all changes in one request and repeats it until it succeeds. So ``adjust_rrsets`` takes out beforehand what
+would be refused: one wrong Ingress must not block the others. Its "endpoints" are RRsets.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterable
+from typing import Annotated
+
+import msgspec
+import structlog
+from starlette.responses import Response
+
+from node.api.cancellation import until_cancelled
+from node.api.context import ApiContext
+from node.api.http_types import Proposal, Reply, Request, compute_if_large, encode
+from node.api.names import closest_zone, default_ttl, read_name, read_rdatas, read_type
+from node.api.powerdns.handlers import no_content
+from node.api.powerdns.rows import Row, record_content
+from node.api.problem_details import Problem
+from node.api.request_body import Body, read_model
+from node.api.routes import Route
+from node.state.command import ENTRY_BYTES_MAX, BatchCommand, ChangeZone
+from node.state.command_types import AddRdatas, Change, PutRRset, RemoveRdatas
+from node.state.signing import own_rrsets
+from node.state.state import Refused, State, is_automatic
+from node.state.token_scopes import Need, allows
+from node.zone.name import ROOT, Name, plain
+from node.zone.rrset import AAAA, CNAME, RDATAS_MAX, TTL_MAX, A, RRset, make_rrset, type_to_text
+from node.zone.zone import Zone
+
+MEDIA_TYPE = "application/external.dns.webhook+json;version=1"
+_WRITE = "records:write"
+_WITHOUT_FINAL_DOT = frozenset(map(read_type, ("CNAME", "MX", "NS", "PTR")))
+_TYPES = _WITHOUT_FINAL_DOT | frozenset(map(read_type, ("A", "AAAA", "TXT", "SRV", "NAPTR")))
+logger = structlog.get_logger()
+
+
+class WebhookRRset(Body, forbid_unknown_fields=False):
+    """An RRset; TTL 0 stands for the present or default one."""
+
+    name: str = msgspec.field(default="", name="dnsName")
+    type: str = msgspec.field(default="", name="recordType")
+    ttl: int = msgspec.field(default=0, name="recordTTL")
+    targets: Annotated[list[str], msgspec.Meta(max_length=RDATAS_MAX)] | None = None
+    labels: dict[str, str] | None = None
+
+
+class WebhookChanges(Body, rename="camel"):
+    """Changes of any zones. Unknown keys are refused, or changes of releases that write ``Create`` would get lost."""
+
+    create: list[WebhookRRset] | None = None
+    update_old: list[WebhookRRset] | None = None
+    update_new: list[WebhookRRset] | None = None
+    delete: list[WebhookRRset] | None = None
+
+
+def _route(method: str, path: str) -> Route:
+    bytes_max = ENTRY_BYTES_MAX if method == "POST" else None
+    return Route(method, f"/external-dns{path}", _WRITE, documented=False, body_bytes_max=bytes_max)
+
+
+@_route("GET", "")
+def negotiate(_context: ApiContext, _request: Request) -> Response:
+    """Return an empty domain filter: external-dns asks only at its start, and would miss new zones."""
+    return Response(b"{}", media_type=MEDIA_TYPE)
+
+
+@_route("GET", "/records")
+def list_rrsets(context: ApiContext, request: Request) -> Reply:
+    """List the RRsets that the client may change."""
+    state = context.state()
+
+    def work() -> Response:
+        return _list_response(
+            encode(_row(rrset))
+            for zone in state.zones.values()
+            for rrset in until_cancelled(zone.iter_rrsets())
+            if _writable_zone(state, request, rrset.name, rrset.type) is zone
+        )
+
+    return compute_if_large(sum(zone.rrset_count for zone in state.zones.values()), work)
+
+
+@_route("POST", "/adjustendpoints")
+def adjust_rrsets(context: ApiContext, request: Request) -> Response:
+    """Return the desired RRsets as they will be listed. Wrong ones stay as they are, so that a typo deletes nothing."""
+    state, rows, problems = context.state(), [], []
+    given = [] if request.body.strip() == b"null" else read_model(list[WebhookRRset], request)
+    for each in until_cancelled(given):
+        rrset = None
+        try:
+            name, type_ = read_name(each.name), read_type(each.type)
+            zone = _writable_zone(state, request, name, type_)
+            if zone is not None:
+                rrset = zone.get(name, type_)
+                rrset = _read_rrset(state, zone, each)
+        except Problem as problem:
+            problems.append(f"{each.name[:255]}: {problem.detail}")
+        if rrset is not None:
+            rows.append(encode(_row(rrset) | {"labels": each.labels or {}}))
+    if problems:
+        logger.warning("external_dns.ignored", count=len(problems), first=problems[0])
+    return _list_response(rows)
+
+
+@_route("POST", "/records")
+def change_rrsets(context: ApiContext, request: Request) -> Proposal | Response:
+    """Apply all changes or none. Names outside of all zones are ignored: ownership records of an apex can be there."""
+    state, body = context.state(), read_model(WebhookChanges, request)
+    changes: dict[Name, list[Change]] = defaultdict(list)
+    for change, given in ((RemoveRdatas, body.delete), (PutRRset, body.update_new), (AddRdatas, body.create)):
+        for each in until_cancelled(given or ()):
+            zone = closest_zone(state, read_name(each.name))
+            if zone is not None:
+                changes[zone.name].append(change(_read_rrset(state, zone, each)))
+    steps = tuple(ChangeZone(zone, tuple(each)) for zone, each in changes.items())
+    return Proposal(BatchCommand(steps), no_content, _refuse) if steps else Response(status_code=204)
+
+
+def _refuse(refused: Refused, _state: State) -> Problem:
+    """Return status 503, after which external-dns plans again. It exits after 4xx, and never shows the reason."""
+    logger.warning("external_dns.refused", detail=refused.detail)
+    return Problem("not_ready", refused.detail, refused.hint)
+
+
+def _writable_zone(state: State, request: Request, name: Name, type_: int) -> Zone | None:
+    """Return the zone of an RRset if the client may change it. Addresses of services follow their health checks."""
+    zone = closest_zone(state, name)
+    is_service = name in state.services and type_ in (A, AAAA, CNAME)
+    if zone is None or type_ not in _TYPES or is_service or is_automatic(state, zone.name):
+        return None
+    return zone if allows(request.identity.scopes, Need(_WRITE, zone.name, name, type_)) else None
+
+
+def _read_rrset(state: State, zone: Zone, given: WebhookRRset) -> RRset:
+    """Return the RRset with what external-dns does not know of the present one. Raises ``Problem``."""
+    name, type_ = read_name(given.name), read_type(given.type)
+    rdatas = read_rdatas(type_, given.targets or (), ROOT, "/targets")
+    if not rdatas or not 0 <= given.ttl <= TTL_MAX:
+        raise Problem("invalid", f"a record needs a target and a TTL of at most {TTL_MAX}")
+    if type_ == CNAME:  # external-dns deletes its addresses when it adds a CNAME
+        has_others = any(each.type not in (A, AAAA, CNAME) for each in own_rrsets(state, zone, name))
+        if has_others or len(set(rdatas)) > 1:
+            raise Problem("invalid", "a CNAME must be the only record of its name")
+    present = zone.get(name, type_)
+    if present is None:
+        return make_rrset(name, type_, given.ttl or default_ttl(state, zone.name), rdatas)
+    rrset = make_rrset(name, type_, given.ttl or present.ttl, rdatas)
+    return msgspec.structs.replace(rrset, comment=present.comment, disabled=present.disabled)
+
+
+def _row(rrset: RRset) -> Row:
+    targets = [record_content(rrset.type, rdata) for rdata in rrset.rdatas]
+    if rrset.type in _WITHOUT_FINAL_DOT:
+        targets = [each if each.split()[-1] == "." else each.removesuffix(".") for each in targets]
+    type_ = type_to_text(rrset.type)
+    return {"dnsName": plain(rrset.name), "recordType": type_, "recordTTL": rrset.ttl, "targets": targets}
+
+
+def _list_response(rows: Iterable[bytes]) -> Response:
+    return Response(b"[%s]" % b",".join(rows), media_type=MEDIA_TYPE)

@@ -1,0 +1,91 @@
+"""The webhook protocol of external-dns."""
+
+import hashlib
+from typing import Any
+
+import pytest
+
+from node.api.context import Token
+from tests.node.api.conftest import Api, FakeCluster
+
+RECORDS = "/external-dns/records"
+
+
+def rrset(name: str, type_: str, *targets: str) -> dict[str, Any]:
+    return {"dnsName": name, "recordType": type_, "targets": [*targets]}
+
+
+def adjust(api: Api, *desired: dict[str, Any], **options: Any) -> list[dict[str, Any]]:
+    rows = api.call("POST", "/external-dns/adjustendpoints", json=desired, **options).json()
+    return [{key: row[key] for key in row if key != "labels"} for row in rows]
+
+
+def change(api: Api, **changes: list[dict[str, Any]]) -> int:
+    return api.call("POST", RECORDS, json=changes).status_code
+
+
+def test_start(api: Api) -> None:
+    """It compares the media type as text, and writes an empty list as null."""
+    assert "application/external.dns.webhook+json;version=1" == api.get("/external-dns").headers["content-type"]
+    assert [] == api.call("POST", "/external-dns/adjustendpoints", content="null\n").json()
+
+
+@pytest.mark.parametrize(
+    ("type_", "given", "listed"),
+    [
+        ("AAAA", "2001:DB8:0::1", "2001:db8::1"),
+        ("CNAME", "lb.example.net.", "lb.example.net"),
+        ("MX", "10 mx.example.net", "10 mx.example.net"),
+        ("MX", "0 .", "0 ."),
+        ("SRV", "1 2 3 sip.example.net", "1 2 3 sip.example.net."),
+        ("TXT", '"heritage=external-dns"', '"heritage=external-dns"'),
+        ("TXT", "a " * 150, f'"{"a " * 150}"'),
+    ],
+)
+def test_records_are_listed_as_adjusted(api: Api, type_: str, given: str, listed: str) -> None:
+    """Otherwise it would write them again every minute."""
+    before = api.get(RECORDS).json()
+    (desired,) = adjust(
+        api, rrset("*.App.example.org", type_, given) | {"providerSpecific": [{"name": "alias"}]}
+    )
+    assert [listed] == desired["targets"]
+    assert 204 == change(api, create=[desired])
+    assert desired in api.get(RECORDS).json()
+    assert 204 == change(api, delete=[desired])
+    assert before == api.get(RECORDS).json()
+
+
+def test_wrong_records_neither_block_nor_delete_others(api: Api) -> None:
+    present = adjust(api, rrset("app.example.org", "A", "192.0.2.1"))
+    assert 204 == change(api, create=[*present, rrset("a-example.org", "TXT", "owner")])
+    assert present == adjust(
+        api,
+        rrset("app.example.org", "A", "192.0.2.300"),
+        rrset("example.org", "CNAME", "lb.example.net"),
+        rrset("www.example.org", "A", "192.0.2.1"),
+        rrset("example.net", "A", "192.0.2.1"),
+        rrset("a..example.org", "A", "192.0.2.1"),
+    )
+
+
+def test_changes_apply_together(api: Api) -> None:
+    old, new = (rrset("app.example.org", "A", each) for each in ("192.0.2.1", "192.0.2.2"))
+    alias = rrset("app.example.org", "CNAME", "lb.example.net")
+    assert 204 == change(api, create=[old])
+    assert 204 == change(api, updateOld=[old], updateNew=[new])
+    before = api.get(RECORDS).json()
+    assert 503 == change(api, create=[rrset("b.example.org", "A", "192.0.2.3"), alias])
+    assert before == api.get(RECORDS).json()
+    assert 204 == change(api, create=[alias], delete=[new])
+
+
+def test_token_limits_what_it_sees_and_changes(cluster: FakeCluster) -> None:
+    token = Token(
+        "k8s", hashlib.sha256(b"secret").hexdigest(), ("records:write zone=example.org name=own.example.org",)
+    )
+    api, auth = Api(cluster, tokens=(token,)), ("any", "secret")
+    other = rrset("app.example.org", "A", "192.0.2.1")
+    assert 401 == api.get(RECORDS).status_code
+    assert [] == api.get(RECORDS, auth=auth).json() == adjust(api, other, auth=auth)
+    assert 403 == api.call("POST", RECORDS, json={"create": [other]}, auth=auth).status_code
+    assert 1 == len(adjust(api, rrset("own.example.org", "A", "192.0.2.1"), auth=auth))

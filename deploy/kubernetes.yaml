@@ -76,7 +76,9 @@ spec:
       terminationGracePeriodSeconds: 20
       containers:
         - name: quorumdns
-          image: quorumdns:latest
+          # Build deploy/Containerfile. Load the image on the machines, or name your registry here.
+          image: localhost/quorumdns:latest
+          imagePullPolicy: IfNotPresent
           args: [run, -c, /etc/quorumdns/cluster.toml]
           ports:
             - { name: dns-udp, containerPort: 53, protocol: UDP }

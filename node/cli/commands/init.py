@@ -394,7 +394,9 @@ def _show_next_remote(session: Session, wanted: NewCluster, out: Path) -> None:
     say("Next, copy each node's files to its machine:")
     for node in wanted.nodes:
         say(f"  {_copy(node, out)}")
-    say(f"Start the node there, as root or as the owner of {HOME}:")
+    say("Start the node there with systemd:")
+    say(f"  chown -R quorumdns: {HOME} && systemctl enable --now quorumdns")
+    say(f"Or start it by hand, as root or as the owner of {HOME}:")
     say("  qdns config check && qdns run")
     say("Show the state from any node:")
     say(f"  QDNS_TOKEN_FILE={HOME}/secrets/admin-token qdns status")

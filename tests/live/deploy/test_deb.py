@@ -1,6 +1,7 @@
 """The Debian package: build, install, run, remove."""
 
-import os
+import contextlib
+import shlex
 import shutil
 import signal
 import subprocess
@@ -12,10 +13,15 @@ import dns.message
 import dns.query
 import pytest
 
+from tests.docs.commands import QDNS
+from tests.live.deploy.conftest import needs_machines, run
+from tests.live.deploy.machines import boot
+from tests.support.netns import Lab
+from tests.support.nodes import ask
 from tests.support.ports import free_port
+from tests.support.wait import wait_until
 
 ROOT = Path(__file__).parent.parent.parent.parent
-MIRROR = "http://deb.debian.org/debian"
 pytestmark = [
     pytest.mark.live,
     pytest.mark.timeout(600),
@@ -33,16 +39,6 @@ def _package(tmp_path_factory: pytest.TempPathFactory) -> Path:
         pytest.skip("the package index is out of reach")
     assert 0 == done.returncode, done.stderr
     return Path(done.stdout.strip())
-
-
-def clean_root(folder: Path) -> Path:
-    """Install a minimal Debian; skip if its mirror is unreachable."""
-    root = folder / "root"
-    words = ["debootstrap", "--variant=minbase", "--include=python3,adduser", "bookworm", str(root), MIRROR]
-    done = subprocess.run(words, check=False, capture_output=True, text=True, timeout=900)
-    if done.returncode != 0:
-        pytest.skip(f"debootstrap: {(done.stdout + done.stderr).strip().splitlines()[-1]}")
-    return root
 
 
 def inside(root: Path, *words: str, code: int = 0) -> str:
@@ -71,11 +67,10 @@ def test_package_contents(package: Path, tmp_path: Path) -> None:
     assert [] == traces
 
 
-@pytest.mark.skipif(shutil.which("debootstrap") is None, reason="debootstrap is missing")
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can make a root of its own")
-def test_install_and_remove(package: Path, tmp_path: Path) -> None:
+def test_install_and_remove(package: Path, debian: Path, tmp_path: Path) -> None:
     """Removal keeps the data."""
-    root = clean_root(tmp_path)
+    root = tmp_path / "root"
+    run("cp", "-a", debian, root)
     shutil.copy(package, root / "quorumdns.deb")
     assert "ok   1 node" in inside(root, "dpkg", "-i", "/quorumdns.deb")
     assert "quorumdns" in inside(root, "getent", "passwd", "quorumdns")
@@ -87,6 +82,39 @@ def test_install_and_remove(package: Path, tmp_path: Path) -> None:
     assert (root / "var/lib/quorumdns/journal").exists()
     assert not (root / "usr/lib/quorumdns").exists()
     assert not (root / "usr/bin/qdns").is_symlink()
+
+
+@needs_machines("systemd-nspawn")
+def test_cluster_under_systemd(package: Path, debian: Path, tmp_path: Path) -> None:
+    """The commands that ``qdns init`` prints start a cluster, which survives a crash and an upgrade."""
+    lab, machines = Lab(3), []
+    nodes = [f"--node=ns{number}={Lab.address(number)}" for number in (1, 2, 3)]
+    printed = run(QDNS, "init", "--cluster=prod", *nodes, "--out", tmp_path / "files").splitlines()
+    (start,) = (line for line in printed if "systemctl" in line)
+    with contextlib.ExitStack() as stack:
+        stack.callback(lab.stop)
+        lab.start()
+        for number, copy in enumerate((line for line in printed if "| ssh" in line), 1):
+            root = tmp_path / f"machine{number}"
+            run("cp", "-a", debian, root)
+            shutil.copy(package, root / "quorumdns.deb")
+            ssh = stack.enter_context(boot(lab, number, root))
+            run(*ssh, "dpkg -i /quorumdns.deb")
+            run("sh", "-c", copy.replace(f"ssh root@{Lab.address(number)}", shlex.join(ssh)))
+            run(*ssh, start)
+            machines.append(ssh)
+        stack.enter_context(lab.entered())
+        ssh = machines[0]
+        crash = "systemctl kill --kill-whom=main --signal=KILL quorumdns"
+        for number, event in enumerate(("systemctl reload quorumdns", crash, "dpkg -i /quorumdns.deb")):
+            run(*ssh, event)
+            wait_until(lambda: " healthy " in run(*ssh, "qdns status || true"), f"healthy after {event}", 60)
+            zone = f"zone{number}.test"
+            run(*machines[1], f"qdns zone create {zone} --ns ns.example.net")
+            wait_until(lambda zone=zone: ask(Lab.address(1), 53, zone, "NS"), f"answers after {event}")
+        assert ".qdns" in run(*ssh, "systemctl start quorumdns-backup; ls /var/backups/quorumdns")
+        assert "Result=success\n" == run(*ssh, "systemctl stop quorumdns; systemctl show -p Result quorumdns")
+        assert ask(Lab.address(1), 53, "zone0.test", "NS") is None
 
 
 def answers(root: Path) -> None:

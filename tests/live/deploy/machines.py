@@ -1,0 +1,59 @@
+"""Machines that boot systemd, in the networks of a lab."""
+
+import contextlib
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+from tests.live.deploy.conftest import run
+from tests.support.netns import Lab
+from tests.support.wait import wait_until
+
+
+@contextlib.contextmanager
+def boot(lab: Lab, number: int, root: Path) -> Iterator[list[str]]:
+    """Boot a machine; yield the words that run a shell command on it, as ``ssh HOST`` does."""
+    name = lab.namespace(number)
+    options = ["--boot", "--register=no", "--keep-unit", "--console=passive", "--resolv-conf=off"]
+    words = [
+        "systemd-nspawn",
+        *options,
+        "-M",
+        name,
+        "-D",
+        str(root),
+        f"--network-namespace-path=/run/netns/{name}",
+    ]
+    with (
+        _control_groups(name) as join,
+        subprocess.Popen(["sh", "-ec", f'{join} exec "$@"', "-", *words]) as nspawn,
+    ):
+        try:
+            wait_until(lambda: _systemd_of(nspawn.pid), "systemd listens", 60)
+            path = "PATH=/usr/sbin:/usr/bin:/sbin:/bin"
+            yield ["nsenter", "--all", "--target", _systemd_of(nspawn.pid), "env", "-i", path, "sh", "-ec"]
+        finally:
+            nspawn.terminate()
+
+
+def _systemd_of(parent: int) -> str:
+    """Return the process ID of a machine's systemd, empty while it starts."""
+    children = subprocess.run(
+        ["pgrep", "-xP", str(parent), "systemd"], check=False, capture_output=True, text=True
+    )
+    pid = children.stdout.strip()
+    return pid if pid and Path(f"/proc/{pid}/root/run/systemd/private").exists() else ""
+
+
+@contextlib.contextmanager
+def _control_groups(name: str) -> Iterator[str]:
+    """Create groups below ours, or the machines would stop each other's services; yield commands that join them."""
+    own = dict(line.split(":", 2)[1:] for line in Path("/proc/self/cgroup").read_text().splitlines())
+    mounts = {"": "unified", "name=systemd": "systemd"} if "name=systemd" in own else {"": ""}
+    groups = [Path(f"/sys/fs/cgroup/{mount}/{own[key]}/{name}") for key, mount in mounts.items()]
+    for group in groups:
+        group.mkdir()
+    try:
+        yield "".join(f"echo $$ > {group}/cgroup.procs;" for group in groups)
+    finally:
+        run("find", *groups, "-depth", "-type", "d", "-delete")

@@ -13,7 +13,7 @@ from node.cli.sources.source import (
     SourceZone,
     includes,
     plain_name,
-    read_bytes,
+    read_text,
     read_zone_file,
     under,
 )
@@ -47,7 +47,7 @@ def _read_items(
     if depth > DEPTH_MAX:
         raise OSError(0, f"it is more than {DEPTH_MAX} files deep")
     section = ""
-    for line in read_bytes(path).decode(errors="replace").splitlines():
+    for line in read_text(path).splitlines():
         match = _LINE.match(line)
         if match is None:
             continue

@@ -14,7 +14,7 @@ from node.cli.sources.source import (
     SourceZone,
     includes,
     plain_name,
-    read_bytes,
+    read_text,
     read_zone_file,
     under,
 )
@@ -104,7 +104,7 @@ class _Server:
         if path in self._open:
             raise OSError(0, "it includes itself")
         self._open.add(path)
-        yield from self.included(parse(read_bytes(path).decode(errors="replace")))
+        yield from self.included(parse(read_text(path)))
         self._open.discard(path)
 
     def included(self, block: Block) -> Iterator[list[Any]]:

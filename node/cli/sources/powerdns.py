@@ -16,7 +16,16 @@ import requests
 from node.cli.commands.zone import FILE_BYTES_MAX
 from node.cli.errors import ExitCode, Failure, os_reason, usage
 from node.cli.sources.providers import quote_text
-from node.cli.sources.source import SIGNED, Found, Skipped, SourceOptions, SourceZone, plain_name, read_bytes
+from node.cli.sources.source import (
+    SIGNED,
+    Found,
+    Skipped,
+    SourceOptions,
+    SourceZone,
+    plain_name,
+    read_bytes,
+    read_text,
+)
 from node.zone.zone_file_entries import DISABLED
 
 Row = Mapping[str, Any]
@@ -123,7 +132,7 @@ _ESCAPED = {"n": "\n", "t": "\t", "r": "\r", "0": "\0"}
 
 def read_dump(path: Path, options: SourceOptions) -> Found:
     """Read an SQL dump. Raises ``OSError`` and ``Failure``."""
-    text = read_bytes(path).decode(errors="replace").replace("\r\n", "\n")
+    text = read_text(path)
     columns = {match["table"].lower(): _column_names(match["columns"]) for match in _CREATE.finditer(text)}
     tables, position = _Tables(), 0
     while match := _ROWS.search(text, position):

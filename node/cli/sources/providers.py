@@ -14,6 +14,7 @@ from node.cli.sources.source import (
     SourceZone,
     plain_name,
     read_bytes,
+    read_text,
     read_zone_files,
 )
 
@@ -40,11 +41,14 @@ def quote_text(text: str) -> str:
 def read_route53(path: Path, options: SourceOptions) -> Found:
     """Read the output of ``aws route53 list-resource-record-sets``. Raises ``OSError`` and ``Failure``."""
     try:
-        sets = json.loads(read_bytes(path))["ResourceRecordSets"]
+        document = json.loads(read_bytes(path))
+        sets = document["ResourceRecordSets"]
         zone = next(plain_name(row["Name"]) for row in sets if row["Type"] == "SOA")
     except (ValueError, LookupError, TypeError, StopIteration):
         hint = "aws route53 list-resource-record-sets --hosted-zone-id ID > zone.json"
         raise usage(f"{path} has no record sets of Route 53 with an SOA record", hint) from None
+    if document.get("IsTruncated") or document.get("NextToken"):
+        raise usage(f"{path} has only a part of the zone", "list it without --max-items and --no-paginate")
     lines: list[str] = []
     notes: dict[str, None] = {}
     for row in sets:
@@ -101,6 +105,7 @@ def read_octodns(path: Path, options: SourceOptions) -> Found:
         raise usage("octoDNS files need PyYAML", "pip install pyyaml") from None
     try:
         names = yaml.load(read_bytes(path), Loader=yaml.SafeLoader)
+        comments = _yaml_comments(read_text(path))
     except (yaml.YAMLError, UnicodeError, RecursionError) as error:
         yield Skipped(str(path), f"it is not YAML: {error}")
         return
@@ -108,9 +113,10 @@ def read_octodns(path: Path, options: SourceOptions) -> Found:
         return
     lines, notes = ["$TTL 3600\n"], []
     for name, records in names.items() if isinstance(names, dict) else ():
-        for record in records if isinstance(records, list) else [records]:
+        for position, record in enumerate(records if isinstance(records, list) else [records]):
+            comment = comments.get((str(name), position), "")
             try:
-                lines += _octodns_lines("@" if name in ("", None) else name, record)
+                lines += _octodns_lines("@" if name in ("", None) else name, record, comment)
             except (LookupError, TypeError, AttributeError):
                 notes.append(f"left out: {name or '@'}: it has no values that can be read")
                 continue
@@ -121,7 +127,28 @@ def read_octodns(path: Path, options: SourceOptions) -> Found:
     yield SourceZone(zone, "".join(lines), notes=tuple(notes))
 
 
-def _octodns_lines(name: object, record: Row) -> Iterator[str]:
+def _yaml_comments(text: str) -> dict[tuple[str, int], str]:
+    """Return the first comment at the end of a line of each record, by name and position."""
+    import yaml
+
+    lines = text.splitlines()
+    tokens = (each for each in yaml.scan(text, yaml.SafeLoader) if each.start_mark.index < each.end_mark.index)
+    ends = {each.end_mark.line: each.end_mark.column for each in tokens if each.end_mark.column}
+    by_line = {line: lines[line][column:].strip("# \t") for line, column in ends.items()}
+    top, comments = yaml.compose(text, yaml.SafeLoader), {}
+    for name, records in top.value if isinstance(top, yaml.MappingNode) else ():
+        for position, record in enumerate(
+            records.value if isinstance(records, yaml.SequenceNode) else [records]
+        ):
+            end = record.end_mark.line + bool(
+                getattr(record, "flow_style", False)
+            )  # a block ends in the next line
+            own = (*range(record.start_mark.line, end), name.start_mark.line)
+            comments[(name.value, position)] = next(filter(None, map(by_line.get, own)), "")
+    return comments
+
+
+def _octodns_lines(name: object, record: Row, comment: str) -> Iterator[str]:
     type_ = str(record["type"]).upper()
     values = record["values"] if "values" in record else record["value"]
     for value in values if isinstance(values, list) else [values]:
@@ -131,9 +158,10 @@ def _octodns_lines(name: object, record: Row) -> Iterator[str]:
             data = " ".join(_octodns_field(type_, keys, value) for keys in _OCTODNS_FIELDS[type_])
         else:
             data = str(value)
-        yield f"{name} {record.get('ttl', '')} IN {type_} {data}\n"
+        yield f"{name} {record.get('ttl', '')} IN {type_} {data}{f' ; {comment}' if comment else ''}\n"
 
 
 def _octodns_field(type_: str, keys: str, value: Row) -> str:
-    key = next(each for each in keys.split("|") if each in value) if "|" in keys else keys
+    value = {"flags": 0, **value} if type_ == "CAA" else value
+    key = next((each for each in keys.split("|") if each in value), keys)
     return quote_text(str(value[key])) if (type_, key) in _QUOTED_FIELDS else str(value[key])

@@ -3,6 +3,7 @@
 A reader yields each zone as the text of a zone file, and what it cannot read with the reason. It never raises for one zone.
 """
 
+import codecs
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -71,6 +72,13 @@ def read_bytes(path: Path) -> bytes:
     if len(content) > FILE_BYTES_MAX:
         raise OSError(0, f"it is larger than {FILE_BYTES_MAX >> 20} MiB")
     return content
+
+
+def read_text(path: Path) -> str:
+    """Read UTF-8, or UTF-16 as Windows PowerShell saves the output of programs. Raises ``OSError``."""
+    content = read_bytes(path)
+    encoding = "utf-16" if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig"
+    return content.decode(encoding, "replace").replace("\r\n", "\n")
 
 
 _RAW_FORMATS = (b"\0\0\0\2", b"\0\0\0\3")

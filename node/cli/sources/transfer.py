@@ -14,7 +14,7 @@ import dns.xfr
 from node.addresses import parse_endpoint
 from node.cli.errors import os_reason, usage
 from node.cli.sources.named_conf import parse
-from node.cli.sources.source import Found, Skipped, SourceOptions, SourceZone, read_bytes
+from node.cli.sources.source import Found, Skipped, SourceOptions, SourceZone, read_text
 from node.zone.zone_file import RECORDS_MAX
 
 MESSAGE_TIMEOUT_S = 10.0
@@ -28,7 +28,7 @@ def read_key(path: Path | None) -> dns.tsig.Key | None:
     if path is None:
         return None
     try:
-        statements = parse(read_bytes(path).decode(errors="replace"))
+        statements = parse(read_text(path))
         name, block = next((str(words[1]), words[2]) for words in statements if words[0] == "key")
         values = {str(words[0]): str(words[1]) for words in block}
         return dns.tsig.Key(name, values["secret"], values.get("algorithm", "hmac-sha256"))

@@ -13,7 +13,7 @@ from tests.docs.commands import QDNS, ROOT, titled
 from tests.live.conftest import Shell, user_shell
 from tests.node.api.test_acme import is_open
 from tests.support.ports import free_port
-from tests.support.servers import Named
+from tests.support.servers import TSIG_SECRET, Named
 from tests.support.wait import wait_until
 
 pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]
@@ -55,11 +55,13 @@ class Bind(Named):
         etc, zones = self.folder / "etc" / "bind", self.folder / "var" / "lib" / "bind"
         for folder in (etc, zones, self.folder / "var" / "cache" / "bind"):
             folder.mkdir(parents=True, exist_ok=True)
+        (etc / "key").write_text(f'key "move" {{ algorithm hmac-sha256; secret "{TSIG_SECRET}"; }};\n')
         (etc / "named.conf").write_text(
-            'include "/etc/bind/named.conf.options";\ninclude "/etc/bind/named.conf.local";\n'
+            'include "/etc/bind/key";\ninclude "/etc/bind/named.conf.options";\ninclude "/etc/bind/named.conf.local";\n'
         )
         (etc / "named.conf.options").write_text(
             'options { directory "/var/cache/bind"; pid-file none; session-keyfile none; listen-on-v6 { none; };\n'
+            "allow-transfer { key move; };\n"
             f"listen-on port {self.port} {{ {self.address}; }}; recursion no; notify no; dnssec-validation no; }};\ncontrols {{ }};\n"
         )
         names = [f"customer{number}.example" for number in range(5)]
@@ -124,6 +126,9 @@ def test_bind(tmp_path: Path, shell: Shell) -> None:
         output = shell(titled(PAGE, "import"))
         assert "imported 5 zones" in output
         compare = titled(PAGE, "compare").replace("192.0.2.53", f"127.0.0.1:{bind.port}")
+        assert "not transferred" in shell(compare)
+        assert "5 unchanged" in shell(f"qdns import 127.0.0.1:{bind.port} --key old/etc/bind/key")
+        compare = f"{compare.strip()} --key old/etc/bind/key"
         assert "5 zones, 35 questions: no differences" in shell(compare)
         shell(
             "qdns record set www.customer1.example A 192.0.2.81 && qdns record remove '*.customer2.example' CNAME"

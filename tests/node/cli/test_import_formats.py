@@ -129,13 +129,15 @@ def read(source: str) -> tuple[_Preview, str]:
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_formats(name: str) -> None:
+@pytest.mark.parametrize("is_from_windows", [False, True])
+def test_formats(name: str, is_from_windows: bool) -> None:
     text, expected, notes = CASES[name]
     if name.endswith(".yaml"):
         pytest.importorskip("yaml")
     Path("zones").mkdir()
     Path("zones/example.org.db").write_text(ZONE)
-    Path(name).write_text(text)
+    encoding = "utf-16" if is_from_windows and name != "data" else "utf-8"  # tinydns has bytes
+    Path(name).write_text(text, encoding, newline="\r\n" if is_from_windows else "\n")
     preview, told = read(name)
     assert ["example.org"] == [*preview.files], told
     assert {*expected} <= {*preview.files["example.org"].splitlines()}, preview.files["example.org"]
@@ -191,6 +193,24 @@ def test_signed_zone() -> None:
     signature = "@ 60 IN RRSIG SOA 13 2 60 20300101000000 20200101000000 1 @ AAAA\n"
     Path("example.org.zone").write_text(ZONE + signature)
     assert SIGNED in read("example.org.zone")[1]
+
+
+def test_octodns_comments_and_missing_fields() -> None:
+    pytest.importorskip("yaml")
+    Path("example.org.yaml").write_text(
+        "a:\n- type: TXT\n  value: 'a # b'\n- type: A  # rack 4\n  value: 192.0.2.1\n"
+        "b: {type: CAA, value: {tag: issue, value: ca}}  # ours\nc: {type: MX, value: {preference: 1}}\n"
+    )
+    preview, told = read("example.org.yaml")
+    expected = {'a 3600 IN TXT "a # b"', "a 3600 IN A 192.0.2.1 ; rack 4", 'b 3600 IN CAA 0 issue "ca" ; ours'}
+    assert expected <= {*preview.files["example.org"].splitlines()}
+    assert "left out: c" in told
+
+
+def test_one_page_of_route53_is_refused() -> None:
+    Path("zone.json").write_text(json.dumps(ROUTE53 | {"IsTruncated": True}))
+    with pytest.raises(Failure, match="only a part"):
+        read("zone.json")
 
 
 def test_archive() -> None:

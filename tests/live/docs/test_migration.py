@@ -40,7 +40,8 @@ def _shell(tmp_path: Path) -> Iterator[Shell]:
     shell = user_shell(tmp_path)
     try:
         wait_until(
-            lambda: "ready" in shell("qdns status >/dev/null 2>&1 && echo ready || true"), "the node is ready"
+            lambda: "ready" in shell("curl -sf $QDNS_API/readyz >/dev/null && echo ready || true"),
+            "the node is ready",
         )
         yield shell
     finally:
@@ -127,7 +128,7 @@ def test_bind(tmp_path: Path, shell: Shell) -> None:
         assert "imported 5 zones" in output
         compare = titled(PAGE, "compare").replace("192.0.2.53", f"127.0.0.1:{bind.port}")
         assert "not transferred" in shell(compare)
-        assert "5 unchanged" in shell(f"qdns import 127.0.0.1:{bind.port} --key old/etc/bind/key")
+        assert "35 records" in shell(f"qdns import 127.0.0.1:{bind.port} --key old/etc/bind/key --yes")
         compare = f"{compare.strip()} --key old/etc/bind/key"
         assert "5 zones, 35 questions: no differences" in shell(compare)
         shell(

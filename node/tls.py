@@ -7,10 +7,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
-import structlog
-
-logger = structlog.get_logger()
-
 DOT = ("dot",)
 """Of DNS over TLS, for ``alpn``: RFC 7858 section 3.1 and the registry it refers to."""
 HTTP = ("http/1.1",)
@@ -57,13 +53,22 @@ class Certificate:
         try:
             fresh = _loaded(wanted, self.alpn)
         except BadCertificate as bad:
-            logger.error("certificate.refused", detail=str(bad))
+            self._log(bad)
             self._marks = marks
             return False
         self.files, self._current, self._marks = wanted, fresh, marks
         self.context.verify_mode = fresh.verify_mode  # a connection takes it before ``_choose``
-        logger.info("certificate.loaded", cert=str(wanted.cert))
+        self._log(None)
         return True
+
+    def _log(self, problem: BadCertificate | None) -> None:
+        import structlog  # noqa: PLC0415 - the TCP worker has only the standard library
+
+        logger = structlog.get_logger()
+        if problem is None:
+            logger.info("certificate.loaded", cert=str(self.files.cert))
+        else:
+            logger.error("certificate.refused", detail=str(problem))
 
     async def watch(self) -> None:
         """Reload when a file changes, until cancelled."""

@@ -197,6 +197,8 @@ def _time_answers(ours: OursHttp, over: str, ended: threading.Event) -> str:
     with client:
         client.settimeout(30)
         client.connect(("127.0.0.1", ours.tls_port if over == "tls" else ours.port))
+        client.send(query)  # the first connection starts the TCP worker
+        client.recv(4096)
         while not waits_s or not ended.wait(_ASK_EVERY_S):
             began_s = time.perf_counter()
             client.send(query)

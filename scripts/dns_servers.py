@@ -25,6 +25,8 @@ OURS = """
 import asyncio, signal, sys
 from pathlib import Path
 from node.dns.server.dns_server import DnsServer, DnsSettings
+from node.dns.server.tcp_supervisor import TcpSupervisor
+from node.dns.worker.policy import Policy
 from node.dns.worker.udp_workers import UdpWorkers
 from node.dns.respond import Client, Send, View, respond
 from node.dns.worker.supervisor import SupervisorSettings
@@ -49,14 +51,18 @@ async def main(directory, zone_file, port, tls_port, udp_workers, compiled):
     home = Path(directory).parent
     certificate = Certificate(CertificateFiles(home / "cert.pem", home / "key.pem"))
     settings = DnsSettings(
-        (f"127.0.0.1:{port}",), (f"127.0.0.1:{tls_port}",), certificate.context, datagrams=False
+        (f"127.0.0.1:{port}",), (f"127.0.0.1:{tls_port}",), certificate.context, datagrams=False,
+        connections=not int(compiled),
     )
     server = DnsServer(settings, lambda: view)
     await server.start()
     await fast.start((f"127.0.0.1:{port}",))
-    if fast.stream_reader is not None:
-        server.streams.answer_prepared = fast.stream_reader.answer_stream
+    tcp = TcpSupervisor(server, Policy(), certificate.files)
+    fast.on_table = tcp.show_table
+    serving = asyncio.create_task(tcp.run() if int(compiled) else ended.wait())
     await ended.wait()
+    serving.cancel()
+    await asyncio.wait([serving])
     await server.stop()
     await fast.stop()
 

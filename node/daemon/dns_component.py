@@ -25,8 +25,11 @@ from node.dns.server.forwarder import Forwarder
 from node.dns.server.notify import Notifier, Zones
 from node.dns.server.refresher import Refresher
 from node.dns.server.secondary_monitor import SecondaryMonitor
+from node.dns.server.tcp_supervisor import TcpSupervisor
+from node.dns.server.tcp_worker import READER
 from node.dns.sockets import ListenFailed
 from node.dns.worker import stats
+from node.dns.worker.native import load_library
 from node.dns.worker.supervisor import SupervisorSettings
 from node.dns.worker.udp_workers import UdpWorkers
 from node.state.state import Changed, State
@@ -68,6 +71,7 @@ class DnsComponent:
         """Leave the UDP workers running at the end, for a new process."""
         self.udp_workers: UdpWorkers | None = None
         """None if the main process answers UDP."""
+        self._tcp: TcpSupervisor | None = None
         self._certificate: Certificate | None = None
         self._tasks: list[asyncio.Task[None]] = []
         self.server = DnsServer(DnsSettings(settings.listen), self.view, cluster.propose)
@@ -113,6 +117,7 @@ class DnsComponent:
             settings.tls_listen,
             context,
             datagrams=not settings.udp_workers,
+            connections=not (0 < settings.udp_workers <= READER and settings.compiled and load_library()),
             limiter=settings.limiter,
         )
         self.server = DnsServer(server, self.view, self._cluster.propose, self._ask, self._refresher.notified)
@@ -156,8 +161,10 @@ class DnsComponent:
         )
         await self.udp_workers.start(self.server.addresses, given)
         self.server.limiter = self.udp_workers.apply_policy(settings.policy)
-        if self.udp_workers.stream_reader is not None:
-            self.server.streams.answer_prepared = self.udp_workers.stream_reader.answer_stream
+        if not self.server.settings.connections:
+            self._tcp = TcpSupervisor(self.server, settings.policy, settings.tls)
+            self.udp_workers.on_table = self._tcp.show_table
+            self._tasks.append(asyncio.create_task(self._tcp.run()))
 
     def _publish(self, zones: Zones, changed: Changed | None) -> None:
         """Update the answer table of the UDP workers."""
@@ -174,8 +181,8 @@ class DnsComponent:
         lines: dict[str, Sequence[int]] = {
             "udp": [0] * stats.LINE_WORDS if udp_workers is None else udp_workers.counts()
         }
-        if udp_workers is not None and udp_workers.stream_reader is not None:
-            lines |= udp_workers.stream_reader.counters
+        if self._tcp is not None:
+            lines |= self._tcp.counters
         return dns_metrics(
             self.server.counters,
             lines,
@@ -226,6 +233,10 @@ class DnsComponent:
         if self.udp_workers is not None:
             self.server.limiter = self.udp_workers.apply_policy(settings.policy)
             self.udp_workers.settings_changed()
+        if self._tcp is not None:
+            self._tcp.apply_policy(
+                settings.policy, None if self._certificate is None else self._certificate.files
+            )
 
     async def _ask(self, packet: bytes, /, *, is_stream: bool) -> bytes | None:
         return None if self._forwarder is None else await self._forwarder.ask(packet, is_stream=is_stream)

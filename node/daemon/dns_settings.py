@@ -159,7 +159,7 @@ def _key(name: str, secret: TsigSecret) -> Key:
 def _udp_workers(wanted: int | Literal["auto"]) -> int:
     if not is_supported():
         return 0
-    return min(len(os.sched_getaffinity(0)), layout.READERS_MAX) if wanted == "auto" else wanted
+    return min(len(os.sched_getaffinity(0)), layout.READERS_MAX - 1) if wanted == "auto" else wanted
 
 
 def _is_compiled(reader: str) -> bool:

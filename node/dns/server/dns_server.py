@@ -129,6 +129,8 @@ class DnsSettings:
     """Maximum number of concurrent zone transfers."""
     datagrams: bool = True
     """Answer UDP in this process; False leaves it to ``UdpWorkers``."""
+    connections: bool = True
+    """Accept TCP and TLS connections in this process; False leaves them to ``TcpSupervisor``."""
     limiter: LimiterSettings | None = None
     """Limits the rate of answers over UDP; None for no limit."""
 
@@ -192,14 +194,11 @@ class DnsServer:
                 tls.append(left.pop(key) if key in left else open_stream(address))
                 closing.callback(tls[-1].close)
             closing.pop_all()
-        for datagram, stream in pairs:
+        for datagram, _ in pairs:
             if datagram is not None:
                 listener = DatagramListener(datagram, self.answer_datagram, self._count_unsent)
                 listener.start()
                 self._datagrams.append(listener)
-            await self.streams.listen(stream, None)
-        for stream in tls:
-            await self.streams.listen(stream, self.settings.tls)
         self.addresses = tuple(_address_text(stream) for _, stream in pairs)
         self.tls_addresses = tuple(map(_address_text, tls))
         for unfit in left.values():
@@ -209,6 +208,14 @@ class DnsServer:
             **{("tcp", _address_text(stream)): stream for _, stream in pairs},
             **{("tls", _address_text(stream)): stream for stream in tls},
         }
+        if self.settings.connections:
+            await self.accept_connections()
+
+    async def accept_connections(self) -> None:
+        """Serve TCP and TLS in this process."""
+        for (over, _), bound in self.listening.items():
+            if over != "udp":
+                await self.streams.listen(bound, self.settings.tls if over == "tls" else None)
 
     async def stop(self) -> None:
         for listener in self._datagrams:
@@ -217,6 +224,8 @@ class DnsServer:
         for task in list(self._proposals.values()):
             task.cancel()
         await self.streams.stop()
+        for bound in self.listening.values():
+            bound.close()
 
     def _open(
         self, address: ListenAddress, left: dict[SocketKey, socket.socket]

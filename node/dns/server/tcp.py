@@ -5,15 +5,18 @@ import contextlib
 import socket
 import ssl
 from collections import Counter, OrderedDict
-from collections.abc import Awaitable, Callable, Generator
+from collections.abc import Awaitable, Callable, Coroutine, Generator
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 from node.addresses import read_plain
-from node.dns.query import HEADER_BYTES
-from node.dns.query_types import Transport
 from node.timers import next_period
 from node.tls import TlsProtocol
 
+if TYPE_CHECKING:  # the TCP worker imports this module, and only the standard library
+    from node.dns.query_types import Transport
+
+_HEADER_BYTES = 12
 _FRAMES_PER_TURN = 32
 """Messages, or groups of messages from the answer table, that one connection gets before others are served."""
 _UNSENT_BYTES_MAX = 256 * 1024
@@ -23,9 +26,9 @@ _LATER_MAX = 32
 """Reading stops while a connection has this number of pending responses."""
 
 Messages = Generator[bytes, None, None]
-Answer = Callable[[bytes, str, Transport], bytes | Awaitable[bytes | None] | Messages | None]
+Answer = Callable[[bytes, str, "Transport"], bytes | Awaitable[bytes | None] | Messages | None]
 """Returns the response to a message from an IP address: at once, later, as many messages, or None."""
-AnswerPrepared = Callable[[bytearray, bytes, Transport], tuple[int, bytes]]
+AnswerPrepared = Callable[[bytearray, bytes, "Transport"], tuple[int, bytes]]
 """Answers the first messages of a stream from the answer table; returns their size and the responses, 0 for none."""
 
 
@@ -49,6 +52,7 @@ class StreamListeners:
         self.answer = answer
         self.answer_prepared: AnswerPrepared | None = None
         """Used before ``answer``, if set."""
+        self.new_connection: Callable[[Transport], StreamConnection] = lambda over: StreamConnection(self, over)
         self.on_change = on_change
         """Called with +1 for an opened connection, -1 for a closed one."""
         self.connections: OrderedDict[StreamConnection, None] = OrderedDict()
@@ -61,8 +65,8 @@ class StreamListeners:
 
         def accepted() -> asyncio.BaseProtocol:
             if tls is None:
-                return StreamConnection(self, "tcp")
-            return TlsProtocol(StreamConnection(self, "tls"), tls, self.settings.handshake_s)
+                return self.new_connection("tcp")
+            return TlsProtocol(self.new_connection("tls"), tls, self.settings.handshake_s)
 
         self._servers.append(await asyncio.get_running_loop().create_server(accepted, sock=bound))
         if self._sweeper is None:
@@ -107,7 +111,7 @@ class StreamListeners:
 class StreamConnection(asyncio.Protocol):
     """One client. It answers a limited number of messages per turn, so that no client delays the others."""
 
-    def __init__(self, listeners: StreamListeners, over: Transport) -> None:
+    def __init__(self, listeners: StreamListeners, over: "Transport") -> None:
         self.listeners = listeners
         self.over = over
         self.transport: asyncio.Transport | None = None
@@ -158,8 +162,7 @@ class StreamConnection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         self.pending += data
-        if not self.is_answering:
-            self._answer_some()
+        self.proceed()
 
     def eof_received(self) -> bool:
         """Answer all messages received so far, then close."""
@@ -177,8 +180,7 @@ class StreamConnection(asyncio.Protocol):
         self.is_unread = False
         self.may_write.set()
         self._set_reading()
-        if not self.is_answering:
-            self._answer_some()
+        self.proceed()
 
     def is_over(self, now: float) -> bool:
         """Say whether the connection is idle or open for too long."""
@@ -191,13 +193,21 @@ class StreamConnection(asyncio.Protocol):
         if self.transport is not None:
             self.transport.abort()
 
+    def proceed(self) -> None:
+        """Answer the messages that wait, unless the next turn does it anyway."""
+        if not self.is_answering:
+            self._answer_some()
+
+    def _must_wait(self) -> bool:
+        return self.is_unread or len(self.later) >= _LATER_MAX
+
     def _answer_some(self) -> None:
         """Answer some messages; the rest waits for the next turn, and reading stops until then."""
         self.is_answering = False
         for _ in range(_FRAMES_PER_TURN):
             if self.transport is None or self.transport.is_closing():
                 return
-            if self.is_unread or len(self.later) >= _LATER_MAX:
+            if self._must_wait():
                 self._set_reading()
                 return
             if self._answer_prepared():
@@ -220,7 +230,7 @@ class StreamConnection(asyncio.Protocol):
         if not answered:
             return False
         del self.pending[:answered]
-        self._note_use()
+        self.note_use()
         assert self.transport is not None
         self.transport.write(responses)
         return True
@@ -236,25 +246,28 @@ class StreamConnection(asyncio.Protocol):
         del self.pending[:end]
         return frame
 
-    def _note_use(self) -> None:
+    def note_use(self) -> None:
         self.used_at = self.loop.time()
         self.listeners.used(self)
 
     def _answer(self, frame: bytes) -> None:
-        self._note_use()
+        self.note_use()
         answer = self.listeners.answer(frame, self.address, self.over)
         if self.transport is None:
             return
         if isinstance(answer, bytes):
             self._write(answer)
         elif answer is not None:
-            task = self.loop.create_task(
+            self._run_later(
                 self._write_all(answer) if isinstance(answer, Generator) else self._write_later(answer)
             )
-            self.later.add(task)
-            task.add_done_callback(self._finished)
-        elif len(frame) < HEADER_BYTES:
+        elif len(frame) < _HEADER_BYTES:
             self.transport.close()  # not DNS
+
+    def _run_later(self, work: Coroutine[None, None, None]) -> None:
+        task = self.loop.create_task(work)
+        self.later.add(task)
+        task.add_done_callback(self._finished)
 
     async def _write_later(self, answer: Awaitable[bytes | None]) -> None:
         packet = await answer
@@ -269,7 +282,7 @@ class StreamConnection(asyncio.Protocol):
                 if self.transport is None:
                     return
                 self._write(message)
-                self._note_use()
+                self.note_use()
                 await asyncio.sleep(0)
 
     def _write(self, packet: bytes) -> None:
@@ -278,8 +291,7 @@ class StreamConnection(asyncio.Protocol):
 
     def _finished(self, task: asyncio.Future[None]) -> None:
         self.later.discard(task)
-        if not self.is_answering:
-            self._answer_some()
+        self.proceed()
 
     def _close_when_done(self) -> None:
         if self.has_ended and not self.later and not self.is_answering and self.transport is not None:
@@ -288,7 +300,7 @@ class StreamConnection(asyncio.Protocol):
     def _set_reading(self) -> None:
         if self.transport is None or self.transport.is_closing():
             return
-        if self.is_unread or self.is_answering or len(self.later) >= _LATER_MAX:
+        if self.is_answering or self._must_wait():
             self.transport.pause_reading()
         else:
             self.transport.resume_reading()

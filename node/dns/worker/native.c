@@ -634,11 +634,11 @@ int native_serve(struct reader *r, struct batch *batch, int batches, uint64_t no
 /* Return whether the list of zones or the constants changed since `native_refresh`. */
 static bool is_outdated(struct reader *r)
 {
-    uint64_t notices = word_of(r, WORD_NOTICES);
-    if (notices - r->noticed > NOTICES) return true;
+    uint64_t notices = word_of(r, WORD_NOTICES), first = r->noticed;
+    if (notices - first >= NOTICES) return true;
     for (; r->noticed < notices; r->noticed++)
         if (r->table[NOTICES_OFFSET + r->noticed % NOTICES * NOTICE_BYTES] == NOTICE_ALL) return true;
-    return false;
+    return word_of(r, WORD_NOTICES) - first >= NOTICES; /* they were overwritten meanwhile */
 }
 
 /*

@@ -231,10 +231,7 @@ class NativeReader:
 
 
 class StreamReader(NativeReader):
-    """Answers plain queries over TCP and TLS, in the process that writes the table.
-
-    The library keeps Python's global lock, so nothing changes during a call.
-    """
+    """Answers plain queries over TCP and TLS. The caller sets its epoch before each call."""
 
     def __init__(self, library: ctypes.PyDLL | None = None) -> None:
         super().__init__(library)

@@ -101,10 +101,7 @@ class WorkerRegistration:
 
 
 _STATE_NAME = "workers.json"
-_PROGRAM = (
-    "import sys; sys.path.insert(0, sys.argv.pop(1)); "
-    "from node.dns.worker.udp_worker import main; sys.exit(main(sys.argv[1:]))"
-)
+_PROGRAM = "import sys; sys.path.insert(0, sys.argv.pop(1)); from {} import main; sys.exit(main(sys.argv[1:]))"
 
 
 @dataclass(slots=True)
@@ -129,17 +126,24 @@ class WorkerSlot:
     """A process of another version that continues until this one is ready."""
 
 
-def start(slot: WorkerSlot, arguments: list[str]) -> None:
-    """Start the process of a slot. It inherits only standard streams, which are empty."""
+def start_module(
+    module: str, arguments: list[str], stdin: int = subprocess.DEVNULL
+) -> "subprocess.Popen[bytes]":
+    """Run a module's ``main`` in a process that has only the standard library, and inherits only ``stdin``."""
     root = str(Path(__file__).resolve().parents[3])
-    slot.process = subprocess.Popen(  # noqa: S603 - our own program
-        [sys.executable, "-S", "-E", "-s", "-c", _PROGRAM, root, *arguments],
-        stdin=subprocess.DEVNULL,
+    return subprocess.Popen(  # noqa: S603 - our own program
+        [sys.executable, "-S", "-E", "-s", "-c", _PROGRAM.format(module), root, *arguments],
+        stdin=stdin,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,
         start_new_session=True,
         cwd="/",
     )
+
+
+def start(slot: WorkerSlot, arguments: list[str]) -> None:
+    """Start the process of a slot."""
+    slot.process = start_module("node.dns.worker.udp_worker", arguments)
     slot.pid = slot.process.pid
     slot.born = start_ticks(slot.pid)
     slot.started_at = slot.last_message_at = time.monotonic()

@@ -24,8 +24,8 @@ from node.dns.query_types import Client, Send, View
 from node.dns.rate_limit import Limiter
 from node.dns.respond import respond
 from node.dns.table import layout
+from node.dns.table.heap import Heap
 from node.dns.table.writer import Leases, TableWriter
-from node.dns.worker.native import StreamReader, load_library
 from node.dns.worker.policy import Policy
 from node.dns.worker.process import Answer, WorkerSlot, can_identify_processes
 from node.dns.worker.supervisor import Supervisor, SupervisorSettings
@@ -91,9 +91,8 @@ class UdpWorkers:
         self._shown: TableWriter | None = None
         """The table that the workers use; at first that of the previous main process, if there is one."""
         self._replaced: list[TableWriter] = []
-        library = load_library() if settings.compiled else None
-        self.stream_reader = None if library is None else StreamReader(library)
-        """Answers TCP connections of this process from the table, with the compiled reader only."""
+        self.on_table: Callable[[Heap], None] = lambda _: None
+        """Called with the table that other readers must use from now on."""
         self._is_broken = True
         """The table is unusable: the next change writes a new one."""
         self._is_written = self._is_outdated = False
@@ -158,8 +157,6 @@ class UdpWorkers:
         self._close_tables()
 
     def _close_tables(self) -> None:
-        if self.stream_reader is not None:
-            self.stream_reader.use_table(None)
         for writer in (*self._replaced, self._writer):
             writer.close()
 
@@ -217,8 +214,6 @@ class UdpWorkers:
 
     def apply_policy(self, policy: Policy) -> Limiter | None:
         """Use another policy; return the rate limiter for this process."""
-        if self.stream_reader is not None:
-            self.stream_reader.set_policy(policy)
         return self._supervisor.apply_policy(policy)
 
     def settings_changed(self) -> None:
@@ -378,8 +373,7 @@ class UdpWorkers:
         if shown is not self._shown:
             self._shown = shown
             self._supervisor.show_table(shown.heap.fd)
-        if self.stream_reader is not None:
-            self.stream_reader.use_table(shown.heap.buffer)
+        self.on_table(shown.heap)
         self._supervisor.replace_old_workers()
         for old in [each for each in self._replaced if each is not shown]:
             self._replaced.remove(old)

@@ -1,0 +1,150 @@
+"""Starts the TCP worker when a client connects, and answers what it relays.
+
+This process keeps the listening sockets, so clients wait there while a worker starts. If none can start, this
+process serves them itself.
+"""
+
+import asyncio
+import mmap
+import os
+import socket
+import subprocess
+from dataclasses import asdict, astuple, replace
+from typing import Any
+
+import structlog
+
+from node.dns.server.dns_server import DnsServer
+from node.dns.server.tcp import StreamConnection, StreamListeners
+from node.dns.server.tcp_worker import READER, TRANSPORTS
+from node.dns.table.heap import Heap
+from node.dns.worker import ipc, stats
+from node.dns.worker.policy import Policy, to_row
+from node.dns.worker.process import start_module
+from node.timers import next_period
+from node.tls import CertificateFiles
+
+logger = structlog.get_logger()
+
+_PING_INTERVAL_S = 2.0
+_UNANSWERED_PINGS_MAX = 7
+_QUEUE_BYTES = 512 * 1024
+
+
+class TcpSupervisor:
+    """Runs the TCP worker for a started server whose settings leave the connections to it."""
+
+    def __init__(self, server: DnsServer, policy: Policy, tls: CertificateFiles | None) -> None:
+        self._server = server
+        self._sockets = {bound: over for (over, _), bound in server.listening.items() if over in TRANSPORTS}
+        # The worker has the limits and timeouts. This one counts only while relays of closed connections wait here.
+        limits = replace(server.settings.stream, connections_max=2 * server.settings.stream.connections_max)
+        self._relayed = StreamListeners(limits, server.streams.answer, lambda _: None)
+        self._counters_fd = os.memfd_create("quorumdns-counters", os.MFD_CLOEXEC)
+        os.ftruncate(self._counters_fd, stats.BYTES)
+        lines = stats.Stats(mmap.mmap(self._counters_fd, stats.BYTES))
+        self.counters = {over: lines.line(number) for number, over in enumerate(TRANSPORTS)}
+        self.process: subprocess.Popen[bytes] | None = None
+        self._link: socket.socket | None = None
+        self._table: Heap | None = None
+        self._unanswered = 0
+        self.apply_policy(policy, tls)
+
+    def apply_policy(self, policy: Policy, tls: CertificateFiles | None) -> None:
+        """Use another policy, and load the certificate again."""
+        paths = [str(each.absolute()) for each in (astuple(tls) if tls else ()) if each]
+        self._rules = {"policy": to_row(policy), "tls": paths}
+        self._send(ipc.POLICY, self._rules)
+
+    def show_table(self, table: Heap) -> None:
+        """Answer from this table; it stays open until the next call, or the end of ``run``."""
+        if table is not self._table:
+            self._table = table
+            self._send(ipc.TABLE, {}, table.fd)
+
+    async def run(self) -> None:
+        """Serve until cancelled."""
+        try:
+            while True:
+                await _until_readable(*self._sockets)
+                await self._run_worker()
+                logger.warning("tcp_worker.ended")
+        except OSError as error:
+            logger.error("tcp_worker.failed", detail=str(error), instead="the main process answers")
+            await self._server.accept_connections()
+        finally:
+            os.close(self._counters_fd)
+            await self._relayed.stop()
+
+    async def _run_worker(self) -> None:
+        """Return when a worker has ended. Raises ``OSError`` if it never worked."""
+        link, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        with link:
+            with theirs:
+                theirs.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _QUEUE_BYTES)
+                process = start_module("node.dns.server.tcp_worker", [ipc.version()], theirs.fileno())
+            link.setblocking(False)
+            self.process, self._link, self._unanswered = process, link, 0
+            self._send(ipc.POLICY, self._rules)
+            if self._table is not None:
+                self._send(ipc.TABLE, {}, self._table.fd)
+            setup = {"settings": asdict(self._server.settings.stream), "transports": [*self._sockets.values()]}
+            self._send(ipc.SETUP, setup, self._counters_fd, *(each.fileno() for each in self._sockets))
+            pinging = asyncio.create_task(self._ping(process))
+            try:
+                await self._read(link)
+            finally:
+                self.process = self._link = None
+                pinging.cancel()
+                process.kill()
+                process.wait()
+                if self._table is not None:
+                    self._table.clear_reader(READER)
+
+    async def _read(self, link: socket.socket) -> None:
+        has_worked = False
+        while True:
+            received = ipc.receive(link)
+            if received is None:
+                await _until_readable(link)
+                continue
+            message, fds = received
+            if message[:1] == ipc.FAILED or not (message or has_worked):
+                raise ChildProcessError(message[1:].decode().strip() or "it ended at its start")
+            if not message:
+                return
+            has_worked, self._unanswered = True, 0
+            for fd in fds:
+                await self._adopt(socket.socket(fileno=fd), ipc.read_fields(message))
+
+    async def _adopt(self, relay: socket.socket, client: dict[str, Any]) -> None:
+        connection = StreamConnection(self._relayed, client["over"])
+        connection.address = client["address"]
+        await asyncio.get_running_loop().connect_accepted_socket(lambda: connection, relay)
+
+    async def _ping(self, process: "subprocess.Popen[bytes]") -> None:
+        """Kill a worker that hangs. Pings count, not seconds: it may be this process that did not run."""
+        while self._unanswered < _UNANSWERED_PINGS_MAX:
+            self._unanswered += 1
+            self._send(ipc.PING, {})
+            await next_period(_PING_INTERVAL_S)
+        process.kill()
+
+    def _send(self, kind: bytes, fields: dict[str, Any], *fds: int) -> None:
+        """A worker that misses a message is replaced."""
+        if self._link is not None and self.process is not None:
+            try:
+                ipc.send_json(self._link, kind, fields, list(fds))
+            except OSError:
+                self.process.kill()
+
+
+async def _until_readable(*sockets: socket.socket) -> None:
+    loop, is_readable = asyncio.get_running_loop(), asyncio.Event()
+    for each in sockets:
+        loop.add_reader(each, is_readable.set)
+    try:
+        await is_readable.wait()
+    finally:
+        for each in sockets:
+            loop.remove_reader(each)

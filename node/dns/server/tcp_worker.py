@@ -1,0 +1,229 @@
+"""The TCP worker: a process that accepts all TCP and TLS connections and answers from the answer table.
+
+It relays other messages to the main process, on a stream of its own for each client. It ends with the main process.
+"""
+
+import asyncio
+import contextlib
+import mmap
+import os
+import socket
+import traceback
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from node.dns.server.tcp import StreamConnection, StreamListeners, StreamSettings
+from node.dns.table import layout
+from node.dns.worker import ipc, stats
+from node.dns.worker.native import StreamReader
+from node.dns.worker.policy import from_row
+from node.tls import BadCertificate, Certificate, CertificateFiles
+
+if TYPE_CHECKING:
+    from node.dns.query_types import Transport
+
+READER = layout.READERS_MAX - 1
+"""Its number among the readers of the table."""
+TRANSPORTS = ("tcp", "tls")
+"""In the order of their lines of counters."""
+_EPOCH_WORD = layout.READER_WORD + READER * layout.READER_WORDS
+
+
+class _Relay(asyncio.Protocol):
+    """The stream to the main process for one client. Neither side is read faster than the other one reads."""
+
+    def __init__(self, client: "_Client", first: bytes) -> None:
+        self._client = client
+        self._first = first
+        self._received = bytearray()
+        self.transport: asyncio.Transport | None = None
+        self.is_full = True
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        assert isinstance(transport, asyncio.Transport)
+        self.transport = transport
+        transport.write(self._first)
+        self.resume_writing()
+
+    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's signature
+        if self._client.transport is not None:
+            self._client.transport.close()
+
+    def pause_writing(self) -> None:
+        self.is_full = True
+
+    def resume_writing(self) -> None:
+        self.is_full = False
+        self._client.proceed()
+
+    def data_received(self, data: bytes) -> None:
+        """Pass on whole messages only: responses from the table go between them."""
+        self._received += data
+        end = 0
+        while (after := end + 2 + int.from_bytes(self._received[end : end + 2])) <= len(self._received):
+            end = after
+        if end and self._client.transport is not None and self.transport is not None:
+            self._client.note_use()
+            self._client.transport.write(bytes(self._received[:end]))
+            if self._client.is_unread:
+                self.transport.pause_reading()
+        del self._received[:end]
+
+
+class _Client(StreamConnection):
+    """A connection that relays what the table does not answer."""
+
+    def __init__(self, listeners: StreamListeners, over: "Transport", link: socket.socket) -> None:
+        super().__init__(listeners, over)
+        self._link = link
+        self._relay: _Relay | None = None
+
+    @property
+    def _to_main(self) -> asyncio.Transport | None:
+        return None if self._relay is None else self._relay.transport
+
+    def _must_wait(self) -> bool:
+        return super()._must_wait() or (self._relay is not None and self._relay.is_full)
+
+    def _answer(self, frame: bytes) -> None:
+        self.note_use()
+        data = len(frame).to_bytes(2) + frame
+        if self._to_main is not None:
+            self._to_main.write(data)
+            return
+        try:
+            ours, theirs = socket.socketpair()
+            with theirs:
+                fields = {"address": self.address, "over": self.over}
+                ipc.send_json(self._link, ipc.QUESTION, fields, [theirs.fileno()])
+        except OSError:  # too many clients wait for the main process
+            self.abort()
+            return
+        self._relay = _Relay(self, data)
+        self._run_later(self._connect(self._relay, ours))
+
+    async def _connect(self, relay: _Relay, stream: socket.socket) -> None:
+        await self.loop.connect_accepted_socket(lambda: relay, stream)
+
+    def data_received(self, data: bytes) -> None:
+        if not self.has_ended:
+            super().data_received(data)
+
+    def resume_writing(self) -> None:
+        if self._to_main is not None:
+            self._to_main.resume_reading()
+        super().resume_writing()
+
+    def eof_received(self) -> bool:
+        self.has_ended = True
+        self.proceed()
+        return self.over == "tcp"  # TLS cannot be half closed
+
+    def _close_when_done(self) -> None:
+        """Only the main process knows when it has answered everything; then it closes the relay."""
+        if self._to_main is None:
+            super()._close_when_done()
+        elif self.has_ended:
+            self._to_main.write_eof()
+
+    def is_over(self, now: float) -> bool:
+        """An old connection takes no more messages, but a transfer may finish."""
+        if now - self.opened_at > self.listeners.settings.lifetime_s:
+            self.eof_received()
+        return now - self.used_at > self.listeners.settings.idle_s
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        super().connection_lost(exc)
+        if self._to_main is not None:
+            self._to_main.abort()
+        self._relay = None
+
+
+class _QuietCertificate(Certificate):
+    def _log(self, problem: BadCertificate | None) -> None:
+        """The main process reads the same files, and logs it."""
+
+
+class _TcpWorker:
+    def __init__(self, link: socket.socket) -> None:
+        self._link = link
+        self._reader = StreamReader()
+        self._words: memoryview | None = None
+        self._certificate: Certificate | None = None
+        self._watching: asyncio.Task[None] | None = None
+
+    async def run(self) -> None:
+        """Handle messages until the main process ends."""
+        has_messages = asyncio.Event()
+        asyncio.get_running_loop().add_reader(self._link, has_messages.set)
+        while await has_messages.wait():
+            has_messages.clear()
+            while (received := ipc.receive(self._link)) is not None:
+                message, fds = received
+                match message[:1]:
+                    case ipc.POLICY:
+                        self._apply_policy(ipc.read_fields(message))
+                    case ipc.TABLE:
+                        self._use_table(fds[0])
+                    case ipc.SETUP:
+                        await self._listen(ipc.read_fields(message), *fds)
+                    case ipc.PING:
+                        with contextlib.suppress(OSError):
+                            self._link.send(ipc.PONG)
+                    case _:
+                        return
+
+    def _apply_policy(self, fields: dict[str, Any]) -> None:
+        self._reader.set_policy(from_row(fields["policy"]))
+        if not fields["tls"]:
+            return
+        files = CertificateFiles(*map(Path, fields["tls"]))
+        if self._certificate is None:
+            self._certificate = _QuietCertificate(files)
+            self._watching = asyncio.create_task(self._certificate.watch())
+        else:
+            self._certificate.reload(files)
+
+    def _use_table(self, fd: int) -> None:
+        table = mmap.mmap(fd, layout.MAPPED_BYTES)
+        os.close(fd)
+        words = self._words = memoryview(table).cast("Q")
+        words[_EPOCH_WORD] = words[layout.WORD_EPOCH]
+        self._reader.use_table(table)
+        words[_EPOCH_WORD] = layout.IDLE
+
+    def _answer_prepared(self, data: bytearray, address: bytes, over: "Transport") -> tuple[int, bytes]:
+        """Answer within an epoch, so that the writer reuses no block that is being read."""
+        words = self._words
+        if words is None or not data:
+            return 0, b""
+        words[_EPOCH_WORD] = words[layout.WORD_EPOCH]
+        answered = self._reader.answer_stream(data, address, over)
+        words[_EPOCH_WORD] = layout.IDLE
+        return answered
+
+    async def _listen(self, fields: dict[str, Any], counters: int, *sockets: int) -> None:
+        lines = stats.Stats(mmap.mmap(counters, stats.BYTES))
+        self._reader.counters = {over: lines.line(number) for number, over in enumerate(TRANSPORTS)}
+        listeners = StreamListeners(StreamSettings(**fields["settings"]), lambda *_: None, lambda _: None)
+        listeners.answer_prepared = self._answer_prepared
+        listeners.new_connection = lambda over: _Client(listeners, over, self._link)
+        contexts = {"tcp": None} | ({} if self._certificate is None else {"tls": self._certificate.context})
+        for over, fd in zip(fields["transports"], sockets, strict=True):
+            await listeners.listen(socket.socket(fileno=fd), contexts[over])
+
+
+def main(arguments: list[str]) -> int:
+    """Run the worker. The argument is the version of the main process; standard input is the connection with it."""
+    link = socket.socket(fileno=0)
+    link.setblocking(False)
+    try:
+        if arguments != [ipc.version()]:
+            raise ImportError("another version was installed; restart the node")  # noqa: TRY301
+        asyncio.run(_TcpWorker(link).run())
+    except Exception as error:
+        link.send(ipc.FAILED + "".join(traceback.format_exception_only(error)).encode())
+        while (unread := ipc.receive(link)) and unread[0]:
+            pass  # with unread messages, the main process would get a reset instead of the reason
+        return 70
+    return 0

@@ -1,0 +1,31 @@
+"""The comparison with BIND, NSD and etcd runs."""
+
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.live.scripts.test_bench_raft import BENCH
+
+
+@pytest.mark.live
+@pytest.mark.skipif(
+    not all(map(shutil.which, ("etcd", "named", "nsd", "dnsperf"))), reason="a program is missing"
+)
+def test_every_row_has_its_figures(tmp_path: Path) -> None:
+    words = [
+        sys.executable,
+        str(BENCH),
+        "peers",
+        "--rounds=1",
+        "--seconds=0.2",
+        "--scale=0.001",
+        f"--folder={tmp_path}",
+    ]
+    done = subprocess.run(words, capture_output=True, text=True, timeout=300, check=False)
+    assert 0 == done.returncode, done.stderr[-3000:]
+    assert [4, 2, 6] == [done.stdout.count(f"| {name}: ") for name in ("BIND", "NSD", "etcd")]
+    assert (6, 3) == (done.stdout.count(" MB |"), done.stdout.count(" ms |\n"))
+    assert not list(tmp_path.iterdir())

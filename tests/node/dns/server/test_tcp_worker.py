@@ -1,0 +1,154 @@
+"""TCP and TLS in a process of their own."""
+
+import asyncio
+import os
+import signal
+from collections.abc import Awaitable, Callable
+from contextlib import closing
+from dataclasses import dataclass
+from pathlib import Path
+
+import dns.asyncquery
+import dns.message
+import dns.query
+import pytest
+import trustme
+
+from node.dns.server import tcp_supervisor
+from node.dns.server.dns_server import DnsServer, DnsSettings
+from node.dns.server.tcp import Answer, Messages, StreamSettings
+from node.dns.server.tcp_supervisor import TcpSupervisor
+from node.dns.sockets import read_address
+from node.dns.worker import ipc, stats
+from node.dns.worker.native import load_library
+from node.dns.worker.policy import Policy
+from node.tls import CertificateFiles
+from tests.node.dns.server.test_dns_server import framed, read_frame, until
+from tests.node.dns.server.test_tls import ZONES, certificate_name, client_context, server_context
+from tests.node.dns.tables import AnswerTable
+from tests.node.dns.zones import view, zones
+
+pytestmark = pytest.mark.skipif(load_library() is None, reason="the compiled reader was not built")
+WWW = dns.message.make_query("www.example.", "A")
+HOST = "127.0.0.1"
+
+
+@dataclass
+class Served:
+    tcp: TcpSupervisor
+    port: int
+    tls_port: int
+    authority: trustme.CA
+
+    async def address(self) -> str:
+        return str((await dns.asyncquery.tcp(WWW, HOST, port=self.port)).answer[0][0])
+
+
+def serve(
+    folder: Path,
+    test: Callable[[Served], Awaitable[None]],
+    answer: Answer | None = None,
+    lifetime_s: float = 600,
+) -> None:
+    async def run() -> None:
+        authority, anywhere, table = trustme.CA(), (f"{HOST}:0",), AnswerTable(ZONES)
+        context, limits = server_context(folder, authority, "ns.example"), StreamSettings(lifetime_s=lifetime_s)
+        server = DnsServer(
+            DnsSettings(anywhere, anywhere, context, limits, connections=False), lambda: view(ZONES)
+        )
+        server.streams.answer = answer or server.streams.answer
+        await server.start()
+        tcp = TcpSupervisor(server, Policy(), CertificateFiles(folder / "cert.pem", folder / "key.pem"))
+        tcp.show_table(table.writer.heap)
+        running = asyncio.create_task(tcp.run())
+        port, tls_port = (read_address(each[0]).port for each in (server.addresses, server.tls_addresses))
+        try:
+            await asyncio.wait_for(test(Served(tcp, port, tls_port, authority)), 40)
+        finally:
+            running.cancel()
+            await asyncio.wait([running])
+            await server.stop()
+
+    asyncio.run(run())
+
+
+def test_new_connections_are_answered_while_the_main_process_is_blocked(tmp_path: Path) -> None:
+    async def test(served: Served) -> None:
+        await served.address()
+        context = client_context(served.authority)
+        assert dns.query.tcp(WWW, HOST, 20, served.port).answer  # it blocks the event loop
+        assert dns.query.tls(
+            WWW, HOST, 20, served.tls_port, ssl_context=context, server_hostname="ns.example"
+        ).answer
+        assert [("A", "NOERROR", 1)] == list(stats.answers(served.tcp.counters["tls"]))
+
+    serve(tmp_path, test)
+
+
+def test_worker_follows_table_and_certificate(tmp_path: Path) -> None:
+    async def test(served: Served) -> None:
+        assert "192.0.2.1" == await served.address()
+        server_context(tmp_path, served.authority, "new.example")
+        served.tcp.apply_policy(Policy(), CertificateFiles(tmp_path / "cert.pem", tmp_path / "key.pem"))
+        served.tcp.show_table(AnswerTable(zones({"example.": "www A 192.0.2.2"})).writer.heap)
+        while await served.address() != "192.0.2.2":
+            pass
+        assert "new.example" == await certificate_name(served.tls_port, served.authority, "new.example")
+
+    serve(tmp_path, test)
+
+
+def test_relayed_messages_keep_their_client_and_arrive_whole_after_it_stopped_sending(tmp_path: Path) -> None:
+    async def test(served: Served) -> None:
+        reader, writer = await asyncio.open_connection(HOST, served.port, local_addr=("127.0.0.7", 0))
+        with closing(writer):
+            writer.write((framed(bytes(9000)) + framed(WWW.to_wire())) * 500)
+            writer.write_eof()
+            responses = [await read_frame(reader) for _ in range(1000)]
+            assert (500, 2) == (responses.count(b"127.0.0.7 tcp" * 2000), len(set(responses)))
+            assert b"" == await reader.read()
+
+    serve(tmp_path, test, lambda _, address, over: f"{address} {over}".encode() * 2000)
+
+
+def test_transfer_runs_at_the_speed_of_its_client_and_outlasts_the_lifetime(tmp_path: Path) -> None:
+    sent: list[int] = []
+
+    def transfer() -> Messages:
+        for number in range(1000):
+            sent.append(number)
+            yield bytes(60_000)
+
+    async def test(served: Served) -> None:
+        reader, writer = await asyncio.open_connection(HOST, served.port)
+        writer.write(framed(bytes(12)))
+        await read_frame(reader)
+        younger, other = await asyncio.open_connection(HOST, served.port)
+        with closing(writer), closing(other):
+            assert b"" == await younger.read()
+            assert len(sent) < 1000
+            assert 999 * 60_002 == len(await reader.read())
+
+    serve(tmp_path, test, lambda *_: transfer(), lifetime_s=0.5)
+
+
+def test_worker_that_hangs_is_replaced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def test(served: Served) -> None:
+        await served.address()
+        assert served.tcp.process is not None
+        os.kill(served.tcp.process.pid, signal.SIGSTOP)
+        with monkeypatch.context() as patch:
+            patch.setattr(tcp_supervisor, "_PING_INTERVAL_S", 0.01)
+            await until(lambda: served.tcp.process is None)
+        assert "192.0.2.1" == await served.address()
+
+    serve(tmp_path, test)
+
+
+def test_main_process_answers_if_no_worker_can_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(ipc, "version", lambda: "before an upgrade")
+
+    async def test(served: Served) -> None:
+        assert ("192.0.2.1", None) == (await served.address(), served.tcp.process)
+
+    serve(tmp_path, test)

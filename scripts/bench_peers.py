@@ -180,7 +180,7 @@ async def _import(ours: OursHttp, home: Path, records: int) -> None:
 
 async def _until_idle(cluster: Cluster) -> None:
     before_s = -1.0
-    while (used_s := processor_s(cluster.pids[0])) - before_s > 0.1:
+    while (used_s := processor_s(cluster.pids[0], with_children=False)) - before_s > 0.02:
         before_s = used_s
         await asyncio.sleep(0.5)
 

@@ -14,10 +14,10 @@ def process_tree(pid: int) -> list[int]:
     return found
 
 
-def processor_s(pid: int) -> float:
+def processor_s(pid: int, *, with_children: bool = True) -> float:
     """Return the processor time so far. The ticks in ``/proc`` are too coarse for an idle server."""
     total_s, clock = 0.0, ctypes.c_int()
-    for each in process_tree(pid):
+    for each in process_tree(pid) if with_children else [pid]:
         if ctypes.CDLL(None).clock_getcpuclockid(each, ctypes.byref(clock)) == 0:
             total_s += time.clock_gettime(clock.value)
     return total_s

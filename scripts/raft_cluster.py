@@ -64,9 +64,8 @@ class Cluster:
 
     def stop(self) -> None:
         """Kill what still runs."""
-        for number, process in self._processes.items():
-            if process.poll() is None:
-                self._kill(number)
+        for number in self._processes:
+            self._kill(number)
 
     @property
     def pids(self) -> list[int]:
@@ -113,6 +112,8 @@ class Cluster:
         raise NotImplementedError
 
     def _kill(self, number: int) -> None:
+        if self._processes[number].poll() is not None:
+            return
         for pid in process_tree(self._processes[number].pid):
             os.kill(pid, signal.SIGKILL)
         self._processes[number].wait()

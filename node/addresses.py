@@ -77,7 +77,6 @@ def parse_url(text: str) -> str:
     return text.rstrip("/")
 
 
-@lru_cache(maxsize=256)
 def is_loopback(host: str) -> bool:
     """Say whether an address, or the name ``localhost``, can be reached from this machine only."""
     return host == "localhost" or (_is_address(host) and ipaddress.ip_address(host).is_loopback)

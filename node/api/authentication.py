@@ -226,6 +226,7 @@ def has_tokens(context: ApiContext) -> bool:
     return bool(context.tokens or context.state().whole.tokens or context.state().whole.users)
 
 
+@lru_cache(maxsize=256)
 def is_loopback(client: str) -> bool:
     """Return whether the client's address is one of this machine."""
     try:

@@ -11,7 +11,7 @@ one try is unknown, the result is never ``NotCommitted``, whatever later tries r
 import asyncio
 import secrets
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from itertools import count
 
 import msgspec
@@ -86,7 +86,7 @@ class RetryPolicy:
         if not isinstance(result, Accepted | Refused):
             return outcome
         if not (isinstance(result, Refused) and result.code == "stale"):
-            return replace(outcome, index=result.index)
+            return Committed(result.index, result)
         if self.unknown is not None:
             return Unknown("the result of an earlier try was forgotten after too many other writes")
         behind = NotCommitted("busy", "this node is too far behind the others to write")

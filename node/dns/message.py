@@ -171,7 +171,7 @@ def _write_header(wire: "_Wire", query: Query, response: Response) -> None:
     bitmap = 0x8000 | query.flags & 0x7910 | response.authoritative << 10 | response.rcode & 15
     bitmap |= response.recursion_available << 7
     question = query.question
-    DNSHeader(query.id, bitmap, q=int(question is not None)).pack(wire)
+    wire.pack("!6H", query.id, bitmap, question is not None, 0, 0, 0)
     if question is not None:
         DNSQuestion(DNSLabel(_labels(question.spelled)), question.type, question.class_).pack(wire)
 

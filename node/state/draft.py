@@ -3,7 +3,6 @@
 Each entry has its own ``Draft``, which is dropped if the command is refused. So no change stays half done.
 """
 
-import functools
 from collections.abc import Collection, Iterable, Iterator
 from itertools import islice
 from math import inf
@@ -59,8 +58,6 @@ KEY_TTL = 3600
 
 DELEGATED = "added by the cluster"
 """Comment of NS records in a signed zone that go when the zone below is deleted."""
-
-_zone_text = functools.lru_cache(maxsize=1024)(to_text)
 
 
 class Draft:
@@ -291,7 +288,7 @@ class Draft:
             self._names[(zone.name, each.name)] = None
         if renewed:
             return  # thousands of such changes would push out all other events
-        text = _zone_text(zone.name)
+        text = to_text(zone.name)
         self.add_event("zone.changed", text, f"serial {after.serial}", zone=text, serial=str(after.serial))
 
     def next_version(

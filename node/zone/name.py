@@ -6,6 +6,7 @@ exactly if their bytes are equal.
 
 import re
 from collections.abc import Iterator
+from functools import lru_cache
 from typing import NewType
 
 import idna
@@ -90,6 +91,7 @@ def is_canonical(data: bytes) -> bool:
     return False
 
 
+@lru_cache(maxsize=1024)
 def to_text(name: Name) -> str:
     """Write a name with its final dot; special characters are escaped."""
     if name == ROOT:

@@ -174,7 +174,7 @@ def cluster_stub(state: State, has_quorum: Callable[[], bool]) -> Any:
         def has_quorum(self) -> bool:
             return has_quorum()
 
-    return SimpleNamespace(state=state, propose=None, status=Status, signer=None)
+    return SimpleNamespace(state=state, propose=None, status=Status, keyring=None, signer=None)
 
 
 def component(cluster: Any, serve_stale_for_s: float | None = None) -> DnsComponent:

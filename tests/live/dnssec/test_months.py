@@ -143,4 +143,5 @@ def test_no_response_is_bogus_for_months(world: World) -> None:
         world.wait_renewed()
         world.check()
         steps.append(world.step())
-    assert {"replace-ds", "signed"} <= set(steps)
+    assert "replace-ds" in steps
+    assert steps[-1] in ("resign", "retire", "signed"), "the new key signs the zone"

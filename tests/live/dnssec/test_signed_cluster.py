@@ -157,6 +157,9 @@ def is_delegated(zone: dns.zone.Zone, label: str) -> bool:
 def test_validators_accept_a_changing_zone(world: World, tmp_path: Path) -> None:
     """Names, wildcards, delegations, DNAMEs and services come and go."""
     numbers, begun_s = random.Random(CHANGES), time.monotonic()
+    for type_ in ("NS", "DS"):  # a short run may not make this pair by chance
+        put = world.nodes.api("PUT", 1, f"{PATH}/rrsets/zz.{ZONE}/{type_}", json={"rdatas": [RECORDS[type_]]})
+        assert put.ok, put.text
     for done in itertools.count(0, BATCH):
         found = zones(world)
         assert all(each == found[0] for each in found)
@@ -187,7 +190,7 @@ def test_validators_accept_a_changing_zone(world: World, tmp_path: Path) -> None
             world.nodes.kill(node)
             world.nodes.start(node)
             world.nodes.wait_ready()
-    assert any(label in found[0] for label in LABELS)
+    assert sum(label in found[0] for label in LABELS) > 1
     assert "IXFR" in next(each.log() for each in world.secondaries if each.program == "knotd")
 
 
@@ -214,7 +217,9 @@ def test_no_private_key_is_in_clear(world: World, tmp_path: Path) -> None:
             secrets += encodings(base64.b64decode(key["private_key"].split("PrivateKey: ")[1].split()[0]))
     assert len(secrets) >= 12
     for number in range(SNAPSHOT_ENTRIES):
-        nodes.api("PUT", 1, f"{PATH}/rrsets/key{number % 2}.{ZONE}/TXT", json={"rdatas": [f'"{number}"']})
+        assert nodes.api(
+            "PUT", 1, f"{PATH}/rrsets/key{number % 2}.{ZONE}/TXT", json={"rdatas": [f'"{number}"']}
+        ).ok
     wait_until(lambda: "snapshot.written" in nodes.log(1), "a snapshot")
     report = tmp_path / "report.tar.gz"
     config = str(nodes.folder / "cluster.toml")
@@ -224,7 +229,9 @@ def test_no_private_key_is_in_clear(world: World, tmp_path: Path) -> None:
     )
     contents = {str(path): path.read_bytes() for path in nodes.folder.rglob("*") if path.is_file()}
     for name in ("backup", "status", "events", "zones/example.net/dnssec"):
-        contents[name] = nodes.api("GET", 1, f"/v1/{name}").content
+        response = nodes.api("GET", 1, f"/v1/{name}")
+        assert response.ok, response.text
+        contents[name] = response.content
     with tarfile.open(report) as archive:
         contents |= {
             f"report: {each.name}": archive.extractfile(each).read() for each in archive if each.isfile()

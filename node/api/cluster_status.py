@@ -24,7 +24,7 @@ from node.metrics.counters import ProbeSummary
 from node.state.command import Member
 from node.state.command_formats import newest_read, nodes_blocking_upgrade
 from node.state.node_tags import decode
-from node.state.state import State
+from node.state.state import State, is_served
 from node.state.zone_view import ZoneView
 from node.zone.name import plain
 from node.zone.zone import sort_names
@@ -131,7 +131,13 @@ def build_status(context: ApiContext, answers: Mapping[str, PeerAnswer]) -> Row:
         "services": [service_row(state.services[fqdn]) for fqdn in until_cancelled(sort_names(state.services))],
         "pushes": push_rows(context),
         "zones": [
-            {"zone": plain(zone.name), "serial": zone.serial, "rrsets": zone.rrset_count} for zone in zones
+            {
+                "zone": plain(zone.name),
+                "serial": zone.serial,
+                "rrsets": zone.rrset_count,
+                "is_served": is_served(state, zone.name),
+            }
+            for zone in zones
         ],
     }
     problems = find_problems(context, state, replica, status)

@@ -30,6 +30,7 @@ from node.state.state import (
     ServiceState,
     State,
     is_catalog,
+    is_served,
     newest_events,
 )
 from node.state.tokens import DAY_MAX
@@ -85,6 +86,7 @@ def zone_row(state: State, zone: Zone) -> Row:
         schemas.Zone, zone, **settings, zone=plain(zone.name), rrsets=zone.rrset_count,
         index=settings_index(zone), serial_policy=policy, catalog=plain(catalog.name) if catalog else None,
         kind="catalog" if is_catalog(state, zone.name) else "secondary" if source else "primary", source=source,
+        is_served=is_served(state, zone.name),
     )  # fmt: skip
 
 

@@ -155,6 +155,7 @@ class ZoneSummary(TypedDict):
     zone: str
     serial: int
     rrsets: Annotated[int, msgspec.Meta(description="how many there are")]
+    is_served: Annotated[bool, msgspec.Meta(description="false for catalogs, and secondary zones without data")]
 
 
 class ZoneSource(TypedDict):

@@ -147,7 +147,7 @@ def compare(
     tsig, left_out = read_key(key), {*map(_type, skipped), *GENERATED_TYPES}
     rows: list[Json] = []
     untransferred, questions = [], 0
-    names = zones or tuple(row["zone"] or "." for row in session.client.items("/v1/zones"))
+    names = zones or tuple(row["zone"] or "." for row in session.client.items("/v1/zones") if row["is_served"])
     for zone in names:
         apex = dns.name.from_text(zone)
         theirs = _answer(asyncio.run(other.ask([(apex, SOA)]))[0], apex)

@@ -175,9 +175,13 @@ def _check_port(subject: str, address: str) -> CheckResult:
         )
 
 
+def _served_zones(status: Json) -> list[str]:
+    return [each["zone"] for each in status["zones"] if each.get("is_served", True)]
+
+
 def check_dns(status: Json) -> Iterator[CheckResult]:
     """Query all zones on all nodes over UDP and TCP, and compare the serials."""
-    zones = [each["zone"] for each in status["zones"]]
+    zones = _served_zones(status)
     serials: dict[str, dict[str, int | None]] = {zone: {} for zone in zones[:ZONES_MAX]}
     for row in status["nodes"]:
         if row["dns"]:
@@ -226,7 +230,7 @@ def _check_server(name: str, server: str, serials: dict[str, dict[str, int | Non
 
 def check_zones(session: Session, status: Json) -> Iterator[CheckResult]:
     """Check the records and the delegation of the zones."""
-    for zone in [each["zone"] for each in status["zones"]][:ZONES_MAX]:
+    for zone in _served_zones(status)[:ZONES_MAX]:
         try:
             checked = session.client.get(f"/v1/zones/{segment(zone)}/check")
         except Failure as failure:

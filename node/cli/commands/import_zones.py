@@ -102,7 +102,9 @@ def import_(
 
     wanted = tuple(map(plain_name, zones))
     if not wanted and read_address(source) and not Path(source).exists():
-        wanted = tuple(row["zone"] or "." for row in session.client.items("/v1/zones"))
+        wanted = tuple(
+            row["zone"] or "." for row in session.client.items("/v1/zones") if row["kind"] == "primary"
+        )
     preview = _read(read_source(source, SourceOptions(root, view, wanted, key)), nameservers)
     if preview.files:
         _compare(session, preview)

@@ -44,7 +44,7 @@ def test_healthy(cluster: FakeCluster) -> None:
     assert [("ns1", "fra", "leader", 0), ("ns2", "ams", "follower", 0), ("ns3", "lhr", "follower", 0)] == [
         (row["name"], row["site"], row["role"], row["lag_entries"]) for row in status["nodes"]
     ]
-    assert [{"zone": "example.org", "serial": 2, "rrsets": 4}] == status["zones"]
+    assert [{"zone": "example.org", "serial": 2, "rrsets": 4, "is_served": True}] == status["zones"]
     assert 1 == len(status["services"])
     assert ("knot", "behind") == (status["pushes"][0]["target"], status["pushes"][0]["state"])
 

@@ -260,3 +260,21 @@ def test_filter_of_zones(api: Api) -> None:
     assert [True, False] == [
         "/zones/example.org" in api.get(f"/zones?q={each}").text for each in ("AMP", "net")
     ]
+
+
+def test_catalog(api: Api) -> None:
+    commit(api, "/catalogs", "catalog one.invalid", name="one.invalid", zones="*", group="*.org=own")
+    assert 'value="*.org=own"' in api.get("/catalogs?edit=one.invalid").text
+    assert "Add records" not in api.get("/zones/one.invalid").text
+    assert [False, True] == [each["is_served"] for each in api.get("/v1/status").json()["zones"]]
+    commit(api, "/catalogs", "may delete its members", edit="one.invalid", delete="on", index="")
+    assert not api.cluster.state.catalogs
+
+
+def test_secondary_zone(api: Api) -> None:
+    path = "/secondary-zone"
+    assert "is not an address" in send(api, path, name="example.net", primaries="ns.example.net").text
+    commit(api, path, "from 127.0.0.1:53", name="example.net", primaries="127.0.0.1")
+    assert "empty · secondary of 127.0.0.1:53" in text(api.get("/zones/example.net").text)
+    assert 303 == send(api, path, zone="example.net", action="refresh", index="").status_code
+    assert "never transferred" in send(api, path, zone="example.net", action="promote", index="").text

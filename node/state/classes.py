@@ -28,7 +28,7 @@ from node.state.class_types import (
 )
 from node.state.command_types import DeleteRRset, PutRRset
 from node.state.draft import Draft
-from node.state.state import Refused, Result, ServiceState, State
+from node.state.state import Refused, Result, ServiceState, State, is_automatic
 from node.state.zones import TYPES_MAX, check_index, combine_rdatas, find_hiding_rrset, zone_not_found
 from node.text import pluralize
 from node.zone import class_map
@@ -318,6 +318,8 @@ def change_rrset(draft: Draft, command: ChangeClassRRset) -> Result:
         return _class_not_found(draft, class_name)
     if zone not in state.zones:
         return zone_not_found(draft, zone)
+    if is_automatic(state, zone):
+        return draft.refuse_read_only(zone)
     old = find_class_rrset(state, command.key)
     before = rrset = old.rrset if old else None
     for change in command.changes:

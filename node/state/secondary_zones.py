@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from node.addresses import is_server
 from node.state import zones
+from node.state.classes import iter_class_rrsets
 from node.state.command import ChangeZone, DeleteZone, PutZone, ZoneSettings
 from node.state.draft import Draft
 from node.state.secondary_types import (
@@ -108,6 +109,8 @@ def _own_zone_refusal(draft: Draft, command: PutSecondary) -> Refused | None:
         return draft.refused("conflict", f"the cluster signs {text}", f"qdns dnssec unsign {text}")
     if any(key.zone == name for key in state.leases):
         return draft.refused("conflict", f"{text} has leased records or directories", "delete them first")
+    if any(each.zone == name for each in iter_class_rrsets(state)):
+        return draft.refused("conflict", f"{text} has records for client classes", "delete them first")
     if not command.replace:
         detail = f"{text} is the cluster's own zone, and the primary's records would replace its records"
         return draft.refused("conflict", detail, f"qdns zone follow {text} --primary ADDRESS --replace")

@@ -17,6 +17,7 @@ from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.server.refresher import Refresher
 from node.dns.server.transfer_client import IncomingTransfer, TransferFailed
 from node.state import snapshot
+from node.state.class_types import ChangeClassRRset, ClientClass, PutClass
 from node.state.command import (
     BatchCommand,
     ChangeZone,
@@ -157,8 +158,11 @@ def test_what_happens_during_a_transfer_counts(pair: Pair) -> None:
 
 def test_only_transfers_write_until_the_zone_is_promoted(pair: Pair) -> None:
     write = ChangeZone(SHOP, (put("new"),))
+    for_class = ChangeClassRRset((SHOP, put("new").rrset.name, TXT, "office"), write.changes)
+    accept(pair.ours, PutClass(ClientClass("office")))
     for command in (
         write,
+        for_class,
         replace(write, serial=9),
         ChangeZone(SHOP, (), leases=(LeaseRequest(LeaseKey(SHOP, put("n1").rrset.name, TXT), 5),)),
         PutZone(SHOP, replace(SETTINGS, retry_s=1)),
@@ -169,6 +173,8 @@ def test_only_transfers_write_until_the_zone_is_promoted(pair: Pair) -> None:
         assert "is a secondary zone" in refusal(pair.ours, command)
     accept(pair.ours, PromoteZone(SHOP), write)
     assert "own zone" in refusal(pair.ours, PutSecondary(pair.source))
+    accept(pair.ours, for_class)
+    assert "client classes" in refusal(pair.ours, PutSecondary(pair.source, replace=True))
     assert "the service" in refusal(pair.ours, PutSecondary(replace(pair.source, name=ZONE), replace=True))
 
 

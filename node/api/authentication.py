@@ -39,6 +39,8 @@ COOKIE = "qdns_token"
 LEADER_CONTACT_S_MAX = 0.25
 """A node with more recent contact to the leader is not behind."""
 READ_INDEX_TIMEOUT_S = 4.0
+_NODE_PATHS = ("/v1/replication-history", "/v1/query-history", "/v1/probe-history")
+"""What nodes ask each other, besides their status."""
 _CHALLENGE = {"WWW-Authenticate": 'Bearer realm="quorumdns"'}
 _HINT = "send: Authorization: Bearer qdns_..."
 
@@ -56,7 +58,7 @@ def identify(context: ApiContext, request: Request, *, has_caught_up: bool = Fal
     is_open = context.trusted_loopback and is_loopback(request.client) and not has_tokens(context)
     secret = request_secret(request)
     if secret is not None and not is_open:
-        return _identify_token(context, secret)
+        return _identify_token(context, request, secret)
     if request.client.startswith(UNIX):
         return Identity(f"local:{request.client.removeprefix(UNIX)}", ("admin",))
     if is_open:
@@ -74,8 +76,13 @@ def identify(context: ApiContext, request: Request, *, has_caught_up: bool = Fal
     )
 
 
-def _identify_token(context: ApiContext, secret: str) -> Identity:
+def _identify_token(context: ApiContext, request: Request, secret: str) -> Identity:
     if context.node_token and hmac.compare_digest(secret.encode(), context.node_token.encode()):
+        is_own_status = request.route.pattern == "/v1/status" and request.query.get("scope") == "local"
+        if not is_own_status and request.route.pattern not in _NODE_PATHS:
+            raise Problem(
+                "forbidden", "the token of the nodes reads only a node's status and statistics", _HINT
+            )
         return Identity("node", ("read",))
     identity = find_identity(context, secret)
     if identity is None:

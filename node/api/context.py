@@ -107,7 +107,7 @@ class PushChange:
 
 
 class RequestSlots:
-    """Limits requests that take long or need much memory; one token has at most half of the slots."""
+    """Limits requests that take long or need much memory; a token, or a user with all own tokens, has at most half of the slots."""
 
     def __init__(self, count: int) -> None:
         self._count = count
@@ -116,7 +116,7 @@ class RequestSlots:
     @contextlib.asynccontextmanager
     async def acquire(self, token: str, wait_s: float = 0.0) -> AsyncIterator[bool]:
         """Acquire a slot within ``wait_s``; yields False if none is free."""
-        until_s = time.monotonic() + wait_s
+        token, until_s = token.partition("/")[0], time.monotonic() + wait_s
         while len(self._holders) >= self._count or self._holders.count(token) >= self._count // 2:
             if time.monotonic() >= until_s:
                 yield False
@@ -206,7 +206,7 @@ class ApiContext:
     api_ca: str | None = None
     """File with CAs for the API certificates of other nodes; None for those of the system."""
     node_token: str | None = None
-    """Token with which other nodes read the status of this node; it permits nothing else."""
+    """Token with which other nodes read the status and statistics of this node; it permits nothing else."""
     shared_token: str | None = None
     """The same token of all nodes, derived from the [cluster] secret; this node sends it to the others."""
     tokens: Sequence[Token] = ()

@@ -47,7 +47,10 @@ def get_static(_context: ApiContext, request: Request) -> Response:
 @Route("POST", "/login", None, render_problem=render_problem_page, documented=False)
 def log_in(context: ApiContext, request: Request) -> Reply:
     """Start a session of a user, or store a valid token; only the dashboard uses the cookie."""
-    fields = parse_qs(request.body.decode("utf-8", "replace"), max_num_fields=10)
+    try:
+        fields = parse_qs(request.body.decode("utf-8", "replace"), max_num_fields=10)
+    except ValueError:
+        raise Problem("bad_request", "this is not the form to log in") from None
     user, password, secret = (fields.get(key, [""])[0].strip() for key in ("user", "password", "token"))
     if user:
         return Compute(partial(_log_in_user, context, request, user, password), kind="passwords")

@@ -1,6 +1,8 @@
 """Who is let in: loopback, tokens and their scopes, browsers' foreign pages, and guessing."""
 
+import asyncio
 import hashlib
+from contextlib import AsyncExitStack
 from dataclasses import replace
 from typing import Any
 
@@ -76,10 +78,18 @@ def test_scopes(cluster: FakeCluster, scopes: tuple[str, ...], records: int, ser
         assert detail.startswith("the token ci lacks the scope records:write")
 
 
-def test_node_token_can_only_read(cluster: FakeCluster) -> None:
-    """The nodes' own token reads and does nothing else."""
+def test_node_token_reads_only_what_nodes_ask(cluster: FakeCluster) -> None:
+    """It may travel without TLS, and cannot be revoked."""
     api = with_token(cluster, "admin", node_token="between-nodes")
-    assert 200 == api.get("/v1/status?scope=local", headers=bearer("between-nodes")).status_code
+    for path in (
+        "status?scope=local",
+        "replication-history",
+        "query-history",
+        "probe-history?service=www.example.org",
+    ):
+        assert 200 == api.get(f"/v1/{path}", headers=bearer("between-nodes")).status_code
+    for path in ("/v1/status", "/v1/zones/example.org/file", "/v1/audit", "/zones?scope=local"):
+        assert 403 == api.get(path, headers=bearer("between-nodes")).status_code
     assert 403 == api.put(PATH, json=BODY, headers=bearer("between-nodes")).status_code
 
 
@@ -211,3 +221,19 @@ def test_readers_see_no_secrets_of_checks(cluster: FakeCluster) -> None:
     assert (409, False) == (heard.status_code, "hunter2" in heard.text)
     read = reader.get(url, headers=bearer()).json()["check"]
     assert "stands for a secret" in writer.put(url, json=body | {"check": read}, headers=bearer()).text
+
+
+def test_log_in_with_too_many_fields(api: Api) -> None:
+    assert 400 == api.call("POST", "/login", content="a=b&" * 20).status_code
+
+
+def test_tokens_of_a_user_share_its_slots(api: Api) -> None:
+    """Else any user could block all backups."""
+    slots = api.context.downloads
+
+    async def take() -> list[bool]:
+        async with AsyncExitStack() as held:
+            names = ("eve", "eve/a", "eve/b", "eve/c", "admin")
+            return [await held.enter_async_context(slots.acquire(name)) for name in names]
+
+    assert [True, True, False, False, True] == asyncio.run(take())

@@ -230,7 +230,10 @@ def plan_undo(state: State, entry: AuditEntry, pause: Callable[[], None]) -> Pla
         _undo(
             builder, "zone", plain(apex), before, after, sources.get(apex), partial(builder.change_source, apex)
         )
+    later = {key for key, *tables in changes.tables if audited_table(state.sealed.get(key)) not in tables}
     for name, old, new in changes.targets:
+        if ("push", name) in later:
+            continue  # its present token works only with its present URL
         _undo(builder, "target", name, old, new, state.targets.get(name), partial(builder.change_target, name))
     _undo_classes(builder, changes)
     _undo_secrets(builder, changes)

@@ -302,3 +302,14 @@ def test_node_without_the_secret(cluster: FakeCluster) -> None:
         problems = [each["text"] for each in api.get("/v1/status").json()["problems"]]
         assert any(text.startswith("ns1 cannot use the tsig dyn: [encryption] secret") for text in problems)
     assert 409 == api.put("/v1/tsig/other", json=KEY).status_code
+
+
+def test_undo_keeps_a_target_with_its_later_token(cluster: FakeCluster) -> None:
+    """A token works only with its own URL."""
+    node = Node(cluster)
+    api = node.api(cluster)
+    for host, token in ("a1", "b2", "b3"):
+        target = {"type": "powerdns", "url": f"https://{host}.test", "token": token, "zones": ["example.org"]}
+        api.put("/v1/push/far", json=target)
+    undone = api.call("POST", f"/v1/audit/{cluster.state.index - 1}/undo", json={})
+    assert (409, ["3"]) == (undone.status_code, list(node.pusher.settings.tokens.values()))

@@ -92,9 +92,18 @@ def required_scopes(command: Command, state: State) -> Iterable[Need]:
             return (Need(_RECORDS, *command.key[:3]),)
         case ChangeZone():
             return _record_scopes(command)
-        case PutZone() | DeleteZone() | StageImport() | CommitImport():
-            return (Need(_RECORDS, command.zone),)
-        case SignZone() | RollKey() | UnsignZone() | NoteDs():
+        case DeleteZone() if command.zone in state.secondary_zones:  # to create it again would promote it
+            return (Need("cluster:admin"),)
+        case (
+            PutZone()
+            | DeleteZone()
+            | StageImport()
+            | CommitImport()
+            | SignZone()
+            | RollKey()
+            | UnsignZone()
+            | NoteDs()
+        ):
             return (Need(_RECORDS, command.zone),)
         case PutService() | DeleteService() | PutEndpoint() | DeleteEndpoint():
             return [Need("services:write", zone) for zone in _service_zones(command, state)]

@@ -270,6 +270,10 @@ class Dispatcher:
         self, request: Request, proposal: Proposal, request_id: RequestId | None
     ) -> Accepted | Refused:
         """Propose the commands of a proposal until one is refused; return the last result. Raises ``Problem``."""
+        if proposal.staging:  # else the parts of a forbidden change would stay until they expire
+            await self._run(
+                request, partial(require_allowed, request.identity, proposal.command, self.context.state())
+            )
         for command in proposal.staging:
             result = await self._submit(request, command)
             if isinstance(result, Refused):

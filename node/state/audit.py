@@ -231,8 +231,11 @@ def make_entry(before: State, after: State, changed: Changed, entry: Entry) -> A
     encoded = b"" if changes == AuditedChanges() else _encode(changes)
     if len(encoded) > 2 * ENTRY_BYTES_MAX:  # thousands of services
         encoded = _encode(AuditedChanges(missing=TOO_LARGE))
-    events = tuple((event.kind, event.subject, event.text) for event in changed.events[:EVENTS_MAX])
-    zones = {event.zone for event in changed.events} | {to_text(zone) for zone in changed.zones}
+    # Catalogs follow their members. With them, the owner of a member could not see or undo the entry.
+    catalogs = {to_text(zone) for zone in changed.zones if zone in after.catalogs}
+    asked = [event for event in changed.events if event.zone not in catalogs] or changed.events
+    events = tuple((event.kind, event.subject, event.text) for event in asked[:EVENTS_MAX])
+    zones = {event.zone for event in asked} | ({to_text(zone) for zone in changed.zones} - catalogs)
     own = () if "" in zones or len(zones) > SCOPES_MAX else tuple(sorted(zones))
     return AuditEntry(
         changed.events[0].index, entry.at_ms, entry.actor, entry.reason, b"", events, encoded, own

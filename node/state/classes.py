@@ -213,11 +213,14 @@ class ClientMatch(msgspec.Struct, frozen=True):
 
     known: ClassState | None
     network: str
+    """Empty for clients of some zones."""
     map: str = ""
     """The map that decides; empty for an own network."""
 
     def describe(self) -> str:
         """Return class, network and map in words."""
+        if not self.network:
+            return f"the class {self.known.definition.name}" if self.known else "no class"
         if self.known is None:
             return f"no class, like all of {self.network}"
         source = f"the map {self.map}" if self.map else "its own networks"
@@ -226,9 +229,11 @@ class ClientMatch(msgspec.Struct, frozen=True):
 
 def match_client(state: State, address: str) -> ClientMatch:
     """Find the class of an IP address."""
-    state, parsed = state.whole, read_plain(address)
+    is_view, state, parsed = state is not state.whole, state.whole, read_plain(address)
     number, scope = class_map.find_class(compile_stack(state.classes, state.class_maps), parsed.packed)
     known = next((each for each in state.classes.values() if each.number == number), None)
+    if is_view:
+        return ClientMatch(known, "")
     network = str(ipaddress.ip_network((parsed.packed, scope), strict=False))
     if known is None or any(
         width == len(parsed.packed) and first <= int(parsed) < end

@@ -18,11 +18,24 @@ from node.api.zone_access import ZONE_PATHS
 from node.state import draft
 from node.state.class_types import ChangeClassRRset, ClientClass, PutClass
 from node.state.command import BatchCommand, ChangeZone, DeleteService, DeleteZone, PutService, PutZone
-from node.state.command_types import ApiToken, PutRRset, PutTarget, PutToken, PutUser, SignZone, Target
+from node.state.command_types import (
+    ApiToken,
+    PutCatalog,
+    PutRRset,
+    PutTarget,
+    PutToken,
+    PutUser,
+    SignZone,
+    Target,
+)
 from node.state.notification_progress import ReceiverStatus
+from node.state.plan import DesiredState, encode
+from node.state.secondary_types import PutSecondary, SecondaryZone
+from node.state.staging import ENTRY_RRSETS_MAX
 from node.state.state import Accepted, newest_events
 from node.state.token_scopes import covers
 from node.state.zone_view import ZoneView, update_view
+from node.zone.catalog import Catalog
 from node.zone.name import Name, from_text
 from node.zone.rrset import A, make_rrset
 from tests.node.api.conftest import KEYRING, NOW_MS, SETTINGS, ZONE, Api, FakeCluster, service
@@ -223,3 +236,35 @@ def test_views_follow_the_events(cluster: FakeCluster, monkeypatch: pytest.Monke
         assert not MARKS.search(str([each.subject for each in newest_events(view)]))
         cluster.do(record(ZONE, f"a{number}"))
     assert list(newest_events(cluster.state)) == list(newest_events(update_view(view, cluster.state)))
+
+
+def test_networks_of_classes_stay_hidden(api: Api) -> None:
+    for path in ("/classes?address=203.0.113.9", "/v1/explain?name=a.example.org&from=203.0.113.9"):
+        text = api.get(path, headers=OWN).text
+        assert ("the class office" in text, "203.0.113.0" in text) == (True, False)
+
+
+def test_only_administrators_delete_secondary_zones(api: Api) -> None:
+    """Others could create the zone again, and so take it over."""
+    api.cluster.do(PutSecondary(SecondaryZone(from_text("new.test"), ("127.0.0.1:1",))))
+    for scope, status in (("write zone=new.test", 403), ("admin", 200)):
+        grant(api.cluster, scope)
+        assert status == api.call("DELETE", "/v1/zones/new.test", headers=OWN).status_code
+
+
+def test_undo_of_a_zone_in_a_catalog(api: Api) -> None:
+    api.cluster.do(PutCatalog(Catalog(from_text("covert.invalid"), ("*",))))
+    api.cluster.do(PutZone(from_text("new.test"), SETTINGS))
+    grant(api.cluster, "write zone=new.test")
+    index = api.call("DELETE", "/v1/zones/new.test", headers=OWN).json()["index"]
+    assert 200 == api.call("POST", f"/v1/audit/{index}/undo", json={}, headers=OWN).status_code
+    assert not MARKS.search(api.get("/v1/audit", headers=OWN).text)
+
+
+def test_a_forbidden_large_change_stages_nothing(api: Api) -> None:
+    grant(api.cluster, "records:write zone=example.org")
+    names = (from_text(f"a{number}", ZONE) for number in range(ENTRY_RRSETS_MAX + 1))
+    zone = PutZone(ZONE, SETTINGS, tuple(make_rrset(name, A, 60, [bytes(4)]) for name in names))
+    desired = encode(DesiredState((zone,), (foreign_service("new", ZONE).service,)))
+    assert 403 == api.call("POST", "/v1/apply", content=desired, headers=OWN).status_code
+    assert not api.cluster.state.imports

@@ -581,8 +581,8 @@ const char *native_source(void) { return SOURCE; }
  */
 uint32_t native_refresh(struct reader *r)
 {
+    r->noticed = word_of(r, WORD_NOTICES); /* first: the notice of a change meanwhile must not count as seen */
     uint64_t constants = word_of(r, WORD_CONSTANTS);
-    r->noticed = word_of(r, WORD_NOTICES);
     r->zones_word = word_of(r, WORD_ZONES);
     r->constants = NULL;
     if (!constants || !r->zones_word) return 0;

@@ -9,7 +9,9 @@ import mmap
 import os
 import socket
 import subprocess
+from contextlib import ExitStack
 from dataclasses import asdict, astuple, replace
+from itertools import islice
 from typing import Any
 
 import structlog
@@ -29,6 +31,8 @@ logger = structlog.get_logger()
 _PING_INTERVAL_S = 2.0
 _UNANSWERED_PINGS_MAX = 7
 _QUEUE_BYTES = 512 * 1024
+_RELAYS_PER_TURN = 100
+"""As many as asyncio accepts at once. One at a time, clients would wait for seconds while turns are long."""
 
 
 class TcpSupervisor:
@@ -104,18 +108,18 @@ class TcpSupervisor:
     async def _read(self, link: socket.socket) -> None:
         has_worked = False
         while True:
-            received = ipc.receive(link)
-            if received is None:
-                await _until_readable(link)
-                continue
-            message, fds = received
-            if message[:1] == ipc.FAILED or not (message or has_worked):
-                raise ChildProcessError(message[1:].decode().strip() or "it ended at its start")
-            if not message:
-                return
-            has_worked, self._unanswered = True, 0
-            for fd in fds:
-                await self._adopt(socket.socket(fileno=fd), ipc.read_fields(message))
+            await _until_readable(link)
+            relays = []
+            with ExitStack() as closing:
+                for message, fds in islice(iter(lambda: ipc.receive(link), None), _RELAYS_PER_TURN):
+                    if message[:1] == ipc.FAILED or not (message or has_worked):
+                        raise ChildProcessError(message[1:].decode().strip() or "it ended at its start")
+                    if not message:
+                        return
+                    has_worked, self._unanswered = True, 0
+                    relays += [(closing.enter_context(socket.socket(fileno=fd)), message) for fd in fds]
+                closing.pop_all()
+            await asyncio.gather(*(self._adopt(relay, ipc.read_fields(message)) for relay, message in relays))
 
     async def _adopt(self, relay: socket.socket, client: dict[str, Any]) -> None:
         connection = StreamConnection(self._relayed, client["over"])

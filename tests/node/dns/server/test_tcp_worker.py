@@ -3,8 +3,9 @@
 import asyncio
 import os
 import signal
+import socket
 from collections.abc import Awaitable, Callable
-from contextlib import closing
+from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -152,3 +153,21 @@ def test_main_process_answers_if_no_worker_can_start(tmp_path: Path, monkeypatch
         assert ("192.0.2.1", None) == (await served.address(), served.tcp.process)
 
     serve(tmp_path, test)
+
+
+def test_busy_main_process_takes_many_relays_in_one_turn(tmp_path: Path) -> None:
+    """Turns of its event loop are long while it sends zones, and all secondaries connect at once."""
+    relayed: list[bytes] = []
+
+    async def test(served: Served) -> None:
+        await served.address()
+        with ExitStack() as clients:
+            for _ in range(100):
+                client = clients.enter_context(socket.create_connection((HOST, served.port), 20))
+                client.sendall(framed(bytes(12)) + framed(WWW.to_wire()))
+                assert client.recv(1)  # the second message was answered, so the first one waits here
+            for _ in range(20):
+                await asyncio.sleep(0)
+            assert 100 == len(relayed)
+
+    serve(tmp_path, test, lambda packet, *_: relayed.append(packet))

@@ -6,6 +6,7 @@ equal States are equal.
 """
 
 import hashlib
+import struct
 from collections.abc import Collection, Iterable, Iterator
 from itertools import groupby
 from typing import Any, Literal, TypeVar
@@ -319,11 +320,11 @@ class SnapshotReader:
             return self._read(pieces)
         except (
             msgspec.DecodeError,
-            msgspec.ValidationError,
             TypeError,
             UnicodeDecodeError,
-            KeyError,
-            IndexError,
+            LookupError,
+            OverflowError,
+            struct.error,
             RecursionError,
         ) as error:
             raise BadState(f"the snapshot of the state cannot be read: {error}") from None

@@ -217,6 +217,8 @@ class ApiContext:
     receivers: Callable[[], Sequence[ReceiverStatus]] = tuple
     tsig_keys: Callable[[], Sequence[TsigKey]] = tuple
     """The TSIG keys that this node knows, by name."""
+    test_tsig: Callable[[str], Awaitable[Sequence[Mapping[str, Any]]]] = _SET_BY_DISPATCHER
+    """Asks the servers that use a key; returns a ``TsigTestResult`` for each. Raises ``Problem``."""
     is_in_file: Callable[[SealedKind, str], bool] = lambda _kind, _name: False
     """Whether a receiver or TSIG key is in the configuration of this node."""
     seal: Callable[[SealedKind, Mapping[str, Any]], SealedTable] = _SET_BY_DISPATCHER

@@ -149,6 +149,21 @@ class ReceiverTest(TypedDict):
     detail: str
 
 
+class TsigTestResult(TypedDict):
+    """Whether a server has the same TSIG key."""
+
+    server: str
+    ok: bool
+    detail: str
+
+
+class TsigTest(TypedDict):
+    """Results of signed queries from one node."""
+
+    node: str
+    servers: list[TsigTestResult]
+
+
 class ZoneSummary(TypedDict):
     """A zone in the status."""
 

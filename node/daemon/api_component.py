@@ -140,6 +140,7 @@ def _context(
         push_diff=partial(_push_diff, pusher),
         receivers=components.notifier.status,
         tsig_keys=components.tables.tsig_keys,
+        test_tsig=components.tables.test_tsig,
         is_in_file=components.tables.is_in_file,
         seal=components.tables.seal,
         push_target=components.tables.push_target,

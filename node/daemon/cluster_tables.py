@@ -4,6 +4,7 @@ Receivers and keys are tables as in cluster.toml, encrypted together with their 
 them to the settings from its file. An entry of the file has priority over one of the cluster with the same name.
 """
 
+import asyncio
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any, TypeVar
@@ -15,6 +16,7 @@ from node import validation
 from node.api.context import TsigKey
 from node.api.problem_details import Problem
 from node.api.request_body import invalid_body, pointer
+from node.api.schemas import TsigTestResult
 from node.cluster.cluster import Cluster
 from node.config.schema import NotifyTable, PushTable, TsigTable
 from node.config.secret import Secret, SecretError
@@ -25,13 +27,15 @@ from node.daemon.settings import NodeSettings, Reloaded, receiver_of, tsig_secre
 from node.notify.chat import service_name
 from node.notify.notifier import Notifier
 from node.notify.settings import Chat, Receiver
+from node.push.errors import explain_failure
 from node.push.pusher import Pusher
 from node.push.settings import TsigSecret, token_key
 from node.state.command_types import SealedKind, SealedTable, Target, purpose
 from node.state.sealed_tables import ABOUT_CHARACTERS_MAX
 from node.state.state import State
+from node.tls import client_context
 from node.zone.keys import CannotDecrypt
-from node.zone.name import plain
+from node.zone.name import ROOT, Name, plain
 
 T = TypeVar("T", TsigTable, NotifyTable, PushTable)
 _SECRET_KEYS: Mapping[type[Any], tuple[str, ...]] = {
@@ -49,6 +53,7 @@ _SECRET_FAULTS = {
     "webhook": ("/url", "this is not an http or https URL"),
     "chat": ("/url", "no supported service has such a URL; see docs/monitoring.md"),
 }
+TESTED_SERVERS_MAX = 64
 logger = structlog.get_logger()
 
 
@@ -65,6 +70,7 @@ class ClusterTables:
         self._pusher = pusher
         self._notifier = notifier
         self._seen = State()
+        self._keys = own.push.tsig
         self.unreadable: dict[tuple[SealedKind, str], str] = {}
         """Tables that this node cannot use, and why."""
 
@@ -105,6 +111,7 @@ class ClusterTables:
         self.unreadable = unreadable
         self._dns.reload(with_tsig_keys(own.dns, keys, tables))
         push = replace(own.push, tsig={**keys, **own.push.tsig}, tokens={**tokens, **own.push.tokens})
+        self._keys = push.tsig
         self._pusher.reload(push)
         self._notifier.reload(replace(own.notify, receivers={**receivers, **own.notify.receivers}))
 
@@ -144,6 +151,28 @@ class ClusterTables:
         )
         return tuple(sorted(found, key=lambda each: each.name))
 
+    async def test_tsig(self, name: str) -> list[TsigTestResult]:
+        """Send a signed query to the push targets and primaries that use a key. Raises ``Problem``."""
+        from node.push.rfc2136 import Rfc2136  # noqa: PLC0415 - few nodes need its memory
+
+        key, servers = self._keys.get(name), _servers_with_key(self._cluster.state, name)
+        if key is None:
+            raise Problem("not_found", f"this node has no usable TSIG key {name[:80]}", "qdns tsig list")
+        if not servers:
+            hint = "test it from its client: dig -k KEY-FILE @NODE ZONE SOA"
+            raise Problem("conflict", f"no push target or secondary zone uses the key {name}", hint)
+
+        async def ask(server: str, tls_name: str) -> TsigTestResult:
+            zone = servers[server, tls_name]
+            try:
+                tls = await asyncio.to_thread(client_context, self._own.dns.tls) if tls_name else None
+                await Rfc2136(server, name, key).test_key(zone, tls, tls_name)
+            except Exception as error:
+                return {"server": server, "ok": False, "detail": str(explain_failure(error, server, zone))}
+            return {"server": server, "ok": True, "detail": f"{server} accepts the key"}
+
+        return await asyncio.gather(*(ask(*each) for each in sorted(servers)[:TESTED_SERVERS_MAX]))
+
     def seal(self, kind: SealedKind, data: Mapping[str, Any]) -> SealedTable:
         """Validate a table with its secrets and encrypt it. Raises ``Problem``."""
         table = _read_sealed(kind, data)
@@ -175,6 +204,21 @@ class ClusterTables:
             return SealedTable(kind, name, self._cluster.keyring.encrypt(use, secret), about)
         except CannotDecrypt as error:
             raise Problem("conflict", f"this node cannot encrypt it: {error}", _KEYRING_HINT) from None
+
+
+def _servers_with_key(state: State, name: str) -> dict[tuple[str, str], Name]:
+    """Return one zone of each server that gets requests with a key, by address and name for TLS."""
+    servers = {
+        (primary, each.source.tls): zone
+        for zone, each in state.secondary_zones.items()
+        if each.source.tsig == name
+        for primary in each.source.primaries
+    }
+    for target in state.targets.values():
+        if target.server and target.tsig.lower().rstrip(".") == name:
+            zones = target.zones or [each.service.zone for each in state.services.values()] or state.zones
+            servers[target.server, ""] = min(zones, default=ROOT)
+    return servers
 
 
 def _purpose_of_token(target: Target) -> bytes:

@@ -7,6 +7,7 @@ server holds it.
 import asyncio
 import ipaddress
 import socket
+import ssl
 from collections.abc import Collection, Coroutine, Iterable, Mapping, Sequence
 from typing import Any
 
@@ -60,13 +61,15 @@ async def exchange_udp(wire: bytes, address: Address, timeout_s: float) -> bytes
                     return answer
 
 
-async def exchange_tcp(wire: bytes, address: Address, timeout_s: float) -> bytes:
+async def exchange_tcp(
+    wire: bytes, address: Address, timeout_s: float, tls: ssl.SSLContext | None = None, tls_name: str = ""
+) -> bytes:
     """Send over a new connection and return the response (RFC 1035 section 4.2.2).
 
     Raises ``OSError``, ``TimeoutError``, ``EOFError``.
     """
     async with asyncio.timeout(timeout_s):
-        reader, writer = await asyncio.open_connection(*address)
+        reader, writer = await asyncio.open_connection(*address, ssl=tls, server_hostname=tls_name or None)
         try:
             writer.write(len(wire).to_bytes(2, "big") + wire)
             await writer.drain()
@@ -141,6 +144,17 @@ class Rfc2136:
             text = f"{self._server} does not hold {to_text(zone)}"
             raise PushError("permanent", "no-zone", text, scope="zone")
         return int.from_bytes(soa.rdatas[0][-20:-16], "big")
+
+    async def test_key(self, zone: Name, tls: ssl.SSLContext | None, tls_name: str) -> None:
+        """Ask for the SOA and expect a signed response (RFC 8945 section 5.3). Errors are for ``explain_failure``."""
+        query = dns.message.make_query(library_name(zone), dns.rdatatype.SOA, flags=0)
+        answer = await exchange_tcp(
+            self._signed(query), await self._address(), self.tcp_timeout_s, tls, tls_name
+        )
+        response = self._parsed(query, answer)
+        if not response.had_tsig:
+            text = f"{self._server} answers {dns.rcode.to_text(response.rcode())} without a signature"
+            raise PushError("permanent", "unsigned", f"{text}; does it have the key and {to_text(zone)}?")
 
     async def read(self, zone: Name, keys: Collection[Key]) -> Found:
         """Return the present RRsets, and CNAMEs and delegations that hide them."""

@@ -3,6 +3,7 @@
 import base64
 import json
 import secrets
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 from shlex import quote
@@ -148,16 +149,20 @@ def get_tsig(context: ApiContext, request: Request) -> Response:
     return _tsig_page(context, request)
 
 
-def _tsig_page(context: ApiContext, request: Request, created: dict[str, str] | None = None) -> Response:
+def _tsig_page(
+    context: ApiContext, request: Request, created: dict[str, str] | None = None, tested: Sequence[object] = ()
+) -> Response:
     return render_page(
         "tsig.html.j2", context, request, part="push", command="qdns tsig list",
-        keys=tsig_rows(context), created=created,
+        keys=tsig_rows(context), created=created, tested=tested, tested_key=request.form.get("name"),
     )  # fmt: skip
 
 
 @form("/tsig", "cluster:admin")
 def post_tsig(context: ApiContext, request: Request) -> Reply:
-    """Add a TSIG key and show its secret once, change its rights, or delete it."""
+    """Add a TSIG key and show its secret once, change its rights, test or delete it."""
+    if request.form.get("action") == "test":
+        return _test_key(context, request)
     action, name = _read_action(request)
     secret = base64.b64encode(secrets.token_bytes(SECRET_BYTES)).decode()
     before = _decrypt(context, "tsig", name) if action == "change" else {}
@@ -171,3 +176,7 @@ def post_tsig(context: ApiContext, request: Request) -> Reply:
     )  # fmt: skip
     show = partial(_tsig_page, context, created={"name": name, "secret": secret})
     return show_after(reply, request, show) if action == "add" else reply
+
+
+async def _test_key(context: ApiContext, request: Request) -> Response:
+    return _tsig_page(context, request, tested=await context.test_tsig(request.form.get("name", "")))

@@ -31,6 +31,13 @@ def delete_tsig(context: ApiContext, request: Request) -> Proposal:
     return delete_table(context, request, "tsig", request.values["name"].lower().rstrip("."))
 
 
+@Route("POST", "/v1/tsig/{name}/test", "cluster:admin", returns=schemas.TsigTest)
+async def test_tsig(context: ApiContext, request: Request) -> Response:
+    """Send a signed query to the push targets and primaries that use a TSIG key."""
+    servers = await context.test_tsig(request.values["name"].lower().rstrip("."))
+    return json_response({"node": context.node, "servers": servers}, context.state().index)
+
+
 def tsig_rows(context: ApiContext) -> list[Row]:
     """Show the TSIG keys, also those that this node cannot use."""
     unreadable = {name: why for (kind, name), why in context.unreadable().items() if kind == "tsig"}

@@ -8,6 +8,7 @@ from pathlib import Path
 import click
 
 from node.cli.api_address import segment
+from node.cli.errors import ExitCode
 from node.cli.main import Group
 from node.cli.options import (
     SECRET_FILE,
@@ -117,3 +118,21 @@ def delete_tsig(session: Session, name: str, yes: bool, reason: str) -> None:
     confirm("delete TSIG key", name, yes=yes)
     reply = session.client.write("DELETE", f"/v1/tsig/{segment(name)}", reason=reason)
     report(session.out, "deleted", f"TSIG key {name}", reply)
+
+
+@tsig.command("test", example="qdns tsig test ns-xfr")
+@click.argument("name", shell_complete=complete_tsig_keys)
+@client_options
+def test_tsig(session: Session, name: str) -> None:
+    """Test a TSIG key with the servers that use it.
+
+    The node sends a signed query to these push targets and primaries. The exit code is 10 if one of them fails.
+    """
+    reply = session.client.write("POST", f"/v1/tsig/{segment(name)}/test")
+    if session.out.is_for_people:
+        for each in reply["servers"]:
+            session.out.line(each["detail"])
+    else:
+        session.out.document(reply)
+    if not all(each["ok"] for each in reply["servers"]):
+        raise click.exceptions.Exit(ExitCode.DEGRADED)

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import httpx
 import pytest
@@ -158,6 +159,7 @@ class FakeCluster:
             explain=explain,
             explain_at=explain_at,
             push_diff=_find_no_changes,
+            test_tsig=AsyncMock(return_value=[]),
             test_receiver=_find_no_receiver,
             probe_history=lambda _fqdn, _address, count, _minutes: [None] * count,
             pushes=lambda: [PushProgress("knot", self.state.index)],

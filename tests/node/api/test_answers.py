@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 import requests
@@ -126,6 +127,7 @@ def _full() -> Api:
         push_diff=_push_diff,
         change_nodes=_changed,
         record_heartbeat=lambda *_: True,
+        test_tsig=AsyncMock(return_value=[{"server": "ns:53", "ok": True, "detail": ""}]),
         test_receiver=_tested,
     )
     api.context.replication_history.record(cluster.replica, NOW_MS)
@@ -232,6 +234,7 @@ WRITES: tuple[tuple[str, str, Mapping[str, Any]], ...] = (
     ("PUT", "/v1/catalogs/{name}", {"json": {"zones": ["*"]}}),
     ("DELETE", "/v1/catalogs/{name}?force=true", {}),
     ("PUT", "/v1/tsig/{name}", {"json": {"secret": "c2VjcmV0"}}),
+    ("POST", "/v1/tsig/{name}/test", {}),
     ("DELETE", "/v1/tsig/{name}", {}),
     ("POST", "/v1/audit/{index}/undo", {"json": {}}),
     ("PUT", "/v1/push/{name}", {"json": {"type": "rfc2136", "server": "192.0.2.53", "zones": ["example.org"]}}),

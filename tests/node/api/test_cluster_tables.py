@@ -6,6 +6,9 @@ from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
 
+import dns.message
+import dns.tsig
+import httpx
 import msgspec
 import pytest
 
@@ -18,13 +21,16 @@ from node.state import snapshot
 from node.state.command import encode
 from node.state.command_types import DeleteTarget, PutSealed, PutTarget, SealedTable, Target
 from node.state.notification_progress import RECEIVERS_MAX, ReceiverStatus
+from node.state.secondary_types import PutSecondary, SecondaryZone
 from node.state.state import Accepted, Refused
 from node.zone.keys import NO_KEYRING, Keyring
 from node.zone.name import from_text
 from node.zone.rrset import A
 from tests.node.api.conftest import KEYRING, SEED, Api, FakeCluster
+from tests.node.api.test_dashboard import fields as form_fields
 from tests.node.api.test_dashboard import send
 from tests.node.api.test_dashboard_edit import commit
+from tests.node.push.test_rfc2136 import ScriptedServer, reply
 
 SECRET = base64.b64encode(b"a TSIG secret that nobody knows!").decode()
 KEY = {"secret": SECRET, "grant": ["**.dyn.example.org A"], "transfer": True}
@@ -56,6 +62,7 @@ class Node:
         return Api(
             cluster,
             tsig_keys=tables.tsig_keys,
+            test_tsig=tables.test_tsig,
             is_in_file=tables.is_in_file,
             seal=tables.seal,
             push_target=tables.push_target,
@@ -313,3 +320,32 @@ def test_undo_keeps_a_target_with_its_later_token(cluster: FakeCluster) -> None:
         api.put("/v1/push/far", json=target)
     undone = api.call("POST", f"/v1/audit/{cluster.state.index - 1}/undo", json={})
     assert (409, ["3"]) == (undone.status_code, list(node.pusher.settings.tokens.values()))
+
+
+@pytest.mark.parametrize(("secret", "text"), [(SECRET, "accepts the key"), ("c2VjcmV0", "another secret")])
+def test_tsig_key_is_tested_with_its_servers(cluster: FakeCluster, secret: str, text: str) -> None:
+    api = Node(cluster).api(cluster)
+    assert 404 == api.call("POST", "/v1/tsig/dyn/test").status_code
+    api.put("/v1/tsig/dyn", json=KEY)
+    assert "no push target or secondary zone" in send(api, "/tsig", action="test", name="dyn").text
+    form = form_fields(api.get("/tsig"), action="test", name="dyn")
+
+    def signed(wire: bytes, _transport: str) -> bytes:
+        response = dns.message.make_response(dns.message.from_wire(wire, dns.tsig.Key("dyn", SECRET)))
+        response.use_tsig(dns.tsig.Key("dyn", secret))
+        return response.to_wire()
+
+    async def ask(client: httpx.AsyncClient) -> None:
+        async with (
+            ScriptedServer(signed).running() as target,
+            ScriptedServer(lambda wire, _: reply(wire)).running() as primary,
+        ):
+            cluster.do(PutTarget(Target("far", "rfc2136", target, tsig="Dyn.")))
+            cluster.do(PutTarget(Target("other", "rfc2136", "127.0.0.1:1", tsig="other")))
+            cluster.do(PutSecondary(SecondaryZone(from_text("new.test"), (primary,), "dyn")))
+            rows = (await client.post("/v1/tsig/Dyn./test")).json()["servers"]
+            assert {target: secret == SECRET, primary: False} == {each["server"]: each["ok"] for each in rows}
+            page = (await client.post("/tsig", data=form)).text
+            assert (True, True) == (text in page, "without a signature" in page)
+
+    api.run(ask)

@@ -217,6 +217,7 @@ ALONE = {
     ("post", "/v1/nodes/{name}/replace"),
     ("post", "/v1/nodes/{name}/transfer-leader"),
     ("post", "/v1/notify/{name}/test"),
+    ("post", "/v1/tsig/{name}/test"),
     ("post", "/v1/plan"),
     ("post", "/v1/records/plan"),
     ("put", "/v1/zones/{zone}/file"),

@@ -191,6 +191,8 @@ class Dispatcher:
         state = self.context.state()
         first = find_result(state, request_id, state.index)
         if first is not None:
+            if isinstance(reply, Proposal):  # the response shows the object as it is now
+                await self._require_allowed(request, reply.command)
             await self.context.wait_applied(first.index, WRITE_TIMEOUT_S)
             return _result_response(request, reply, first, self._context_of(request).state())
         if isinstance(reply, Proposal):
@@ -271,9 +273,7 @@ class Dispatcher:
     ) -> Accepted | Refused:
         """Propose the commands of a proposal until one is refused; return the last result. Raises ``Problem``."""
         if proposal.staging:  # else the parts of a forbidden change would stay until they expire
-            await self._run(
-                request, partial(require_allowed, request.identity, proposal.command, self.context.state())
-            )
+            await self._require_allowed(request, proposal.command)
         for command in proposal.staging:
             result = await self._submit(request, command)
             if isinstance(result, Refused):
@@ -285,7 +285,7 @@ class Dispatcher:
     ) -> Accepted | Refused:
         """Propose a command and return its result. Raises ``Problem`` unless it is known to be committed."""
         await authenticate_again(self.context, request)
-        await self._run(request, partial(require_allowed, request.identity, command, self.context.state()))
+        await self._require_allowed(request, command)
         await self._require_format(command)
         outcome = await self.context.propose(
             command,
@@ -298,6 +298,9 @@ class Dispatcher:
             raise outcome_problem(outcome)
         assert isinstance(outcome.result, Accepted | Refused)
         return outcome.result
+
+    async def _require_allowed(self, request: Request, command: Command) -> None:
+        await self._run(request, partial(require_allowed, request.identity, command, self.context.state()))
 
     async def _require_format(self, command: Command) -> None:
         """Refuse a command that some nodes cannot read yet, and name them. Raises ``Problem``."""

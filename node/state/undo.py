@@ -237,6 +237,9 @@ def plan_undo(state: State, entry: AuditEntry, pause: Callable[[], None]) -> Pla
         _undo(builder, "target", name, old, new, state.targets.get(name), partial(builder.change_target, name))
     _undo_classes(builder, changes)
     _undo_secrets(builder, changes)
+    for kind, name, _ in entry.events:
+        if kind == "tsig.changed":
+            builder.keep("tsig", name, "former versions of a key are not kept")
     _keep_missing(builder, entry, changes)
     return builder.finish()
 

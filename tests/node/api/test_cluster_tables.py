@@ -349,3 +349,12 @@ def test_tsig_key_is_tested_with_its_servers(cluster: FakeCluster, secret: str, 
             assert (True, True) == (text in page, "without a signature" in page)
 
     api.run(ask)
+
+
+def test_undo_of_a_batch_names_the_key_that_stays(cluster: FakeCluster) -> None:
+    api = Node(cluster).api(cluster)
+    api.put("/v1/tsig/old", json=KEY)
+    operations = [{"method": "PUT", "path": f"/v1/tsig/{name}", "body": KEY} for name in ("old", "new")]
+    index = api.call("POST", "/v1/batch", json={"operations": operations}).json()["index"]
+    changes = api.get(f"/v1/audit/{index}/undo").json()["changes"]
+    assert {"new": "removed", "old": "left"} == {each["name"]: each["change"] for each in changes}

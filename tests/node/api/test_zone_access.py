@@ -268,3 +268,11 @@ def test_a_forbidden_large_change_stages_nothing(api: Api) -> None:
     desired = encode(DesiredState((zone,), (foreign_service("new", ZONE).service,)))
     assert 403 == api.call("POST", "/v1/apply", content=desired, headers=OWN).status_code
     assert not api.cluster.state.imports
+
+
+def test_a_repeated_request_needs_the_present_scopes(api: Api) -> None:
+    """Its response shows the service as it is now, with the secrets of its check."""
+    headers = OWN | {"Idempotency-Key": "one"}
+    for zone, status in (("rival.test", 200), ("example.org", 403)):
+        grant(api.cluster, "read", f"write zone={zone}")
+        assert status == api.put("/v1/services/www.rival.test", json=CHECK, headers=headers).status_code

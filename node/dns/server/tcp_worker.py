@@ -46,7 +46,8 @@ class _Relay(asyncio.Protocol):
         self.resume_writing()
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's signature
-        if self._client.transport is not None:
+        # After a second close(), asyncio's TLS transport ignores abort(), and the socket could stay open forever.
+        if self._client.transport is not None and not self._client.transport.is_closing():
             self._client.transport.close()
 
     def pause_writing(self) -> None:

@@ -4,8 +4,9 @@ import asyncio
 import os
 import signal
 import socket
+import ssl
 from collections.abc import Awaitable, Callable
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -50,10 +51,12 @@ def serve(
     test: Callable[[Served], Awaitable[None]],
     answer: Answer | None = None,
     lifetime_s: float = 600,
+    idle_s: float = 10,
 ) -> None:
     async def run() -> None:
         authority, anywhere, table = trustme.CA(), (f"{HOST}:0",), AnswerTable(ZONES)
-        context, limits = server_context(folder, authority, "ns.example"), StreamSettings(lifetime_s=lifetime_s)
+        context = server_context(folder, authority, "ns.example")
+        limits = StreamSettings(lifetime_s=lifetime_s, idle_s=idle_s)
         server = DnsServer(
             DnsSettings(anywhere, anywhere, context, limits, connections=False), lambda: view(ZONES)
         )
@@ -171,3 +174,24 @@ def test_busy_main_process_takes_many_relays_in_one_turn(tmp_path: Path) -> None
             assert 100 == len(relayed)
 
     serve(tmp_path, test, lambda packet, *_: relayed.append(packet))
+
+
+def test_tls_client_that_ends_without_reading_is_dropped(tmp_path: Path) -> None:
+    async def test(served: Served) -> None:
+        for bound in served.tcp._sockets:
+            bound.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1)
+        context = client_context(served.authority)
+        with context.wrap_socket(socket.socket(), server_hostname="ns.example") as client:
+            client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1)
+            await asyncio.to_thread(client.connect, (HOST, served.tls_port))
+            assert served.tcp.process is not None
+            files = Path(f"/proc/{served.tcp.process.pid}/fd").iterdir
+            with_client = len(list(files()))
+            client.sendall(framed(bytes(12)))
+            await asyncio.to_thread(client.recv, 2**14)  # a whole TLS record
+            client.setblocking(False)
+            with suppress(ssl.SSLError):
+                client.unwrap()
+            await until(lambda: len(list(files())) < with_client)
+
+    serve(tmp_path, test, lambda *_: bytes(60_000), idle_s=3)

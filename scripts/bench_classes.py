@@ -163,7 +163,7 @@ def ours(name: str, folder: Path, database: Path) -> Iterator[dns_servers.Server
         requests.post(
             f"{api}/v1/batch?wait=all", json={"operations": operations}, timeout=60
         ).raise_for_status()
-        for pid in server.pids():
+        for pid in dns_servers.process_tree(server.process.pid):
             os.sched_setaffinity(pid, {min(os.sched_getaffinity(0))})
         yield server
 

@@ -13,9 +13,8 @@ import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-from node.dns.client_subnet import MAPPED
 from node.dns.worker import stats
-from node.dns.worker.cache_entry import HEAD_BYTES, TURNS, Known, is_for_packet
+from node.dns.worker.cache_entry import HEAD_BYTES, TURNS, is_for_packet
 from node.dns.worker.slow_path import Client, Key, SlowPath
 
 BATCH = 64
@@ -161,7 +160,7 @@ class SystemBatch:
                     buffer[end:size] = tail
                     continue
                 known = (
-                    self._of_class(by_class[lowered], number)
+                    self._slow_path.cache.for_sender(lowered, self._memory[self._addresses[number]])
                     if lowered in by_class
                     else get_known(lowered) or find(lowered)
                 )
@@ -196,11 +195,6 @@ class SystemBatch:
         if count > unsent:
             self._send(unsent, count)
 
-    def _of_class(self, answers: dict[int, Known], number: int) -> Known | None:
-        """Return the answer for the class of a message's sender."""
-        address, client = self._memory[self._addresses[number]], self._slow_path.cache.reader.client
-        return answers.get(client.find(address.removeprefix(MAPPED))[0])
-
     def _answer_limited(self, count: int, clients: list[Client]) -> None:
         """Answer the received messages for clients with a rate limit or recursion."""
         unsent = 0
@@ -227,7 +221,7 @@ class SystemBatch:
         """Write the response to one message of the batch; return whether there is one."""
         length, buffer = self._words[_HEADER_WORDS * number + _LENGTH_WORD], self._buffers[number]
         slow_path = self._slow_path
-        answer = slow_path.cache.ready(buffer[_BEHIND_ID[length]])
+        answer = slow_path.cache.ready(buffer[_BEHIND_ID[length]], self._memory[self._addresses[number]])
         if answer is None:
             answer = self._miss(number, length)
         if client is not None and answer:

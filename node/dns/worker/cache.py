@@ -9,6 +9,7 @@ popular names.
 from collections import deque
 from zlib import crc32
 
+from node.dns.client_subnet import MAPPED
 from node.dns.table import layout
 from node.dns.table.reader import MissingNames, Prepared, Reader
 from node.dns.worker import stats
@@ -177,8 +178,8 @@ class AnswerCache:
         self.refreshes = 0
         """Number of times that zones and constants were read again."""
 
-    def ready(self, packet: bytes) -> bytes | None:
-        """Return the cached response to a packet, both without ID, or None."""
+    def ready(self, packet: bytes, sender: bytes = b"") -> bytes | None:
+        """Return the cached response to a packet, both without ID, or None. Answers by class need the sender."""
         ready_answers = self.ready_answers
         ready = ready_answers.whole.get(packet)
         if ready is not None and ready[-1] != TURNS:
@@ -192,12 +193,19 @@ class AnswerCache:
             self.line[place] += 1
             self.source = b""
             return head + packet[HEAD_BYTES : len(packet) - behind] + tail[:-1]
-        known = ready_answers.known.get(lowered) or self.shared_answers.find(lowered)
+        if sender and lowered in ready_answers.by_class:
+            known = self.for_sender(lowered, sender)
+        else:
+            known = ready_answers.known.get(lowered) or self.shared_answers.find(lowered)
         if known is None or not is_for_packet(known, packet):
             return None
         head, end, tail, turns, place, self.source, _ = known
         self.line[place] += 1
         return head + packet[HEAD_BYTES:end] + (tail or next(turns))
+
+    def for_sender(self, lowered: bytes, sender: bytes) -> Known | None:
+        """Return the answer to a packet of ``ReadyAnswers.by_class`` from this address."""
+        return self.ready_answers.by_class[lowered].get(self.reader.client.find(sender.removeprefix(MAPPED))[0])
 
     def account(self, *, is_accounted: bool) -> None:
         """Set whether ``source`` is needed; without it most answers take less memory."""

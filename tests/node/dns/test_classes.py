@@ -95,7 +95,9 @@ class Server:
     def ask(self, query: bytes, client: str) -> dns.message.Message:
         """Return the response after all readers have agreed on it, also from their caches."""
         address, expected = ipaddress.ip_address(client).packed, self.respond(query, client).packet
-        cached = (self.table.cache.ready(query[2:]) or self.python.answer(query, address) for _ in range(2))
+        cached = (
+            self.table.cache.ready(query[2:], address) or self.python.answer(query, address) for _ in range(3)
+        )
         answers = [each and query[:2] + each for each in cached]
         if self.compiled:
             answers.append(self.compiled[0].answer(query, address))

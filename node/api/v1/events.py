@@ -1,7 +1,7 @@
 """/v1/events, /v1/explain."""
 
 from collections.abc import Callable
-from itertools import islice
+from itertools import chain, islice
 
 from starlette.responses import Response
 
@@ -17,6 +17,7 @@ from node.api.routes import LIMIT, Parameter, Route
 from node.api.rows import Row, event_row, format_time, make_row
 from node.api.v1.classes import read_client
 from node.health.service import canonical_address
+from node.state.classes import iter_class_rrsets
 from node.state.entry_details import entry_details
 from node.state.history import HistoryUnavailable, state_at
 from node.state.service_explanation import explain_address
@@ -66,7 +67,10 @@ def explanation_row(context: ApiContext, request: Request) -> Row:
         if address is not None:
             state = state_at(state, index).state if index else state
             nodes = until_cancelled(node for zone in state.zones.values() for node in zone.nodes.values())
-            found = explain_address(state, address, (rrset for node in nodes for rrset in node.rrsets))
+            of_classes = (each.rrset for each in iter_class_rrsets(state))
+            found = explain_address(
+                state, address, chain((rrset for node in nodes for rrset in node.rrsets), of_classes)
+            )
         else:
             name, type_ = _read_question(request)
             found = (

@@ -20,6 +20,7 @@ from node.api.problem_details import Problem
 from node.api.query_params import read_limit
 from node.api.routes import LIMIT, Parameter, Route
 from node.api.rows import Row
+from node.state.classes import iter_class_rrsets
 from node.state.health_evaluation import current_selection
 from node.state.signing import own_rrsets
 from node.state.state import ServiceState, State
@@ -172,6 +173,9 @@ def search(state: State, query: SearchQuery) -> Iterator[Row]:
             yield _row("zone", zone.name, zone.name, "", f"serial {zone.serial}")
     for zone in zones:
         yield from _record_rows(state, zone, query)
+    for each in sorted(iter_class_rrsets(state), key=lambda each: sort_key(each.rrset.name)):
+        if query.type in (None, each.rrset.type):
+            yield from _rrset_rows(each.zone, each.rrset, query, f"for {each.class_name}")
 
 
 def _service_rows(known: ServiceState, query: SearchQuery) -> Iterator[Row]:
@@ -194,12 +198,15 @@ def _record_rows(state: State, zone: Zone, query: SearchQuery) -> Iterator[Row]:
         for rrset in own_rrsets(state, zone, name):
             if query.type not in (None, rrset.type) or (rrset.type in (A, AAAA) and name in state.services):
                 continue  # endpoints of services are found on their own
-            type_ = type_to_text(rrset.type)
-            note = ", ".join(filter(None, ("disabled" if rrset.disabled else "", rrset.comment)))
-            for rdata in until_cancelled(rrset.rdatas):
-                data = rdata_to_text(rrset.type, rdata)
-                if query.matches(f"{to_text(name)} {data} {note}") and query.has_address(rrset, rdata):
-                    yield _row("record", zone.name, name, type_, data, note, rrset.ttl)
+            yield from _rrset_rows(zone.name, rrset, query, "disabled" if rrset.disabled else "")
+
+
+def _rrset_rows(zone: Name, rrset: RRset, query: SearchQuery, remark: str) -> Iterator[Row]:
+    note = ", ".join(filter(None, (remark, rrset.comment)))
+    for rdata in until_cancelled(rrset.rdatas):
+        data = rdata_to_text(rrset.type, rdata)
+        if query.matches(f"{to_text(rrset.name)} {data} {note}") and query.has_address(rrset, rdata):
+            yield _row("record", zone, rrset.name, type_to_text(rrset.type), data, note, rrset.ttl)
 
 
 def _row(

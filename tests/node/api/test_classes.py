@@ -29,6 +29,8 @@ def test_records_of_a_class(api: Api) -> None:
         for each in ("10.1.2.3", "::1")
     ]
     assert [0, 3] == rcodes
+    for path in ("/v1/search?q=10.0.0.0/24", "/v1/explain?name=10.0.0.8"):
+        assert "wiki.example.org" in api.get(path).text
     assert 412 == api.call("DELETE", RECORDS, headers={"If-Match": '"1"'}).status_code
     assert 422 == api.put(RECORDS, json={"rdatas": ["10.0.0.6"], "lease_s": 60}).status_code
     assert [409, 200, 200] == [

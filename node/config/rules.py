@@ -132,7 +132,7 @@ def check_classes(draft: Draft, services: Sequence[tuple[Service, KeyPath]], tar
     has_secondaries |= any(each.network is None or not each.network.is_loopback for each in dns.allow_transfer)
     paths = [(*path, "selection") for each, path in services if each.selection == "nearest"]
     paths += [path for path, _ in draft.tables("classes")]
-    if paths and (has_secondaries or targets):
+    if paths and (has_secondaries or targets or draft.root.catalogs):
         message = "secondaries and push targets give everybody the answers for clients without a class"
         draft.warning(
             paths[0], message, code="one-answer", suggestion="delegate names with classes to the nodes only"

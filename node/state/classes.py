@@ -240,13 +240,13 @@ def match_client(state: State, address: str) -> ClientMatch:
         for width, first, end, _ in _own_ranges(known)
     ):
         return ClientMatch(known, network)
-    stacks = {
-        name: class_map.make_stack([class_map.decompress_layer(each.data)])
-        for name, each in state.class_maps.items()
-    }
-    return ClientMatch(
-        known, network, min(name for name in stacks if class_map.find_class(stacks[name], parsed.packed)[0])
-    )
+    names = (name for name, each in state.class_maps.items() if _search_map(each.data).find(parsed.packed)[0])
+    return ClientMatch(known, network, min(names, default=""))
+
+
+@lru_cache(maxsize=MAPS_MAX)
+def _search_map(data: bytes) -> class_map.StackSearch:
+    return class_map.StackSearch(class_map.make_stack([class_map.decompress_layer(data)]))
 
 
 def healthy_sites(known: ServiceState) -> dict[str, list[str]]:

@@ -7,6 +7,7 @@ A *stack* is a byte with the number of layers, and the layers. The first layer w
 """
 
 import ipaddress
+import struct
 import zlib
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
@@ -21,6 +22,8 @@ COMPRESSED_BYTES_MAX = 3 * 2**20
 LAYER_BYTES_MAX = 16 * 2**20
 WIDTHS = (4, 16)
 """Bytes of an IPv4 and of an IPv6 address."""
+_STEP = 16
+_SPLIT = {width: [struct.Struct(f"{width}s" * count).unpack for count in range(_STEP + 2)] for width in WIDTHS}
 
 Range = tuple[int, int, int, int]
 """Bytes of an address, first address, the address after the last one, class."""
@@ -133,26 +136,43 @@ def make_stack(layers: Sequence[bytes]) -> bytes:
     return b"".join((bytes((len(layers),)), *layers))
 
 
-def find_class(stack: Bytes, address: bytes, position: int = 0) -> tuple[int, int]:
-    """Return the class of an address (4 or 16 bytes) in the stack at ``position``, and its scope.
+class StackSearch:
+    """Searches the stack at ``position``. It copies every 16th address, so that ``bisect`` needs no Python in its steps."""
 
-    The scope is the prefix length of a network around the address whose addresses all have this class (RFC 7871 section
-    7.2.1).
-    """
-    width, value, scope = len(address), int.from_bytes(address), 0
+    def __init__(self, stack: Bytes, position: int = 0) -> None:
+        self._stack = stack
+        self._parts: dict[int, list[tuple[int, int, list[bytes]]]] = {width: [] for width in WIDTHS}
+        for width, starts, numbers, _ in _iter_parts(stack, position + 1, stack[position : position + 1][0]):
+            some = [stack[at : at + width] for at in range(starts, numbers, _STEP * width)]
+            self._parts[width].append((starts, numbers, some))
 
-    def start(at: int) -> bytes:
-        return stack[at : at + width]
+    def find(self, address: bytes) -> tuple[int, int]:
+        """Return the class of an address (4 or 16 bytes), and its scope.
 
-    for size, starts, numbers, _ in _iter_parts(stack, position + 1, stack[position : position + 1][0]):
-        if size != width:
-            continue
-        places = range(starts, numbers, width)
-        after = bisect_right(places, address, 1, key=start)
-        outside = [int.from_bytes(start(places[after - 1])) - 1] if after > 1 else []
-        outside += [int.from_bytes(start(places[after]))] if after < len(places) else []
-        for other in outside:
-            scope = max(scope, 8 * width + 1 - (value ^ other).bit_length())
-        if number := stack[numbers + after - 1 : numbers + after][0]:
-            return number, scope
-    return 0, scope
+        The scope is the prefix length of a network around the address whose addresses all have this class (RFC 7871
+        section 7.2.1).
+        """
+        stack, width, value = self._stack, len(address), int.from_bytes(address)
+        number, closest = 0, 1 << 8 * width  # the bits in which the closest address outside the range differs
+        for starts, numbers, some in self._parts[width]:
+            first = (bisect_right(some, address, 1) - 1) * _STEP
+            at = starts + first * width
+            data = stack[at : min(at + (_STEP + 1) * width, numbers)]
+            near = _SPLIT[width][len(data) // width](data)
+            after = bisect_right(near, address, 1)
+            if first + after > 1:
+                closest = min(closest, value ^ int.from_bytes(near[after - 1]) - 1)
+            if after < len(near):
+                closest = min(closest, value ^ int.from_bytes(near[after]))
+            at = numbers + first + after
+            if number := stack[at - 1 : at][0]:
+                break
+        return number, 8 * width + 1 - closest.bit_length()
+
+
+_search_of = lru_cache(maxsize=2)(StackSearch)
+
+
+def find_class(stack: bytes, address: bytes) -> tuple[int, int]:
+    """Return the class of an address and its scope, like ``StackSearch.find``."""
+    return _search_of(stack).find(address)

@@ -4,7 +4,7 @@ import mmap
 import struct
 
 from node.dns.table import layout
-from node.zone.class_map import find_class
+from node.zone.class_map import StackSearch
 
 _KNOWN_MAX = 65_536
 
@@ -17,17 +17,25 @@ class TableClient:
         self.address = bytes(4)
         self.matters = False
         """The last answer depends on its class."""
-        self.known: dict[bytes, tuple[int, int]] = {}
-        """Class and scope by address; clear it when the map changes."""
+        self._known: dict[bytes, tuple[int, int]] = {}
+        """Class and scope by address."""
+        self._search: tuple[int, StackSearch] | None = None
+
+    def refresh(self) -> None:
+        """Forget the classes of addresses: the map may have changed."""
+        self._known.clear()
+        self._search = None
 
     def find(self, address: bytes) -> tuple[int, int]:
         """Return the class of an address, and its scope."""
-        found = self.known.get(address)
+        found = self._known.get(address)
         if found is None:
-            if len(self.known) >= _KNOWN_MAX:
-                self.known.clear()
+            if len(self._known) >= _KNOWN_MAX:
+                self._known.clear()
             stack = self._words[layout.WORD_CLASSES] + layout.BLOCK_HEAD.size
-            found = self.known[address] = find_class(self._buffer, address, stack)
+            if self._search is None or self._search[0] != stack:
+                self._search = stack, StackSearch(self._buffer, stack)
+            found = self._known[address] = self._search[1].find(address)
         return found
 
     def choose(self, node: int, name: bytes, type_: int) -> int:

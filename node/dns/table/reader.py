@@ -246,7 +246,7 @@ class Reader:
 
     def refresh(self) -> bool:
         """Read zones and constants again; return whether workers may answer from the table."""
-        self.client.known.clear()
+        self.client.refresh()
         constants = self.words[layout.WORD_CONSTANTS]
         if constants:
             self._read_constants(constants)

@@ -173,3 +173,10 @@ def test_access_lists_are_part_of_the_shared_hash():
     base = accepted(MINIMAL).shared_hash
     assert base != accepted(MINIMAL + 'allow_transfer = ["10.0.0.0/8"]\n').shared_hash
     assert base == accepted(MINIMAL + 'nsid = "here"\n').shared_hash
+
+
+def test_classes_warn_of_secondaries() -> None:
+    classes = MINIMAL + '[[classes]]\nname = "office"\nnetworks = "10.0.0.1"\n'
+    assert ("10.0.0.1/32",) == accepted(classes).seed().classes[0].networks
+    for more, expected in (("", False), ('[[catalogs]]\nname = "catalog.invalid"', True)):
+        assert expected == ("one-answer" in [each.code for each in accepted(classes + more).warnings])

@@ -16,6 +16,8 @@ from node.dns.classes import ClassViews
 from node.dns.explain import explain
 from node.dns.query_types import Client, RespondSettings, Send, View
 from node.dns.respond import respond
+from node.dns.table import layout
+from node.dns.table.writer import NoLeases
 from node.dns.worker.native import NativeReader, StreamReader, load_library
 from node.dns.worker.policy import Policy
 from node.dns.worker.slow_path import SlowPath
@@ -25,6 +27,7 @@ from node.state.command import CastVotes, ChangeZone, Command, DeleteService, He
 from node.state.command_types import DeleteRRset, KeepSignatures, PutRRset, RollKey, UnsignZone
 from node.zone.name import from_text
 from node.zone.rrset import A
+from scripts.fuzz import mutated
 from tests.node.dns.signed_zones import Elsewhere
 from tests.node.dns.tables import AnswerTable, packet
 from tests.node.dns.validator import validate
@@ -93,6 +96,9 @@ class Server:
         return outcome
 
     def ask(self, query: bytes, client: str) -> dns.message.Message:
+        return dns.message.from_wire(self.compare(query, client))
+
+    def compare(self, query: bytes, client: str) -> bytes:
         """Return the response after all readers have agreed on it, also from their caches."""
         address, expected = ipaddress.ip_address(client).packed, self.respond(query, client).packet
         cached = (
@@ -109,7 +115,7 @@ class Server:
             assert answer == expected or answer in [
                 self.respond(query, client, turn).packet for turn in (1, 2)
             ], (query, client)
-        return dns.message.from_wire(expected)
+        return expected
 
     def data(self, label: str, client: str) -> str:
         response = self.ask(question(label), client)
@@ -181,6 +187,31 @@ def test_scope(label: str, type_: int, network: str, scope: int, is_office: bool
 )
 def test_malformed_subnet_is_formerr(option: str) -> None:
     assert 1 == Server().ask(question("mail", A, bytes.fromhex(option)), OTHER).rcode()
+
+
+def test_readers_agree_on_damaged_queries() -> None:
+    server, chance = Server(), random.Random(1)
+    queries = [question("mail", A, subnet(each)) for each in ("10.1.2.0/23", "2001:db8::9/128", "0.0.0.0/0")]
+    for _ in range(50 * SEEDS):
+        query = mutated(queries, chance)[:512]
+        if len(query) >= 12 and not query[2] & 0x80:
+            server.compare(query, OTHER)
+
+
+def test_every_boundary_of_a_long_map() -> None:
+    networks = [f"{each}.0.0.0/8" for each in range(20, 100, 2)]
+    server = Server(put_map("long", office=" ".join(networks)))
+    for first in range(20, 99):
+        response = server.ask(question("mail", A, subnet(f"{first}.0.0.0/24")), OTHER)
+        assert (first % 2 == 0, True) == ("10.0.0.25" in str(response), "scope/8" in str(response))
+
+
+def test_leased_answers_of_a_class_end_with_the_lease(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(NoLeases, "is_leased", lambda *_: True)
+    server = Server()
+    assert ("10.0.0.25", 1) == (server.data("mail", OFFICE), server.forwarded)
+    server.table.writer.heap.publish(layout.WORD_LEASES, 2**62)
+    assert ("10.0.0.25", 1) == (server.data("mail", OFFICE), server.forwarded)
 
 
 def test_subnet_is_ignored_unless_configured() -> None:

@@ -9,7 +9,7 @@ import re
 import click
 
 from node.cli.errors import ExitCode
-from node.cli.main import cli
+from node.cli.main import COMMANDS, cli
 from node.version import version
 
 FILES = (
@@ -61,7 +61,7 @@ def commands(
     found: list[tuple[str, click.Command]] = []
     for name in group.list_commands(context):
         command = group.get_command(context, name)
-        if command is None or command.hidden or (before == "qdns" and name.endswith("s") and name != "status"):
+        if command is None or command.hidden or (before == "qdns" and not COMMANDS[name][1]):
             continue  # the plural is a short name of another one
         whole = f"{before} {name}"
         if isinstance(command, click.Group):

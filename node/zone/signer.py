@@ -168,11 +168,30 @@ class Signer:
         is_changed = editor.removed or editor.added
         if not is_changed and all(self.is_current(zone, name) for name in renewed):
             return zone
+        keeps_chain = not renewed and _has_new_data_only(editor)
         next_serial = add(zone.serial, 1) if serial is None else serial
         set_serial(zone, editor, next_serial)
         names = dict.fromkeys((zone.name, *(each.name for each in replacements)))
-        self._sign_changes(zone, editor, names, renewed=renewed)
+        if not (keeps_chain and self._replace_signatures(editor)):
+            self._sign_changes(zone, editor, names, renewed=renewed)
         return next_version(zone, editor, next_serial, index, expired)
+
+    def _replace_signatures(self, editor: TreeEditor) -> bool:
+        """Sign the editor's new RRsets if the old ones all had signatures, else return False."""
+        others: dict[Name, RRset] = {}
+        for rrset in editor.added:
+            present, covering = editor.get(rrset.name).get(RRSIG), rrset.type.to_bytes(2, "big")
+            if present is None or rrset.name in others:
+                return False
+            kept = tuple([rdata for rdata in present.rdatas if rdata[:2] != covering])
+            if len(kept) == len(present.rdatas):
+                return False
+            others[rrset.name] = RRset(present.name, RRSIG, present.ttl, kept)
+        self._count(len(others) - 1)
+        for rrset, other in zip(tuple(editor.added), others.values(), strict=True):
+            rdatas = [*other.rdatas, *[self._sign(key, rrset) for key in self._keys_for(rrset)]]
+            editor.put(other.name, RRSIG, RRset(other.name, RRSIG, other.ttl, tuple(sorted(rdatas))))
+        return True
 
     def with_serial(self, zone: Zone, serial: int, history: tuple[Delta, ...]) -> Zone:
         """Return the signed zone with another serial and history, like ``node.zone.zone.with_serial``."""
@@ -433,6 +452,15 @@ def has_signed(key: ZoneKey, rrset: RRset, signatures: RRset | None) -> bool:
         for rdata in (() if signatures is None else signatures.rdatas)
         if rdata.startswith(start) and rdata[16:18] == key.tag.to_bytes(2, "big")
     )
+
+
+def _has_new_data_only(editor: TreeEditor) -> bool:
+    """Return whether names, types and TTLs stay, as when an endpoint fails. Then NSEC and NSEC3 records stay, too."""
+    before, after = (
+        [(each.name, each.type, each.ttl, each.disabled) for each in rrsets]
+        for rrsets in (editor.removed, editor.added)
+    )
+    return before == after and all(each.type != SOA for each in editor.added)
 
 
 def _is_stale(node: NameNode) -> bool:

@@ -5,6 +5,7 @@ up: a change there may change the answer. So no separate rules of invalidation a
 """
 
 from collections.abc import Iterable, Iterator, Mapping
+from itertools import zip_longest
 from typing import cast
 
 import msgspec
@@ -14,7 +15,7 @@ from node.dns.tree_walk import enabled_rrset, is_nsec3_only, signatures, targets
 from node.dns.zone_chain import ZoneChain, has_chain
 from node.state.state import Changed
 from node.zone.name import ROOT, Name, is_wildcard, is_within, iter_ancestors, parent
-from node.zone.name_tree import NameNode
+from node.zone.name_tree import NO_NODE, NameNode
 from node.zone.rrset import CNAME, DNAME, NS, NSEC, NSEC3, RRSIG, SOA, RRset
 from node.zone.zone import Zone, rrset_hash, soa_with_serial
 
@@ -231,6 +232,16 @@ def changed_ancestors(before: Zone, after: Zone, names: Iterable[Name]) -> Itera
                 yield above
 
 
+def has_same_proof(before: Zone, after: Zone, name: Name) -> bool:
+    """Say whether a name's NSEC or NSEC3 record and its signatures stay."""
+    old, new = before.nodes.get(name, NO_NODE), after.nodes.get(name, NO_NODE)
+    for type_ in (NSEC, NSEC3):
+        denial = new.get(type_)
+        if denial != old.get(type_) or (denial and signatures(old, denial) != signatures(new, denial)):
+            return False
+    return True
+
+
 def neighbours(before: Zone, after: Zone, names: Iterable[Name]) -> Iterator[Name]:
     """Yield the owners of the NSEC or NSEC3 records before those that were added or removed."""
     for old, new, type_ in (
@@ -267,8 +278,8 @@ def _digest_change(before: Zone, after: Zone, names: list[Name]) -> int:
     """Return the change of the zone's digest if only these names changed."""
     total = 0
     for name in names:
-        old, new = before.node(name), after.node(name)
-        if old is not new:
-            total += sum(map(rrset_hash, new.rrsets)) if new else 0
-            total -= sum(map(rrset_hash, old.rrsets)) if old else 0
+        old, new = before.nodes.get(name, NO_NODE).rrsets, after.nodes.get(name, NO_NODE).rrsets
+        for removed, added in zip_longest(old, new):
+            if removed != added:
+                total += (rrset_hash(added) if added else 0) - (rrset_hash(removed) if removed else 0)
     return total % _DIGEST_MODULUS

@@ -23,6 +23,7 @@ from node.dns.table.dependencies import (
     begins_signing,
     changed_ancestors,
     changed_names,
+    has_same_proof,
     is_same_soa,
     is_unchanged,
     lists_all_changes,
@@ -250,7 +251,8 @@ class TableWriter:
         apex = after.name
         names = changed_names(before, after, changed)
         affected = [name for name in names if not is_unchanged(before, after, name)]
-        is_hidden = apex in self._chains and self._chains[apex].update(self._proofs(after, names))
+        owners = (name for name in names if not has_same_proof(before, after, name))
+        is_hidden = apex in self._chains and self._chains[apex].update(self._proofs(after, owners))
         affected += changed_ancestors(before, after, names)
         affected += neighbours(before, after, names)
         for name in affected:

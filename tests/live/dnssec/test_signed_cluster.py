@@ -123,6 +123,8 @@ def change(world: World, numbers: random.Random) -> bool:
         done = world.nodes.api("DELETE", node, path)
     else:
         body = {"ttl": numbers.choice([30, 300]), "rdatas": [RECORDS[type_]]}
+        if type_ == "TXT":
+            body["rdatas"] = [f'"{numbers.random()}"']
         done = world.nodes.api("PUT", node, path, json=body)
     assert done.ok or done.status_code == 404 or re.search("CNAME beside|DS without", done.text), done.text
     return done.ok

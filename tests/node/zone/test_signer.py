@@ -3,6 +3,7 @@
 import shutil
 import subprocess
 import time
+from itertools import combinations
 from pathlib import Path
 
 import pytest
@@ -117,6 +118,24 @@ def test_changed_zone_equals_zone_signed_from_scratch(
         assert (zone.digest, zone.rrset_count) == (scratch.digest, scratch.rrset_count)
         assert (zone.nsec_owners, zone.nsec3_owners) == (scratch.nsec_owners, scratch.nsec3_owners)
     assert findings(zone) == []
+
+
+@pytest.mark.parametrize("is_hashed", [False, True])
+def test_new_data_gives_the_zone_signed_from_scratch(is_hashed: bool) -> None:
+    """At ordinary names, wildcards, the apex, delegations, and below them."""
+    zone, signer = zone_and_signer(is_hashed=is_hashed)
+    places = [("a", A), ("a", TXT), ("*", A), ("@", A), ("b", NS), ("b", DS), ("b", A), ("x.b", A)]
+    first = [replacement(from_text(text, APEX), type_, is_put=True) for text, type_ in places]
+    zone = signer.with_changes(zone, first, 2)
+    texts = {A: "192.0.2.2", TXT: '"y"', NS: "other", DS: "2 13 2 " + "00" * 32}
+    others = [
+        Replacement(each.name, each.type, rrset(each.name, each.type, texts[each.type])) for each in first
+    ]
+    for changes in (*combinations(others, 1), *combinations(others, 2)):
+        after = signer.with_changes(zone, changes, 3)
+        scratch = unsigned(after)
+        scratch = signer.with_changes(scratch, [], 3, serial=after.serial, renewed=list(scratch.nodes))
+        assert list(after.iter_rrsets()) == list(scratch.iter_rrsets())
 
 
 def test_history_leads_from_one_signed_version_to_the_next() -> None:

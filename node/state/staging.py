@@ -124,9 +124,8 @@ def split_steps(
         serial = present.serial if present is not None else None
         is_hashed = signing is not None and signing.nsec3
         changes, later = _changes(step), tuple(filter(taken, _changes(step)))
-        staged = list(
-            stage_changes(zone_id, step.zone, filterfalse(taken, changes), serial, create, is_hashed=is_hashed)
-        )
+        ordered = sorted(filterfalse(taken, changes), key=_alias_order)
+        staged = list(stage_changes(zone_id, step.zone, ordered, serial, create, is_hashed=is_hashed))
         parts += staged
         # A copy was made of the zone as it is now, so it comes before all other steps.
         (rest if present is None else first).append(
@@ -137,6 +136,13 @@ def split_steps(
         if isinstance(step, PutZone) and step.serial_policy is not None:
             rest.append(PutZone(step.zone, step.settings, serial_policy=step.serial_policy))
     return tuple(batch_parts(parts)), BatchCommand((*first, *rest))
+
+
+def _alias_order(change: Change) -> int:
+    """Delete CNAMEs first and add them last, so that no part has one beside other data."""
+    if _target(change).type != CNAME:
+        return 0
+    return -1 if isinstance(change, DeleteRRset) else 1
 
 
 def _taken_by(services: set[Name]) -> Callable[[Change], bool]:

@@ -40,3 +40,15 @@ def test_records_replace_a_service(cluster: FakeCluster, type_: int, rdata: byte
         assert isinstance(result, Accepted), result
     assert WWW not in cluster.state.services
     assert rrsets == tuple(cluster.state.zones[apex].get(each.name, each.type) for each in rrsets)
+
+
+def test_addresses_and_aliases_replace_each_other() -> None:
+    """No part has a CNAME beside other data."""
+    cluster = seeded()
+    owners = [from_text(f"a{number}", ZONE) for number in range(ENTRY_RRSETS_MAX)]
+    for type_, rdata in ((A, bytes(4)), (CNAME, b"\1a\0"), (A, bytes(4))):
+        rrsets = tuple(make_rrset(owner, type_, 60, [rdata]) for owner in owners)
+        plan = make_plan(cluster.state, DesiredState((PutZone(ZONE, SETTINGS, rrsets),)), prune=False)
+        staging, command = split_steps(cluster.state, plan.steps, "id")
+        for each in (*staging, command):
+            assert isinstance(result := cluster.do(each).result, Accepted), result

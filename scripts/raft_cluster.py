@@ -146,8 +146,6 @@ async def http_loop(
         idle.append(client)
 
     try:
-        for client in idle:  # one by one: servers limit connections that have sent no request yet
-            await act(client)
         return await closed_loop(connections, seconds, once)
     finally:
         for client in idle:

@@ -132,7 +132,7 @@ class Bench:
             try:
                 await _import(ours, home, largest)
                 await asyncio.sleep(QUIET_S * min(1.0, self._scale))
-                await _until_idle(ours)  # it writes a snapshot
+                await _until_idle(ours, self._seconds)  # it writes a snapshot
             finally:
                 ended.set()
             self._waits = await waits
@@ -153,7 +153,7 @@ class Bench:
                 await self._add_growth(f"{count:,} zone{'s' * (count > 1)}", ours)
 
     async def _add_growth(self, title: str, ours: OursHttp) -> None:
-        await _until_idle(ours)
+        await _until_idle(ours, self._seconds)
         memory = memory_mb(ours.pids[0])
         loads = [await ours.write_http(16, self._seconds / 4) for _ in range(self._rounds)]
         figures = _medians([(each.rate, each.p99_ms, each.processor_us) for each in loads])
@@ -178,11 +178,11 @@ async def _import(ours: OursHttp, home: Path, records: int) -> None:
     await ours.import_zone((home / "zone").read_bytes())
 
 
-async def _until_idle(cluster: Cluster) -> None:
+async def _until_idle(cluster: Cluster, window_s: float) -> None:
     before_s = -1.0
-    while (used_s := processor_s(cluster.pids[0], with_children=False)) - before_s > 0.02:
+    while (used_s := processor_s(cluster.pids[0], with_children=False)) - before_s > 0.03 * window_s:
         before_s = used_s
-        await asyncio.sleep(0.5)
+        await asyncio.sleep(window_s)
 
 
 def _time_answers(ours: OursHttp, over: str, ended: threading.Event) -> str:

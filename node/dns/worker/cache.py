@@ -51,6 +51,9 @@ class SharedAnswers:
         self._proven: dict[tuple[int, Entry], Known] = {}
         """Finished answers, by the record that denies a name, and the shared answer."""
         self._odd: set[bytes] = set()
+        self._odd_of_zones: frozenset[bytes] = frozenset()
+        self._added: set[bytes] = set()
+        """Both together are ``_odd``. Every change of a record clears it, so the names of all zones must stay."""
         self.clear()
 
     def clear(self) -> None:
@@ -58,8 +61,10 @@ class SharedAnswers:
         self._known.clear()
         self._proven.clear()
         self._count = 0
-        self._odd.clear()
-        self._odd.update(self._reader.odd)
+        if self._odd_of_zones is not self._reader.odd:
+            self._odd_of_zones, self._odd = self._reader.odd, set(self._reader.odd)
+        self._odd -= self._added - self._odd_of_zones
+        self._added.clear()
 
     def find(self, packet: bytes) -> Known | None:
         """Return the answer to a packet without its ID, or None."""
@@ -101,6 +106,7 @@ class SharedAnswers:
                 self.clear()
             self._proven[proof, entry] = proven
             self._odd.add(owner)
+            self._added.add(owner)
         return proven
 
     def keep(self, packet: bytes, missing: MissingNames, entry: Entry, end: int) -> None:
@@ -109,6 +115,7 @@ class SharedAnswers:
         if self._count >= ANSWERS_MAX:
             self.clear()
         self._odd.update(missing.odd)
+        self._added.update(missing.odd)
         seed = crc32(missing.zone_key + bytes((end - HEAD_BYTES,)))
         if self._are_missing(packet, base, end, missing.zone_key, seed):
             places = self._known.setdefault(packet[base:], {}).setdefault(base, {})

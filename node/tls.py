@@ -57,7 +57,8 @@ class Certificate:
             self._marks = marks
             return False
         self.files, self._current, self._marks = wanted, fresh, marks
-        self.context.verify_mode = fresh.verify_mode  # a connection takes it before ``_choose``
+        for name in ("verify_mode", "minimum_version", "options", "num_tickets"):
+            setattr(self.context, name, getattr(fresh, name))  # a connection takes them before ``_choose``
         self._log(None)
         return True
 
@@ -94,6 +95,10 @@ def _loaded(files: CertificateFiles, alpn: tuple[str, ...]) -> ssl.SSLContext:
                 f"cannot read CA certificates from {files.ca}: {error.strerror or error}"
             ) from None
         context.verify_mode = ssl.CERT_REQUIRED
+        # A resumed session shows no certificate, and would outlast a change of the CA.
+        context.minimum_version = ssl.TLSVersion.TLSv1_3  # as RFC 9103 requires; 1.2 resumes without tickets
+        context.options |= ssl.OP_NO_TICKET
+        context.num_tickets = 0
     return context
 
 

@@ -227,6 +227,10 @@ class DnsComponent:
             self._forwarder = None if settings.forward is None else Forwarder(settings.forward)
         if self._certificate is not None:
             self._certificate.reload(settings.tls)
+            if settings.tls is not None and settings.tls.ca not in (None, self._certificate.files.ca):
+                logger.error("certificate.refused", detail="no transfers until a reload can use transfer_ca")
+                access = replace(settings.respond.access, transfer_keys=frozenset(), transfer_networks=())
+                settings = replace(settings, respond=replace(settings.respond, access=access))
         self._notifier.settings = settings.notify
         self._cookies = _Cookies(settings)
         self.settings = settings

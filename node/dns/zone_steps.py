@@ -106,10 +106,7 @@ def transfer(exchange: Exchange) -> Response | Iterator[bytes] | None:
     if question is None or question.type not in (AXFR, IXFR):
         return None
     zone = exchange.view.log_zones.get(question.name)
-    access = exchange.view.settings.access
-    problem = access.transfer_problem(exchange.key_name, exchange.client.address)
-    if access.transfers_need_tls and exchange.client.transport != "tls":
-        problem = "transfer_ca is set, so a transfer needs TLS and a client certificate"
+    problem = _transfer_problem(exchange, question)
     if problem:
         return Response(message.REFUSED, error=ExtendedError(PROHIBITED, problem))
     soa = None if zone is None else enabled_rrset(zone.node(zone.name), SOA)
@@ -128,11 +125,20 @@ def answer_unserved(exchange: Exchange, question: Question) -> Response:
         return _NOT_LOADED
     if zone is None or not is_catalog(view.state, zone.name):
         return Response(message.SERVFAIL, error=ExtendedError(INVALID_DATA, "the zone has no SOA"))
-    problem = view.settings.access.transfer_problem(exchange.key_name, exchange.client.address)
+    problem = _transfer_problem(exchange, question)
     if problem:
         return Response(message.REFUSED, error=ExtendedError(PROHIBITED, problem))
     found = lookup({zone.name: zone}, question.name, question.type)
     return Response(found.kind.rcode, found.authoritative, found.answer, found.authority, source=found.source)
+
+
+def _transfer_problem(exchange: Exchange, question: Question) -> str | None:
+    """Return why the client may not read a whole zone. Secondaries may ask for its SOA without TLS."""
+    access = exchange.view.settings.access
+    is_soa = question.type == SOA and question.name in exchange.view.log_zones
+    if access.transfers_need_tls and exchange.client.transport != "tls" and not is_soa:
+        return "transfer_ca is set, so a transfer needs TLS and a client certificate"
+    return access.transfer_problem(exchange.key_name, exchange.client.address)
 
 
 def _send_zone(exchange: Exchange, question: Question, zone: Zone, soa: RRset) -> Response | Iterator[bytes]:

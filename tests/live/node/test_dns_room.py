@@ -5,6 +5,7 @@ import base64
 import json
 import ssl
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -222,3 +223,21 @@ def test_exception_in_the_quorum_check_is_logged(capsys: pytest.CaptureFixture[s
 
     asyncio.run(asyncio.wait_for(run(), 20))
     assert "dns.failed" in "".join(capsys.readouterr())
+
+
+def test_no_transfers_after_a_reload_with_an_unreadable_ca(tmp_path: Path) -> None:
+    """The listener goes on as before, without client certificates."""
+    files, authority = CertificateFiles(tmp_path / "cert.pem", tmp_path / "key.pem"), trustme.CA()
+    issue(authority, "ns.example", files)
+
+    async def run() -> None:
+        component_ = component(cluster_stub(State(), lambda: True))
+        settings = component_.settings = replace(component_.settings, tls=files)
+        await component_.start()
+        for is_refused in (True, False):
+            component_.reload(replace(settings, tls=replace(files, ca=tmp_path / "ca.pem")))
+            assert is_refused == bool(component_.view().settings.access.transfer_problem(None, "127.0.0.1"))
+            authority.cert_pem.write_to_path(tmp_path / "ca.pem")
+        await component_.stop()
+
+    asyncio.run(asyncio.wait_for(run(), 20))

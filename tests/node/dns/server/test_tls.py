@@ -1,12 +1,14 @@
 """DNS over TLS (RFC 7858), padding (RFC 8467) and keepalive (RFC 7828)."""
 
 import asyncio
+import socket
 import ssl
 from pathlib import Path
 
 import dns.asyncquery
 import dns.edns
 import dns.message
+import dns.query
 import pytest
 import trustme
 
@@ -143,3 +145,27 @@ def test_alpn_is_dot(tmp_path: Path) -> None:
 def test_missing_certificate_error_names_files(tmp_path: Path) -> None:
     with pytest.raises(BadCertificate, match=r"key\.pem do not match or are not valid: No such file"):
         Certificate(CertificateFiles(tmp_path / "cert.pem", tmp_path / "key.pem"))
+
+
+@pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
+def test_earlier_session_does_not_replace_a_client_certificate(tmp_path: Path, version: ssl.TLSVersion) -> None:
+    authority, files = trustme.CA(), CertificateFiles(tmp_path / "cert.pem", tmp_path / "key.pem")
+    issue(authority, "ns.example", files)
+    authority.cert_pem.write_to_path(tmp_path / "ca.pem")
+    certificate, context = Certificate(files), client_context(authority)
+    context.maximum_version = version
+
+    def ask(port: int, session: ssl.SSLSession | None) -> ssl.SSLSession | None:
+        plain = socket.create_connection(("127.0.0.1", port), 20)
+        with context.wrap_socket(plain, server_hostname="ns.example", session=session) as connection:
+            dns.query.tls(dns.message.make_query("www.example.", "A"), "127.0.0.1", sock=connection)
+            return connection.session
+
+    async def test(server: DnsServer, *_: object) -> None:
+        port = read_address(server.tls_addresses[0]).port
+        session = await asyncio.to_thread(ask, port, None)
+        assert certificate.reload(CertificateFiles(files.cert, files.key, tmp_path / "ca.pem"))
+        with pytest.raises((OSError, EOFError)):
+            await asyncio.to_thread(ask, port, session)
+
+    serve(test, DnsSettings(("127.0.0.1:0",), ("127.0.0.1:0",), certificate.context), lambda: view(ZONES))

@@ -24,7 +24,7 @@ from node.api.routes import Route
 from node.state.command import ENTRY_BYTES_MAX, BatchCommand, ChangeZone
 from node.state.command_types import AddRdatas, Change, PutRRset, RemoveRdatas
 from node.state.signing import own_rrsets
-from node.state.state import Refused, State, is_automatic
+from node.state.state import Refused, State, is_read_only
 from node.state.token_scopes import Need, allows
 from node.zone.name import ROOT, Name, plain
 from node.zone.rrset import AAAA, CNAME, RDATAS_MAX, TTL_MAX, A, RRset, make_rrset, type_to_text
@@ -107,13 +107,13 @@ def adjust_rrsets(context: ApiContext, request: Request) -> Response:
 
 @_route("POST", "/records")
 def change_rrsets(context: ApiContext, request: Request) -> Proposal | Response:
-    """Apply all changes or none. Names outside of all zones are ignored: ownership records of an apex can be there."""
+    """Apply all changes or none. Names outside of writable zones are ignored: ownership records of an apex can be there."""
     state, body = context.state(), read_model(WebhookChanges, request)
     changes: dict[Name, list[Change]] = defaultdict(list)
     for change, given in ((RemoveRdatas, body.delete), (PutRRset, body.update_new), (AddRdatas, body.create)):
         for each in until_cancelled(given or ()):
             zone = closest_zone(state, read_name(each.name))
-            if zone is not None:
+            if zone is not None and not is_read_only(state, zone):
                 changes[zone.name].append(change(_read_rrset(state, zone, each)))
     steps = tuple(ChangeZone(zone, tuple(each)) for zone, each in changes.items())
     return Proposal(BatchCommand(steps), no_content, _refuse) if steps else Response(status_code=204)
@@ -129,7 +129,7 @@ def _writable_zone(state: State, request: Request, name: Name, type_: int) -> Zo
     """Return the zone of an RRset if the client may change it. Addresses of services follow their health checks."""
     zone = closest_zone(state, name)
     is_service = name in state.services and type_ in (A, AAAA, CNAME)
-    if zone is None or type_ not in _TYPES or is_service or is_automatic(state, zone.name):
+    if zone is None or type_ not in _TYPES or is_service or is_read_only(state, zone):
         return None
     return zone if allows(request.identity.scopes, Need(_WRITE, zone.name, name, type_)) else None
 

@@ -6,7 +6,11 @@ from typing import Any
 import pytest
 
 from node.api.context import Token
+from node.state.command import PutZone
+from node.state.secondary_types import PutSecondary, SecondaryZone
+from node.zone.name import from_text
 from tests.node.api.conftest import Api, FakeCluster
+from tests.node.state import conftest as states
 
 RECORDS = "/external-dns/records"
 
@@ -89,3 +93,17 @@ def test_token_limits_what_it_sees_and_changes(cluster: FakeCluster) -> None:
     assert [] == api.get(RECORDS, auth=auth).json() == adjust(api, other, auth=auth)
     assert 403 == api.call("POST", RECORDS, json={"create": [other]}, auth=auth).status_code
     assert 1 == len(adjust(api, rrset("own.example.org", "A", "192.0.2.1"), auth=auth))
+
+
+def test_read_only_zones_block_no_others(api: Api, cluster: FakeCluster) -> None:
+    """The ownership record of an apex is in the zone above."""
+    signature = states.rrset(
+        "signed.test.", "RRSIG", "SOA 13 2 60 20400101000000 20200101000000 1 signed.test. AAAA"
+    )
+    cluster.do(PutZone(signature.name, states.SETTINGS, (signature,)))
+    cluster.do(PutSecondary(SecondaryZone(from_text("org"), ("127.0.0.1:1",))))
+    apex = rrset("example.org", "A", "192.0.2.1")
+    assert ([], 204) == (
+        adjust(api, rrset("app.signed.test", "A", "192.0.2.1")),
+        change(api, create=[apex, rrset("a-example.org", "TXT", "owner")]),
+    )

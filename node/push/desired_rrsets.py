@@ -14,7 +14,7 @@ import msgspec
 
 from node.health import selection
 from node.state.command_types import Target
-from node.state.state import Delivery, ServiceState, State
+from node.state.state import Delivery, ServiceState, State, is_catalog
 from node.zone.name import Name, iter_ancestors
 from node.zone.rrset import AAAA, NS, SOA, A, RRset
 from node.zone.signer import SIGNING_TYPES
@@ -154,7 +154,7 @@ def _families(addresses: Iterable[str]) -> dict[int, tuple[bytes, ...]]:
 def _whole_zones(state: State, target: Target) -> Iterator[Zone]:
     if target.records == "all":
         for zone in state.zones.values():
-            if target.covers(zone.name):
+            if target.covers(zone.name) and not is_catalog(state, zone.name):
                 yield zone
 
 

@@ -29,6 +29,7 @@ from node.state.state import (
     StagedImport,
     State,
     is_automatic,
+    is_catalog,
     is_read_only,
     is_signed_elsewhere,
     parent_zone,
@@ -211,7 +212,7 @@ class Draft:
             for name, target in targets.items()
             if target.covers(zone) and (target.records == "all" or not only_all)
         ]
-        if not followers:
+        if not followers or is_catalog(self.state, zone):
             return
         removed_records = sorted(islice(records, REMOVED_RECORDS_MAX + 1))
         is_over = len(removed_records) > REMOVED_RECORDS_MAX

@@ -3,7 +3,9 @@
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
+from node.push.desired_rrsets import zones_of
 from node.state import backup, snapshot
 from node.state.audit import find_entry
 from node.state.catalogs import members_of
@@ -18,7 +20,7 @@ from node.state.command import (
     StageImport,
     StartRestore,
 )
-from node.state.command_types import DeleteCatalog, PutCatalog, PutRRset, SignZone
+from node.state.command_types import DeleteCatalog, PutCatalog, PutRRset, SignZone, Target
 from node.state.plan import DesiredState, decode, encode, make_plan
 from node.state.secondary_lag import Serial, find_lag
 from node.state.state import Accepted, Refused, State
@@ -165,3 +167,10 @@ def test_lag(cluster: Cluster, serial: Serial, now_s: int, expected: object) -> 
     cluster.do(ChangeZone(SHOP, (PutRRset(rrset("shop.example.", "TXT", "a")),)), 100_000)
     lag = find_lag(cluster.state, SHOP, "192.0.2.53:53", serial, 1000 * now_s)
     assert expected == (lag.state, lag.behind_s, bool(lag.warning))
+
+
+def test_push_targets_get_no_catalog() -> None:
+    cluster, target = seeded(), Target("all", "rfc2136", "127.0.0.1:1", records="all")
+    cluster.state = replace(cluster.state, targets=cluster.state.targets.set(target.name, target))
+    accept(cluster, PutCatalog(ALL), PutZone(SHOP, SETTINGS), DeleteZone(SHOP))
+    assert {ZONE} == {ZONE, ONE} & set(zones_of(cluster.state, target))

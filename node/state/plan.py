@@ -19,7 +19,7 @@ import msgspec
 
 from node.health.check import describe_check
 from node.health.service import Endpoint, Service
-from node.state.audit import catalog_definitions, source_definitions
+from node.state.audit import catalog_definitions
 from node.state.class_types import ChangeClassRRset, ClassRRsetKey, ClientClass, DeleteClass, PutClass
 from node.state.classes import class_uses, describe_class, describe_key, find_class_rrset
 from node.state.command import ChangeZone, DeleteService, DeleteZone, PutService, PutZone, Step, ZoneSettings
@@ -366,7 +366,7 @@ def make_plan(
     builder.steps[:0] = gone
     _plan_targets(builder)
     _plan_classes(builder)
-    sources = source_definitions(state)
+    sources = {name: each.source for name, each in state.secondary_zones.items()}  # a catalog may adopt one
     for source in desired.secondary_zones:
         if sources.get(source.name) != source:
             builder.change_source(source.name, sources.get(source.name), source)

@@ -78,7 +78,7 @@ class FinishRefresh(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="
     """The primary's serial; None if the refresh failed."""
     changes: tuple[Change, ...] = ()
     staged: str = ""
-    """ID of the import that has the changes, if they need several entries."""
+    """ID of the import that has the changes, if they need several entries. A failure drops it."""
     problem: str = ""
 
 

@@ -209,6 +209,8 @@ def finish_refresh(draft: Draft, command: FinishRefresh) -> Result:
     known = replace(before, checked_ms=now_ms, requested=requested, problem=problem)
     if command.serial is None:
         known = _after_failure(draft, known)
+        if command.staged in draft.state.imports:
+            draft.put_import(command.staged, None)
     else:
         error = _store_version(draft, command, command.serial, is_first=before.status == "empty")
         if error:
@@ -289,7 +291,7 @@ def member_problem(state: State, catalog: SecondaryZone, name: Name) -> str | No
             None if known is not None and known.source == _member_source(catalog, name) else "it exists already"
         )
     above = parent_zone(state, name)
-    if above is not None and above.get(name, NS) is None:
+    if above is not None and ((cut := above.get(name, NS)) is None or cut.disabled):
         sibling = state.secondary_zones.get(above.name)
         if sibling is None or sibling.catalog != catalog.name:
             return f"{plain(above.name)} does not delegate it"

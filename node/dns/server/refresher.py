@@ -145,20 +145,21 @@ class Refresher:
     async def refresh(self, state: State, name: Name) -> bool:
         """Ask the primaries of a zone; return whether the log has the result, which may be a failure."""
         result = FinishRefresh(name, state.index, state.zones[name].serial)
+        import_id = uuid4().hex
         try:
-            await self._update(state, result)
+            await self._update(state, result, import_id)
         except _NotCommitted:
             return False
         except Exception as error:
             if not isinstance(error, TransferFailed):
                 logger.exception("transfer.failed", zone=plain(name))
             try:
-                await self._write(replace(result, problem=str(error) or type(error).__name__))
+                await self._write(replace(result, staged=import_id, problem=str(error) or type(error).__name__))
             except (TransferFailed, _NotCommitted):
                 return False
         return True
 
-    async def _update(self, state: State, result: FinishRefresh) -> None:
+    async def _update(self, state: State, result: FinishRefresh, import_id: str) -> None:
         name, known = result.zone, state.secondary_zones[result.zone]
         transfer = await self._ask_primaries(state, known)
         changes = transfer.iter_changes()
@@ -169,14 +170,14 @@ class Refresher:
                 names, labels = zip(*members[first : first + MEMBERS_PER_ENTRY], strict=True)
                 await self._write(FollowCatalog(name, result.since, result.if_serial, names, labels))
             changes, result = iter(listed), replace(result, problem=problem)
-        parts = stage_changes(uuid4().hex, name, changes, result.if_serial, None, is_hashed=False)
+        parts = stage_changes(import_id, name, changes, result.if_serial, None, is_hashed=False)
         some = await asyncio.to_thread(list, islice(parts, 2))
         if len(some) == 1:
             result = replace(result, changes=some.pop().changes)
         while some:
             for part in some:
                 await self._write(part)
-            result = replace(result, staged=some[0].id)
+            result = replace(result, staged=import_id)
             some = await asyncio.to_thread(list, islice(parts, 2))
         await self._write(replace(result, serial=transfer.serial))
 
@@ -222,10 +223,11 @@ class Refresher:
         if primary in self._unreachable:
             raise TransferFailed("timed out")
         tls = await asyncio.to_thread(self._tls) if source.tls else None
-        if not known.forced:
+        is_forced = bool(known.forced) or known.status == "expired"  # its serial no longer counts
+        if not is_forced:
             with contextlib.suppress(BadResponse):
                 return await receive(IncomingTransfer(zone, key, is_whole=False), primary, tls, source.tls)
-        whole = IncomingTransfer(zone, key, is_whole=True, is_forced=bool(known.forced))
+        whole = IncomingTransfer(zone, key, is_whole=True, is_forced=is_forced)
         return await receive(whole, primary, tls, source.tls)
 
 

@@ -36,6 +36,7 @@ MESSAGE_S = 30.0
 TRANSFER_S = 1_800.0
 BYTES_MAX = 256 * 1024 * 1024
 """Of all names and record data, without compression."""
+UNSIGNED_MESSAGES_MAX = 99
 _SHORT_BYTES = 1024
 """Longer messages are read in a thread."""
 
@@ -45,7 +46,7 @@ class TransferFailed(Exception):
 
 
 class Unreachable(TransferFailed):
-    """The primary did not accept a connection in time."""
+    """The primary did not start to answer in time."""
 
 
 class BadResponse(TransferFailed):
@@ -64,7 +65,7 @@ class IncomingTransfer:
         self._is_deleting = False
         self._reached = zone.serial
         """The serial that the differences have led to."""
-        self._records = self._bytes = 0
+        self._records = self._bytes = self._unsigned = 0
         self._rrsets: dict[tuple[Name, int], tuple[int, dict[bytes, bytes]]] = {}
         """TTL and records of each RRset that the transfer touched; the keys of records ignore case."""
         self._previous: dns.message.Message | None = None
@@ -105,7 +106,8 @@ class IncomingTransfer:
                     RRset(Name(each.name.to_digestable()), int(each.rdtype), each.ttl, (each[0].to_wire(),))
                 )
         # Messages in between need no signature: the next one covers them (RFC 8945 section 5.3.1).
-        if query.keyring is not None and not response.had_tsig and (previous is None or self.is_done):
+        self._unsigned = 0 if query.keyring is None or response.had_tsig else self._unsigned + 1
+        if self._unsigned > (0 if previous is None or self.is_done else UNSIGNED_MESSAGES_MAX):
             raise TransferFailed("its response has no TSIG signature")
 
     def _add(self, record: RRset) -> None:
@@ -177,7 +179,7 @@ async def receive(
     transfer: IncomingTransfer, primary: str, tls: ssl.SSLContext | None, tls_name: str
 ) -> IncomingTransfer:
     """Run a transfer from ``ip:port`` to its end. Raises ``TransferFailed``."""
-    writer = None
+    writer = packet = None
     try:
         async with asyncio.timeout(CONNECT_S):
             reader, writer = await asyncio.open_connection(
@@ -194,7 +196,7 @@ async def receive(
                     transfer.read(packet)
                     await asyncio.sleep(0)
     except TimeoutError:
-        raise (TransferFailed if writer else Unreachable)("timed out") from None
+        raise (TransferFailed if packet else Unreachable)("timed out") from None
     except EOFError:
         raise BadResponse("it closed the connection before the end") from None
     except ssl.SSLError as error:

@@ -182,8 +182,8 @@ class _ClassNodes:
         if own and RRSIG in rrsets and zone.name in view.keys:
             rrsets[RRSIG] = self._sign(node, rrsets[RRSIG], own)
         exists = int(node.is_visible or self._number in view.creating(zone, name))
-        kind = VaryingNode if is_varying else NameNode
-        return kind(tuple(rrsets[each] for each in sorted(rrsets)), node.children, node.index, exists)
+        fields = tuple(rrsets[each] for each in sorted(rrsets)), node.children, node.index, exists
+        return VaryingNode(*fields, common=node) if is_varying else NameNode(*fields)
 
     def _iter_own(self, node: NameNode, name: Name) -> Iterator[RRset]:
         """Yield the addresses of the nearest site, then the records of the class, which come before them."""

@@ -3,6 +3,8 @@
 from collections.abc import Iterable
 
 CLIENT_SUBNET = 8
+SCOPE_MIN = 1
+"""Of an answer that differs by class: resolvers may give one with scope 0 to clients of the other family, too."""
 _WIDTHS = {b"\x00\x01": 4, b"\x00\x02": 16}
 MAPPED = bytes(10) + b"\xff\xff"
 """IPv6 sockets show IPv4 senders with this prefix."""

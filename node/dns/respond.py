@@ -10,7 +10,7 @@ from dataclasses import replace
 from node.addresses import is_in, read_plain
 from node.dns import cookie as cookies
 from node.dns import forward, message, zone_steps
-from node.dns.client_subnet import CLIENT_SUBNET, deciding_address, read_subnet, with_scope
+from node.dns.client_subnet import CLIENT_SUBNET, SCOPE_MIN, deciding_address, read_subnet, with_scope
 from node.dns.forward import ForwardQuery, forward_or_refuse
 from node.dns.lookup import Kind, lookup
 from node.dns.message import ExtendedError, Response
@@ -122,7 +122,7 @@ def answer_from_zones(exchange: Exchange) -> Response | ForwardQuery:
         found.glue,
         found.additional,
         Name(found.source + bytes((number,))) if differing else found.source,  # a rate limit for each class
-        scope=scope,
+        scope=max(scope, SCOPE_MIN) if differing else 0,
         is_ordered=is_ordered,
     )
 

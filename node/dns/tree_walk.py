@@ -52,6 +52,9 @@ class NameLocation:
 class VaryingNode(NameNode, frozen=True, gc=False):
     """A name whose records differ by client class."""
 
+    common: NameNode | None = None
+    """As the zone has it."""
+
 
 def enabled_rrset(node: NameNode | None, type_: int) -> RRset | None:
     """Return the RRset of this type unless it is disabled."""
@@ -133,7 +136,7 @@ def addresses_for(zone: Zone, rrset: RRset, *, dnssec: bool) -> list[RRset]:
             if location.status is NameStatus.CUT:
                 found += _glue(zone, target)
             continue
-        if isinstance(location.node, VaryingNode) or isinstance(zone.node(target), VaryingNode):
+        if _differs_by_class(zone, target, location):
             continue  # resolvers keep additional records for all their clients (RFC 7871 section 7.3.1)
         for type_ in (A, AAAA, *((rrset.type,) if rrset.type in (SVCB, HTTPS) else ())):
             addresses = enabled_rrset(location.node, type_)
@@ -141,6 +144,14 @@ def addresses_for(zone: Zone, rrset: RRset, *, dnssec: bool) -> list[RRset]:
                 shown = as_owner(addresses, target)
                 found += [shown, *(signatures(location.node, shown) if dnssec else ())]
     return found
+
+
+def _differs_by_class(zone: Zone, name: Name, location: NameLocation) -> bool:
+    """A wildcard does not stand for the name in a class that has the next closer name."""
+    return isinstance(location.node, VaryingNode) or (
+        location.status is NameStatus.WILDCARD
+        and isinstance(zone.node(_names_down_to(name, location.encloser)[1]), VaryingNode)
+    )
 
 
 def glue_for(zone: Zone, servers: RRset) -> tuple[tuple[RRset, ...], list[RRset]]:
@@ -157,6 +168,7 @@ def glue_for(zone: Zone, servers: RRset) -> tuple[tuple[RRset, ...], list[RRset]
 def _glue(zone: Zone, target: Name) -> list[RRset]:
     """Return the addresses at exactly this name, even below a delegation."""
     node = zone.node(target)
+    node = node.common if isinstance(node, VaryingNode) else node
     return [rrset for type_ in (A, AAAA) if (rrset := enabled_rrset(node, type_)) is not None]
 
 

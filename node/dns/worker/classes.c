@@ -33,6 +33,7 @@ static void find_class(const uint8_t *stack, const struct question *q, struct cl
     int width = q->width;
     address_t address = read_address(q->address, width);
     const uint8_t *at = stack + 1;
+    client->scope = 1; /* SCOPE_MIN */
     for (int part = 0; part < 2 * stack[0] && !client->number; part++) {
         size_t size = part % 2 ? 16 : 4, count = read32(at), after = 1, end = count;
         const uint8_t *starts = at + 4;

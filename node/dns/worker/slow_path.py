@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from node.addresses import read_plain
 from node.dns import cookie as cookies
-from node.dns.client_subnet import CLIENT_SUBNET, MAPPED, deciding_address, read_subnet, with_scope
+from node.dns.client_subnet import CLIENT_SUBNET, MAPPED, SCOPE_MIN, deciding_address, read_subnet, with_scope
 from node.dns.rate_limit import Limiter, Verdict, network_of
 from node.dns.worker import stats
 from node.dns.worker.cache import AnswerCache
@@ -152,7 +152,7 @@ class OptionResponder:
         if found is None:
             return None
         if subnet:
-            scope = client.find(client.address)[1] if client.matters else 0
+            scope = max(client.find(client.address)[1], SCOPE_MIN) if client.matters else 0
             option += bytes((0, CLIENT_SUBNET, 0, len(subnet))) + with_scope(subnet, scope)
         self.is_trusted = known is not None and known.is_trusted
         return _with_option(found, option, cache)

@@ -299,3 +299,21 @@ def test_import_of_signatures_ends_names_of_a_class() -> None:
     zone = Elsewhere(iterations=0, has_opt_out=True).sign(server.cluster.state.zones[ZONE])
     server.do(ChangeZone(ZONE, tuple(map(PutRRset, zone.iter_rrsets())), serial=zone.serial + 1))
     assert server.data("wiki", OFFICE) == "NXDOMAIN"
+
+
+def test_answer_by_class_never_has_scope_zero() -> None:
+    """No class has IPv6 networks here, but resolvers may keep scope 0 for IPv4 clients, too."""
+    response = Server(DeleteClassMap("regions")).ask(question("mail", A, subnet("2001:db8::/56")), OTHER)
+    assert [dns.edns.ECSOption.from_text("2001:db8::/56/1")] == list(response.options)
+
+
+def test_glue_is_that_of_the_zone() -> None:
+    server = Server(put("sub", "NS", "mail"), for_class("office", "a", "CNAME", "x.sub"))
+    assert ["192.0.2.25"] == [str(each[0]) for each in server.ask(question("a"), OFFICE).additional]
+
+
+def test_no_additional_records_from_a_wildcard_that_a_class_does_not_see() -> None:
+    server = Server(put("*", "A", FRA), put("@", "MX", "10 mx.in"))
+    assert server.ask(question("@", 15), OFFICE).additional
+    server.do(for_class("office", "*.in", "A", "10.0.0.1"))
+    assert not server.ask(question("@", 15), OFFICE).additional

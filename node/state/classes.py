@@ -55,6 +55,8 @@ NETWORKS_MAX = 5_000
 SITES_MAX = 64
 NAMES_MAX = 10_000
 """Names that have records for classes."""
+RRSETS_MAX = 30_000
+"""Of all classes together. After a change of one, each node goes through all of them in its event loop."""
 NAME_BYTES_MAX = 256 * 1024
 """Of the records that all classes have at one name."""
 SOURCE_CHARACTERS_MAX = 255
@@ -367,12 +369,20 @@ def _limit_problem(state: State, rrsets: list[ClassRRset]) -> str | None:
     return None
 
 
-def refuse_unserved(draft: Draft, before: State, names: Iterable[Name]) -> Refused | None:
-    """Refuse a change after which an RRset of a class at one of these names is no longer in answers."""
+def refuse_too_many(draft: Draft) -> Refused | None:
+    """Refuse an entry that adds RRsets of classes beyond the limit."""
+    old, new = draft.base.class_rrsets, draft.state.class_rrsets
+    if old is new or sum(map(len, new.values())) <= max(RRSETS_MAX, sum(map(len, old.values()))):
+        return None
+    return draft.refused("invalid", f"all classes together can have {RRSETS_MAX} RRsets", "qdns class list")
+
+
+def refuse_unserved(draft: Draft, names: Iterable[Name]) -> Refused | None:
+    """Refuse an entry after which an RRset of a class at one of these names is no longer in answers."""
     for name in sorted(names):
-        for each in before.class_rrsets.get(name, ()):
+        for each in draft.state.class_rrsets.get(name, ()):
             reason = unserved_reason(draft.state, each)
-            if reason and not unserved_reason(before, each):
+            if reason and (each.index == draft.index or not unserved_reason(draft.base, each)):
                 hint = (
                     f"qdns record remove {plain(name)} {type_to_text(each.rrset.type)} --for {each.class_name}"
                 )

@@ -259,7 +259,26 @@ def _apply_new(keyring: Keyring, state: State, index: int, entry: Entry) -> Appl
     if draft.state.classes is not state.classes and not isinstance(result, Refused):
         problem = classes.networks_problem(draft.state.classes)
         result = draft.refused("conflict", problem, "remove it from one of them") if problem else result
+    if draft.state.class_rrsets and not isinstance(result, Refused):
+        names = set(_iter_edited(draft, entry.command))
+        result = classes.refuse_too_many(draft) or classes.refuse_unserved(draft, names) or result
     return draft.finish(result)
+
+
+def _iter_edited(draft: Draft, command: Any) -> Iterator[Name]:
+    """Yield the names at which records of classes must stay in answers. An import, which has a serial, may end them."""
+    match command:
+        case BatchCommand():
+            for step in command.steps:
+                yield from _iter_edited(draft, step)
+        case ChangeZone(serial=None):
+            yield from _of_changes(command.changes)
+        case PutService():
+            yield command.service.fqdn
+        case DeleteService():
+            yield command.fqdn
+        case SignZone() | CommitImport(serial=None):
+            yield from (name for name in draft.state.class_rrsets if name.endswith(command.zone))
 
 
 def _run(draft: Draft, command: Any) -> Result:
@@ -276,16 +295,8 @@ def _put_zone(draft: Draft, command: PutZone) -> Result:
 
 def _change_zone(draft: Draft, command: ChangeZone) -> Result:
     is_there = command.zone in draft.state.zones
-    before, result = draft.state, zones.change_zone(draft, command)
-    if before.class_rrsets and command.serial is None and not isinstance(result, Refused):
-        result = classes.refuse_unserved(draft, before, _of_changes(command.changes)) or result
+    result = zones.change_zone(draft, command)
     return result if is_there else _publish_services(draft, command.zone, result)
-
-
-def _sign_zone(draft: Draft, command: SignZone) -> Result:
-    before, result = draft.state, signing.sign_zone(draft, command)
-    names = {each.rrset.name for each in classes.iter_class_rrsets(before) if each.zone == command.zone}
-    return classes.refuse_unserved(draft, before, names) or result
 
 
 def _commit_import(draft: Draft, command: CommitImport) -> Result:
@@ -405,7 +416,7 @@ _ACTIONS: dict[type, Callable[[Draft, Any], Result]] = {
     BatchCommand: _batch,
     RecordTokenUses: tokens.record_uses,
     WithdrawVotes: services.cast_votes,
-    SignZone: _sign_zone,
+    SignZone: signing.sign_zone,
     RollKey: signing.roll_key,
     UnsignZone: signing.unsign_zone,
     NoteDs: signing.note_ds,

@@ -5,11 +5,21 @@ import zlib
 
 import pytest
 
+from node.health.service import Check, Endpoint, Service
 from node.state import snapshot
 from node.state.audit import find_entry
 from node.state.class_types import ChangeClassRRset, ClassMap, ClientClass, DeleteClass, PutClass, PutClassMap
 from node.state.classes import iter_class_rrsets, match_client
-from node.state.command import BatchCommand, ChangeZone, Command, DeleteService, DeleteZone
+from node.state.command import (
+    BatchCommand,
+    ChangeZone,
+    Command,
+    CommitImport,
+    DeleteService,
+    DeleteZone,
+    PutService,
+    StageImport,
+)
 from node.state.command_types import DeleteRRset, PutRRset, SignZone
 from node.state.plan import DesiredState, decode, encode, make_plan
 from node.state.state import Accepted, Refused, State
@@ -40,6 +50,10 @@ def for_class(name: str, label: str, type_: str, *texts: str) -> ChangeClassRRse
     return ChangeClassRRset(
         key, (PutRRset(rrset(label, type_, *texts)) if texts else DeleteRRset(key[1], key[2]),)
     )
+
+
+def service_at(label: str) -> PutService:
+    return PutService(Service(from_text(label, ZONE), ZONE, Check("tcp", 80), (Endpoint("192.0.2.1"),)))
 
 
 def with_classes(*more: Command) -> Cluster:
@@ -96,6 +110,8 @@ def test_own_networks_come_first_then_maps_by_name() -> None:
             [for_class("eu", "a", "TXT", "x"), ChangeZone(ZONE, (PutRRset(rrset("a", "CNAME", "b")),))],
             "CNAME for some",
         ),
+        ([for_class("eu", "a", "CNAME", "b"), service_at("a")], "CNAME for some"),
+        ([SIGN, for_class("eu", "www", "A", "10.0.0.1"), DeleteService(WWW)], "in a signed zone"),
         ([SIGN, for_class("eu", "mail", "TXT", "x")], "in a signed zone"),
         ([for_class("eu", "mail", "TXT", "x"), SIGN], "in a signed zone"),
         ([SIGN, ChangeZone(ZONE, (DeleteRRset(from_text("mail", ZONE), 1),))], "in a signed zone"),
@@ -138,3 +154,21 @@ def test_plan_moves_a_network_and_prunes_only_unused_classes() -> None:
     cluster.do(BatchCommand(make_plan(cluster.state, desired, prune=True).steps))
     assert {"eu", "us", "lab", "office"} == set(cluster.state.classes)
     assert () == make_plan(cluster.state, desired, prune=True).steps
+
+
+def test_staged_change_cannot_end_records_of_a_class() -> None:
+    stage = StageImport("plan", ZONE, 0, (PutRRset(rrset("a", "CNAME", "b")),))
+    result = with_classes(for_class("eu", "a", "TXT", "x"), stage).do(CommitImport("plan", ZONE, 1)).result
+    assert isinstance(result, Refused)
+    assert "CNAME for some" in result.detail
+
+
+def test_service_can_replace_a_signed_record_that_a_class_has() -> None:
+    remove = ChangeZone(ZONE, (DeleteRRset(from_text("mail", ZONE), 1),))
+    assert isinstance(with_classes(SIGN).do(BatchCommand((remove, service_at("mail")))).result, Accepted)
+
+
+def test_rrsets_of_all_classes_have_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.state.classes.RRSETS_MAX", 1)
+    cluster = with_classes(for_class("office", "mail", "A", "10.0.0.26"))
+    assert isinstance(cluster.do(for_class("eu", "mail", "A", "10.0.0.27")).result, Refused)

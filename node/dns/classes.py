@@ -22,7 +22,7 @@ from node.zone.class_map import make_stack
 from node.zone.keys import Keyring, ZoneKey
 from node.zone.name import NAME_BYTES_MAX, Name, iter_ancestors, parent
 from node.zone.name_tree import NO_NODE, NameNode
-from node.zone.rrset import AAAA, ANY, CNAME, DNAME, RRSIG, A, RRset, make_rrset
+from node.zone.rrset import AAAA, ANY, CNAME, DNAME, RRSIG, SOA, A, RRset, make_rrset
 from node.zone.signer import sign_like
 from node.zone.zone import Zone
 
@@ -108,8 +108,10 @@ class ClassView:
         found: set[int] = set()
         for _ in range(STEPS_MAX + 1 if self else 0):
             zone = zone_for(zones, name, type_)
-            place = None if zone is None else locate(zone, name, type_)
-            if zone is None or place is None or place.status is NameStatus.CUT:
+            if zone is None or enabled_rrset(zone.node(zone.name), SOA) is None:
+                break
+            place = locate(zone, name, type_)
+            if place.status is NameStatus.CUT:
                 break
             if place.status in (NameStatus.WILDCARD, NameStatus.MISSING):
                 found |= self.creating(

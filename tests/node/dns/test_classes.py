@@ -27,6 +27,7 @@ from node.state.command import CastVotes, ChangeZone, Command, DeleteService, He
 from node.state.command_types import DeleteRRset, KeepSignatures, PutRRset, RollKey, UnsignZone
 from node.zone.name import from_text
 from node.zone.rrset import A
+from node.zone.zone import Zone
 from scripts.fuzz import mutated
 from tests.node.dns.signed_zones import Elsewhere
 from tests.node.dns.tables import AnswerTable, packet
@@ -140,6 +141,14 @@ def test_records_of_a_class_lie_over_the_zone() -> None:
         server.data(each, OFFICE) for each in labels
     ]
     assert (SIN, 0) == (server.data("x.w", EU), server.forwarded)
+
+
+def test_zone_that_is_not_served_is_the_same_for_all_classes() -> None:
+    """Catalogs and secondary zones that are not loaded have no names in the served zones."""
+    server, name = Server(put("alias", "CNAME", "empty.test.")), from_text("empty.test")
+    zones = {**server.view.zones, name: Zone(name, 1)}
+    for asked in (name, from_text("alias", ZONE)):
+        assert not server.view.classes.differing(zones, asked, A)
 
 
 def test_nearest_site_follows_health_even_when_failing_open() -> None:

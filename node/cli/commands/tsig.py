@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 from node.cli.api_address import segment
-from node.cli.errors import ExitCode
+from node.cli.errors import ExitCode, usage
 from node.cli.main import Group
 from node.cli.options import (
     SECRET_FILE,
@@ -71,7 +71,7 @@ def list_tsig(session: Session) -> None:
     "--secret-file",
     type=SECRET_FILE,
     metavar="FILE",
-    help="File with the secret of an existing key, in base64 (a new secret).",
+    help="Existing key: its secret in base64, or a key file of BIND, which also sets the algorithm.",
 )
 @reason_option
 @client_options
@@ -95,6 +95,8 @@ def create_tsig(
         secret = base64.b64encode(secrets.token_bytes(digest_bytes)).decode()
     else:
         secret = read_secret(secret_file, "--secret-file", "Secret")
+        if "{" in secret:
+            algorithm, secret = _read_clause(secret, secret_file, name)
     body: Json = {"secret": secret, "algorithm": algorithm, "grant": list(grant), "transfer": transfer}
     hint = f"qdns tsig delete {name}   or choose another name"
     reply = session.client.create(
@@ -106,6 +108,17 @@ def create_tsig(
     session.out.line(f'key "{name}" {{ algorithm {algorithm}; secret "{secret}"; }};')
     click.echo(f"created  TSIG key {name}   index {reply['index']}", err=True)
     click.echo("save it now, it is not shown again", err=True)
+
+
+def _read_clause(text: str, path: Path, name: str) -> tuple[str, str]:
+    """Return the algorithm and the secret of a key clause. Raises ``Failure``."""
+    from node.cli.sources.transfer import parse_key
+
+    key = parse_key(text, path)
+    found = str(key.name).rstrip(".")
+    if found.lower() != name.lower().rstrip("."):
+        raise usage(f"the key in {path} is called {found}, not {name}", "both servers must use the same name")
+    return str(key.algorithm).rstrip(".").lower(), base64.b64encode(key.secret).decode()
 
 
 @tsig.command("delete", example="qdns tsig delete ns-xfr --yes")

@@ -28,12 +28,18 @@ def read_key(path: Path | None) -> dns.tsig.Key | None:
     if path is None:
         return None
     try:
-        statements = parse(read_text(path))
+        return parse_key(read_text(path), path)
+    except OSError as error:
+        raise usage(f"cannot read {path}: {os_reason(error)}") from None
+
+
+def parse_key(text: str, path: Path) -> dns.tsig.Key:
+    """Return the first key clause in the text of a file. Raises ``Failure``."""
+    try:
+        statements = parse(text)
         name, block = next((str(words[1]), words[2]) for words in statements if words[0] == "key")
         values = {str(words[0]): str(words[1]) for words in block}
         return dns.tsig.Key(name, values["secret"], values.get("algorithm", "hmac-sha256"))
-    except OSError as error:
-        raise usage(f"cannot read {path}: {os_reason(error)}") from None
     except (LookupError, StopIteration, TypeError, ValueError, dns.exception.DNSException):
         hint = f"tsig-keygen NAME > {path}"
         raise usage(

@@ -50,7 +50,12 @@ def read_type(text: str) -> int:
     try:
         return type_from_text(text.upper())
     except BadRdata as error:
-        raise Problem("invalid", str(error), "a mnemonic such as AAAA, or TYPE65") from None
+        hint = "a mnemonic such as AAAA, or TYPE65"
+        if text[:1].isdigit() or text.upper() == "IN":
+            hint = (
+                "the type follows the name, without TTL and class: qdns record set NAME A 192.0.2.1 --ttl 300"
+            )
+        raise Problem("invalid", str(error), hint) from None
 
 
 def read_rdatas(type_: int, texts: Iterable[str], origin: Name | None, where: str) -> list[bytes]:

@@ -21,11 +21,11 @@ _LATEST_MS = 253_402_300_799_000
 """The end of the year 9999, the last time that has a text."""
 _NAMES_MAX = 100
 _SELECTIONS = {
-    "weighted": "all, in an order drawn by weight,",
-    "weighted-one": "one, drawn by weight,",
-    "sticky": "one, the same for all clients of a network,",
-    "site": "what is at the answering node's site, or all where nothing is,",
-    "nearest": "what is at the first healthy site of the client's class, or all,",
+    "weighted": "all published addresses, in an order drawn by weight",
+    "weighted-one": "one published address, drawn by weight",
+    "sticky": "one published address, the same for all clients of a network",
+    "site": "the addresses at the answering node's site, or else all published ones",
+    "nearest": "the addresses at the first healthy site of the client's class, or else all published ones",
 }
 
 
@@ -350,9 +350,7 @@ def delivery_lines(state: State, service_state: ServiceState) -> Iterator[Line]:
         else:
             yield Line(0, f"push target {name} does not have it yet (it has index {plan} of {index})")
     if service_state.service.selection != "all":
-        yield Line(
-            0, f"an answer holds {_SELECTIONS[service_state.service.selection]} of what is published here"
-        )
+        yield Line(0, f"an answer holds {_SELECTIONS[service_state.service.selection]}")
     if service_state.service.ttl_min:
         yield Line(0, _ttl_text(service_state))
     yield Line(

@@ -138,7 +138,7 @@ def lockout(draft: Draft, name: str) -> Refused | None:
     if was_open:
         return draft.refused(
             "conflict",
-            "with the first token or user, clients on this machine must log in, too: so it needs the scope admin and no end",
+            "with the first token or user, clients on this machine must log in, too: so it needs the scope admin and no expiry date",
             "qdns token create admin --scope admin",
         )
     return draft.refused(

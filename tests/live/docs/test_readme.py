@@ -39,7 +39,7 @@ def test_quick_start(shell: Shell) -> None:
         return sorted(shell(query).split())
 
     wait_until(lambda: addresses == answer(), "three addresses")
-    shell(fail)
+    shell(fail.partition("&& sleep")[0])
     wait_until(lambda: addresses[1:] == answer(), "the failed web server is withdrawn")
     assert "✕ down" in shell(show)
     shell(recover)

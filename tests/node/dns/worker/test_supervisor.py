@@ -327,9 +327,10 @@ def test_address_in_use_error(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def open_files() -> int:
+def open_files() -> set[tuple[str, Path]]:
+    """Return numbers and targets: files of earlier tests may be closed at any time."""
     gc.collect()
-    return len(list(Path("/proc/self/fd").iterdir()))
+    return {(each.name, each.resolve()) for each in list(Path("/proc/self/fd").iterdir()) if each.exists()}
 
 
 def test_failed_start_closes_sockets(tmp_path: Path) -> None:
@@ -347,12 +348,14 @@ def test_failed_start_closes_sockets(tmp_path: Path) -> None:
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as other:
             other.bind(("127.0.0.1", 0))
             taken = f"127.0.0.1:{other.getsockname()[1]}"
-            async with running(MainProcess(tmp_path / "used"), free_address()):
+            main = MainProcess(tmp_path / "used")
+            async with running(main, free_address()) as client:
+                await until_answers(client, packet(WWW, 1), expected(main, packet(WWW, 1)))
                 before = open_files()
                 await try_to_start(tmp_path / "used", ())
-                assert open_files() == before
+                assert open_files() <= before
                 await try_to_start(tmp_path / "free", (free_address(), taken))
-                assert open_files() == before
+                assert open_files() <= before
 
     asyncio.run(scenario())
 
@@ -371,7 +374,7 @@ def test_stop_and_leave_close_files(tmp_path: Path) -> None:
         await main.workers.start((address,))
         await main.workers.stop()
         del main
-        assert open_files() == before
+        assert open_files() <= before
 
     asyncio.run(scenario())
 

@@ -31,7 +31,8 @@ from node.zone.rrset import NS
 from node.zone.serial import is_newer
 from node.zone.zone import Delta, Replacement, Zone, with_serial
 
-ZONES_MAX = 50_000
+ZONES_MAX = 10_000
+"""Each refresh looks at all of them in the event loop."""
 PRIMARIES_MAX = 16
 MEMBERS_PER_ENTRY = 100
 INTERVAL_S_MIN, INTERVAL_S_MAX = 2, 86_400

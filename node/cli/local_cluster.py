@@ -201,6 +201,7 @@ class Member:
     listens: tuple[tuple[str, str], ...]
     """Addresses to listen on: (``udp`` or ``tcp``, ``ip:port``)."""
     program: Program
+    data_dir: Path
 
 
 @dataclass(frozen=True, slots=True)
@@ -311,6 +312,9 @@ class LocalCluster:
         """Stop nodes, all by default; return those that were running."""
         chosen = [each for each in members or self.members if each.program.pid() is not None]
         stop_all([member.program for member in members or self.members], STOP_TIMEOUT_S)
+        if members is None:
+            for member in self.members:
+                _stop_workers(member)
         return chosen
 
     def kill(self, member: Member) -> bool:
@@ -329,6 +333,13 @@ class LocalCluster:
                     known[member.name] = now
                     report(f"{member.name} {'runs again' if now is not None else _ending(before)}")
             time.sleep(POLL_S)
+
+
+def _stop_workers(member: Member) -> None:
+    """Stop the UDP workers that a killed node has left."""
+    from node.dns.worker.process import stop_orphans
+
+    stop_orphans(member.data_dir / "udp_workers")
 
 
 def _ending(pid: int | None) -> str:
@@ -350,18 +361,21 @@ def load(path: Path | None, environ: Mapping[str, str], command: Sequence[str]) 
     found = found.absolute()
     config = load_config(found, environ, None, needs_node=False)
     directory = config.data_dir.absolute().parent
-    members = [_member(node, found, directory, command) for node in config.nodes]
+    members = [_member(node, found, directory, command, environ) for node in config.nodes]
     tls = config.api.tls
     return LocalCluster(members, directory, environ, tls.ca if tls is not None else None)
 
 
-def _member(node: "Node", path: Path, directory: Path, command: Sequence[str]) -> Member:
+def _member(
+    node: "Node", path: Path, directory: Path, command: Sequence[str], environ: Mapping[str, str]
+) -> Member:
     words = (*command, "run", "-c", str(path), "--node", node.name)
     program = Program(node.name, words, directory / f"{node.name}.pid", directory / f"{node.name}.log")
     listens = [("tcp", node.bind), ("tcp", node.api_listen)]
     for address in node.dns:
         listens += [("udp", address), ("tcp", address)]
-    return Member(node.name, node.api, node.dns, tuple(listens), program)
+    data_dir = load_config(path, environ, node.name).data_dir
+    return Member(node.name, node.api, node.dns, tuple(listens), program, data_dir)
 
 
 def _code_directory() -> Path:

@@ -149,6 +149,14 @@ def start(slot: WorkerSlot, arguments: list[str]) -> None:
     slot.started_at = slot.last_message_at = time.monotonic()
 
 
+def stop_orphans(directory: Path) -> None:
+    """Kill the workers of a directory, unless a main process uses it."""
+    with contextlib.suppress(OSError), (directory / _LOCK_NAME).open() as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        for pid, born in read_state(directory).items():
+            send_signal(pid, born, signal.SIGKILL)
+
+
 def read_state(directory: Path) -> dict[int, str]:
     """Return process IDs and start times of the workers of the previous main process."""
     try:

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from node.dns.worker.process import read_state, still_running
 from tests.docs.commands import README, ROOT, blocks
 from tests.live.conftest import Shell, user_shell
 from tests.support.wait import wait_until
@@ -26,7 +27,9 @@ def test_three_nodes_on_one_machine(tmp_path: Path) -> None:
         wait_until(lambda: "unreachable" in shell(status), "ns2 is reported")
         assert shell("dig +short ns1.demo.test @127.0.0.3 -p 9000") == "127.0.0.1\n"
     finally:
+        workers = read_state(tmp_path / ".dev-cluster/ns2/udp_workers")
         shell(down)
+    wait_until(lambda: not still_running(workers), "the UDP workers of the killed node have ended")
 
 
 def test_quick_start(shell: Shell) -> None:

@@ -257,7 +257,9 @@ def _timeouts(row: Json) -> str | None:
     shortest_ms = row.get("election_timeout_ms")
     if shortest_ms is None:
         return None
-    return f"election after {shortest_ms} to {2 * shortest_ms} ms, heartbeat every {row['heartbeat_ms']} ms"
+    return (
+        f"election after {shortest_ms} to {3 * shortest_ms // 2} ms, heartbeat every {row['heartbeat_ms']} ms"
+    )
 
 
 def _certificate(row: Json) -> str | None:

@@ -70,7 +70,7 @@ def _read_items(
 
 def _read_zone(conf: Path, root: Path | None, name: str, settings: Item) -> SourceZone | Skipped:
     if "master" in settings:
-        return Skipped(name, "secondary zone: import it from its primary server", is_error=False)
+        return Skipped(name, "secondary zone: import it from its primary, or: qdns zone follow", is_error=False)
     pattern = settings.get("file", "%s.zone")
     file = pattern.replace("%s", name if name != "." else "root").replace("%%", "%")
     if re.search(r"%[^s%]", pattern):

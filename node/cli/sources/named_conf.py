@@ -35,8 +35,8 @@ _OTHER_TYPES = {
     "stub": ("stub zones are for resolvers", False),
     "static-stub": ("stub zones are for resolvers", False),
     "redirect": ("the cluster is no resolver", False),
-    "slave": ("secondary zone: import it from its primary server", False),
-    "secondary": ("secondary zone: import it from its primary server", False),
+    "slave": ("secondary zone: import it from its primary, or: qdns zone follow", False),
+    "secondary": ("secondary zone: import it from its primary, or: qdns zone follow", False),
     "mirror": ("mirror zones are for resolvers", False),
 }
 _SETTINGS = {

@@ -93,7 +93,7 @@ def _line(name: str, ttl: object, type_: str, content: str, comment: str, *, is_
 
 def _zone(name: str, kind: str, lines: Iterable[str], *, is_signed: bool) -> SourceZone | Skipped:
     if kind.upper() in ("SLAVE", "SECONDARY", "CONSUMER"):
-        return Skipped(name, "secondary zone: import it from its primary server", is_error=False)
+        return Skipped(name, "secondary zone: import it from its primary, or: qdns zone follow", is_error=False)
     text = "".join(("$ORIGIN .\n", *lines))  # names in the database have no final dot
     return SourceZone(name, text, notes=(SIGNED,) if is_signed else ())
 

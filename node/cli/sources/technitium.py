@@ -16,7 +16,7 @@ from node.zone.zone_file_entries import DISABLED
 HEAD = b"DZ\4"
 _PRIMARY = 1
 _OTHER_KINDS = {
-    2: "secondary zone: import it from its primary server",
+    2: "secondary zone: import it from its primary, or: qdns zone follow",
     3: "stub zone",
     4: "forwarder zone",
     5: "forwarder zone",

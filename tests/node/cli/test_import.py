@@ -68,7 +68,7 @@ def test_named_conf(run_commands: RunCommands, cluster: FakeCluster) -> None:
         "! skipped: cannot be included: no such file or directory: old/etc/gone.conf",
         "- skipped: BIND has it for the machine itself: 127.in-addr.arpa",
         "- skipped: only resolvers need it: .",
-        "- skipped: secondary zone: import it from its primary server: example.edu",
+        "- skipped: secondary zone: import it from its primary, or: qdns zone follow: example.edu",
         "is binary: transfer the zone, or convert it with named-compilezone -f raw: example.info",
         "# allow-transfer is not taken over: set [dns] allow_transfer: example.com",
         "# the newest updates may be only in its journal: run rndc sync -clean, then import again: example.net",

@@ -402,6 +402,8 @@ async def run():
     use_reader(sys.argv[4])
     main = MainProcess(Path(sys.argv[1]), udp_workers=2)
     await main.workers.start((sys.argv[2],))
+    while not main.workers.is_shown:
+        await asyncio.sleep(0.01)
     print("started", flush=True)
     await asyncio.sleep(float(sys.argv[3]))
     await main.workers.stop()

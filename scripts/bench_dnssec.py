@@ -211,13 +211,11 @@ def large_zones(names: int, *, is_hashed: bool) -> Iterator[Zone]:
 
 
 def measure_zone_memory(names: int, *, is_hashed: bool) -> None:
-    """Compare two sizes, because history and caches do not grow with a zone."""
-    sizes = []
-    for count in (names // 2, names):
-        tracemalloc.start()
-        sizes.append([tracemalloc.get_traced_memory()[0] for _ in large_zones(count, is_hashed=is_hashed)])
-        tracemalloc.stop()
-    show("zone, bytes per name", *((large - small) / (names / 2) for small, large in zip(*sizes, strict=True)))
+    """History and caches count too, although they do not grow with a zone."""
+    tracemalloc.start()
+    sizes = [tracemalloc.get_traced_memory()[0] / names for _ in large_zones(names, is_hashed=is_hashed)]
+    tracemalloc.stop()
+    show("zone, bytes per name", *sizes)
 
 
 def measure_table(names: int, *, is_hashed: bool) -> None:

@@ -103,7 +103,8 @@ class Core(Replication):
         self._uncommitted: deque[tuple[int, int]] = deque()
         """Index and size of each command of this leader term that may not be committed yet."""
         self._uncommitted_bytes = 0
-        self._fault: Exception | None = None
+        self.fault: Exception | None = None
+        """A fatal error between two ticks; the next one raises it."""
         self._ticked_s = now_s()
         self._seal_due_s = now_s() + _SEAL_S
         self._was_still = False
@@ -138,8 +139,8 @@ class Core(Replication):
 
         Entries are applied last, while the other nodes already work on the messages.
         """
-        if self._fault is not None:
-            raise self._fault
+        if self.fault is not None:
+            raise self.fault
         if not self._was_paused():
             self.run_elections()
         if self.role == LEADER:
@@ -367,7 +368,7 @@ class Core(Replication):
 
         The next tick raises a fatal error: the transport, which calls this, would only close a connection.
         """
-        if self._fault is not None:
+        if self.fault is not None:
             return
         try:
             is_routine = self._is_routine(node, message)
@@ -377,7 +378,7 @@ class Core(Replication):
         except (KeyError, TypeError, ValueError, IndexError) as error:
             logger.warning("message.malformed", peer=node.id, kind=str(message.get("type")), detail=repr(error))
         except Exception as error:
-            self._fault = error
+            self.fault = error
         self._host.wake()
 
     def _is_routine(self, node: Node, message: Message) -> bool:

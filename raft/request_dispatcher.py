@@ -140,8 +140,11 @@ class RequestDispatcher:
         leader_wait_s = LEADER_WAIT_TIMEOUTS * self.core.election_timeout_s(None)
         wait_s = timeout_s * 0.9 if isinstance(command, Change) else min(timeout_s * 0.9, leader_wait_s)
         request = _Request(now_s() + wait_s, command, future)
-        if not self._start(request):
-            self._requests.append(request)
+        try:
+            if not self._start(request):
+                self._requests.append(request)
+        except RaftError as error:  # the worker that compacts the journal met a disk error
+            self.core.fault = error
         self._wake()
 
     def _start(self, request: _Request) -> bool:

@@ -341,7 +341,7 @@ class SimulatedCluster:
 
     def _check(self, machine: Machine, process: Process) -> None:
         core = process.driver.core
-        if core.role == LEADER and core._fault is None:  # one that met a fault ends with its next turn
+        if core.role == LEADER and core.fault is None:  # one that met a fault ends with its next turn
             self.checker.leads(f"{machine.name}/{process.number}", core.term)
         is_ready = process.driver.status.ready and self._is_like_tcp
         if is_ready and core.applied_index < process.owed_index:

@@ -304,8 +304,9 @@ def test_proposal_at_a_journal_error_is_unknown() -> None:
             raise RaftError("No space left.", exit_code=EXIT_DISK_FAULT)
 
         driver.core.append = fail  # type: ignore[method-assign]
+        driver.dispatcher.propose(b"x", future, 30.0)
         with pytest.raises(RaftError):
-            driver.dispatcher.propose(b"x", future, 30.0)
+            driver.core.tick()
         await driver.close()
 
     asyncio.run(meet_the_fault())
@@ -326,14 +327,3 @@ def test_lost_connection_ends_forwarded_requests() -> None:
         assert isinstance(cluster.outcome(read), Committed)
         assert cluster.now_s - began_s < 1.0
         assert leader == cluster.leader()
-
-
-def test_proposal_to_a_broken_journal_leaves_the_error_to_the_next_tick() -> None:
-    with fault_free_cluster() as cluster:
-        leader = cluster.find_leader()
-        driver = cluster.driver(leader)
-        driver.core.log._broken = RaftError("The journal could not be rewritten")
-        with cluster.in_turn(leader):
-            driver.dispatcher.propose(b"command", RaftFuture(), 1.0)
-            with pytest.raises(RaftError, match="rewritten"):
-                driver.core.tick()

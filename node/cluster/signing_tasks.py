@@ -5,6 +5,7 @@ Nodes sign while they apply a log entry, at a time that is in the entry. The lea
 
 import asyncio
 import hashlib
+import itertools
 import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -153,6 +154,10 @@ class SigningTasks:
             progress.work = work
             if state.signing[zone].step in PASS_STEPS or state.signing[zone].valid_until_s < late_s:
                 wait_s = 0.0
+            else:
+                progress.work, ahead = itertools.tee(work)
+                if (await asyncio.to_thread(_next_command, ahead)).complete:
+                    wait_s = 0.0  # it only records when the signatures end
         progress.sign_at_s = self._monotonic_s() + wait_s
         return not wait_s
 

@@ -217,7 +217,7 @@ def test_a_clock_that_goes_back_changes_nothing(seconds: int) -> None:
 def test_new_signatures_have_the_time_at_which_they_are_made() -> None:
     """Renewals of a large zone take hours, and the next step of its keys must not wait for their end."""
     scene = Scene()
-    records = [make_rrset(from_text(f"h{number}.example.org"), A, 60, [bytes(4)]) for number in range(400)]
+    records = [make_rrset(from_text(f"h{number}.example.org"), A, 60, [bytes(4)]) for number in range(700)]
     scene.do(ChangeZone(ZONE, tuple(map(PutRRset, records))))
     scene.sign()
     scene.run()
@@ -240,3 +240,11 @@ def test_a_large_zone_is_signed_in_parts() -> None:
     assert scene.run().count(KeepSignatures) > 3
     assert "signed" == scene.state.signing[ZONE].step
     assert all(scene.state.zones[ZONE].get(each.name, RRSIG) for each in records)
+
+
+def test_end_of_signatures_is_recorded_right_after_the_last_renewal() -> None:
+    scene = Scene()
+    scene.sign()
+    for _ in range(15):
+        scene.run(DAY_S)
+        assert scene.state.signing[ZONE].valid_until_s >= scene.now_s + 10 * DAY_S

@@ -102,7 +102,8 @@ class Driver:
             self._journal.data_dir_id,
             lambda: self.core.cluster_id,
             lambda: self.core.initial_members,
-            lambda name: self.core.recorded_data_dir_id(name),  # noqa: PLW0108  # there is no core yet
+            lambda *claim: self.core.accepts_data_dir(*claim),  # noqa: PLW0108  # there is no core yet
+            lambda: self.core.members_index,
             self._note_refusal,
             settings.tags,
         )

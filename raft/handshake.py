@@ -42,6 +42,7 @@ class Hello(msgspec.Struct, array_like=True, frozen=True):
     nonce: bytes
     key: bytes
     data_dir_id: str
+    members_index: int
     cluster_id: str
     initial_members: str
     tags: dict[str, str]
@@ -126,6 +127,7 @@ class Handshake:
             nonce,
             key,
             local.data_dir_id,
+            local.members_index(),
             local.cluster_id(),
             local.initial_members(),
             dict(local.tags),
@@ -181,8 +183,7 @@ class Handshake:
         """Refuse a node of another cluster, or one that has lost its data directory."""
         if hello.cluster_id and self._local.cluster_id() not in ("", hello.cluster_id):
             raise Refusal("cluster-id", hello.node)
-        recorded = self._local.recorded_data_dir_id(hello.node)
-        if recorded and recorded != hello.data_dir_id:
+        if not self._local.accepts_data_dir(hello.node, hello.data_dir_id, hello.members_index):
             raise Refusal("data-directory", hello.node)
 
     def _check_certificate(self, hello: Hello) -> None:

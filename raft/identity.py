@@ -30,8 +30,10 @@ class LocalIdentity:
     """Identity of the cluster whose log this node holds; empty before the first committed membership."""
     initial_members: Callable[[], str] = lambda: ""
     """Digest of the configured voters; empty once there is a cluster."""
-    recorded_data_dir_id: Callable[[str], str] = lambda _name: ""
-    """Returns the data directory ID recorded for a member; empty if none is."""
+    accepts_data_dir: Callable[[str, str, int], bool] = lambda _name, _data_dir_id, _members_index: True
+    """Says whether a member may connect with this data directory ID; the number is its ``members_index``."""
+    members_index: Callable[[], int] = lambda: 0
+    """Log index of the committed membership if it records this node's data directory, else 0."""
     refused: Callable[[str, Refusal], None] = lambda _name, _refusal: None
     """Called for every refusal of, or by, a node whose name is known."""
     tags: Mapping[str, str] = field(default_factory=dict, repr=False)

@@ -113,6 +113,23 @@ class MemberTracker(LibraryState):
         return member.data_dir_id if member is not None else ""
 
     @property
+    def members_index(self) -> int:
+        """Log index of the committed membership if it records this node's data directory, else 0."""
+        committed = self.membership_log.at(self.commit_index)
+        member = None if committed is None else committed.member(str(self.selfNode.id))
+        is_recorded = member is not None and member.data_dir_id == self.data_dir_id
+        return self.membership_log.index_at(self.commit_index) if is_recorded else 0
+
+    def accepts_data_dir(self, name: str, data_dir_id: str, members_index: int) -> bool:
+        """Return whether a member may connect with this data directory.
+
+        It may have been replaced while this node was down. Then a later membership than any known here records its
+        new directory, and it may be the only node left that can send this membership.
+        """
+        is_later = members_index > max(self.membership_log.index, self._learned[0])
+        return is_later or self.recorded_data_dir_id(name) in ("", data_dir_id)
+
+    @property
     def member(self) -> RaftMember | None:
         return self.membership_log.current.member(str(self.selfNode.id))
 

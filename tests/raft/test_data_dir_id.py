@@ -118,3 +118,12 @@ def test_peer_with_a_cluster_id_prevents_bootstrap() -> None:
         harness.transport.cluster_id_of = lambda _node: "h"  # type: ignore[method-assign]
         harness.transport._onNodeConnected(harness.peers["n2"])
         assert not harness.core.may_start_election()
+
+
+def test_another_data_dir_id_is_accepted_only_with_a_later_membership() -> None:
+    with Clock().installed() as clock:
+        harness = CoreWithMembership(clock)
+        assert [False, False, True] == [harness.core.accepts_data_dir("n3", "new", each) for each in (0, 2, 3)]
+        harness.receive_members(9, _membership(n1="", n2="d2", n3="newer"))
+        assert not harness.core.accepts_data_dir("n3", "new", 3)
+        assert harness.core.accepts_data_dir("n3", "newer", 0)

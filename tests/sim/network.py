@@ -266,14 +266,13 @@ class Network:
     def _accepts(self, own: str, peer: str) -> bool:
         """Return whether the node accepts the handshake; send the reason if not."""
         past, other = self.transports[own].local, self.transports[peer].local
-        recorded = past.recorded_data_dir_id(peer)
         is_same_log = "" in (past.cluster_id(), other.cluster_id()) or past.cluster_id() == other.cluster_id()
         word: RefusalCode | None = None
         if peer not in self.transports[own].peers:
             word = "not-a-member"
         elif not is_same_log:
             word = "cluster-id"
-        elif recorded not in ("", other.data_dir_id):
+        elif not past.accepts_data_dir(peer, other.data_dir_id, other.members_index()):
             word = "data-directory"
         elif other.initial_members() not in ("", past.initial_members()) and past.initial_members():
             self._in_node(own, lambda: past.refused(peer, Refusal("initial-members", peer)))

@@ -1,5 +1,7 @@
 """Membership changes in a simulated cluster."""
 
+from typing import Any
+
 from raft.membership import Change
 from raft.proposal import Committed
 from tests.sim.fault_free import FaultFreeCluster, fault_free_cluster
@@ -149,3 +151,30 @@ def test_isolated_replica_learns_of_new_members_from_others() -> None:
         cluster.switch_off(cluster.machines[old])
         last = cluster.driver("n5").core.last_index
         cluster.wait(lambda: cluster.driver("n4").core.applied_index >= last)
+
+
+def test_node_that_was_down_learns_of_new_members_from_a_replaced_one() -> None:
+    """All voters that it knows are gone, or have another data directory."""
+    with fault_free_cluster() as cluster:
+        wait_for_data_dir_ids(cluster)
+        old = cluster.find_leader()
+        down, replaced = cluster.followers()
+        cluster.crash(down, power=True)
+
+        def change(kind: Any, name: str, role: str | None = "voter") -> None:
+            wanted = Change(kind, name, cluster.address(name))
+            assert isinstance(cluster.outcome(cluster.change(cluster.find_leader(), wanted)), Committed)
+            cluster.start_again(name)
+            cluster.wait(lambda: cluster.checker.members().get(name) == role)
+
+        for name in ("n4", "n5"):
+            cluster.fresh_machine(name, "voter")
+            change("add", name)
+        cluster.wipe(replaced)
+        change("replace", replaced)
+        cluster.write("n4")
+        change("remove", old, None)
+        cluster.switch_off(cluster.machines[old])
+        cluster.start(down)
+        cluster.wait(lambda: cluster.driver(down).core.leader is not None)
+        cluster.write(down)

@@ -176,6 +176,9 @@ MUTATIONS: dict[Callable[[], None], list[Patch]] = {
     test_members.test_isolated_replica_learns_of_new_members_from_others: [
         (Core, "_broadcast_members", lambda _self: None)
     ],
+    test_members.test_node_that_was_down_learns_of_new_members_from_a_replaced_one: [
+        (MemberTracker, "members_index", 0)
+    ],
     test_scenarios.test_isolated_node_does_not_raise_the_term: [(Election, "_start_pre_vote", _skip_pre_vote)],
     test_scenarios.test_one_broken_link_does_not_depose_the_leader: [
         (Election, "hears_leader", _never_hear_leader)

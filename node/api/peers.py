@@ -1,15 +1,19 @@
 """Requests to other nodes.
 
-An answer is cached for a second. Concurrent clients share one request.
+An answer is cached for a second. Concurrent clients share one request. Requests use ``http.client``, because every node
+sends them and the library requests takes 4 MB.
 """
 
 import asyncio
+import contextlib
+import http.client
 import json
+import ssl
 import time
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
-from urllib.parse import urlsplit
+from urllib.parse import SplitResult, urlsplit
 
 from node.api.context import PeerAnswer
 
@@ -29,7 +33,7 @@ class Peers:
         ca: str | None = None,
     ) -> None:
         """``ca`` is a file with CAs for the certificates of the other nodes; None for those of the system."""
-        self._verify: str | bool = ca or True
+        self._ca = ca or None
         self._find_urls = urls
         self._urls: Mapping[str, str] = urls()
         self._find_tokens = tokens
@@ -82,53 +86,52 @@ class Peers:
 
     def _ask(self, url: str, path: str, token: str) -> PeerAnswer:
         """Fetch one answer; runs in a thread and never raises."""
-        import requests  # noqa: PLC0415 - slow to load
-
         where = urlsplit(url).netloc
         asked_at_s = time.time()
         try:
             headers = {"Authorization": f"Bearer {token}"} if token else {}
-            row = _fetch(url.rstrip("/") + path, headers, self._verify)
+            row = _fetch(url.rstrip("/") + path, headers, self._ca)
             return PeerAnswer(row=row, clock_offset_s=_offset_s(row, asked_at_s, time.time()))
-        except requests.exceptions.Timeout:
+        except TimeoutError:
             return PeerAnswer(error=f"timed out {where}")
-        except requests.exceptions.ConnectionError as error:
+        except OSError as error:
             return PeerAnswer(error=f"{_connection_text(error)} {where}")
-        except (requests.exceptions.RequestException, ValueError) as error:
+        except http.client.HTTPException:
+            return PeerAnswer(error=f"{where}: its answer is not valid HTTP")
+        except ValueError as error:
             return PeerAnswer(error=f"{where}: {error}")
 
 
-def _fetch(url: str, headers: Mapping[str, str], verify: str | bool) -> Mapping[str, Any]:
-    """Read one row within the deadline and the size limit. Raises ``RequestException`` or ``ValueError``."""
-    import requests  # noqa: PLC0415 - slow to load
-
+def _fetch(url: str, headers: Mapping[str, str], ca: str | None) -> Mapping[str, Any]:
+    """Read one row within the deadline and the size limit. Raises ``OSError``, ``HTTPException`` or ``ValueError``."""
     ends_s = time.monotonic() + DEADLINE_S
-    with requests.Session() as session:
-        session.trust_env = False
-        response = session.get(
-            url,
-            headers=dict(headers),
-            verify=verify,
-            timeout=DEADLINE_S,
-            allow_redirects=False,
-            stream=True,
+    parts = urlsplit(url)
+    with contextlib.closing(_create_connection(parts, ca)) as connection:
+        connection.request("GET", f"{parts.path}?{parts.query}".removesuffix("?"), headers=headers)
+        with connection.getresponse() as response:
+            body = b""
+            while piece := response.read1(16 * 1024):
+                body += piece
+                if len(body) > ROW_BYTES_MAX or time.monotonic() > ends_s:
+                    raise ValueError("its answer is too long or too slow")
+    if response.status == 401:
+        raise ValueError(
+            "it refuses the token of this node; the [cluster] secret must be the same in the files of all nodes"
         )
-        body = b""
-        for piece in response.iter_content(16 * 1024):
-            body += piece
-            if len(body) > ROW_BYTES_MAX or time.monotonic() > ends_s:
-                raise ValueError("its answer is too long or too slow")
-        if response.status_code == 401:
-            raise ValueError(
-                "it refuses the token of this node; the [cluster] secret must be the same in the files of all nodes"
-            )
-        if response.status_code != 200:
-            raise ValueError(f"it answers {response.status_code} {response.reason}")
+    if response.status != 200:
+        raise ValueError(f"it answers {response.status} {response.reason}")
     row = json.loads(body)
     is_row = isinstance(row, dict) and isinstance(row.get("name"), str)
     if not is_row:
         raise ValueError("its answer is not a status row")
     return dict(row)
+
+
+def _create_connection(url: SplitResult, ca: str | None) -> http.client.HTTPConnection:
+    if url.scheme == "http":
+        return http.client.HTTPConnection(url.netloc, timeout=DEADLINE_S)
+    context = ssl.create_default_context(cafile=ca)
+    return http.client.HTTPSConnection(url.netloc, timeout=DEADLINE_S, context=context)
 
 
 def _offset_s(row: Mapping[str, Any], asked_at_s: float, answered_at_s: float) -> float | None:
@@ -139,7 +142,7 @@ def _offset_s(row: Mapping[str, Any], asked_at_s: float, answered_at_s: float) -
     return round(clock_ms / 1000 - (asked_at_s + answered_at_s) / 2, 3)
 
 
-def _connection_text(error: Exception) -> str:
+def _connection_text(error: OSError) -> str:
     text = str(error)
     for known in (
         "Connection refused",

@@ -1,18 +1,23 @@
-"""The text of /metrics."""
+"""The text of /metrics.
+
+Functions import prometheus_client, so that it takes no memory before the first request. They run in a thread.
+"""
+# ruff: noqa: PLC0415
+
+from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from heapq import nsmallest
-from typing import Any
-
-from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
-from prometheus_client.exposition import generate_latest
-from prometheus_client.registry import Collector
+from typing import TYPE_CHECKING, Any
 
 from node.api.context import ApiContext
 from node.api.rows import Row, push_rows, service_row
 from node.metrics.counters import Histogram
 from node.state.state import State
 from node.zone.name import Name, plain, sort_key
+
+if TYPE_CHECKING:
+    from prometheus_client.core import Metric
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 ZONES_MAX = 1_000
@@ -42,7 +47,7 @@ Samples = Iterable[tuple[Sequence[str], float]]
 """Label values, and the number there."""
 
 
-class ContextCollector(Collector):
+class ContextCollector:
     """Passes the metrics of a node to prometheus_client."""
 
     def __init__(self, context: ApiContext) -> None:
@@ -57,6 +62,8 @@ class ContextCollector(Collector):
 
 def expose(context: ApiContext) -> bytes:
     """Return the text of all metrics."""
+    from prometheus_client.exposition import generate_latest
+
     return generate_latest(ContextCollector(context))
 
 
@@ -67,16 +74,22 @@ def _fill(family: Any, samples: float | Samples) -> Metric:
     return metric
 
 
-def _gauge(name: str, help_: str, samples: float | Samples, *labels: str) -> Metric:
-    return _fill(GaugeMetricFamily(f"qdns_{name}", help_, labels=labels), samples)
+def _gauge(name: str, help_: str, samples: float | Samples, *labels: str, prefix: str = "qdns") -> Metric:
+    from prometheus_client.core import GaugeMetricFamily
+
+    return _fill(GaugeMetricFamily(f"{prefix}_{name}", help_, labels=labels), samples)
 
 
 def _counter(name: str, help_: str, samples: float | Samples, *labels: str) -> Metric:
     """Return a counter; the text adds ``_total`` to its name."""
+    from prometheus_client.core import CounterMetricFamily
+
     return _fill(CounterMetricFamily(f"qdns_{name}", help_, labels=labels), samples)
 
 
 def _histogram(name: str, help_: str, values: Histogram) -> Metric:
+    from prometheus_client.core import HistogramMetricFamily
+
     family = HistogramMetricFamily(f"qdns_{name}", help_)
     family.add_metric((), values.cumulative(), values.sum)
     return family
@@ -95,7 +108,7 @@ def _node_metrics(context: ApiContext) -> Iterator[Metric]:
     text = "Hash of the settings that must be equal on all nodes; always 1."
     yield _gauge("config_info", text, [((context.config_hash(),), 1)], "hash")
     text = "Start time of the process, in seconds since the Unix epoch."
-    yield GaugeMetricFamily("process_start_time_seconds", text, value=context.started_at_ms / 1000)
+    yield _gauge("start_time_seconds", text, context.started_at_ms / 1000, prefix="process")
     yield from _raft_metrics(context)
     probes = context.probes()
     yield _gauge("probe_endpoints", "Endpoints that this node probes.", probes.endpoints)
@@ -197,6 +210,8 @@ def _counter_metrics(context: ApiContext) -> Iterator[Metric]:
 
 def _request_seconds(answers: Mapping[str, Any]) -> Metric:
     """Return how long UDP answers took, of which UDP workers count powers of two; the sum is estimated."""
+    from prometheus_client.core import HistogramMetricFamily
+
     counts = {int(limit_us): int(count) for limit_us, count in answers.get("batches_us", ())}
     total, rows, sum_s = 0, [], 0.0
     for limit_us in BUCKETS_US:

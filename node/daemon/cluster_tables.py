@@ -27,7 +27,6 @@ from node.daemon.settings import NodeSettings, Reloaded, receiver_of, tsig_secre
 from node.notify.chat import service_name
 from node.notify.notifier import Notifier
 from node.notify.settings import Chat, Receiver
-from node.push.errors import explain_failure
 from node.push.pusher import Pusher
 from node.push.settings import TsigSecret, token_key
 from node.state.command_types import SealedKind, SealedTable, Target, purpose
@@ -154,6 +153,7 @@ class ClusterTables:
     async def test_tsig(self, name: str) -> list[TsigTestResult]:
         """Send a signed query to the push targets and primaries that use a key. Raises ``Problem``."""
         from node.push.rfc2136 import Rfc2136  # noqa: PLC0415 - few nodes need its memory
+        from node.push.rfc2136_errors import explain_failure  # noqa: PLC0415
 
         key, servers = self._keys.get(name), _servers_with_key(self._cluster.state, name)
         if key is None:

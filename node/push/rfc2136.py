@@ -30,7 +30,8 @@ import msgspec
 
 from node.push.delivery import Found, Replacement
 from node.push.desired_rrsets import Key
-from node.push.errors import REFUSALS, PushError, explain_failure, explain_rcode, explain_refusal
+from node.push.errors import PushError
+from node.push.rfc2136_errors import REFUSALS, explain_failure, explain_rcode, explain_refusal
 from node.push.settings import TsigSecret
 from node.zone.name import Name, from_wire, is_within, iter_ancestors, to_text
 from node.zone.rrset import CNAME, NS, SOA, RRset, lowercase_names, make_rrset

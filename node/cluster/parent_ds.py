@@ -6,7 +6,6 @@ from dataclasses import dataclass
 
 import dns.exception
 import dns.flags
-import dns.message
 import dns.name
 import dns.rcode
 import dns.rdataclass
@@ -86,6 +85,7 @@ async def _ask_host(zone: Name, addresses: Sequence[str]) -> ParentDs:
 async def _ask(zone: Name, address: str) -> ParentDs:
     """Raises ``DNSException``, ``OSError``, ``EOFError``."""
     import dns.asyncquery  # noqa: PLC0415 - few nodes need its memory
+    import dns.message  # noqa: PLC0415
 
     name = dnspython_name(zone)
     query = dns.message.make_query(

@@ -30,10 +30,6 @@ from node.zone.rrset import (
 from node.zone.signer import hashed_owner, read_parameters
 from node.zone.zone import sort_names
 
-with warnings.catch_warnings():
-    warnings.simplefilter("ignore")  # cryptography warns of DSA, which dnspython can verify too
-    import dns.dnssec
-
 Names = Mapping[Name, Mapping[int, RRset]]
 
 SOON_S = 3 * 86_400
@@ -87,6 +83,9 @@ class SignatureCheck:
         if DNSKEY not in apex:
             yield Finding("error", self._origin, DNSKEY, "there is none, but the zone has signatures")
             return
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore")  # cryptography warns of DSA, which dnspython can verify too
+            import dns.dnssec  # noqa: PLC0415 - few nodes need its memory
         for key in _library_rdataset(apex[DNSKEY]):
             self._keys.setdefault(dns.dnssec.key_id(key), []).append(key)
         signed = {
@@ -135,6 +134,8 @@ class SignatureCheck:
 
     def _signature_problem(self, rrset: RRset, signatures: RRset | None) -> str | None:
         """Return why no signature of an RRset is valid."""
+        import dns.dnssec  # noqa: PLC0415 - few nodes need its memory
+
         covering = rrset.type.to_bytes(2, "big")
         rdatas = [rdata for rdata in (signatures.rdatas if signatures else ()) if rdata[:2] == covering]
         wrong = "there is no signature of it"

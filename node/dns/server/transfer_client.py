@@ -5,13 +5,6 @@ import os
 import ssl
 from collections.abc import Iterator
 
-import dns.exception
-import dns.message
-import dns.rcode
-import dns.rdatatype
-import dns.rrset
-import dns.tsig
-
 from node.addresses import host_of, port_of
 from node.dns.query import IN
 from node.dns.tsig import Key
@@ -57,6 +50,10 @@ class IncomingTransfer:
     """The records of one transfer so far. Unless ``is_forced``, it ends at once if the serial is not newer."""
 
     def __init__(self, zone: Zone, key: Key | None, *, is_whole: bool, is_forced: bool = False) -> None:
+        import dns.message  # noqa: PLC0415 - few nodes need its memory
+        import dns.rrset  # noqa: PLC0415
+        import dns.tsig  # noqa: PLC0415
+
         self.zone = zone
         self.serial = zone.serial
         """The serial of the primary."""
@@ -80,6 +77,8 @@ class IncomingTransfer:
 
     def read(self, packet: bytes) -> None:
         """Add the next message. Raises ``TransferFailed``."""
+        import dns.message  # noqa: PLC0415 - few nodes need its memory
+
         query, previous = self.query, self._previous
         try:
             response = self._previous = dns.message.from_wire(

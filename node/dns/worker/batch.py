@@ -12,6 +12,7 @@ import struct
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from functools import cache
 
 from node.dns.worker import stats
 from node.dns.worker.cache_entry import HEAD_BYTES, TURNS, is_for_packet
@@ -20,8 +21,6 @@ from node.dns.worker.slow_path import Client, Key, SlowPath
 BATCH = 64
 PACKET_BYTES_MAX = 4096
 """Longer datagrams are dropped: no normal query is that long."""
-_BEHIND_ID = [slice(2, length) for length in range(PACKET_BYTES_MAX + 1)]
-"""Slices by message length. Creating one costs as much as copying a message."""
 _HEAD = slice(2, 2 + HEAD_BYTES)
 _NAME_BYTES, _CONTROL_BYTES = 32, 64
 _HEADER_WORDS = 8
@@ -124,7 +123,7 @@ class SystemBatch:
 
     def _answer(self, count: int) -> None:
         """Answer the received messages. A response is written around the question in its buffer."""
-        lengths, behind_id, counts, miss = self._reply_lengths, _BEHIND_ID, self._counts, self._miss
+        lengths, behind_id, counts, miss = self._reply_lengths, _slices_behind_id(), self._counts, self._miss
         ready_answers = self._slow_path.cache.ready_answers
         get, get_tail, get_known, plans = (
             ready_answers.whole.get,
@@ -221,14 +220,14 @@ class SystemBatch:
         """Write the response to one message of the batch; return whether there is one."""
         length, buffer = self._words[_HEADER_WORDS * number + _LENGTH_WORD], self._buffers[number]
         slow_path = self._slow_path
-        answer = slow_path.cache.ready(buffer[_BEHIND_ID[length]], self._memory[self._addresses[number]])
+        answer = slow_path.cache.ready(buffer[2:length], self._memory[self._addresses[number]])
         if answer is None:
             answer = self._miss(number, length)
         if client is not None and answer:
             answer = slow_path.limited(client, slow_path.cache.source, answer, buffer[:length])
         if answer:
             self._reply_lengths[number] = size = len(answer) + 2
-            buffer[_BEHIND_ID[size]] = answer
+            buffer[2:size] = answer
         return bool(answer)
 
     def _miss(self, number: int, length: int) -> bytes | None:
@@ -314,6 +313,15 @@ class SystemBatch:
         self._received_at, self._replies_at = base + received, base + replies
         self._reply_lengths = words[writes // 8 + 1 : (writes + 16 * BATCH) // 8 : 2]
         self._names_start, self._controls_start = names, controls
+
+
+@cache
+def _slices_behind_id() -> list[slice]:
+    """Return slices by message length; creating one costs as much as copying a message.
+
+    They take 0.4 MB, and processes with the compiled reader do not need them.
+    """
+    return [slice(2, length) for length in range(PACKET_BYTES_MAX + 1)]
 
 
 def _pack_words(values: tuple[int, ...]) -> memoryview:

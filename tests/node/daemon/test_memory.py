@@ -1,0 +1,31 @@
+"""Loaded code takes most of the memory of an idle node, so it loads no libraries of unused features."""
+
+import subprocess
+import sys
+
+_IDLE_NODE = """
+import asyncio, signal, sys
+from node.api.peers import Peers
+from node.daemon.run import run_dev
+from node.daemon.settings import DevSettings
+
+asyncio.run(Peers(lambda: {"ns2": "http://127.0.0.1:1"}, dict).ask())
+settings = DevSettings(None, dns_port=0, api_port=0, with_demo=False)
+run_dev(settings, ready=lambda _: signal.raise_signal(signal.SIGTERM))
+"""
+
+
+def loaded_modules(script: str) -> set[str]:
+    words = [sys.executable, "-c", f"{script}\nimport sys; print(*sys.modules)"]
+    return set(subprocess.run(words, check=True, capture_output=True, text=True, timeout=60).stdout.split())
+
+
+def test_imports_of_idle_node() -> None:
+    unused = {"aiosmtplib", "apprise", "authlib", "jinja2", "maxminddb", "prometheus_client", "requests"}
+    unused |= {"dns.dnssec", "dns.message", "dns.query", "dns.resolver", "dns.zone"}
+    assert set() == unused & loaded_modules(_IDLE_NODE)
+
+
+def test_imports_of_udp_worker() -> None:
+    unused = {"asyncio", "logging", "ssl", "subprocess"}
+    assert set() == unused & loaded_modules("import node.dns.worker.udp_worker")

@@ -76,6 +76,7 @@ def test_install_and_remove(package: Path, debian: Path, tmp_path: Path) -> None
     assert "quorumdns" in inside(root, "getent", "passwd", "quorumdns")
     assert "quorumdns" in inside(root, "qdns", "version")
     assert "700 quorumdns" == inside(root, "stat", "-c", "%a %U", "/var/lib/quorumdns").strip()
+    assert list(root.glob("usr/lib/quorumdns/lib/*/site-packages/node/daemon/__pycache__/run.*.pyc"))
     answers(root)
     (root / "var/lib/quorumdns/journal").write_text("data")
     inside(root, "dpkg", "--purge", "quorumdns")

@@ -6,7 +6,6 @@ equal States are equal.
 """
 
 import hashlib
-import struct
 from collections.abc import Collection, Iterable, Iterator
 from itertools import groupby
 from typing import Any, Literal, TypeVar
@@ -42,7 +41,17 @@ from node.state.state import (
 from node.zone.builder import ZoneBuilder, ZonePart, iter_parts
 from node.zone.lease import LeaseKey
 from node.zone.name import ROOT, Name, sort_key, to_text
-from node.zone.rrset import AAAA, GENERATED_TYPES, SOA, A, RRset, is_same, rdata_to_text, type_to_text
+from node.zone.rrset import (
+    AAAA,
+    GENERATED_TYPES,
+    SOA,
+    A,
+    RRset,
+    is_same,
+    rdata_to_text,
+    rrset_problem,
+    type_to_text,
+)
 from node.zone.serial import Policy
 from node.zone.zone import Delta, Zone, digest_with, soa_with_serial
 
@@ -324,7 +333,6 @@ class SnapshotReader:
             UnicodeDecodeError,
             LookupError,
             OverflowError,
-            struct.error,
             RecursionError,
         ) as error:
             raise BadState(f"the snapshot of the state cannot be read: {error}") from None
@@ -385,7 +393,10 @@ class SnapshotReader:
         )
 
     def add_rrsets(self, rows: list[tuple[int, RRset]]) -> None:
-        """Add RRsets to the latest zone, each with its log index."""
+        """Add RRsets to the latest zone, each with its log index. Raises ``BadState``."""
+        for _, rrset in rows:
+            if problem := rrset_problem(rrset):
+                raise BadState(f"the snapshot of the state cannot be read: {problem}")
         self._builders[-1].add_rrsets(rows)
 
     def zone(self, number: int) -> Zone:

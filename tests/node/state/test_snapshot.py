@@ -12,7 +12,7 @@ from node.state.machine import apply
 from node.state.snapshot import BadState, StateDifference, digest, dump, load, state_differences
 from node.state.state import State
 from node.zone.name import from_text
-from node.zone.rrset import RRSIG, SOA, A, RRset
+from node.zone.rrset import RRSIG, SOA, TXT, A, RRset
 from tests.node.state.conftest import COMMANDS, SETTINGS, WWW, ZONE, rrset, seeded
 from tests.node.state.test_restore import restore
 
@@ -150,8 +150,9 @@ def test_digest_of_different_states() -> None:
 
 
 @pytest.mark.parametrize(("ttl", "size"), [(2**40, 1), (60, 70_000)])
-def test_impossible_records_are_refused(ttl: int, size: int) -> None:
-    rows = [(1, RRset(WWW, A, 60, (bytes(4),))), (1, RRset(WWW, RRSIG, ttl, (bytes(size),)))]
+@pytest.mark.parametrize("type_", [RRSIG, TXT])
+def test_impossible_records_are_refused(type_: int, ttl: int, size: int) -> None:
+    rows = [(1, RRset(WWW, A, 60, (bytes(4),))), (1, RRset(WWW, type_, ttl, (bytes(size),)))]
     pieces = ["format", 1], ["zone", snapshot.ZoneHead(ZONE, 1, bytes(16), ())], ["rrsets", rows]
     with pytest.raises(BadState, match="cannot be read"):
         load(map(msgspec.msgpack.encode, pieces))

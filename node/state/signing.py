@@ -341,11 +341,8 @@ def keep_signatures(draft: Draft, command: KeepSignatures) -> Result:
     if signing.step == "unsign":
         _remove_signatures(draft, zone, command.names)
     elif command.names:
-        nodes = [(name, zone.nodes[name]) for name in command.names if name in zone.nodes]
-        # The zone's own objects of the names save memory.
-        draft.change_zone(
-            zone, [], renewed=[node.plain[0].name if node.plain else name for name, node in nodes]
-        )
+        names = [node.name or name for name in command.names if (node := zone.nodes.get(name)) is not None]
+        draft.change_zone(zone, [], renewed=names)
     return draft.accepted()
 
 

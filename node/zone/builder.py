@@ -35,9 +35,9 @@ def iter_parts(zone: Zone, names_max: int) -> Iterator[ZonePart]:
     """Yield the parts of a zone; nodes come before the lists of owners."""
     items = iter(zone.nodes.items())
     while some := list(islice(items, names_max)):
-        nodes = [node for _, node in some if node.plain]
+        nodes = [node for _, node in some if node.name]
         yield ZonePart(
-            nodes, {name: node for name, node in some if not node.plain} if len(nodes) < len(some) else {}
+            nodes, {name: node for name, node in some if not node.name} if len(nodes) < len(some) else {}
         )
     nsec, nsec3 = iter(zone.nsec_owners), iter(zone.nsec3_owners)
     while any(owners := (list(islice(nsec, names_max)), list(islice(nsec3, names_max)))):
@@ -69,7 +69,7 @@ class ZoneBuilder:
 
     def add_part(self, part: ZonePart) -> None:
         """Add the next part. Raises ``LookupError`` if it does not fit."""
-        added = {node.plain[0].name: node for node in part.nodes}
+        added = {node.name: node for node in part.nodes}
         added.update(part.empty_nodes)
         if self._former:
             self._names.update(added)
@@ -77,9 +77,7 @@ class ZoneBuilder:
         self._nodes.update(added)
         self._count += part.rrset_count
         for owners, names in zip(self._owners, (part.nsec_owners, part.nsec3_owners), strict=True):
-            owners.extend(
-                [self._nodes[name].plain[0].name for name in names]
-            )  # one object for both saves memory
+            owners.extend([self._nodes[name].name for name in names])
 
     def add_rrsets(self, rows: list[Row]) -> None:
         """Add RRsets, as backups have them."""

@@ -14,7 +14,7 @@ BLOCK = 512
 """A block with twice as many names is split."""
 
 Block = tuple[Name, ...]
-_cached_key = lru_cache(maxsize=16_384)(sort_key)
+_cached_key = lru_cache(maxsize=4096)(sort_key)
 """Searches compare with the same names again and again."""
 
 
@@ -122,6 +122,8 @@ def _edit(block: Block, added: list[Name], removed: list[Name]) -> list[Name]:
         found = bisect_left(names, _cached_key(name), key=_cached_key)
         if names[found : found + 1] == [name]:
             del names[found]
+    if not names or (added and _cached_key(names[-1]) < _cached_key(added[0])):  # zones are signed in order
+        return names + added
     for name in added:
         position = bisect_left(names, _cached_key(name), position, key=_cached_key) + 1
         if names[position - 1 : position] != [name]:

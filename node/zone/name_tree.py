@@ -9,13 +9,14 @@ from collections import Counter
 from collections.abc import Iterable
 from functools import lru_cache
 from operator import attrgetter
-from struct import Struct
 
 import msgspec
 from immutables import Map
 
 from node.zone.name import Name, parent
-from node.zone.rrset import NSEC, RRSIG, RRset
+from node.zone.rrset import NSEC, NSEC3, RRSIG, SOA, RRset
+
+_NO_NAME = Name(b"")
 
 
 class NameNode(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -29,20 +30,28 @@ class NameNode(msgspec.Struct, frozen=True, array_like=True, gc=False):
     visible_children: int = 0
     """Number of direct children that responses may show."""
     packed: bytes = b""
-    """The RRSIG and NSEC records of a signed name as bytes: this takes half the memory."""
+    """The RRSIG, NSEC and NSEC3 records as bytes: this takes half the memory."""
+    packed_name: Name = _NO_NAME
+    """The owner of the packed records if no plain RRset has it, as at most owners of NSEC3 records."""
+
+    @property
+    def name(self) -> Name:
+        """The owner of the RRsets; empty if there are none. Other objects share it to save memory."""
+        return self.plain[0].name if self.plain else self.packed_name
 
     @property
     def rrsets(self) -> tuple[RRset, ...]:
         """The RRsets, sorted by type."""
+        plain = self.plain
         if not self.packed:
-            return self.plain
-        rrsets = (*self.plain, *_unpack(self.plain[0].name, self.packed))
-        return rrsets if self.plain[-1].type < RRSIG else tuple(sorted(rrsets, key=_rrset_type))
+            return plain
+        rrsets = plain + _unpack(self.name, self.packed)
+        return tuple(sorted(rrsets, key=_rrset_type)) if plain and plain[-1].type > RRSIG else rrsets
 
     @property
     def exists(self) -> bool:
         """Return whether there is an RRset here or below."""
-        return bool(self.plain) or self.children > 0
+        return bool(self.plain or self.packed) or self.children > 0
 
     @property
     def is_visible(self) -> bool:
@@ -59,56 +68,46 @@ class NameNode(msgspec.Struct, frozen=True, array_like=True, gc=False):
         for rrset in self.plain:
             if rrset.type == type_:
                 return rrset
-        for rrset in _unpack(self.plain[0].name, self.packed) if self.packed and type_ in _PACKED_TYPES else ():
-            if rrset.type == type_:
-                return rrset
+        if self.packed and type_ in _PACKED_TYPES:
+            for rrset in _unpack(self.name, self.packed):
+                if rrset.type == type_:
+                    return rrset
         return None
 
 
 _rrset_type = attrgetter("type")
-_PACKED_TYPES = (RRSIG, NSEC)
-_PACKED_RRSETS_MAX = 6
-"""Names with more RRsets are rare, and the apex, which has more, changes all the time."""
-_HEAD = Struct(">BIH")
-"""Type, TTL and number of records of a packed RRset."""
+_PACKED_TYPES = frozenset({RRSIG, NSEC, NSEC3})
+_encode = msgspec.msgpack.Encoder().encode
+_decode = msgspec.msgpack.Decoder(list[tuple[int, int, tuple[bytes, ...]]]).decode
 
 
-def pack(node: NameNode) -> NameNode:
-    """Return the node with its RRSIG and NSEC records in ``packed``, if other RRsets are left."""
-    rrsets = node.plain
-    if not 2 <= len(rrsets) <= _PACKED_RRSETS_MAX or node.packed:
-        return node
-    packed = [each for each in rrsets if each.type in _PACKED_TYPES and not (each.comment or each.disabled)]
-    if not packed or len(packed) == len(rrsets):
-        return node
-    plain = tuple([each for each in rrsets if each not in packed])
-    return NameNode(plain, node.children, node.index, node.visible_children, _pack(packed))
+def _with_packed(node: NameNode) -> NameNode:
+    """Return the node with its RRSIG, NSEC and NSEC3 records in ``packed``.
+
+    Those of the apex change with every serial, so they stay plain.
+    """
+    plain, packed = [], []
+    for rrset in node.plain:
+        if rrset.type in _PACKED_TYPES and not (rrset.comment or rrset.disabled):
+            packed.append(rrset)
+        elif rrset.type == SOA:
+            return node
+        else:
+            plain.append(rrset)
+    return _packed_node(node, tuple(plain), packed) if packed else node
 
 
-def _pack(rrsets: list[RRset]) -> bytes:
-    parts = []
-    for rrset in rrsets:
-        parts.append(_HEAD.pack(rrset.type, rrset.ttl, len(rrset.rdatas)))
-        for rdata in rrset.rdatas:
-            parts += (len(rdata).to_bytes(2, "big"), rdata)
-    return b"".join(parts)
+def _packed_node(node: NameNode, plain: tuple[RRset, ...], packed: list[RRset]) -> NameNode:
+    # The copy has no spare capacity.
+    data = bytes(memoryview(_encode([(each.type, each.ttl, each.rdatas) for each in packed])))
+    name = _NO_NAME if plain else node.name or packed[0].name
+    return NameNode(plain, node.children, node.index, node.visible_children, data, name)
 
 
 @lru_cache(maxsize=2048)
-def _unpack(name: Name, packed: bytes) -> list[RRset]:
+def _unpack(name: Name, packed: bytes) -> tuple[RRset, ...]:
     """Return the packed RRsets. A change looks at the same ones several times."""
-    rrsets = []
-    position = 0
-    while position < len(packed):
-        type_, ttl, count = _HEAD.unpack_from(packed, position)
-        position += _HEAD.size
-        rdatas = []
-        for _ in range(count):
-            end = position + 2 + (packed[position] << 8 | packed[position + 1])
-            rdatas.append(packed[position + 2 : end])
-            position = end
-        rrsets.append(RRset(name, type_, ttl, tuple(rdatas)))
-    return rrsets
+    return tuple([RRset(name, type_, ttl, rdatas) for type_, ttl, rdatas in _decode(packed)])
 
 
 NO_NODE = NameNode()
@@ -157,27 +156,30 @@ class TreeEditor:
             elif name != self._apex:
                 self._new_names.append(name)
             return
-        stays_packed = rrset is not None and type_ not in _PACKED_TYPES
+        stays_packed = rrset is not None and type_ not in _PACKED_TYPES and bool(before.plain)
         rrsets = _replace_type(before.plain if stays_packed else before.rrsets, type_, rrset)
         packed = before.packed if stays_packed else b""
         after = NameNode(rrsets, before.children, index if rrsets else 0, before.visible_children, packed)
         self._touched[name] = after
-        if not before.visible_children:  # else its children make it exist and visible
+        is_alike = old is not None and rrset is not None and old.disabled == rrset.disabled
+        if not (is_alike or before.visible_children):  # else it exists and is visible as before
             self._count(name, after.exists - before.exists, after.is_visible - before.is_visible)
 
     def put_generated(self, name: Name, signatures: RRset | None, type_: int, denial: RRset | None) -> None:
         """Put the RRSIG records of a name and its NSEC or NSEC3, like two calls of ``put``."""
         before = self.get(name)
         plain = before.plain
-        is_usual = 0 < len(plain) <= _PACKED_RRSETS_MAX - 2 and plain[-1].type < RRSIG and not plain[0].disabled
-        if before.packed or not is_usual or signatures is None or (denial and type_ != NSEC):
+        is_usual = before is NO_NODE or (plain and plain[-1].type < RRSIG and not plain[0].disabled)
+        if before.packed or not is_usual or signatures is None or name == self._apex:
             self.put(name, type_, denial)
             self.put(name, RRSIG, signatures)
             return
-        # The first signatures of a name change no counts, and can be packed at once.
+        # The first signatures of a name can be packed at once.
         added = [signatures] if denial is None else [signatures, denial]
         self.added += reversed(added)
-        self._touched[name] = msgspec.structs.replace(before, packed=_pack(added))
+        self._touched[name] = _packed_node(before, plain, added)
+        if before is NO_NODE:
+            self._new_names.append(name)
 
     def keep_name(self, name: Name) -> None:
         """Make a name exist even without RRsets, like an empty non-terminal."""
@@ -214,6 +216,7 @@ class TreeEditor:
                 before.index,
                 before.visible_children + visible,
                 before.packed,
+                before.packed_name,
             )
             self._touched[name] = after
             if name == self._apex:
@@ -229,8 +232,14 @@ class TreeEditor:
             self._update_parents(name, children, 0)
         for name, visible in self._visible.items():
             self._update_parents(name, 0, visible)
-        touched = {name: pack(node) for name, node in self._touched.items()}
-        gone = [name for name, node in touched.items() if not node.plain and node.children <= 0]
+        touched, gone = self._touched, []
+        for name, node in touched.items():
+            if node.packed:
+                continue
+            if not node.plain and node.children <= 0:
+                gone.append(name)
+            elif node.plain and node.plain[-1].type >= RRSIG:
+                touched[name] = _with_packed(node)
         if gone:
             nodes = self._former.mutate()
             nodes.update(touched)

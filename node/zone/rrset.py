@@ -89,6 +89,8 @@ def canonical_rdatas(rrset: RRset) -> list[bytes]:
     """Return the records in the form and order that signatures cover (RFC 4034 section 6.2, RFC 6840 section 5.1)."""
     if rrset.type not in _SIGNED_IN_LOWER_CASE:
         return sorted(rrset.rdatas)
+    if rrset.type == SOA:  # signed with every change: two names, then five numbers
+        return sorted({rdata[:-20].lower() + rdata[-20:] for rdata in rrset.rdatas})
     return sorted({lowercase_names(rrset.type, rdata) for rdata in rrset.rdatas})
 
 

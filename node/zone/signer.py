@@ -5,7 +5,9 @@ All nodes make the same bytes: they depend on the zone, its keys and its signing
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import lru_cache
+from itertools import islice
 from math import inf
+from operator import attrgetter
 from struct import Struct
 from typing import Final
 from zlib import crc32
@@ -15,7 +17,6 @@ from node.zone.lease import LeaseKey
 from node.zone.name import (
     NAME_BYTES_MAX,
     Name,
-    is_wildcard,
     is_within,
     parent,
     sort_key,
@@ -61,10 +62,15 @@ RENEWAL_S: Final = 10 * 86_400
 
 _HEAD: Final = Struct(">HBBIIIH")
 """An RRSIG up to the signer's name (RFC 4034 section 3.1)."""
+_shape: Final = attrgetter("name", "type", "ttl", "disabled")
 _KEY_ID: Final = Struct(">BH")
 """Algorithm and key tag."""
 
 Nodes = Mapping[Name, NameNode]
+_Unsigned = tuple[bytes, Sign, bytes]
+"""The record data of an RRSIG up to the signature, the function that signs, and what it signs."""
+_Pending = tuple[RRset, list[bytes], list[_Unsigned]]
+"""The RRSIG records of a name: an RRset with their owner and TTL, those that stay, and new ones."""
 _NSEC3_HEAD: Final = b"\x01\x00\x00\x00\x00\x14"
 """SHA-1, no opt-out, no iterations, no salt (RFC 9276), 20 bytes of hash."""
 
@@ -103,7 +109,7 @@ class _Key:
     def __init__(self, key: ZoneKey, sign: Sign) -> None:
         self.algorithm = key.algorithm
         self.tag = key.tag
-        self.id = _KEY_ID.pack(key.algorithm, key.tag)
+        self.id = _KEY_ID.pack(self.algorithm, self.tag)
         self.sign = sign
 
 
@@ -118,7 +124,7 @@ class Signer:
         ``time_s`` is the signing time in seconds since 1970 UTC; ``is_hashed`` selects NSEC3.
         """
         self._zone = zone
-        self._keys = tuple(_Key(key, sign) for key, sign in keys)
+        self._keys = tuple([_Key(key, sign) for key, sign in keys])
         self._active = self._keys[active : active + 1]
         self._begin_s = time_s - CLOCK_ERROR_S
         self._last_end_s = time_s + VALIDITY_S
@@ -132,19 +138,21 @@ class Signer:
 
     def sign(self, rrset: RRset) -> RRset:
         """Return the RRSIG records of an RRset, with its owner and TTL."""
-        rdatas = [self._sign(key, rrset) for key in self._keys_for(rrset)]
-        return RRset(rrset.name, RRSIG, rrset.ttl, tuple(sorted(rdatas)))
+        [signatures] = _complete([(rrset, [], [self._prepare(key, rrset) for key in self._keys_for(rrset)])])
+        return signatures
 
     def _keys_for(self, rrset: RRset) -> tuple[_Key, ...]:
         return self._keys if rrset.type in KEY_TYPES and rrset.name == self._zone else self._active
 
-    def _sign(self, key: _Key, rrset: RRset) -> bytes:
-        """Return the record data of an RRSIG (RFC 4034 section 3.1)."""
+    def _prepare(self, key: _Key, rrset: RRset) -> _Unsigned:
+        """Return an RRSIG without its signature (RFC 4034 section 3.1)."""
         name, type_, ttl = rrset.name, rrset.type, rrset.ttl
-        labels = len(sort_key(name)) - is_wildcard(name)
+        labels, position = -(name[:2] == b"\x01*"), 0  # a wildcard's asterisk does not count
+        while length := name[position]:
+            labels, position = labels + 1, position + 1 + length
         end_s = self._last_end_s - crc32(name + type_.to_bytes(2, "big")) % SPREAD_S
         head = _HEAD.pack(type_, key.algorithm, labels, ttl, end_s, self._begin_s, key.tag) + self._zone
-        return head + key.sign(_covered_bytes(head, rrset))
+        return head, key.sign, _covered_bytes(head, rrset)
 
     # --- after a change ---------------------------------------------------------------------------
 
@@ -171,26 +179,25 @@ class Signer:
         keeps_chain = not renewed and _has_new_data_only(editor)
         next_serial = add(zone.serial, 1) if serial is None else serial
         set_serial(zone, editor, next_serial)
-        names = dict.fromkeys((zone.name, *(each.name for each in replacements)))
         if not (keeps_chain and self._replace_signatures(editor)):
+            names = dict.fromkeys((zone.name, *(each.name for each in replacements)))
             self._sign_changes(zone, editor, names, renewed=renewed)
         return next_version(zone, editor, next_serial, index, expired)
 
     def _replace_signatures(self, editor: TreeEditor) -> bool:
         """Sign the editor's new RRsets if the old ones all had signatures, else return False."""
-        others: dict[Name, RRset] = {}
+        pending: dict[Name, _Pending] = {}
         for rrset in editor.added:
             present, covering = editor.get(rrset.name).get(RRSIG), rrset.type.to_bytes(2, "big")
-            if present is None or rrset.name in others:
+            if present is None or rrset.name in pending:
                 return False
-            kept = tuple([rdata for rdata in present.rdatas if rdata[:2] != covering])
+            kept = [rdata for rdata in present.rdatas if rdata[:2] != covering]
             if len(kept) == len(present.rdatas):
                 return False
-            others[rrset.name] = RRset(present.name, RRSIG, present.ttl, kept)
-        self._count(len(others) - 1)
-        for rrset, other in zip(tuple(editor.added), others.values(), strict=True):
-            rdatas = [*other.rdatas, *[self._sign(key, rrset) for key in self._keys_for(rrset)]]
-            editor.put(other.name, RRSIG, RRset(other.name, RRSIG, other.ttl, tuple(sorted(rdatas))))
+            pending[rrset.name] = present, kept, [self._prepare(key, rrset) for key in self._keys_for(rrset)]
+        self._count(len(pending) - 1)
+        for signatures in _complete(pending.values()):
+            editor.put(signatures.name, RRSIG, signatures)
         return True
 
     def with_serial(self, zone: Zone, serial: int, history: tuple[Delta, ...]) -> Zone:
@@ -237,13 +244,18 @@ class Signer:
             nodes = editor.finish()
         own = {name: self._own_rrsets(nodes, name) for name in names}
         denials = self._denials(before, nodes, own, empty)
-        for name in dict.fromkeys((*names, *denials)):
-            denial = denials[name] if name in denials else nodes.get(name, NO_NODE).get(self._denial_type)
+        pending: dict[Name, _Pending] = {}
+        for name in own | denials:
+            if name not in denials:
+                denials[name] = nodes.get(name, NO_NODE).get(self._denial_type)
             rrsets = self._signed(name, own[name] if name in own else self._own_rrsets(nodes, name))
-            if denial is not None:
+            if (denial := denials[name]) is not None:
                 rrsets = [*rrsets, denial]
-            signatures = self._signatures(before.nodes.get(name, NO_NODE), rrsets)
-            editor.put_generated(name, signatures, self._denial_type, denial)
+            if rrsets:
+                pending[name] = self._plan_signatures(before.nodes.get(name, NO_NODE), rrsets)
+        signatures = dict(zip(pending, _complete(pending.values()), strict=True))
+        for name in own | denials:
+            editor.put_generated(name, signatures.get(name), self._denial_type, denials[name])
 
     def _affected(self, before: Nodes, after: Nodes, touched: Iterable[Name]) -> dict[Name, None]:
         """Add the names below a new or removed delegation or DNAME, and for NSEC3 the names above."""
@@ -289,7 +301,7 @@ class Signer:
     def _is_hidden(self, nodes: Nodes, name: Name) -> bool:
         if name == self._zone:
             return False
-        above = parent(name)
+        above = Name(name[1 + name[0] :])
         if nodes is not self._last_parent[0] or above != self._last_parent[1]:
             hides = self._hides(nodes.get(above, NO_NODE), above) or self._is_hidden(nodes, above)
             self._last_parent = nodes, above, hides
@@ -297,34 +309,34 @@ class Signer:
 
     def _own_rrsets(self, nodes: Nodes, name: Name) -> list[RRset]:
         """Return the RRsets of a name without generated and hidden ones; of a delegation only NS and DS."""
-        node = nodes.get(name, NO_NODE)
-        rrsets = _content(node)
-        if not rrsets or self._is_hidden(nodes, name):
+        rrsets, is_delegated = [], False
+        for rrset in nodes.get(name, NO_NODE).plain:
+            if rrset.type not in GENERATED_TYPES and not rrset.disabled:
+                rrsets.append(rrset)
+                is_delegated |= rrset.type == NS and name != self._zone
+        if rrsets and self._is_hidden(nodes, name):
             return []
-        if name != self._zone and (servers := node.get(NS)) and not servers.disabled:
-            return [rrset for rrset in rrsets if rrset.type in (NS, DS)]
-        return rrsets
+        return [rrset for rrset in rrsets if rrset.type in (NS, DS)] if is_delegated else rrsets
 
     def _signed(self, name: Name, rrsets: list[RRset]) -> list[RRset]:
         """Return the RRsets that need signatures: not the NS of a delegation (RFC 4035 section 2.2)."""
         return rrsets if name == self._zone else [rrset for rrset in rrsets if rrset.type != NS]
 
-    def _signatures(self, before: NameNode, rrsets: list[RRset]) -> RRset | None:
+    def _plan_signatures(self, before: NameNode, rrsets: list[RRset]) -> _Pending:
         """Return the RRSIG records of a name; valid ones of unchanged RRsets stay."""
-        if not rrsets:
-            return None
         present = before.get(RRSIG)
         usable = self._usable_signatures(present) if present else {}
         unchanged = before.rrsets if usable else ()
-        rdatas = []
-        new = 0
+        kept, new = [], []
         for rrset in rrsets:
             for key in self._keys_for(rrset):
-                rdata = usable.get(rrset.type.to_bytes(2, "big") + key.id) if rrset in unchanged else None
-                new += rdata is None
-                rdatas.append(self._sign(key, rrset) if rdata is None else rdata)
-        self._count(new // SIGNATURES_PER_NAME)
-        return RRset(rrsets[0].name, RRSIG, rrsets[0].ttl, tuple(sorted(rdatas)))
+                if rrset in unchanged and (rdata := usable.get(rrset.type.to_bytes(2, "big") + key.id)):
+                    kept.append(rdata)
+                else:
+                    new.append(self._prepare(key, rrset))
+        if len(new) >= SIGNATURES_PER_NAME:
+            self._count(len(new) // SIGNATURES_PER_NAME)
+        return rrsets[0], kept, new
 
     def _usable_signatures(self, signatures: RRset | None) -> dict[bytes, bytes]:
         """Return the signatures that need no renewal, by type and key."""
@@ -428,6 +440,18 @@ class Signer:
         return rdata[:end], rdata[end:]
 
 
+def _complete(pending: Collection[_Pending]) -> list[RRset]:
+    """Return the RRSIG records of each name.
+
+    All signatures are made in one loop: the tables of the curve and other work push each other out of the processor's caches.
+    """
+    made = iter([head + sign(data) for _, _, new in pending for head, sign, data in new])
+    return [
+        RRset(model.name, RRSIG, model.ttl, tuple(sorted([*kept, *islice(made, len(new))])))
+        for model, kept, new in pending
+    ]
+
+
 def _covered_bytes(head: bytes, rrset: RRset) -> bytes:
     """Return what a signature covers (RFC 4034 section 3.1.8.1); ``head`` is its record data without the signature."""
     owner = rrset.name + head[:2] + b"\x00\x01" + head[4:8]
@@ -456,20 +480,15 @@ def has_signed(key: ZoneKey, rrset: RRset, signatures: RRset | None) -> bool:
 
 def _has_new_data_only(editor: TreeEditor) -> bool:
     """Return whether names, types and TTLs stay, as when an endpoint fails. Then NSEC and NSEC3 records stay, too."""
-    before, after = (
-        [(each.name, each.type, each.ttl, each.disabled) for each in rrsets]
-        for rrsets in (editor.removed, editor.added)
-    )
-    return before == after and all(each.type != SOA for each in editor.added)
+    shapes = list(map(_shape, editor.added))
+    return shapes == list(map(_shape, editor.removed)) and SOA not in [each.type for each in editor.added]
 
 
 def _is_stale(node: NameNode) -> bool:
     """Return whether the signatures of removed records are left."""
-    return node.get(RRSIG) is not None and node.get(NSEC3) is None and not _content(node)
-
-
-def _content(node: NameNode) -> list[RRset]:
-    return [rrset for rrset in node.plain if rrset.type not in GENERATED_TYPES and not rrset.disabled]
+    if node.get(RRSIG) is None or node.get(NSEC3) is not None:
+        return False
+    return all(rrset.type in GENERATED_TYPES or rrset.disabled for rrset in node.plain)
 
 
 @lru_cache(maxsize=1024)

@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from hashlib import blake2b
 from heapq import merge
 from itertools import chain, islice, takewhile
+from operator import attrgetter
 from typing import Any, Final, TypeVar, overload
 
 import msgspec
@@ -118,6 +119,8 @@ def free_gradually(things: "dict[Any, Any] | list[Any]", pause: Callable[[], Non
 HISTORY_DELTAS_MAX = 1_000
 HISTORY_RRSETS_MAX = 10_000
 _DIGEST_MODULUS = 2**128
+_DENIAL_TYPES = frozenset({NSEC, NSEC3})
+_type_of = attrgetter("type")
 _SORT_BATCH = 1_000
 """Number of names to sort at a time, in 2 ms."""
 
@@ -284,11 +287,16 @@ def with_new_rrsets(zone: Zone, rrsets: Collection[RRset], index: int) -> Zone:
 def with_edits(zone: Zone, editor: TreeEditor) -> Zone:
     """Return the zone with the editor's changes, but the same serial and history."""
     removed, added = editor.removed, editor.added
-    return msgspec.structs.replace(
+    after = msgspec.structs.replace(
         zone,
         nodes=editor.finish(),
         rrset_count=zone.rrset_count + len(added) - len(removed),
         digest=(zone.digest + _sum_hashes(added) - _sum_hashes(removed)) % _DIGEST_MODULUS,
+    )
+    if _DENIAL_TYPES.isdisjoint(map(_type_of, removed + added)):
+        return after
+    return msgspec.structs.replace(
+        after,
         nsec_owners=_change_owners(zone.nsec_owners, NSEC, removed, added),
         nsec3_owners=_change_owners(zone.nsec3_owners, NSEC3, removed, added),
     )

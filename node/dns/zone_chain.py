@@ -25,6 +25,7 @@ class ZoneChain(Chain[Proof]):
         self.parameters = read_parameters(enabled_rrset(zone.node(zone.name), NSEC3PARAM))
         """Iterations and salt of NSEC3."""
         super().__init__(zone.name, is_hashed=self.parameters is not None)
+        self.type = NSEC3 if self.is_hashed else NSEC
         self.owners = zone.nsec3_owners if self.is_hashed else zone.nsec_owners
 
     def find(self, name: bytes, *, is_exact: bool = False) -> list[Proof]:
@@ -39,6 +40,5 @@ class ZoneChain(Chain[Proof]):
 
     def proof(self, owner: Name) -> Proof:
         """Return the record of an owner with its signatures; empty if there is none."""
-        rrset = self.zone.get(owner, NSEC3 if self.is_hashed else NSEC)
-        node = self.zone.node(owner)
+        rrset, node = self.zone.get(owner, self.type), self.zone.node(owner)
         return () if node is None or rrset is None or rrset.disabled else (rrset, *signatures(node, rrset))

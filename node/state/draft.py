@@ -80,6 +80,7 @@ class Draft:
         self._events: list[Event] = []
         self._names: dict[tuple[Name, Name], None] = {}
         self._zones: dict[Name, None] = {}
+        self._digests: list[tuple[Name, int]] = []
         self._services: dict[Name, None] = {}
         self._leases: dict[LeaseKey, None] = {}
         self._later: dict[Name, dict[tuple[Name, int], Replacement]] = {}
@@ -287,6 +288,8 @@ class Draft:
         touched = replacements if latest is None else (*latest.removed, *latest.added)
         for each in touched:  # without history, all names may have changed
             self._names[(zone.name, each.name)] = None
+        if latest is not None:
+            self._digests.append((zone.name, after.digest - zone.digest))
         if renewed:
             return  # thousands of such changes would push out all other events
         text = to_text(zone.name)
@@ -368,6 +371,7 @@ class Draft:
             events=tuple(self._events),
             leases=tuple(self._leases),
             imports=self.state.imports is not self.base.imports,
+            digests=tuple(self._digests),
         )
         if is_audited(self.entry.command, self._events):
             entry = make_entry(self.base, self.state, changed, self.entry)

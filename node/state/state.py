@@ -501,6 +501,8 @@ class Changed(msgspec.Struct, frozen=True, omit_defaults=True):
     """Leases that were granted, renewed or ended."""
     imports: bool = False
     """Whether an import changed."""
+    digests: tuple[tuple[Name, int], ...] = ()
+    """Zones, and what changes at ``names`` added to their digests. Imports change other names, too."""
 
 
 def merge_changes(changes: Sequence[Changed | None]) -> Changed | None:
@@ -517,6 +519,7 @@ def merge_changes(changes: Sequence[Changed | None]) -> Changed | None:
         events=tuple(event for changed in complete for event in changed.events),
         leases=tuple(dict.fromkeys(key for changed in complete for key in changed.leases)),
         imports=any(changed.imports for changed in complete),
+        digests=tuple(each for changed in complete for each in changed.digests),
     )
 
 

@@ -16,7 +16,8 @@ from node.dns.zone_chain import ZoneChain, has_chain
 from node.state.state import Changed
 from node.zone.name import ROOT, Name, is_wildcard, is_within, iter_ancestors, parent
 from node.zone.name_tree import NO_NODE, NameNode
-from node.zone.rrset import CNAME, DNAME, NS, NSEC, NSEC3, RRSIG, SOA, RRset
+from node.zone.rrset import CNAME, DNAME, NS, NSEC, NSEC3PARAM, RRSIG, SOA, RRset
+from node.zone.signer import read_parameters
 from node.zone.zone import Zone, rrset_hash, soa_with_serial
 
 
@@ -151,11 +152,21 @@ class _WatchedZone:
 
 
 _DIGEST_MODULUS = 2**128
+_APEX_TYPES = (SOA, CNAME, DNAME)
+COVERS_SOA = SOA.to_bytes(2, "big")
+"""The start of an RRSIG of an SOA."""
 
 
-def answer_traits(zone: Zone) -> tuple[object, ...]:
-    """Return the properties that all answers of a zone depend on."""
-    return has_chain(zone), _apex_types(zone), zone.is_signed, ZoneChain(zone).parameters
+def has_same_traits(before: Zone, after: Zone) -> bool:
+    """Say whether the properties stay that all answers of a zone depend on."""
+    return _traits(before) == _traits(after)
+
+
+def _traits(zone: Zone) -> tuple[object, ...]:
+    apex = zone.nodes.get(zone.name, NO_NODE).rrsets
+    types = {each.type: each for each in apex if not each.disabled}
+    parameters = read_parameters(types.get(NSEC3PARAM))
+    return NSEC in types or parameters is not None, types.keys() & _APEX_TYPES, zone.is_signed, parameters
 
 
 def begins_signing(before: Zone, after: Zone) -> bool:
@@ -173,7 +184,7 @@ def begins_signing(before: Zone, after: Zone) -> bool:
 
 
 def _apex_types(zone: Zone) -> list[int]:
-    return [type_ for type_ in (SOA, CNAME, DNAME) if enabled_rrset(zone.node(zone.name), type_)]
+    return [type_ for type_ in _APEX_TYPES if enabled_rrset(zone.node(zone.name), type_)]
 
 
 def soa_signatures(zone: Zone) -> tuple[bytes, ...]:
@@ -195,30 +206,26 @@ def is_same_soa(before: Zone, after: Zone) -> bool:
 
 def is_unchanged(before: Zone, after: Zone, name: Name) -> bool:
     """Say whether a name is unchanged except for the serial and its signature."""
-    old, new = before.node(name), after.node(name)
+    old, new = before.nodes.get(name), after.nodes.get(name)
     if old is new:
         return True
     if old is None or new is None:
         return False
-    if name != after.name and (old.plain, old.packed) != (new.plain, new.packed):
-        return False
-    if exists(before, name) != exists(after, name):
-        return False
-    return name != after.name or _lasting_rrsets(old, soa_signatures(before)) == _lasting_rrsets(
-        new, soa_signatures(after)
-    )
-
-
-def _lasting_rrsets(apex: NameNode, varying: tuple[bytes, ...]) -> list[tuple[RRset, list[bytes]]]:
-    """Return the RRsets of an apex without the serial and its signatures, which are ``varying``, but with their sizes."""
-    return [
-        (soa_with_serial(rrset, 0), [])
-        if rrset.type == SOA
-        else (
-            msgspec.structs.replace(rrset, rdatas=()),
-            [bytes(len(each)) if each in varying else each for each in rrset.rdatas],
+    if name != after.name:
+        return (
+            old.packed == new.packed and old.plain == new.plain and exists(before, name) == exists(after, name)
         )
+    return _lasting_rrsets(old) == _lasting_rrsets(new) and is_same_soa(before, after)
+
+
+def _lasting_rrsets(apex: NameNode) -> list[RRset]:
+    """Return the RRsets of an apex without the SOA and its signatures."""
+    return [
+        msgspec.structs.replace(rrset, rdatas=tuple([each for each in rrset.rdatas if each[:2] != COVERS_SOA]))
+        if rrset.type == RRSIG
+        else rrset
         for rrset in apex.rrsets
+        if rrset.type != SOA
     ]
 
 
@@ -232,29 +239,17 @@ def changed_ancestors(before: Zone, after: Zone, names: Iterable[Name]) -> Itera
                 yield above
 
 
-def has_same_proof(before: Zone, after: Zone, name: Name) -> bool:
-    """Say whether a name's NSEC or NSEC3 record and its signatures stay."""
-    old, new = before.nodes.get(name, NO_NODE), after.nodes.get(name, NO_NODE)
-    for type_ in (NSEC, NSEC3):
-        denial = new.get(type_)
-        if denial != old.get(type_) or (denial and signatures(old, denial) != signatures(new, denial)):
-            return False
-    return True
-
-
-def neighbours(before: Zone, after: Zone, names: Iterable[Name]) -> Iterator[Name]:
-    """Yield the owners of the NSEC or NSEC3 records before those that were added or removed."""
-    for old, new, type_ in (
-        (before.nsec_owners, after.nsec_owners, NSEC),
-        (before.nsec3_owners, after.nsec3_owners, NSEC3),
-    ):
-        if old is not new and new:
-            yield from new.before_each(
-                name
-                for name in names
-                if (enabled_rrset(before.node(name), type_) is None)
-                != (enabled_rrset(after.node(name), type_) is None)
-            )
+def changed_proofs(before: Zone, after: Zone, names: Iterable[Name]) -> tuple[list[Name], list[Name]]:
+    """Return the owners whose NSEC or NSEC3 or its signatures differ, and the owners before added and removed ones."""
+    chain, changed, added_or_removed = ZoneChain(after), [], []
+    for name in names if chain.owners or before.nsec_owners or before.nsec3_owners else ():
+        old, new = before.nodes.get(name, NO_NODE), after.nodes.get(name, NO_NODE)
+        former, denial = enabled_rrset(old, chain.type), enabled_rrset(new, chain.type)
+        if former != denial or (denial and signatures(old, denial) != signatures(new, denial)):
+            changed.append(name)
+        if (former is None) != (denial is None):
+            added_or_removed.append(name)
+    return changed, list(chain.owners.before_each(added_or_removed)) if chain.owners else []
 
 
 def changed_names(before: Zone, after: Zone, changed: Changed | None) -> list[Name]:
@@ -270,8 +265,13 @@ def changed_names(before: Zone, after: Zone, changed: Changed | None) -> list[Na
 
 def lists_all_changes(changed: Changed, before: Zone, after: Zone) -> bool:
     """Say whether ``changed`` lists all differences of a zone; that of an import does not."""
-    named = [name for apex, name in changed.names if apex == after.name]
-    return _digest_change(before, after, named) == (after.digest - before.digest) % _DIGEST_MODULUS
+    added = after.digest - before.digest
+    if (added - sum([each for apex, each in changed.digests if apex == after.name])) % _DIGEST_MODULUS == 0:
+        return True
+    named = [
+        name for apex, name in changed.names if apex == after.name
+    ]  # leases change answers without an entry
+    return _digest_change(before, after, named) == added % _DIGEST_MODULUS
 
 
 def _digest_change(before: Zone, after: Zone, names: list[Name]) -> int:

@@ -12,15 +12,24 @@ _RECORDS_MAX, _BYTES_MAX = 255, 65_535
 _IN, _RRSIG = 1, 46
 
 
-def pack_records(records: list[tuple[int, bytes]], ttl: int, apex: bytes) -> bytes:
-    """Pack records of one owner, given as type and rdata."""
-    records, packed, size = records[:_RECORDS_MAX], b"", 0
-    for type_, rdata in records:
-        omitted = len(apex) if type_ == _RRSIG and rdata.startswith(apex, SIGNER_AT) else 0
-        head = PACKED_RECORD.pack(type_, omitted, ttl, len(rdata))
-        packed += head + rdata[:SIGNER_AT] + rdata[SIGNER_AT + omitted :]
-        size += _RECORD_BYTES + len(rdata)
-    return PACKED_HEAD.pack(min(size, _BYTES_MAX), len(records)) + packed
+def pack_records(
+    type_: int, ttl: int, rdatas: tuple[bytes, ...], signatures: tuple[bytes, ...], apex: bytes
+) -> bytes:
+    """Pack records of one owner and type, and those of the RRSIG records that cover this type; empty if there are none."""
+    packed, size, count, covering = b"", 0, 0, type_.to_bytes(2, "big")
+    for rdata in rdatas[:_RECORDS_MAX]:
+        packed += PACKED_RECORD.pack(type_, 0, ttl, len(rdata)) + rdata
+        size, count = size + _RECORD_BYTES + len(rdata), count + 1
+    for rdata in signatures:
+        if rdata[:2] == covering and count < _RECORDS_MAX:
+            omitted = len(apex) if rdata.startswith(apex, SIGNER_AT) else 0
+            packed += (
+                PACKED_RECORD.pack(_RRSIG, omitted, ttl, len(rdata))
+                + rdata[:SIGNER_AT]
+                + rdata[SIGNER_AT + omitted :]
+            )
+            size, count = size + _RECORD_BYTES + len(rdata), count + 1
+    return PACKED_HEAD.pack(min(size, _BYTES_MAX), count) + packed if count else b""
 
 
 def unpack_records(buffer: mmap.mmap, position: int, apex: bytes) -> list[bytes]:

@@ -21,7 +21,7 @@ from node.dns.message import COMPRESSIBLE, Response
 from node.dns.query import IN, Edns, Query, Question
 from node.dns.selection import SelectionRule, has_selection
 from node.dns.table import layout
-from node.dns.table.dependencies import DependencyTracker, exists
+from node.dns.table.dependencies import COVERS_SOA, DependencyTracker, exists
 from node.dns.table.packed_records import pack_records
 from node.dns.tree_walk import NAME_STARTS, NameStatus, enabled_rrset, locate
 from node.dns.zone_chain import ZoneChain, has_chain
@@ -59,9 +59,7 @@ def _plain_answer(rrset: RRset, signatures: RRset | None, apex: Name, bytes_max:
     for rdata in rrset.rdatas:
         body += _FIXED.pack(_OWNER, rrset.type, IN, rrset.ttl, len(rdata)) + rdata
     if signatures is not None:
-        covering = rrset.type.to_bytes(2, "big")
-        records = [(RRSIG, rdata) for rdata in signatures.rdatas if rdata[:2] == covering]
-        signed = pack_records(records, rrset.ttl, apex) if records else b""
+        signed = pack_records(rrset.type, rrset.ttl, (), signatures.rdatas, apex)
     if len(body) + len(signed) > bytes_max:
         return None
     size, count = len(body), len(rrset.rdatas)
@@ -170,7 +168,7 @@ class _Anatomy:
         if type_ == SOA:
             self.serials += 1
             self.serial_at = end - 20 - self._start
-        if type_ == RRSIG and self._wire[position : position + 2] == _COVERS_SOA:
+        if type_ == RRSIG and self._wire[position : position + 2] == COVERS_SOA:
             self.soa_signatures.append(position - self._start)
         return end
 
@@ -184,7 +182,6 @@ class _Anatomy:
         return position + 1
 
 
-_COVERS_SOA = SOA.to_bytes(2, "big")
 _PRIVATE_TYPES = range(65_280, 65_535)
 _ENTRIES_MAX = 254
 _TEMPLATES_MAX = 64
@@ -275,7 +272,7 @@ class Renderer:
                 if record is None:
                     return None
                 records.append(record)
-        if len(records) >= layout.NO_ENTRY or (not records and (node.plain or not node.is_visible)):
+        if len(records) >= layout.NO_ENTRY or (not records and (node.name or not node.is_visible)):
             return None
         return _rendered(number, name, 0, 0 if records else layout.NO_ENTRY, records)
 
@@ -327,9 +324,12 @@ class Renderer:
 
     def proof(self, chain: ZoneChain, owner: Name) -> bytes:
         """Return the NSEC or NSEC3 record of this owner with its signatures, packed; empty if there is none."""
-        rrsets = chain.proof(owner)
-        records = [(each.type, rdata) for each in rrsets for rdata in each.rdatas]
-        return pack_records(records, rrsets[0].ttl, chain.apex) if records else b""
+        node = chain.zone.nodes.get(owner)
+        denial = enabled_rrset(node, chain.type)
+        if denial is None:
+            return b""
+        signed = enabled_rrset(node, RRSIG)
+        return pack_records(denial.type, denial.ttl, denial.rdatas, signed.rdatas if signed else (), chain.apex)
 
     def constants(self, refusal: Callable[[Query], bytes]) -> bytes:
         """Return the block of constants; ``refusal`` answers a query outside all zones."""

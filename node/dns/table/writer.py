@@ -19,15 +19,14 @@ from node.dns.table import layout
 from node.dns.table.chain import ChainWriter, chain_key
 from node.dns.table.class_nodes import render_classes
 from node.dns.table.dependencies import (
-    answer_traits,
     begins_signing,
     changed_ancestors,
     changed_names,
-    has_same_proof,
+    changed_proofs,
+    has_same_traits,
     is_same_soa,
     is_unchanged,
     lists_all_changes,
-    neighbours,
     soa_signatures,
 )
 from node.dns.table.heap import Heap, Slots
@@ -36,6 +35,7 @@ from node.dns.zone_chain import ZoneChain, has_chain
 from node.state.state import Changed
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, is_wildcard, is_within, to_text
+from node.zone.name_tree import NO_NODE
 from node.zone.zone import Zone
 
 logger = structlog.get_logger()
@@ -162,7 +162,7 @@ class TableWriter:
             elif before is not None and begins_signing(before, after):
                 self._add_chain(before, after, changed, stale)
                 hidden.append(apex)
-            elif before is None or answer_traits(before) != answer_traits(after):
+            elif before is None or not has_same_traits(before, after):
                 rebuilt.append(apex)
             elif self._change(before, after, changed, stale, cuts):
                 hidden.append(apex)
@@ -212,7 +212,7 @@ class TableWriter:
             total += len(self._dependents.get(name, ()))
         for apex in changed.zones:
             before, after = self._zones.get(apex), zones.get(apex)
-            if before is None or after is None or answer_traits(before) != answer_traits(after):
+            if before is None or after is None or not has_same_traits(before, after):
                 total += sum(len(each.nodes) for each in (before, after) if each is not None)
         return total * (1 + len(self.classes.numbers)) if self._has_variants(changed) else total
 
@@ -251,10 +251,12 @@ class TableWriter:
         apex = after.name
         names = changed_names(before, after, changed)
         affected = [name for name in names if not is_unchanged(before, after, name)]
-        owners = (name for name in names if not has_same_proof(before, after, name))
-        is_hidden = apex in self._chains and self._chains[apex].update(self._proofs(after, owners))
+        owners, neighbours = changed_proofs(before, after, names)
+        is_hidden = (
+            bool(owners) and apex in self._chains and self._chains[apex].update(self._proofs(after, owners))
+        )
         affected += changed_ancestors(before, after, names)
-        affected += neighbours(before, after, names)
+        affected += neighbours
         for name in affected:
             stale[apex, name] = None
             if name in self._dependents:
@@ -519,8 +521,11 @@ class TableWriter:
     # --- who looked at what ----------------------------------------------------------------------
 
     def _register(self, key: Key, rendered: RenderedNode | None) -> None:
-        _update_relation(key, rendered.depends if rendered else frozenset(), self._depends, self._dependents)
-        _update_relation(key, rendered.serials if rendered else frozenset(), self._serials, self._serial_users)
+        depends, serials = (rendered.depends, rendered.serials) if rendered else (frozenset(), frozenset())
+        if depends or key in self._depends:
+            _update_relation(key, depends, self._depends, self._dependents)
+        if serials or key in self._serials:
+            _update_relation(key, serials, self._serials, self._serial_users)
 
 
 def _sort_cuts(before: Zone, after: Zone, names: Iterable[Name], stale: dict[Key, None]) -> list[Key]:
@@ -531,8 +536,11 @@ def _sort_cuts(before: Zone, after: Zone, names: Iterable[Name], stale: dict[Key
     new: list[Name] = []
     gone: list[Name] = []
     for name in dict.fromkeys(names):
-        is_hiding = bool(node_flags(after, after.node(name), name))
-        if is_hiding != bool(node_flags(before, before.node(name), name)):
+        old, node = before.nodes.get(name, NO_NODE), after.nodes.get(name, NO_NODE)
+        if old.plain is node.plain:
+            continue
+        is_hiding = bool(node_flags(after, node, name))
+        if is_hiding != bool(node_flags(before, old, name)):
             (new if is_hiding else gone).append(name)
     for name in sorted(gone, key=len, reverse=True):
         del stale[after.name, name]

@@ -5,7 +5,6 @@ Nodes sign while they apply a log entry, at a time that is in the entry. The lea
 
 import asyncio
 import hashlib
-import itertools
 import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -38,6 +37,11 @@ LATE_S = 5 * DAY_S
 DS_INTERVAL_S = 600.0
 """Between two queries for a DS that should change."""
 RETRY_S = 60.0
+BUSY_NAMES_MAX = 12
+"""Names in one entry while others write: they wait for it about as long as for another write. Many such entries need
+more processor time than a few large ones."""
+BUSY_S = 2.0
+"""How long after another change the entries stay small."""
 DS_QUERIES_MAX = 8
 """Zones whose parents are queried at a time."""
 _DIGESTS = {1: hashlib.sha1, 2: hashlib.sha256, 4: hashlib.sha384}
@@ -63,6 +67,8 @@ class _Progress:
     ds_at_s: float = 0.0
     work: Iterator[KeepSignatures | None] | None = None
     """Commands that are still to be proposed."""
+    rest: KeepSignatures | None = None
+    """A command that was taken from ``work`` already, or what is left of it."""
 
 
 class SigningTasks:
@@ -87,6 +93,8 @@ class SigningTasks:
         self._wall_s = wall_s
         self._zones: dict[Name, _Progress] = {}
         self._sign_configured_at_s = 0.0
+        self._events_next = 0
+        self._busy_until_s = 0.0
 
     async def run(self) -> None:
         await asyncio.gather(self._repeat(self.sign_once), self._repeat(self.check_ds_once))
@@ -134,32 +142,42 @@ class SigningTasks:
         state = self._cluster.state
         if zone not in state.signing:
             return False
+        signing = state.signing[zone]
+        is_late = signing.valid_until_s < self._wall_s() + LATE_S  # after a restore or a long outage
+        is_urgent = is_late or signing.step in PASS_STEPS
         work, progress.work = progress.work or signing_work(state, zone, self._wall_s()), None
+        command, progress.rest = progress.rest, None
         progress.sign_at_s = self._monotonic_s() + RETRY_S  # after an error
-        command = await asyncio.to_thread(_next_command, work)
+        command, rest = command or await asyncio.to_thread(_next_command, work), None
+        if self._is_busy() and is_urgent:
+            command, rest = _split(command, BUSY_NAMES_MAX)
         if command.names:  # other changes would queue behind parts that the answer table does not have yet
             await self._cluster.wait_answered(RETRY_S, None)
         # A pass over a large zone takes hours, and the time also decides when the next step of the keys is due.
         command = msgspec.structs.replace(command, now_s=max(command.now_s, self._wall_s()))
         if not await self._propose(command, zone):
             return False
-        wait_s = RENEWAL_INTERVAL_S
-        late_s = self._wall_s() + LATE_S  # after a restore or a long outage
+        wait_s = 0.0
         if command.complete:
             wait_s = self._until_next_step(zone)
             after = self._cluster.state.signing.get(zone)
-            if after is not None and (state.signing[zone].step, after.step) == ("signing", "signed"):
+            if after is not None and (signing.step, after.step) == ("signing", "signed"):
                 progress.step, progress.ds_at_s = (after.index, after.next_s), 0.0  # without another pass
+        elif is_urgent:
+            progress.work, progress.rest = work, rest
         else:
-            progress.work = work
-            if state.signing[zone].step in PASS_STEPS or state.signing[zone].valid_until_s < late_s:
-                wait_s = 0.0
-            else:
-                progress.work, ahead = itertools.tee(work)
-                if (await asyncio.to_thread(_next_command, ahead)).complete:
-                    wait_s = 0.0  # it only records when the signatures end
+            progress.work, progress.rest = work, await asyncio.to_thread(_next_command, work)
+            if not progress.rest.complete:  # else it only records when the signatures end
+                wait_s = RENEWAL_INTERVAL_S
         progress.sign_at_s = self._monotonic_s() + wait_s
         return not wait_s
+
+    def _is_busy(self) -> bool:
+        """Return whether somebody changed something lately. Entries that only sign have no events."""
+        events_next, now_s = self._cluster.state.events_next, self._monotonic_s()
+        if events_next != self._events_next:
+            self._events_next, self._busy_until_s = events_next, now_s + BUSY_S
+        return now_s < self._busy_until_s
 
     def _until_next_step(self, zone: Name) -> float:
         signing = self._cluster.state.signing.get(zone)
@@ -233,6 +251,15 @@ def _next_command(work: Iterator[KeepSignatures | None]) -> KeepSignatures:
             return command
         time.sleep(0.001)  # let the event loop run
     raise AssertionError("the last command is complete")
+
+
+def _split(command: KeepSignatures, names_max: int) -> tuple[KeepSignatures, KeepSignatures | None]:
+    """Return a command for the first names, and one for the others if there are any."""
+    first, others = (
+        msgspec.structs.replace(command, names=each)
+        for each in (command.names[:names_max], command.names[names_max:])
+    )
+    return first, others if others.names else None
 
 
 def _own_parent_ds(state: State, zone: Name) -> ParentDs | None:

@@ -7,10 +7,11 @@ from dataclasses import dataclass, field, replace
 import pytest
 
 from node.cluster.parent_ds import DsUnknown, ParentDs
-from node.cluster.signing_tasks import DAY_S, SigningSettings, SigningTasks
+from node.cluster.signing_tasks import BUSY_NAMES_MAX, DAY_S, SigningSettings, SigningTasks
 from node.state.command import ChangeZone, Command, Entry, Member, PutZone, Seed
 from node.state.command_types import KeepSignatures, NoteDs, PutRRset, RollKey, SignZone, UnsignZone
 from node.state.machine import apply_entry
+from node.state.signing import SIGNED_NAMES_MAX
 from node.state.state import Accepted, State, ZoneSigning
 from node.zone.keys import Keyring
 from node.zone.name import Name, from_text
@@ -239,6 +240,25 @@ def test_a_large_zone_is_signed_in_parts() -> None:
     assert "signing" == scene.sign().step
     assert scene.run().count(KeepSignatures) > 3
     assert "signed" == scene.state.signing[ZONE].step
+    assert all(scene.state.zones[ZONE].get(each.name, RRSIG) for each in records)
+
+
+def test_parts_are_small_while_others_write() -> None:
+    scene = Scene()
+    records = [make_rrset(from_text(f"h{number}.example.org"), A, 60, [bytes(4)]) for number in range(600)]
+    scene.do(ChangeZone(ZONE, tuple(map(PutRRset, records))))
+    scene.sign()
+
+    def next_part(after_s: int) -> int:
+        scene.now_s += after_s
+        assert asyncio.run(scene.tasks.sign_once())
+        return len(scene.proposed[-1].names)  # type: ignore[union-attr]
+
+    sizes = [next_part(0), next_part(1), next_part(2), next_part(0)]
+    assert [BUSY_NAMES_MAX, BUSY_NAMES_MAX, SIGNED_NAMES_MAX - 2 * BUSY_NAMES_MAX, SIGNED_NAMES_MAX] == sizes
+    scene.do(ChangeZone(ZONE, (PutRRset(make_rrset(from_text("other.example.org"), A, 60, [bytes(4)])),)))
+    assert BUSY_NAMES_MAX == next_part(0)
+    scene.run()
     assert all(scene.state.zones[ZONE].get(each.name, RRSIG) for each in records)
 
 

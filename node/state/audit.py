@@ -382,6 +382,7 @@ def _find_records(before: State, after: State, changed: Changed) -> tuple[tuple[
             if known is not None and (fqdn in before.services) != (fqdn in after.services):
                 names.setdefault(known.service.zone, set()).add(fqdn)
     found: list[RecordPair] = []
+    services = set(changed.services)
     size = 0
     for apex in sorted({*changed.zones, *names}):
         if is_automatic(before, apex) or is_automatic(after, apex):
@@ -390,7 +391,8 @@ def _find_records(before: State, after: State, changed: Changed) -> tuple[tuple[
         touched = _touched_names(old, new, names.get(apex, ()))
         if isinstance(touched, str):
             return (), touched
-        for name in sorted(touched, key=sort_key):
+        edited = [name for name in touched if name in services or not _has_same_index(old, new, name)]
+        for name in sorted(edited, key=sort_key) if len(edited) > 1 else edited:
             is_signed_below = name in before.signing or name in after.signing
             for type_, was, now in _differences(_own_rrsets(before, old, name), _own_rrsets(after, new, name)):
                 if type_ == DS and is_signed_below:
@@ -404,9 +406,18 @@ def _find_records(before: State, after: State, changed: Changed) -> tuple[tuple[
     return tuple(found), ""
 
 
+def _has_same_index(old: Zone | None, new: Zone | None, name: Name) -> bool:
+    """Return whether at most the serial and generated records changed at a name: they leave its index."""
+    if old is None or new is None:
+        return False
+    return old.nodes.get(name, NO_NODE).index == new.nodes.get(name, NO_NODE).index != 0
+
+
 def _imported_names(before: State, after: State, changed: Changed) -> dict[Name, set[Name]] | None:
     """Return the names with other records in each zone that an import replaced; None if there are too many."""
     apexes = {from_text(event.subject) for event in changed.events if event.kind == "zone.imported"}
+    if not apexes:
+        return {}
     pairs = [
         (before.zones[each], after.zones[each])
         for each in apexes

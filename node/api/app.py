@@ -13,7 +13,6 @@ from typing import Any
 from urllib.parse import parse_qsl
 
 import structlog
-from starlette.datastructures import MutableHeaders
 from starlette.responses import Response, StreamingResponse
 from starlette.types import Message, Receive, Scope, Send
 
@@ -36,9 +35,9 @@ CHUNK_BYTES = 256 * 1024
 _BLOCK_BYTES = 1024 * 1024
 """A longer body is joined from blocks in a thread."""
 _COMMON_HEADERS = {
-    "X-Content-Type-Options": "nosniff",
-    "Referrer-Policy": "no-referrer",
-    "Cache-Control": "no-store",
+    b"x-content-type-options": b"nosniff",
+    b"referrer-policy": b"no-referrer",
+    b"cache-control": b"no-store",
 }
 logger = structlog.get_logger()
 
@@ -141,9 +140,9 @@ class ApiApp:
         async def send_counted(message: Message) -> None:
             if message["type"] == "http.response.start":
                 self._context.requests.count(method, message["status"])
-                headers = MutableHeaders(scope=message)
-                for key, value in _COMMON_HEADERS.items():
-                    headers.setdefault(key, value)
+                own = dict(message["headers"])
+                common = [each for each in _COMMON_HEADERS.items() if each[0] not in own]
+                message = {**message, "headers": [*message["headers"], *common]}
             elif method == "HEAD":
                 message = {**message, "body": b""}
             await send(message)
@@ -269,12 +268,13 @@ def _read_head(scope: Scope, receive: Receive) -> Request:
     """Return a request without its body. Raises ``Problem`` for an unknown path."""
     path = scope.get("raw_path", scope["path"].encode()).decode("latin-1")
     route, values = find_route(scope["method"], path)
+    query = scope["query_string"]
     return Request(
         scope["method"],
         path,
         route,
         values,
-        query=dict(parse_qsl(scope["query_string"].decode("latin-1"), keep_blank_values=True)),
+        query=dict(parse_qsl(query.decode("latin-1"), keep_blank_values=True)) if query else {},
         headers={key.decode("latin-1"): _decode_header(value) for key, value in scope["headers"]},
         client=scope["client"][0] if scope.get("client") else "unknown",
         is_tls=scope.get("scheme") == "https",

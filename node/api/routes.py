@@ -170,10 +170,11 @@ def _match_segments(parts: list[str], segments: list[str]) -> Mapping[str, str] 
         if segments[: len(parts) - 1] != parts[:-1]:
             return None
         return {parts[-1][1:-4]: "/".join(segments[len(parts) - 1 :])}
-    pairs = list(zip(parts, segments, strict=True))
-    if any(part != segment for part, segment in pairs if not part.startswith("{")):
-        return None
-    return {part[1:-1]: decode_segment(segment) for part, segment in pairs if part.startswith("{")}
+    for part, segment in zip(parts, segments, strict=True):
+        if part != segment and part[:1] != "{":
+            return None
+    pairs = zip(parts, segments, strict=True)
+    return {part[1:-1]: decode_segment(segment) for part, segment in pairs if part[:1] == "{"}
 
 
 def decode_segment(segment: str) -> str:

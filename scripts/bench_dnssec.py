@@ -42,15 +42,16 @@ WRITERS = 64
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--names", type=int, default=100_000, help="in the large zone (default %(default)s)")
     parser.add_argument("--nsec3", action="store_true", help="instead of NSEC")
-    parser.add_argument("--parts", default="writes,signing,table,memory", help="default: %(default)s")
+    parser.add_argument("--nodes", type=int, default=3, help="on this machine (default %(default)s)")
+    parser.add_argument("--parts", default="writes,signing,waits,table,memory", help="default: %(default)s")
 
 
 def run(arguments: argparse.Namespace) -> int:
     parts = arguments.parts.split(",")
     print("| | unsigned | signed | ratio |\n|---|---|---|---|")
-    if {"writes", "signing"}.intersection(parts):
+    if {"writes", "signing", "waits"}.intersection(parts):
         with tempfile.TemporaryDirectory(prefix="bench-dnssec-") as home:
-            nodes = Nodes(Path(home) / "nodes")
+            nodes = Nodes(Path(home) / "nodes", arguments.nodes)
             try:
                 nodes.start(is_hashed=arguments.nsec3)
                 if "writes" in parts:
@@ -58,6 +59,8 @@ def run(arguments: argparse.Namespace) -> int:
                     show(f"writes per second, {WRITERS} writers", *in_turns(5, nodes.write_rate))
                 if "signing" in parts:
                     measure_first_signing(nodes, Path(home), arguments)
+                if "waits" in parts:
+                    measure_waits(nodes, Path(home), arguments)
             finally:
                 nodes.system.stop()
     if "table" in parts:
@@ -77,10 +80,10 @@ def in_turns(rounds: int, measure: Callable[[str], float]) -> Iterator[float]:
 
 
 class Nodes:
-    """Three nodes with a service in each of the two zones."""
+    """Nodes with a service in each of the two zones."""
 
-    def __init__(self, folder: Path) -> None:
-        self.system = systems.ours(folder, list(ENDPOINTS), systems.free_port())
+    def __init__(self, folder: Path, size: int) -> None:
+        self.system = systems.ours(folder, list(ENDPOINTS), systems.free_port(), size=size)
         config = folder / "cluster.toml"
         config.write_text(f'{config.read_text()}[encryption]\nsecret = "file:{folder}/secret"\n')
         self._url = tomllib.loads(config.read_text())["nodes"][0]["api"]
@@ -90,7 +93,7 @@ class Nodes:
 
     def start(self, *, is_hashed: bool) -> None:
         self.system.start()
-        systems.wait_until(self._are_ready, "three nodes")
+        systems.wait_until(self._are_ready, "the nodes")
         for zone in ZONES:
             self.call("PUT", f"zones/{zone}", json={"nameservers": ["ns.example.net."]})
             self.call("PUT", f"services/www.{zone}", json={"check": "push://1h", "endpoints": ENDPOINTS})
@@ -149,10 +152,28 @@ class Nodes:
         while not is_done(len(writes)):
             body = {"rdatas": [f'"{next(self._numbers)}"']}
             writes.append(duration_ms(self.call, "PUT", f"zones/{ZONES[0]}/rrsets/x.{ZONES[0]}/TXT", json=body))
-            for server in self.system.servers * 5:
+            for server in itertools.islice(itertools.cycle(self.system.servers), 15):
                 queries.append(duration_ms(ask, server, f"h{len(queries) % 1000}.{ORIGIN}"))
-                time.sleep(0.01)
+                time.sleep(0.005)
         return sorted(queries)[len(queries) * 99 // 100], sorted(writes)[len(writes) * 99 // 100]
+
+    def import_zone(self, file: Path, names: int) -> None:
+        """Write the large zone into a file, and load it without signatures."""
+        dns_load.write_zone(file, names)
+        file.write_text("".join(f"{line}\n" for line in file.read_text().splitlines() if "CNAME" not in line))
+        self._session.delete(f"{self._url}/v1/zones/{ORIGIN}", timeout=600)
+        self.call("PUT", f"zones/{ORIGIN}/file", data=file.read_bytes(), headers={"Content-Type": "text/dns"})
+        self.wait_idle()
+
+    def wait_idle(self) -> None:
+        """Wait for answer tables and snapshots."""
+        before_s = 0.0
+        while (used_s := self.cpu_s()) - before_s > 0.25:
+            before_s = used_s
+            time.sleep(5)
+
+    def is_signed(self) -> bool:
+        return bool(self.call("GET", f"zones/{ORIGIN}/dnssec")["step"] == "signed")
 
     def cpu_s(self) -> float:
         """Return the mean processor time of the main processes."""
@@ -175,21 +196,33 @@ def duration_ms(function: Callable[..., object], *arguments: Any, **keywords: An
 
 
 def measure_first_signing(nodes: Nodes, home: Path, arguments: argparse.Namespace) -> None:
-    file, path = home / "zone", f"zones/{ORIGIN}"
-    dns_load.write_zone(file, arguments.names)
-    file.write_text("".join(f"{line}\n" for line in file.read_text().splitlines() if "CNAME" not in line))
-    nodes.call("PUT", f"{path}/file", data=file.read_bytes(), headers={"Content-Type": "text/dns"})
-    time.sleep(5)  # for answer tables and snapshots
-    quiet = nodes.latencies_ms(lambda writes: writes == 100)
-    before_s = nodes.cpu_s()
-    nodes.call("PUT", f"{path}/dnssec", json={"nsec3": arguments.nsec3})
-    busy = nodes.latencies_ms(lambda _: nodes.call("GET", f"{path}/dnssec")["step"] == "signed")
-    print(f"| first signing, processor seconds of a node | | {nodes.cpu_s() - before_s:.1f} | |")
+    """Sign a zone while nobody else writes. ``dnssec-signzone`` keeps all cores busy, too."""
+    nodes.import_zone(home / "zone", arguments.names)
+    before_s, begun_s = nodes.cpu_s(), time.monotonic()
+    nodes.call("PUT", f"zones/{ORIGIN}/dnssec", json={"nsec3": arguments.nsec3})
+    while not nodes.is_signed():
+        time.sleep(1)
+    used_s = nodes.cpu_s() - before_s
+    print(f"| first signing, seconds | | {time.monotonic() - begun_s:.0f} | |")
+    print(f"| first signing, processor seconds of a node | | {used_s:.1f} | |")
+    nodes.wait_idle()
     if shutil.which("dnssec-signzone"):
         before_s = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
-        signed(file, ORIGIN.rstrip("."), home / "keys", "-P", *(("-3", "-", "-H", "0") * arguments.nsec3))
-        used_s = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before_s
-        print(f"| the same for `dnssec-signzone -P` | | {used_s:.1f} | |")
+        options = ("-P", *(("-3", "-", "-H", "0") * arguments.nsec3))
+        signed(home / "zone", ORIGIN.rstrip("."), home / "keys", *options)
+        other_s = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before_s
+        print(f"| the same for `dnssec-signzone -P` | | {other_s:.1f} | {used_s / other_s:.2f} |")
+
+
+def measure_waits(nodes: Nodes, home: Path, arguments: argparse.Namespace) -> None:
+    """Sign a zone while a client queries it and writes to another one."""
+    nodes.import_zone(home / "zone", arguments.names)
+    quiet = nodes.latencies_ms(lambda writes: writes == 300)
+    before_s, begun_s = nodes.cpu_s(), time.monotonic()
+    nodes.call("PUT", f"zones/{ORIGIN}/dnssec", json={"nsec3": arguments.nsec3})
+    busy = nodes.latencies_ms(lambda writes: writes % 10 == 1 and nodes.is_signed())
+    print(f"| first signing beside writes, seconds | | {time.monotonic() - begun_s:.0f} | |")
+    print(f"| the same, processor seconds of a node with these writes | | {nodes.cpu_s() - before_s:.1f} | |")
     for number, what in enumerate(("queries", "writes")):
         show(f"p99 of {what} before and during the first signing, ms", quiet[number], busy[number])
 

@@ -158,22 +158,23 @@ class System:
         self.processes.clear()
 
 
-def ours(folder: Path, addresses: list[str], port: int, fall: int = 1) -> System:
-    """Three nodes, a majority of which decides."""
+def ours(folder: Path, addresses: list[str], port: int, fall: int = 1, size: int = 3) -> System:
+    """Nodes, a majority of which decides."""
+    numbers = range(1, size + 1)
     raft, api, dns = (free_port() for _ in range(3))
     folder.mkdir(parents=True)
     secret = folder / "secret"
     secret.touch(0o600)
     secret.write_text(SECRET)
-    nodes = "".join(NODE.format(number=number, raft=raft, api=api) for number in (1, 2, 3))
+    nodes = "".join(NODE.format(number=number, raft=raft, api=api) for number in numbers)
     endpoints = ", ".join(f'"{address}"' for address in addresses)
     config = folder / "cluster.toml"
     config.write_text(
         OURS.format(folder=folder, nodes=nodes, dns=dns, port=port, endpoints=endpoints, fall=fall)
     )
     run = [sys.executable, "-m", "node", "run", "-c", str(config), "--node"]
-    words = [[*run, f"ns{number}"] for number in (1, 2, 3)]
-    return System("ours", [(f"127.0.0.{number}", dns) for number in (1, 2, 3)], words, folder)
+    words = [[*run, f"ns{number}"] for number in numbers]
+    return System("ours", [(f"127.0.0.{number}", dns) for number in numbers], words, folder)
 
 
 def gdnsd(folder: Path, addresses: list[str], port: int) -> System:

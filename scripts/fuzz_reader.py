@@ -13,7 +13,9 @@ import subprocess
 import sys
 from collections.abc import Callable
 from pathlib import Path
+from unittest.mock import patch
 
+from node.dns.message import opt_record
 from node.dns.rate_limit import ACCOUNTS_BYTES, Limiter, LimiterSettings
 from node.dns.worker import stats
 from node.dns.worker.native import NativeReader, load_library
@@ -65,6 +67,7 @@ def is_sanitized() -> bool:
     return _MARK in os.environ
 
 
+@patch("time.time", lambda: 1_900_000_000)  # cookies contain the time
 def fuzz_readers(
     library: Path, seeds: list[bytes], count: int, chance: random.Random, mutated: Callable[..., bytes]
 ) -> int:
@@ -98,6 +101,18 @@ def fuzz_readers(
                     from_text(f"{name}.{chance.choice(list(_SIGNED_ZONES))}"), type_, edns=1232, dnssec=True
                 ),
             ]
+    options = (
+        (10, bytes(8)),
+        (10, bytes(8) + b"\1" + bytes(15)),
+        (8, b"\0\1\x17\0\xc0\0\2"),
+        (11, b""),
+        (12, bytes(9)),
+    )
+    seeds += [
+        each[:-11] + opt_record(tuple(chance.sample(options, chance.randint(1, 3))), 0, 512, dnssec_ok=True)
+        for each in seeds
+        if each.endswith(b"\x80\0\0\0")
+    ]
     broken, both = 0, _Both(found)
     for number in range(count):
         if number % _ANEW_EVERY == _ANEW_EVERY - 1:
@@ -106,8 +121,8 @@ def fuzz_readers(
             both.change(chance)
         query = mutated(seeds, chance)[:4095]
         address = bytes(chance.choices((192, 0, 2, 7), k=chance.choice((4, 16))))
-        for said in (both.native_says(query, address), both.ready_says(query)):
-            if not both.is_expected(query, said):
+        for said in (both.native_says(query, address), both.ready_says(query, address)):
+            if not both.is_expected(query, address, said):
                 broken += 1
                 print(f"{query.hex()}: {said!r} is not what the Python reader says")
     return broken
@@ -121,7 +136,7 @@ class _Both:
         signed = {apex: _SIGNED_ZONES[to_text(apex)].sign(zone) for apex, zone in signed.items()}
         self.twin = AnswerTable(zones(_ZONES) | signed)
         limits = LimiterSettings(responses_per_s=10**9)
-        self.policy = Policy(limits)
+        self.policy = Policy(limits, (bytes(16),), client_subnet=True)
         self.memory = mmap.mmap(-1, ACCOUNTS_BYTES), mmap.mmap(-1, ACCOUNTS_BYTES)
         self.slow_paths = [self._slow_path(memory, limits) for memory in self.memory]
         self.native = NativeReader(library)
@@ -151,16 +166,16 @@ class _Both:
         """Return what the compiled reader says."""
         return self.native.answer(query, address)
 
-    def ready_says(self, query: bytes) -> bytes | None:
+    def ready_says(self, query: bytes, address: bytes) -> bytes | None:
         """Return what the Python reader says of a packet like one that it knows, else what it says of any."""
         said = self.slow_paths[1].cache.ready(query[2:])
-        return self.python_says(query) if said is None else query[:2] + said
+        return self.python_says(query, address) if said is None else query[:2] + said
 
-    def python_says(self, query: bytes) -> bytes | None:
+    def python_says(self, query: bytes, address: bytes) -> bytes | None:
         """Return what the Python reader says of any packet."""
-        answer = self.slow_paths[1].cache.answer(query)
+        answer = self.slow_paths[1].answer(query, address)
         return query[:2] + answer if answer else answer
 
-    def is_expected(self, query: bytes, said: bytes | None) -> bool:
+    def is_expected(self, query: bytes, address: bytes, said: bytes | None) -> bool:
         """Say whether the Python reader says the same, in some turn of addresses."""
-        return any(said == self.python_says(query) for _ in range(_TURNS_MAX))
+        return any(said == self.python_says(query, address) for _ in range(_TURNS_MAX))

@@ -1,4 +1,4 @@
-"""The option EDNS Client Subnet (RFC 7871 section 6); ``classes.c`` has the same rules."""
+"""The option EDNS Client Subnet (RFC 7871 section 6); ``options.c`` has the same rules."""
 
 from collections.abc import Iterable
 

@@ -207,6 +207,7 @@ class _TcpWorker:
         lines = stats.Stats(mmap.mmap(counters, stats.BYTES))
         self._reader.counters = {over: lines.line(number) for number, over in enumerate(TRANSPORTS)}
         listeners = StreamListeners(StreamSettings(**fields["settings"]), lambda *_: None, lambda _: None)
+        self._reader.set_idle_timeout(listeners.settings.idle_s)
         listeners.answer_prepared = self._answer_prepared
         listeners.new_connection = lambda over: _Client(listeners, over, self._link)
         contexts = {"tcp": None} | ({} if self._certificate is None else {"tls": self._certificate.context})

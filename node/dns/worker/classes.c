@@ -1,4 +1,4 @@
-/* Client classes and EDNS Client Subnet. zone/class_map.py, dns/client_subnet.py and table/layout.py describe them. */
+/* Client classes. zone/class_map.py and table/layout.py describe them. */
 #include <string.h>
 
 #include "native.h"
@@ -65,30 +65,4 @@ uint32_t find_variant(const uint8_t *stack, const uint8_t *head, const struct qu
     client->matters = true;
     const uint8_t *own = memchr(classes, client->number, head[1]);
     return read32(offsets + (own ? 4 * (own - classes) : 0));
-}
-
-/* If a query ends with an OPT record whose only option is a valid client subnet, keep it in the question. */
-void read_subnet(const uint8_t *packet, int bytes, struct question *q)
-{
-    int at = HEADER_BYTES;
-    while (at < bytes && packet[at]) at += 1 + packet[at];
-    int size = bytes - (at + 5 + 11);
-    if (size < 8 || size > (int)sizeof q->subnet) return;
-    const uint8_t *option = packet + bytes - size;
-    int family = option[4] << 8 | option[5], bits = option[6];
-    if (option[0] || option[1] != 8 || option[2] || option[3] != size - 4 || option[7]) return;
-    if ((family != 1 && family != 2) || bits > (family == 1 ? 32 : 128) || size != 8 + (bits + 7) / 8) return;
-    if (bits % 8 && option[size - 1] & 0xFF >> bits % 8) return;
-    memset(q->subnet, 0, sizeof q->subnet);
-    memcpy(q->subnet, option, (size_t)size);
-    q->subnet_bytes = size;
-    if (bits) q->address = q->subnet + 8, q->width = family == 1 ? 4 : 16;
-}
-
-/* Add the question's client subnet to an OPT record without options, which ends at `end`. */
-void write_subnet(const struct question *q, const struct client *client, uint8_t *end)
-{
-    write16(end - 2, (uint32_t)q->subnet_bytes);
-    memcpy(end, q->subnet, (size_t)q->subnet_bytes);
-    if (client->matters && q->subnet[6]) end[7] = (uint8_t)client->scope;
 }

@@ -1,15 +1,13 @@
 /*
  * The compiled reader of the answer table.
  *
- * It answers plain queries and leaves all others to the Python reader in the same process, which is the reference:
+ * It answers usual queries and leaves all others to the Python reader in the same process, which is the reference:
  * table/layout.py, table/reader.py, cache.py, slow_path.py and rate_limit.py describe formats and rules.
  *
  * Another process writes the table meanwhile. Words that may change are loaded with acquire, so the data that a word
  * points to is complete. Blocks never change, and are not reused before this process has entered a later epoch, which
  * udp_worker.py does between two calls. No pointer into a block outlives a call, except for the list of zones, which
  * native.py reads again when the epoch changes, and the constants, which are never freed.
- *
- * The process that writes the table answers TCP connections from it. Python's lock, which a call keeps, holds the writer off.
  *
  * SOURCE is the checksum of the C files here. native.py uses it to check that the library was built from them.
  */
@@ -27,7 +25,7 @@ enum { WORD_CONSTANTS = 4, NOTICE_ALL = 4, NOTICES = 1024, NOTICE_BYTES = 272, N
 enum { HAS_SIGNED = 1, SOA_SIGNED = 2, HAS_SIGNATURES = 4, SIGNATURE_AFTER_SERIAL = 32 };
 enum { COUNT_SHORT = 128, COUNT_ANSWER, COUNT_OVERSIZED, COUNT_UNSENT };
 enum { COUNT_BATCHES = 137, COUNT_LIMITED = 139, COUNT_CUT, COUNT_NATIVE, TIMES, TIME_BUCKETS = 24 };
-enum { BATCH = 64, PACKET_BYTES_MAX = 4096, OPT_BYTES = 11, OPT_FLAGS_BYTE = 7 };
+enum { BATCH = 64, PACKET_BYTES_MAX = 4096, OPT_FLAGS_BYTE = 7 };
 enum { TYPE_OPT = 41, TYPE_DS = 43, TYPE_RRSIG = 46, TYPE_NSEC = 47, TYPE_NSEC3 = 50, TYPE_ANY = 255, TYPES = 258, TURNS = 4096 };
 enum { FORWARD = -1, DROP = 0 };
 
@@ -74,9 +72,10 @@ struct reader {
     const struct constants *constants; /* NULL: the table is not ready */
     uint64_t *accounts; /* NULL: no rate limit */
     const struct network *exempt, *forward;
+    struct option_policy options;
     uint64_t modulus, multiplier, limit;
     uint32_t zones_mask, rows, row, slip, exempt_count, forward_count;
-    uint8_t ipv4_prefix, ipv6_prefix, is_stream, uses_subnet;
+    uint8_t ipv4_prefix, ipv6_prefix;
     uint8_t is_apex_length[NAME_BYTES_MAX + 1];
     uint8_t type_places[TYPES]; /* the first is for types without a counter */
     uint16_t turns[TURNS];
@@ -133,41 +132,37 @@ static bool ends_with(const struct question *q, const uint8_t *suffix, int bytes
     return false;
 }
 
-/* Parse a query with one question and at most an OPT record, bare or with a client subnet; return false for all others. */
+/* Parse a query with one question and at most an OPT record; return false for all others. */
 static bool read_question(const struct reader *r, const uint8_t *packet, int bytes, struct question *q)
 {
     static const uint8_t plain[8] = {0, 1}, with_opt[8] = {0, 1, 0, 0, 0, 0, 0, 1};
     q->has_opt = !memcmp(packet + 4, with_opt, 8);
     if (!q->has_opt && memcmp(packet + 4, plain, 8)) return false;
-    q->subnet_bytes = 0;
-    if (q->has_opt && r->uses_subnet) read_subnet(packet, bytes, q);
-    q->end = bytes - (q->has_opt ? OPT_BYTES : 0) - q->subnet_bytes;
-    if (q->end < HEADER_BYTES + 5) return false;
+    const uint8_t *name = packet + HEADER_BYTES;
+    int at = 0;
+    for (q->labels = 0;; q->labels++) { /* the root does not count */
+        if (at >= NAME_BYTES_MAX || HEADER_BYTES + at + 5 > bytes || name[at] > 63) return false;
+        q->starts[q->labels] = (uint8_t)at;
+        if (!name[at]) break;
+        at += 1 + name[at];
+    }
+    q->bytes = at + 1;
+    q->end = HEADER_BYTES + q->bytes + 4;
+    if (packet[q->end - 2] || packet[q->end - 1] != 1) return false;
+    for (int i = 0; i < q->bytes; i++) q->name[i] = name[i] >= 'A' && name[i] <= 'Z' ? name[i] | 32 : name[i];
+    q->type = (uint16_t)(packet[q->end - 4] << 8 | packet[q->end - 3]);
     q->wants_dnssec = false;
     q->limit_bytes = 512;
-    if (q->has_opt) {
-        const uint8_t *opt = packet + q->end;
-        if (opt[0] || opt[1] || opt[2] != TYPE_OPT || opt[6] || opt[9] || opt[10] != q->subnet_bytes) return false;
-        int asked = opt[3] << 8 | opt[4];
-        if (asked > r->constants->payload_bytes) asked = r->constants->payload_bytes;
-        if (asked > q->limit_bytes) q->limit_bytes = asked;
-        q->wants_dnssec = opt[OPT_FLAGS_BYTE] & 0x80;
-    }
-    q->bytes = q->end - 4 - HEADER_BYTES;
-    if (q->bytes > NAME_BYTES_MAX || packet[q->end - 2] || packet[q->end - 1] != 1) return false;
-    int next = 0;
-    q->labels = -1; /* the root does not count */
-    for (int i = 0; i < q->bytes; i++) {
-        uint8_t byte = packet[HEADER_BYTES + i];
-        if (i == next) {
-            if (byte > 63 || (byte == 0) != (i == q->bytes - 1)) return false;
-            next += 1 + byte;
-            q->starts[++q->labels] = (uint8_t)i;
-        }
-        q->name[i] = byte >= 'A' && byte <= 'Z' ? byte | 32 : byte;
-    }
-    q->type = (uint16_t)(packet[q->end - 4] << 8 | packet[q->end - 3]);
-    return next == q->bytes && q->starts[q->labels] == q->bytes - 1;
+    q->options = (struct options){0};
+    if (!q->has_opt) return q->end == bytes;
+    const uint8_t *opt = packet + q->end;
+    int size = bytes - q->end - OPT_BYTES;
+    if (size < 0 || opt[0] || opt[1] || opt[2] != TYPE_OPT || opt[6] || (opt[9] << 8 | opt[10]) != size) return false;
+    int asked = opt[3] << 8 | opt[4];
+    if (asked > r->constants->payload_bytes) asked = r->constants->payload_bytes;
+    if (asked > q->limit_bytes) q->limit_bytes = asked;
+    q->wants_dnssec = opt[OPT_FLAGS_BYTE] & 0x80;
+    return !size || read_options(&r->options, opt + OPT_BYTES, size, q);
 }
 
 /* --- walking -------------------------------------------------------------------------------------------------- */
@@ -462,28 +457,29 @@ static int respond(struct reader *r, const uint8_t *packet, int bytes, const uin
     if (address_bytes == 16 && !memcmp(address, "\0\0\0\0\0\0\0\0\0\0\xff\xff", 12)) address += 12, address_bytes = 4;
     q.address = address, q.width = address_bytes;
     if (packet[2] & 0x78 || !r->constants || !read_question(r, packet, bytes, &q)) return FORWARD;
-    if (!resolve(r, &q, now_ms, &answer) || (q.subnet_bytes && !answer.record)) return FORWARD;
-    if (r->is_stream) q.limit_bytes = PACKET_BYTES_MAX;
+    if (!resolve(r, &q, now_ms, &answer)) return FORWARD;
+    bool is_stream = r->options.transport != UDP;
+    if (is_stream) q.limit_bytes = PACKET_BYTES_MAX;
     const struct record *record = answer.record;
     const struct constants *constants = r->constants;
     const uint8_t *opt = constants->opts + (record ? 0 : constants->opt_bytes);
     int opt_bytes = !q.has_opt ? 0 : record ? constants->opt_bytes : constants->refusal_opt_bytes;
     int signature_bytes = record && answer.signatures ? answer.signatures->bytes : 0;
-    int room = q.limit_bytes - opt_bytes - q.subnet_bytes - q.end - answer.proofs.bytes - signature_bytes;
+    int room = q.limit_bytes - opt_bytes - options_bytes_max(&q.options) - q.end - answer.proofs.bytes - signature_bytes;
     bool is_cut = record && record->required_bytes && record->required_bytes > room; /* 0: not prepared */
-    if (is_cut && r->is_stream) return FORWARD;
+    if (is_cut && is_stream) return FORWARD;
     if (record && !is_cut && (record->total_bytes > room || record->body_bytes != record->total_bytes)) return FORWARD;
     int rcode = answer.flags & 15;
     count(r, r->type_places[q.type < TYPES ? q.type : 0] * 8 + (rcode < 7 ? rcode : 7), 1);
     count(r, COUNT_NATIVE, 1);
-    int verdict = check_rate(r, address, address_bytes, &answer, now_ms / 1000);
+    int verdict = q.options.is_trusted ? 1 : check_rate(r, address, address_bytes, &answer, now_ms / 1000);
     if (verdict == 0) return count(r, COUNT_LIMITED, 1), DROP;
     uint32_t flags = answer.flags | (is_cut ? 0x0200u : 0);
     if (verdict == 2) {
         count(r, COUNT_CUT, 1);
         is_cut = true;
         flags = 0x8200;
-        q.subnet_bytes = 0;
+        q.options.bytes = 0;
         opt = constants->opts;
         opt_bytes = q.has_opt ? constants->opt_bytes : 0;
     }
@@ -505,10 +501,10 @@ static int respond(struct reader *r, const uint8_t *packet, int bytes, const uin
     }
     write16(out + 2, flags);
     for (int i = 0; i < 4; i++) write16(out + 4 + 2 * i, counts[i]);
-    memcpy(out + length, opt, (size_t)opt_bytes);
+    if (!q.has_opt) return length;
+    int end = write_opt(&q.options, &answer.client, opt, opt_bytes, out, length);
     if (q.wants_dnssec) out[length + OPT_FLAGS_BYTE] |= 0x80;
-    if (q.subnet_bytes) write_subnet(&q, &answer.client, out + length + opt_bytes);
-    return length + opt_bytes + q.subnet_bytes;
+    return end;
 }
 
 static uint64_t now_ns(void)
@@ -642,7 +638,7 @@ static bool is_outdated(struct reader *r)
 }
 
 /*
- * Answer the plain queries at the start of a TCP stream, where each message follows its size (RFC 1035 section 4.2.2). Stop
+ * Answer the usual queries at the start of a TCP stream, where each message follows its size (RFC 1035 section 4.2.2). Stop
  * at the first other or incomplete message, and before `out` is full. Return how many bytes were answered and set `written`,
  * or return -1 if `native_refresh` must be called first.
  */

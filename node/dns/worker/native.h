@@ -1,4 +1,4 @@
-/* What native.c and denial.c share: the question, the zone, and the proofs that a name or a type does not exist. */
+/* What the C files share: the question, its options, the zone, and the proofs that a name or a type does not exist. */
 #ifndef NATIVE_H
 #define NATIVE_H
 
@@ -9,7 +9,7 @@
 #error "the words of the table are little-endian"
 #endif
 
-enum { HEADER_BYTES = 12, NAME_BYTES_MAX = 255, PROOFS_MAX = 3 };
+enum { HEADER_BYTES = 12, NAME_BYTES_MAX = 255, OPT_BYTES = 11, PROOFS_MAX = 3 };
 enum { NODE_CUT = 1, NODE_DNAME = 2, NODE_LEASED = 4, NODE_CLASSES = 8 };
 
 /* One zone of the list (layout.ZONE_HEAD); its apex, its salt and its templates follow. */
@@ -22,6 +22,25 @@ struct __attribute__((packed)) zone {
     uint8_t salt_bytes, apex[];
 };
 
+enum transport { UDP, TCP, TLS };
+
+/* How EDNS options are answered, set by native.py. */
+struct option_policy {
+    const uint8_t (*secrets)[16]; /* of cookies; the first one makes new ones */
+    uint32_t secret_count, now_s;
+    uint16_t idle_tenths; /* the idle timeout of connections */
+    uint8_t transport, uses_subnet, requires_cookies;
+};
+
+/* The EDNS options of a response. */
+struct options {
+    uint8_t *scope; /* in `data`, if a client subnet decides about the class */
+    int bytes;
+    bool is_trusted, is_padded; /* the query has a valid cookie, or padding */
+    uint8_t subnet_address[16];
+    uint8_t data[28 + 24 + 6]; /* cookie, client subnet and idle timeout, each with code and length */
+};
+
 struct question {
     uint8_t name[NAME_BYTES_MAX + 1]; /* in lower case */
     int bytes, labels, end;           /* `end` is the end of the question */
@@ -30,8 +49,8 @@ struct question {
     int limit_bytes;
     bool has_opt, wants_dnssec;
     const uint8_t *address; /* whose class counts, and its size */
-    int width, subnet_bytes;
-    uint8_t subnet[24]; /* the option EDNS Client Subnet with its code and length */
+    int width;
+    struct options options;
 };
 
 /* The class of the client, and the prefix length for which it holds; known once it `matters` for the answer. */
@@ -69,8 +88,10 @@ int write_records(const struct packed_records *packed, const struct zone *zone, 
 int write_proofs(const struct proofs *proofs, const struct zone *zone, uint8_t *message, int length);
 uint32_t find_variant(const uint8_t *stack, const uint8_t *head, const struct question *q, uint16_t type,
                       struct client *client);
-void read_subnet(const uint8_t *packet, int bytes, struct question *q);
-void write_subnet(const struct question *q, const struct client *client, uint8_t *end);
+bool read_options(const struct option_policy *policy, const uint8_t *at, int bytes, struct question *q);
+int options_bytes_max(const struct options *options);
+int write_opt(const struct options *options, const struct client *client, const uint8_t *opt, int opt_bytes,
+              uint8_t *message, int length);
 #pragma GCC visibility pop
 
 static inline uint16_t read16(const uint8_t *at) { return (uint16_t)(at[0] | at[1] << 8); }

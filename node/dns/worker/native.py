@@ -9,6 +9,7 @@ import hashlib
 import mmap
 import socket
 import struct
+import time
 from collections.abc import Sequence
 from functools import cache
 from pathlib import Path
@@ -29,11 +30,27 @@ _STREAM_BYTES = 12 * 1024
 """Maximum size of the responses of one call, which takes about as long as one response of ``respond``."""
 _NAME_BYTES_MAX = 255
 _TYPES = 258
+_TRANSPORTS = {"tcp": 1, "tls": 2}
+"""``enum transport``."""
 _ELF_64, _ELF_HEADER_BYTES = b"\x7fELF\x02", 64
 
 
 class _Network(ctypes.Structure):
     _fields_ = (("address", ctypes.c_uint8 * 16), ("length", ctypes.c_uint8), ("bits", ctypes.c_uint8))
+
+
+class _OptionPolicy(ctypes.Structure):
+    """``struct option_policy``."""
+
+    _fields_ = (
+        ("secrets", ctypes.c_char_p),
+        ("secret_count", ctypes.c_uint32),
+        ("now_s", ctypes.c_uint32),
+        ("idle_tenths", ctypes.c_uint16),
+        ("transport", ctypes.c_uint8),
+        ("uses_subnet", ctypes.c_uint8),
+        ("requires_cookies", ctypes.c_uint8),
+    )
 
 
 class _Reader(ctypes.Structure):
@@ -49,6 +66,7 @@ class _Reader(ctypes.Structure):
         ("accounts", ctypes.c_void_p),
         ("exempt", ctypes.POINTER(_Network)),
         ("forward", ctypes.POINTER(_Network)),
+        ("options", _OptionPolicy),
         ("modulus", ctypes.c_uint64),
         ("multiplier", ctypes.c_uint64),
         ("limit", ctypes.c_uint64),
@@ -60,8 +78,6 @@ class _Reader(ctypes.Structure):
         ("forward_count", ctypes.c_uint32),
         ("ipv4_prefix", ctypes.c_uint8),
         ("ipv6_prefix", ctypes.c_uint8),
-        ("is_stream", ctypes.c_uint8),
-        ("uses_subnet", ctypes.c_uint8),
         ("is_apex_length", ctypes.c_uint8 * (_NAME_BYTES_MAX + 1)),
         ("type_places", ctypes.c_uint8 * _TYPES),
         ("turns", ctypes.c_uint16 * 4096),
@@ -167,6 +183,8 @@ class NativeReader:
         self._at = ctypes.addressof(self._reader)
         self._reader.crc_table = _crc_table()
         self._reader.type_places[:] = _type_places()
+        self._options = self._reader.options
+        self.set_policy(Policy())
         self._cache: AnswerCache | None = None
         self._refreshed = -1
         self._answer = ctypes.create_string_buffer(PACKET_BYTES_MAX)
@@ -196,13 +214,26 @@ class NativeReader:
         self.follow()
 
     def set_policy(self, policy: Policy) -> None:
-        """Set the networks whose responses have RA, and whether client subnets count."""
-        networks, self._reader.uses_subnet = policy.forward_for, policy.client_subnet
-        self._reader.forward, self._reader.forward_count = _networks(networks), len(networks)
+        """Set the networks whose responses have RA, and the rules for cookies and client subnets."""
+        self._reader.forward, self._reader.forward_count = (
+            _networks(policy.forward_for),
+            len(policy.forward_for),
+        )
+        self._options.uses_subnet, self._options.requires_cookies = policy.client_subnet, policy.require_cookies
+        self._policy, self._rolling, self._now_s = policy, policy.roll(), -1
+
+    def _follow_clock(self) -> None:
+        """Set the time and the secrets of cookies, once a second."""
+        now_s = int(time.time())
+        if now_s != self._now_s:
+            secrets = self._policy.secrets_at(now_s, self._rolling)
+            self._options.secrets, self._options.secret_count = b"".join(secrets), len(secrets)
+            self._options.now_s = self._now_s = now_s
 
     def follow(self) -> None:
         """Read the zones again if the cache has. Call it after notices were processed."""
         assert self._cache is not None
+        self._follow_clock()
         if self._cache.refreshes == self._refreshed:
             return
         self._refreshed = self._cache.refreshes
@@ -231,11 +262,10 @@ class NativeReader:
 
 
 class StreamReader(NativeReader):
-    """Answers plain queries over TCP and TLS. The caller sets its epoch before each call."""
+    """Answers usual queries over TCP and TLS. The caller sets its epoch before each call."""
 
     def __init__(self, library: ctypes.PyDLL | None = None) -> None:
         super().__init__(library)
-        self._reader.is_stream = True
         self.counters: dict[str, memoryview] = {
             transport: memoryview(bytearray(stats.LINE_WORDS * 8)).cast("Q") for transport in ("tcp", "tls")
         }
@@ -244,6 +274,10 @@ class StreamReader(NativeReader):
         self._written_at = ctypes.addressof(self._written)
         self._responses = ctypes.create_string_buffer(_STREAM_BYTES)
         self._responses_at = ctypes.addressof(self._responses)
+
+    def set_idle_timeout(self, idle_s: float) -> None:
+        """Set the timeout that clients can ask for (RFC 7828)."""
+        self._options.idle_tenths = min(int(idle_s * 10), 65_535)
 
     def use_table(self, table: mmap.mmap | None) -> None:
         """Use another table. The caller keeps it until the next call."""
@@ -258,7 +292,11 @@ class StreamReader(NativeReader):
         """
         if self._reader.table is None or len(data) < 2:
             return 0, b""
-        self._reader.line = _address_of(self.counters[transport])
+        self._follow_clock()
+        self._reader.line, self._options.transport = (
+            _address_of(self.counters[transport]),
+            _TRANSPORTS[transport],
+        )
         arguments = _address_of(data), len(data), address, len(address)
         results = self._responses_at, _STREAM_BYTES, self._written_at
         answered = -1

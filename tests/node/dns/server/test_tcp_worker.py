@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import dns.asyncquery
+import dns.edns
 import dns.message
 import dns.query
 import pytest
@@ -85,6 +86,25 @@ def test_new_connections_are_answered_while_the_main_process_is_blocked(tmp_path
             WWW, HOST, 20, served.tls_port, ssl_context=context, server_hostname="ns.example"
         ).answer
         assert [("A", "NOERROR", 1)] == list(stats.answers(served.tcp.counters["tls"]))
+
+    serve(tmp_path, test)
+
+
+def test_cookies_and_padding_need_no_main_process(tmp_path: Path) -> None:
+    async def test(served: Served) -> None:
+        served.tcp.apply_policy(
+            Policy(cookie_master=b"x"), CertificateFiles(tmp_path / "cert.pem", tmp_path / "key.pem")
+        )
+        await served.address()
+        options = [dns.edns.GenericOption(10, b"a client"), dns.edns.GenericOption(11, b"")]
+        query = dns.message.make_query("www.example.", "A", options=options, pad=128)
+        context = client_context(served.authority)
+        response = dns.query.tls(
+            query, HOST, 20, served.tls_port, ssl_context=context, server_hostname="ns.example"
+        )
+        cookie, idle, padding = response.options
+        assert (24, b"\0\x64", 12) == (len(cookie.to_wire()), idle.to_wire(), padding.otype)
+        assert 468 == len(response.wire)
 
     serve(tmp_path, test)
 

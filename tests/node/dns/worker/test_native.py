@@ -6,14 +6,19 @@ import random
 import shutil
 import time
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
+from typing import Any
+from unittest.mock import patch
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from node.addresses import Network
-from node.dns.query_types import Send
+from node.dns.cookie import renew_cookie
+from node.dns.message import opt_record
+from node.dns.query_types import Client, RespondSettings, Send
 from node.dns.rate_limit import ACCOUNTS_BYTES, Limiter, LimiterSettings
 from node.dns.respond import respond
 from node.dns.table import layout
@@ -42,6 +47,10 @@ ADDRESSES = (
     "2001:db8:0:4000::1",
     "::ffff:192.0.2.200",
 )
+NOW_S = 1_900_000_000
+SECRETS = (b"a" * 16, b"\0" * 16, b"c" * 16)
+OPTION_ZONES = zones({"example.": f"www A 192.0.2.1\nbig TXT {'x' * 220} {'y' * 220}\n"})
+"""The texts fit into 512 bytes only without a cookie."""
 
 
 class Pair:
@@ -66,7 +75,7 @@ class Pair:
     def python(self, query: bytes, address: bytes = LOOPBACK) -> bytes | None:
         """Answer as a worker without the compiled reader."""
         slow_path = self.slow_paths[1]
-        answer = slow_path.cache.answer(query)
+        answer = slow_path.answer(query, address)
         if not answer:
             return answer
         clients = slow_path.clients.of_batch((address,))
@@ -151,6 +160,79 @@ def test_stream_is_answered_as_by_respond(zone_map: dict[Name, Zone], seed: int)
             del data[: size or 2 + read16(data)]
         assert answered == sum(count for _, _, count in stats.answers(reader.counters["tls"])) - counted
         assert answered > 0 or not zones_now
+
+
+OPTIONS = st.lists(
+    st.one_of(
+        st.tuples(st.sampled_from([3, 8, 10, 11, 12, 65_001]), st.binary(max_size=42)),
+        st.tuples(st.just(8), st.sampled_from([b"\0\1\x17\0\xc0\0\2", b"\0\2\0\0", b"\0\2\x80\0" + bytes(16)])),
+        st.tuples(
+            st.just(10), st.tuples(st.integers(0, 2), st.sampled_from([-301, -300, 0, 1800, 1801, 3600, 3601]))
+        ),
+    ),
+    max_size=4,
+)
+"""Codes with data; for cookies also with the number of a secret and an age in seconds."""
+
+
+@given(OPTIONS, st.sampled_from(ADDRESSES[:-1]), st.booleans(), st.booleans(), st.integers(0, 2))
+def test_options_are_answered_as_by_respond(
+    options: list[tuple[int, Any]], address: str, has_subnet: bool, is_strict: bool, secret_count: int
+) -> None:
+    def option(code: int, data: Any) -> tuple[int, bytes]:
+        if isinstance(data, bytes):
+            return code, data
+        return code, renew_cookie(b"a client", address, SECRETS[data[0] :], NOW_S - data[1])
+
+    settings = RespondSettings(
+        cookie_secrets=SECRETS[:secret_count], require_cookies=is_strict, client_subnet=has_subnet
+    )
+    policy = Policy(None, settings.cookie_secrets, None, is_strict, (), has_subnet)
+    pair, stream = Pair(OPTION_ZONES, policy), StreamReader()
+    stream.use_table(pair.table.writer.heap.buffer)
+    stream.set_policy(policy)
+    stream.set_idle_timeout(12.5)
+    made = tuple(option(*each) for each in options)
+    for name, type_ in (("www.example.", 1), ("no.example.", 1), ("big.example.", 16), ("elsewhere.", 1)):
+        query = with_options(name, type_, made)
+        for over in ("udp", "tcp", "tls"):
+            with patch("time.time", lambda: NOW_S):
+                response = pair.compare(query, packed(address))
+                if over != "udp":
+                    response = stream.answer_stream(bytearray(framed(query)), packed(address), over)[1][2:]
+            seen = replace(view(OPTION_ZONES), settings=settings)
+            expected = respond(query, Client(address, over, 12.5), seen, 0, NOW_S)
+            assert isinstance(expected, Send)
+            codes = [code for code, _ in made]
+            is_usual = expected.rcode in (0, 3, 5) and 3 not in codes and codes.count(10) < 2
+            assert response == expected.packet or not (response or is_usual)
+
+
+def test_valid_cookie_lifts_the_rate_limit() -> None:
+    """Also with the secret of the day before."""
+    policy = Policy(LimiterSettings(responses_per_s=1, slip=0), cookie_master=b"master")
+    pair, cookie = Pair(OPTION_ZONES, policy), b"a client"
+    midnight_s = NOW_S - NOW_S % 86_400
+
+    def ask(now_s: int, address: str = ADDRESSES[0]) -> list[bytes | None]:
+        with patch("time.time", lambda: now_s):
+            return [
+                pair.native.answer(with_options("www.example.", 1, ((10, cookie),)), packed(address))
+                for _ in range(50)
+            ]
+
+    first = ask(midnight_s - 1)
+    assert first[0]
+    assert b"" in first
+    cookie = first[0][-24:]
+    assert all(each and each.endswith(cookie) for each in ask(midnight_s - 1))
+    assert all(each and not each.endswith(cookie) for each in ask(midnight_s))
+    assert b"" in ask(midnight_s, ADDRESSES[1])
+    assert b"" in ask(midnight_s + 3600)
+
+
+def with_options(name: str, type_: int, options: tuple[tuple[int, bytes], ...]) -> bytes:
+    return packet(from_text(name), type_, edns=512)[:-11] + opt_record(options, 0, 512, dnssec_ok=False)
 
 
 def framed(message: bytes) -> bytes:

@@ -1,0 +1,158 @@
+/*
+ * EDNS options of a query and its response. dns/cookie.py, dns/client_subnet.py and dns/respond.py describe the rules.
+ *
+ * A response may overwrite its query, so the options of the response are made while the query is read.
+ */
+#include <string.h>
+
+#include "native.h"
+
+enum { NSID = 3, CLIENT_SUBNET = 8, COOKIE = 10, KEEPALIVE = 11, PADDING = 12 };
+enum { OPTION_HEAD_BYTES = 4, QUERY_OPTIONS_BYTES_MAX = 512, PADDING_BLOCK_BYTES = 468 };
+enum { CLIENT_COOKIE_BYTES = 8, COOKIE_BYTES = 24, COOKIE_BYTES_MIN = 16, COOKIE_BYTES_MAX = 40, COOKIE_HASH_AT = 16 };
+enum { AGE_S_MAX = 3600, AHEAD_S_MAX = 300, RENEWED_AFTER_S = 1800 };
+
+/* --- cookies (RFC 7873, RFC 9018) ----------------------------------------------------------------------------- */
+
+static uint64_t rotate(uint64_t word, int bits) { return word << bits | word >> (64 - bits); }
+
+static void sip_rounds(uint64_t v[4], int rounds)
+{
+    while (rounds--) {
+        v[0] += v[1], v[1] = rotate(v[1], 13) ^ v[0], v[0] = rotate(v[0], 32);
+        v[2] += v[3], v[3] = rotate(v[3], 16) ^ v[2];
+        v[0] += v[3], v[3] = rotate(v[3], 21) ^ v[0];
+        v[2] += v[1], v[1] = rotate(v[1], 17) ^ v[2], v[2] = rotate(v[2], 32);
+    }
+}
+
+/* Return the SipHash-2-4 of a cookie up to its hash, and of the client's address (RFC 9018 section 4.4). */
+static uint64_t cookie_hash(const uint8_t *secret, const uint8_t *cookie, const uint8_t *address, int width)
+{
+    uint64_t key[2], message[5] = {0};
+    int bytes = COOKIE_HASH_AT + width;
+    memcpy(key, secret, sizeof key);
+    memcpy(message, cookie, COOKIE_HASH_AT);
+    memcpy((uint8_t *)message + COOKIE_HASH_AT, address, (size_t)width);
+    message[bytes / 8] |= (uint64_t)bytes << 56;
+    uint64_t v[4] = {key[0] ^ 0x736F6D6570736575, key[1] ^ 0x646F72616E646F6D, key[0] ^ 0x6C7967656E657261,
+                     key[1] ^ 0x7465646279746573};
+    for (int i = 0; i <= bytes / 8; i++) {
+        v[3] ^= message[i];
+        sip_rounds(v, 2);
+        v[0] ^= message[i];
+    }
+    v[2] ^= 0xFF;
+    sip_rounds(v, 4);
+    return v[0] ^ v[1] ^ v[2] ^ v[3];
+}
+
+/* Write the cookie for the response; return whether this cluster made the offered one for this client recently. */
+static bool renew_cookie(const struct option_policy *policy, const uint8_t *offered, int bytes, const uint8_t *address,
+                         int width, uint8_t *cookie)
+{
+    bool is_valid = false;
+    uint64_t hash;
+    uint32_t time_s;
+    if (bytes == COOKIE_BYTES && offered[CLIENT_COOKIE_BYTES] == 1) {
+        memcpy(&time_s, offered + COOKIE_HASH_AT - sizeof time_s, sizeof time_s);
+        memcpy(&hash, offered + COOKIE_HASH_AT, sizeof hash);
+        int32_t age_s = (int32_t)(policy->now_s - __builtin_bswap32(time_s));
+        uint32_t secrets = age_s < -AHEAD_S_MAX || age_s > AGE_S_MAX ? 0 : policy->secret_count;
+        for (uint32_t number = 0; number < secrets && !is_valid; number++) {
+            is_valid = hash == cookie_hash(policy->secrets[number], offered, address, width);
+            if (is_valid && !number && age_s <= RENEWED_AFTER_S) return memcpy(cookie, offered, COOKIE_BYTES), true;
+        }
+    }
+    time_s = __builtin_bswap32(policy->now_s);
+    memcpy(cookie, offered, CLIENT_COOKIE_BYTES);
+    memcpy(cookie + CLIENT_COOKIE_BYTES, "\1\0\0\0", 4);
+    memcpy(cookie + COOKIE_HASH_AT - sizeof time_s, &time_s, sizeof time_s);
+    hash = cookie_hash(policy->secrets[0], cookie, address, width);
+    memcpy(cookie + COOKIE_HASH_AT, &hash, sizeof hash);
+    return is_valid;
+}
+
+/* --- all options ---------------------------------------------------------------------------------------------- */
+
+/* Add an option to the response; return the place of its data. */
+static uint8_t *add_option(struct options *options, uint32_t code, int bytes)
+{
+    uint8_t *at = options->data + options->bytes;
+    write16(at, code);
+    write16(at + 2, (uint32_t)bytes);
+    options->bytes += OPTION_HEAD_BYTES + bytes;
+    return at + OPTION_HEAD_BYTES;
+}
+
+/* Repeat a client subnet in the response, and let it decide about the client's class; return false if it is malformed. */
+static bool use_subnet(const uint8_t *subnet, int bytes, struct question *q)
+{
+    if (bytes < 4 || subnet[0] || (subnet[1] != 1 && subnet[1] != 2) || subnet[3]) return false;
+    int width = subnet[1] == 1 ? 4 : 16, bits = subnet[2];
+    if (bits > 8 * width || bytes != 4 + (bits + 7) / 8 || (bits % 8 && subnet[bytes - 1] & 0xFF >> bits % 8)) return false;
+    uint8_t *copy = memcpy(add_option(&q->options, CLIENT_SUBNET, bytes), subnet, (size_t)bytes);
+    if (!bits) return true; /* the client asks for privacy */
+    memcpy(q->options.subnet_address, subnet + 4, (size_t)bytes - 4);
+    q->address = q->options.subnet_address, q->width = width;
+    q->options.scope = copy + 3;
+    return true;
+}
+
+/* Read the options of a query, and make those of the response; return false if Python must answer. */
+bool read_options(const struct option_policy *policy, const uint8_t *at, int bytes, struct question *q)
+{
+    const uint8_t *cookie = NULL, *subnet = NULL;
+    int cookie_bytes = 0, subnet_bytes = 0;
+    bool keeps_alive = false;
+    struct options *options = &q->options;
+    if (bytes > QUERY_OPTIONS_BYTES_MAX) return false;
+    while (bytes) {
+        if (bytes < OPTION_HEAD_BYTES) return false;
+        int code = at[0] << 8 | at[1], size = at[2] << 8 | at[3];
+        at += OPTION_HEAD_BYTES, bytes -= OPTION_HEAD_BYTES;
+        if (size > bytes || code == NSID || (code == COOKIE && cookie) || (code == CLIENT_SUBNET && subnet)) return false;
+        if (code == COOKIE && policy->secret_count) cookie = at, cookie_bytes = size;
+        if (code == CLIENT_SUBNET && policy->uses_subnet) subnet = at, subnet_bytes = size;
+        keeps_alive |= code == KEEPALIVE && policy->transport != UDP;
+        options->is_padded |= code == PADDING && policy->transport == TLS;
+        at += size, bytes -= size;
+    }
+    if (cookie) {
+        if (cookie_bytes != CLIENT_COOKIE_BYTES && (cookie_bytes < COOKIE_BYTES_MIN || cookie_bytes > COOKIE_BYTES_MAX))
+            return false;
+        uint8_t *renewed = add_option(options, COOKIE, COOKIE_BYTES);
+        options->is_trusted = renew_cookie(policy, cookie, cookie_bytes, q->address, q->width, renewed);
+        if (policy->requires_cookies && policy->transport == UDP && !options->is_trusted) return false;
+    }
+    if (subnet && !use_subnet(subnet, subnet_bytes, q)) return false;
+    if (keeps_alive) write16(add_option(options, KEEPALIVE, 2), policy->idle_tenths);
+    return true;
+}
+
+/* Return the most bytes that the options add to a response. */
+int options_bytes_max(const struct options *options)
+{
+    return options->bytes + (options->is_padded ? OPTION_HEAD_BYTES + PADDING_BLOCK_BYTES : 0);
+}
+
+/* End a message with an OPT record: `opt` with these options before its own, and padding (RFC 8467). Return its length. */
+int write_opt(const struct options *options, const struct client *client, const uint8_t *opt, int opt_bytes,
+              uint8_t *message, int length)
+{
+    int start = length + OPT_BYTES;
+    if (options->scope && client->matters) *options->scope = (uint8_t)client->scope;
+    memcpy(message + length, opt, OPT_BYTES);
+    memcpy(message + start, options->data, (size_t)options->bytes);
+    memcpy(message + start + options->bytes, opt + OPT_BYTES, (size_t)opt_bytes - OPT_BYTES);
+    length += opt_bytes + options->bytes;
+    if (options->is_padded) {
+        int padding = (PADDING_BLOCK_BYTES - (length + OPTION_HEAD_BYTES) % PADDING_BLOCK_BYTES) % PADDING_BLOCK_BYTES;
+        write16(message + length, PADDING);
+        write16(message + length + 2, (uint32_t)padding);
+        memset(message + length + OPTION_HEAD_BYTES, 0, (size_t)padding);
+        length += OPTION_HEAD_BYTES + padding;
+    }
+    write16(message + start - 2, (uint32_t)(length - start));
+    return length;
+}

@@ -19,9 +19,10 @@ KINDS = {
     "spelled": ("spelled", dns_load.EDNS),
     "half": ("half", dns_load.PLAIN),
     "flood": ("flood", dns_load.PLAIN),
+    "with cookies": ("mixed", dns_load.COOKIE),
 }
 """Repeated questions; EDNS and names in random case, where caches of whole packets do not hold; names made up for every
-second question, and for all."""
+second question, and for all; a new cookie for each response."""
 SIGNED_KINDS = {
     "mixed": ("mixed", dns_load.EDNS),
     "flood": ("flood", dns_load.EDNS),

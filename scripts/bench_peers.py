@@ -93,18 +93,22 @@ class Bench:
             with _name_server("bind", home, {core}) as bind, _name_server("nsd", home, {core}) as nsd:
                 systems: list[tuple[OursHttp | dns_servers.Server, int]] = [(ours, ours.pids[0])]
                 for each, pid in self._turns(*systems, (bind, bind.process.pid), (nsd, nsd.process.pid)):
-                    for over, port in (("tcp", each.port), ("tls", each.tls_port)):
+                    for over, port, opt in (
+                        ("tcp", each.port, dns_load.PLAIN),
+                        ("tls", each.tls_port, dns_load.PLAIN),
+                        ("tls", each.tls_port, dns_load.COOKIE),
+                    ):
                         before_s = processor_s(pid)
                         load = dns_load.saturate(
                             port,
                             home / "queries",
                             self._seconds,
-                            opt="",
+                            opt=opt,
                             core=generator,
                             over=over,
                             is_timed=True,
                         )
-                        row = f"responses per second over {over.upper()}"
+                        row = f"responses per second over {over.upper()}{', with cookies' * bool(opt)}"
                         self._add_load(row, each.name, load, processor_s(pid) - before_s)
 
     async def idle(self, home: Path) -> None:

@@ -22,13 +22,14 @@ _SOCKETS = 8
 _SO_TIMESTAMPNS = 35
 _SENT_AT_ONCE_MAX = 16
 _TYPES = {"A": 1, "AAAA": 28}
-PLAIN, EDNS, DNSSEC = "", "-e", "-D"
-"""Queries without an OPT record, with one, and with DO; as dnsperf's options."""
+PLAIN, EDNS, DNSSEC, COOKIE = "", "-e", "-D", f"-E10:{b'a client'.hex()}"
+"""Queries without an OPT record, with one, with DO, and with a client cookie; as dnsperf's options."""
 MODES = {"udp": "udp", "tcp": "tcp", "tls": "dot"}
 """Transports, and dnsperf's names for them."""
 _OPTS = {
     PLAIN: b"",
     EDNS: b"\x00\x00\x29\x04\xd0" + bytes(6),
+    COOKIE: b"\x00\x00\x29\x04\xd0" + bytes(5) + b"\x0c\x00\x0a\x00\x08a client",
     DNSSEC: b"\x00\x00\x29\x04\xd0\x00\x00\x80" + bytes(3),
 }
 

@@ -75,6 +75,8 @@ class Draft:
         """Zones that this entry created and deleted; one may be in both."""
         self.catalogs: dict[Name, bool] = {}
         """Catalogs that this entry put or deleted, and whether by force."""
+        self.changed_delegations: set[Name] = set()
+        """Signed zones in which somebody may have removed NS records."""
         self.writable: set[Name] = set()
         """Zones that only the cluster writes, while it does so."""
         self._events: list[Event] = []
@@ -146,6 +148,9 @@ class Draft:
             removed = _removed_records(before, zone if is_compared else None, touched)
             if zone.name in self.state.signing:
                 removed = (each for each in removed if each[1] not in SIGNING_TYPES)
+                is_edit = isinstance(self.entry.command, (BatchCommand, ChangeZone, CommitImport))
+                if is_edit and (touched is None or any(before.get(name, NS) for name in touched)):
+                    self.changed_delegations.add(zone.name)
             self.remember_removed(self.index, zone.name, removed, only_all=True)
             if before.get(zone.name, NS) != zone.get(zone.name, NS):
                 self.delegate(zone, before)

@@ -259,6 +259,8 @@ def _apply_new(keyring: Keyring, state: State, index: int, entry: Entry) -> Appl
     if draft.state.classes is not state.classes and not isinstance(result, Refused):
         problem = classes.networks_problem(draft.state.classes)
         result = draft.refused("conflict", problem, "remove it from one of them") if problem else result
+    if draft.changed_delegations and not isinstance(result, Refused):
+        result = signing.refuse_undelegated(draft) or result
     if draft.state.class_rrsets and not isinstance(result, Refused):
         names = set(_iter_edited(draft, entry.command))
         result = classes.refuse_too_many(draft) or classes.refuse_unserved(draft, names) or result

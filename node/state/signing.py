@@ -113,12 +113,7 @@ def sign_zone(draft: Draft, command: SignZone) -> Result:
     if is_automatic(draft.state, zone.name):
         return draft.refuse_read_only(zone.name)
     error = _signing_refusal(draft, zone, command)
-    below = sorted(each for each in draft.state.zones if each != zone.name and is_within(each, zone.name))
-    missing = [
-        each
-        for each in below
-        if parent_zone(draft.state, each) is zone and ((cut := zone.get(each, NS)) is None or cut.disabled)
-    ]
+    missing = _undelegated_zones(draft.state, zone)
     if error is None and len(missing) > DELEGATIONS_MAX:
         detail = (
             f"{text} has no NS records for {len(missing)} zones of the cluster, such as {to_text(missing[0])}"
@@ -144,6 +139,30 @@ def sign_zone(draft: Draft, command: SignZone) -> Result:
     for child in missing:
         draft.delegate(draft.state.zones[child])
     return draft.accepted(draft.state.zones[zone.name].serial)
+
+
+def _undelegated_zones(state: State, zone: Zone) -> list[Name]:
+    """Return the zones of the cluster directly below this one for which it has no NS records."""
+    below = sorted(each for each in state.zones if each != zone.name and is_within(each, zone.name))
+    return [
+        each
+        for each in below
+        if parent_zone(state, each) is zone and ((cut := zone.get(each, NS)) is None or cut.disabled)
+    ]
+
+
+def refuse_undelegated(draft: Draft) -> Refused | None:
+    """Refuse an entry after which a signed zone would deny another zone of the cluster."""
+    for name in sorted(draft.changed_delegations):
+        before, zone = draft.base.zones.get(name), draft.state.zones.get(name)
+        if before is None or zone is None or name not in draft.state.signing:
+            continue
+        missing = set(_undelegated_zones(draft.state, zone)).difference(_undelegated_zones(draft.base, before))
+        if missing:
+            child = to_text(min(missing))
+            detail = f"{to_text(name)} is signed: without its NS records for {child}, resolvers would reject that zone"
+            return draft.refused("conflict", detail, f"keep them, or first: qdns zone delete {child}")
+    return None
 
 
 def _signing_refusal(draft: Draft, zone: Zone, command: SignZone) -> Refused | None:

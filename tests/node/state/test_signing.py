@@ -486,6 +486,28 @@ def test_the_cluster_s_ns_records_follow_those_of_the_zone_below(is_own: bool) -
     assert findings(cluster.zone) == []
 
 
+@pytest.mark.parametrize("label", ["sub", "x.sub"])
+def test_a_signed_zone_keeps_delegating_the_other_zones_of_the_cluster(label: str) -> None:
+    """Also a zone that was below another delegation."""
+    cluster = signed()
+    child, servers = from_text(label, ZONE), rrset("sub", "NS", "ns8")
+    cluster.do(ChangeZone(ZONE, (PutRRset(servers),)))
+    cluster.do(PutZone(child, SETTINGS))
+    removal = DeleteRRset(servers.name, NS)
+    for change in (
+        removal,
+        DeleteRRset(servers.name, ANY),
+        PutRRset(msgspec.structs.replace(servers, disabled=True)),
+    ):
+        assert "resolvers would reject" in cluster.do(ChangeZone(ZONE, (change,))).result.detail
+    cluster.do(StageImport("i", ZONE, 0, (removal,)))
+    assert "resolvers would reject" in cluster.do(CommitImport("i", ZONE, 1)).result.detail
+    assert isinstance(cluster.do(ChangeZone(ZONE, (PutRRset(rrset("sub", "NS", "ns9")),))).result, Accepted)
+    assert isinstance(
+        cluster.do(BatchCommand((ChangeZone(ZONE, (removal,)), DeleteZone(child)))).result, Accepted
+    )
+
+
 def test_many_missing_delegations_are_refused() -> None:
     """One entry cannot add and sign any number of them."""
     cluster = Cluster()

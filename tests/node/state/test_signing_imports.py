@@ -78,7 +78,7 @@ def test_ds_ends_with_a_leased_delegation() -> None:
 
 
 def test_disabled_delegation_gets_no_ds() -> None:
-    cluster = signed()
+    cluster = Cluster()
     accept(cluster, PutZone(SUB, SETTINGS), ChangeZone(ZONE, (PutRRset(replace(SUB_NS, disabled=True)),)))
     accept(cluster, SignZone(SUB, KEYRING.new_key(SUB), TIME_S))
     cluster.keep(TIME_S + DAY_S, SUB)

@@ -18,7 +18,7 @@ from unittest.mock import patch
 from node.dns.message import opt_record
 from node.dns.rate_limit import ACCOUNTS_BYTES, Limiter, LimiterSettings
 from node.dns.worker import stats
-from node.dns.worker.native import NativeReader, load_library
+from node.dns.worker.native import NativeReader, StreamReader, load_library
 from node.dns.worker.policy import Policy
 from node.dns.worker.slow_path import Clients, SlowPath
 from node.zone.name import from_text, to_text
@@ -141,6 +141,9 @@ class _Both:
         self.slow_paths = [self._slow_path(memory, limits) for memory in self.memory]
         self.native = NativeReader(library)
         self.native.use(self.slow_paths[0])
+        self.stream = StreamReader(library)
+        self.stream.set_policy(self.policy)
+        self.stream.use_table(self.twin.writer.heap.buffer)
 
     def _slow_path(self, memory: mmap.mmap, limits: LimiterSettings) -> SlowPath:
         line = memoryview(bytearray(stats.LINE_WORDS * 8)).cast("Q")
@@ -163,7 +166,8 @@ class _Both:
             slow_path.cache.catch_up()
 
     def native_says(self, query: bytes, address: bytes) -> bytes | None:
-        """Return what the compiled reader says."""
+        """Return what the compiled reader says. It also reads the query over TLS, for the sanitizer to check padding."""
+        self.stream.answer_stream(bytearray(len(query).to_bytes(2) + query), address, "tls")
         return self.native.answer(query, address)
 
     def ready_says(self, query: bytes, address: bytes) -> bytes | None:

@@ -1,7 +1,8 @@
 """DNS cookies (RFC 7873, RFC 9018)."""
 
 import hmac
-import ipaddress
+
+from node.addresses import read_plain
 
 COOKIE = 10
 """Option code in EDNS."""
@@ -74,7 +75,7 @@ def _age_s(server: bytes, now_s: int) -> int:
 
 
 def _hash(client: bytes, fixed: bytes, address: str, secret: bytes) -> bytes:
-    return siphash(secret, client + fixed + ipaddress.ip_address(address).packed)
+    return siphash(secret, client + fixed + read_plain(address).packed)
 
 
 def siphash(key: bytes, message: bytes) -> bytes:

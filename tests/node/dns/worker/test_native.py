@@ -175,7 +175,7 @@ OPTIONS = st.lists(
 """Codes with data; for cookies also with the number of a secret and an age in seconds."""
 
 
-@given(OPTIONS, st.sampled_from(ADDRESSES[:-1]), st.booleans(), st.booleans(), st.integers(0, 2))
+@given(OPTIONS, st.sampled_from(ADDRESSES), st.booleans(), st.booleans(), st.integers(0, 2))
 def test_options_are_answered_as_by_respond(
     options: list[tuple[int, Any]], address: str, has_subnet: bool, is_strict: bool, secret_count: int
 ) -> None:

@@ -261,7 +261,7 @@ class Renderer:
         if not is_plain or node is None or name in self._choices() or name == zone.name or is_wildcard(name):
             return None
         signed = enabled_rrset(node, RRSIG)
-        if signed is not None and not is_chained:
+        if (signed is not None and not is_chained) or (node.get(NSEC3) is not None):
             return None
         records = []
         for rrset in node.plain:

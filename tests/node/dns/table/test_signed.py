@@ -15,6 +15,8 @@ from node.state.state import Changed
 from node.zone.name import Name, from_labels, from_text, iter_ancestors, iter_labels
 from node.zone.name_hash import hash_label
 from node.zone.rrset import (
+    ANY,
+    CAA,
     DNAME,
     DNSKEY,
     NS,
@@ -149,6 +151,16 @@ def test_common_queries_are_answered_from_table(style: str) -> None:
         name, type_ = question.split()
         query = packet(from_text(name), type_from_text(type_), edns=1232, dnssec=True)
         assert table.answer(query) in table.expected(query), question
+
+
+def test_owner_of_an_nsec3_record_may_have_other_records() -> None:
+    zone, signed_by = signing.zone_and_signer(is_hashed=True)
+    owner = next(iter(zone.nsec3_owners))
+    zone = signed_by.with_changes(zone, [Replacement(owner, CAA, signing.rrset(owner, CAA, '0 issue "x"'))], 2)
+    table = AnswerTable({zone.name: zone})
+    for type_ in (ANY, CAA):
+        query = packet(owner, type_, edns=1232, dnssec=True)
+        assert table.answer(query) in (None, *table.expected(query))
 
 
 def test_name_in_its_own_span_shares_no_answer() -> None:

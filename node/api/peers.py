@@ -12,6 +12,8 @@ import ssl
 import time
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from functools import lru_cache
+from pathlib import Path
 from typing import Any
 from urllib.parse import SplitResult, urlsplit
 
@@ -130,8 +132,14 @@ def _fetch(url: str, headers: Mapping[str, str], ca: str | None) -> Mapping[str,
 def _create_connection(url: SplitResult, ca: str | None) -> http.client.HTTPConnection:
     if url.scheme == "http":
         return http.client.HTTPConnection(url.netloc, timeout=DEADLINE_S)
-    context = ssl.create_default_context(cafile=ca)
+    context = _tls_context(ca, Path(ca).stat().st_mtime_ns if ca else 0)
     return http.client.HTTPSConnection(url.netloc, timeout=DEADLINE_S, context=context)
+
+
+@lru_cache(maxsize=1)
+def _tls_context(ca: str | None, _changed_ns: int) -> ssl.SSLContext:
+    """Load the CAs again only if their file has changed: those of the system take 60 ms."""
+    return ssl.create_default_context(cafile=ca)
 
 
 def _offset_s(row: Mapping[str, Any], asked_at_s: float, answered_at_s: float) -> float | None:

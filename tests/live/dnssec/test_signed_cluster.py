@@ -21,7 +21,16 @@ from node.zone.keys import Keyring
 from node.zone.name import from_text
 from tests.live.cluster.secondaries import KINDS, Secondary
 from tests.live.cluster.test_secondaries import serial, transfer
-from tests.live.dnssec.validators import Root, Unbound, delv, missing, write_anchor, write_zone, zone_problems
+from tests.live.dnssec.validators import (
+    Root,
+    Unbound,
+    delv,
+    dnsviz,
+    missing,
+    write_anchor,
+    write_zone,
+    zone_problems,
+)
 from tests.support.netns import Lab, why_not
 from tests.support.nodes import API_TOKEN, DNS_PORT, ENDPOINT, Nodes, three_nodes
 from tests.support.servers import TSIG_NAME
@@ -182,6 +191,11 @@ def test_validators_accept_a_changing_zone(world: World, tmp_path: Path) -> None
             node = numbers.choice(world.nodes.numbers)
             text = delv(Lab.address(node), DNS_PORT, world.anchor, ZONE, name, "TXT")
             assert "fully validated" in text, text
+        if done >= CHANGES or done % 1000 == 500:
+            servers = {
+                f"ns{number}.{ZONE}": f"{Lab.address(number)}:{DNS_PORT}" for number in world.nodes.numbers
+            }
+            assert [] == dnsviz(servers, ZONE, (f"{label}.{ZONE}" for label in ("no", "www", "k.a", "y.x.a")))
         if done >= CHANGES:
             break
         for number in range(done + 1, done + BATCH + 1):

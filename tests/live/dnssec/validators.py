@@ -1,10 +1,12 @@
 """Programs that validate signed zones: resolvers, and checkers of whole zones."""
 
+import json
 import re
 import shutil
 import subprocess
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
+from typing import Any
 
 import dns.flags
 import dns.message
@@ -17,7 +19,7 @@ from tests.support.nodes import ask
 from tests.support.servers import Daemon
 from tests.support.wait import wait_until
 
-PROGRAMS = ("delv", "unbound", "dnssec-verify", "ldns-verify-zone", "kzonecheck", "zonemaster-cli")
+PROGRAMS = ("delv", "unbound", "dnssec-verify", "ldns-verify-zone", "kzonecheck", "zonemaster-cli", "dnsviz")
 TIMEOUT_S = 20
 
 
@@ -136,6 +138,31 @@ def delv(address: str, port: int, anchor: Path, zone: str, name: str, type_: str
     words = ["delv", f"@{address}", "-p", str(port), "-a", str(anchor), f"+root={zone}", name, type_]
     done = subprocess.run(words, check=False, capture_output=True, text=True, timeout=TIMEOUT_S)
     return done.stdout + done.stderr
+
+
+def dnsviz(servers: Mapping[str, str], zone: str, names: Iterable[str]) -> list[str]:
+    """Return the errors and warnings of DNSViz about a zone and names in it.
+
+    It asks each of the ``servers``, which are ``address:port`` by name. It checks signatures and denial of existence, not the DS.
+    """
+    listed = ",".join(f"{name}={place}" for name, place in servers.items())
+    output = ""
+    for words in (
+        ("probe", "-A", "-4", "-a", zone, "-x", f"{zone}+:{listed}", zone, *names),
+        ("grok",),
+    ):
+        output = subprocess.run(
+            ["dnsviz", *words], input=output, check=True, capture_output=True, text=True, timeout=60
+        ).stdout
+    assert {"VALID"} == set(re.findall(r'"status": *"(\w+)"', output)) - {"NOERROR", "NXDOMAIN"}
+    found: list[str] = []
+
+    def collect(item: dict[str, Any]) -> dict[str, Any]:
+        found.extend(each["description"] for kind in ("errors", "warnings") for each in item.get(kind, ()))
+        return item
+
+    json.loads(output, object_hook=collect)
+    return found
 
 
 def write_anchor(path: Path, zone: str, ds: str) -> None:

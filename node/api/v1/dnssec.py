@@ -83,9 +83,12 @@ def put_dnssec(context: ApiContext, request: Request) -> Proposal:
 
     def answer(state: State, accepted: Accepted) -> Response:
         apex = state.zones[zone].nodes[zone].rrsets  # qdns zone check looks at all TTLs
-        return write_response(
-            state, accepted, warnings=[each.text for each in iter_signing_findings(apex, zone)]
-        )
+        warnings = [each.text for each in iter_signing_findings(apex, zone)]
+        if zone in state.signing and state.signing[zone].step == "signing":
+            warnings.append(
+                "the nodes are still signing the names of the zone; its status shows when they are done"
+            )
+        return write_response(state, accepted, warnings=warnings)
 
     return Proposal(sign(context, zone, body), answer)
 

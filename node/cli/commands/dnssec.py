@@ -97,7 +97,10 @@ def _show(row: Json, out: Printer) -> None:
             ("next step", row["next_at"] and f"{until(row['next_at'])}, at {row['next_at'][:16]}Z"),
             *(("wanted DS", text) for text in row["ds"]),
             ("DS seen", f"{seen}, at {row['ds_seen_at'][:16]}Z" if row["ds_seen_at"] else "not yet"),
-            ("signatures", f"end {_time_left(row, 'signatures_end_at')} at the earliest"),
+            (
+                "signatures",
+                row["signatures_end_at"] and f"end {until(row['signatures_end_at'])} at the earliest",
+            ),
         )
     )
     if text := _confirmation(row):

@@ -117,6 +117,8 @@ WAIT_ALL_S = 12.0
 """Additional timeout for writes that wait for all nodes; the node answers after 10 s."""
 UPLOAD_TIMEOUT_S = 1_800.0
 """Enough for a million records."""
+CHECK_TIMEOUT_S = 300.0
+"""A check of a zone reads all names, and verifies thousands of signatures."""
 DOWNLOAD_TIMEOUT_S = 60.0
 """Timeout between two pieces: a node may have to sort a million names first."""
 DOWNLOAD_CHUNK_BYTES = 256 * 1024
@@ -179,6 +181,12 @@ class Client:
     def get(self, path: str, **params: object) -> Any:
         """Return the JSON value at a path. Raises ``Failure``."""
         return self.request("GET", path, params=_query(params)).value
+
+    def get_slow(self, path: str) -> Any:
+        """Like ``get``, for a value that takes the node long to compute."""
+        return self._first(
+            lambda url: value_of("GET", self._send("GET", url + path, None, read_timeout_s=CHECK_TIMEOUT_S))
+        )
 
     def find(self, path: str) -> Any | None:
         """Return the JSON value at a path, None when there is none. Raises ``Failure``."""

@@ -156,7 +156,9 @@ def import_zone(
     """Replace a zone with a zone file.
 
     Shows the differences and asks for confirmation. Records that are not in the file are deleted, except those of services
-    and leases. A missing zone is created with the SOA and NS records of the file. $INCLUDE reads files in the directory of
+    and leases, and the NS and DS records that the cluster wrote for its other zones.
+
+    A missing zone is created with the SOA and NS records of the file. $INCLUDE reads files in the directory of
     the zone file and below it. qdns import takes several zones.
     """
     if etcd is not None:
@@ -349,7 +351,7 @@ def check_zone(session: Session, what: tuple[str, ...], zone: str | None) -> Non
     def check(path: Path, given: str | None) -> None:
         name = str(path)
         is_file = path.is_file()
-        rows = _check_file(path, given) if is_file else session.client.get(f"{_path(name)}/check")["items"]
+        rows = _check_file(path, given) if is_file else session.client.get_slow(f"{_path(name)}/check")["items"]
         if not session.out.is_for_people:
             session.out.document(rows)
         else:

@@ -246,6 +246,8 @@ class ApiContext:
     """The newest format of the log's commands that this node reads."""
     not_ready_reason: Callable[[], str] = lambda: ""
     """Why the node does not answer DNS yet, and what to do; empty if it answers."""
+    has_former_answers: Callable[[], bool] = lambda: False
+    """Whether the UDP workers still answer as they did before this process started."""
     trusted_loopback: bool = True
     """Whether clients on this machine need no token while there is none at all."""
     lease_left_s: Callable[[LeaseKey], float | None] = lambda _key: None

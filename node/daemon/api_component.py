@@ -150,6 +150,9 @@ def _context(
         secondary_warnings=lambda: components.dns.monitor.warnings,
         probes=prober.summary,
         liveness=components.liveness.check,
+        has_former_answers=lambda: (
+            components.dns.udp_workers is not None and components.dns.udp_workers.has_former_table
+        ),
         counters=components.counters,
         log_level=level,
         set_log_level=set_level,

@@ -54,7 +54,8 @@ async def get_readyz(context: ApiContext, request: Request) -> Response:
     that works.
     """
     problems = await context.liveness()
-    parts = [("node", problems["dns"]), ("store", problems["raft"] or context.not_ready_reason())]
+    former = "the UDP workers still have the answers from before the restart" * context.has_former_answers()
+    parts = [("node", problems["dns"] or former), ("store", problems["raft"] or context.not_ready_reason())]
     if "noleader" not in request.query:
         parts.insert(1, ("leader", _leader_problem(context)))
     response = _checks_response(parts)

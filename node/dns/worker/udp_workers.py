@@ -130,6 +130,11 @@ class UdpWorkers:
         """Say whether the workers answer from a table of this process."""
         return self._shown is self._writer and self._is_written
 
+    @property
+    def has_former_table(self) -> bool:
+        """Say whether adopted workers still answer from the table of the previous main process."""
+        return self._shown is None or self._supervisor.is_replacing
+
     async def start(self, addresses: tuple[str, ...], given: Mapping[str, socket.socket] | None = None) -> None:
         """Answer at these addresses (``ip:port``); adopt running workers. Raises ``ListenFailed``.
 

@@ -289,6 +289,11 @@ def test_health_of_components(
     assert f"[-]{sick} not ok: why\n" in health.text
 
 
+def test_node_is_not_ready_while_its_udp_workers_have_former_answers(cluster: FakeCluster) -> None:
+    api = Api(cluster, has_former_answers=lambda: True)
+    assert (200, 503) == tuple(api.get(path).status_code for path in ("/healthz", "/readyz?noleader"))
+
+
 def test_starting_node_is_live_but_not_ready(cluster: FakeCluster) -> None:
     """Nobody should restart it, and nobody should ask it."""
     cluster.replica = replace(cluster.replica, ready=False)

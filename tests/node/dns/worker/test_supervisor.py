@@ -379,6 +379,26 @@ def test_stop_and_leave_close_files(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
+def test_adopted_workers_have_the_former_table_until_the_new_one_is_written(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        first, address = MainProcess(tmp_path), free_address()
+        await first.workers.start((address,))
+        assert not first.workers.has_former_table
+        with socket.socket(type=socket.SOCK_DGRAM) as client:
+            client.setblocking(False)
+            client.connect(("127.0.0.1", int(address.rpartition(":")[2])))
+            await until_answers(client, packet(WWW, 1), expected(first, packet(WWW, 1)))
+        await first.workers.leave()
+        main = MainProcess(tmp_path, ready=False)
+        async with running(main, address):
+            assert main.workers.has_former_table
+            main.ready = True
+            assert await main.workers.wait_shown(30)
+            assert not main.workers.has_former_table
+
+    asyncio.run(scenario())
+
+
 def test_stop_ends_workers(tmp_path: Path) -> None:
     async def scenario() -> list[int]:
         main = MainProcess(tmp_path, udp_workers=2)

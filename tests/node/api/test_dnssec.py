@@ -3,15 +3,17 @@
 from dataclasses import replace
 from typing import Any
 
+import msgspec
 import pytest
 from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from node.dns.explain import explain
-from node.state.command import ChangeZone, PutZone
-from node.state.command_types import DeleteRRset, SignZone
+from node.state.command import PutZone
+from node.state.command_types import SignZone
 from node.zone.name import from_text
 from node.zone.rrset import NS
+from node.zone.zone import Replacement, with_changes
 from tests.node.api.conftest import KEYRING, NOW_MS, SETTINGS, ZONE, Api, FakeCluster
 from tests.node.api.described import Description
 from tests.node.api.test_authentication import bearer, with_token
@@ -174,7 +176,8 @@ def test_the_status_warns_of_what_resolvers_refuse(api: Api) -> None:
     child = from_text("sub.example.org")
     cluster.do(PutZone(child, SETTINGS))
     assert "not_delegated" not in problems(api)
-    cluster.do(ChangeZone(ZONE, (DeleteRRset(child, NS),)))
+    zone = with_changes(cluster.state.zones[ZONE], [Replacement(child, NS, None)], 1)  # a backup may have it so
+    cluster.state = msgspec.structs.replace(cluster.state, zones=cluster.state.zones.set(ZONE, zone))
     assert "critical" == problems(api)["not_delegated"]
 
 

@@ -38,7 +38,7 @@ def test_every_load_is_measured() -> None:
     )
     kinds = [
         f"{kind}, {what}"
-        for kind in ("mixed", "spelled", "half", "flood")
+        for kind in ("mixed", "spelled", "half", "flood", "with cookies")
         for what in ("answers/s", "processor us/answer")
     ]
     assert [*kinds, "p50 us at 300/s", "p99 us at 300/s", "memory, MiB"] == list(rows)

@@ -54,7 +54,9 @@ async def get_readyz(context: ApiContext, request: Request) -> Response:
     that works.
     """
     problems = await context.liveness()
-    former = "the UDP workers still have the answers from before the restart" * context.has_former_answers()
+    former = (
+        "the UDP workers still have the answers from before the restart" if context.has_former_answers() else ""
+    )
     parts = [("node", problems["dns"] or former), ("store", problems["raft"] or context.not_ready_reason())]
     if "noleader" not in request.query:
         parts.insert(1, ("leader", _leader_problem(context)))

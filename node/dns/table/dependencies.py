@@ -268,9 +268,8 @@ def lists_all_changes(changed: Changed, before: Zone, after: Zone) -> bool:
     added = after.digest - before.digest
     if (added - sum([each for apex, each in changed.digests if apex == after.name])) % _DIGEST_MODULUS == 0:
         return True
-    named = [
-        name for apex, name in changed.names if apex == after.name
-    ]  # leases change answers without an entry
+    # Leases change answers without an entry.
+    named = [name for apex, name in changed.names if apex == after.name]
     return _digest_change(before, after, named) == added % _DIGEST_MODULUS
 
 

@@ -216,7 +216,7 @@ class Cluster:
             return None
         known = self._signers.get(zone)
         if known is None or known[0] is not signing:
-            known = self._signers[zone] = (signing, signing.signer(zone, self.keyring))
+            known = self._signers[zone] = (signing, signing.signer(zone, self.keyring, is_cached=True))
         return known[1]
 
     def signing_problem(self, *, needs_all: bool = True) -> str:

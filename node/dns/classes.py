@@ -213,7 +213,7 @@ class _ClassNodes:
         for rrset in own.values():
             for model in (rdata for each in signatures(node, rrset) for rdata in each.rdatas):
                 key = next((each for each in keys if each.tag == int.from_bytes(model[16:18])), keys[0])
-                rdatas.append(sign_like(model, rrset, apex, key, keyring.signer(apex, key)))
+                rdatas.append(sign_like(model, rrset, apex, key, keyring.signer(apex, key, is_cached=True)))
         return make_rrset(signed.name, RRSIG, signed.ttl, rdatas)
 
 

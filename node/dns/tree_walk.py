@@ -115,7 +115,7 @@ def _locate_missing(zone: Zone, name: Name, encloser: Name) -> NameLocation:
 
 def is_nsec3_only(node: NameNode) -> bool:
     """Say whether the node has only an NSEC3 record, so that its name does not exist (RFC 5155 section 7.2.8)."""
-    if node.children or node.get(NSEC3) is None:
+    if node.children or (node.plain and node.plain[0].type < RRSIG) or node.get(NSEC3) is None:
         return False
     return {rrset.type for rrset in node.rrsets} <= {NSEC3, RRSIG}
 

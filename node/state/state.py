@@ -267,11 +267,11 @@ class ZoneSigning(msgspec.Struct, frozen=True, omit_defaults=True):
         """Whether the parent zone should have a DS, from ``ds_from_s`` on."""
         return self.step not in ("signing", "withdraw-ds", "unsign")
 
-    def signer(self, zone: Name, keyring: Keyring) -> Signer | None:
+    def signer(self, zone: Name, keyring: Keyring, *, is_cached: bool = False) -> Signer | None:
         """Return the signer; None if signatures are being removed. Raises ``CannotSign``."""
         if self.step == "unsign":
             return None
-        keys = [(key, keyring.signer(zone, key)) for key in self.keys]
+        keys = [(key, keyring.signer(zone, key, is_cached=is_cached)) for key in self.keys]
         return Signer(zone, keys, self.active, self.time_s, is_hashed=self.nsec3)
 
     def own_records(self, zone: Name) -> dict[int, tuple[bytes, ...]]:

@@ -12,7 +12,7 @@ from immutables import Map
 
 from node.zone.name import Name
 from node.zone.name_sequence import NameSequence
-from node.zone.name_tree import NameNode, TreeEditor
+from node.zone.name_tree import NO_NSEC3, NameNode, Nodes, TreeEditor, join_trees, split_trees
 from node.zone.rrset import RRset
 from node.zone.zone import Delta, SharedHistory, Zone, with_edits
 
@@ -20,28 +20,33 @@ Row = tuple[int, RRset]
 """The log index of the latest change at the name, and one of its RRsets."""
 
 
-class ZonePart(msgspec.Struct, frozen=True, omit_defaults=True):
+class ZonePart(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """The parts of a zone add up to it."""
 
     nodes: list[NameNode] = []
     """Their RRsets have their names."""
     empty_nodes: dict[Name, NameNode] = {}
     nsec_owners: list[Name] = []
-    nsec3_owners: list[Name] = []
+    nsec3_nodes: list[NameNode] = []
+    """In canonical order, and not in ``nodes``."""
     rrset_count: int = 0
 
 
 def iter_parts(zone: Zone, names_max: int) -> Iterator[ZonePart]:
-    """Yield the parts of a zone; nodes come before the lists of owners."""
-    items = iter(zone.nodes.items())
+    """Yield the parts of a zone; nodes come before the list of owners."""
+    main, nsec3 = split_trees(zone.nodes)
+    items = iter(main.items())
     while some := list(islice(items, names_max)):
         nodes = [node for _, node in some if node.name]
         yield ZonePart(
             nodes, {name: node for name, node in some if not node.name} if len(nodes) < len(some) else {}
         )
-    nsec, nsec3 = iter(zone.nsec_owners), iter(zone.nsec3_owners)
-    while any(owners := (list(islice(nsec, names_max)), list(islice(nsec3, names_max)))):
-        yield ZonePart([], {}, *owners)
+    hashed = nsec3.iter_nodes()
+    while nodes := list(islice(hashed, names_max)):
+        yield ZonePart(nsec3_nodes=nodes)
+    owners = iter(zone.nsec_owners)
+    while names := list(islice(owners, names_max)):
+        yield ZonePart(nsec_owners=names)
     yield ZonePart(rrset_count=zone.rrset_count)
 
 
@@ -54,18 +59,19 @@ class ZoneBuilder:
         serial: int,
         digest: int,
         history: Iterable[Delta],
-        former: "Map[Name, NameNode]" = Map(),  # noqa: B008  # it is immutable
+        former: Nodes = Map(),  # noqa: B008  # it is immutable
     ) -> None:
         deltas = SharedHistory(history)
         size = sum(len(delta.removed) + len(delta.added) for delta in deltas)
         self._zone = Zone(name, serial, history=deltas, history_rrsets=size)
         self._digest = digest
-        self._former = former
-        self._nodes = former.mutate()
+        self._former = split_trees(former)[0]
+        self._nodes = self._former.mutate()
         self._names: set[Name] = set()
         """Only needed with a former version."""
         self._count = 0
-        self._owners: tuple[list[Name], list[Name]] = [], []
+        self._nsec_owners: list[Name] = []
+        self._nsec3 = NO_NSEC3
 
     def add_part(self, part: ZonePart) -> None:
         """Add the next part. Raises ``LookupError`` if it does not fit."""
@@ -76,8 +82,9 @@ class ZoneBuilder:
             added = {name: node for name, node in added.items() if self._former.get(name) != node}
         self._nodes.update(added)
         self._count += part.rrset_count
-        for owners, names in zip(self._owners, (part.nsec_owners, part.nsec3_owners), strict=True):
-            owners.extend([self._nodes[name].name for name in names])
+        self._nsec3 = self._nsec3.with_changes({node.name: node for node in part.nsec3_nodes})
+        # A name with both kinds of records is in the second tree.
+        self._nsec_owners += [(self._nsec3.get(name) or self._nodes[name]).name for name in part.nsec_owners]
 
     def add_rrsets(self, rows: list[Row]) -> None:
         """Add RRsets, as backups have them."""
@@ -95,9 +102,9 @@ class ZoneBuilder:
                 del self._nodes[name]
         return msgspec.structs.replace(
             self._zone,
-            nodes=self._nodes.finish(),
+            nodes=join_trees(self._nodes.finish(), self._nsec3),
             rrset_count=self._count,
             digest=self._digest,
-            nsec_owners=NameSequence(self._owners[0]),
-            nsec3_owners=NameSequence(self._owners[1]),
+            nsec_owners=NameSequence(self._nsec_owners),
+            nsec3_owners=self._nsec3,
         )

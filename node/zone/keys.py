@@ -203,15 +203,17 @@ class Keyring:
             raise BadKey("the private key does not fit the public key")
         return private
 
-    def signer(self, zone: Name, key: ZoneKey) -> Sign:
-        """Return the function that signs bytes with the key. Raises ``CannotSign`` and ``BadKey``."""
+    def signer(self, zone: Name, key: ZoneKey, *, is_cached: bool = False) -> Sign:
+        """Return the function that signs bytes with the key. Raises ``CannotSign`` and ``BadKey``.
+
+        ``is_cached`` is for responses, which need the same signatures again and again.
+        """
         sign = self._signers.get((zone, key))
         if sign is None:
             if len(self._signers) >= _SIGNERS_MAX:
                 self._signers.clear()
-            new = _sign_function(self._decrypt(zone, key))
-            sign = self._signers[zone, key] = functools.partial(_signature, new)
-        return sign
+            sign = self._signers[zone, key] = _sign_function(self._decrypt(zone, key))
+        return functools.partial(_cached_signature, sign) if is_cached else sign
 
     def import_key(self, zone: Name, private: str, public: str = "") -> ZoneKey:
         """Read a key of BIND (``K*.private``, and ``K*.key`` if given) or in PEM. Raises ``BadKey`` and ``CannotSign``."""
@@ -257,8 +259,7 @@ def _library_problem() -> str:
 
 
 @functools.lru_cache(maxsize=4096)
-def _signature(sign: Sign, data: bytes) -> bytes:
-    """Return a signature; responses need the same ones again and again."""
+def _cached_signature(sign: Sign, data: bytes) -> bytes:
     return sign(data)
 
 

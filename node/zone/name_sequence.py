@@ -3,119 +3,172 @@
 A zone version has the owners of its NSEC and NSEC3 records in such sequences. The next version shares most blocks.
 """
 
+from abc import ABC, abstractmethod
 from bisect import bisect_left, bisect_right
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import lru_cache
 from itertools import islice
+from operator import attrgetter
+from typing import ClassVar, Generic, Self, TypeVar
+
+import msgspec
 
 from node.zone.name import Name, sort_key
 
-BLOCK = 512
-"""A block with twice as many names is split."""
-
-Block = tuple[Name, ...]
-_cached_key = lru_cache(maxsize=4096)(sort_key)
+T = TypeVar("T")
+SortKey = tuple[bytes, ...]
+_cached_key = lru_cache(maxsize=2048)(sort_key)
 """Searches compare with the same names again and again."""
+_first_key = attrgetter("first_key")
 
 
-class NameSequence:
-    """Sorted names without duplicates."""
+class Block(msgspec.Struct, Generic[T], frozen=True, gc=False):
+    """Some names in order; a subclass of ``SortedNames`` decides how ``content`` holds them."""
 
-    __slots__ = ("_blocks",)
+    first_key: SortKey
+    content: T
 
-    def __init__(self, names: Iterable[Name] = ()) -> None:
-        """``names`` are sorted and unique."""
-        rest = iter(names)
-        self._blocks: tuple[Block, ...] = tuple(iter(lambda: tuple(islice(rest, BLOCK)), ()))
+
+class SortedNames(ABC, Generic[T]):
+    """Sorted names without duplicates. They form a ring, as NSEC records do: the first one follows the last one."""
+
+    __slots__ = ("_blocks", "_count")
+    BLOCK_NAMES: ClassVar[int] = 512
+    """A block with twice as many names is split."""
+
+    def __init__(self) -> None:
+        self._blocks: tuple[Block[T], ...] = ()
+        self._count = 0
+
+    @abstractmethod
+    def _names(self, number: int) -> Sequence[Name]:
+        """Return the names of a block."""
 
     def __len__(self) -> int:
-        return sum(map(len, self._blocks))
-
-    def __bool__(self) -> bool:
-        return bool(self._blocks)
+        return self._count
 
     def __iter__(self) -> Iterator[Name]:
-        for block in self._blocks:
-            yield from block
+        for number in range(len(self._blocks)):
+            yield from self._names(number)
 
     def __eq__(self, other: object) -> bool:
-        if not isinstance(other, NameSequence):
+        if not isinstance(other, SortedNames):
             return NotImplemented
         return self._blocks == other._blocks or tuple(self) == tuple(other)
 
     __hash__ = None  # type: ignore[assignment]
 
     def __repr__(self) -> str:
-        return f"NameSequence({list(self)!r})"
+        return f"{type(self).__name__}({list(self)!r})"
 
-    def _block_of(self, key: tuple[bytes, ...]) -> int:
-        """Return the number of the last block that starts at or before the key; -1 if there is none."""
-        return bisect_right(self._blocks, key, key=_first_key) - 1
+    def _block_of(self, name: Name) -> int:
+        """Return the number of the block to which a name belongs, whether it is there or not."""
+        return (bisect_right(self._blocks, _cached_key(name), key=_first_key) or 1) - 1
+
+    def _before(self, number: int, position: int) -> Name:
+        return self._names(number)[position - 1] if position else self._names(number - 1)[-1]
 
     def at_or_before(self, name: Name) -> Name:
-        """Return the name if it is in the sequence, else the one before it; the last one before the first."""
-        key = _cached_key(name)
-        number = self._block_of(key)
-        if number < 0:
-            return self._blocks[-1][-1]
-        block = self._blocks[number]
-        return block[bisect_right(block, key, key=_cached_key) - 1]
+        """Return the name if it is in the sequence, else the one before it."""
+        number = self._block_of(name)
+        return self._before(number, bisect_right(self._names(number), _cached_key(name), key=_cached_key))
 
     def before_each(self, names: Iterable[Name]) -> Iterator[Name]:
-        """Yield the last name before each of these; the last of all if there is none."""
-        block: Block = ()
+        """Yield the last name before each of these."""
+        block: Sequence[Name] = ()
         number = position = 0
         for name in names:
             position += 1
             if position >= len(block) or block[position] != name:  # zones are signed in order
-                key = _cached_key(name)
-                number = max(0, self._block_of(key))
-                block = self._blocks[number]
-                position = bisect_left(block, key, key=_cached_key)
-            yield block[position - 1] if position else self._blocks[number - 1][-1]
+                number = self._block_of(name)
+                block = self._names(number)
+                position = bisect_left(block, _cached_key(name), key=_cached_key)
+            yield block[position - 1] if position else self._before(number, 0)
 
     def after(self, name: Name) -> Name:
-        """Return the first name after this one; the first of all if there is none."""
-        key = _cached_key(name)
-        number = max(0, self._block_of(key))
-        block = self._blocks[number]
-        position = bisect_right(block, key, key=_cached_key)
-        return block[position] if position < len(block) else self._blocks[(number + 1) % len(self._blocks)][0]
+        """Return the first name after this one."""
+        number = self._block_of(name)
+        block = self._names(number)
+        position = bisect_right(block, _cached_key(name), key=_cached_key)
+        return block[position] if position < len(block) else self._names((number + 1) % len(self._blocks))[0]
 
-    def with_changes(self, added: Collection[Name], removed: Collection[Name]) -> "NameSequence":
-        """Return the sequence with and without these names; they may be there already, or not."""
+    def links_after(self, added: Collection[Name], removed: Collection[Name]) -> dict[Name, Name]:
+        """Return, in order, the names that would have another next name after this change, each with that name."""
+        changed, gone = {*added, *removed}, set(removed)
+        ring = sorted(changed.union(self._neighbours(changed)), key=_cached_key)
+        owners = {name for name, next_ in _with_next(ring) if name in changed or next_ in changed}
+        kept = [name for name in ring if name not in gone]
+        return {name: next_ for name, next_ in _with_next(kept) if name in owners}
+
+    def _neighbours(self, names: Collection[Name]) -> Iterator[Name]:
+        """Yield the names before and after these, once for all that are in the same gap."""
+        ordered, position = sorted(names, key=_cached_key) if self else [], 0
+        while position < len(ordered):
+            name = ordered[position]
+            after = self.after(name)
+            yield from (*self.before_each([name]), after)
+            if _cached_key(after) <= _cached_key(name):
+                return
+            position = bisect_left(ordered, _cached_key(after), position, key=_cached_key)
+
+    def _with_changes(
+        self, added: Collection[Name], removed: Collection[Name], content_of: Callable[[int, list[Name]], T]
+    ) -> Self:
+        """Return a changed copy. ``content_of`` gets the number of a former block, and the names of a new one."""
         if not added and not removed:
             return self
         edits: dict[int, tuple[list[Name], list[Name]]] = {}
         for which, names in enumerate((added, removed)):
             for number, part in self._by_block(names):
                 edits.setdefault(number, ([], []))[which].extend(part)
-        after = NameSequence()
-        blocks: list[Block] = []
-        done = 0
-        for number in sorted(edits):
-            blocks += self._blocks[done:number]
-            blocks += _split(_edit(self._blocks[number] if self._blocks else (), *edits[number]))
-            done = number + 1
-        after._blocks = (*blocks, *self._blocks[done:])
+        blocks, count = list(self._blocks), self._count
+        for number in sorted(edits, reverse=True):
+            old = self._names(number) if self else ()
+            new = _edit(old, *edits[number])
+            count += len(new) - len(old)
+            blocks[number : number + 1] = [
+                Block(sort_key(part[0]), content_of(number, part)) for part in _split(new, self.BLOCK_NAMES)
+            ]
+        after = type(self)()
+        after._blocks, after._count = tuple(blocks), count  # noqa: SLF001 - of this class
         return after
 
     def _by_block(self, names: Collection[Name]) -> Iterator[tuple[int, list[Name]]]:
         """Yield the numbers of the blocks to which the names belong, each with its names in order."""
-        ordered, start = sorted(set(names), key=_cached_key), 0
+        ordered, start = sorted(dict.fromkeys(names), key=_cached_key), 0
         while start < len(ordered):
-            number, end = max(0, self._block_of(_cached_key(ordered[start]))), len(ordered)
+            number, end = self._block_of(ordered[start]), len(ordered)
             if number + 1 < len(self._blocks):
-                end = bisect_left(ordered, _first_key(self._blocks[number + 1]), start, key=_cached_key)
+                end = bisect_left(ordered, self._blocks[number + 1].first_key, start, key=_cached_key)
             yield number, ordered[start:end]
             start = end
 
 
-def _first_key(block: Block) -> tuple[bytes, ...]:
-    return _cached_key(block[0])
+class NameSequence(SortedNames[tuple[Name, ...]]):
+    """Names and nothing else."""
+
+    __slots__ = ()
+
+    def __init__(self, names: Iterable[Name] = ()) -> None:
+        """``names`` are sorted and unique."""
+        rest = iter(names)
+        parts = iter(lambda: tuple(islice(rest, self.BLOCK_NAMES)), ())
+        self._blocks = tuple([Block(sort_key(part[0]), part) for part in parts])
+        self._count = sum([len(block.content) for block in self._blocks])
+
+    def _names(self, number: int) -> tuple[Name, ...]:
+        return self._blocks[number].content
+
+    def with_changes(self, added: Collection[Name], removed: Collection[Name]) -> "NameSequence":
+        """Return the sequence with and without these names; they may be there already, or not."""
+        return self._with_changes(added, removed, lambda _, names: tuple(names))
 
 
-def _edit(block: Block, added: list[Name], removed: list[Name]) -> list[Name]:
+def _with_next(ring: list[Name]) -> Iterator[tuple[Name, Name]]:
+    return zip(ring, ring[1:] + ring[:1], strict=True)
+
+
+def _edit(block: Sequence[Name], added: list[Name], removed: list[Name]) -> list[Name]:
     """Return the block's names after a change; ``added`` are in order."""
     names, position = list(block), 0
     for name in removed:
@@ -131,7 +184,7 @@ def _edit(block: Block, added: list[Name], removed: list[Name]) -> list[Name]:
     return names
 
 
-def _split(names: list[Name]) -> Iterator[Block]:
-    size = len(names) if len(names) < 2 * BLOCK else BLOCK
+def _split(names: list[Name], usual: int) -> Iterator[list[Name]]:
+    size = len(names) if len(names) < 2 * usual else usual
     for begin in range(0, len(names), size or 1):
-        yield tuple(names[begin : begin + size])
+        yield names[begin : begin + size]

@@ -3,17 +3,21 @@
 A name without RRsets but with names below it is an empty non-terminal (RFC 4592 section 2.2.2). Each name counts its
 direct children, so that it exists as long as it has any. Disabled RRsets stay in the zone but are not served; a second
 count has the children that responses may show.
+
+Owners of NSEC3 records are in a second tree, as in BIND and Knot DNS. It is sorted, and takes half the memory.
 """
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import lru_cache
+from itertools import chain, starmap
 from operator import attrgetter
 
 import msgspec
 from immutables import Map
 
 from node.zone.name import Name, parent
+from node.zone.name_sequence import SortedNames
 from node.zone.rrset import NSEC, NSEC3, RRSIG, SOA, RRset
 
 _NO_NAME = Name(b"")
@@ -81,6 +85,10 @@ _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(list[tuple[int, int, tuple[bytes, ...]]]).decode
 
 
+def _to_bytes(value: object) -> bytes:
+    return bytes(memoryview(_encode(value)))  # the copy has no spare capacity
+
+
 def _with_packed(node: NameNode) -> NameNode:
     """Return the node with its RRSIG, NSEC and NSEC3 records in ``packed``.
 
@@ -98,13 +106,12 @@ def _with_packed(node: NameNode) -> NameNode:
 
 
 def _packed_node(node: NameNode, plain: tuple[RRset, ...], packed: list[RRset]) -> NameNode:
-    # The copy has no spare capacity.
-    data = bytes(memoryview(_encode([(each.type, each.ttl, each.rdatas) for each in packed])))
+    data = _to_bytes([(each.type, each.ttl, each.rdatas) for each in packed])
     name = _NO_NAME if plain else node.name or packed[0].name
     return NameNode(plain, node.children, node.index, node.visible_children, data, name)
 
 
-@lru_cache(maxsize=2048)
+@lru_cache(maxsize=1024)
 def _unpack(name: Name, packed: bytes) -> tuple[RRset, ...]:
     """Return the packed RRsets. A change looks at the same ones several times."""
     return tuple([RRset(name, type_, ttl, rdatas) for type_, ttl, rdatas in _decode(packed)])
@@ -114,17 +121,113 @@ NO_NODE = NameNode()
 """The node of a name that does not exist."""
 
 
+class Nsec3Tree(SortedNames[bytes]):
+    """The owners of enabled NSEC3 records with their nodes. A block is an encoded dict of them."""
+
+    __slots__ = ("_lengths",)
+    BLOCK_NAMES = 48
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._lengths: frozenset[int] = frozenset()
+        """All hashes are equally long. So a search for most other names decodes no block."""
+
+    def _names(self, number: int) -> tuple[Name, ...]:
+        return tuple(_decode_block(self._blocks[number].content))
+
+    def get(self, name: Name) -> NameNode | None:
+        """Return the node of an owner, or None."""
+        if len(name) not in self._lengths or not self._blocks:
+            return None
+        stored = _decode_block(self._blocks[self._block_of(name)].content).get(name)
+        return None if stored is None else _from_stored(name, stored)
+
+    def iter_nodes(self) -> Iterator[NameNode]:
+        """Yield the nodes in canonical order."""
+        for block in self._blocks:
+            yield from starmap(_from_stored, _decode_block(block.content).items())
+
+    def with_changes(self, nodes: Mapping[Name, NameNode], removed: Collection[Name] = ()) -> "Nsec3Tree":
+        """Return the tree with these new or changed nodes, and without the names ``removed``."""
+        if not nodes and not removed:
+            return self
+        new = {name: _to_stored(node) for name, node in nodes.items()}
+
+        def encode(number: int, names: list[Name]) -> bytes:
+            former = _decode_block(self._blocks[number].content) if self else {}
+            return _to_bytes({name: new[name] if name in new else former[name] for name in names})
+
+        after = self._with_changes(nodes, removed, encode)
+        after._lengths = self._lengths.union(map(len, nodes))  # noqa: SLF001 - of this class
+        return after
+
+
+NO_NSEC3 = Nsec3Tree()
+_decode_block = lru_cache(maxsize=32)(msgspec.msgpack.Decoder(dict[Name, bytes | NameNode]).decode)
+
+
+def _to_stored(node: NameNode) -> bytes | NameNode:
+    """Return only the packed records if the node has nothing else."""
+    return node if node.plain or node.children or node.index or node.visible_children else node.packed
+
+
+def _from_stored(name: Name, stored: bytes | NameNode) -> NameNode:
+    return NameNode((), 0, 0, 0, stored, name) if isinstance(stored, bytes) else stored
+
+
+Nodes = Mapping[Name, NameNode]
+"""All names of a zone. Equal nodes need not be the same object."""
+
+
+class _BothTrees(Nodes):
+    """The names of a zone that has NSEC3 records."""
+
+    __slots__ = ("main", "nsec3")
+
+    def __init__(self, main: "Map[Name, NameNode]", nsec3: Nsec3Tree) -> None:
+        self.main, self.nsec3 = main, nsec3
+
+    def get(self, name: Name, default: NameNode | None = None) -> NameNode | None:  # type: ignore[override]
+        return self.main.get(name) or self.nsec3.get(name) or default
+
+    def __getitem__(self, name: Name) -> NameNode:
+        node = self.get(name)
+        if node is None:
+            raise KeyError(name)
+        return node
+
+    def __iter__(self) -> Iterator[Name]:
+        return chain(self.main, self.nsec3)
+
+    def __len__(self) -> int:
+        return len(self.main) + len(self.nsec3)
+
+
+def join_trees(main: "Map[Name, NameNode]", nsec3: Nsec3Tree) -> Nodes:
+    """Return the names of both trees; no name is in both."""
+    return _BothTrees(main, nsec3) if nsec3 else main
+
+
+def split_trees(nodes: Nodes) -> "tuple[Map[Name, NameNode], Nsec3Tree]":
+    """Return the trees that ``join_trees`` got."""
+    if isinstance(nodes, Map):
+        return nodes, NO_NSEC3
+    assert isinstance(nodes, _BothTrees)
+    return nodes.main, nodes.nsec3
+
+
 class TreeEditor:
     """Collects changes of a zone's names, and applies them to the large map at once.
 
     A thousand changes below one name change that name only once.
     """
 
-    def __init__(self, apex: Name, former: "Map[Name, NameNode]") -> None:
+    def __init__(self, apex: Name, former: Nodes) -> None:
         self.removed: list[RRset] = []
         self.added: list[RRset] = []
         self._apex = apex
         self._former = former
+        self._has_nsec3 = not isinstance(former, Map)
         self._touched: dict[Name, NameNode] = {}
         self._new_names: list[Name] = []
         """New names with an enabled RRset: most changes are such."""
@@ -148,6 +251,7 @@ class TreeEditor:
             self.removed.append(old)
         if rrset is not None:
             self.added.append(rrset)
+            self._has_nsec3 |= type_ == NSEC3
         index = before.index if index is None else index
         if before is NO_NODE and rrset is not None:
             self._touched[name] = NameNode((rrset,), 0, index, 0)
@@ -177,6 +281,7 @@ class TreeEditor:
         # The first signatures of a name can be packed at once.
         added = [signatures] if denial is None else [signatures, denial]
         self.added += reversed(added)
+        self._has_nsec3 |= type_ == NSEC3
         self._touched[name] = _packed_node(before, plain, added)
         if before is NO_NODE:
             self._new_names.append(name)
@@ -224,7 +329,7 @@ class TreeEditor:
             children, visible = after.exists - before.exists, after.is_visible - before.is_visible
             name = parent(name)
 
-    def finish(self) -> "Map[Name, NameNode]":
+    def finish(self) -> Nodes:
         """Return the names with all changes so far; more can follow."""
         for name, added in self._parents_of_new():
             self._update_parents(name, added, added)
@@ -240,17 +345,32 @@ class TreeEditor:
                 gone.append(name)
             elif node.plain and node.plain[-1].type >= RRSIG:
                 touched[name] = _with_packed(node)
-        if gone:
-            nodes = self._former.mutate()
-            nodes.update(touched)
-            for name in gone:
-                del nodes[name]
-            self._former = nodes.finish()
-        else:
-            self._former = self._former.update(touched)
+        main, nsec3 = split_trees(self._former)
+        if self._has_nsec3:
+            owners = {name: node for name, node in touched.items() if _owns_nsec3(node)}
+            others = [name for name in touched if name not in owners and name not in main]
+            nsec3 = nsec3.with_changes(owners, [name for name in others if nsec3.get(name)])
+            gone += owners
+        self._former = join_trees(_update(main, touched, gone), nsec3)
         for done in (self._touched, self._new_names, self._children, self._visible):
             done.clear()
         return self._former
+
+
+def _owns_nsec3(node: NameNode) -> bool:
+    rrset = node.get(NSEC3)
+    return rrset is not None and not rrset.disabled
+
+
+def _update(
+    main: "Map[Name, NameNode]", nodes: dict[Name, NameNode], gone: list[Name]
+) -> "Map[Name, NameNode]":
+    """Return the tree with these nodes, except for the names ``gone``."""
+    for name in gone:
+        del nodes[name]
+        if name in main:
+            main = main.delete(name)
+    return main.update(nodes)
 
 
 def _replace_type(rrsets: tuple[RRset, ...], type_: int, rrset: RRset | None) -> tuple[RRset, ...]:

@@ -22,7 +22,7 @@ from node.zone.name import (
     sort_key,
 )
 from node.zone.name_hash import hash_label
-from node.zone.name_tree import NO_NODE, NameNode, TreeEditor
+from node.zone.name_tree import NO_NODE, NameNode, Nodes, TreeEditor
 from node.zone.rrset import (
     DNAME,
     DS,
@@ -66,7 +66,6 @@ _shape: Final = attrgetter("name", "type", "ttl", "disabled")
 _KEY_ID: Final = Struct(">BH")
 """Algorithm and key tag."""
 
-Nodes = Mapping[Name, NameNode]
 _Unsigned = tuple[bytes, Sign, bytes]
 """The record data of an RRSIG up to the signature, the function that signs, and what it signs."""
 _Pending = tuple[RRset, list[bytes], list[_Unsigned]]
@@ -389,11 +388,7 @@ class Signer:
         new = [owner for owner, bitmap in bitmaps.items() if bitmap is not None and old[owner] is None]
         gone = [owner for owner, bitmap in bitmaps.items() if bitmap is None and old[owner] is not None]
         owners = before.nsec3_owners if self._is_hashed else before.nsec_owners
-        following = owners.with_changes(new, gone)
-        links = dict(zip(following.before_each(new), new, strict=True))
-        for owner in (*new, *following.before_each(gone if following else ())):
-            if owner not in links:
-                links[owner] = following.after(owner)
+        links = owners.links_after(new, gone)
         ttl = self._denial_ttl(after)
         denials: dict[Name, RRset | None] = dict.fromkeys(gone)
         for owner in dict.fromkeys((*bitmaps, *links)):

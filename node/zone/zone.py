@@ -17,8 +17,8 @@ from node.zone import serial as serials
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, sort_key
 from node.zone.name_sequence import NameSequence
-from node.zone.name_tree import NameNode, TreeEditor
-from node.zone.rrset import GENERATED_TYPES, NSEC, NSEC3, RRSIG, SOA, RRset
+from node.zone.name_tree import NO_NSEC3, NameNode, Nodes, Nsec3Tree, TreeEditor, split_trees
+from node.zone.rrset import GENERATED_TYPES, NSEC, RRSIG, SOA, RRset
 
 T = TypeVar("T")
 
@@ -119,7 +119,6 @@ def free_gradually(things: "dict[Any, Any] | list[Any]", pause: Callable[[], Non
 HISTORY_DELTAS_MAX = 1_000
 HISTORY_RRSETS_MAX = 10_000
 _DIGEST_MODULUS = 2**128
-_DENIAL_TYPES = frozenset({NSEC, NSEC3})
 _type_of = attrgetter("type")
 _SORT_BATCH = 1_000
 """Number of names to sort at a time, in 2 ms."""
@@ -146,7 +145,7 @@ class Zone(msgspec.Struct, frozen=True, omit_defaults=True):
 
     name: Name
     serial: int
-    nodes: "Map[Name, NameNode]" = Map()
+    nodes: Nodes = Map()
     rrset_count: int = 0
     digest: int = 0
     """Sum of the RRsets' hashes modulo 2^128: equal for equal contents, in any order."""
@@ -155,8 +154,8 @@ class Zone(msgspec.Struct, frozen=True, omit_defaults=True):
     """Number of RRsets in the history."""
     nsec_owners: NameSequence = NO_NAMES
     """The names with NSEC records."""
-    nsec3_owners: NameSequence = NO_NAMES
-    """The names with NSEC3 records: hashes of other names."""
+    nsec3_owners: Nsec3Tree = NO_NSEC3
+    """The names with NSEC3 records: hashes of other names. This is a part of ``nodes``."""
 
     @property
     def is_signed(self) -> bool:
@@ -286,28 +285,23 @@ def with_new_rrsets(zone: Zone, rrsets: Collection[RRset], index: int) -> Zone:
 
 def with_edits(zone: Zone, editor: TreeEditor) -> Zone:
     """Return the zone with the editor's changes, but the same serial and history."""
-    removed, added = editor.removed, editor.added
-    after = msgspec.structs.replace(
+    removed, added, nodes = editor.removed, editor.added, editor.finish()
+    return msgspec.structs.replace(
         zone,
-        nodes=editor.finish(),
+        nodes=nodes,
         rrset_count=zone.rrset_count + len(added) - len(removed),
         digest=(zone.digest + _sum_hashes(added) - _sum_hashes(removed)) % _DIGEST_MODULUS,
-    )
-    if _DENIAL_TYPES.isdisjoint(map(_type_of, removed + added)):
-        return after
-    return msgspec.structs.replace(
-        after,
-        nsec_owners=_change_owners(zone.nsec_owners, NSEC, removed, added),
-        nsec3_owners=_change_owners(zone.nsec3_owners, NSEC3, removed, added),
+        nsec_owners=_change_owners(zone.nsec_owners, removed, added),
+        nsec3_owners=split_trees(nodes)[1],
     )
 
 
-def _change_owners(
-    owners: NameSequence, type_: int, removed: Iterable[RRset], added: Iterable[RRset]
-) -> NameSequence:
-    gone = {rrset.name for rrset in removed if rrset.type == type_ and not rrset.disabled}
-    new = {rrset.name for rrset in added if rrset.type == type_ and not rrset.disabled}
-    return owners if gone == new else owners.with_changes(new - gone, gone - new)
+def _change_owners(owners: NameSequence, removed: list[RRset], added: list[RRset]) -> NameSequence:
+    if NSEC not in map(_type_of, removed + added):
+        return owners
+    gone = {rrset.name for rrset in removed if rrset.type == NSEC and not rrset.disabled}
+    new = {rrset.name: None for rrset in added if rrset.type == NSEC and not rrset.disabled}
+    return owners.with_changes([name for name in new if name not in gone], gone.difference(new))
 
 
 def digest_with(digest: int, rrsets: Iterable[RRset]) -> int:

@@ -5,7 +5,7 @@ up: a change there may change the answer. So no separate rules of invalidation a
 """
 
 from collections.abc import Iterable, Iterator, Mapping
-from itertools import zip_longest
+from itertools import chain, zip_longest
 from typing import cast
 
 import msgspec
@@ -20,11 +20,18 @@ from node.zone.rrset import CNAME, DNAME, NS, NSEC, NSEC3PARAM, RRSIG, SOA, RRse
 from node.zone.signer import read_parameters
 from node.zone.zone import Zone, rrset_hash, soa_with_serial
 
+NodeChange = tuple[Name, NameNode, NameNode]
+"""A name with its old and new node; ``NO_NODE`` where it has none."""
+
 
 def exists(zone: Zone, name: Name) -> bool:
     """Say whether the name exists, regardless of delegations and DNAMEs above it."""
-    node = zone.node(name)
-    return node is not None and node.is_visible and not is_nsec3_only(node)
+    return is_shown(zone.node(name) or NO_NODE)
+
+
+def is_shown(node: NameNode) -> bool:
+    """Say whether the name of this node exists for queries."""
+    return node.is_visible and not is_nsec3_only(node)
 
 
 class DependencyTracker(Mapping[Name, Zone]):
@@ -204,18 +211,32 @@ def is_same_soa(before: Zone, after: Zone) -> bool:
     return first == second
 
 
-def is_unchanged(before: Zone, after: Zone, name: Name) -> bool:
-    """Say whether a name is unchanged except for the serial and its signature."""
-    old, new = before.nodes.get(name), after.nodes.get(name)
-    if old is new:
-        return True
-    if old is None or new is None:
-        return False
-    if name != after.name:
-        return (
-            old.packed == new.packed and old.plain == new.plain and exists(before, name) == exists(after, name)
-        )
-    return _lasting_rrsets(old) == _lasting_rrsets(new) and is_same_soa(before, after)
+def changed_nodes(before: Zone, after: Zone, changed: Changed | None) -> list[NodeChange]:
+    """Return the names that differ in more than the serial and its signature.
+
+    Compares all names if ``changed`` does not list them all.
+    """
+    apex, old, new = after.name, before.nodes, after.nodes
+    names: Iterable[Name]
+    if changed is not None and lists_all_changes(changed, before, after):
+        names = [name for zone, name in changed.names if zone == apex]
+    else:
+        names = chain(new, (name for name in old if name not in new))
+    pairs = ((name, old.get(name, NO_NODE), new.get(name, NO_NODE)) for name in names)
+    return [
+        (name, was, now)
+        for name, was, now in pairs
+        if was is not now and not (_is_same_apex(before, after) if name == apex else _is_same_node(was, now))
+    ]
+
+
+def _is_same_node(old: NameNode, new: NameNode) -> bool:
+    return old.packed == new.packed and old.plain == new.plain and is_shown(old) == is_shown(new)
+
+
+def _is_same_apex(before: Zone, after: Zone) -> bool:
+    old, new = (_lasting_rrsets(zone.nodes.get(zone.name, NO_NODE)) for zone in (before, after))
+    return old == new and is_same_soa(before, after)
 
 
 def _lasting_rrsets(apex: NameNode) -> list[RRset]:
@@ -229,38 +250,28 @@ def _lasting_rrsets(apex: NameNode) -> list[RRset]:
     ]
 
 
-def changed_ancestors(before: Zone, after: Zone, names: Iterable[Name]) -> Iterator[Name]:
+def changed_ancestors(before: Zone, after: Zone, changes: list[NodeChange]) -> Iterator[Name]:
     """Yield the names above these that were created or removed as empty non-terminals."""
-    for first in dict.fromkeys([parent(name) for name in names if name != after.name]):
+    for first in dict.fromkeys([Name(name[1 + name[0] :]) for name, _, _ in changes if name != after.name]):
         for above in iter_ancestors(first):
             if above == after.name:
                 break
-            if before.node(above) is not after.node(above) and exists(before, above) != exists(after, above):
+            if exists(before, above) != exists(after, above):
                 yield above
 
 
-def changed_proofs(before: Zone, after: Zone, names: Iterable[Name]) -> tuple[list[Name], list[Name]]:
+def changed_proofs(proofs: ZoneChain, changes: list[NodeChange]) -> tuple[dict[Name, NameNode], list[Name]]:
     """Return the owners whose NSEC or NSEC3 or its signatures differ, and the owners before added and removed ones."""
-    chain, changed, added_or_removed = ZoneChain(after), [], []
-    for name in names if chain.owners or before.nsec_owners or before.nsec3_owners else ():
-        old, new = before.nodes.get(name, NO_NODE), after.nodes.get(name, NO_NODE)
-        former, denial = enabled_rrset(old, chain.type), enabled_rrset(new, chain.type)
-        if former != denial or (denial and signatures(old, denial) != signatures(new, denial)):
-            changed.append(name)
-        if (former is None) != (denial is None):
-            added_or_removed.append(name)
-    return changed, list(chain.owners.before_each(added_or_removed)) if chain.owners else []
-
-
-def changed_names(before: Zone, after: Zone, changed: Changed | None) -> list[Name]:
-    """Return the names whose RRsets differ; compares all names if ``changed`` does not list them all."""
-    if changed is not None and lists_all_changes(changed, before, after):
-        return [name for apex, name in changed.names if apex == after.name]
-    old, new = before.nodes, after.nodes
-    return [
-        *(name for name, node in new.items() if old.get(name) is not node),
-        *(name for name in old if name not in new),
-    ]
+    changed, added_or_removed = {}, []
+    for name, old, new in changes:
+        former, denial = enabled_rrset(old, proofs.type), enabled_rrset(new, proofs.type)
+        if former is None or denial is None:
+            if former is not denial:
+                changed[name] = new
+                added_or_removed.append(name)
+        elif former != denial or signatures(old, denial) != signatures(new, denial):
+            changed[name] = new
+    return changed, list(proofs.owners.before_each(added_or_removed)) if proofs.owners else []
 
 
 def lists_all_changes(changed: Changed, before: Zone, after: Zone) -> bool:

@@ -322,9 +322,8 @@ class Renderer:
         )
         return head + zone.name + salt + b"".join(templates)
 
-    def proof(self, chain: ZoneChain, owner: Name) -> bytes:
-        """Return the NSEC or NSEC3 record of this owner with its signatures, packed; empty if there is none."""
-        node = chain.zone.nodes.get(owner)
+    def proof(self, chain: ZoneChain, node: NameNode) -> bytes:
+        """Return the NSEC or NSEC3 record of this node with its signatures, packed; empty if there is none."""
         denial = enabled_rrset(node, chain.type)
         if denial is None:
             return b""

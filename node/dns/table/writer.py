@@ -19,13 +19,14 @@ from node.dns.table import layout
 from node.dns.table.chain import ChainWriter, chain_key
 from node.dns.table.class_nodes import render_classes
 from node.dns.table.dependencies import (
+    NodeChange,
     begins_signing,
     changed_ancestors,
-    changed_names,
+    changed_nodes,
     changed_proofs,
     has_same_traits,
     is_same_soa,
-    is_unchanged,
+    is_shown,
     lists_all_changes,
     soa_signatures,
 )
@@ -35,7 +36,7 @@ from node.dns.zone_chain import ZoneChain, has_chain
 from node.state.state import Changed
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, is_wildcard, is_within, to_text
-from node.zone.name_tree import NO_NODE
+from node.zone.name_tree import NameNode
 from node.zone.zone import Zone
 
 logger = structlog.get_logger()
@@ -249,20 +250,22 @@ class TableWriter:
         Return whether this hid the zone's chain.
         """
         apex = after.name
-        names = changed_names(before, after, changed)
-        affected = [name for name in names if not is_unchanged(before, after, name)]
-        owners, neighbours = changed_proofs(before, after, names)
-        is_hidden = (
-            bool(owners) and apex in self._chains and self._chains[apex].update(self._proofs(after, owners))
-        )
-        affected += changed_ancestors(before, after, names)
+        changes = changed_nodes(before, after, changed)
+        has_proofs = before.nsec_owners or before.nsec3_owners or after.nsec_owners or after.nsec3_owners
+        owners, neighbours = changed_proofs(ZoneChain(after), changes) if has_proofs else ({}, [])
+        chain = self._chains.get(apex)
+        is_hidden = bool(owners) and chain is not None and chain.update(self._proofs(after, owners.items()))
+        affected = [name for name, _, _ in changes]
+        affected += changed_ancestors(before, after, changes)
         affected += neighbours
+        hashes = _hashes_only(changes) if after.nsec3_owners and not self.classes else ()
         for name in affected:
-            stale[apex, name] = None
+            if name not in hashes:
+                stale[apex, name] = None
             if name in self._dependents:
                 stale.update(dict.fromkeys(self._dependents[name]))
-        if apex in self._chains:
-            cuts += _sort_cuts(before, after, affected, stale)
+        if chain is not None:
+            cuts += _sort_cuts(after, changes, stale)
         self._zones[apex] = after
         has_new_soa = apex in affected and not is_same_soa(before, after)
         if has_new_soa:
@@ -289,12 +292,12 @@ class TableWriter:
                 stale.update(dict.fromkeys(dependents))
 
     def _proofs(
-        self, zone: Zone, names: Iterable[Name], pause: Pause = lambda: None
+        self, zone: Zone, owners: Iterable[tuple[Name, NameNode]], pause: Pause = lambda: None
     ) -> Iterator[tuple[bytes, bytes]]:
         """Yield the NSEC or NSEC3 records of these owners, by their keys."""
         chain = ZoneChain(zone)
-        for name in names:
-            yield chain_key(name, zone.name), self._renderer.proof(chain, name)
+        for name, node in owners:
+            yield chain_key(name, zone.name), self._renderer.proof(chain, node)
             pause()
 
     def _show_serial(self, zone: Zone) -> bool:
@@ -417,7 +420,8 @@ class TableWriter:
             pause()
         if has_chain(zone):
             chain = self._chains[zone.name] = ChainWriter(self.heap, cell + 1)
-            chain.update(self._proofs(zone, ZoneChain(zone).owners, pause))
+            owners = ((name, zone.nodes[name]) for name in ZoneChain(zone).owners)
+            chain.update(self._proofs(zone, owners, pause))
         self._rows[zone.name] = self._render_row(number, zone)
 
     def _render(self, number: int, zone: Zone, name: Name) -> RenderedNode | None:
@@ -528,24 +532,28 @@ class TableWriter:
             _update_relation(key, serials, self._serials, self._serial_users)
 
 
-def _sort_cuts(before: Zone, after: Zone, names: Iterable[Name], stale: dict[Key, None]) -> list[Key]:
+def _hashes_only(changes: list[NodeChange]) -> set[Name]:
+    """Return the owners of NSEC3 records that have no block, neither before the change nor after it."""
+    return {name for name, old, new in changes if not (new.plain or is_shown(new) or is_shown(old))}
+
+
+def _sort_cuts(zone: Zone, changes: list[NodeChange], stale: dict[Key, None]) -> list[Key]:
     """Return new delegations and DNAMEs, the highest first, and move removed ones to the end, the highest last.
 
     Names below have signatures only while nothing above hides them.
     """
     new: list[Name] = []
     gone: list[Name] = []
-    for name in dict.fromkeys(names):
-        old, node = before.nodes.get(name, NO_NODE), after.nodes.get(name, NO_NODE)
+    for name, old, node in changes:
         if old.plain is node.plain:
             continue
-        is_hiding = bool(node_flags(after, node, name))
-        if is_hiding != bool(node_flags(before, old, name)):
+        is_hiding = bool(node_flags(zone, node, name))
+        if is_hiding != bool(node_flags(zone, old, name)):
             (new if is_hiding else gone).append(name)
     for name in sorted(gone, key=len, reverse=True):
-        del stale[after.name, name]
-        stale[after.name, name] = None
-    return [(after.name, name) for name in sorted(new, key=len)]
+        del stale[zone.name, name]
+        stale[zone.name, name] = None
+    return [(zone.name, name) for name in sorted(new, key=len)]
 
 
 def _update_relation(

@@ -8,6 +8,7 @@ import resource
 import shutil
 import socket
 import statistics
+import subprocess
 import tempfile
 import time
 import tomllib
@@ -37,6 +38,7 @@ ZONES = ("plain.test", "signed.test")
 ENDPOINTS = ("127.0.1.1", "127.0.1.2")
 APEX = from_text(ORIGIN)
 WRITERS = 64
+CHANGED_NAMES = 1000
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -56,7 +58,7 @@ def run(arguments: argparse.Namespace) -> int:
                 nodes.start(is_hashed=arguments.nsec3)
                 if "writes" in parts:
                     show("removal of an endpoint on all nodes, ms", *in_turns(100, nodes.remove_endpoint_ms))
-                    show(f"writes per second, {WRITERS} writers", *in_turns(5, nodes.write_rate))
+                    measure_writes(nodes)
                 if "signing" in parts:
                     measure_first_signing(nodes, Path(home), arguments)
                 if "waits" in parts:
@@ -127,15 +129,15 @@ class Nodes:
         self._force(zone, ENDPOINTS[0], "up")
         return duration_ms(self._force, zone, ENDPOINTS[0], "down")
 
-    def write_rate(self, zone: str) -> float:
-        """Change the addresses of a thousand names."""
+    def write_rate(self, zone: str, names: int = 2**32) -> float:
+        """Write new addresses to so many names in turn; by default each name is new."""
         place = urlsplit(self._url)
         free = [HttpConnection(str(place.hostname), int(place.port or 0)) for _ in range(WRITERS)]
 
         async def write() -> None:
             connection, number = free.pop(), next(self._numbers)
             body = f'{{"rdatas": ["{socket.inet_ntoa(number.to_bytes(4))}"]}}'.encode()
-            await connection.request("PUT", f"/v1/zones/{zone}/rrsets/n{number % 1000}.{zone}/A", body)
+            await connection.request("PUT", f"/v1/zones/{zone}/rrsets/n{number % names}.{zone}/A", body)
             free.append(connection)
 
         async def measure() -> float:
@@ -195,8 +197,18 @@ def duration_ms(function: Callable[..., object], *arguments: Any, **keywords: An
     return (time.perf_counter() - begun_s) * 1000
 
 
+def measure_writes(nodes: Nodes) -> None:
+    """A change needs two signatures. A new name needs four, as it also changes the chain."""
+    for zone in ZONES:
+        for number in range(CHANGED_NAMES):
+            nodes.call("PUT", f"zones/{zone}/rrsets/n{number}.{zone}/A", json={"rdatas": ["192.0.2.1"]})
+    changes = in_turns(9, lambda zone: nodes.write_rate(zone, CHANGED_NAMES))
+    show(f"changed addresses per second, {WRITERS} writers", *changes)
+    show(f"new names per second, {WRITERS} writers", *in_turns(9, nodes.write_rate))
+
+
 def measure_first_signing(nodes: Nodes, home: Path, arguments: argparse.Namespace) -> None:
-    """Sign a zone while nobody else writes. ``dnssec-signzone`` keeps all cores busy, too."""
+    """Sign a zone while nobody else writes. The other signers keep all cores busy, too."""
     nodes.import_zone(home / "zone", arguments.names)
     before_s, begun_s = nodes.cpu_s(), time.monotonic()
     nodes.call("PUT", f"zones/{ORIGIN}/dnssec", json={"nsec3": arguments.nsec3})
@@ -206,12 +218,28 @@ def measure_first_signing(nodes: Nodes, home: Path, arguments: argparse.Namespac
     print(f"| first signing, seconds | | {time.monotonic() - begun_s:.0f} | |")
     print(f"| first signing, processor seconds of a node | | {used_s:.1f} | |")
     nodes.wait_idle()
-    if shutil.which("dnssec-signzone"):
-        before_s = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
-        options = ("-P", *(("-3", "-", "-H", "0") * arguments.nsec3))
-        signed(home / "zone", ORIGIN.rstrip("."), home / "keys", *options)
-        other_s = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before_s
-        print(f"| the same for `dnssec-signzone -P` | | {other_s:.1f} | {used_s / other_s:.2f} |")
+    for program, sign in (("dnssec-signzone", sign_with_bind), ("kzonesign", sign_with_knot)):
+        if shutil.which(program):
+            before_s = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+            sign(home, is_hashed=arguments.nsec3)
+            other_s = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before_s
+            print(f"| the same for `{program}` | | {other_s:.1f} | {used_s / other_s:.2f} |", flush=True)
+
+
+def sign_with_bind(home: Path, *, is_hashed: bool) -> None:
+    signed(home / "zone", ORIGIN.rstrip("."), home / "bind", "-P", *(("-3", "-", "-H", "0") * is_hashed))
+
+
+def sign_with_knot(home: Path, *, is_hashed: bool) -> None:
+    denial = "    nsec3: on\n    nsec3-salt-length: 0\n    nsec3-iterations: 0\n" * is_hashed
+    (home / "knot.conf").write_text(
+        f'database:\n  storage: "{home}"\n'
+        f"policy:\n  - id: one\n    single-type-signing: on\n    signing-threads: {os.cpu_count()}\n{denial}"
+        f'zone:\n  - domain: {ORIGIN}\n    storage: "{home}"\n    file: zone\n'
+        "    dnssec-signing: on\n    dnssec-policy: one\n"
+    )
+    words = ["kzonesign", "-c", home / "knot.conf", "-o", home / "knot", ORIGIN]
+    subprocess.run(words, check=True, capture_output=True)
 
 
 def measure_waits(nodes: Nodes, home: Path, arguments: argparse.Namespace) -> None:

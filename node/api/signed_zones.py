@@ -8,6 +8,7 @@ from node.state.state import State, ZoneSigning
 from node.zone.keys import ALGORITHMS, ZoneKey
 from node.zone.name import Name, plain
 from node.zone.rrset import CDS, DNSKEY, DS, rdata_to_text
+from node.zone.zone import Zone
 
 ALGORITHM_NAMES: Final[Mapping[int, str]] = {number: name for name, number in ALGORITHMS.items()}
 
@@ -18,7 +19,7 @@ def signing_row(state: State, zone: Name) -> Row:
     return {
         "zone": plain(zone),
         "step": signing.step,
-        "text": describe_step(signing),
+        "text": describe_step(signing) + _progress(signing, state.zones[zone]),
         "since_at": format_time(signing.since_s * 1000),
         "next_at": format_time(signing.next_s * 1000),
         "nsec3": signing.nsec3,
@@ -29,6 +30,12 @@ def signing_row(state: State, zone: Name) -> Row:
         "signatures_end_at": format_time(signing.valid_until_s * 1000),
         "index": signing.index,
     }
+
+
+def _progress(signing: ZoneSigning, zone: Zone) -> str:
+    """Say how far the first signing is. A zone that was signed elsewhere has its whole chain from the start."""
+    done, total = len(zone.nsec_owners) + len(zone.nsec3_owners), len(zone.nodes) - len(zone.nsec3_owners)
+    return f": {done:,} of {total:,} names are done" if signing.step == "signing" and done < total else ""
 
 
 def _key_row(key: ZoneKey) -> Row:

@@ -158,6 +158,13 @@ def is_wildcard(name: Name) -> bool:
 
 def sort_key(name: Name) -> tuple[bytes, ...]:
     """Return a key that sorts names in canonical DNS order (RFC 4034 section 6.1)."""
+    end = 1 + name[0]
+    return (*_parent_key(name[end:]), name[1:end]) if end > 1 else ()
+
+
+@lru_cache(maxsize=256)
+def _parent_key(name: bytes) -> tuple[bytes, ...]:
+    """Most names share their parent with many others, and their keys share its labels."""
     labels = []
     position = 0
     while length := name[position]:  # twice as fast as iter_labels()

@@ -49,7 +49,7 @@ class NameNode(msgspec.Struct, frozen=True, array_like=True, gc=False):
         plain = self.plain
         if not self.packed:
             return plain
-        rrsets = plain + _unpack(self.name, self.packed)
+        rrsets = (*plain, *_unpack(self.name, self.packed).values())
         return tuple(sorted(rrsets, key=_rrset_type)) if plain and plain[-1].type > RRSIG else rrsets
 
     @property
@@ -69,13 +69,11 @@ class NameNode(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     def get(self, type_: int) -> RRset | None:
         """Return the RRset of this type, or None."""
+        if self.packed and type_ in _PACKED_TYPES and (found := _unpack(self.name, self.packed).get(type_)):
+            return found
         for rrset in self.plain:
             if rrset.type == type_:
                 return rrset
-        if self.packed and type_ in _PACKED_TYPES:
-            for rrset in _unpack(self.name, self.packed):
-                if rrset.type == type_:
-                    return rrset
         return None
 
 
@@ -112,9 +110,9 @@ def _packed_node(node: NameNode, plain: tuple[RRset, ...], packed: list[RRset]) 
 
 
 @lru_cache(maxsize=1024)
-def _unpack(name: Name, packed: bytes) -> tuple[RRset, ...]:
-    """Return the packed RRsets. A change looks at the same ones several times."""
-    return tuple([RRset(name, type_, ttl, rdatas) for type_, ttl, rdatas in _decode(packed)])
+def _unpack(name: Name, packed: bytes) -> Mapping[int, RRset]:
+    """Return the packed RRsets by type. A change looks at the same ones several times."""
+    return {type_: RRset(name, type_, ttl, rdatas) for type_, ttl, rdatas in _decode(packed)}
 
 
 NO_NODE = NameNode()

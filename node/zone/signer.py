@@ -146,9 +146,7 @@ class Signer:
     def _prepare(self, key: _Key, rrset: RRset) -> _Unsigned:
         """Return an RRSIG without its signature (RFC 4034 section 3.1)."""
         name, type_, ttl = rrset.name, rrset.type, rrset.ttl
-        labels, position = -(name[:2] == b"\x01*"), 0  # a wildcard's asterisk does not count
-        while length := name[position]:
-            labels, position = labels + 1, position + 1 + length
+        labels = len(sort_key(name)) - (name[:2] == b"\x01*")  # a wildcard's asterisk does not count
         end_s = self._last_end_s - crc32(name + type_.to_bytes(2, "big")) % SPREAD_S
         head = _HEAD.pack(type_, key.algorithm, labels, ttl, end_s, self._begin_s, key.tag) + self._zone
         return head, key.sign, _covered_bytes(head, rrset)

@@ -245,7 +245,7 @@ class Supervisor:
                 slot.predecessor = slot.pid, slot.born
                 slot.link = None  # its reader stays until it ends
                 start(slot, self._arguments(slot))
-        write_state(self.settings.directory, self.slots)
+                write_state(self.settings.directory, self.slots)
 
     @property
     def is_replacing(self) -> bool:

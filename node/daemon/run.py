@@ -62,6 +62,10 @@ SWITCH_INTERVAL_S = 0.001
 NEW_OBJECTS_MAX = 10_000
 """The collector visits them within half a millisecond."""
 YOUNG_COLLECTIONS_MAX = 5
+LARGE_ZONE_NAMES = 10_000
+COLLECT_AFTER_NAMES = 500
+"""The collector visits what so many changes of a large zone replaced within 5 ms."""
+FULL_COLLECTION_EVERY = 50
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,6 +138,29 @@ class _FreezeAfterLongCollection:
             self._started_s = time.thread_time()
         elif time.thread_time() - self._started_s > LONG_S:
             gc.freeze()
+
+
+class CollectAfterChanges:
+    """Runs the garbage collector while large zones change.
+
+    It starts by itself when the number of objects has grown. But a change replaces objects. So it would start late, and
+    visit all parts of the zone that were replaced meanwhile: for 0.3 s after 50,000 changes of a million names.
+    """
+
+    def __init__(self) -> None:
+        self._names = 0
+
+    def state_changed(self, state: State, changed: Changed | None) -> None:
+        """Called in the event loop."""
+        if changed is None:
+            return
+        zones = (state.zones[name] for name in changed.zones if name in state.zones)
+        if any(len(zone.nodes) >= LARGE_ZONE_NAMES for zone in zones):
+            self._names += len(changed.names)
+        if self._names >= COLLECT_AFTER_NAMES:
+            self._names = 0
+            generation = 2 if gc.get_count()[2] >= FULL_COLLECTION_EVERY else 1
+            asyncio.get_running_loop().call_soon(gc.collect, generation)  # after the other listeners
 
 
 def _with_backup(settings: NodeSettings, path: Path, cluster: str | None) -> NodeSettings:
@@ -354,6 +381,7 @@ def _subscribe(components: Components) -> None:
             log_events(changed.events)
 
     components.cluster.subscribe(state_changed)
+    components.cluster.subscribe(CollectAfterChanges().state_changed)
 
 
 def _info(settings: NodeSettings, demo: Demo | None, dns: tuple[str, ...], api: str) -> RunInfo:

@@ -11,8 +11,13 @@ from collections.abc import Iterator
 
 import httpx
 import pytest
+from immutables import Map
 
 from node.daemon import run
+from node.state.state import Changed, State
+from node.zone.name import from_text
+from node.zone.rrset import A, RRset
+from node.zone.zone import new_zone
 
 _NODE = """
 import sys
@@ -96,6 +101,28 @@ def test_nothing_is_frozen_after_waiting_for_processor() -> None:
     gc.callbacks.append(lambda *_: time.sleep(2 * run.LONG_S))
     gc.collect()
     assert gc.get_freeze_count() <= before
+
+
+@pytest.mark.parametrize(("names", "is_collected"), [(run.LARGE_ZONE_NAMES, True), (100, False)])
+def test_changes_of_large_zones_are_collected_in_small_parts(names: int, is_collected: bool) -> None:
+    """Changes add no objects, so the collector would not start by itself."""
+    apex = from_text("example.org")
+    zone = new_zone(apex, [RRset(from_text(f"h{n}", apex), A, 60, (bytes(4),)) for n in range(names)], 1)
+    state = State(zones=Map({apex: zone}))
+    changed = Changed(names=((apex, apex),) * (run.COLLECT_AFTER_NAMES // 2), zones=(apex,))
+    generations: list[int] = []
+
+    async def change() -> None:
+        collector = run.CollectAfterChanges()
+        for _ in range(2 * (run.FULL_COLLECTION_EVERY + 1)):
+            collector.state_changed(state, changed)
+            await asyncio.sleep(0)
+
+    run.tune_interpreter()
+    gc.collect()
+    gc.callbacks.append(lambda phase, info: generations.extend([info["generation"]] * (phase == "start")))
+    asyncio.run(change())
+    assert ([1] * run.FULL_COLLECTION_EVERY + [2]) * is_collected == generations
 
 
 def test_thread_switch_interval() -> None:

@@ -29,6 +29,12 @@ _FOR = click.option(
     shell_complete=complete_classes,
     help="Records of this client class.",
 )
+_ZONE = click.option(
+    "--zone",
+    metavar="ZONE",
+    shell_complete=complete_zones,
+    help="Zone of the records (the closest one); the parent zone for a delegation.",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,14 +104,19 @@ def list_records(
 @record.command("get", example="qdns record get www.example.org")
 @click.argument("name")
 @click.argument("type_", metavar="[TYPE]", required=False)
+@_ZONE
 @_FOR
 @client_options
-def get_record(session: Session, name: str, type_: str | None, class_name: str | None) -> None:
+def get_record(
+    session: Session, name: str, type_: str | None, zone: str | None, class_name: str | None
+) -> None:
     """Show the records of a name."""
     client = session.client
-    found = [client.get(_path(name, type_, class_name))] if type_ else list(_iter_of_name(client, name))
+    found = (
+        [client.get(_path(zone, name, type_, class_name))] if type_ else list(_iter_of_name(client, zone, name))
+    )
     if not type_:
-        own = client.items("/v1/class-rrsets", name=name, class_name=class_name)
+        own = client.items("/v1/class-rrsets", zone=zone, name=name, class_name=class_name)
         found = [
             *(() if class_name else found),
             *(each for each in own if each["name"] == _dotted(name.lower())),
@@ -123,6 +134,7 @@ def get_record(session: Session, name: str, type_: str | None, class_name: str |
 @click.option("--comment", metavar="TEXT", help="Comment, not shown in DNS.")
 @click.option("--disabled", is_flag=True, help="Store the records without publishing them.")
 @click.option("--lease", type=Duration(), metavar="TIME", help="Time until the records expire (never).")
+@_ZONE
 @_FOR
 @reason_option
 @client_options
@@ -135,6 +147,7 @@ def set_record(
     comment: str | None,
     disabled: bool,
     lease: float | None,
+    zone: str | None,
     class_name: str | None,
     reason: str,
 ) -> None:
@@ -142,7 +155,7 @@ def set_record(
 
     With --lease the records expire on all nodes after that time, unless they are set again before.
     """
-    before = session.client.find(_path(name, type_, class_name))
+    before = session.client.find(_path(zone, name, type_, class_name))
     kept_ttl = before["ttl"] if before is not None else None
     chosen_ttl = int(ttl) if ttl is not None else kept_ttl
     body: Json = {"rdatas": _records(type_, values), "disabled": disabled}
@@ -152,7 +165,7 @@ def set_record(
     if lease is not None:
         body["lease_s"] = math.ceil(lease)
         chosen_ttl = None if chosen_ttl is None else min(chosen_ttl, max(1, math.ceil(lease) // 2))
-    reply = session.client.write("PUT", _path(name, type_, class_name), body, reason=reason)
+    reply = session.client.write("PUT", _path(zone, name, type_, class_name), body, reason=reason)
     shown = f"{_dotted(name)} {'' if chosen_ttl is None else chosen_ttl} {type_.upper()} {_stored(reply, class_name)}"
     was = f"(was: {', '.join(before['rdatas'])})" if before is not None and reply.get("changed", True) else ""
     was = "   ".join(part for part in (was, _lease_note(lease, before), _text_note(type_, values)) if part)
@@ -182,6 +195,7 @@ def _text_note(type_: str, values: tuple[str, ...]) -> str:
 @click.argument("values", nargs=-1, required=True)
 @click.option("--ttl", type=Duration(), metavar="TIME", help="TTL (present TTL, or the zone's default).")
 @click.option("--lease", type=Duration(), metavar="TIME", help="Time until the records expire (never).")
+@_ZONE
 @_FOR
 @reason_option
 @client_options
@@ -192,6 +206,7 @@ def add_record(
     values: tuple[str, ...],
     ttl: float | None,
     lease: float | None,
+    zone: str | None,
     class_name: str | None,
     reason: str,
 ) -> None:
@@ -201,7 +216,7 @@ def add_record(
     """
     body: Json = {"add": _records(type_, values)} | ({"ttl": int(ttl)} if ttl is not None else {})
     body |= {"lease_s": math.ceil(lease)} if lease is not None else {}
-    reply = session.client.write("PATCH", _path(name, type_, class_name), body, reason=reason)
+    reply = session.client.write("PATCH", _path(zone, name, type_, class_name), body, reason=reason)
     shown = f"{_dotted(name)} {type_.upper()} {_stored(reply, class_name)}"
     report(session.out, "added", shown, reply, note=_text_note(type_, values))
 
@@ -210,17 +225,24 @@ def add_record(
 @click.argument("name")
 @click.argument("type_", metavar="TYPE")
 @click.argument("values", nargs=-1)
+@_ZONE
 @_FOR
 @reason_option
 @client_options
 def remove_record(
-    session: Session, name: str, type_: str, values: tuple[str, ...], class_name: str | None, reason: str
+    session: Session,
+    name: str,
+    type_: str,
+    values: tuple[str, ...],
+    zone: str | None,
+    class_name: str | None,
+    reason: str,
 ) -> None:
     """Remove records of a name and type.
 
     Without VALUES all records of the type are removed.
     """
-    path = _path(name, type_, class_name)
+    path = _path(zone, name, type_, class_name)
     if values:
         reply = session.client.write("PATCH", path, {"remove": _records(type_, values)}, reason=reason)
     else:
@@ -272,10 +294,10 @@ def _stored(reply: Json, class_name: str | None) -> str:
     return (", ".join(reply.get("rdatas", ())) + (f" for {class_name}" if class_name else "")).lstrip()
 
 
-def _path(name: str, type_: str, class_name: str | None) -> str:
+def _path(zone: str | None, name: str, type_: str, class_name: str | None) -> str:
     if class_name == "":  # an unset variable must not change the records of all clients
         raise usage("--for needs the name of a class", "qdns class list")
-    path = f"/v1/zones/-/rrsets/{segment(name)}/{segment(type_.upper())}"
+    path = f"/v1/zones/{segment(zone or '-')}/rrsets/{segment(name)}/{segment(type_.upper())}"
     return f"{path}/for/{segment(class_name)}" if class_name else path
 
 
@@ -287,9 +309,11 @@ def _iter_rrsets(client: "Client", zone: str, name: str | None, type_: str | Non
     return client.items(f"/v1/zones/{segment(zone)}/rrsets", name=name, type=type_)
 
 
-def _iter_of_name(client: "Client", name: str) -> Iterable[Json]:
-    """Return the RRsets of a name in its closest zone."""
+def _iter_of_name(client: "Client", zone: str | None, name: str) -> Iterable[Json]:
+    """Return the RRsets of a name in this zone, or else in its closest one."""
     wanted = name.lower().rstrip(".")
+    if zone:
+        return _iter_rrsets(client, zone, wanted, None)
     zones = [each["zone"] for each in client.items("/v1/zones")]
     holding = [each for each in zones if each in ("", wanted) or wanted.endswith(f".{each}")]
     if not holding:

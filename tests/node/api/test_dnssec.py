@@ -9,10 +9,11 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from node.dns.explain import explain
-from node.state.command import PutZone
-from node.state.command_types import SignZone
+from node.state.command import ChangeZone, PutZone
+from node.state.command_types import PutRRset, SignZone
+from node.state.signing import signing_work
 from node.zone.name import from_text
-from node.zone.rrset import NS
+from node.zone.rrset import NS, A, RRset
 from node.zone.zone import Replacement, with_changes
 from tests.node.api.conftest import KEYRING, NOW_MS, SETTINGS, ZONE, Api, FakeCluster
 from tests.node.api.described import Description
@@ -50,6 +51,24 @@ def test_a_key_from_its_first_to_its_last_day(api: Api) -> None:
     assert ("withdraw-ds", [], True) == (waiting["step"], waiting["ds"], "remove the DS" in waiting["text"])
     assert 200 == api.call("DELETE", f"{PATH}?force=true").status_code
     assert 404 == api.get(PATH).status_code
+
+
+@pytest.mark.parametrize("nsec3", [False, True])
+def test_a_large_zone_shows_its_progress(api: Api, nsec3: bool) -> None:
+    api.cluster.do(
+        ChangeZone(
+            ZONE, tuple(PutRRset(RRset(from_text(f"h{n}", ZONE), A, 60, (bytes(4),))) for n in range(1000))
+        )
+    )
+    total = len(api.cluster.state.zones[ZONE].nodes)
+    assert "still signing" in api.put(PATH, json={"nsec3": nsec3}).json()["warnings"][-1]
+    texts = [api.get(PATH).json()["text"]]
+    for command in filter(None, signing_work(api.cluster.state, ZONE, NOW_MS // 1000)):
+        api.cluster.do(command)
+        texts.append(api.get(PATH).json()["text"])
+    assert f"the nodes are signing the zone: 1 of {total:,} names are done" == texts[0]
+    assert f"the nodes are signing the zone: 101 of {total:,} names are done" == texts[1]
+    assert texts[-1].startswith("signed")
 
 
 def test_times_that_do_not_suit_a_signed_zone(api: Api) -> None:

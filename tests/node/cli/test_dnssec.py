@@ -5,7 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.node.cli.conftest import Qdns, Serve
+from node.cli.errors import ExitCode
+from tests.node.cli.conftest import Qdns, RunCommands, Serve
 
 KEY = {"name": "Kexample.org.+013+12345", "tag": 12345, "public_key": "public\n", "private_key": "private\n"}
 PATH = "/v1/zones/example.org/dnssec"
@@ -60,3 +61,21 @@ def test_status_says_how_to_go_on_if_the_nodes_cannot_query_the_parent_zone(
     row |= {"keys": [{"tag": 12345, "algorithm": "p256"}], "ds_seen_at": f"2026-01-0{3 if is_seen else 1}"}
     serve({f"GET {PATH}": row})
     assert (command in qdns("dnssec", "status", "example.org").out) is not is_seen
+
+
+def test_records_of_the_parent_zone_at_a_delegation(run_commands: RunCommands) -> None:
+    """Both zones have records at this name. Without --zone the commands mean the zone below."""
+    *changes, above, below, removed, gone = run_commands(
+        "zone create sub.example.org --ns ns.below.example",
+        "record set sub.example.org NS ns.above.example --zone example.org",
+        "record add sub.example.org NS ns2.above.example --zone example.org",
+        "record get sub.example.org --zone example.org",
+        "record get sub.example.org NS",
+        "record remove sub.example.org NS --zone example.org",
+        "record get sub.example.org NS --zone example.org",
+    )
+    assert [0, 0, 0, 0] == [each.code for each in (*changes, removed)]
+    assert [(2, 0), (0, 1)] == [
+        (each.out.count(".above."), each.out.count(".below.")) for each in (above, below)
+    ]
+    assert ExitCode.NOT_FOUND == gone.code

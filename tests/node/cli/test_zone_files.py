@@ -4,9 +4,12 @@ import json
 import shutil
 import subprocess
 from pathlib import Path
+from typing import Any
 
 import pytest
+import requests
 
+from node.cli.client import CHECK_TIMEOUT_S
 from node.state.state import State
 from node.state.zone_settings import zone_settings
 from node.zone.lease import LeaseKey
@@ -170,6 +173,22 @@ def test_check(run_commands: RunCommands) -> None:
     assert f"{problem} (example.org.zone, line 9)\n" in results[0].out
     assert f"{problem}\n" in results[2].out
     assert "NS" == json.loads(results[3].out)[0]["type"]
+
+
+def test_check_may_take_longer_than_the_timeout(
+    run_commands: RunCommands, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A node verifies thousands of signatures for it."""
+    timeouts = []
+    request = requests.Session.request
+
+    def spy(*arguments: Any, **keywords: Any) -> Any:
+        timeouts.append(keywords["timeout"])
+        return request(*arguments, **keywords)
+
+    monkeypatch.setattr(requests.Session, "request", spy)
+    run_commands("zone check example.org --timeout 7")
+    assert CHECK_TIMEOUT_S == timeouts[-1][1]
 
 
 def test_several_files_and_directories(run_commands: RunCommands, cluster: FakeCluster) -> None:

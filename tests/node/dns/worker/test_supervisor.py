@@ -202,6 +202,8 @@ def test_large_change_is_visible_after_wait_shown(tmp_path: Path) -> None:
         async with running(main, free_address()) as client:
             await until_answers(client, packet(WWW, 1), expected(main, packet(WWW, 1)))
             apex = from_text("example.")
+            saved = tmp_path / "workers.json"
+            saved_ns = saved.stat().st_mtime_ns
             names = [from_text(f"h{number}.example.") for number in range(50)]
             for last in range(10):
                 rrsets = [make_rrset(name, 1, 300, [bytes((192, 0, 2, last))]) for name in names]
@@ -217,6 +219,7 @@ def test_large_change_is_visible_after_wait_shown(tmp_path: Path) -> None:
                 assert await main.workers.wait_shown(20)
                 query = packet(from_text(f"h49.new{last}."), 1)
                 assert expected(main, query) == await ask(client, query)
+            assert saved_ns == saved.stat().st_mtime_ns, "the event loop must not wait for the disk"
 
     asyncio.run(scenario())
 

@@ -149,7 +149,7 @@ class Draft:
             if zone.name in self.state.signing:
                 removed = (each for each in removed if each[1] not in SIGNING_TYPES)
                 is_edit = isinstance(self.entry.command, (BatchCommand, ChangeZone, CommitImport))
-                if is_edit and (touched is None or any(before.get(name, NS) for name in touched)):
+                if is_edit and (touched is None or any(_loses_ns(before, zone, name) for name in touched)):
                     self.changed_delegations.add(zone.name)
             self.remember_removed(self.index, zone.name, removed, only_all=True)
             if before.get(zone.name, NS) != zone.get(zone.name, NS):
@@ -417,6 +417,10 @@ class Draft:
             events.pop(number - EVENTS_MAX, None)
             number += 1
         return {"events": events.finish(), "events_next": number}
+
+
+def _loses_ns(before: Zone, after: Zone, name: Name) -> bool:
+    return before.get(name, NS) is not None and ((servers := after.get(name, NS)) is None or servers.disabled)
 
 
 def _is_new_signature(replacement: Replacement) -> bool:

@@ -5,7 +5,7 @@ clock and proposes ``ExpireLeases`` with that index. A renewal that is earlier i
 expires on all nodes at the same index, and an expired lease cannot be renewed.
 """
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
 import msgspec
 
@@ -270,13 +270,16 @@ def _end_below(draft: Draft, above: LeaseKey) -> None:
 
 
 def _leased_rrsets(draft: Draft, zone: Zone, key: LeaseKey) -> Iterator[tuple[Name, int]]:
-    """Yield the RRsets of a lease, without those that a service manages."""
+    """Yield the RRsets of a lease, without those that a service manages, or that lead to another zone of a signed one."""
     if key.type != SUBTREE:
         yield key.name, key.type
         return
     for name in names_below(zone, key.name):
+        kept: Collection[int] = _MANAGED if name in draft.state.services else ()
+        if name != zone.name and name in draft.state.zones and zone.name in draft.state.signing:
+            kept = (*kept, NS, DS)  # else resolvers would reject that zone
         for rrset in zone.nodes[name].rrsets:
-            if not (rrset.type in _MANAGED and name in draft.state.services):
+            if rrset.type not in kept:
                 yield name, rrset.type
 
 

@@ -155,7 +155,8 @@ def refuse_undelegated(draft: Draft) -> Refused | None:
     """Refuse an entry after which a signed zone would deny another zone of the cluster."""
     for name in sorted(draft.changed_delegations):
         before, zone = draft.base.zones.get(name), draft.state.zones.get(name)
-        if before is None or zone is None or name not in draft.state.signing:
+        signing = draft.state.signing.get(name)
+        if before is None or zone is None or signing is None or signing.step == "unsign":
             continue
         missing = set(_undelegated_zones(draft.state, zone)).difference(_undelegated_zones(draft.base, before))
         if missing:

@@ -256,7 +256,7 @@ def _dump_names(prefix: str, zone: Zone, *, is_sorted: bool) -> Iterator[bytes]:
         return _dump_rows(
             f"{prefix}rrsets", ((zone.nodes[each.name].index, each) for each in zone.iter_rrsets())
         )
-    return (_encode([f"{prefix}names", part]) for part in iter_parts(zone, _BATCH_ROWS))
+    return (_encode([f"{prefix}nodes", part]) for part in iter_parts(zone, _BATCH_ROWS))
 
 
 class _ImportHead(msgspec.Struct, frozen=True):
@@ -361,8 +361,8 @@ class SnapshotReader:
             self.start_zone(decode_value(value, ZoneHead))
         elif kind == "rrsets":
             self.add_rrsets(decode_value(value, list[tuple[int, RRset]]))
-        elif kind in ("names", "import-names"):
-            builder = self._builders[-1] if kind == "names" else self.imports[-1][1]
+        elif kind in ("nodes", "import-nodes"):
+            builder = self._builders[-1] if kind == "nodes" else self.imports[-1][1]
             builder.add_part(decode_value(value, ZonePart))
         elif kind in ROWS:
             self.rows[kind].extend(decode_value(value, list[ROWS[kind]]))  # type: ignore[valid-type]

@@ -145,6 +145,13 @@ class Nsec3Tree(SortedNames[bytes]):
         for block in self._blocks:
             yield from starmap(_from_stored, _decode_block(block.content).items())
 
+    def names_beyond(self, other: "Nsec3Tree") -> Iterator[Name]:
+        """Yield the names of the blocks that the other tree does not have."""
+        shared = {block.content for block in other._blocks}  # noqa: SLF001 - of this class
+        for block in self._blocks:
+            if block.content not in shared:
+                yield from _decode_block(block.content)
+
     def with_changes(self, nodes: Mapping[Name, NameNode], removed: Collection[Name] = ()) -> "Nsec3Tree":
         """Return the tree with these new or changed nodes, and without the names ``removed``."""
         if not nodes and not removed:
@@ -200,6 +207,13 @@ class _BothTrees(Nodes):
     def __len__(self) -> int:
         return len(self.main) + len(self.nsec3)
 
+    # Those of the base class would search for each name.
+    def values(self) -> Iterator[NameNode]:  # type: ignore[override]
+        return chain(self.main.values(), self.nsec3.iter_nodes())
+
+    def items(self) -> Iterator[tuple[Name, NameNode]]:  # type: ignore[override]
+        return chain(self.main.items(), ((node.name, node) for node in self.nsec3.iter_nodes()))
+
 
 def join_trees(main: "Map[Name, NameNode]", nsec3: Nsec3Tree) -> Nodes:
     """Return the names of both trees; no name is in both."""
@@ -212,6 +226,19 @@ def split_trees(nodes: Nodes) -> "tuple[Map[Name, NameNode], Nsec3Tree]":
         return nodes, NO_NSEC3
     assert isinstance(nodes, _BothTrees)
     return nodes.main, nodes.nsec3
+
+
+def differing_names(old: Nodes, new: Nodes) -> Collection[Name]:
+    """Return the names whose nodes differ, and perhaps some more. This is fast for versions that share most nodes."""
+    (old_main, old_nsec3), (new_main, new_nsec3) = split_trees(old), split_trees(new)
+    return dict.fromkeys(
+        chain(
+            (name for name, node in new_main.items() if old_main.get(name) is not node),
+            (name for name in old_main if name not in new_main),
+            new_nsec3.names_beyond(old_nsec3),
+            old_nsec3.names_beyond(new_nsec3),
+        )
+    )
 
 
 class TreeEditor:

@@ -178,7 +178,7 @@ class Zone(msgspec.Struct, frozen=True, omit_defaults=True):
             yield soa
         for name in sort_names(self.nodes):
             for rrset in self.nodes[name].rrsets:
-                if rrset is not soa:
+                if rrset != soa:
                     yield rrset
 
 
@@ -326,8 +326,9 @@ def set_serial(zone: Zone, editor: TreeEditor, serial: int) -> None:
     if current is None:
         return
     soa = soa_with_serial(current, serial)
+    is_changed = any(rrset is current for rrset in editor.added)  # by this entry
     editor.put(zone.name, SOA, soa)  # without an index: conditions on the apex must still hold
-    if soa != current and current is not zone.get(zone.name, SOA):  # this entry has changed it already
+    if soa != current and is_changed:
         for rrsets in (editor.removed, editor.added):
             rrsets[:] = [rrset for rrset in rrsets if rrset is not current]
 

@@ -261,7 +261,7 @@ def _iter_ordered(context: ApiContext, state: State, zone: Zone) -> Iterator[RRs
         yield soa
     for name in context.order.after(zone, None):
         for rrset in own_rrsets(state, zone, name):
-            if rrset is not soa:
+            if rrset != soa:
                 yield rrset
 
 

@@ -5,7 +5,7 @@ up: a change there may change the answer. So no separate rules of invalidation a
 """
 
 from collections.abc import Iterable, Iterator, Mapping
-from itertools import chain, zip_longest
+from itertools import zip_longest
 from typing import cast
 
 import msgspec
@@ -15,7 +15,7 @@ from node.dns.tree_walk import enabled_rrset, is_nsec3_only, signatures, targets
 from node.dns.zone_chain import ZoneChain, has_chain
 from node.state.state import Changed
 from node.zone.name import ROOT, Name, is_wildcard, is_within, iter_ancestors, parent
-from node.zone.name_tree import NO_NODE, NameNode
+from node.zone.name_tree import NO_NODE, NameNode, differing_names
 from node.zone.rrset import CNAME, DNAME, NS, NSEC, NSEC3PARAM, RRSIG, SOA, RRset
 from node.zone.signer import read_parameters
 from node.zone.zone import Zone, rrset_hash, soa_with_serial
@@ -221,7 +221,7 @@ def changed_nodes(before: Zone, after: Zone, changed: Changed | None) -> list[No
     if changed is not None and lists_all_changes(changed, before, after):
         names = [name for zone, name in changed.names if zone == apex]
     else:
-        names = chain(new, (name for name in old if name not in new))
+        names = differing_names(old, new)
     pairs = ((name, old.get(name, NO_NODE), new.get(name, NO_NODE)) for name in names)
     return [
         (name, was, now)

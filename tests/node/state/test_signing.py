@@ -22,7 +22,9 @@ from node.state.command import (
     CommitImport,
     DeleteZone,
     Entry,
+    ExpireLeases,
     HealthVote,
+    LeasePeriod,
     Member,
     PutService,
     PutZone,
@@ -51,7 +53,7 @@ from node.state.signing import DELEGATIONS_MAX, SIGNED_NAMES_MAX, own_rrset, sig
 from node.state.state import Accepted, Refused
 from node.state.undo import plan_undo
 from node.zone.keys import CannotSign, Keyring
-from node.zone.lease import LeaseKey
+from node.zone.lease import SUBTREE, LeaseKey
 from node.zone.name import Name, from_text
 from node.zone.rrset import ANY, CDNSKEY, CDS, DNSKEY, DS, GENERATED_TYPES, NS, NSEC3PARAM, RRSIG, SOA, A
 from node.zone.signatures import SignatureCheck
@@ -203,6 +205,17 @@ def test_delegations_of_signed_zones_have_no_leases() -> None:
     assert "has a lease on sub.example.org. NS" in result.detail
     cluster.do(ChangeZone(ZONE, (put,)))
     assert isinstance(cluster.do(SignZone(ZONE, KEY, TIME_S)).result, Accepted)
+
+
+def test_an_expired_directory_leaves_the_delegation_of_an_own_zone() -> None:
+    cluster = signed()
+    child, put = from_text("a.b", ZONE), PutRRset(rrset("b", "TXT", "x"))
+    key = LeaseKey(ZONE, put.rrset.name, SUBTREE)
+    cluster.do(PutZone(child, SETTINGS))
+    cluster.do(ChangeZone(ZONE, (put,), leases=(LeaseRequest(key, 60),)))
+    cluster.do(ExpireLeases((LeasePeriod(key, cluster.state.index),)))
+    assert (None, True) == (cluster.zone.get(key.name, put.rrset.type), cluster.zone.get(child, NS) is not None)
+    assert findings(cluster.zone) == []
 
 
 @pytest.mark.parametrize("nsec3", [False, True])

@@ -8,9 +8,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.zone.name import Name, from_text, sort_key
-from node.zone.name_tree import Nsec3Tree, _decode_block, _unpack
+from node.zone.name_tree import Nsec3Tree, _decode_block, _unpack, differing_names
 from node.zone.rrset import NSEC, NSEC3, RRSIG, SOA, A, RRset
-from node.zone.zone import Replacement, with_changes, with_new_rrsets
+from node.zone.zone import Replacement, Zone, with_changes, with_new_rrsets
 from tests.node.zone import test_signer
 from tests.node.zone.test_builder import from_parts
 from tests.node.zone.test_zone import APEX, NAMES, SOA_RRSET, empty, existing_names, rrset_for
@@ -50,6 +50,21 @@ class TestBothTrees:
             ]
             assert sorted(owners, key=sort_key) == list(zone.nsec3_owners)
             assert zone == from_parts(zone, former, 3)
+            differing = {name for name in (*former.nodes, *zone.nodes) if former.node(name) != zone.node(name)}
+            assert differing <= set(differing_names(former.nodes, zone.nodes))
+
+
+def test_results_do_not_depend_on_the_cache(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nodes would differ. Without the cache, each search in the second tree returns new objects."""
+
+    def change() -> tuple[Zone, list[RRset]]:
+        zone = with_new_rrsets(empty(), [RRset(APEX, NSEC3, 5, (b"x",))], 1)
+        zone = with_changes(zone, [Replacement(APEX, A, rrset_for(APEX, A, "put"))], 2)
+        return zone, list(zone.iter_rrsets())
+
+    cached = change()
+    monkeypatch.setattr("node.zone.name_tree._decode_block", _decode_block.__wrapped__)
+    assert cached == change()
 
 
 def test_an_imported_owner_keeps_its_log_index() -> None:

@@ -45,6 +45,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--names", type=int, default=100_000, help="in the large zone (default %(default)s)")
     parser.add_argument("--nsec3", action="store_true", help="instead of NSEC")
     parser.add_argument("--nodes", type=int, default=3, help="on this machine (default %(default)s)")
+    parser.add_argument(
+        "--pin", action="store_true", help="give UDP workers and the client a core of their own"
+    )
     parser.add_argument("--parts", default="writes,signing,waits,table,memory", help="default: %(default)s")
 
 
@@ -56,6 +59,8 @@ def run(arguments: argparse.Namespace) -> int:
             nodes = Nodes(Path(home) / "nodes", arguments.nodes)
             try:
                 nodes.start(is_hashed=arguments.nsec3)
+                if arguments.pin:
+                    nodes.pin()
                 if "writes" in parts:
                     show("removal of an endpoint on all nodes, ms", *in_turns(100, nodes.remove_endpoint_ms))
                     measure_writes(nodes)
@@ -102,6 +107,16 @@ class Nodes:
             for address in ENDPOINTS:
                 self._force(zone, address, "up")
         self.call("PUT", f"zones/{ZONES[1]}/dnssec", json={"nsec3": is_hashed})
+
+    def pin(self) -> None:
+        """Keep the main processes from the last core. Else a query waits until the kernel interrupts a signing thread."""
+        *others, last = sorted(os.sched_getaffinity(0))
+        os.sched_setaffinity(0, {last})
+        for process in self.system.processes:
+            for thread in Path(f"/proc/{process.pid}/task").iterdir():
+                os.sched_setaffinity(int(thread.name), others)
+                for worker in (thread / "children").read_text().split():
+                    os.sched_setaffinity(int(worker), {last})
 
     def _are_ready(self) -> bool:
         try:

@@ -218,7 +218,7 @@ TOO_LARGE = "the change is too large to be kept"
 
 
 def is_audited(command: Command, events: Collection[Event]) -> bool:
-    """Return whether a command with these events belongs into the audit log."""
+    """Return whether a command with these events belongs in the audit log."""
     return not isinstance(command, _AUTOMATIC) and any(event.kind not in _SESSION_KINDS for event in events)
 
 

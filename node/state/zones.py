@@ -13,7 +13,7 @@ from node.state.draft import Draft, is_own_delegation
 from node.state.state import Refused, Result, ServiceState, is_read_only, parent_zone
 from node.state.zone_settings import apex_rrsets, settings_index
 from node.zone.lease import LeaseKey
-from node.zone.name import Name, is_wildcard, is_within, iter_ancestors, to_text
+from node.zone.name import Name, is_wildcard, is_within, iter_ancestors, plain, to_text
 from node.zone.name_tree import NO_NODE
 from node.zone.rrset import (
     AAAA,
@@ -73,12 +73,20 @@ def _ds_problem(draft: Draft, zone: Zone, overlay: Overlay) -> Refused | None:
     if zone.name in draft.state.secondary_zones:
         return None  # only its primary can correct it
     if overlay.get((zone.name, DS)) is not None:
-        return draft.refused("invalid", f"{to_text(zone.name)} DS: this record belongs into the parent zone")
+        above = parent_zone(draft.state, zone.name)
+        hint = "give it to your registrar" if above is None else f"name that zone: --zone {plain(above.name)}"
+        return draft.refused(
+            "invalid", f"{to_text(zone.name)} DS: this record belongs in the parent zone", hint
+        )
     for name in [name for name, type_ in overlay if type_ in (NS, DS)]:
         servers, ds = (overlay.get((name, type_), zone.get(name, type_)) for type_ in (NS, DS))
         if ds is not None and not ds.disabled and (servers is None or servers.disabled):
             text = to_text(name)
-            hint = "add the NS records first" if (name, DS) in overlay else f"qdns record remove {text} DS"
+            hint = (
+                "add the NS records first"
+                if (name, DS) in overlay
+                else f"qdns record remove {text} DS --zone {plain(zone.name)}"
+            )
             return draft.refused("conflict", f"{text} cannot have a DS without NS records", hint)
     return None
 

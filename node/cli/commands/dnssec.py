@@ -132,7 +132,8 @@ def show_ds(session: Session, zone: str) -> None:
         session.out.document({"zone": row["zone"], "ds": row["ds"], "keys": row["keys"]})
         return
     if not row["ds"]:
-        raise usage(f"{row['zone']} should have no DS now: {row['text']}", f"qdns dnssec status {zone}")
+        when = "yet" if row["step"] == "signing" else "now"
+        raise usage(f"{row['zone']} should have no DS {when}: {row['text']}", f"qdns dnssec status {zone}")
     if row["step"] == "signed" and row["next_at"] and not row["ds_seen"]:
         click.echo(f"warning: add it after {row['next_at'][:16]}Z: {_UNSIGNED}", err=True)
     for text in row["ds"]:

@@ -79,3 +79,16 @@ def test_records_of_the_parent_zone_at_a_delegation(run_commands: RunCommands) -
         (each.out.count(".above."), each.out.count(".below.")) for each in (above, below)
     ]
     assert ExitCode.NOT_FOUND == gone.code
+
+
+def test_hints_about_the_ds_name_the_parent_zone(run_commands: RunCommands) -> None:
+    ds = f"record set sub.example.org DS 1 13 2 {'0A' * 32}"
+    *_, below, _, without_ns = run_commands(
+        "zone create sub.example.org --ns ns.example.net",
+        "record set sub.example.org NS ns.example.net --zone example.org",
+        ds,
+        f"{ds} --zone example.org",
+        "record remove sub.example.org NS --zone example.org",
+    )
+    assert "--zone example.org" in below.err
+    assert run_commands(without_ns.err.partition("hint: qdns ")[2])[0].out.startswith("removed")

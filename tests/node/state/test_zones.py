@@ -82,7 +82,7 @@ TWO_CONFLICTS = (
         (put(rrset("www", "A", "192.0.2.9")), "conflict", "belongs to the service"),
         (put(rrset("www", "CNAME", "elsewhere")), "conflict", "belongs to the service"),
         (put(rrset("sub", "SOA", "ns1 host 1 2 3 4 5")), "invalid", "only allowed at the top"),
-        (put(rrset("@", "DS", "1 13 2 " + "ab" * 32)), "invalid", "belongs into the parent zone"),
+        (put(rrset("@", "DS", "1 13 2 " + "ab" * 32)), "invalid", "belongs in the parent zone"),
         (put(rrset("a", "NSEC", "b A")), "invalid", "come with a signed zone"),
         (
             put(*(make_rrset(WWW, type_, 5, [b"x"]) for type_ in range(300, 401))),

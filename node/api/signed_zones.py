@@ -4,10 +4,11 @@ from collections.abc import Mapping
 from typing import Final
 
 from node.api.rows import Row, format_time
-from node.state.state import State, ZoneSigning, is_read_only, parent_zone
+from node.state.signing import zone_for_ds
+from node.state.state import State, ZoneSigning
 from node.zone.keys import ALGORITHMS, ZoneKey
 from node.zone.name import Name, plain
-from node.zone.rrset import CDS, DNSKEY, DS, NS, rdata_to_text
+from node.zone.rrset import CDS, DNSKEY, DS, rdata_to_text
 from node.zone.zone import Zone
 
 ALGORITHM_NAMES: Final[Mapping[int, str]] = {number: name for name, number in ALGORITHMS.items()}
@@ -34,12 +35,12 @@ def signing_row(state: State, zone: Name) -> Row:
 
 def _describe(state: State, zone: Zone) -> str:
     """Return ``describe_step`` with what the zones add to it."""
-    signing, above = state.signing[zone.name], parent_zone(state, zone.name)
+    signing, above = state.signing[zone.name], zone_for_ds(state, zone.name)
     done, total = len(zone.nsec_owners) + len(zone.nsec3_owners), len(zone.nodes) - len(zone.nsec3_owners)
     if signing.step == "signing" and done < total:  # a zone that was signed elsewhere has its whole chain
         return f"{describe_step(signing)}: {done:,} of {total:,} names are done"
     is_waiting = signing.step == "signed" and signing.next_s and not signing.ds_tags
-    if is_waiting and above is not None and above.get(zone.name, NS) and not is_read_only(state, above):
+    if is_waiting and above is not None:
         return f"signed; the nodes add the DS to {plain(above.name)} at the next step"
     return describe_step(signing)
 

@@ -458,12 +458,20 @@ def _put(draft: Draft, zone: Zone, signing: ZoneSigning) -> None:
     _update_parent(draft, zone.name)
 
 
+def zone_for_ds(state: State, name: Name) -> Zone | None:
+    """Return the parent zone if the cluster writes the DS of this zone into it."""
+    zone = parent_zone(state, name)
+    if zone is None or (cut := zone.get(name, NS)) is None or cut.disabled or is_read_only(state, zone):
+        return None
+    return zone
+
+
 def _update_parent(draft: Draft, name: Name) -> None:
     """Write the DS into the parent zone if that is in this cluster, too."""
     draft.signal_ds(draft.state.zones[name])
     signing = draft.state.signing[name]
-    zone = parent_zone(draft.state, name)
-    if zone is None or (cut := zone.get(name, NS)) is None or cut.disabled or is_read_only(draft.state, zone):
+    zone = zone_for_ds(draft.state, name)
+    if zone is None:
         return
     ds, present = signing.ds_key.ds(name), zone.get(name, DS)
     has_ds = signing.wants_ds and signing.time_s >= signing.ds_from_s

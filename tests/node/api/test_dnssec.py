@@ -80,6 +80,14 @@ def test_status_says_who_adds_the_ds(api: Api) -> None:
     assert "the nodes add the DS to example.org" in api.get("/v1/zones/sub.example.org/dnssec").json()["text"]
 
 
+def test_status_promises_no_ds_without_a_delegation(api: Api) -> None:
+    child = from_text("sub", ZONE)
+    api.cluster.do(ChangeZone(ZONE, (PutRRset(RRset(child, NS, 60, (ZONE,), disabled=True)),)))
+    api.cluster.do(PutZone(child, SETTINGS))
+    sign(api.cluster, child)
+    assert "add the DS to the parent zone" in api.get("/v1/zones/sub.example.org/dnssec").json()["text"]
+
+
 def test_times_that_do_not_suit_a_signed_zone(api: Api) -> None:
     """Signing, a check and an import warn of them: resolvers would deny new names or get expired signatures."""
     times = {"default_ttl": 3600, "negative_ttl": 900, "expire_s": 20 * 86_400}

@@ -390,7 +390,7 @@ def _owns_nsec3(node: NameNode) -> bool:
 def _update(
     main: "Map[Name, NameNode]", nodes: dict[Name, NameNode], gone: list[Name]
 ) -> "Map[Name, NameNode]":
-    """Return the tree with these nodes, except for the names ``gone``."""
+    """Return the tree with these nodes, except for the names ``gone``, which it also removes from ``nodes``."""
     for name in gone:
         del nodes[name]
         if name in main:

@@ -26,10 +26,10 @@ NodeChange = tuple[Name, NameNode, NameNode]
 
 def exists(zone: Zone, name: Name) -> bool:
     """Say whether the name exists, regardless of delegations and DNAMEs above it."""
-    return is_shown(zone.node(name) or NO_NODE)
+    return node_exists(zone.node(name) or NO_NODE)
 
 
-def is_shown(node: NameNode) -> bool:
+def node_exists(node: NameNode) -> bool:
     """Say whether the name of this node exists for queries."""
     return node.is_visible and not is_nsec3_only(node)
 
@@ -231,7 +231,7 @@ def changed_nodes(before: Zone, after: Zone, changed: Changed | None) -> list[No
 
 
 def _is_same_node(old: NameNode, new: NameNode) -> bool:
-    return old.packed == new.packed and old.plain == new.plain and is_shown(old) == is_shown(new)
+    return old.packed == new.packed and old.plain == new.plain and node_exists(old) == node_exists(new)
 
 
 def _is_same_apex(before: Zone, after: Zone) -> bool:
@@ -252,7 +252,7 @@ def _lasting_rrsets(apex: NameNode) -> list[RRset]:
 
 def changed_ancestors(before: Zone, after: Zone, changes: list[NodeChange]) -> Iterator[Name]:
     """Yield the names above these that were created or removed as empty non-terminals."""
-    for first in dict.fromkeys([Name(name[1 + name[0] :]) for name, _, _ in changes if name != after.name]):
+    for first in dict.fromkeys([parent(name) for name, _, _ in changes if name != after.name]):
         for above in iter_ancestors(first):
             if above == after.name:
                 break
@@ -265,12 +265,10 @@ def changed_proofs(proofs: ZoneChain, changes: list[NodeChange]) -> tuple[dict[N
     changed, added_or_removed = {}, []
     for name, old, new in changes:
         former, denial = enabled_rrset(old, proofs.type), enabled_rrset(new, proofs.type)
-        if former is None or denial is None:
-            if former is not denial:
-                changed[name] = new
-                added_or_removed.append(name)
-        elif former != denial or signatures(old, denial) != signatures(new, denial):
+        if former != denial or (denial and signatures(old, denial) != signatures(new, denial)):
             changed[name] = new
+        if (former is None) != (denial is None):
+            added_or_removed.append(name)
     return changed, list(proofs.owners.before_each(added_or_removed)) if proofs.owners else []
 
 

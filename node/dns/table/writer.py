@@ -26,8 +26,8 @@ from node.dns.table.dependencies import (
     changed_proofs,
     has_same_traits,
     is_same_soa,
-    is_shown,
     lists_all_changes,
+    node_exists,
     soa_signatures,
 )
 from node.dns.table.heap import Heap, Slots
@@ -534,7 +534,7 @@ class TableWriter:
 
 def _hashes_only(changes: list[NodeChange]) -> set[Name]:
     """Return the owners of NSEC3 records that have no block, neither before the change nor after it."""
-    return {name for name, old, new in changes if not (new.plain or is_shown(new) or is_shown(old))}
+    return {name for name, old, new in changes if not (new.plain or node_exists(new) or node_exists(old))}
 
 
 def _sort_cuts(zone: Zone, changes: list[NodeChange], stale: dict[Key, None]) -> list[Key]:

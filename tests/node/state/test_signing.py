@@ -207,6 +207,17 @@ def test_delegations_of_signed_zones_have_no_leases() -> None:
     assert isinstance(cluster.do(SignZone(ZONE, KEY, TIME_S)).result, Accepted)
 
 
+def test_a_delegation_may_go_while_the_signatures_are_removed() -> None:
+    cluster = signed()
+    child = from_text("sub", ZONE)
+    cluster.do(ChangeZone(ZONE, many(SIGNED_NAMES_MAX)))
+    cluster.do(PutZone(child, SETTINGS))
+    delete = ChangeZone(ZONE, (DeleteRRset(child, NS),))
+    assert isinstance(cluster.do(delete).result, Refused)
+    cluster.do(UnsignZone(ZONE, TIME_S, force=True))
+    assert ("unsign", True) == (cluster.step, isinstance(cluster.do(delete).result, Accepted))
+
+
 def test_an_expired_directory_leaves_the_delegation_of_an_own_zone() -> None:
     cluster = signed()
     child, put = from_text("a.b", ZONE), PutRRset(rrset("b", "TXT", "x"))

@@ -42,7 +42,7 @@ class TestBothTrees:
             }
             existing = existing_names(expected, visible=False)
             assert (sorted(existing), len(existing)) == (sorted(zone.nodes), len(zone.nodes))
-            assert existing == {name for name in NAMES if name in zone.nodes} | (existing - set(NAMES))
+            assert [name in existing for name in NAMES] == [name in zone.nodes for name in NAMES]
             visible = {name for name, node in zone.nodes.items() if node.is_visible}
             assert existing_names(expected, visible=True) == visible
             owners = [

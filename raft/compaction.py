@@ -17,8 +17,8 @@ import structlog
 from raft.core import Core
 from raft.errors import EXIT_DISK_FAULT, RaftError
 from raft.membership import decode_membership, encode_membership
-from raft.pysyncobj_adapter import LEADER, NO_OPERATION, Node, now_s
-from raft.snapshot_file import Sending, SnapshotDamaged, SnapshotMeta, SnapshotStore
+from raft.pysyncobj_adapter import LEADER, NO_OPERATION, now_s
+from raft.snapshot_file import SnapshotDamaged, SnapshotMeta, SnapshotStore
 from raft.state_machine import BadSnapshot, StateMachine
 
 logger = structlog.get_logger()
@@ -52,7 +52,9 @@ class Compaction:
         entries: int,
         on_replaced: Callable[[], None],
     ) -> None:
-        self._core = core
+        self._engine = core.engine
+        self._members = core.members
+        self._snapshot_sender = core.sender.snapshot_sender
         self._machine = machine
         self._store = store
         self._entries = entries
@@ -83,11 +85,11 @@ class Compaction:
         self._restore(meta, pieces)
         self._check_joins(meta.last_index)
         self._restore_log(meta)
-        self._core.applied_index = meta.last_index
-        self._core.advance_commit(meta.last_index)
+        self._engine.applied_index = meta.last_index
+        self._engine.advance_commit(meta.last_index)
 
     def _check_joins(self, index: int) -> None:
-        base = self._core.base_index
+        base = self._engine.base_index
         if base > index:
             raise RaftError(
                 f"The journal begins with entry {base}, but the snapshot ends with entry {index}: the entries between "
@@ -109,15 +111,15 @@ class Compaction:
 
     def _restore_log(self, meta: SnapshotMeta) -> None:
         """Restore log and members from the snapshot. Later log entries stay if the log matches the snapshot."""
-        agrees = self._core.term_at(meta.last_index) == meta.last_term
+        agrees = self._engine.term_at(meta.last_index) == meta.last_term
         if not agrees:
             self._reset_log(meta)
         membership = decode_membership(meta.membership) if meta.membership else None
-        self._core.membership_log.reset(meta.last_index, membership, keep_later=agrees)
+        self._members.log.reset(meta.last_index, membership, keep_later=agrees)
 
     def _reset_log(self, meta: SnapshotMeta) -> None:
         """Let the log start with the end of the snapshot."""
-        self._core.log.reset(
+        self._engine.log.reset(
             [(NO_OPERATION, meta.prev_index, meta.prev_term), (NO_OPERATION, meta.last_index, meta.last_term)]
         )
 
@@ -143,36 +145,36 @@ class Compaction:
 
     def _count_applied_bytes(self) -> None:
         """Add the size of the entries applied since the last turn."""
-        core = self._core
-        if self._counted_index == core.applied_index:
+        engine = self._engine
+        if self._counted_index == engine.applied_index:
             return
         self._busy_s = now_s()
-        first = max(self._counted_index + 1, core.base_index)
-        for position in range(first - core.base_index, core.applied_index + 1 - core.base_index):
-            self._applied_bytes += len(core.log[position][0])
-        self._counted_index = core.applied_index
+        first = max(self._counted_index + 1, engine.base_index)
+        for position in range(first - engine.base_index, engine.applied_index + 1 - engine.base_index):
+            self._applied_bytes += len(engine.log[position][0])
+        self._counted_index = engine.applied_index
 
     def _is_due(self) -> bool:
-        count = self._core.applied_index - max(self.index, 1)
+        count = self._engine.applied_index - max(self.index, 1)
         is_quiet = now_s() - self._busy_s >= QUIET_S
         bytes_max = QUIET_BYTES if is_quiet else APPLIED_BYTES
         return count >= self._entries or (count > 1 and self._applied_bytes >= bytes_max)
 
     def _begin(self) -> None:
-        core = self._core
-        last = core.applied_index
-        previous_term, last_term = core.term_at(last - 1), core.term_at(last)
+        engine = self._engine
+        last = engine.applied_index
+        previous_term, last_term = engine.term_at(last - 1), engine.term_at(last)
         assert previous_term is not None
         assert last_term is not None
-        held = core.membership_log.at(last)
-        names = tuple(member.name for member in core.membership_log.current.members)
+        held = self._members.log.at(last)
+        names = tuple(member.name for member in self._members.log.current.members)
         encoded = encode_membership(held) if held is not None else b""
         meta = SnapshotMeta(last, last_term, last - 1, previous_term, names, encoded)
         self._applied_bytes = 0
         store = self._store
         if store is None:
             self.index = last  # an in-memory log needs no snapshot
-            self._core.log.deleteEntriesTo(self._cut_position(last))
+            self._engine.log.deleteEntriesTo(self._cut_position(last))
             return
         pieces = self._throttled(self._machine.snapshot())
         self._start(lambda: store.write(meta, pieces), lambda _: self._written(last))
@@ -180,34 +182,40 @@ class Compaction:
     def _written(self, last: int) -> None:
         logger.info("snapshot.written", index=last)
         self.index = last
-        self._core.membership_log.compact(last)
+        self._members.log.compact(last)
         position = self._cut_position(last)
         if position > 0:
-            index = self._core.base_index + position
-            self._start(self._core.log.prepare_cut(position), lambda _: self._cut_before(index))
+            index = self._engine.base_index + position
+            self._start(self._engine.log.prepare_cut(position), lambda _: self._cut_before(index))
 
     def _cut_position(self, last: int) -> int:
         """Return the first log position to keep."""
-        end = max(0, last - 1 - self._core.base_index)
+        end = max(0, last - 1 - self._engine.base_index)
         position, size = end, 0
         while position > 0 and end - position < TRAILING_ENTRIES and size < TRAILING_BYTES:
             position -= 1
-            size += len(self._core.log[position][0])
+            size += len(self._engine.log[position][0])
         return min([position, *self._positions_of_followers(position)])
 
     def _positions_of_followers(self, end: int) -> Iterator[int]:
         """Yield where connected followers go on in the log, now or after their snapshot, if that is not too far before ``end``."""
-        core = self._core
-        indexes = [core.match_index.get(node, 0) for node in core.connected] if core.role == LEADER else []
-        indexes += core.snapshot_sender.last_indexes if core.snapshot_sender is not None else []
+        engine = self._engine
+        indexes = (
+            [engine.match_index.get(node, 0) for node in self._members.connected]
+            if engine.role == LEADER
+            else []
+        )
+        if self._snapshot_sender is not None:
+            indexes += self._snapshot_sender.last_indexes
         for index in indexes:
-            position = index - core.base_index
-            if 0 <= position < end and core.log.size_between(position, end) <= SENDING_BYTES:
+            position = index - engine.base_index
+            if 0 <= position < end and engine.log.size_between(position, end) <= SENDING_BYTES:
                 yield position
 
     def _cut_before(self, index: int) -> None:
-        self._core.log.deleteEntriesTo(index - self._core.base_index)
-        self._core.snapshot_sender.stop_before(index)
+        self._engine.log.deleteEntriesTo(index - self._engine.base_index)
+        assert self._snapshot_sender is not None  # there is a store
+        self._snapshot_sender.stop_before(index)
 
     def _throttled(self, pieces: Iterator[bytes]) -> Iterator[bytes]:
         """Yield the pieces in the worker; sleep as long as it computes, and end it with the node."""
@@ -254,23 +262,23 @@ class Compaction:
 
     def _install(self, read: "tuple[SnapshotMeta, Any] | SnapshotDamaged") -> None:
         """Install the received state, unless the log has passed it meanwhile."""
-        store, core = self._store, self._core
+        store, engine = self._store, self._engine
         assert store is not None
         if isinstance(read, SnapshotDamaged):
             logger.warning("snapshot.refused", detail=str(read))
             store.abort()
             return
         meta, prepared = read
-        if meta.last_index <= core.applied_index:
+        if meta.last_index <= engine.applied_index:
             store.abort()
             return
         store.promote()
         self._machine.install(prepared)
         self._note_state(meta.last_index)
         self._restore_log(meta)
-        core.applied_index = meta.last_index
-        core.advance_commit(meta.last_index)
-        core.reconfigure()
+        engine.applied_index = meta.last_index
+        engine.advance_commit(meta.last_index)
+        self._members.reconfigure()
         logger.info("snapshot.received", index=meta.last_index)
         self._on_replaced()
 
@@ -281,70 +289,3 @@ def _unusable(what: str, error: BadSnapshot) -> RaftError:
         "another name.",
         exit_code=EXIT_DISK_FAULT,
     )
-
-
-CHUNK_BYTES = 64 * 1024
-BACKLOG_BYTES_MAX = 1024 * 1024
-RESTORE_S = 2.0
-"""A follower has this time to restore a small snapshot before it is sent again,"""
-RESTORE_BYTES_S = 1024 * 1024
-"""and a second more for so many bytes."""
-
-
-class SnapshotSender:
-    """Sends snapshots to followers in chunks.
-
-    A follower gets the next chunk when little is waiting on its connection, so that heartbeats are not
-    delayed. After the last chunk it gets time to restore the snapshot.
-    """
-
-    def __init__(self, store: SnapshotStore, backlog_bytes: Callable[[Node], int]) -> None:
-        self._store = store
-        self._backlog_bytes = backlog_bytes
-        self._sending: dict[Node, Sending] = {}
-        self._next_s: dict[Node, float] = {}
-        """Earliest time for sending it again from the start."""
-
-    @property
-    def last_indexes(self) -> list[int]:
-        """Last index of each snapshot that a follower receives or restores."""
-        return [sending.last_index for sending in self._sending.values()]
-
-    def can_send(self, node: Node) -> bool:
-        """Return whether the next chunk may be sent now."""
-        if self._store.is_empty or self._backlog_bytes(node) >= BACKLOG_BYTES_MAX:
-            return False
-        return now_s() >= self._next_s.get(node, 0.0)
-
-    def next_chunk(self, node: Node) -> tuple[str, int, int, bytes] | None:
-        """Return the snapshot's ID, offset, total size and data of the next chunk; None if it has to wait."""
-        if not self.can_send(node):
-            return None
-        if node in self._next_s:
-            self.stop(node)
-        sending = self._sending.get(node)
-        if sending is None:
-            sending = self._sending[node] = self._store.start_sending()
-        chunk = self._store.next_chunk(sending, CHUNK_BYTES)
-        if sending.position >= sending.total:
-            self._next_s[node] = now_s() + RESTORE_S + sending.total / RESTORE_BYTES_S
-        return chunk
-
-    def note_match(self, node: Node, index: int) -> None:
-        """The follower has everything up to this index."""
-        sending = self._sending.get(node)
-        if sending is not None and sending.last_index <= index:
-            self.stop(node)
-
-    def stop(self, node: Node) -> None:
-        """Forget what was sent."""
-        self._next_s.pop(node, None)
-        sending = self._sending.pop(node, None)
-        if sending is not None:
-            sending.file.close()
-
-    def stop_before(self, index: int) -> None:
-        """Send the newest snapshot instead of those that end before this index: the log after them is gone."""
-        for node, sending in list(self._sending.items()):
-            if sending.last_index < index and sending.position < sending.total:
-                self.stop(node)

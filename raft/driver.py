@@ -5,18 +5,18 @@ from typing import Any
 
 import structlog
 
-from raft.compaction import Compaction, SnapshotSender
+from raft.compaction import Compaction
 from raft.core import Core
-from raft.election import Message
 from raft.errors import EXIT_WRONG_SETUP, MEMBER_CODES, RaftError, Refusal
 from raft.identity import LocalIdentity, is_loopback, peer_node
 from raft.journal import WalJournal
 from raft.membership import Membership
 from raft.membership_changes import MembershipChanges
-from raft.pysyncobj_adapter import LEADER, Node, VolatileJournal, now_s
+from raft.pysyncobj_adapter import LEADER, Message, Node, VolatileJournal, now_s
 from raft.request_dispatcher import RequestDispatcher
 from raft.settings import RaftSettings
 from raft.snapshot_file import SnapshotDamaged, SnapshotStore
+from raft.snapshot_sender import SnapshotSender
 from raft.state_machine import StateMachine
 from raft.status import StatusBuilder
 from raft.transport import ClosedTransport, SecureTransport
@@ -54,6 +54,8 @@ STATUS_S = 0.01
 """Minimum time between two updates of the status while log entries are committed."""
 WAITING_TICK_S = 0.01
 """Maximum time between two ticks while requests wait for a leader."""
+TIMER_RESOLUTION_S = 0.001
+"""A timer of the event loop may end so much too early. The node would then tick without a pause until it is time."""
 
 
 class Driver:
@@ -100,23 +102,29 @@ class Driver:
             settings.node,
             settings.role,
             self._journal.data_dir_id,
-            lambda: self.core.cluster_id,
-            lambda: self.core.initial_members,
-            lambda *claim: self.core.accepts_data_dir(*claim),  # noqa: PLW0108  # there is no core yet
-            lambda: self.core.members_index,
+            lambda: self.core.members.cluster_id,
+            lambda: self.core.members.initial_members,
+            lambda *claim: self.core.members.accepts_data_dir(*claim),  # noqa: PLW0108  # there is no core yet
+            lambda: self.core.members.members_index,
             self._note_refusal,
             settings.tags,
         )
         self._transport = make_transport(settings, peers, self._loop, local)
         own = peer_node(settings.node, settings.members[settings.node])
-        self.core = Core(settings, own, peers, self._journal, self._transport, self)
-        self.compaction = self._make_compaction()
+        store = snapshot_sender = None
+        if settings.data_dir is not None:
+            store = SnapshotStore(settings.data_dir / "snapshot", settings.cluster)
+            snapshot_sender = SnapshotSender(store, self._transport.backlog_bytes)
+        self.core = Core(settings, own, peers, self._journal, self._transport, self, snapshot_sender)
+        self.compaction = Compaction(
+            self.core, self._machine, store, settings.snapshot_entries, self._snapshot_installed
+        )
         self.compaction.load()
         self.changes = MembershipChanges(self.core)
         self.dispatcher = RequestDispatcher(settings, self._loop, self.core, self.changes, self.wake)
         self._is_open = True
         self._require_member()
-        self.core.reconfigure()
+        self.core.members.reconfigure()
         self._status_builder = StatusBuilder(settings, self.core, self._transport, self._loop.time)
         self._note_status()
 
@@ -124,14 +132,16 @@ class Driver:
         """Remember why a node and this one cannot connect."""
         self._refusals[name] = refusal.reason
         if refusal.by_peer and refusal.code in MEMBER_CODES:
-            self.core.cluster_exists = True
+            self.core.members.cluster_exists = True
         if refusal.code == "initial-members" and not refusal.by_peer:
-            self.core.note_bootstrap_conflict(name)
+            self.core.members.note_bootstrap_conflict(name)
 
     def _require_member(self) -> None:
         """Raise ``RaftError`` if the cluster has removed this node."""
         core = self.core
-        removed_at = core.membership_log.removal_of(self._settings.node, core.data_dir_id, core.commit_index)
+        removed_at = core.members.log.removal_of(
+            self._settings.node, core.members.data_dir_id, core.engine.commit_index
+        )
         if removed_at is not None:
             self._journal.onOneSecondTimer()  # the next start must find the commit index
             raise RaftError(
@@ -140,19 +150,8 @@ class Driver:
                 exit_code=EXIT_WRONG_SETUP,
             )
 
-    def _make_compaction(self) -> Compaction:
-        settings = self._settings
-        store = None
-        if settings.data_dir is not None:
-            store = SnapshotStore(settings.data_dir / "snapshot", settings.cluster)
-            self.core.snapshot_sender = SnapshotSender(store, self._transport.backlog_bytes)
-        return Compaction(
-            self.core,
-            self._machine,
-            store,
-            settings.snapshot_entries,
-            lambda: self.dispatcher.pending_entries.snapshot_installed(self.core.applied_index),
-        )
+    def _snapshot_installed(self) -> None:
+        self.dispatcher.pending_entries.snapshot_installed(self.core.engine.applied_index)
 
     async def run(self) -> None:
         """Tick until stopped. Raises ``RaftError`` if the log cannot continue."""
@@ -189,7 +188,10 @@ class Driver:
         tick_s = TICK_S if self._status_of == self._status_key() else STATUS_S
         if self.dispatcher.has_waiting:
             tick_s = min(tick_s, WAITING_TICK_S)
-        return min(tick_s, max(0.0, self.core.next_due_s - now_s()))
+        due_in_s = self.core.next_due_s - now_s()
+        if due_in_s <= 0.0:
+            return 0.0
+        return min(tick_s, due_in_s + TIMER_RESOLUTION_S)
 
     def reload(self) -> None:
         self._transport.reload()
@@ -208,10 +210,10 @@ class Driver:
     def _may_stop(self) -> bool:
         """Return whether this node does not lead, or no other voter is connected; else start a leadership transfer."""
         core = self.core
-        if core.role != LEADER or not core.voters & core.connected:
+        if core.engine.role != LEADER or not core.members.voters & core.members.connected:
             return True
         if not self._transfer_requested:
-            self._transfer_requested = core.transfer_leadership()
+            self._transfer_requested = core.leadership.transfer()
         return False
 
     async def close(self) -> None:
@@ -224,7 +226,7 @@ class Driver:
         if self._is_open:
             await self.compaction.close()
         if self._journal is not None:
-            self._journal._destroy()  # noqa: SLF001  # the library's name for it
+            self._journal.close()
 
     def on_request(self, node: Node, message: Message) -> None:
         self.dispatcher.on_request(node, message)
@@ -270,12 +272,12 @@ class Driver:
         """Return what the status must show soon; it may show the rest up to two ticks later."""
         core = self.core
         return (
-            core.role,
-            core.leader,
-            core.term,
-            core.applied_index,
-            core.leader_commit_index,
-            len(core.connected),
+            core.engine.role,
+            core.engine.leader,
+            core.engine.term,
+            core.engine.applied_index,
+            core.known_commit_index,
+            len(core.members.connected),
         )
 
     def _note_status(self) -> None:
@@ -286,9 +288,9 @@ class Driver:
         if age_s < (TICK_S if key == self._status_of else STATUS_S) and key[:3] == self._status_of[:3]:
             return
         self._status_s, self._status_of = now, key
-        for node in core.connected:
+        for node in core.members.connected:
             self._refusals.pop(str(node.id), None)
-        known = {str(node.id) for node in core.voters | core.learners}
+        known = {str(node.id) for node in core.members.voters | core.members.learners}
         refusals = tuple((name, reason) for name, reason in self._refusals.items() if name in known)
         self.status = self._status_builder.build(
             self.compaction.index, int(self._journal.bytes_on_disk), refusals

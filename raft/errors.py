@@ -18,6 +18,17 @@ class RaftError(Exception):
         """Exit code for the process: ``EXIT_DISK_FAULT`` or ``EXIT_WRONG_SETUP``."""
 
 
+class BrokenLog(RaftError):
+    """A rule of Raft is broken: if this node continued, nodes would differ."""
+
+    def __init__(self, node: str, reason: str) -> None:
+        super().__init__(
+            f"The replicated log of {node} is broken: {reason}. Keep its data directory for a bug report, "
+            f"start the node with an empty one, and run `qdns node replace {node}`.",
+            exit_code=EXIT_DISK_FAULT,
+        )
+
+
 CLOCK_SKEW_MAX_S: Final = 300
 """Maximum difference between the wall clocks of two nodes, the same as for TSIG (RFC 8945 section 10)."""
 

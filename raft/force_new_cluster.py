@@ -8,9 +8,9 @@ stopped; its journal gets one more entry.
 import secrets
 from dataclasses import dataclass
 
-from raft.core import initial_membership
 from raft.errors import EXIT_WRONG_SETUP, RaftError
 from raft.journal import WalJournal
+from raft.member_tracker import initial_membership
 from raft.membership import MEMBERSHIP, Membership, RaftMember, decode_membership, encode_membership
 from raft.pysyncobj_adapter import NO_OPERATION
 from raft.settings import RaftSettings
@@ -36,7 +36,7 @@ def inspect(settings: RaftSettings) -> RecoveredLog:
     try:
         return _recover(settings, journal, membership, snapshot_index)
     finally:
-        journal._destroy()  # noqa: SLF001  # the library's name for it
+        journal.close()
 
 
 def force_new_cluster(settings: RaftSettings) -> RecoveredLog:
@@ -52,7 +52,7 @@ def force_new_cluster(settings: RaftSettings) -> RecoveredLog:
         journal.sync()
         return recovered
     finally:
-        journal._destroy()  # noqa: SLF001
+        journal.close()
 
 
 def _open(settings: RaftSettings) -> tuple[WalJournal, Membership, int]:
@@ -72,7 +72,7 @@ def _open(settings: RaftSettings) -> tuple[WalJournal, Membership, int]:
         held += [decode_membership(command) for command, _, _ in journal[:] if command[:1] == MEMBERSHIP]
         return journal, held[-1] if held else initial_membership(settings), meta.last_index if meta else 0
     except BaseException:
-        journal._destroy()  # noqa: SLF001
+        journal.close()
         raise
 
 

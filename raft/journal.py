@@ -139,8 +139,8 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
     def __len__(self) -> int:
         return len(self._entries)
 
-    def _destroy(self) -> None:
-        """Sync and close the file; the name is PySyncObj's."""
+    def close(self) -> None:
+        """Sync and close the file, and unlock the directory."""
         if self._closed:
             return
         self._closed = True

@@ -7,8 +7,9 @@ caught up. A leader that is to be removed transfers leadership first, and the ne
 from typing import Final
 
 from raft.core import Core
+from raft.member_tracker import by_name
 from raft.membership import Change, Membership, RefusedChange, apply_change
-from raft.pysyncobj_adapter import LEADER, Node
+from raft.pysyncobj_adapter import Node
 
 BEHIND_MAX: Final = 100
 """A learner with at most this many missing entries becomes a voter, unless it needs a snapshot."""
@@ -27,9 +28,9 @@ class MembershipChanges:
 
     @property
     def is_pending(self) -> bool:
-        """Whether a change is not committed yet, or no entry of this leader's term is."""
+        """Whether a change is not committed yet, or no entry of this leader's term is; True on a follower."""
         core = self._core
-        return not core.has_committed_in_term or core.membership_log.index > core.commit_index
+        return not core.leadership.has_committed_in_term or core.members.log.index > core.engine.commit_index
 
     def propose(self, change: Change) -> LogPosition | None:
         """Append a change; None if it has to wait. Raises ``RefusedChange``."""
@@ -39,42 +40,42 @@ class MembershipChanges:
             raise RefusedChange(f"{change.kind} is decided by the leader alone")
         if change.kind == "lead":
             return self._transfer_leadership(change.name)
-        wanted = apply_change(self._core.membership_log.current, change)
-        if wanted is self._core.membership_log.current:
-            return self._core.membership_log.index, 0
-        if change.name == self._core.selfNode.id and change.kind in ("remove", "replace"):
+        wanted = apply_change(self._core.members.log.current, change)
+        if wanted is self._core.members.log.current:
+            return self._core.members.log.index, 0
+        if change.name == self._core.engine.own.id and change.kind in ("remove", "replace"):
             self._transfer_before(change.kind)
             return None
         self._require_securable(wanted)
         self._require_reachable(change, wanted)
-        return self._core.append_membership(wanted)
+        return self._core.leadership.append_membership(wanted)
 
     def _transfer_leadership(self, name: str) -> LogPosition:
         core = self._core
-        if name != core.selfNode.id:
-            if name not in core.membership_log.current.voters:
+        if name != core.engine.own.id:
+            if name not in core.members.log.current.voters:
                 raise RefusedChange(f"{name} is not a voter, so it cannot lead")
-            if not core.transfer_leadership(name):
+            if not core.leadership.transfer(name):
                 raise RefusedChange(f"{name} is not connected or not up to date; try again when it is")
-        return core.commit_index, 0
+        return core.engine.commit_index, 0
 
     def _transfer_before(self, kind: str) -> None:
         """Transfer leadership; the next leader makes the change."""
-        if not self._core.transfer_leadership():
+        if not self._core.leadership.transfer():
             raise RefusedChange(
                 f"the leader can only {kind} itself after a leadership transfer, and no voter is connected and up to date; try again"
             )
 
     def _require_securable(self, wanted: Membership) -> None:
         """Raise ``RaftError`` for an address that needs more security: it would end every node that reads the entry."""
-        for member in set(wanted.members) - set(self._core.membership_log.current.members):
+        for member in set(wanted.members) - set(self._core.members.log.current.members):
             self._core.transport.check_member(member.name, member.address)
 
     def _require_reachable(self, change: Change, wanted: Membership) -> None:
         """Refuse a change after which no majority can be reached."""
         if change.kind not in ("remove", "replace"):
             return
-        here = {str(self._core.selfNode.id), *(str(node.id) for node in self._core.connected)}
+        here = {str(self._core.engine.own.id), *(str(node.id) for node in self._core.members.connected)}
         voters = wanted.voters
         reached = [name for name in voters if name in here]
         if len(reached) < len(voters) // 2 + 1:
@@ -87,32 +88,31 @@ class MembershipChanges:
     def run(self) -> None:
         """Record data directories and promote learners that have caught up; one change at a time."""
         core = self._core
-        core.drop_removed()
-        current = core.membership_log.current
+        core.members.drop_removed()
+        current = core.members.log.current
         if current is self._complete or all(
             each.data_dir_id and each.role != "learner" for each in current.members
         ):
             self._complete = current
             return
-        if core.role != LEADER or core.is_transferring_leadership or self.is_pending or not core.data_dir_id:
+        if self.is_pending or core.leadership.is_transferring or not core.members.data_dir_id:
             return
-        change = next((found for node in self._nodes() if (found := self._due(node)) is not None), None)
-        if change is not None:
-            core.append_membership(apply_change(core.membership_log.current, change))
-
-    def _nodes(self) -> list[Node]:
-        core = self._core
-        return sorted((core.voters | core.learners) & core.connected, key=lambda node: str(node.id))
+        for node in by_name(core.members.connected):
+            change = self._due(node)
+            if change is not None:
+                core.leadership.append_membership(apply_change(current, change))
+                return
 
     def _due(self, node: Node) -> Change | None:
         core, name = self._core, str(node.id)
-        member = core.membership_log.current.member(name)
+        member = core.members.log.current.member(name)
         if member is None:
             return None
         if not member.data_dir_id:
             directory = core.transport.data_dir_id_of(node)
             return Change("record", name, data_dir_id=directory) if directory else None
-        matched = core.match_index.get(node, 0)
-        if member.role == "learner" and matched >= max(core.base_index, core.commit_index - BEHIND_MAX):
+        matched = core.engine.match_index.get(node, 0)
+        needed = max(core.engine.base_index, core.engine.commit_index - BEHIND_MAX)
+        if member.role == "learner" and matched >= needed:
             return Change("promote", name)
         return None

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from raft.core import Core
+from raft.member_tracker import by_name
 from raft.membership import RaftMember
 from raft.pysyncobj_adapter import CANDIDATE, LEADER, Node, now_s
 from raft.settings import RaftSettings
@@ -61,7 +62,7 @@ class RaftStatus:
     """Names of the voters."""
     peers: tuple[PeerStatus, ...]
     learners: tuple[PeerStatus, ...] = ()
-    """The other members that do not vote: learners and replicas."""
+    """The other members that do not vote: learners and, except on a replica, replicas."""
     members: tuple[RaftMember, ...] = ()
     """All members in the current membership."""
     refusals: tuple[tuple[str, str], ...] = ()
@@ -92,44 +93,50 @@ class StatusBuilder:
     def build(self, snapshot_index: int, log_bytes: int, refusals: tuple[tuple[str, str], ...]) -> RaftStatus:
         core, settings = self._core, self._settings
         self._note_ready()
-        leader = None if core.leader is None else str(core.leader.id)
+        leader = None if core.engine.leader is None else str(core.engine.leader.id)
         return RaftStatus(
             node=settings.node,
             role=self._role(),
             leader=leader,
-            term=core.term,
-            commit_index=max(core.commit_index, core.leader_commit_index),
-            applied_index=core.applied_index,
-            last_index=core.last_index,
+            term=core.engine.term,
+            commit_index=core.known_commit_index,
+            applied_index=core.engine.applied_index,
+            last_index=core.engine.last_index,
             snapshot_index=snapshot_index,
             log_bytes=log_bytes,
-            has_quorum=core.has_committed_in_term
-            if core.role == LEADER
-            else leader is not None and core.hears_leader(),
+            has_quorum=self._has_quorum(),
             ready=self._ready,
-            voters=core.membership_log.current.voters,
-            peers=tuple(self._peer(node) for node in sorted(core.voters, key=lambda each: str(each.id))),
-            learners=tuple(self._peer(node) for node in sorted(core.learners, key=lambda each: str(each.id))),
-            members=core.membership_log.current.members,
+            voters=core.members.log.current.voters,
+            peers=tuple(self._peer(node) for node in by_name(core.members.voters)),
+            learners=tuple(self._peer(node) for node in by_name(core.members.learners)),
+            members=core.members.log.current.members,
             stale_s=self._stale_s(),
             refusals=refusals,
             certificate=self._transport.certificate,
-            elections=core.elections,
-            election_timeout_s=core.election_timeout_s(None if core.role == LEADER else core.leader),
-            heartbeat_s=core.heartbeat_s,
+            elections=core.election.count,
+            election_timeout_s=core.election.timeout_s(
+                None if core.engine.role == LEADER else core.engine.leader
+            ),
+            heartbeat_s=core.timeouts.heartbeat_s,
         )
 
+    def _has_quorum(self) -> bool:
+        core = self._core
+        if core.engine.role == LEADER:
+            return core.leadership.has_committed_in_term
+        return core.engine.leader is not None and core.election.hears_leader()
+
     def _role(self) -> RaftRole:
-        if self._core.role == LEADER:
+        if self._core.engine.role == LEADER:
             return "leader"
-        if not self._core.is_voter:
+        if not self._core.members.is_voter:
             return "learner"
-        return "candidate" if self._core.role == CANDIDATE else "follower"
+        return "candidate" if self._core.engine.role == CANDIDATE else "follower"
 
     def _stale_s(self) -> float | None:
-        if self._core.role == LEADER:
+        if self._core.engine.role == LEADER:
             return 0.0
-        last_reply_s = self._core.leader_contact_s
+        last_reply_s = self._core.election.leader_contact_s
         return None if last_reply_s == float("-inf") else max(0.0, now_s() - last_reply_s)
 
     def _note_ready(self) -> None:
@@ -140,12 +147,12 @@ class StatusBuilder:
         core = self._core
         if self._ready:
             return
-        if self._ready_index is None and core.role == LEADER:
-            self._ready_index = core.term_start_index
-        elif self._ready_index is None and core.leader is not None:
-            index = core.leader_commit_index
-            self._ready_index = index if core.term_at(index) == core.term else None
-        self._ready = self._ready_index is not None and core.applied_index >= self._ready_index
+        if self._ready_index is None and core.engine.role == LEADER:
+            self._ready_index = core.engine.term_start_index
+        elif self._ready_index is None and core.engine.leader is not None:
+            index = core.receiver.leader_commit_index
+            self._ready_index = index if core.engine.term_at(index) == core.engine.term else None
+        self._ready = self._ready_index is not None and core.engine.applied_index >= self._ready_index
 
     def _peer(self, node: Node) -> PeerStatus:
         core = self._core
@@ -153,9 +160,9 @@ class StatusBuilder:
         return PeerStatus(
             name=str(node.id),
             address=str(node.address),
-            connected=node in core.connected,
+            connected=node in core.members.connected,
             last_contact_s=None if heard is None else max(0.0, self._clock() - heard),
-            match_index=core.match_index.get(node) if core.role == LEADER else None,
-            round_trip_s=core.round_trips_s.get(node),
+            match_index=core.engine.match_index.get(node) if core.engine.role == LEADER else None,
+            round_trip_s=core.timeouts.round_trips_s.get(node),
             tags=self._transport.tags_of(node),
         )

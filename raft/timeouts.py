@@ -8,11 +8,13 @@ and a round trip. Each node waits a random time between this minimum and 1.5 tim
 """
 
 from collections import deque
-from typing import Any, Final
+from collections.abc import Iterable
+from statistics import median_low
+from typing import Final
 
 from raft.frames import require_integers
-from raft.member_tracker import MemberTracker
-from raft.pysyncobj_adapter import Node, now_s
+from raft.outbox import Outbox
+from raft.pysyncobj_adapter import Message, Node, now_s
 
 ELECTION_TIMEOUT_S: Final = 0.3
 """Minimum election timeout between nodes without a measurable distance."""
@@ -23,49 +25,41 @@ ROUND_TRIP_S_MAX: Final = 0.5
 _MEASUREMENTS: Final = 15
 
 
-class Timeouts(MemberTracker):
-    """The part of the core that measures round trips."""
+class Timeouts:
+    """Measures round trips, and derives the timeouts from them."""
 
-    def __init__(self, *arguments: Any, **keywords: Any) -> None:
+    def __init__(self, outbox: Outbox) -> None:
         self.round_trips_s: dict[Node, float] = {}
         """Median of the latest measurements for each connected node. A few repeated packets do not change it."""
+        self._outbox = outbox
         self._measured_s: dict[Node, deque[float]] = {}
-        super().__init__(*arguments, **keywords)
 
-    def election_timeout_s(self, leader: Node | None) -> float:
-        """Return the minimum election timeout of this leader's followers; without a leader, the farthest voter counts."""
-        nodes = self.voters if leader is None else (leader,)
-        return ELECTION_TIMEOUT_S + 2 * max((self.round_trips_s.get(node, 0.0) for node in nodes), default=0.0)
+    def election_timeout_s(self, nodes: Iterable[Node]) -> float:
+        """Return the minimum election timeout that suits the farthest of these nodes."""
+        farthest_s = max((self.round_trips_s.get(node, 0.0) for node in nodes), default=0.0)
+        return ELECTION_TIMEOUT_S + 2 * farthest_s
 
     @property
     def heartbeat_s(self) -> float:
         """The round trip to the nearest node; the election timeout of every follower covers that."""
         return max(HEARTBEAT_S, min(self.round_trips_s.values(), default=0.0))
 
-    def measure_round_trips(self) -> None:
-        for node in sorted(self.connected, key=lambda each: str(each.id)):
-            self.send_ping(node)
-
     def send_ping(self, node: Node) -> None:
-        self.transport.send(node, {"type": "ping", "sent_us": int(now_s() * 1e6)})
+        self._outbox.send(node, {"type": "ping", "sent_us": int(now_s() * 1e6)})
 
-    def forget_round_trips(self, node: Node) -> None:
+    def forget(self, node: Node) -> None:
         """The connection is lost; the next one may take another path."""
         self.round_trips_s.pop(node, None)
         self._measured_s.pop(node, None)
 
-    def _drop(self, node: Node) -> None:
-        super()._drop(node)
-        self.forget_round_trips(node)
-
-    def on_ping(self, node: Node, message: dict[str, Any]) -> None:
+    def on_ping(self, node: Node, message: Message) -> None:
         require_integers(message["sent_us"])
-        self.transport.send(node, {"type": "pong", "sent_us": message["sent_us"]})
+        self._outbox.send(node, {"type": "pong", "sent_us": message["sent_us"]})
 
-    def on_pong(self, node: Node, message: dict[str, Any]) -> None:
+    def on_pong(self, node: Node, message: Message) -> None:
         """Store a measurement. A peer that changes the time cannot leave the limits."""
         require_integers(message["sent_us"])
         took_s = now_s() - message["sent_us"] / 1e6
         measured_s = self._measured_s.setdefault(node, deque(maxlen=_MEASUREMENTS))
         measured_s.append(min(max(took_s, 0.0), ROUND_TRIP_S_MAX))
-        self.round_trips_s[node] = sorted(measured_s)[(len(measured_s) - 1) // 2]
+        self.round_trips_s[node] = median_low(measured_s)

@@ -15,9 +15,9 @@ def test_node_takes_no_snapshot_while_it_receives_one(tmp_path: Path) -> None:
     async def receive(clock: Clock) -> None:
         driver = Driver(single_node_settings(tmp_path), RecordingStateMachine(), asyncio.get_running_loop())
         driver.open()
-        driver.core.start_election()
+        driver.core.election.start()
         for _ in range(2):
-            driver.core.append(bytes(QUIET_BYTES))
+            driver.core.leadership.append(bytes(QUIET_BYTES))
         driver.core.tick()
         driver.compaction.run()
         for offset in range(3):

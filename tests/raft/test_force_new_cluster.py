@@ -74,11 +74,11 @@ def test_forced_nodes_get_different_cluster_ids(tmp_path: Path) -> None:
         identity = "test", name
         journal = WalJournal(cluster.folder / name / "journal", *identity)
         journal.setCurrentTerm(9, None)
-        journal._destroy()
+        journal.close()
         force_new_cluster(cluster.settings(name, names))
         journal = WalJournal(cluster.folder / name / "journal", *identity)
         cluster_ids.add(decode_membership(journal[-1][0]).cluster_id)
-        journal._destroy()
+        journal.close()
     assert 2 == len(cluster_ids)
 
 
@@ -93,7 +93,7 @@ def test_journal_entries_that_contradict_the_snapshot_are_dropped(tmp_path: Path
     for index in range(1, 30):
         journal.add(NO_OPERATION, index, 1)
     journal.setCurrentTerm(3, None)
-    journal._destroy()
+    journal.close()
     meta = SnapshotMeta(20, 2, 19, 2, ("n1", "n2"), encode_membership(membership))
     SnapshotStore(tmp_path / "n1" / "snapshot", "test").write(meta, iter([b"x"]))
     assert 20 == force_new_cluster(settings).last_index

@@ -39,7 +39,7 @@ def read_journal(folder: Path) -> tuple[Any, ...]:
     try:
         return contents(journal)
     finally:
-        journal._destroy()
+        journal.close()
 
 
 def write_batches(folder: Path, batches: int = 4) -> list[tuple[int, list[Any]]]:
@@ -55,7 +55,7 @@ def write_batches(folder: Path, batches: int = 4) -> list[tuple[int, list[Any]]]
         journal.setRaftCommitIndex(number)
         journal.sync()
         steps.append((journal.bytes_on_disk, journal[:]))
-    journal._destroy()
+    journal.close()
     return steps
 
 
@@ -68,12 +68,12 @@ def test_synced_entries_survive_a_restart(tmp_path: Path) -> None:
     journal.sync()
     journal.add(b"only gathered", 3, 7)
     shutil.copy(tmp_path / "journal", tmp_path / "copy")
-    journal._destroy()
+    journal.close()
     (tmp_path / "copy").replace(tmp_path / "journal")
     again = open_journal(tmp_path)
     assert ([(b"", 1, 0), (b"\0one", 2, 7)], 7, "ns3") == contents(again)
     assert 2 == again.getRaftCommitIndex()
-    again._destroy()
+    again.close()
 
 
 def test_term_and_vote_are_synced_when_the_call_returns(tmp_path: Path) -> None:
@@ -84,17 +84,17 @@ def test_term_and_vote_are_synced_when_the_call_returns(tmp_path: Path) -> None:
         (tmp_path / "seen").mkdir(exist_ok=True)
         shutil.copy(tmp_path / "journal", tmp_path / "seen" / "journal")
         assert ([], term, vote) == read_journal(tmp_path / "seen")
-    journal._destroy()
+    journal.close()
 
 
 def test_commit_index_is_limited_to_the_last_entry(tmp_path: Path) -> None:
     journal = open_journal(tmp_path)
     journal.add(b"one", 1, 1)
     journal.setRaftCommitIndex(9)
-    journal._destroy()
+    journal.close()
     again = open_journal(tmp_path)
     assert 1 == again.getRaftCommitIndex()
-    again._destroy()
+    again.close()
 
 
 def test_timer_writes_a_new_commit_index_once(tmp_path: Path) -> None:
@@ -107,7 +107,7 @@ def test_timer_writes_a_new_commit_index_once(tmp_path: Path) -> None:
     journal.onOneSecondTimer()
     journal.sync()
     assert size == journal.bytes_on_disk == (tmp_path / "journal").stat().st_size
-    journal._destroy()
+    journal.close()
 
 
 OPERATIONS = st.lists(
@@ -171,13 +171,13 @@ def test_same_contents_as_the_memory_journal_of_pysyncobj(operations: list[tuple
             elif what == "sync":
                 journal.sync()
             elif what == "reopen":
-                journal._destroy()
+                journal.close()
                 journal = open_journal(Path(folder))
             commit = journal.getRaftCommitIndex()
             expected = (model[:], model.getCurrentTerm(), model.getVotedForNodeId())
             assert expected == contents(journal)
             assert journal.bytes_on_disk >= (Path(folder) / "journal").stat().st_size
-        journal._destroy()
+        journal.close()
         assert expected == read_journal(Path(folder)) if operations else True
 
 
@@ -191,7 +191,7 @@ def test_truncated_journal_keeps_complete_batches(tmp_path: Path) -> None:
         assert (whole, 3, "ns2") == contents(journal)
         after = (b"after", whole[-1][1] + 1 if whole else 1, 9)
         journal.add(*after)
-        journal._destroy()
+        journal.close()
         assert [*whole, after] == read_journal(tmp_path)[0]
 
 
@@ -236,7 +236,7 @@ def test_damage_to_a_sealed_batch_is_refused(tmp_path: Path, how: str) -> None:
     elif how == "a compaction":
         journal.deleteEntriesTo(1)
     data = (tmp_path / "journal").read_bytes()
-    journal._destroy()
+    journal.close()
     if how == "a clean end":
         data = (tmp_path / "journal").read_bytes()
     elif how == "a start after a cut":
@@ -259,7 +259,7 @@ def test_damage_up_to_the_end_of_the_file_is_refused(tmp_path: Path) -> None:
         journal.add(b"promised", index, 1)
         journal.sync()
     data = (tmp_path / "journal").read_bytes()
-    journal._destroy()
+    journal.close()
     begin = data.index(b"promised")
     (tmp_path / "journal").write_bytes(data[:begin] + bytes(len(data) - begin))
     with pytest.raises(RaftError, match="is damaged"):
@@ -274,7 +274,7 @@ def test_torn_write_is_cut(tmp_path: Path) -> None:
     journal.add(b"y" * 700, 2, 1)
     journal.setCurrentTerm(2, "ns2")
     data = (tmp_path / "journal").read_bytes()
-    journal._destroy()
+    journal.close()
     rng = random.Random(3)
     for _ in range(60):
         torn = bytearray(data)
@@ -326,7 +326,7 @@ def test_zeroed_sectors_are_cut_only_from_the_last_batch(tmp_path: Path) -> None
     first_end = journal.bytes_on_disk
     journal.add(b"y" * 2000, 2, 1)
     journal.sync()
-    journal._destroy()
+    journal.close()
     path = tmp_path / "journal"
     data = bytearray(path.read_bytes())
     torn = bytearray(data)
@@ -348,7 +348,7 @@ def test_command_cannot_imitate_a_batch_mark(tmp_path: Path) -> None:
     end = journal.bytes_on_disk
     journal.add(encode_mark(bytes(8)) * 20, 2, 1)
     journal.sync()
-    journal._destroy()
+    journal.close()
     path = tmp_path / "journal"
     path.write_bytes(path.read_bytes()[: end + 200])
     assert [(b"first", 1, 1)] == read_journal(tmp_path)[0]
@@ -389,8 +389,8 @@ def test_journal_is_locked(tmp_path: Path) -> None:
     with pytest.raises(RaftError, match="Another process uses") as caught:
         open_journal(tmp_path)
     assert 3 == caught.value.exit_code
-    journal._destroy()
-    journal._destroy()
+    journal.close()
+    journal.close()
     read_journal(tmp_path)
 
 
@@ -468,7 +468,7 @@ def test_no_write_after_a_disk_error(tmp_path: Path, what: str, number: int) -> 
         with pytest.raises(RaftError, match=os.strerror(number)):
             again()
     assert calls == disk.calls_after_failure
-    journal._destroy()
+    journal.close()
     assert (b"kept", 1, 1) == read_journal(tmp_path)[0][0]
 
 
@@ -491,10 +491,10 @@ def test_prepared_compaction_includes_later_changes(tmp_path: Path) -> None:
     assert 0 == disk.created
     assert not journal.needs_sync
     expected = [*((b"old", index, 1) for index in range(5, 9)), (b"new", 9, 2)]
-    journal._destroy()
+    journal.close()
     again = open_journal(tmp_path)
     assert (expected, 2, "ns2", 9) == (*contents(again), again.getRaftCommitIndex())
-    again._destroy()
+    again.close()
 
 
 class CountingDisk(RealDisk):
@@ -520,7 +520,7 @@ def test_failed_compaction_loses_nothing(tmp_path: Path, what: str) -> None:
     with pytest.raises(RaftError) as caught:
         journal.deleteEntriesTo(5)
     assert 70 == caught.value.exit_code
-    journal._destroy()
+    journal.close()
     found, term, vote = read_journal(tmp_path)
     assert (4, "ns2") == (term, vote)
     assert found in (entries, entries[5:])
@@ -540,7 +540,7 @@ def test_compaction_keeps_entries_that_are_not_synced(tmp_path: Path) -> None:
     assert expected == journal[:]
     journal.add(b"newer", 9, 2)
     journal.deleteEntriesTo(1)
-    journal._destroy()
+    journal.close()
     assert [*expected[1:], (b"newer", 9, 2)] == read_journal(tmp_path)[0]
 
 
@@ -549,7 +549,7 @@ def test_gap_between_entries_is_an_error(tmp_path: Path) -> None:
     journal.add(b"", 1, 1)
     with pytest.raises(ValueError, match="entry 3 does not follow entry 1"):
         journal.add(b"", 3, 1)
-    journal._destroy()
+    journal.close()
 
 
 def test_journal_of_format_1_is_read(tmp_path: Path) -> None:
@@ -561,7 +561,7 @@ def test_journal_of_format_1_is_read(tmp_path: Path) -> None:
         journal.getVotedForNodeId(),
         journal.getRaftCommitIndex(),
     )
-    journal._destroy()
+    journal.close()
 
 
 WRITER = """
@@ -625,5 +625,5 @@ def test_full_disk_keeps_synced_entries(small_disk: Path) -> None:
         fill()
     assert 70 == caught.value.exit_code
     assert confirmed > 100
-    journal._destroy()
+    journal.close()
     assert confirmed <= len(read_journal(small_disk)[0])

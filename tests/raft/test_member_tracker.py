@@ -140,7 +140,7 @@ def test_different_initial_members_prevent_bootstrap(cluster: RaftCluster) -> No
     wait_until(
         lambda: all("other voters" in refusal(cluster, *each) for each in CONFLICTS), "the reason on both sides"
     )
-    assert not any(cluster.core(name).may_start_election() for name in cluster.nodes)
+    assert not any(cluster.core(name).members.may_start_election() for name in cluster.nodes)
     assert cluster.leader() is None
     cluster.stop("n3")
     cluster.start("n3", "n1", "n2", "n3")
@@ -162,19 +162,19 @@ def test_bootstrap_conflict_is_noticed_on_incoming_connections(cluster: RaftClus
     wait_until(
         lambda: all("other voters" in refusal(cluster, name, "n3") for name in ("n1", "n2")), "the reason"
     )
-    assert all(cluster.core(name).has_bootstrap_conflict for name in ("n1", "n2"))
+    assert all(cluster.core(name).members.has_bootstrap_conflict for name in ("n1", "n2"))
 
 
 def test_no_vote_during_a_bootstrap_conflict(cluster: RaftCluster) -> None:
     cluster.start("n1", "n1", "n2", "n3")
     core, asked = cluster.core("n1"), {"bootstrapping": True}
-    assert core.may_vote(asked)
-    core.note_bootstrap_conflict("n3")
-    assert not core.may_vote(asked)
-    core._bootstrap_conflict_s["n3"] -= BOOTSTRAP_CONFLICT_S
-    assert core.may_vote(asked)
-    core.cluster_exists = True
-    assert not core.may_vote(asked)
+    assert core.members.may_vote(asked)
+    core.members.note_bootstrap_conflict("n3")
+    assert not core.members.may_vote(asked)
+    core.members._bootstrap_conflict_s["n3"] -= BOOTSTRAP_CONFLICT_S
+    assert core.members.may_vote(asked)
+    core.members.cluster_exists = True
+    assert not core.members.may_vote(asked)
 
 
 def test_unauthenticated_peer_does_not_prevent_bootstrap(cluster: RaftCluster) -> None:

@@ -74,7 +74,7 @@ def test_followers_sync_while_the_leader_syncs(cluster: ThreeNodes, monkeypatch:
 
     def watched(file: raft.disk._RealFile) -> None:
         name = threads.get(threading.current_thread())
-        if name is not None and cluster.nodes[name]._driver.core.last_index >= target:  # type: ignore[union-attr]
+        if name is not None and cluster.nodes[name]._driver.core.engine.last_index >= target:  # type: ignore[union-attr]
             if name == leader and not waited:
                 waited.append(is_there.wait(5.0))
             elif name != leader:

@@ -1,6 +1,7 @@
 """Only the audited version of PySyncObj is accepted, and only its election and log code is used."""
 
 import importlib.metadata
+import re
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
@@ -101,3 +102,34 @@ def test_unused_pysyncobj_code_is_not_called_in_the_simulation() -> None:
         for part in UNUSED:
             stack.enter_context(forbidden(part))
         assert run_seed(7, 3.0).messages > 0
+
+
+USED = ("_onTick", "_SyncObj__onBecomeLeader", "_SyncObj__sendAppendEntries", "_SyncObj__onMessageReceived")
+
+
+def test_pysyncobj_elects_replicates_and_commits_in_a_real_cluster(tmp_path: Path) -> None:
+    cluster = ThreeNodes(tmp_path)
+    with ExitStack() as stack:
+        calls = {
+            name: stack.enter_context(
+                patch.object(SyncObj, name, autospec=True, side_effect=getattr(SyncObj, name))
+            )
+            for name in USED
+        }
+        stack.callback(cluster.stop)
+        cluster.start()
+        assert isinstance(cluster.propose(cluster.leader(), "by the library"), Committed)
+    assert [] == [name for name in USED if not calls[name].called]
+    received = [call.args[2] for call in calls["_SyncObj__onMessageReceived"].call_args_list]
+    assert {"request_vote", "response_vote", "append_entries", "next_node_idx"} == {
+        message["type"] for message in received
+    }
+    commands = [entry[0] for message in received for entry in message.get("entries", ())]
+    assert b"\0by the library" in commands
+
+
+def test_only_the_adapter_uses_private_names_of_pysyncobj() -> None:
+    private = {name for name in vars(SyncObj) if re.match(r"_[a-z]", name)}
+    pattern = re.compile("|".join(["_SyncObj__", r"\._library\b", *(rf"\.{name}\(" for name in private)]))
+    sources = Path(pysyncobj_adapter.__file__).parent.glob("*.py")
+    assert ["pysyncobj_adapter.py"] == [path.name for path in sources if pattern.search(path.read_text())]

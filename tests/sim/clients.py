@@ -184,7 +184,7 @@ class Clients:
 
     def _was_read(self, process: Process, operation: Operation, owed_index: int, outcome: Outcome) -> None:
         if isinstance(outcome, Committed):
-            applied_index = process.driver.core.applied_index
+            applied_index = process.driver.core.engine.applied_index
             if applied_index < owed_index:
                 raise Violation(
                     f"{process.name} reads at {applied_index} what was {owed_index} when it was asked"

@@ -79,6 +79,11 @@ class SimDisk:
             self._tear(blob)
         self._durable_names = dict(self._names)
 
+    def synced_bytes(self, path: Path) -> bytes:
+        """Return what a power loss certainly leaves of a file."""
+        blob = self._durable_names.get(path)
+        return b"" if blob is None else bytes(blob.data[: blob.durable])
+
     def _tear(self, blob: Blob) -> None:
         """Lose the end of the data that is not synced, some of its sectors, or a part of one."""
         kind = self._rng.choice(("all", "end", "sectors", "part"))

@@ -66,7 +66,7 @@ def _run_with_outages(cluster: FaultFreeCluster, length_s: float) -> None:
 
 
 def _elections(cluster: FaultFreeCluster) -> int:
-    return sum(cluster.driver(name).core.elections for name in cluster.running())
+    return sum(cluster.driver(name).core.election.count for name in cluster.running())
 
 
 def _write_s(cluster: FaultFreeCluster, name: str) -> float:

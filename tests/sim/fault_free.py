@@ -71,7 +71,7 @@ class FaultFreeCluster(SimulatedCluster):
             self.checker.acknowledged_index = max(self.checker.acknowledged_index, outcome.index)
 
     def peer(self, name: str, other: str) -> Node:
-        return next(node for node in self.driver(name).core.voters if node.id == other)
+        return next(node for node in self.driver(name).core.members.voters if node.id == other)
 
     def in_turn(self, name: str) -> AbstractContextManager[None]:
         """Run the block as the node."""

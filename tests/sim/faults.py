@@ -3,6 +3,7 @@
 import random
 from collections.abc import Callable
 
+from tests.sim.journal_loss import shorten_journal
 from tests.sim.network import NetworkConditions
 from tests.sim.simulation import SimulatedCluster
 
@@ -29,9 +30,12 @@ class FaultInjector:
         self._mean_gap_s = mean_gap_s
         self._over = False
         self.count = 0
+        self.lost_entries = 0
+        """Entries that were cut from synced journals."""
         self._kinds: list[tuple[int, Callable[[], None]]] = [
             (4, self._crash_one),
             (1, self._crash_all),
+            (3, self._shorten_journal),
             (3, self._pause_one),
             (3, self._cut_one_way),
             (3, self._part),
@@ -98,6 +102,17 @@ class FaultInjector:
     def _crash_all(self) -> None:
         for name in self._cluster.names:
             self._crash(name)
+
+    def _shorten_journal(self) -> None:
+        """Crash a node. Before it starts again, its disk loses writes that it had confirmed."""
+        name = self._rng.choice([name for name in self._cluster.names if name != self._cluster.leader()])
+        self._cluster.crash(name, power=True)
+
+        def shorten_and_start() -> None:
+            self.lost_entries += shorten_journal(self._cluster, name, self._rng.randint(1, 4_000))
+            self._start(name)
+
+        self._for(0.05, 0.5, shorten_and_start)
 
     def _stop_one(self) -> None:
         name = self._one()
@@ -201,4 +216,4 @@ class FaultInjector:
     def _transfer_leadership(self) -> None:
         leader = self._cluster.leader()
         if leader is not None:
-            self._cluster.in_node(leader, self._cluster.driver(leader).core.transfer_leadership)
+            self._cluster.in_node(leader, self._cluster.driver(leader).core.leadership.transfer)

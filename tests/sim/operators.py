@@ -119,7 +119,7 @@ class Operators:
 
     def _knows_its_past(self, name: str) -> bool:
         process = self._cluster.machines[name].process
-        return process is not None and process.driver.core.cluster_id != ""
+        return process is not None and process.driver.core.members.cluster_id != ""
 
     def _replace(self, name: str) -> None:
         membership = self._cluster.checker.membership

@@ -43,6 +43,8 @@ class Report:
     """Entries that deduplication ignored."""
     terms: int
     snapshots: int
+    lost_entries: int
+    """Entries that were cut from synced journals."""
     restarts: int
     trace: int
 
@@ -97,13 +99,14 @@ def run_seed(seed: int, length_s: float = LENGTH_S) -> Report:
             repetitions=cluster.checker.repetitions,
             terms=_term(cluster),
             snapshots=sum(machine.restores for machine in cluster.machines.values()),
+            lost_entries=trouble.lost_entries,
             restarts=sum(machine.starts for machine in cluster.machines.values()) - nodes,
             trace=cluster.trace,
         )
 
 
 def _term(cluster: SimulatedCluster) -> int:
-    return max((cluster.driver(name).core.term for name in cluster.running()), default=0)
+    return max((cluster.driver(name).core.engine.term for name in cluster.running()), default=0)
 
 
 def _recover(cluster: SimulatedCluster, operators: Operators | None) -> None:
@@ -119,7 +122,7 @@ def _recover(cluster: SimulatedCluster, operators: Operators | None) -> None:
         members = cluster.members()
         if not {*members} <= {*cluster.running()} or "learner" in cluster.checker.members().values():
             return False
-        return len({cluster.driver(name).core.applied_index for name in members}) == 1
+        return len({cluster.driver(name).core.engine.applied_index for name in members}) == 1
 
     if not cluster.run_until(until_s, has_leader):
         raise Violation(f"no leader within {RECOVERY_MAX_S} s after the faults")
@@ -134,7 +137,7 @@ def _recover(cluster: SimulatedCluster, operators: Operators | None) -> None:
         raise Violation(f"not all nodes have all within {RECOVERY_MAX_S} s after the faults")
     for name in cluster.members():
         process = cluster.process(name)
-        cluster.checker.check_caught_up(name, process.driver.core.applied_index, process.machine.state)
+        cluster.checker.check_caught_up(name, process.driver.core.engine.applied_index, process.machine.state)
 
 
 def _start_all(cluster: SimulatedCluster, operators: Operators | None) -> None:

@@ -15,7 +15,7 @@ def change_members(cluster: FaultFreeCluster, requested: Change) -> None:
     with cluster.in_turn(cluster.find_leader()):
         entry = driver.changes.propose(requested)
     assert entry is not None
-    cluster.wait(lambda: driver.core.commit_index >= entry[0])
+    cluster.wait(lambda: driver.core.engine.commit_index >= entry[0])
 
 
 def test_old_memberships_are_removed_by_snapshots() -> None:
@@ -25,7 +25,7 @@ def test_old_memberships_are_removed_by_snapshots() -> None:
             change_members(cluster, Change("add", cluster.followers()[0], f"127.0.0.1:{8000 + number}"))
             cluster.write(cluster.find_leader(), 2)
         cluster.wait(
-            lambda: all(len(cluster.driver(name).core.membership_log._known) < 25 for name in cluster.names)
+            lambda: all(len(cluster.driver(name).core.members.log._known) < 25 for name in cluster.names)
         )
 
 
@@ -35,7 +35,7 @@ def test_learner_is_promoted_only_after_its_snapshot() -> None:
         leader = cluster.find_leader()
         core = cluster.driver(leader).core
         cluster.write(leader, 60)
-        cluster.wait(lambda: core.base_index > 1)
+        cluster.wait(lambda: core.engine.base_index > 1)
         change_members(cluster, Change("add", "n4", cluster.address("n4")))
         transport = cluster.network.transports[leader]
         send = transport.send
@@ -47,9 +47,9 @@ def test_learner_is_promoted_only_after_its_snapshot() -> None:
         cluster.fresh_machine("n4", "voter")
         cluster.start("n4")
         cluster.run_until(cluster.now_s + 5)
-        assert "n4" not in core.membership_log.current.voters
+        assert "n4" not in core.members.log.current.voters
         transport.send = send  # type: ignore[method-assign]
-        cluster.wait(lambda: "n4" in core.membership_log.current.voters, 20.0)
+        cluster.wait(lambda: "n4" in core.members.log.current.voters, 20.0)
 
 
 def test_node_added_again_starts_without_acknowledged_entries() -> None:
@@ -59,15 +59,15 @@ def test_node_added_again_starts_without_acknowledged_entries() -> None:
         core = cluster.driver(cluster.find_leader()).core
         node = cluster.peer(cluster.find_leader(), name)
         cluster.write(cluster.find_leader(), 5)
-        cluster.wait(lambda: core.match_index[node] > 5)
+        cluster.wait(lambda: core.engine.match_index[node] > 5)
         change_members(cluster, Change("remove", name))
         cluster.crash(name, power=True)
         driver = cluster.driver(cluster.find_leader())
         cluster.wait(lambda: not driver.changes.is_pending)
         with cluster.in_turn(cluster.find_leader()):
             assert driver.changes.propose(Change("add", name, cluster.address(name))) is not None
-        assert 0 == core.match_index[node]
-        assert node not in core.connected
+        assert 0 == core.engine.match_index[node]
+        assert node not in core.members.connected
 
 
 def test_node_may_lead_until_its_removal_is_committed() -> None:
@@ -80,10 +80,10 @@ def test_node_may_lead_until_its_removal_is_committed() -> None:
             cluster.network.block(old, name)
         with cluster.in_turn(old):
             assert cluster.driver(old).changes.propose(Change("remove", gone)) is not None
-        cluster.wait(lambda: cluster.driver(gone).core.membership_log.current.member(gone) is None, 1.0)
+        cluster.wait(lambda: cluster.driver(gone).core.members.log.current.member(gone) is None, 1.0)
         cluster.crash(old, power=True)
         cluster.wait(
-            lambda: all(cluster.driver(name).core.membership_log.current.member(gone) is None for name in rest),
+            lambda: all(cluster.driver(name).core.members.log.current.member(gone) is None for name in rest),
             10.0,
         )
         cluster.wait(lambda: cluster.leader() in rest, 10.0)

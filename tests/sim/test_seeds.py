@@ -36,3 +36,7 @@ def test_seed_is_reproducible() -> None:
     ]
     assert printed[0] == printed[1]
     assert f"trace {run_seed(9, 2.0).trace}" in printed[0]
+
+
+def test_random_faults_shorten_synced_journals() -> None:
+    assert any(run_seed(seed).lost_entries for seed in range(SEEDS))

@@ -48,7 +48,7 @@ class Node:
         await self.cluster.stop()
 
     def transfer_leadership(self) -> None:
-        self.cluster._raft._call(lambda driver: driver.core.transfer_leadership())
+        self.cluster._raft._call(lambda driver: driver.core.leadership.transfer())
 
     def _end_log(self) -> None:
         replica = self.cluster._raft

@@ -1,0 +1,116 @@
+"""What only the leader does, beside replication: append entries and transfer its leadership."""
+
+import time
+from collections import deque
+from typing import Final
+
+import msgspec
+
+from raft.election import Election
+from raft.entry_sender import EntrySender
+from raft.member_tracker import MemberTracker, by_name
+from raft.membership import Membership, encode_membership
+from raft.outbox import Outbox
+from raft.pysyncobj_adapter import LEADER, REGULAR, Engine, now_s
+
+UNCOMMITTED_BYTES_MAX: Final = 128 * 1024 * 1024
+"""A leader refuses commands while more than this is not committed."""
+
+
+class Leadership:
+    """Appends commands and memberships to the log of a leader."""
+
+    def __init__(
+        self, engine: Engine, members: MemberTracker, election: Election, sender: EntrySender, outbox: Outbox
+    ) -> None:
+        self._engine = engine
+        self._members = members
+        self._election = election
+        self._sender = sender
+        self._outbox = outbox
+        self._transfer_until_s = 0.0
+        self._uncommitted: deque[tuple[int, int]] = deque()
+        """Index and size of each command of this leader term that may not be committed yet."""
+        self._uncommitted_bytes = 0
+
+    def start_term(self) -> None:
+        """Continue after PySyncObj has made this node the leader, and appended the first entry of its term."""
+        self._election.is_degraded = False
+        self._uncommitted.clear()
+        self._uncommitted_bytes = 0
+        self._transfer_until_s = 0.0
+        self._sender.start_term()
+        if self._members.log.is_bootstrapping and self._members.data_dir_id:
+            self.append_membership(self._members.first_membership())
+        self._election.announce_leader()
+        self._sender.sync_counted_entries()  # a single voter commits in the same tick
+
+    @property
+    def has_committed_in_term(self) -> bool:
+        """Whether this node leads, and the first entry of its term is committed."""
+        engine = self._engine
+        return (
+            engine.role == LEADER
+            and engine.term_start_index is not None
+            and engine.commit_index >= engine.term_start_index
+        )
+
+    # --- appending ---------------------------------------------------------------------------------
+
+    @property
+    def accepts_commands(self) -> bool:
+        """Whether the uncommitted commands are below ``UNCOMMITTED_BYTES_MAX``."""
+        while self._uncommitted and self._uncommitted[0][0] <= self._engine.commit_index:
+            self._uncommitted_bytes -= self._uncommitted.popleft()[1]
+        return self._uncommitted_bytes < UNCOMMITTED_BYTES_MAX
+
+    def append(self, command: bytes) -> tuple[int, int]:
+        """Append a command; return its index and term."""
+        index, term = self._engine.last_index + 1, self._engine.term
+        self._engine.log.add(REGULAR + command, index, term)
+        self._uncommitted.append((index, len(command)))
+        self._uncommitted_bytes += len(command)
+        return index, term
+
+    def append_membership(self, membership: Membership) -> tuple[int, int]:
+        """Append a membership, which is valid at once; return its index and term."""
+        members = self._members
+        index, term = self._engine.last_index + 1, self._engine.term
+        membership = msgspec.structs.replace(membership, at_ms=wall_clock_ms())
+        removed = {member.name for member in members.log.current.members if not membership.member(member.name)}
+        self._engine.log.add(encode_membership(membership), index, term)
+        members.log.append(index, membership)
+        members.keep_sending_to(removed)
+        members.reconfigure()
+        self._sender.announce_at_once()
+        self._sender.send_at_once()
+        return index, term
+
+    # --- leadership transfer -----------------------------------------------------------------------
+
+    def transfer(self, to: str | None = None) -> bool:
+        """Ask an up-to-date follower, or the named one, to start an election; False if there is none.
+
+        Nothing may be appended meanwhile: a follower without the newest entries cannot win (Raft thesis
+        §3.10).
+        """
+        engine = self._engine
+        successors = [
+            node
+            for node in by_name(self._members.voters & self._members.connected)
+            if engine.match_index.get(node) == engine.last_index and to in (None, str(node.id))
+        ]
+        if engine.role != LEADER or not successors:
+            return False
+        is_asked = self._outbox.send(successors[0], {"type": "timeout_now", "term": engine.term})
+        self._transfer_until_s = now_s() + self._election.timeout_s(successors[0]) if is_asked else 0.0
+        return is_asked
+
+    @property
+    def is_transferring(self) -> bool:
+        """Whether a follower was asked to take over less than an election timeout ago."""
+        return self._engine.role == LEADER and now_s() < self._transfer_until_s
+
+
+def wall_clock_ms() -> int:
+    return time.time_ns() // 1_000_000

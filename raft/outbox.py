@@ -1,0 +1,37 @@
+"""Outgoing messages: a vote or an acknowledgement leaves only after the journal is on disk.
+
+Such messages wait for the next tick, so a hundred of them cost one sync. A leader sends its entries while its
+own disk still writes them (Raft thesis §10.2.1).
+"""
+
+from typing import Any, Final
+
+from raft.pysyncobj_adapter import Message, Node
+
+SYNC_FIRST: Final = frozenset({"next_node_idx", "pre_vote", "request_vote", "response_vote"})
+
+
+class Outbox:
+    """Sends messages through the transport, in an order that is safe with the journal."""
+
+    def __init__(self, transport: Any, journal: Any) -> None:
+        self._transport = transport
+        self._journal = journal
+        self._waiting: list[tuple[Node, Message]] = []
+
+    def send(self, node: Node, message: Message) -> bool:
+        """Send a message now, or with the next ``flush``. False if it certainly does not arrive."""
+        if message["type"] in SYNC_FIRST and (self._waiting or self._journal.needs_sync):
+            self._waiting.append((node, message))
+            return True
+        is_bulk = message.get("serialized") is not None
+        return bool(self._transport.send(node, message, bulk=is_bulk))
+
+    def flush(self) -> None:
+        """Sync the journal, then send the messages that waited for it. Raises ``RaftError``."""
+        if self._journal.needs_sync:
+            self._transport.push()
+            self._journal.sync()
+        waiting, self._waiting = self._waiting, []
+        for node, message in waiting:
+            self._transport.send(node, message)

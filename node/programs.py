@@ -1,55 +1,116 @@
-"""Runs local programs for exec checks and notifications."""
+"""Runs local programs: exec checks, notifications and the search for patterns."""
 
 import asyncio
 import contextlib
 import os
 import signal
-from collections.abc import AsyncIterator, Mapping, Sequence
+import subprocess
+import threading
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from concurrent.futures import Future
 
 _OUTPUT_BYTES_MAX = 4096
+_PIPE_BYTES = 65_536
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+
+
+class Program:
+    """A child process in its own process group. Call ``kill`` or ``close`` at the end.
+
+    uvloop's subprocesses are not used. They get sockets in place of pipes, so ``echo ok > /dev/stdout`` fails in a
+    script. They also inherit descriptors, such as the listening sockets from systemd or from a takeover. Nor are its
+    pipe transports used: they close their descriptor twice, and the number may belong to another file by then.
+    """
+
+    def __init__(
+        self, argv: Sequence[str], environment: Mapping[str, str], stdin: int, stderr: int | None
+    ) -> None:
+        """Start the program without a shell. Raises ``OSError``."""
+        self._process = subprocess.Popen(  # noqa: S603 - from the node's configuration, or our own program
+            argv, stdin=stdin, stdout=subprocess.PIPE, stderr=stderr, env=environment, start_new_session=True
+        )
+        self._loop = asyncio.get_running_loop()
+        for pipe in filter(None, (self._process.stdin, self._process.stdout)):
+            os.set_blocking(pipe.fileno(), False)
+        exit_code: Future[int] = Future()
+        self._exit_code = asyncio.wrap_future(exit_code)
+        threading.Thread(target=lambda: exit_code.set_result(self._process.wait()), daemon=True).start()
+
+    @property
+    def has_ended(self) -> bool:
+        return self._process.returncode is not None
+
+    async def write(self, data: bytes) -> None:
+        """Write all data to standard input. Raises ``BrokenPipeError`` if the program has closed it."""
+        assert self._process.stdin is not None
+        descriptor, unsent = self._process.stdin.fileno(), memoryview(data)
+        while unsent:
+            try:
+                unsent = unsent[os.write(descriptor, unsent) :]
+            except BlockingIOError:
+                await _until_ready(descriptor, self._loop.add_writer, self._loop.remove_writer)
+
+    def close_input(self) -> None:
+        if self._process.stdin is not None:
+            self._process.stdin.close()
+
+    async def read(self, bytes_max: int) -> bytes:
+        """Return the next bytes of standard output; none at its end."""
+        assert self._process.stdout is not None
+        descriptor = self._process.stdout.fileno()
+        while True:
+            # Wait first, so that a program with endless output cannot block the event loop.
+            await _until_ready(descriptor, self._loop.add_reader, self._loop.remove_reader)
+            with contextlib.suppress(BlockingIOError):
+                return os.read(descriptor, bytes_max)
+
+    async def wait(self) -> int:
+        """Return the exit code, or the negated number of the signal that ended the program."""
+        return await asyncio.shield(self._exit_code)
+
+    async def kill(self) -> int:
+        """Kill the process group and close the pipes; return as ``wait`` does. No read or write may be waiting."""
+        with contextlib.suppress(ProcessLookupError, PermissionError):
+            os.killpg(self._process.pid, signal.SIGKILL)
+        self.close()
+        return await self.wait()
+
+    def close(self) -> None:
+        """Close the pipes."""
+        self.close_input()
+        if self._process.stdout is not None:
+            self._process.stdout.close()
+
+
+async def _until_ready(
+    descriptor: int, watch: Callable[[int, Callable[[], None]], None], unwatch: Callable[[int], object]
+) -> None:
+    is_ready = asyncio.Event()
+    watch(descriptor, is_ready.set)
+    try:
+        await is_ready.wait()
+    finally:
+        unwatch(descriptor)
 
 
 @contextlib.asynccontextmanager
 async def running_program(
     argv: Sequence[str], environment: Mapping[str, str], stdin: int, stderr: int
-) -> AsyncIterator[asyncio.subprocess.Process]:
+) -> AsyncIterator[Program]:
     """Start a program without a shell; at the end kill its process group. Raises ``OSError``.
 
-    It gets PATH and ``environment`` only. A cancelled caller waits for the start, so that it can kill the group.
+    It gets PATH and ``environment`` only.
     """
-    starting = asyncio.ensure_future(
-        asyncio.create_subprocess_exec(
-            *argv,
-            stdin=stdin,
-            stdout=asyncio.subprocess.PIPE,
-            stderr=stderr,
-            env={"PATH": os.environ.get("PATH", _PATH), **environment},
-            start_new_session=True,
-        )
-    )
+    program = Program(argv, {"PATH": os.environ.get("PATH", _PATH), **environment}, stdin, stderr)
     try:
-        process = await asyncio.shield(starting)
-    except asyncio.CancelledError:
-        with contextlib.suppress(OSError):
-            await _kill(await starting)
-        raise
-    try:
-        yield process
+        yield program
     finally:
-        await _kill(process)
+        await program.kill()
 
 
-async def read_output(process: asyncio.subprocess.Process) -> str:
+async def read_output(program: Program) -> str:
     """Return the first 4 KiB of output; read all of it so that the program does not block."""
-    assert process.stdout is not None
     output = b""
-    while data := await process.stdout.read(_OUTPUT_BYTES_MAX):
+    while data := await program.read(_PIPE_BYTES):
         output = (output + data)[:_OUTPUT_BYTES_MAX]
     return output.decode("utf-8", "replace")
-
-
-async def _kill(process: asyncio.subprocess.Process) -> None:
-    with contextlib.suppress(ProcessLookupError, PermissionError):
-        os.killpg(process.pid, signal.SIGKILL)
-    await asyncio.shield(process.wait())

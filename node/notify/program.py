@@ -10,7 +10,7 @@ from collections.abc import Mapping
 
 from node.notify.notification import Notification, NotificationError
 from node.notify.settings import Script
-from node.programs import read_output, running_program
+from node.programs import Program, read_output, running_program
 from node.text import one_line
 
 DEADLINE_S = 10.0
@@ -25,7 +25,9 @@ async def run_script(channel: Script, notification: Notification) -> str:
             asyncio.timeout(DEADLINE_S),
             running_program(channel.argv, _environment(notification), stdin=PIPE, stderr=STDOUT) as process,
         ):
-            output, _ = await asyncio.gather(read_output(process), _write(process, notification.data()))
+            async with asyncio.TaskGroup() as tasks:  # both end before the pipes are closed
+                tasks.create_task(_write(process, notification.data()))
+                output = await read_output(process)
             code = await process.wait()
     except TimeoutError:
         raise NotificationError(f"{program} did not end within {DEADLINE_S:g} s") from None
@@ -58,9 +60,7 @@ def _clean(text: str) -> str:
     return text.replace("\x00", "").encode("utf-8", "replace").decode()
 
 
-async def _write(process: asyncio.subprocess.Process, data: bytes) -> None:
-    assert process.stdin is not None
-    with contextlib.suppress(BrokenPipeError, ConnectionResetError):  # the program may ignore its input
-        process.stdin.write(data)
-        await process.stdin.drain()
-        process.stdin.close()
+async def _write(process: Program, data: bytes) -> None:
+    with contextlib.suppress(BrokenPipeError):  # the program may ignore its input
+        await process.write(data)
+    process.close_input()

@@ -6,14 +6,16 @@ run here.
 """
 
 import asyncio
-import contextlib
+import os
 import re
 import signal
 import struct
+import subprocess
 import sys
 from pathlib import Path
 
 from node.probe.pattern_worker import SEARCH_LIMIT_S
+from node.programs import Program
 
 SLOW_FOR_S = 30.0
 """Time before a search that took too long is repeated, as others wait for the same worker."""
@@ -45,7 +47,7 @@ class Patterns:
     """
 
     def __init__(self) -> None:
-        self._worker: asyncio.subprocess.Process | None = None
+        self._worker: Program | None = None
         self._lock = asyncio.Lock()
         self._task: asyncio.Task[bool] | None = None
         self._slow_until_s: dict[tuple[str, str], float] = {}
@@ -74,34 +76,31 @@ class Patterns:
 
     async def _run_search(self, pattern: str, text: str, source: str) -> bool:
         worker = self._worker
-        if worker is None or worker.returncode is not None:
+        if worker is None or worker.has_ended:
             worker = await self._start()
         try:
             async with asyncio.timeout(_ANSWER_LIMIT_S):
                 return await _exchange(worker, pattern, text)
-        except (TimeoutError, OSError, asyncio.IncompleteReadError):
+        except (TimeoutError, OSError, EOFError):
             if await self._kill() == -signal.SIGVTALRM:
                 self._mark_slow(pattern, source)
                 raise PatternTooSlow from None
             raise NotSearched("the process that searches bodies was killed") from None
 
-    async def _start(self) -> asyncio.subprocess.Process:
+    async def _start(self) -> Program:
         """Start the worker and wait until it runs. Raises ``NotSearched``."""
         loop = asyncio.get_running_loop()
         if loop.time() < self._start_after_s:
             raise NotSearched("the process that searches bodies did not start")
         self._start_after_s = loop.time() + _RESTART_S
+        if self._worker is not None:  # it has ended
+            self._worker.close()
         try:
-            worker = self._worker = await asyncio.create_subprocess_exec(
-                sys.executable,
-                "-IS",
-                str(_WORKER),
-                stdin=asyncio.subprocess.PIPE,
-                stdout=asyncio.subprocess.PIPE,
-            )
+            argv = [sys.executable, "-IS", str(_WORKER)]
+            worker = self._worker = Program(argv, os.environ, stdin=subprocess.PIPE, stderr=None)
             async with asyncio.timeout(_START_LIMIT_S):
                 await _exchange(worker, "a", "a")
-        except (TimeoutError, OSError, asyncio.IncompleteReadError) as error:
+        except (TimeoutError, OSError, EOFError) as error:
             await self._kill()
             raise NotSearched(f"the process that searches bodies did not start: {error}") from None
         self._start_after_s = 0.0
@@ -109,16 +108,7 @@ class Patterns:
 
     async def _kill(self) -> int | None:
         worker, self._worker = self._worker, None
-        if worker is None:
-            return None
-        assert worker.stdout is not None
-        if not worker.stdout.at_eof():  # else it has ended; kill() would take its exit status from asyncio
-            with contextlib.suppress(ProcessLookupError):
-                worker.kill()
-        await worker.wait()
-        if worker.stdin is not None:
-            worker.stdin.close()
-        return worker.returncode
+        return None if worker is None else await worker.kill()
 
     def _mark_slow(self, pattern: str, source: str) -> None:
         while len(self._slow_until_s) >= _SLOW_MAX:
@@ -138,11 +128,11 @@ def _search(pattern: str, text: str) -> bool:
         return False
 
 
-async def _exchange(worker: asyncio.subprocess.Process, pattern: str, text: str) -> bool:
+async def _exchange(worker: Program, pattern: str, text: str) -> bool:
     """Send one request to the worker: two lengths and two texts; the response is one byte."""
-    assert worker.stdin is not None
-    assert worker.stdout is not None
     parts = pattern.encode("utf-8", "replace"), text.encode("utf-8", "replace")
-    worker.stdin.write(struct.pack(">II", len(parts[0]), len(parts[1])) + parts[0] + parts[1])
-    await worker.stdin.drain()
-    return await worker.stdout.readexactly(1) == b"1"
+    await worker.write(struct.pack(">II", len(parts[0]), len(parts[1])) + parts[0] + parts[1])
+    response = await worker.read(1)
+    if not response:
+        raise EOFError("it has ended")
+    return response == b"1"

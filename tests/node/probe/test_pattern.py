@@ -128,7 +128,7 @@ def test_a_killed_worker_is_replaced():
     async def main():
         patterns = Patterns()
         assert await patterns.search("a+", "a")
-        patterns._worker.kill()
+        patterns._worker._process.kill()
         matches = []
         for _ in range(3):
             try:

@@ -65,19 +65,20 @@ def test_result_from_another_thread() -> None:
     assert LATE == pending.result(10)
 
 
-def _append(results: list[int], number: int) -> Callable[[RaftFuture], object]:
-    return lambda _: results.append(number)
+def test_callback_added_during_set_result_is_called_once() -> None:
+    pending, calls = RaftFuture(), list[RaftFuture]()
+    settling = threading.Thread(target=pending.set_result, args=(LATE,))
 
+    class Interrupted(list[Callable[[RaftFuture], object]]):
+        def append(self, callback: Callable[[RaftFuture], object]) -> None:
+            settling.start()
+            settling.join(0.1)  # it ends this early only if no lock holds it back
+            super().append(callback)
 
-def test_callbacks_added_during_set_result_are_called_once() -> None:
-    for _ in range(200):
-        pending, results = RaftFuture(), list[int]()
-        settling = threading.Thread(target=pending.set_result, args=(LATE,))
-        settling.start()
-        for number in range(50):
-            pending.add_done_callback(_append(results, number))
-        settling.join()
-        assert list(range(50)) == sorted(results)
+    pending._callbacks = Interrupted()
+    pending.add_done_callback(calls.append)
+    settling.join()
+    assert [pending] == calls
 
 
 def test_deadlines_in_any_order(time: VirtualTime) -> None:

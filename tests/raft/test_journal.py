@@ -78,12 +78,16 @@ def test_synced_entries_survive_a_restart(tmp_path: Path) -> None:
 
 def test_term_and_vote_are_synced_when_the_call_returns(tmp_path: Path) -> None:
     """Raft, figure 2: persistent state"""
-    journal = open_journal(tmp_path)
+    disk = FailingDisk()
+    journal = WalJournal(tmp_path / "journal", *IDENTITY, disk)
     for term, vote in ((1, None), (2, "ns1"), (3, None)):
         journal.setCurrentTerm(term, vote)
         (tmp_path / "seen").mkdir(exist_ok=True)
         shutil.copy(tmp_path / "journal", tmp_path / "seen" / "journal")
         assert ([], term, vote) == read_journal(tmp_path / "seen")
+    disk.fails = "fdatasync"
+    with pytest.raises(RaftError, match="could not be written"):
+        journal.setCurrentTerm(4, "ns1")
     journal.close()
 
 
@@ -107,7 +111,12 @@ def test_timer_writes_a_new_commit_index_once(tmp_path: Path) -> None:
     journal.onOneSecondTimer()
     journal.sync()
     assert size == journal.bytes_on_disk == (tmp_path / "journal").stat().st_size
+    (tmp_path / "seen").mkdir()
+    shutil.copy(tmp_path / "journal", tmp_path / "seen" / "journal")
     journal.close()
+    seen = open_journal(tmp_path / "seen")
+    assert 1 == seen.getRaftCommitIndex()
+    seen.close()
 
 
 OPERATIONS = st.lists(
@@ -331,7 +340,7 @@ def test_zeroed_sectors_are_cut_only_from_the_last_batch(tmp_path: Path) -> None
     data = bytearray(path.read_bytes())
     torn = bytearray(data)
     torn[3072:3584] = bytes(512)
-    path.write_bytes(torn[:-MARK_BYTES])  # the seal was never write_batches
+    path.write_bytes(torn[:-MARK_BYTES])  # the seal was never written
     assert [(b"x" * 2000, 1, 1)] == read_journal(tmp_path)[0]
     assert first_end <= path.stat().st_size < 3072
     data[1024:1536] = bytes(512)
@@ -342,11 +351,14 @@ def test_zeroed_sectors_are_cut_only_from_the_last_batch(tmp_path: Path) -> None
 
 def test_command_cannot_imitate_a_batch_mark(tmp_path: Path) -> None:
     """Marks contain a random salt."""
+    other = open_journal(tmp_path / "other")
+    guessed_salt = other._header.salt
+    other.close()
     journal = open_journal(tmp_path)
     journal.add(b"first", 1, 1)
     journal.sync()
     end = journal.bytes_on_disk
-    journal.add(encode_mark(bytes(8)) * 20, 2, 1)
+    journal.add(encode_mark(guessed_salt) * 20, 2, 1)
     journal.sync()
     journal.close()
     path = tmp_path / "journal"

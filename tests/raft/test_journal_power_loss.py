@@ -87,6 +87,10 @@ class Writer:
 
     def sync(self, journal: WalJournal) -> Iterator[None]:
         journal.sync()
+        yield from self.expect_synced()
+
+    def expect_synced(self) -> Iterator[None]:
+        """From now on, a power loss must not bring back earlier contents."""
         self.possible = []
         yield
 
@@ -98,7 +102,7 @@ class Writer:
         self.term, self.vote = self.term + 1, self.rng.choice([None, "a", "b"])
         yield
         journal.setCurrentTerm(self.term, self.vote)
-        yield from self.sync(journal)
+        yield from self.expect_synced()
 
     def cut(self, journal: WalJournal) -> Iterator[None]:
         position = self.rng.randint(0, len(self.entries))
@@ -115,14 +119,14 @@ class Writer:
         yield
         journal.deleteEntriesTo(position)
         if position:
-            yield from self.sync(journal)
+            yield from self.expect_synced()
 
     def restart(self, journal: WalJournal) -> Iterator[None]:
         last = self.entries[-1][1] + 5 if self.entries else 7
         self.entries = [(b"\1", last - 1, self.term), (b"\1", last, self.term)]
         yield
         journal.reset(self.entries)
-        yield from self.sync(journal)
+        yield from self.expect_synced()
 
 
 @pytest.mark.parametrize("seed", range(150))

@@ -77,7 +77,7 @@ def test_removal_of_the_only_voter_is_refused() -> None:
         apply_change(Membership("h", (A, C)), Change("remove", "a"))
 
 
-def test_host_name_as_address_is_refused() -> None:
+def test_address_without_port_is_refused() -> None:
     with pytest.raises(RaftError, match="not the address"):
         apply_change(BOTH, Change("add", "c", "somewhere"))
 
@@ -122,5 +122,5 @@ def test_snapshot_replaces_the_membership() -> None:
     membership_log.append(9, TRIO)
     membership_log.reset(5, BOTH, keep_later=True)
     assert (TRIO, BOTH) == (membership_log.current, membership_log.at(5))
-    membership_log.reset(12, BOTH, keep_later=False)
-    assert (BOTH, 12) == (membership_log.current, membership_log.index)
+    membership_log.reset(7, BOTH, keep_later=False)
+    assert (BOTH, 7) == (membership_log.current, membership_log.index)

@@ -5,6 +5,7 @@ import threading
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -111,13 +112,23 @@ def test_concurrent_proposals_have_one_order(cluster: ThreeNodes) -> None:
     }.items()
 
 
-def test_read_index_includes_writes_of_other_cluster(cluster: ThreeNodes) -> None:
+def test_read_index_includes_writes_of_other_nodes(cluster: ThreeNodes) -> None:
     cluster.leader()
     for number in range(30):
         assert isinstance(cluster.propose(NAMES[number % 3], str(number)), Committed)
         reader = NAMES[(number + 1) % 3]
         assert isinstance(cluster.nodes[reader].read_index().result(7), Committed)
         assert cluster.state_machines[reader].commands[-1] == str(number).encode()
+
+
+def test_read_index_waits_until_a_follower_has_applied(cluster: ThreeNodes) -> None:
+    leader, reader = cluster.leader(), cluster.followers()[0]
+    with patch.object(cluster.nodes[reader]._driver.core, "_apply_committed"):  # type: ignore[union-attr]
+        assert isinstance(cluster.propose(leader, "x"), Committed)
+        read = cluster.nodes[reader].read_index(60)
+        assert isinstance(cluster.nodes[reader].read_index(0.3).result(60), NotCommitted)
+    assert isinstance(read.result(60), Committed)
+    assert [b"x"] == cluster.state_machines[reader].commands
 
 
 def test_cluster_accepts_writes_after_the_leader_stops(cluster: ThreeNodes) -> None:
@@ -242,11 +253,10 @@ def test_follower_far_behind_gets_a_snapshot(tmp_path: Path) -> None:
 def test_journal_without_its_snapshot_is_refused(tmp_path: Path) -> None:
     settings = replace(single_node_settings(tmp_path), snapshot_entries=100)
     with running_node(settings, RecordingStateMachine()) as node:
-        for _ in range(4):
-            futures = [node.propose(b"x", 60) for _ in range(150)]
-            assert all(isinstance(future.result(60), Committed) for future in futures)
-            index = node.status().applied_index
-            wait_until(lambda index=index: node.status().snapshot_index > index - 120, "a snapshot", 60)
+        futures = [node.propose(b"x", 60) for _ in range(150)]
+        assert all(isinstance(future.result(60), Committed) for future in futures)
+        engine = node._driver.core.engine  # type: ignore[union-attr]
+        wait_until(lambda: engine.base_index > 1, "the journal is cut after the snapshot", 60)
     (tmp_path / "snapshot").unlink()
     with pytest.raises(RaftError, match="between them are missing"):
         RaftNode(settings, RecordingStateMachine()).start()

@@ -47,6 +47,12 @@ LINEARIZABLE = {
         write("1", 3),
         swap("0", "2", 4, 5, done=False),
     ],
+    "two unknown writes in reverse order": [write("1", 1), write("2", 2), read("2", 3, 4), read("1", 5, 6)],
+    "only the second order of two writes fits": [
+        write("1", 1, 4),
+        write("2", 2, 3),
+        swap("1", "3", 5, 6, done=True),
+    ],
     "a deletion beside a write": [write("1", 1, 6), write(None, 2, 5), read(None, 7, 8)],
     "a deletion of nothing in between": [write(None, 1, 6), write("1", 2, 3), read(None, 7, 8)],
 }

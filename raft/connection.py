@@ -66,8 +66,7 @@ class Connection(asyncio.Protocol):
         self._flush_planned = self._has_sent = False
         self._deadline = loop.call_later(HANDSHAKE_MAX_S, self._on_timeout)
 
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        assert isinstance(transport, asyncio.Transport)
+    def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         self.transport = transport
         if self.closed:
             transport.abort()

@@ -1,5 +1,6 @@
 """Settings for all tests."""
 
+import asyncio
 import contextlib
 import os
 import signal
@@ -9,6 +10,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
+from raft.node import EventLoop
 from scripts.build_native import build
 
 ALWAYS = settings(deadline=None, suppress_health_check=list(HealthCheck), print_blob=True)
@@ -27,6 +29,20 @@ def pytest_runtest_setup() -> None:
     """Skip tests that start after ``QDNS_TESTS_END`` (seconds since 1970)."""
     if time.time() > float(os.environ.get("QDNS_TESTS_END", "inf")):
         pytest.skip("the time for tests is over")
+
+
+class _NodeLoopPolicy(asyncio.DefaultEventLoopPolicy):
+    def new_event_loop(self) -> asyncio.AbstractEventLoop:
+        return EventLoop()
+
+
+@pytest.fixture(autouse=True)
+def _use_the_event_loop_of_nodes(request: pytest.FixtureRequest):
+    """Make ``asyncio.run`` use it. Live tests start real nodes, and their clients keep asyncio's loop."""
+    if request.node.get_closest_marker("live") is None:
+        asyncio.set_event_loop_policy(_NodeLoopPolicy())
+    yield
+    asyncio.set_event_loop_policy(None)
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -146,8 +146,7 @@ class StreamConnection(asyncio.Protocol):
     def forget(self) -> None:
         self.listeners.closed(self)
 
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        assert isinstance(transport, asyncio.Transport)
+    def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         if self.transport is None:
             self.open(transport)
         self.transport = transport

@@ -75,12 +75,12 @@ def test_hostile_peer_is_down_within_deadline(authority, kind, hostile):
     async def main():
         resources = ProbeResources(ca_file=authority.path)
         tls = server_tls(authority.issue_cert("www.example.test")) if kind in OVER_TLS else None
-        before = descriptors()
         async with listening(HOSTILE[hostile], tls=tls) as server:
+            before = descriptors()
             started_s = time.monotonic()
             result = await run(check_of(kind, server.port), FQDN, "127.0.0.1", TIMEOUT_S, resources)
             took_s = time.monotonic() - started_s
-            await eventually(lambda: server.open == 0 and descriptors() <= before + 1)
+            await eventually(lambda: server.open == 0 and descriptors() <= before)
         await resources.close()
         return result, took_s
 

@@ -1,0 +1,34 @@
+"""Timers of the event loop that nodes use."""
+
+import asyncio
+import time
+
+from raft.future import RaftFuture, RequestDeadlines
+from raft.node import EventLoop
+from raft.proposal import Unknown
+
+
+def test_sleeping_until_a_near_deadline_does_not_spin() -> None:
+    async def count_sleeps() -> int:
+        sleeps, due_s = 0, time.monotonic() + 0.0004
+        while (left_s := due_s - time.monotonic()) > 0:
+            await asyncio.sleep(left_s)
+            sleeps += 1
+        return sleeps
+
+    with asyncio.Runner(loop_factory=EventLoop) as runner:
+        assert max(runner.run(count_sleeps()) for _ in range(20)) <= 2
+
+
+def test_request_is_added_while_a_deadline_is_due() -> None:
+    async def add_two() -> None:
+        deadlines, late = RequestDeadlines(asyncio.get_running_loop()), Unknown("late")
+        resolved = asyncio.Event()
+        second = RaftFuture()
+        second.add_done_callback(lambda _: resolved.set())
+        deadlines.add(RaftFuture(), 0.0, late, late)
+        deadlines.add(second, 0.002, late, late)
+        await asyncio.wait_for(resolved.wait(), 30)
+
+    with asyncio.Runner(loop_factory=EventLoop) as runner:
+        runner.run(add_two())

@@ -54,8 +54,6 @@ STATUS_S = 0.01
 """Minimum time between two updates of the status while log entries are committed."""
 WAITING_TICK_S = 0.01
 """Maximum time between two ticks while requests wait for a leader."""
-TIMER_RESOLUTION_S = 0.001
-"""A timer of the event loop may end so much too early. The node would then tick without a pause until it is time."""
 
 
 class Driver:
@@ -188,10 +186,7 @@ class Driver:
         tick_s = TICK_S if self._status_of == self._status_key() else STATUS_S
         if self.dispatcher.has_waiting:
             tick_s = min(tick_s, WAITING_TICK_S)
-        due_in_s = self.core.next_due_s - now_s()
-        if due_in_s <= 0.0:
-            return 0.0
-        return min(tick_s, due_in_s + TIMER_RESOLUTION_S)
+        return min(tick_s, max(0.0, self.core.next_due_s - now_s()))
 
     def reload(self) -> None:
         self._transport.reload()

@@ -10,14 +10,12 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import Future
-from contextvars import Context
-from typing import Any
 
 import structlog
-import uvloop
 
 from raft.driver import Driver
 from raft.errors import EXIT_DISK_FAULT, RaftError
+from raft.event_loop import EventLoop
 from raft.future import RaftFuture, RequestLimit
 from raft.membership import Change
 from raft.proposal import NotCommitted
@@ -29,30 +27,6 @@ logger = structlog.get_logger()
 
 PROPOSED_BYTES_MAX = 32 * 1024 * 1024
 """Total size of commands in flight through this node. Below a connection's send limit, as all of them may go to a new leader at once."""
-
-
-_TIMER_STEP_S = 0.001
-
-
-class EventLoop(uvloop.Loop):
-    """The event loop of the Raft thread and of the main thread: uvloop, with timers that round up as asyncio's do.
-
-    uvloop rounds a delay to the nearest millisecond. Code that sleeps until a deadline 0.4 ms away would be called
-    at once, again and again, and would get a handle without ``when``.
-    """
-
-    def call_later(  # type: ignore[override]
-        self, delay: float, callback: Callable[..., object], *args: Any, context: Context | None = None
-    ) -> asyncio.TimerHandle:
-        if delay > 0:
-            delay = max(delay + _TIMER_STEP_S / 2, _TIMER_STEP_S)
-        return super().call_later(delay, callback, *args, context=context)
-
-    def call_at(  # type: ignore[override]
-        self, when: float, callback: Callable[..., object], *args: Any, context: Context | None = None
-    ) -> asyncio.TimerHandle:
-        delay_s = max(when - self.time(), _TIMER_STEP_S)
-        return self.call_later(delay_s, callback, *args, context=context)
 
 
 class RaftNode:

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
-from raft.node import EventLoop
+from raft.event_loop import EventLoop
 from scripts.build_native import build
 
 ALWAYS = settings(deadline=None, suppress_health_check=list(HealthCheck), print_blob=True)

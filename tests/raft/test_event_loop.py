@@ -3,8 +3,8 @@
 import asyncio
 import time
 
+from raft.event_loop import EventLoop
 from raft.future import RaftFuture, RequestDeadlines
-from raft.node import EventLoop
 from raft.proposal import Unknown
 
 

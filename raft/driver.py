@@ -8,6 +8,7 @@ import structlog
 from raft.compaction import Compaction
 from raft.core import Core
 from raft.errors import EXIT_WRONG_SETUP, MEMBER_CODES, RaftError, Refusal
+from raft.halt import Halt
 from raft.identity import LocalIdentity, is_loopback, peer_node
 from raft.journal import WalJournal
 from raft.membership import Membership
@@ -17,7 +18,7 @@ from raft.request_dispatcher import RequestDispatcher
 from raft.settings import RaftSettings
 from raft.snapshot_file import SnapshotDamaged, SnapshotStore
 from raft.snapshot_sender import SnapshotSender
-from raft.state_machine import StateMachine
+from raft.state_machine import CannotApply, StateMachine
 from raft.status import StatusBuilder
 from raft.transport import ClosedTransport, SecureTransport
 
@@ -173,14 +174,25 @@ class Driver:
             self._ended.set_exception(error)
 
     def _tick(self) -> None:
+        try:
+            self._run_parts()
+        except CannotApply as error:
+            if self._settings.role != "replica":
+                raise
+            halt = Halt(self.core.engine.applied_index, str(error))
+            logger.error("replica.halted", index=halt.applied_index, detail=halt.reason)
+            self.core.halts.begin(halt)
+        self._note_status()
+
+    def _run_parts(self) -> None:
         self.core.tick()
         if not self._is_checked:
             self._is_checked = True
             self._require_member()
         self.dispatcher.run()
         self.changes.run()
-        self.compaction.run()
-        self._note_status()
+        if self.core.halts.own is None:
+            self.compaction.run()
 
     def _pause_s(self) -> float:
         tick_s = TICK_S if self._status_of == self._status_key() else STATUS_S

@@ -10,6 +10,7 @@ from typing import Final
 
 from raft.election import Election
 from raft.frames import require_integers
+from raft.halt import Halts
 from raft.member_tracker import MemberTracker
 from raft.outbox import Outbox
 from raft.pysyncobj_adapter import LEADER, Chunk, Engine, Message, Node, now_s
@@ -35,6 +36,7 @@ class EntrySender:
         members: MemberTracker,
         election: Election,
         timeouts: Timeouts,
+        halts: Halts,
         outbox: Outbox,
         snapshot_sender: SnapshotSender | None,
     ) -> None:
@@ -48,6 +50,7 @@ class EntrySender:
         self._members = members
         self._election = election
         self._timeouts = timeouts
+        self._halts = halts
         self._outbox = outbox
         self._awaited_round = 0
         """The latest round that a read waits for."""
@@ -114,15 +117,16 @@ class EntrySender:
 
     def send_round(self) -> None:
         """Let PySyncObj send if a heartbeat is due, or there are new entries or a new commit index."""
-        engine, connected, now = self._engine, self._members.connected, now_s()
+        engine, now = self._engine, now_s()
+        recipients = self._members.connected.difference(self._halts.of_peers)
         heartbeat_due_s = engine.heartbeat_due_s
-        self._wants_reply = now >= heartbeat_due_s or any(self.can_send_to(node) for node in connected)
+        self._wants_reply = now >= heartbeat_due_s or any(self.can_send_to(node) for node in recipients)
         if now >= self._announcement_due_s:
             self._announced_index, self._announced_s = engine.commit_index, now
         elif not self._wants_reply:
             return
         self.round += 1
-        engine.send_entries(connected, self._timeouts.heartbeat_s)
+        engine.send_entries(recipients, self._timeouts.heartbeat_s)
         if not self._wants_reply:
             engine.heartbeat_due_s = heartbeat_due_s  # only replies keep a leader in office
 

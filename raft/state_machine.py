@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Iterator
 from typing import Any, Protocol
 
+from raft.errors import EXIT_WRONG_SETUP, RaftError
 from raft.membership import Membership
 
 
@@ -10,18 +11,28 @@ class BadSnapshot(Exception):
     """The bytes are not a snapshot that this state machine can restore; the message says why."""
 
 
+class CannotApply(RaftError):
+    """The state machine cannot follow the log, although others can: it is too old, for example. It is unchanged.
+
+    A voter or learner ends. A replica halts: see ``raft.halt``.
+    """
+
+    def __init__(self, message: str) -> None:
+        super().__init__(message, exit_code=EXIT_WRONG_SETUP)
+
+
 class StateMachine(Protocol):
     """Every node applies the same commands in the same order.
 
     ``apply`` is deterministic (no clock, randomness, set order or configuration). It returns a result for
-    any bytes and never raises.
+    any bytes. ``apply``, ``change_members`` and ``prepare`` may raise ``CannotApply``.
     """
 
     def apply(self, index: int, command: bytes) -> object:
         """Apply the command at this log index and return its result. Called in the Raft thread."""
 
     def change_members(self, index: int, membership: Membership) -> object:
-        """Apply a membership that is valid from this index on. Never raises."""
+        """Apply a membership that is valid from this index on."""
 
     def snapshot(self) -> Iterator[bytes]:
         """Return the current state in pieces of at most 1 MiB.

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from raft.core import Core
+from raft.halt import Halt
 from raft.member_tracker import by_name
 from raft.membership import RaftMember
 from raft.pysyncobj_adapter import CANDIDATE, LEADER, Node, now_s
@@ -28,6 +29,8 @@ class PeerStatus:
     """None while it is not connected."""
     tags: Mapping[str, str] = field(default_factory=dict, repr=False)
     """The peer's ``RaftSettings.tags``; empty while it is not connected."""
+    halt: Halt | None = None
+    """Set for a connected replica that has stopped applying entries."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,6 +80,24 @@ class RaftStatus:
     """Minimum time without a leader before this node starts an election; see ``timeouts``."""
     heartbeat_s: float = 0.0
     """Heartbeat interval that this node uses as leader."""
+    halt: Halt | None = None
+    """Set if this node is a replica that has stopped applying entries."""
+
+    @property
+    def replica_names(self) -> frozenset[str]:
+        """Names of all replicas, including this node if it is one."""
+        return frozenset(member.name for member in self.members if member.role == "replica")
+
+    @property
+    def voting_peers(self) -> tuple[PeerStatus, ...]:
+        """The other members that vote now or later: voters and learners, but no replicas."""
+        replicas = self.replica_names
+        return (*self.peers, *(peer for peer in self.learners if peer.name not in replicas))
+
+    @property
+    def reached_voters(self) -> int:
+        """Number of connected voters, including this node if it is one."""
+        return (self.node in self.voters) + sum(peer.connected for peer in self.peers)
 
 
 class StatusBuilder:
@@ -118,6 +139,7 @@ class StatusBuilder:
                 None if core.engine.role == LEADER else core.engine.leader
             ),
             heartbeat_s=core.timeouts.heartbeat_s,
+            halt=core.halts.own,
         )
 
     def _has_quorum(self) -> bool:
@@ -165,4 +187,5 @@ class StatusBuilder:
             match_index=core.engine.match_index.get(node) if core.engine.role == LEADER else None,
             round_trip_s=core.timeouts.round_trips_s.get(node),
             tags=self._transport.tags_of(node),
+            halt=core.halts.of_peers.get(node),
         )

@@ -1,0 +1,75 @@
+"""A replica that cannot apply an entry halts; a voter ends."""
+
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from raft.errors import EXIT_WRONG_SETUP
+from raft.halt import Halt
+from raft.node import RaftNode
+from raft.proposal import Committed
+from raft.state_machine import CannotApply
+from tests.raft.nodes import RecordingStateMachine, ThreeNodes
+from tests.support.wait import wait_until
+
+
+class OldStateMachine(RecordingStateMachine):
+    def apply(self, index: int, command: bytes) -> object:
+        if command == b"new":
+            raise CannotApply("too old")
+        return super().apply(index, command)
+
+
+@pytest.fixture(name="cluster")
+def _cluster(tmp_path: Path) -> Iterator[ThreeNodes]:
+    cluster = ThreeNodes(tmp_path)
+    yield cluster
+    cluster.stop()
+
+
+def start_with_old_node(cluster: ThreeNodes, exit_codes: list[int], replicas: frozenset[str]) -> int:
+    """Start ns3 with an old state machine after an entry that it cannot apply; return that entry's index."""
+    cluster.settings = {name: replace(each, replicas=replicas) for name, each in cluster.settings.items()}
+    cluster.start("ns1", "ns2")
+    outcomes = [cluster.propose(cluster.leader(), text) for text in ("first", "new", "last")]
+    machine = cluster.state_machines["ns3"] = OldStateMachine()
+    cluster.nodes["ns3"] = RaftNode(cluster.settings["ns3"], machine, on_fatal=exit_codes.append)
+    cluster.nodes["ns3"].start()
+    assert isinstance(outcomes[1], Committed)
+    return outcomes[1].index
+
+
+def test_replica_halts_and_gets_no_more_entries(cluster: ThreeNodes, monkeypatch: pytest.MonkeyPatch) -> None:
+    exit_codes: list[int] = []
+    halt = Halt(start_with_old_node(cluster, exit_codes, frozenset({"ns3"})) - 1, "too old")
+    voters, replica = [cluster.nodes[name] for name in ("ns1", "ns2")], cluster.nodes["ns3"]
+    wait_until(lambda: all(voter.status().learners[0].halt == halt for voter in voters), "the voters know")
+    recipients = set()
+    for voter in voters:
+        outbox = voter._driver.core.outbox
+
+        def send(node, message, send=outbox.send):
+            if message["type"] == "append_entries":
+                recipients.add(node.id)
+            return send(node, message)
+
+        monkeypatch.setattr(outbox, "send", send)
+    assert isinstance(cluster.propose(cluster.leader(), "later"), Committed)
+    assert recipients
+    assert "ns3" not in recipients
+    assert (halt, halt.applied_index) == (replica.status().halt, replica.status().applied_index)
+    assert ([b"first"], []) == (cluster.state_machines["ns3"].commands, exit_codes)
+
+    cluster.stop("ns3")
+    cluster.start("ns3")
+    wait_until(lambda: 4 == len(cluster.state_machines["ns3"].commands), "the upgraded replica catches up")
+    wait_until(lambda: all(voter.status().learners[0].halt is None for voter in voters), "the voters know")
+
+
+def test_voter_ends(cluster: ThreeNodes) -> None:
+    exit_codes: list[int] = []
+    start_with_old_node(cluster, exit_codes, frozenset())
+    wait_until(lambda: exit_codes, "the end of the voter")
+    assert [EXIT_WRONG_SETUP] == exit_codes

@@ -16,7 +16,6 @@ from dns_servers import UPDATE_SECRET, await_answer, stay_on, write_certificate
 from raft_cluster import NODES, READY_S, Cluster, Load, free_ports, http_loop
 
 ROOT = Path(__file__).resolve().parent.parent
-ADDRESSES = ("127.0.0.1", "127.0.0.2", "127.0.0.3")
 CONFIG = """
 [cluster]
 name   = "bench"
@@ -37,6 +36,11 @@ name        = "bench.example"
 nameservers = ["ns1.bench.example"]
 records     = "ns1 300 A 127.0.0.1"
 """
+
+
+def address_of(number: int) -> str:
+    """Return the loopback address of a whole node."""
+    return f"127.0.0.{number + 1}"
 
 
 class Ours(Cluster):
@@ -140,24 +144,27 @@ class OursHttp(Cluster):
         secret.write_text(UPDATE_SECRET)
         write_certificate(self._folder)
         secret.chmod(0o600)
-        nodes = "".join(
-            f'[[nodes]]\nname = "n{number}"\nraft = "{address}:{self._log}"\napi = "http://{address}:{self._api}"\n'
-            for number, address in enumerate(ADDRESSES[: self._size])
-        )
+        nodes = "".join(map(self._node_table, range(self._size)))
         text = CONFIG.format(folder=self._folder, nodes=nodes, dns_port=self.port, tls_port=self.tls_port)
         (self._folder / "cluster.toml").write_text(text)
         await self._start_all()
         for number in range(self._size):
             await self._wait_zone(number)
 
+    def _node_table(self, number: int) -> str:
+        host = address_of(number)
+        return (
+            f'[[nodes]]\nname = "n{number}"\nraft = "{host}:{self._log}"\napi = "http://{host}:{self._api}"\n'
+        )
+
     async def import_zone(self, file: bytes) -> None:
         """Replace the zone by a zone file."""
-        with contextlib.closing(http_client.HttpConnection(ADDRESSES[0], self._api)) as client:
+        with contextlib.closing(http_client.HttpConnection(address_of(0), self._api)) as client:
             await client.request("PUT", "/v1/zones/bench.example/file", file, "text/dns")
 
     async def add_zones(self, numbers: range) -> None:
         """Create empty zones, one after the other."""
-        with contextlib.closing(http_client.HttpConnection(ADDRESSES[0], self._api)) as client:
+        with contextlib.closing(http_client.HttpConnection(address_of(0), self._api)) as client:
             for number in numbers:
                 await client.request("PUT", f"/v1/zones/z{number}.example", b'{"nameservers": ["localhost."]}')
 
@@ -167,7 +174,7 @@ class OursHttp(Cluster):
 
     async def write_http(self, connections: int, seconds: float) -> Load:
         """Put records through the leader's HTTP API."""
-        address = ADDRESSES[await self.leader()]
+        address = address_of(await self.leader())
 
         async def put(client: http_client.HttpConnection) -> None:
             self._number += 1
@@ -204,9 +211,7 @@ class OursHttp(Cluster):
         until_s = time.monotonic() + READY_S
         while time.monotonic() < until_s:
             status = await self._status(number)
-            if status is not None and any(
-                each["name"] == f"n{number}" and each["state"] == "ready" for each in status["nodes"]
-            ):
+            if status is not None and status["state"] == "ready":
                 return
             await asyncio.sleep(0.05)
         raise TimeoutError(f"n{number} is not ready")
@@ -221,10 +226,10 @@ class OursHttp(Cluster):
         raise TimeoutError(f"n{number} has no zone")
 
     async def _status(self, number: int) -> dict[str, Any] | None:
-        return await self._get(number, "/v1/status")
+        return await self._get(number, "/v1/status?scope=local")
 
     async def _get(self, number: int, path: str) -> dict[str, Any] | None:
-        client = http_client.HttpConnection(ADDRESSES[number], self._api)
+        client = http_client.HttpConnection(address_of(number), self._api)
         try:
             found: dict[str, Any] = json.loads(await client.request("GET", path, b""))
             return found

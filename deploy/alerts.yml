@@ -26,6 +26,14 @@ groups:
           summary: "{{ or $labels.peer $labels.instance }} is {{ $value }} entries behind"
           description: "It may answer with outdated records. Run: qdns status -o wide"
 
+      - alert: QuorumdnsReplicaHalted
+        expr: qdns_raft_halted == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has halted and answers from outdated data"
+          description: "Upgrade this replica, or give it the encryption secret. Run: qdns status"
+
       - alert: QuorumdnsPeerUnreachable
         expr: qdns_raft_peer_connected == 0
         for: 2m

@@ -10,6 +10,11 @@ def pluralize(count: int, one: str, many: str = "") -> str:
     return f"{count} {one if count == 1 else many or f'{one}s'}"
 
 
+def describe_halt(replica: str, index: int, reason: str) -> str:
+    """Say where and why a replica has stopped applying the log."""
+    return f"{replica} has halted at log index {index} and gets no more changes. {reason}"
+
+
 def split_list(text: str) -> list[str]:
     """Return the items of a list that somebody typed with blanks, commas or line breaks between them."""
     return text.replace(",", " ").split()

@@ -15,7 +15,7 @@ from node.state.state import ServiceState, State, entry_time_ms, parent_zone
 from node.state.token_scopes import Need, allows
 from node.state.tokens import has_administrator, is_administrator
 from node.state.zone_view import ZoneView
-from node.text import pluralize
+from node.text import describe_halt, pluralize
 from node.zone.name import plain
 from node.zone.rrset import NS
 from node.zone.zone import sort_names
@@ -28,6 +28,8 @@ LATE_PERCENT_MAX = 1.0
 """A greater share of late probes is a problem."""
 STALE_S_MAX = 10.0
 """A replica without contact to a leader for longer is a problem."""
+REPLICA_PROBLEMS_MAX = 3
+"""If more replicas have the same problem, it is reported once."""
 PUSH_DELAY_MS_MAX = 5_000
 EXPIRY_DAYS = 30
 """A certificate that expires sooner is a problem. An earlier expiry of the last admin token is a warning, not a note."""
@@ -72,15 +74,17 @@ def find_problems(context: ApiContext, state: State, replica: RaftStatus, status
     ]
     if isinstance(state, ZoneView):
         return sorted([*_quorum_problems(replica, own), *of_zones], key=_rank)
+    of_nodes = [
+        (row, problem)
+        for row in nodes
+        for problem in _node_problems(row, is_cut_off=row is not own and replica.has_quorum)
+    ]
     problems = [
         *_digest_problems(nodes),
         *_restore_problems(state),
         *_quorum_problems(replica, own),
-        *(
-            each
-            for row in nodes
-            for each in _node_problems(row, is_cut_off=row is not own and replica.has_quorum)
-        ),
+        *(problem for row, problem in of_nodes if row["member_role"] != "replica"),
+        *_summarize([problem for row, problem in of_nodes if row["member_role"] == "replica"]),
         *_format_problems(state, nodes),
         *find_trust_problems(context.node, nodes),
         *find_token_problems(state, context.tokens, now_ms),
@@ -91,6 +95,19 @@ def find_problems(context: ApiContext, state: State, replica: RaftStatus, status
         *_transfer_problems(state, nodes),
     ]
     return sorted(problems, key=_rank)
+
+
+def _summarize(of_replicas: list[Row]) -> Iterator[Row]:
+    """Yield the problems of replicas; one that many have appears once, with their number."""
+    by_code: dict[str, list[Row]] = defaultdict(list)
+    for problem in of_replicas:
+        by_code[problem["code"]].append(problem)
+    for problems in by_code.values():
+        if len(problems) <= REPLICA_PROBLEMS_MAX:
+            yield from problems
+        else:
+            text = f"{len(problems)} replicas have this problem: {problems[0]['text']}"
+            yield problems[0] | {"text": text, "next": ["qdns", "node", "list"]}
 
 
 def _rank(problem: Row) -> int:
@@ -151,8 +168,11 @@ def _quorum_problems(replica: RaftStatus, own: Row) -> Iterator[Row]:
     answers = f"DNS queries are answered from log index {own['applied_index']}, writes are refused"
     if own["state"] == "starting":
         answers = "DNS queries get SERVFAIL, writes are refused"
-    if not replica.has_quorum:
-        reached, count = 1 + sum(peer.connected for peer in replica.peers), 1 + len(replica.peers)
+    if replica.halt is not None:  # it hears no leader, so it cannot tell whether there is a quorum
+        text = "this replica has halted; what it shows of zones and services is outdated"
+        yield _problem("data_outdated", "critical", text, "qdns node show", replica.node)
+    elif not replica.has_quorum:
+        reached, count = replica.reached_voters, len(replica.voters)
         is_late = 2 * reached > count
         why = "the other nodes reply too late" if is_late else f"this node reaches {reached} of {count} nodes"
         text = f"no quorum: {why}; {answers}"
@@ -170,10 +190,17 @@ def _node_problems(row: Row, *, is_cut_off: bool) -> Iterator[Row]:
         text = f"{name} is unreachable{since} ({row['error']})"
         yield _problem("node_unreachable", "warning", text, *show, since_at=row.get("since_at"))
         return
+    if row["state"] == "halted":
+        yield _problem(
+            "replica_halted", "warning", describe_halt(name, row["applied_index"], row["error"]), *show
+        )
+        return
+    if row["state"] == "unknown":
+        yield _problem("replica_unknown", "warning", f"the state of {name} is unknown: {row['error']}", *show)
     if row["state"] == "starting":
         text = f"{name} is starting and answers SERVFAIL: {row['error'] or 'catching up with the log'}"
         yield _problem("node_starting", "warning", text, *show)
-    if row["state"] == "connected":
+    if row["state"] == "connected" and row["error"]:  # a replica that was not asked has no error
         yield _problem("node_status_unknown", "warning", f"{name} is connected; {row['error']}", *show)
     if is_cut_off and row["quorum"] is False:
         yield _problem("node_isolated", "warning", f"{name} is not connected to the other nodes", *show)
@@ -212,7 +239,7 @@ def _probe_problems(name: str, probes: Mapping[str, Any]) -> Iterator[Row]:
 
 
 def _format_problems(state: State, nodes: list[Row]) -> Iterator[Row]:
-    """New log formats wait until all nodes are upgraded."""
+    """New log formats wait until all voters and learners are upgraded."""
     newest = newest_read(nodes)
     holders = nodes_blocking_upgrade(newest, nodes) if newest > state.format else ()
     if holders:

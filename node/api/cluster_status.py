@@ -6,7 +6,7 @@ with the same scheme, by name or IPv4 address: a Content-Security-Policy cannot 
 
 import asyncio
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import get_type_hints
 from urllib.parse import urlencode, urlsplit
@@ -19,6 +19,7 @@ from node.api.cluster_problems import find_problems, health_of
 from node.api.context import ApiContext, PeerAnswer
 from node.api.http_types import Compute, Request, compute_if_large
 from node.api.name_order import ROWS_PER_OBJECT
+from node.api.replica_rows import best_reports, report_replicas, reported_row
 from node.api.rows import DAY_MS, Row, format_time, push_rows, service_row
 from node.metrics.counters import ProbeSummary
 from node.state.command import Member
@@ -28,7 +29,7 @@ from node.state.state import State, is_served
 from node.state.zone_view import ZoneView
 from node.zone.name import plain
 from node.zone.zone import sort_names
-from raft.status import CertificateStatus, PeerStatus
+from raft.status import CertificateStatus, PeerStatus, RaftStatus
 
 
 def local_row(context: ApiContext) -> Row:
@@ -37,11 +38,11 @@ def local_row(context: ApiContext) -> Row:
     index, digest = context.digest()
     applied = max(index, replica.applied_index)  # an entry without a command changes no State
     return {
-        **_member_row(context.state(), context.node),
+        **_member_row(context.state(), replica, context.node),
         "role": replica.role,
         "leader": replica.leader,
         "quorum": replica.has_quorum,
-        "state": "ready" if replica.ready else "starting",
+        "state": _own_state(replica),
         "term": replica.term,
         "commit_index": replica.commit_index,
         "applied_index": applied,
@@ -58,13 +59,20 @@ def local_row(context: ApiContext) -> Row:
         "stale_s": None if replica.stale_s is None else round(replica.stale_s, 3),
         "election_timeout_ms": round(1000 * replica.election_timeout_s),
         "heartbeat_ms": round(1000 * replica.heartbeat_s),
-        "error": context.not_ready_reason() or None,
+        "error": replica.halt.reason if replica.halt is not None else context.not_ready_reason() or None,
         "certificate": _certificate_row(replica.certificate, context.now_ms()),
         "refusals": dict(replica.refusals),
         "unreadable": [f"{kind} {name}: {why}" for (kind, name), why in sorted(context.unreadable().items())],
         "secondary_warnings": list(context.secondary_warnings()),
         "clock_ms": context.now_ms(),
+        "replicas": report_replicas(replica),
     }
+
+
+def _own_state(status: RaftStatus) -> str:
+    if status.halt is not None:
+        return "halted"
+    return "ready" if status.ready else "starting"
 
 
 def _certificate_row(certificate: CertificateStatus | None, now_ms: int) -> Row | None:
@@ -90,13 +98,13 @@ def _probe_row(probes: ProbeSummary) -> Row:
 
 
 async def compute_with_status(
-    context: ApiContext, show: Callable[..., Response], *paths: str
+    context: ApiContext, show: Callable[..., Response], *paths: str, replicas: Collection[str] = ()
 ) -> Response | Compute:
     """Call ``show`` with a context, the status document, and the answers of the other nodes on these paths.
 
-    A large document is built and shown in a thread.
+    Of the replicas, only those in ``replicas`` are asked, and only for their status. A large document is built and shown in a thread.
     """
-    answers, *more = await asyncio.gather(context.ask_peers(), *map(context.ask_peers, paths))
+    answers, *more = await asyncio.gather(context.ask_peers(replicas=replicas), *map(context.ask_peers, paths))
     state, context = context.state(), thread_context(context)
     rows = ROWS_PER_OBJECT * (len(state.services) + len(state.zones))
     return compute_if_large(rows, lambda: show(context, build_status(context, answers), *more))
@@ -152,10 +160,10 @@ def readable_row(state: State, node: Row) -> Row:
     return _EMPTY | {key: node[key] for key in keys}
 
 
-def _member_row(state: State, name: str) -> Row:
+def _member_row(state: State, status: RaftStatus, name: str) -> Row:
     roles = {each.name: (each, "voter") for each in state.members}
     roles |= {each.member.name: (each.member, each.role) for each in state.learners}
-    member, role = roles.get(name, (Member(name), "voter"))
+    member, role = roles.get(name, (Member(name), "replica" if name in status.replica_names else "voter"))
     return {"name": name, "member_role": role, "site": member.site, "api": member.api}
 
 
@@ -164,26 +172,55 @@ def node_rows(context: ApiContext, answers: Mapping[str, PeerAnswer]) -> list[Ro
     state, replica = context.state(), context.replica()
     peers = {peer.name: peer for peer in (*replica.peers, *replica.learners)}
     commit = max([replica.commit_index, *(_number(answer, "commit_index") for answer in answers.values())])
+    reports = best_reports(replica, answers)
     rows = []
     for name in node_names(context, state):
         answer, member = (
             answers.get(name, PeerAnswer(error="its API address is unknown")),
-            _member_row(state, name),
+            _member_row(state, replica, name),
         )
+        is_reported = member["member_role"] == "replica" and name != context.node and answer.row is None
         if name == context.node:
             row = local_row(context) | {"clock_offset_s": None, "round_trip_ms": None}
+        elif is_reported:
+            row = _EMPTY | member | _replica_row(context, reports.get(name), answers.get(name))
         elif answer.row is None:
             row = _EMPTY | member | _silent_row(context, answer.error, peers.get(name))
         else:
             row = _EMPTY | dict(answer.row) | member | {"clock_offset_s": answer.clock_offset_s}
             if name in peers and not peers[name].connected:
                 row |= _unreachable(context, peers[name], f"no log connection with {peers[name].address}")
-        index = row["applied_index"] if answer.row or name == context.node else row["commit_index"]
-        row["lag_entries"] = max(0, commit - index) if isinstance(index, int) else None
+        if not is_reported:
+            index = row["applied_index"] if answer.row or name == context.node else row["commit_index"]
+            row["lag_entries"] = max(0, commit - index) if isinstance(index, int) else None
+        row.pop("replicas", None)
         if name in peers and (round_trip_s := peers[name].round_trip_s) is not None:
             row["round_trip_ms"] = round(1000 * round_trip_s, 1)
         rows.append(row)
     return rows
+
+
+def _replica_row(
+    context: ApiContext, reported: tuple[str, schemas.ReplicaReport] | None, failed: PeerAnswer | None
+) -> Row:
+    """Return what is known of a replica that was not asked, or whose request has ``failed``."""
+    if reported is None:
+        return {"state": "unknown", "error": "no voter has reported on it"}
+    row = reported_row(*reported, context.now_ms())
+    if failed is not None and row["state"] == "connected":
+        row["error"] = f"its status is unknown: {failed.error}"
+    return row
+
+
+def urls_to_ask(context: ApiContext, replicas: Collection[str] = ()) -> dict[str, str]:
+    """Return the API URLs of the other voters and learners, and of these replicas.
+
+    Without a shared secret, tokens travel over log connections. Replicas have none with each other, so they cannot ask.
+    """
+    all_replicas = context.replica().replica_names
+    has_tokens = context.node not in all_replicas or context.shared_token is not None
+    skipped = all_replicas.difference(replicas) if has_tokens else all_replicas
+    return {name: url for name, url in peer_urls(context).items() if name not in skipped}
 
 
 def peer_urls(context: ApiContext) -> dict[str, str]:
@@ -198,7 +235,8 @@ def peer_urls(context: ApiContext) -> dict[str, str]:
 def peer_tokens(context: ApiContext) -> dict[str, str]:
     """Return the tokens for the APIs of the other nodes: their own, else the one from the shared secret."""
     replica = context.replica()
-    tokens = {peer.name: decode(peer.tags).api_token for peer in (*replica.peers, *replica.learners)}
+    tokens = dict.fromkeys(replica.replica_names - {context.node}, "")
+    tokens |= {peer.name: decode(peer.tags).api_token for peer in (*replica.peers, *replica.learners)}
     return {name: token or context.shared_token or "" for name, token in tokens.items()}
 
 
@@ -267,8 +305,8 @@ class NodeLink:
 
 
 def node_links(context: ApiContext, request: Request) -> tuple[NodeLink, ...]:
-    """Return the other nodes to which a page may link, by name."""
-    links = (_node_link(name, url, request) for name, url in sorted(peer_urls(context).items()))
+    """Return the other voters and learners to which a page may link, by name."""
+    links = (_node_link(name, url, request) for name, url in sorted(urls_to_ask(context).items()))
     return tuple(filter(None, links))
 
 

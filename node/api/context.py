@@ -274,7 +274,7 @@ class ApiContext:
     form_key: bytes = field(default_factory=lambda: secrets.token_bytes(32))
     """Key for the CSRF tokens of the dashboard."""
     ask_peers: Callable[..., Awaitable[Mapping[str, PeerAnswer]]] = _SET_BY_DISPATCHER
-    """``Peers.ask``: the answers of the other nodes on a path, by default their status."""
+    """``Peers.ask``: the answers of the other voters and learners, and of ``replicas``; by default their status."""
     wait_for_change: Callable[[float], Awaitable[bool]] = _SET_BY_DISPATCHER
     """Waits so many seconds for the next State; False if there is none."""
     submit: "Callable[[Request, Command], Awaitable[Accepted | Refused]]" = _SET_BY_DISPATCHER

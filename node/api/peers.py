@@ -10,7 +10,7 @@ import http.client
 import json
 import ssl
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import lru_cache
 from pathlib import Path
@@ -21,8 +21,13 @@ from node.api.context import PeerAnswer
 
 DEADLINE_S = 1.0
 CACHE_S = 1.0
-THREADS_MAX = 16
+THREADS_MAX = 64
+"""A node that does not answer occupies a thread until the deadline. Threads start only when they are needed."""
 ROW_BYTES_MAX = 256 * 1024
+STATUS_PATH = "/v1/status?scope=local"
+
+_Question = tuple[str, frozenset[str]]
+"""A path, and the nodes that are asked."""
 
 
 class Peers:
@@ -30,54 +35,56 @@ class Peers:
 
     def __init__(
         self,
-        urls: Callable[[], Mapping[str, str]],
+        urls: Callable[[Collection[str]], Mapping[str, str]],
         tokens: Callable[[], Mapping[str, str]],
         ca: str | None = None,
     ) -> None:
-        """``ca`` is a file with CAs for the certificates of the other nodes; None for those of the system."""
+        """``urls`` gets the replicas that a caller wants, and returns the nodes to ask.
+
+        ``ca`` is a file with CAs for the certificates of the other nodes; None for those of the system.
+        """
         self._ca = ca or None
         self._find_urls = urls
-        self._urls: Mapping[str, str] = urls()
         self._find_tokens = tokens
         self._pool = ThreadPoolExecutor(THREADS_MAX, "api-peers")
-        self._asked: dict[str, tuple[float, asyncio.Task[Mapping[str, PeerAnswer]]]] = {}
-        """By path: time and answers of the last request."""
+        self._asked: dict[_Question, tuple[float, asyncio.Task[Mapping[str, PeerAnswer]]]] = {}
+        """Time and answers of the last request."""
         self._closed = False
 
-    async def ask(self, path: str = "/v1/status?scope=local") -> Mapping[str, PeerAnswer]:
-        """Return the answer of every other node on a path, an object with its ``name``."""
-        self._urls = self._find_urls()
+    async def ask(self, path: str = STATUS_PATH, replicas: Collection[str] = ()) -> Mapping[str, PeerAnswer]:
+        """Return the answers of the other voters and learners, and of these replicas: objects with their ``name``."""
+        urls = self._find_urls(replicas)
         if self._closed:
-            return {name: PeerAnswer(error="not asked: this node is stopping") for name in self._urls}
-        if not self._urls:
+            return {name: PeerAnswer(error="not asked: this node is stopping") for name in urls}
+        if not urls:
             return {}
-        now_s = time.monotonic()
-        asked_at_s, task = self._asked.get(path, (float("-inf"), None))
+        now_s, question = time.monotonic(), (path, frozenset(urls))
+        asked_at_s, task = self._asked.get(question, (float("-inf"), None))
         if task is None or (task.done() and now_s - asked_at_s > CACHE_S):
-            task = asyncio.create_task(self._ask_all(path))
-            self._keep(path, now_s, task)
+            task = asyncio.create_task(self._ask_all(path, urls))
+            self._keep(question, now_s, task)
         return await asyncio.shield(task)
 
-    def _keep(self, path: str, now_s: float, task: asyncio.Task[Mapping[str, PeerAnswer]]) -> None:
+    def _keep(self, question: _Question, now_s: float, task: asyncio.Task[Mapping[str, PeerAnswer]]) -> None:
         """Remember a request, and forget outdated ones."""
         self._asked = {
             each: (at_s, kept)
             for each, (at_s, kept) in self._asked.items()
             if not kept.done() or now_s - at_s <= CACHE_S
         }
-        self._asked[path] = now_s, task
+        self._asked[question] = now_s, task
 
     def close(self) -> None:
         """Send no more requests; running ones end at their deadline."""
         self._closed = True
         self._pool.shutdown(wait=False, cancel_futures=True)
 
-    async def _ask_all(self, path: str) -> Mapping[str, PeerAnswer]:
+    async def _ask_all(self, path: str, urls: Mapping[str, str]) -> Mapping[str, PeerAnswer]:
         loop = asyncio.get_running_loop()
         tokens = self._find_tokens()
         futures = {
             name: loop.run_in_executor(self._pool, self._ask, url, path, tokens.get(name, ""))
-            for name, url in self._urls.items()
+            for name, url in urls.items()
         }
         await asyncio.wait(futures.values(), timeout=DEADLINE_S)
         late = PeerAnswer(error=f"no answer within {DEADLINE_S:g} s")

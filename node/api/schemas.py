@@ -766,8 +766,20 @@ class Certificate(TypedDict):
     problem: str
 
 
+class ReplicaReport(TypedDict):
+    """What a voter knows of a replica from their log connection."""
+
+    connected: bool
+    last_contact_s: float | None
+    index: Annotated[int | None, msgspec.Meta(description="the last log entry that it is known to have")]
+    lag_entries: int | None
+    version: str | None
+    reads_format: int | None
+    halt_reason: Annotated[str | None, msgspec.Meta(description="why it has stopped applying the log")]
+
+
 class Node(TypedDict):
-    """Status of a node; unknown values are null."""
+    """Status of a node; unknown values are null. Of a replica that was not asked, it has what the leader knows."""
 
     name: str
     member_role: Literal["voter", "learner", "replica"]
@@ -777,9 +789,10 @@ class Node(TypedDict):
     leader: str | None
     quorum: bool | None
     state: Annotated[
-        Literal["ready", "starting", "connected", "unreachable"],
+        Literal["ready", "starting", "connected", "halted", "unreachable", "unknown"],
         msgspec.Meta(
-            description="connected: its log connection works, its status is unknown; unreachable: that connection is down"
+            description="connected: its log connection works, its status is unknown; unreachable: that connection is down; "
+            "halted: a replica that answers DNS but cannot apply the log; unknown: no voter has reported on this replica"
         ),
     ]
     term: int | None
@@ -813,6 +826,9 @@ class Node(TypedDict):
         Annotated[float | None, msgspec.Meta(description="between it and the node that answers")]
     ]
     clock_ms: NotRequired[int]
+    replicas: NotRequired[
+        Annotated[dict[str, ReplicaReport], msgspec.Meta(description="by name; only with scope=local")]
+    ]
     since_at: NotRequired[Timestamp]
 
 

@@ -2,7 +2,7 @@
 
 import shlex
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from node.cli.output import Column, Printer, age_column, or_dash, state_column
@@ -14,8 +14,12 @@ NODE_STATES: dict[str, str] = {
     "ready": "● ready",
     "starting": "◐ starting",
     "connected": "● connected",
+    "halted": "! halted",
     "unreachable": "✕ unreachable",
+    "unknown": "◌ unknown",
 }
+REPLICA_ROWS_MAX = 5
+"""With more replicas, the status has one line for all of them."""
 VERDICTS = {"up": "●", "down": "✕", "undecided": "◐"}
 PUSH_STATES: dict[str, str] = {
     "synced": "● synced",
@@ -52,6 +56,27 @@ def _role(row: Json) -> str:
 def count_running(nodes: Iterable[Json]) -> int:
     """Count the nodes that are ready, or connected with an unknown status."""
     return sum(node["state"] in ("ready", "connected") for node in nodes)
+
+
+def split_replicas(nodes: Sequence[Json]) -> tuple[list[Json], list[Json]]:
+    """Return the voters and learners, and the replicas."""
+    replicas = [node for node in nodes if node.get("member_role") == "replica"]
+    return [node for node in nodes if node.get("member_role") != "replica"], replicas
+
+
+def running_text(nodes: Sequence[Json]) -> str:
+    """Return ``3 of 3 nodes``, or ``3 of 3 nodes, 29 of 30 replicas``."""
+    others, replicas = split_replicas(nodes)
+    text = f"{count_running(others)} of {len(others)} nodes"
+    return f"{text}, {count_running(replicas)} of {len(replicas)} replicas" if replicas else text
+
+
+def _replica_summary(replicas: Sequence[Json]) -> str:
+    """Return ``30 replicas: ● 29 connected  ✕ 1 unreachable, largest lag 12``."""
+    counts = Counter(node["state"] for node in replicas)
+    states = [text.replace(" ", f" {counts[state]} ") for state, text in NODE_STATES.items() if counts[state]]
+    lag = max((node["lag_entries"] for node in replicas if node["lag_entries"] is not None), default=None)
+    return f"{len(replicas)} replicas: {'  '.join(states)}, largest lag {or_dash(lag)}"
 
 
 def _number(title: str, key: str) -> Column:
@@ -154,7 +179,10 @@ def service_columns(pushes: Iterable[Json]) -> tuple[Column, ...]:
 
 def headline(status: Json) -> str:
     """Return the state of the cluster in one line."""
-    nodes = f"{count_running(status['nodes'])} of {len(status['nodes'])} nodes"
+    nodes = running_text(status["nodes"])
+    if any(node["name"] == status["node"] and node["state"] == "halted" for node in status["nodes"]):
+        answering = f"DNS answers from log index {grouped(status['applied_index'])}"
+        return "   ".join((status["cluster"], "THIS REPLICA HAS HALTED", nodes, answering))
     if not status["quorum"]:
         answering = f"DNS answers from log index {grouped(status['commit_index'])}, writes refused"
         return "   ".join((status["cluster"], "NO QUORUM", "no leader", nodes, answering))
@@ -185,7 +213,13 @@ def show(status: Json, out: Printer) -> None:
     """Print the whole status."""
     out.heading(headline(status))
     out.line()
-    out.table(status["nodes"], node_columns(status["node"]))
+    others, replicas = split_replicas(status["nodes"])
+    if len(replicas) <= REPLICA_ROWS_MAX:
+        out.table(status["nodes"], node_columns(status["node"]))
+    else:
+        own = [node for node in replicas if node["name"] == status["node"]]
+        out.table([*others, *own], node_columns(status["node"]))
+        out.line(f"{_replica_summary(replicas)}  -> {out.commands('qdns node list')}")
     if status["services"]:
         out.line()
         out.table(status["services"], service_columns(status["pushes"]))

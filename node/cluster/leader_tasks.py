@@ -122,12 +122,13 @@ class LeaderTasks:
             await self._cluster.propose(ExpireImports(tuple(dropped)), actor=node, reason="no progress")
 
     async def _seed_when_ready(self, status: RaftStatus, leading_s: float) -> None:
-        """Enable the newest command format that all nodes read, then seed an empty cluster.
+        """Enable the newest command format that all voters and learners read, then seed an empty cluster.
 
         An empty cluster waits only ``seed_delay_s`` for nodes that are not connected; one that is too old for the format
         stops with a message. Later all nodes must be connected, so that an upgrade never stops a node that is away.
+        Replicas do not count: one that is too old halts and keeps answering.
         """
-        peers = (*status.peers, *status.learners)
+        peers = status.voting_peers
         is_empty = not self._cluster.state.seeded
         if not all(peer.connected for peer in peers) and not (
             is_empty and leading_s >= self._settings.seed_delay_s
@@ -136,7 +137,7 @@ class LeaderTasks:
         others = [decode(peer.tags) for peer in peers if peer.connected]
         newest = min(each.reads_format for each in (self._own, *others))
         if newest > self._cluster.state.format:
-            await self._cluster.propose(SetFormat(newest), actor=status.node, reason="all nodes read it")
+            await self._cluster.propose(SetFormat(newest), actor=status.node, reason="all voters read it")
         has_backup = any(each.restore_format for each in (self._own, *others))
         if is_empty and not has_backup and self._cluster.state.restoring is None:
             await self._seed_cluster()

@@ -181,7 +181,7 @@ class Restorer:
         if status.leader is None or not status.has_quorum or not (is_stalled or _has_turn(status)):
             return False
         if self._backup.header.state_format > state.format:
-            return False  # the leader enables the format when all nodes read it
+            return False  # the leader enables the format when all voters read it
         return self._is_accepted(
             await self._cluster.propose(await self._next(state), actor=status.node, reason="restore")
         )
@@ -209,7 +209,7 @@ class Restorer:
 
 def _has_turn(status: RaftStatus) -> bool:
     """Return whether this node is the one that proposes, of all connected nodes with a backup."""
-    peers = (*status.peers, *status.learners)
+    peers = status.voting_peers
     names = {peer.name for peer in peers if peer.connected and decode(peer.tags).restore_format} | {status.node}
     return status.node == (status.leader if status.leader in names else min(names))
 

@@ -77,8 +77,13 @@ class DnsComponent:
         self.server = DnsServer(DnsSettings(settings.listen), self.view, cluster.propose)
 
     def _is_ready(self) -> bool:
-        """Return whether this node may give negative responses; stays true once it is."""
-        self._was_ready = self._was_ready or (self._cluster.state.seeded and self._cluster.status().ready)
+        """Return whether this node may give negative responses; stays true once it is.
+
+        A replica that has halted has applied all that it ever will.
+        """
+        if not self._was_ready and self._cluster.state.seeded:
+            status = self._cluster.status()
+            self._was_ready = status.ready or status.halt is not None
         return self._was_ready
 
     def _is_leader(self) -> bool:

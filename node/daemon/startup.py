@@ -8,7 +8,7 @@ import structlog
 from node.state.node_tags import NodeTags, decode
 from node.state.state import State
 from node.text import pluralize
-from raft.status import PeerStatus, RaftStatus
+from raft.status import RaftStatus
 
 logger = structlog.get_logger()
 
@@ -29,13 +29,15 @@ async def log_wait(find: Callable[[], str]) -> None:
 
 def waits_for(state: State, replica: RaftStatus, own: NodeTags) -> str:
     """Return the reason and what to do; an empty text if the node answers DNS."""
-    if state.seeded and replica.ready:
+    if state.seeded and (replica.ready or replica.halt is not None):
         return ""
+    if replica.halt is not None:
+        return replica.halt.reason
     if replica.leader is None or not replica.has_quorum:
         return _majority_problem(replica)
     if state.seeded:
         return f"applied {replica.applied_index} of {replica.commit_index} log entries"
-    others = {peer.name: decode(peer.tags) for peer in _others(replica) if peer.connected}
+    others = {peer.name: decode(peer.tags) for peer in replica.voting_peers if peer.connected}
     needed = max(own.restore_format, *(each.restore_format for each in others.values()), 0)
     if state.restoring is not None:
         progress = f"{pluralize(state.restoring.next, 'piece')} so far"
@@ -45,25 +47,23 @@ def waits_for(state: State, replica: RaftStatus, own: NodeTags) -> str:
             f"the restore of the backup {state.restoring.source} has stopped, {progress}: no connected node has the file; "
             "start the node that had it with --restore again"
         )
-    too_old = [name for name, each in ({replica.node: own} | others).items() if each.reads_format < needed]
+    deciding = others if replica.node in replica.replica_names else {replica.node: own} | others
+    too_old = [name for name, tags in deciding.items() if tags.reads_format < needed]
     if too_old:
         return f"a backup cannot be restored before {', '.join(too_old)} runs the version that wrote it: upgrade it"
-    missing = [peer.name for peer in _others(replica) if not peer.connected]
+    missing = [peer.name for peer in replica.voting_peers if not peer.connected]
     if missing:
         return f"the leader {replica.leader} is waiting a few seconds for {', '.join(missing)}"
     return f"the leader {replica.leader} has not created the cluster yet; check its log if this takes long"
 
 
 def _majority_problem(replica: RaftStatus) -> str:
-    voters = 1 + len(replica.peers)
+    voters, reached = len(replica.voters), replica.reached_voters
     missing = [peer.name for peer in replica.peers if not peer.connected]
     needed = voters // 2 + 1
-    if voters - len(missing) >= needed:
+    if reached >= needed:
         return "no contact with a leader yet"
     refusals = dict(replica.refusals)
     names = ", ".join(f"{name} ({refusals[name]})" if name in refusals else name for name in missing)
-    return f"{needed} of {voters} nodes must be connected, but {voters - len(missing)} is; start {names}"
-
-
-def _others(replica: RaftStatus) -> tuple[PeerStatus, ...]:
-    return (*replica.peers, *replica.learners)
+    are = "is" if reached == 1 else "are"
+    return f"{needed} of {voters} nodes must be connected, but {reached} {are}; start {names}"

@@ -18,6 +18,7 @@ import structlog
 from node.daemon.startup import waits_for
 from node.state.node_tags import NodeTags
 from node.state.state import State
+from node.text import describe_halt
 from raft.status import RaftStatus
 
 logger = structlog.get_logger()
@@ -139,9 +140,11 @@ def status_line(state: State, replica: RaftStatus, own: NodeTags) -> str:
     reason = waits_for(state, replica, own)
     if reason:
         return f"starting: {reason}"
-    voters = 1 + len(replica.peers)
-    there = 1 + sum(peer.connected for peer in replica.peers)
+    if replica.halt is not None:
+        return describe_halt("this replica", replica.halt.applied_index, replica.halt.reason)
+    role = "replica" if replica.node in replica.replica_names else replica.role
+    nodes = f"{replica.reached_voters}/{len(replica.voters)} nodes"
     endpoints = [each for service in state.services.values() for _, each in service.endpoints]
     up = sum(each.verdict == "up" for each in endpoints)
     quorum = "" if replica.has_quorum else ", no quorum"
-    return f"{replica.role}, term {replica.term}, {there}/{voters} nodes{quorum}, {up} of {len(endpoints)} endpoints up"
+    return f"{role}, term {replica.term}, {nodes}{quorum}, {up} of {len(endpoints)} endpoints up"

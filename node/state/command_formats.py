@@ -1,7 +1,7 @@
 """Which nodes support which command format.
 
 The nodes exchange the newest format they read (``node.state.node_tags``). Commands of a newer format are refused
-until all members read it.
+until all voters and learners read it. Replicas do not count: one that is too old halts.
 """
 
 from collections.abc import Iterable, Mapping
@@ -9,13 +9,19 @@ from typing import Any
 
 
 def newest_read(rows: Iterable[Mapping[str, Any]]) -> int:
-    """Return the newest format that any node reads, from the nodes' status rows."""
-    return max((row["reads_format"] for row in rows if isinstance(row.get("reads_format"), int)), default=0)
+    """Return the newest format that any voter or learner reads, from the nodes' status rows."""
+    formats = (row.get("reads_format") for row in _without_replicas(rows))
+    return max((number for number in formats if isinstance(number, int)), default=0)
 
 
 def nodes_blocking_upgrade(wanted: int, rows: Iterable[Mapping[str, Any]]) -> tuple[str, ...]:
-    """Return the nodes, as text, that are not known to read the format."""
-    return tuple(_describe_node(row) for row in rows if (row.get("reads_format") or 0) < wanted)
+    """Return the voters and learners, as text, that are not known to read the format."""
+    blocking = (row for row in _without_replicas(rows) if (row.get("reads_format") or 0) < wanted)
+    return tuple(map(_describe_node, blocking))
+
+
+def _without_replicas(rows: Iterable[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
+    return [row for row in rows if row.get("member_role") != "replica"]
 
 
 def _describe_node(row: Mapping[str, Any]) -> str:

@@ -17,7 +17,7 @@ from node.api.dashboard.receivers import edit_target
 from node.api.http_types import Compute, Reply, Request, compute_if_large
 from node.api.problem_details import Problem
 from node.api.query_params import read_count, read_limit
-from node.api.replication_history import STEP_S, STEPS, step_number
+from node.api.replication_history import STEP_S, STEPS, Lags, merge_lags, step_number
 from node.api.rows import Row, event_row, push_rows
 from node.api.v1 import push
 from node.api.v1.events import compute_explanation, entry_row, explanation_row, read_patterns
@@ -53,21 +53,35 @@ async def get_cluster(context: ApiContext, request: Request) -> Reply:
 
     def show(context: ApiContext, status: Row, histories: dict[str, PeerAnswer]) -> Response:
         lags, leader_terms = merge_histories(context, histories)
-        names = [node["name"] for node in status["nodes"]]
         return render_page(
             "cluster.html.j2", context, request, part="cluster", command="qdns node list",
             status=status, span_min=STEP_S * STEPS // 60,
-            lag=chart({name: lags.get(name, [None] * STEPS) for name in names}, STEP_S, "entries"),
+            lag=chart(_lag_series(status["nodes"], lags), STEP_S, "entries"),
             leader_terms=[leader_row(each) for each in leader_terms[:LEADER_TERMS_SHOWN]],
         )  # fmt: skip
 
     return await compute_with_status(context, show, REPLICATION_HISTORY_PATH)
 
 
+def _lag_series(nodes: list[Row], lags: Lags) -> Lags:
+    """Return one series for each voter and learner, and one for all replicas."""
+    series: Lags = {}
+    of_replicas = []
+    for node in nodes:
+        steps = lags.get(node["name"], [None] * STEPS)
+        if node["member_role"] == "replica":
+            of_replicas.append({"slowest replica": steps})
+        else:
+            series[node["name"]] = steps
+    return series | merge_lags(of_replicas)
+
+
 @page("/queries")
 async def get_queries(context: ApiContext, request: Request) -> Response:
-    """Show the DNS responses of all nodes: their rate, response codes and types."""
-    answers = await context.ask_peers(QUERY_HISTORY_PATH)
+    """Show the DNS responses of the nodes: their rate, response codes and types. ``scope=all`` asks the replicas, too."""
+    replicas = context.replica().replica_names - {context.node}
+    asks_all = request.query.get("scope") == "all"
+    answers = await context.ask_peers(QUERY_HISTORY_PATH, replicas if asks_all else ())
     rows = [query_history_row(context), *(answer.row for answer in answers.values() if answer.row is not None)]
     series: dict[str, list[int | None]] = {name: [None] * STEPS for name in sorted({context.node, *answers})}
     for row in rows:
@@ -79,6 +93,7 @@ async def get_queries(context: ApiContext, request: Request) -> Response:
     return render_page(
         "queries.html.j2", context, request, part="queries", command="qdns status",
         span_min=STEP_S * STEPS // 60, rates=chart(rates, STEP_S, "/s"),
+        asks_all=asks_all, missing_replicas=len(replicas - {row["name"] for row in rows}),
         tables=[(title, _sum_counts(row.get(key) for row in rows)) for title, key in (("Response codes", "rcodes"), ("Types", "types"), ("Names in a sample", "names"))],
     )  # fmt: skip
 

@@ -134,11 +134,22 @@ def _has_no_majority(endpoint: Row, members: int) -> bool:
     return bool(endpoint["verdict"] != "undecided" and agreeing < needed)
 
 
+def _without_replicas(status: Row) -> list[Row]:
+    return [node for node in status["nodes"] if node["member_role"] != "replica"]
+
+
 def _counts(status: Row) -> Row:
     endpoints = [each for service in status["services"] for each in service["endpoints"]]
+    nodes = _without_replicas(status)
+    replicas = [node for node in status["nodes"] if node["member_role"] == "replica"]
+    lags = [node["lag_entries"] for node in replicas if node["lag_entries"] is not None]
     return {
-        "nodes": len(status["nodes"]),
-        "reachable": sum(node["state"] != "unreachable" for node in status["nodes"]),
+        "nodes": len(nodes),
+        "reachable": sum(node["state"] != "unreachable" for node in nodes),
+        "replicas": len(replicas),
+        "replicas_following": sum(node["state"] in ("ready", "connected") for node in replicas),
+        "replica_lag": max(lags, default=None),
+        "is_halted": any(node["name"] == status["node"] and node["state"] == "halted" for node in replicas),
         "endpoints": len(endpoints),
         "published": sum(each["published"] for each in endpoints),
         "withdrawn": sum(each["verdict"] == "down" and not each["published"] for each in endpoints),
@@ -173,7 +184,8 @@ async def get_service(context: ApiContext, request: Request) -> Reply:
         with_secrets = request.identity.may_change(known.service)
         row = full_row(known, with_secrets=with_secrets)
         _add_details(context, [row], status)
-        names = [node["name"] for node in status["nodes"]]
+        nodes = _without_replicas(status)
+        names = [node["name"] for node in nodes]
         _add_probes(row, names, _probe_histories(context, known, answers, span), span)
         _add_uptime(context, known, row)
         fqdn = to_text(known.service.fqdn)
@@ -183,7 +195,7 @@ async def get_service(context: ApiContext, request: Request) -> Reply:
 
         return render_page(
             "service.html.j2", context, request, part="services", command=f"qdns service show {quote(name)}",
-            service=row, nodes=status["nodes"], span=span, spans=tuple(SPANS),
+            service=row, nodes=nodes, span=span, spans=tuple(SPANS),
             events=newest_event_rows(context.state(), SERVICE_EVENTS_SHOWN, is_wanted),
         )  # fmt: skip
 

@@ -39,28 +39,35 @@ T = TypeVar("T")
 @page("/zones")
 async def list_zones(context: ApiContext, request: Request) -> Reply:
     """Show the zones, and which nodes have the present serial of each."""
-    nodes, state = node_rows(context, await context.ask_peers()), context.state()
+    members, state = node_rows(context, await context.ask_peers()), context.state()
+    nodes = [node for node in members if node["member_role"] != "replica"]
+    replicas = [node for node in members if node["member_role"] == "replica"]
 
     def show() -> Response:
         word = request.query.get("q", "").strip().lower()
         found = (name for name in state.zones if not word or word in to_text(name))
         names, after = page_of_names(found, request, read_limit(request, 200))
-        rows = [_zone_row(state, name, nodes) for name in names]
+        rows = [_zone_row(state, name, nodes, replicas) for name in names]
         return render_page(
             "zones.html.j2", context, request, part="zones", command="qdns zone list",
-            zones=rows, nodes=nodes, after=after, word=word,
+            zones=rows, nodes=nodes, replicas=len(replicas), after=after, word=word,
         )  # fmt: skip
 
     return compute_if_large(len(state.zones), show)
 
 
-def _zone_row(state: State, name: Name, nodes: list[Row]) -> Row:
+def _zone_row(state: State, name: Name, nodes: list[Row], replicas: list[Row]) -> Row:
     """Show a zone; a node that has applied its last change has its serial."""
     zone = state.zones[name]
     row = zone_row(state, zone)
     changed = zone.history[-1].index if zone.history else row["index"]
     applied = {node["name"]: node["applied_index"] for node in nodes}
-    return row | {"nodes": {node: each and each >= changed for node, each in applied.items()}}
+    # Of a replica that was not asked, the leader knows only which entries it has received.
+    indexes = [node["applied_index"] or node["commit_index"] or 0 for node in replicas]
+    return row | {
+        "nodes": {node: each and each >= changed for node, each in applied.items()},
+        "current_replicas": sum(index >= changed for index in indexes),
+    }
 
 
 @page("/zones/{zone}")

@@ -159,9 +159,12 @@ async def list_nodes(context: ApiContext, request: Request) -> Response:
 
 @Route("GET", "/v1/nodes/{name}", "read", returns=schemas.Node)
 async def get_node(context: ApiContext, request: Request) -> Response:
-    """Show a node."""
+    """Show a node.
+
+    A replica is asked for its status here, but not for the list of nodes.
+    """
     name = request.values["name"]
-    for row in node_rows(context, await context.ask_peers()):
+    for row in node_rows(context, await context.ask_peers(replicas=(name,))):
         if row["name"] == name:
             return json_response(row, context.state().index)
     raise Problem("not_found", f"{name} is not a node of this cluster", "qdns node list")

@@ -10,6 +10,7 @@ from node.api.context import ApiContext
 from node.api.http_types import Compute, Reply, Request, json_response
 from node.api.metrics import CONTENT_TYPE, expose
 from node.api.routes import Parameter, Route
+from node.text import describe_halt
 
 
 @Route("GET", "/metrics", "read", answers_early=True)
@@ -24,15 +25,20 @@ def get_metrics(context: ApiContext, _request: Request) -> Compute:
     "/v1/status",
     "read",
     returns=schemas.Status | schemas.Node,
-    query=(Parameter("scope", {"enum": ["cluster", "local"]}, "local: only this node"),),
+    query=(
+        Parameter(
+            "scope", {"enum": ["cluster", "local", "all"]}, "local: only this node; all: ask every replica, too"
+        ),
+    ),
     answers_early=True,
 )
 async def get_status(context: ApiContext, request: Request) -> Reply:
     """Show nodes, services and problems."""
     if request.query.get("scope") == "local":
         return json_response(readable_row(context.state(), local_row(context)), context.state().index)
+    replicas = context.replica().replica_names if request.query.get("scope") == "all" else ()
     return await compute_with_status(
-        context, lambda context, status: json_response(status, context.state().index)
+        context, lambda context, status: json_response(status, context.state().index), replicas=replicas
     )
 
 
@@ -80,6 +86,8 @@ async def get_health(context: ApiContext, _request: Request) -> Response:
 
 def _leader_problem(context: ApiContext) -> str:
     replica = context.replica()
+    if replica.halt is not None:
+        return describe_halt("this replica", replica.halt.applied_index, replica.halt.reason)
     if replica.leader is None:
         return "no leader is known"
     return "" if replica.has_quorum else "a majority is not in contact"

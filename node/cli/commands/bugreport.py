@@ -33,7 +33,7 @@ clock_offset_s cluster code command commit_index config_hash days_left delay_ms 
 endpoints ends_at error evidence expect_rcodes expect_status fail_open fail_open_percent failback failback_after_ms failed
 failures fall fallback fence flap_limit format fqdn from_at grpc_service health heartbeat_ms held hold hold_ms index
 interval_ms isolated kind lag_entries late late_percent latency_ms leader lease_s load maintenance max_answers
-max_withdrawal_percent method min_interval_ms min_passing min_up min_voters mode must_pass name newest next node nodes number
+max_withdrawal_percent member_role method min_interval_ms min_passing min_up min_voters mode must_pass name newest next node nodes number
 observe_only ok override own part parts per_ms plan port present priority probe_address probe_from probes problem problems
 published pushes query_name query_type quorum reads_format recheck_ms rise role round_trip_ms rrsets rule running selection
 separate_families serial server services severity since_at site stale stale_s started_at state state_digest subject tags target
@@ -177,7 +177,7 @@ def _metrics(session: Session) -> str:
 PARTS: dict[str, Callable[[Session], str]] = {
     "version.json": _version,
     "configuration.txt": _configuration,
-    "status.json": lambda session: _json(without_secrets(session.client.get("/v1/status"))),
+    "status.json": lambda session: _json(without_secrets(session.client.get("/v1/status", scope="all"))),
     "services.json": lambda session: _json(without_secrets(list(session.client.items("/v1/services")))),
     "push.json": lambda session: _json(without_secrets(list(session.client.items("/v1/push")))),
     "events.jsonl": _events,

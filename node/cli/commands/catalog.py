@@ -18,6 +18,7 @@ from node.cli.main import Group
 from node.cli.options import client_options, complete_zones, reason_option, yes_option
 from node.cli.output import Column, Json, Printer, confirm, report
 from node.cli.session import Session
+from node.cli.status_view import split_replicas
 from node.text import pluralize
 
 Address = tuple[str, int]
@@ -277,9 +278,10 @@ def _read_address(text: str, port: int) -> Address:
 
 
 def _node_addresses(session: Session) -> list[Address]:
-    """Return where the nodes answer DNS; the address of its API for a node that listens on all. Raises ``Failure``."""
+    """Return where the voters and learners answer DNS; the address of its API for a node that listens on all. Raises ``Failure``."""
     found: list[Address] = []
-    for node in session.client.get("/v1/status")["nodes"]:
+    nodes, _ = split_replicas(session.client.get("/v1/status")["nodes"])
+    for node in nodes:
         api = urlsplit(node["api"]).hostname or ""
         try:
             own = [

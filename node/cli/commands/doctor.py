@@ -18,7 +18,7 @@ from node.cli.main import Command
 from node.cli.options import client_options
 from node.cli.output import Column
 from node.cli.session import Session
-from node.cli.status_view import count_running
+from node.cli.status_view import running_text
 from node.text import pluralize
 
 if TYPE_CHECKING:
@@ -112,10 +112,9 @@ def _data_directory(config: "Config") -> CheckResult:
 def check_cluster(status: Json) -> Iterator[CheckResult]:
     """Report the problems that the cluster knows."""
     nodes = status["nodes"]
-    ready = count_running(nodes)
     leader = status["leader"] or "nobody"
     good = status["quorum"] and status["leader"]
-    text = f"leader {leader}, {ready} of {len(nodes)} nodes are ready"
+    text = f"leader {leader}, {running_text(nodes)} are ready"
     yield CheckResult("quorum", "ok" if good else "critical", text, "" if good else "qdns status")
     for each in status["problems"]:
         verdict: Verdict = each["severity"] if each["severity"] in ("critical", "warning") else "ok"
@@ -314,7 +313,7 @@ def run_checks(session: Session) -> Iterator[CheckResult]:
     yield from found
     status: Json | None = None
     try:
-        status = session.client.get("/v1/status")
+        status = session.client.get("/v1/status", scope="all")
     except Failure as failure:
         facts = f" ({'; '.join(failure.facts)})" if failure.facts else ""
         yield CheckResult("cluster", "critical", f"{failure.message}{facts}", failure.hint)

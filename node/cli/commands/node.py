@@ -61,11 +61,10 @@ def list_nodes(session: Session) -> None:
 def show_node(session: Session, name: str) -> None:
     """Show the details of a node."""
     status = session.client.get("/v1/status")
-    row = find_node(status, name)
+    row = ask_node(session, status, name)
     if session.out.is_for_people:
-        session.out.heading(
-            "   ".join(part for part in (row["name"], row.get("site"), row.get("role")) if part)
-        )
+        role = "replica" if row.get("member_role") == "replica" else row.get("role")
+        session.out.heading("   ".join(part for part in (row["name"], row.get("site"), role) if part))
         session.out.fields(_fields(row, status))
     else:
         session.out.document(row)
@@ -190,6 +189,14 @@ def find_node(status: Json, name: str) -> Json:
             return dict(row)
     names = ", ".join(each["name"] for each in status["nodes"])
     raise Failure(f'no node "{name}" in this cluster', ExitCode.NOT_FOUND, hint=f"one of: {names}")
+
+
+def ask_node(session: Session, status: Json, name: str) -> Json:
+    """Return the row of a node with all details, which the status lacks for a replica. Raises ``Failure``."""
+    row = find_node(status, name)
+    if row.get("member_role") != "replica" or name == status["node"]:
+        return row
+    return dict(session.client.get(_path(name)))
 
 
 def dns_server(node: Json) -> str:

@@ -14,7 +14,7 @@ import dns.rdatatype
 import dns.resolver
 
 from node.addresses import read_plain
-from node.cli.commands.node import dns_server, find_node
+from node.cli.commands.node import ask_node, dns_server
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Command
 from node.cli.options import LogIndex, client_options, complete_services
@@ -199,8 +199,8 @@ def query(
     --from sends EDNS Client Subnet. If that is off, the node's API gives the answer for this client.
     """
     type_, wanted = _read_words(words)
-    status = session.client.get("/v1/status")
-    nodes = status["nodes"] if asks_all else [find_node(status, wanted or status["node"])]
+    status = session.client.get("/v1/status", scope="all" if asks_all else None)
+    nodes = status["nodes"] if asks_all else [ask_node(session, status, wanted or status["node"])]
     rows = [_query_node(session, node, name, type_, client, tcp=tcp) for node in nodes]
     for row in rows:
         if client and not row["error"] and "scope" not in row:
@@ -246,7 +246,10 @@ def _query_node(session: Session, node: Json, name: str, type_: str, client: str
     known: Json = {"node": node["name"], "serial": None}
     if node.get("dns"):
         return known | send_query(dns_server(node), name, type_, session.timeout_s, tcp=tcp, client=client)
-    error = node.get("error") or "has no DNS server"
+    is_unasked = node.get("state") == "connected"
+    error = node.get("error") or (
+        "its DNS address is unknown; ask a voter" if is_unasked else "has no DNS server"
+    )
     empty: Json = {
         "server": None,
         "rcode": None,

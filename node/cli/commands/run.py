@@ -55,7 +55,7 @@ def completion(ctx: click.Context, shell: str) -> None:
     "--restore",
     type=click.Path(path_type=Path, dir_okay=False),
     metavar="FILE",
-    help="Backup to restore into an empty cluster. Start this node first, or all with the same FILE.",
+    help="Backup to restore into an empty cluster. Start this voter first, or all voters with the same FILE.",
 )
 @click.option(
     "--restore-cluster", metavar="CLUSTER", help="Name of the cluster in the backup, if it is another one."

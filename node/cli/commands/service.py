@@ -26,6 +26,7 @@ from node.cli.options import (
 from node.cli.output import Column, Json, Printer, confirm, report
 from node.cli.service_view import failover_line, maintenance_line
 from node.cli.session import Session
+from node.cli.status_view import split_replicas
 from node.cli.times import age_s, clock, parse, short_span
 from node.cli.watch import watch
 from node.text import pluralize
@@ -279,7 +280,7 @@ def show_service(session: Session, fqdn: str) -> None:
     if not session.out.is_for_people:
         session.out.document(row)
         return
-    nodes = session.client.get("/v1/status")["nodes"]
+    nodes, _ = split_replicas(session.client.get("/v1/status")["nodes"])
     service_view.show(row, nodes, _events(session.client, row["fqdn"]), session.out)
 
 

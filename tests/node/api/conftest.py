@@ -34,7 +34,7 @@ from node.state.state import State
 from node.zone.keys import Keyring
 from node.zone.name import Name, from_text
 from raft.proposal import Committed, NotCommitted, Outcome
-from raft.status import CertificateStatus
+from raft.status import CertificateStatus, PeerStatus, RaftStatus
 
 NOW_MS = 1_700_000_000_000
 KEYRING = Keyring(bytes(32))
@@ -44,7 +44,7 @@ SETTINGS = ZoneSettings(nameservers=(from_text("ns1.example.org"),), contact=fro
 
 
 @dataclass(frozen=True)
-class Peer:
+class Peer(PeerStatus):
     """Another member as the log sees it."""
 
     name: str
@@ -57,7 +57,7 @@ class Peer:
 
 
 @dataclass(frozen=True)
-class Replica:
+class Replica(RaftStatus):
     """What the log says of itself."""
 
     node: str = "ns1"
@@ -66,8 +66,11 @@ class Replica:
     term: int = 3
     commit_index: int = 0
     applied_index: int = 0
+    last_index: int = 0
+    snapshot_index: int = 0
     has_quorum: bool = True
     ready: bool = True
+    voters: tuple[str, ...] = ("ns1", "ns2", "ns3")
     peers: tuple[Peer, ...] = (Peer("ns2"), Peer("ns3"))
     learners: tuple[Peer, ...] = ()
     stale_s: float | None = 0.0

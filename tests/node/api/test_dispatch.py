@@ -19,7 +19,7 @@ def answers(monkeypatch: pytest.MonkeyPatch) -> dict[str, list[PeerAnswer]]:
     """Let the other nodes answer so, one after the other; the last answer stays."""
     found = {name: [PeerAnswer({"name": name})] for name in ("ns2", "ns3")}
 
-    async def ask(_self: Peers, path: str) -> dict[str, PeerAnswer]:
+    async def ask(_self: Peers, path: str, _replicas: object) -> dict[str, PeerAnswer]:
         assert "min_index=" in path
         return {name: each.pop(0) if len(each) > 1 else each[0] for name, each in found.items()}
 

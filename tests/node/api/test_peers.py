@@ -30,7 +30,7 @@ def ask(response: bytes, tls: ssl.SSLContext | None = None, ca: str | None = Non
     async def scenario() -> PeerAnswer:
         async with await asyncio.start_server(respond, "127.0.0.1", 0, ssl=tls) as server:
             url = f"{'https' if tls else 'http'}://127.0.0.1:{server.sockets[0].getsockname()[1]}/"
-            return (await peers.Peers(lambda: {"ns2": url}, lambda: {"ns2": "abc"}, ca).ask())["ns2"]
+            return (await peers.Peers(lambda _: {"ns2": url}, lambda: {"ns2": "abc"}, ca).ask())["ns2"]
 
     return asyncio.run(scenario())
 

@@ -139,3 +139,18 @@ def test_service_show_and_status_show_overrides(qdns: Qdns, serve: Serve) -> Non
     services = qdns("services").out
     assert "◌ 1 drained" in services
     assert "(maintenance)" in services
+
+
+def test_status_has_one_line_for_many_replicas(qdns: Qdns, serve: Serve) -> None:
+    answers = scene("healthy")
+    nodes = answers["GET /v1/status"]["body"]["nodes"]
+    replica = nodes[-1] | {"member_role": "replica", "role": None, "state": "connected"}
+    nodes += [replica | {"name": f"edge{number}", "lag_entries": number} for number in range(30)]
+    nodes[-1]["state"] = "halted"
+    serve(answers)
+    status = qdns("status").out
+    assert "3 of 3 nodes, 29 of 30 replicas, quorum ok" in status
+    assert "30 replicas: ● 29 connected  ! 1 halted, largest lag 29" in status
+    assert "edge7" not in status
+    assert "edge7" in qdns("node", "list").out
+    assert "edge7" not in qdns("service", "show", "api.example.com").out

@@ -12,6 +12,7 @@ from node.state.command import Entry, StartRestore
 from node.state.machine import apply_entry
 from node.state.node_tags import THIS_PROGRAM, NodeTags
 from node.state.state import State
+from raft.halt import Halt
 from raft.status import RaftStatus
 from tests.node.cluster.test_leader_tasks import LEADER, PEER, SEED
 
@@ -37,6 +38,14 @@ RESTORING = apply_entry(EMPTY, 1, Entry(StartRestore("f11e", SEED.members, 1, 1,
             THIS_PROGRAM,
             "2 of 3 nodes must be connected, but 1 is; start ns2, ns3 (wrong secret)",
         ),
+        (
+            EMPTY,
+            replace(STARTING, node="replica", leader=None, peers=(replace(AWAY, name="ns1"), PEER, AWAY)),
+            THIS_PROGRAM,
+            "2 of 3 nodes must be connected, but 1 is; start ns1, ns3",
+        ),
+        (SEEDED, replace(STARTING, halt=Halt(1, "Upgrade it.")), THIS_PROGRAM, ""),
+        (EMPTY, replace(STARTING, halt=Halt(1, "Upgrade it.")), THIS_PROGRAM, "Upgrade it."),
         (SEEDED, replace(STARTING, leader=None), THIS_PROGRAM, "no contact with a leader yet"),
         (SEEDED, replace(STARTING, commit_index=9), THIS_PROGRAM, "applied 1 of 9 log entries"),
         (

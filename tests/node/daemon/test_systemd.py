@@ -3,6 +3,7 @@
 from node.daemon.systemd import status_line
 from node.state.node_tags import THIS_PROGRAM
 from node.state.state import State
+from raft.membership import RaftMember
 from raft.status import PeerStatus, RaftStatus
 from tests.node.api.conftest import SEED, FakeCluster
 
@@ -22,7 +23,7 @@ def replica(**fields: object) -> RaftStatus:
         "log_bytes": 0,
         "has_quorum": True,
         "ready": True,
-        "voters": (),
+        "voters": ("ns1", "ns2", "ns3"),
     }
     peers = tuple(PeerStatus(name, "127.0.0.1:7300", name == "ns2", 0.1, None) for name in ("ns2", "ns3"))
     return RaftStatus(**(defaults | more | {"peers": peers} | fields))  # type: ignore[arg-type]
@@ -39,5 +40,8 @@ def test_status_line() -> None:
     assert "candidate, term 12, 2/3 nodes, no quorum, 1 of 3 endpoints up" == status_line(
         cluster.state, alone, THIS_PROGRAM
     )
+    members = (RaftMember("ns1", "127.0.0.1:7300", "replica"),)
+    of_replica = replica(role="learner", voters=("ns2", "ns3"), members=members)
+    assert status_line(cluster.state, of_replica, THIS_PROGRAM).startswith("replica, term 12, 1/2 nodes")
     starting = status_line(State(), replica(ready=False), THIS_PROGRAM)
     assert starting.startswith("starting: the leader ns2 is waiting a few seconds for ns3")

@@ -17,6 +17,7 @@ from node.state.command_formats import newest_read, nodes_blocking_upgrade, unsu
 from node.state.node_tags import NodeTags
 from node.state.state import Accepted, Refused, State
 from raft.errors import RaftError
+from raft.membership import RaftMember
 from raft.proposal import Committed, NotCommitted, Outcome
 from raft.settings import RaftSettings
 from tests.node.api.conftest import SEED as API_SEED
@@ -59,7 +60,7 @@ class TestApply:
         node = Machine(lambda _: None, newest=1)
         for _ in range(2):
             with pytest.raises(
-                RaftError, match=r"has format 2, .* reads formats up to 1: install the version"
+                RaftError, match=r"has format 2, .* reads formats up to 1: upgrade this node"
             ) as raised:
                 node.apply(1, encode(Entry(SetFormat(2), 0)))
             assert 3 == raised.value.exit_code
@@ -70,7 +71,7 @@ class TestApply:
         newer = Machine(lambda _: None, newest=2)
         newer.apply(1, encode(Entry(SetFormat(2), 0)))
         older = Machine(lambda _: None, newest=1)
-        with pytest.raises(RaftError, match=r"has format 2, .* install the version") as raised:
+        with pytest.raises(RaftError, match=r"has format 2, .* upgrade this node") as raised:
             older.prepare(newer.snapshot())
         assert 3 == raised.value.exit_code
 
@@ -87,6 +88,8 @@ class TestBlockingNodes:
             {"name": "ns1", "reads_format": 2, "version": "2.0"},
             {"name": "ns2", "reads_format": 1, "version": "1.0"},
             {"name": "ns3", "reads_format": None, "version": None},
+            {"name": "old", "member_role": "replica", "reads_format": 1, "version": "1.0"},
+            {"name": "new", "member_role": "replica", "reads_format": 3, "version": "3.0"},
         ]
         assert 2 == newest_read(rows)
         holders = nodes_blocking_upgrade(2, rows)
@@ -106,7 +109,8 @@ class TestLeader:
             replace(PEER, name=name, connected=reads is not None, tags=NodeTags("", reads or 0).encode())
             for name, reads in reads.items()
         )
-        log = FakeLog(replace(LEADER, peers=peers[:2], learners=peers[2:]))
+        replicas = (RaftMember("replica", "127.0.0.9:7300", "replica"),)
+        log = FakeLog(replace(LEADER, peers=peers[:2], learners=peers[2:], members=replicas))
         if not is_empty:
             asyncio.run(log.propose(SEED))
         clock = Clock()
@@ -119,7 +123,7 @@ class TestLeader:
         return [each.format for each in log.proposed if isinstance(each, SetFormat)]
 
     def test_format_readable_by_all_nodes(self) -> None:
-        """Including replicas."""
+        """Including learners."""
         assert [2] == self.do({"ns2": 2, "ns3": 2})
         assert [2] == self.do({"ns2": 2, "ns3": 3, "edge": 2})
 
@@ -129,6 +133,11 @@ class TestLeader:
     def test_format_unreadable_by_one_node(self, reads: dict[str, int | None]) -> None:
         """An unreachable node counts as one that cannot read it."""
         assert [] == self.do(reads, after_s=1000)
+
+    @pytest.mark.parametrize("is_empty", [False, True])
+    @pytest.mark.parametrize("replica_reads", [1, None])
+    def test_replica_blocks_no_format(self, replica_reads: int | None, *, is_empty: bool) -> None:
+        assert [2] == self.do({"ns2": 2, "ns3": 2, "replica": replica_reads}, is_empty=is_empty)
 
     def test_new_cluster_needs_only_majority(self) -> None:
         """After a short wait for the other nodes."""

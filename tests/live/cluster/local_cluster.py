@@ -1,0 +1,136 @@
+"""Real nodes on loopback addresses, each with a configuration of its own."""
+
+import itertools
+import os
+import subprocess
+import sys
+from collections.abc import Collection, Sequence
+from pathlib import Path
+from typing import Any
+
+import dns.message
+import dns.query
+import dns.rcode
+import requests
+
+from tests.support.wait import wait_until
+
+ROOT = Path(__file__).parent.parent.parent.parent
+NUMBERS = itertools.count()
+
+CONFIG = """
+[cluster]
+name   = "lab"
+secret = "file:{folder}/secret"
+
+{nodes}
+[raft]
+data_dir = "{folder}/data/{{node}}"
+
+[dns]
+listen = ["{{address}}:5300"]
+
+[[zones]]
+name        = "example.org"
+nameservers = ["ns1.example.org"]
+records     = "ns1 300 A 192.0.2.53"
+"""
+
+
+class LocalCluster:
+    """Nodes on their own loopback addresses."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.net = f"127.{20 + os.getpid() % 200}.{100 + next(NUMBERS) % 100}"
+        self._processes: dict[str, subprocess.Popen[bytes]] = {}
+        (folder / "secret").write_text("s" * 40)
+        (folder / "secret").chmod(0o600)
+
+    def address(self, name: str) -> str:
+        return f"{self.net}.{name[2:]}"
+
+    def url(self, name: str) -> str:
+        return f"http://{self.address(name)}:7380"
+
+    def configure(self, name: str, *known: str, replicas: Collection[str] = (), more: str = "") -> None:
+        """Write the configuration of a node: the nodes that it knows, and ``more`` tables."""
+        tables = [
+            f'[[nodes]]\nname = "{each}"\nraft = "{self.address(each)}:7300"\n'
+            + ('role = "replica"\n' if each in replicas else "")
+            for each in known
+        ]
+        text = CONFIG.format(folder=self.folder, nodes="\n".join(tables))
+        (self.folder / f"{name}.toml").write_text(text + more)
+
+    def start(self, name: str, program: Sequence[str] = ("-m", "node")) -> None:
+        """Start a node; ``program`` are the arguments of Python that run ``qdns``."""
+        with (self.folder / f"{name}.log").open("ab") as log:
+            self._processes[name] = subprocess.Popen(
+                [sys.executable, *program, "run", "-c", str(self.folder / f"{name}.toml"), "--node", name],
+                stdout=log,
+                stderr=log,
+                cwd=self.folder,
+                env={**os.environ, "PYTHONPATH": str(ROOT)},
+            )
+
+    def kill(self, name: str) -> None:
+        process = self._processes.pop(name)
+        process.kill()
+        process.wait()
+
+    def terminate(self, name: str) -> None:
+        """Stop a node with its UDP workers, which would outlive a killed one."""
+        process = self._processes.pop(name)
+        process.terminate()
+        assert 0 == process.wait(60)
+
+    def exit_code(self, name: str) -> int:
+        return self._processes.pop(name).wait(60)
+
+    def qdns(self, *words: str, by: str = "", code: int = 0) -> str:
+        environ = {name: value for name, value in os.environ.items() if not name.startswith(("QDNS_", "CONF"))}
+        done = subprocess.run(
+            [sys.executable, "-m", "node", *words, *(("--api", self.url(by)) if by else ())],
+            check=False,
+            capture_output=True,
+            text=True,
+            cwd=self.folder,
+            env=environ | {"PYTHONPATH": str(ROOT)},
+            timeout=30,
+        )
+        assert code == done.returncode, done.stdout + done.stderr
+        return done.stdout + done.stderr
+
+    def status(self, by: str, scope: str = "cluster") -> dict[str, Any]:
+        return dict(requests.get(f"{self.url(by)}/v1/status?scope={scope}", timeout=10).json())
+
+    def wait_for(self, by: str, **parts: str) -> dict[str, Any]:
+        """Wait until a node sees exactly these members with these roles, ready and with the same state."""
+        found: dict[str, Any] = {}
+
+        def is_so() -> bool:
+            nonlocal found
+            try:
+                found = self.status(by, "all")
+            except requests.RequestException:
+                return False
+            rows = {row["name"]: row for row in found.get("nodes", ())}
+            return (
+                parts == {name: row["member_role"] for name, row in rows.items()}
+                and all(row["state"] == "ready" for row in rows.values())
+                and 1 == len({row["state_digest"] for row in rows.values()})
+            )
+
+        wait_until(is_so, f"{parts} as {by} sees it", every_s=0.1)
+        return found
+
+    def ask(self, name: str, question: str) -> dns.message.Message:
+        query = dns.message.make_query(question, "A")
+        return dns.query.udp(query, self.address(name), 3, 5300)
+
+    def stop(self) -> None:
+        for process in self._processes.values():
+            process.terminate()
+        for process in self._processes.values():
+            process.wait(60)

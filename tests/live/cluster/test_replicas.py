@@ -1,0 +1,211 @@
+"""Replicas that are away, too old or without the encryption secret block nothing, and everybody tells the truth."""
+
+import contextlib
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import dns.exception
+import dns.rcode
+import pytest
+import requests
+
+from node.state.command import FORMAT
+from tests.live.cluster.local_cluster import LocalCluster
+from tests.support.wait import wait_until
+
+pytestmark = [pytest.mark.live, pytest.mark.timeout(240)]
+
+VOTER, REPLICA, OTHER_REPLICA = "ns1", "ns2", "ns3"
+ENCRYPTION = '[encryption]\nsecret = "file:secret"\n'
+NEXT_VERSION = "import node.state.command; node.state.command.FORMAT += 1"
+"""Makes a node read one more log format."""
+SHORT_LOG = "import raft.compaction; raft.compaction.TRAILING_ENTRIES = 10"
+"""Makes a node drop the entries in its snapshot, instead of keeping thousands."""
+PATIENCE_S = 60
+
+
+@pytest.fixture(name="cluster")
+def _cluster(tmp_path: Path) -> Iterator[LocalCluster]:
+    """A voter and two replicas, not started."""
+    cluster = LocalCluster(tmp_path)
+    for name in (VOTER, REPLICA, OTHER_REPLICA):
+        configure(cluster, name, ENCRYPTION)
+    yield cluster
+    cluster.stop()
+
+
+def configure(cluster: LocalCluster, name: str, more: str) -> None:
+    cluster.configure(name, VOTER, REPLICA, OTHER_REPLICA, replicas=(REPLICA, OTHER_REPLICA), more=more)
+    path = cluster.folder / f"{name}.toml"
+    path.write_text(path.read_text().replace("[raft]\n", "[raft]\nsnapshot_every = 100\n"))
+
+
+def start_with_record(cluster: LocalCluster, *replicas: str) -> None:
+    for name in (VOTER, *replicas):
+        cluster.start(name)
+    wait_answer(cluster, VOTER, "ns1")
+    put(cluster, "before")
+    for name in replicas:
+        wait_answer(cluster, name, "before")
+
+
+def put(cluster: LocalCluster, label: str, query: str = "") -> requests.Response:
+    url = f"{cluster.url(VOTER)}/v1/zones/example.org/rrsets/{label}.example.org/A{query}"
+    response = requests.put(url, json={"ttl": 300, "rdatas": ["192.0.2.1"]}, timeout=30)
+    assert response.ok, response.text
+    return response
+
+
+def get(cluster: LocalCluster, name: str, path: str) -> requests.Response:
+    return requests.get(f"{cluster.url(name)}{path}", timeout=10)
+
+
+def wait_answer(cluster: LocalCluster, name: str, label: str) -> None:
+    def is_answered() -> bool:
+        with contextlib.suppress(OSError, dns.exception.Timeout):
+            return bool(cluster.ask(name, f"{label}.example.org").answer) and get(cluster, name, "/healthz").ok
+        return False
+
+    wait_until(is_answered, f"{name} answers for {label}", PATIENCE_S, every_s=0.1)
+
+
+def wait_state(cluster: LocalCluster, by: str, name: str, state: str) -> dict[str, Any]:
+    """Wait until one node shows another in this state; return the status."""
+    status: dict[str, Any] = {}
+
+    def is_shown() -> bool:
+        with contextlib.suppress(requests.RequestException):
+            status.update(cluster.status(by))
+        return any((row["name"], row["state"]) == (name, state) for row in status.get("nodes", ()))
+
+    wait_until(is_shown, f"{by} shows {name} as {state}", PATIENCE_S, every_s=0.1)
+    return status
+
+
+def assert_halted(cluster: LocalCluster, reason: str) -> None:
+    """The replica answers from the data that it had, and every place says why."""
+    wait_state(cluster, VOTER, VOTER, "ready")
+    for by in (REPLICA, VOTER):
+        problems = wait_state(cluster, by, REPLICA, "halted")["problems"]
+        (text,) = (problem["text"] for problem in problems if problem["code"] == "replica_halted")
+        assert reason in text
+        assert "no_quorum" not in [problem["code"] for problem in problems]
+    assert reason in (cluster.folder / f"{REPLICA}.log").read_text()
+    readiness = get(cluster, REPLICA, "/readyz")
+    assert (503, True) == (readiness.status_code, reason in readiness.text)
+    wait_until(lambda: get(cluster, REPLICA, "/readyz?noleader").ok, "its UDP workers are ready", PATIENCE_S)
+    assert get(cluster, REPLICA, "/healthz").ok
+    assert "qdns_raft_halted 1" in get(cluster, REPLICA, "/metrics").text
+    assert f'qdns_raft_peer_halted{{peer="{REPLICA}"}} 1' in get(cluster, VOTER, "/metrics").text
+    assert reason in put(cluster, "after", "?wait=all").json()["unconfirmed"][REPLICA]
+    assert 1 == len(cluster.ask(REPLICA, "before.example.org").answer)
+    assert dns.rcode.NXDOMAIN == cluster.ask(REPLICA, "after.example.org").rcode()
+
+
+def restart(cluster: LocalCluster, name: str, *patches: str) -> None:
+    cluster.terminate(name)
+    (cluster.folder / f"{name}.log").unlink()
+    program = "; ".join((*patches, "import runpy; runpy.run_module('node', run_name='__main__')"))
+    cluster.start(name, ("-c", program))
+
+
+def compact_log(cluster: LocalCluster) -> None:
+    """Write until a node that is behind needs the voter's snapshot."""
+    for number in range(150):
+        put(cluster, f"w{number}")
+    wait_until(lambda: "snapshot.written" in (cluster.folder / f"{VOTER}.log").read_text(), "a snapshot")
+
+
+def assert_caught_up(cluster: LocalCluster) -> None:
+    wait_answer(cluster, REPLICA, "after")
+    wait_state(cluster, VOTER, REPLICA, "connected")
+    digests = {get(cluster, name, "/v1/status?scope=local").json()["state_digest"] for name in (VOTER, REPLICA)}
+    assert 1 == len(digests)
+
+
+def test_old_replica_halts_at_new_format(cluster: LocalCluster) -> None:
+    start_with_record(cluster, REPLICA)
+    restart(cluster, VOTER, NEXT_VERSION)
+    assert_halted(cluster, "upgrade this node")
+    assert {"present": FORMAT + 1, "newest": FORMAT + 1, "blocked_by": []} == cluster.status(VOTER)["format"]
+    assert f"{REPLICA} has halted at log index" in cluster.qdns("status", by=VOTER)
+    assert "THIS REPLICA HAS HALTED" in cluster.qdns("status", by=REPLICA)
+    restart(cluster, REPLICA)
+    assert_halted(cluster, "upgrade this node")
+    restart(cluster, VOTER, NEXT_VERSION)
+    assert_halted(cluster, "upgrade this node")
+    restart(cluster, REPLICA, NEXT_VERSION)
+    assert_caught_up(cluster)
+
+
+@pytest.mark.parametrize("reason", ["upgrade this node", "this node cannot sign"])
+def test_replica_keeps_its_data_if_snapshot_is_unusable(cluster: LocalCluster, reason: str) -> None:
+    configure(cluster, REPLICA, "")
+    start_with_record(cluster, REPLICA)
+    cluster.terminate(REPLICA)
+    wait_state(cluster, VOTER, REPLICA, "unreachable")
+    if reason == "upgrade this node":
+        restart(cluster, VOTER, NEXT_VERSION, SHORT_LOG)
+        wait_answer(cluster, VOTER, "before")
+        wait_until(lambda: cluster.status(VOTER)["format"]["present"] > FORMAT, "the new format", PATIENCE_S)
+    else:
+        restart(cluster, VOTER, SHORT_LOG)
+        wait_state(cluster, VOTER, VOTER, "ready")
+        cluster.qdns("dnssec", "sign", "example.org", by=VOTER)
+    compact_log(cluster)
+    cluster.start(REPLICA)
+    assert_halted(cluster, reason)
+    restart(cluster, REPLICA)
+    assert_halted(cluster, reason)
+    configure(cluster, REPLICA, ENCRYPTION)
+    restart(cluster, REPLICA, NEXT_VERSION)
+    assert_caught_up(cluster)
+    assert "snapshot.received" in (cluster.folder / f"{REPLICA}.log").read_text()
+
+
+def test_replica_without_secret(cluster: LocalCluster) -> None:
+    configure(cluster, REPLICA, "")
+    start_with_record(cluster, REPLICA)
+    refusal = cluster.qdns("dnssec", "sign", "example.org", by=VOTER, code=7)
+    assert f"{REPLICA} has no [encryption] secret" in refusal
+    assert OTHER_REPLICA not in refusal
+    cluster.terminate(REPLICA)
+    wait_state(cluster, VOTER, REPLICA, "unreachable")
+    cluster.qdns("dnssec", "sign", "example.org", by=VOTER)
+    cluster.start(REPLICA)
+    assert_halted(cluster, "this node cannot sign")
+    cluster.qdns("zone", "create", "example.net", "--ns", "ns1.example.org", by=VOTER)
+    cluster.qdns("dnssec", "sign", "example.net", by=VOTER)
+    configure(cluster, REPLICA, ENCRYPTION)
+    restart(cluster, REPLICA)
+    assert_caught_up(cluster)
+
+
+def test_status_of_replicas(cluster: LocalCluster) -> None:
+    start_with_record(cluster, REPLICA, OTHER_REPLICA)
+    for by in (VOTER, REPLICA):
+        status = wait_state(cluster, by, OTHER_REPLICA, "connected")
+        assert ("healthy", []) == (status["health"], status["problems"])
+        assert "1 of 1 nodes, 2 of 2 replicas, quorum ok" in cluster.qdns("status", by=by)
+    for path in ("/", "/cluster", "/zones", "/queries", "/v1/nodes"):
+        assert get(cluster, VOTER, path).ok
+    for by in (VOTER, REPLICA):
+        assert "● ready" in cluster.qdns("node", "show", OTHER_REPLICA, by=by)
+        assert "192.0.2.1" in cluster.qdns("query", "before.example.org", f"@{OTHER_REPLICA}", by=by)
+    assert 3 == cluster.qdns("query", "before.example.org", "--all", by=VOTER).count("192.0.2.1")
+    cluster.terminate(VOTER)
+    wait_state(cluster, REPLICA, VOTER, "unreachable")
+    problems = wait_state(cluster, REPLICA, OTHER_REPLICA, "unknown")["problems"]
+    assert [
+        OTHER_REPLICA in problem["text"] for problem in problems if problem["code"] == "node_unreachable"
+    ] == [False]
+    wait_until(
+        lambda: "this node reaches 0 of 1 nodes" in str(cluster.status(REPLICA)["problems"]), "no quorum"
+    )
+
+
+def test_replica_refuses_to_restore(cluster: LocalCluster) -> None:
+    (cluster.folder / "backup").touch()
+    output = cluster.qdns("run", "-c", f"{REPLICA}.toml", "--node", REPLICA, "--restore", "backup", code=3)
+    assert "is a replica and cannot restore a backup" in output

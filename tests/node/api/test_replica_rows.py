@@ -1,0 +1,131 @@
+"""Replicas in the status: their rows come from the leader, and they never count as voters."""
+
+from dataclasses import replace
+from typing import Any
+
+import msgspec
+import pytest
+
+from node.api.cluster_status import build_status, local_row, peer_tokens, urls_to_ask
+from node.api.context import PeerAnswer
+from node.api.peers import Peers
+from node.api.replica_rows import report_replicas
+from node.cli.status_view import headline
+from node.state.command import Member
+from node.state.node_tags import NodeTags
+from node.state.state import Learner
+from raft.halt import Halt
+from raft.membership import RaftMember
+from tests.node.api.conftest import Api, FakeCluster, Peer, Replica
+from tests.node.api.test_cluster_status import codes, decided, peers
+
+NAMES = tuple(f"r{number}" for number in range(30))
+MEMBERS = tuple(RaftMember(name, "127.0.1.1:7300", "replica") for name in NAMES)
+VOTER_URLS = {name: f"http://{name}" for name in ("ns1", "ns2", "ns3")}
+
+
+def with_replicas(cluster: FakeCluster, **changed: dict[str, Any]) -> FakeCluster:
+    """Add 30 replicas that are two entries behind; ``changed`` has other fields of some, by name."""
+    decided(cluster)
+    learners = tuple(Learner(Member(name, api=f"http://{name}"), "replica") for name in NAMES)
+    cluster.state = msgspec.structs.replace(cluster.state, learners=learners)
+    usual = {"match_index": cluster.state.index - 2, "tags": NodeTags("1.0").encode()}
+    connections = tuple(Peer(name, **usual | changed.get(name, {})) for name in NAMES)
+    cluster.replica = replace(cluster.replica, learners=connections, members=MEMBERS)
+    return cluster
+
+
+def become_replica(cluster: FakeCluster, **fields: Any) -> None:
+    voters = (Peer("ns1"), Peer("ns2"), Peer("ns3"))
+    cluster.replica = replace(Replica("r0", "learner", peers=voters, members=MEMBERS), **fields)
+
+
+def row_of(status: dict[str, Any], name: str) -> dict[str, Any]:
+    return next(row for row in status["nodes"] if row["name"] == name)
+
+
+def test_only_wanted_replicas_are_asked(cluster: FakeCluster) -> None:
+    context = with_replicas(cluster).context(peer_urls=VOTER_URLS)
+    assert {"ns2", "ns3"} == urls_to_ask(context).keys()
+    assert {"ns2", "ns3", "r7"} == urls_to_ask(context, ["r7"]).keys()
+
+
+@pytest.mark.parametrize(
+    ("path", "count"),
+    [
+        *((path, 0) for path in ("/v1/status", "/v1/nodes", "/", "/cluster", "/zones", "/queries")),
+        ("/v1/nodes/r7", 1),
+        ("/v1/status?scope=all", 30),
+        ("/queries?scope=all", 30),
+    ],
+)
+def test_requests_to_replicas(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, path: str, count: int
+) -> None:
+    asked = set()
+
+    def ask(_self: Peers, url: str, _path: str, _token: str) -> PeerAnswer:
+        asked.add(url)
+        return PeerAnswer(error="refused")
+
+    monkeypatch.setattr(Peers, "_ask", ask)
+    assert 200 == Api(with_replicas(cluster), peer_urls=VOTER_URLS).get(path).status_code
+    assert "http://ns2" in asked
+    assert count == len(asked - set(VOTER_URLS.values()))
+
+
+def test_replica_asks_another_only_with_shared_token(cluster: FakeCluster) -> None:
+    become_replica(with_replicas(cluster))
+    assert "r7" not in urls_to_ask(cluster.context(node="r0"), ["r7"])
+    context = cluster.context(node="r0", shared_token="derived")
+    assert ("http://r7", "derived") == (urls_to_ask(context, ["r7"])["r7"], peer_tokens(context)["r7"])
+
+
+def test_healthy_without_asking(cluster: FakeCluster) -> None:
+    status = build_status(with_replicas(cluster).context(), peers(cluster))
+    row = row_of(status, "r7")
+    assert ("connected", 2, "1.0", None) == (row["state"], row["lag_entries"], row["version"], row["error"])
+    assert [] == status["problems"]
+    assert "3 of 3 nodes, 30 of 30 replicas, quorum ok" in headline(status)
+
+
+def test_follower_and_replica_show_leaders_view(cluster: FakeCluster) -> None:
+    with_replicas(cluster, r1={"connected": False}, r2={"halt": Halt(3, "Upgrade it.")})
+    answers = peers(cluster) | {"ns1": PeerAnswer(local_row(cluster.context()))}
+    cut_off = tuple(Peer(name, connected=False) for name in NAMES)
+    cluster.replica = replace(cluster.replica, node="ns2", role="follower", learners=cut_off)
+    on_follower = build_status(cluster.context(node="ns2"), answers)
+    become_replica(cluster)
+    for status in (on_follower, build_status(cluster.context(node="r0"), answers)):
+        assert ["node_unreachable", "replica_halted"] == codes(status)
+        assert "(no log connection with ns1)" in status["problems"][0]["text"]
+        assert (
+            "r2 has halted at log index 3 and gets no more changes. Upgrade it."
+            == status["problems"][1]["text"]
+        )
+        assert ("connected", 2) == (row_of(status, "r7")["state"], row_of(status, "r7")["lag_entries"])
+
+
+def test_failed_request_is_reported(cluster: FakeCluster) -> None:
+    answers = peers(with_replicas(cluster)) | {"r7": PeerAnswer(error="timed out r7")}
+    status = build_status(cluster.context(), answers)
+    assert ["r7 is connected; its status is unknown: timed out r7"] == [p["text"] for p in status["problems"]]
+
+
+def test_problem_of_many_replicas_appears_once(cluster: FakeCluster) -> None:
+    with_replicas(cluster, **{name: {"connected": False} for name in NAMES[:12]})
+    (problem,) = build_status(cluster.context(), peers(cluster))["problems"]
+    assert problem["text"].startswith("12 replicas have this problem: r0 is unreachable")
+
+
+def test_new_leader_invents_no_lag(cluster: FakeCluster) -> None:
+    with_replicas(cluster, r1={"connected": False, "match_index": 0})
+    assert None is report_replicas(cluster.context().replica())["r1"]["lag_entries"]
+
+
+def test_replica_without_majority(cluster: FakeCluster) -> None:
+    voters = (Peer("ns1"), Peer("ns2", connected=False), Peer("ns3", connected=False))
+    become_replica(with_replicas(cluster), peers=voters, has_quorum=False, leader=None)
+    status = build_status(cluster.context(node="r0"), {"ns1": PeerAnswer({"name": "ns1", "replicas": 5})})
+    assert "this node reaches 1 of 3 nodes" in status["problems"][0]["text"]
+    assert "unknown" == row_of(status, "r7")["state"]

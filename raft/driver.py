@@ -212,6 +212,7 @@ class Driver:
         """Refuse new requests, transfer leadership if this node leads, then end ``run``."""
         self._stop_at_s = until_s
         self.dispatcher.is_stopping = True
+        self.core.sender.announce_at_once()
         self.wake()
 
     def _may_stop(self) -> bool:

@@ -10,7 +10,6 @@ from typing import Final
 
 from raft.election import Election
 from raft.errors import BrokenLog
-from raft.frames import require_integers
 from raft.member_tracker import MemberTracker
 from raft.membership import MEMBERSHIP, Membership, decode_membership
 from raft.outbox import Outbox
@@ -43,9 +42,8 @@ class EntryReceiver:
     # --- messages of the leader --------------------------------------------------------------------
 
     def on_append_entries(self, node: Node, message: Message) -> None:
-        """Guard: PySyncObj follows any node, does not answer an outdated leader, and unpickles a ``transmission``."""
+        """Guard: PySyncObj follows any node, and does not answer an outdated leader."""
         engine = self._engine
-        require_integers(message["term"], message["round"], message["commit_index"])
         if message["term"] < engine.term or not self._members.may_be_voter(node):
             self._send_term(node)
             return
@@ -53,14 +51,12 @@ class EntryReceiver:
             raise BrokenLog(
                 engine.own.id, f"two leaders, {engine.own.id} and {node.id}, lead in term {engine.term}"
             )
-        message.pop("transmission", None)
         self._receive(node, message)
 
     def _receive(self, node: Node, message: Message) -> None:
         self._request = message
-        self._election.is_degraded = "degraded" in message
+        self._election.is_degraded = message.get("degraded", False)
         if "prevLogIdx" in message:
-            require_integers(message["prevLogIdx"], message["prevLogTerm"])
             self.leader_commit_index = max(self.leader_commit_index, message["commit_index"])
             self._receive_entries(node, self._without_known_entries(message))
         else:
@@ -147,7 +143,7 @@ class EntryReceiver:
         message["term"], message["round"] = self._engine.term, self._request["round"]
         if message["reset"]:
             message["next_node_idx"] = self._conflict_index(message["next_node_idx"])
-        elif "no_reply" in self._request:
+        elif self._request.get("no_reply"):
             return False
         return self._outbox.send(node, message)
 
@@ -160,12 +156,12 @@ class EntryReceiver:
 def _checked_memberships(message: Message) -> list[tuple[int, Membership]]:
     """Return the memberships among the entries, by index.
 
-    Raises ``ValueError`` for any malformed entry, before PySyncObj has changed the log.
+    Raises ``ValueError`` for entries that no leader can send, before PySyncObj has changed the log.
     """
     memberships = []
     for expected, (command, index, term) in enumerate(message["entries"], message["prevLogIdx"] + 1):
-        if index != expected or (type(command), type(index), type(term)) != (bytes, int, int):
-            raise ValueError(f"entry {expected} is missing or malformed")
+        if index != expected or term > message["term"]:
+            raise ValueError(f"entry {expected} is missing, or of a later term than its leader")
         if command[:1] == MEMBERSHIP:
             memberships.append((index, decode_membership(command)))
     return memberships

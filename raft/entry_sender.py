@@ -9,7 +9,6 @@ from math import inf
 from typing import Final
 
 from raft.election import Election
-from raft.frames import require_integers
 from raft.halt import Halts
 from raft.member_tracker import MemberTracker
 from raft.outbox import Outbox
@@ -65,6 +64,8 @@ class EntrySender:
         self._awaited_index = 0
         self._inflight: dict[Node, deque[tuple[int, int]]] = {}
         """Last index and size of each unacknowledged message."""
+        self._blocked_s: dict[Node, float] = {}
+        """When a follower last got a heartbeat in place of entries, because too many were in flight."""
 
     def start_term(self) -> None:
         """Forget the replies of earlier terms, and send with the next tick."""
@@ -77,6 +78,7 @@ class EntrySender:
         """Messages in flight to this node are lost, or will be repeated."""
         self._engine.stop_sending_to(node)
         self._inflight.pop(node, None)
+        self._blocked_s.pop(node, None)
         if self.snapshot_sender is not None:
             self.snapshot_sender.stop(node)
 
@@ -120,13 +122,20 @@ class EntrySender:
         engine, now = self._engine, now_s()
         recipients = self._members.connected.difference(self._halts.of_peers)
         heartbeat_due_s = engine.heartbeat_due_s
-        self._wants_reply = now >= heartbeat_due_s or any(self.can_send_to(node) for node in recipients)
+        is_heartbeat = now >= heartbeat_due_s
+        self._wants_reply = is_heartbeat or any(self.can_send_to(node) for node in recipients)
         if now >= self._announcement_due_s:
             self._announced_index, self._announced_s = engine.commit_index, now
         elif not self._wants_reply:
             return
+        heartbeat_s = self._timeouts.heartbeat_s
+        if not is_heartbeat:
+            # For a follower with a full window, the library would collect entries in every round, in vain.
+            for node, blocked_s in self._blocked_s.items():
+                if now - blocked_s < heartbeat_s and not self._has_window(node):
+                    recipients.discard(node)
         self.round += 1
-        engine.send_entries(recipients, self._timeouts.heartbeat_s)
+        engine.send_entries(recipients, heartbeat_s)
         if not self._wants_reply:
             engine.heartbeat_due_s = heartbeat_due_s  # only replies keep a leader in office
 
@@ -156,6 +165,7 @@ class EntrySender:
         elif entries:  # send only a heartbeat, and take back that the library counts the entries as sent
             self._engine.next_index[node] = entries[0][1]
             message["entries"] = []
+            self._blocked_s[node] = now_s()
         if not self.can_send_to(node):
             self._engine.stop_sending_to(node)
 
@@ -192,7 +202,6 @@ class EntrySender:
     def on_next_node_idx(self, node: Node, message: Message) -> None:
         """Guard: PySyncObj counts replies of any term, so a late one commits entries that a follower does not have."""
         engine = self._engine
-        require_integers(message["term"], message["round"], message["next_node_idx"])
         self._election.observe_term(node, message["term"])
         if engine.role != LEADER or message["term"] != engine.term or node not in engine.next_index:
             return

@@ -52,12 +52,6 @@ def decode_message(payload: bytes | memoryview) -> dict[str, Any]:
         raise BadFrame(f"a message that cannot be read ({error})") from error
 
 
-def require_integers(*numbers: object) -> None:
-    """Raise ``TypeError`` unless all fields of a message are integers: other values would end the node."""
-    if not all(type(number) is int for number in numbers):
-        raise TypeError(f"numbers that are not integers: {numbers}")
-
-
 class FrameReader:
     """Splits a byte stream into frames; buffers at most one incomplete frame."""
 

@@ -7,7 +7,6 @@ connections, and takes no more entries or snapshots. It tells every node that it
 from dataclasses import dataclass
 from typing import Final
 
-from raft.frames import require_integers
 from raft.member_tracker import MemberTracker, by_name
 from raft.outbox import Outbox
 from raft.pysyncobj_adapter import Message, Node
@@ -46,6 +45,5 @@ class Halts:
             )
 
     def on_halted(self, node: Node, message: Message) -> None:
-        require_integers(message["index"])
         if not self._members.may_be_voter(node):
-            self.of_peers[node] = Halt(message["index"], str(message["reason"])[:REASON_CHARACTERS_MAX])
+            self.of_peers[node] = Halt(message["index"], message["reason"][:REASON_CHARACTERS_MAX])

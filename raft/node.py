@@ -142,8 +142,10 @@ class RaftNode:
         except RaftError as error:
             self._failed(error)
         except Exception as error:
-            logger.exception("raft.failed")
-            self._failed(error)
+            try:
+                logger.exception("raft.failed")
+            finally:
+                self._failed(error)
         finally:
             loop.run_until_complete(loop.shutdown_asyncgens())
             loop.close()

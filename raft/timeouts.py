@@ -12,7 +12,6 @@ from collections.abc import Iterable
 from statistics import median_low
 from typing import Final
 
-from raft.frames import require_integers
 from raft.outbox import Outbox
 from raft.pysyncobj_adapter import Message, Node, now_s
 
@@ -53,12 +52,10 @@ class Timeouts:
         self._measured_s.pop(node, None)
 
     def on_ping(self, node: Node, message: Message) -> None:
-        require_integers(message["sent_us"])
         self._outbox.send(node, {"type": "pong", "sent_us": message["sent_us"]})
 
     def on_pong(self, node: Node, message: Message) -> None:
         """Store a measurement. A peer that changes the time cannot leave the limits."""
-        require_integers(message["sent_us"])
         took_s = now_s() - message["sent_us"] / 1e6
         measured_s = self._measured_s.setdefault(node, deque(maxlen=_MEASUREMENTS))
         measured_s.append(min(max(took_s, 0.0), ROUND_TRIP_S_MAX))

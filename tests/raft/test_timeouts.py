@@ -28,7 +28,7 @@ def test_a_few_late_replies_change_nothing(clock: Clock) -> None:
     assert pytest.approx(0.04) == harness.core.timeouts.round_trips_s[harness.peers["n2"]]
 
 
-@pytest.mark.parametrize("sent_us", [-(2**63), 2**64 - 1, 0])
+@pytest.mark.parametrize("sent_us", [2**63 - 1, 0])
 def test_peer_cannot_leave_the_limits(clock: Clock, sent_us: int) -> None:
     harness = CoreHarness(clock)
     _follow(harness)
@@ -37,7 +37,7 @@ def test_peer_cannot_leave_the_limits(clock: Clock, sent_us: int) -> None:
     assert ELECTION_TIMEOUT_S <= found_s <= ELECTION_TIMEOUT_S + 2 * ROUND_TRIP_S_MAX
 
 
-@pytest.mark.parametrize("sent_us", [float("nan"), True, "1", None])
+@pytest.mark.parametrize("sent_us", [float("nan"), True, "1", None, -1])
 def test_pong_without_a_number_is_ignored(clock: Clock, sent_us: object) -> None:
     """With NaN as its timeout, a node would never start an election."""
     harness = CoreHarness(clock)

@@ -57,7 +57,8 @@ class ClusterChecker:
             raise Violation(
                 f"{node} applies {describe(command)} at {index}, where {describe(self.commands[index])} was applied"
             )
-        if self.digests.setdefault(index, digest(after)) != digest(after):
+        after_digest = digest(after)
+        if self.digests.setdefault(index, after_digest) != after_digest:
             raise Violation(f"the state of {node} after {index} differs from that of others")
         if self.results.setdefault(index, result) != result:
             raise Violation(f"{index} gives {result} on {node}, and {self.results[index]} on others")

@@ -10,6 +10,10 @@ IPV6_PREFIX_BITS = 64
 """A client can use all addresses of its network (RFC 6177)."""
 _BRACKETED = re.compile(r"\[([^\]]*)\](?::([0-9]{1,5}))?")
 _PLAIN = re.compile(r"([^:\[\]]*)(?::([0-9]{1,5}))?")
+_HOST_NAME = re.compile(
+    r"(?=.{1,254}$)([a-z0-9_][a-z0-9_-]{0,62}\.)*(?![0-9]+\.?$)[a-z0-9_][a-z0-9_-]{0,62}\.?"
+)
+"""The last label is not a number, so that a mistyped IP address is no name. Containers may have underscores."""
 
 
 def parse_endpoint(text: str, default_port: int | None = None) -> tuple[str, int]:
@@ -22,12 +26,33 @@ def parse_endpoint(text: str, default_port: int | None = None) -> tuple[str, int
         return str(ipaddress.ip_address(text)), default_port
     if match is None or not _is_address(match[1]):
         raise ValueError(f'{text!r} is not an address; write "192.0.2.1:53" or "[2001:db8::1]:53"')
+    return str(ipaddress.ip_address(match[1])), _port(text, match, default_port)
+
+
+def parse_node_address(text: str, default_port: int | None = None) -> str:
+    """Read ``ns1.example.net:7300`` or an IP address with a port as canonical ``host:port``. Raises ``ValueError``."""
+    match = _PLAIN.fullmatch(text)
+    if match is not None and _HOST_NAME.fullmatch(match[1].lower()):
+        return join(match[1].lower(), _port(text, match, default_port))
+    if match is not None and not _is_address(match[1]):
+        raise ValueError(
+            f'{text!r} is not an address; write "ns1.example.net:7300", "192.0.2.1:7300" or "[2001:db8::1]:7300"'
+        )
+    host, port = parse_endpoint(text, default_port)
+    if is_any(host):
+        raise ValueError(
+            f"{text!r} is not an address that other nodes can reach; use bind to listen on all addresses"
+        )
+    return join(host, port)
+
+
+def _port(text: str, match: re.Match[str], default_port: int | None) -> int:
     if match[2] is None and default_port is None:
         raise ValueError(f"{text!r} has no port; write {join(match[1], 1234)!r} with the right number")
     port = int(match[2]) if match[2] is not None else default_port or 0
     if not 1 <= port <= 65_535:
         raise ValueError(f"{text!r}: a port is a number from 1 to 65535")
-    return str(ipaddress.ip_address(match[1])), port
+    return port
 
 
 def parse_server(text: str, *, is_tls: bool = False) -> str:
@@ -80,6 +105,11 @@ def parse_url(text: str) -> str:
 def is_loopback(host: str) -> bool:
     """Say whether an address, or the name ``localhost``, can be reached from this machine only."""
     return host == "localhost" or (_is_address(host) and ipaddress.ip_address(host).is_loopback)
+
+
+def is_host_name(host: str) -> bool:
+    """Say whether the host of an address is a name, not an IP address."""
+    return not _is_address(host)
 
 
 def is_any(host: str) -> bool:

@@ -14,17 +14,21 @@ from urllib.parse import quote, unquote
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives import serialization
-from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from raft.identity import ROLES, NodeIdentity
+from raft.secret import derive_key
 
 AUTHORITY_DAYS: Final = 3650
 NODE_DAYS: Final = 825
 _BACKDATED: Final = dt.timedelta(hours=1)
 """Certificates are valid from a little earlier, because the nodes' clocks differ."""
 _COMMON_NAME_LENGTH_MAX: Final = 64
+_EARLIEST: Final = dt.datetime(1950, 1, 1, tzinfo=dt.UTC)
+_NO_EXPIRY: Final = dt.datetime(9999, 12, 31, 23, 59, 59, tzinfo=dt.UTC)
+"""RFC 5280 section 4.1.2.5"""
 
 
 class BadCertificate(Exception):
@@ -80,6 +84,25 @@ def issue_server_certificate(
     if not hosts:
         raise ValueError(f"no name or address of {name} is given")
     return _issue(authority, name, [*map(_host, hosts)], (ExtendedKeyUsageOID.SERVER_AUTH,), now(), days)
+
+
+def derive_certificate(secret: bytes) -> KeyPair:
+    """Return the self-signed certificate that all nodes with this secret have (Ed25519, RFC 8410).
+
+    A TLS server shows its certificate to everyone, so it names neither node nor cluster. It is valid at any time.
+    """
+    key = ed25519.Ed25519PrivateKey.from_private_bytes(derive_key(secret, "raft tls key"))
+    name = _name("node")
+    builder = x509.CertificateBuilder(
+        issuer_name=name,
+        subject_name=name,
+        public_key=key.public_key(),
+        serial_number=1,
+        not_valid_before=_EARLIEST,
+        not_valid_after=_NO_EXPIRY,
+    )
+    builder = builder.add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
+    return _pair(builder.sign(key, None), key)
 
 
 def hosts_in(certificate: x509.Certificate) -> tuple[str, ...]:
@@ -198,7 +221,9 @@ def _usage(*, signs: bool) -> x509.KeyUsage:
     )
 
 
-def _pair(certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> KeyPair:
+def _pair(
+    certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey
+) -> KeyPair:
     return KeyPair(
         certificate.public_bytes(serialization.Encoding.PEM),
         key.private_bytes(

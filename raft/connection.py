@@ -1,23 +1,22 @@
 """One connection between two nodes.
 
-Before authentication there are a deadline and a limit for small frames, and no message is delivered. If two
+TLS comes first, then the hellos. Until both are done there are a deadline and a small limit for frames. If two
 nodes have several connections, the node whose name sorts first chooses one with a ``USE`` frame. Until then
 the other node delivers no messages from it.
 """
 
 import asyncio
 import socket
+import ssl
 import time
 from collections import deque
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final, Protocol
 
 from raft.errors import Refusal
-from raft.frames import FRAME_BYTES_MAX, TAG_BYTES, BadFrame, FrameReader, decode_message, frame
-from raft.handshake import Established, Handshake, refusal_payload
-from raft.tls import refusal_of
-
-if TYPE_CHECKING:
-    from raft.transport import SecureTransport
+from raft.frames import FRAME_BYTES_MAX, BadFrame, FrameReader, decode_message, frame
+from raft.handshake import Handshake, Hello, is_without_tls, refusal_payload
+from raft.tls import Credentials
+from raft.tls_session import TlsSession
 
 HANDSHAKE_MAX_S: Final = 3.0
 BACKLOG_BYTES_MAX: Final = 64 * 1024 * 1024
@@ -30,28 +29,53 @@ _MESSAGE: Final = b"\0"
 _PING: Final = b"\1"
 _USE: Final = b"\2"
 _REFUSED: Final = b"\3"
-_TLS_RECORD: Final = b"\x16\x03"
 PART_RECEIVED: Final = {"type": "part_received"}
 """The owner gets this instead of a message while a long one arrives,"""
 _PART_EVERY_S: Final = 0.05
 """at most so often."""
 
 
+class ConnectionOwner(Protocol):
+    """Decides about connections and takes their messages. Raising ``Refusal`` ends the connection."""
+
+    @property
+    def credentials(self) -> Credentials:
+        """The present TLS credentials of this node."""
+
+    def handshake(self, connection: "Connection") -> Handshake:
+        """Return the handshake for a connection on which TLS has authenticated the peer."""
+
+    def handshake_done(self, connection: "Connection") -> None:
+        """Both sides have accepted the other's hello."""
+
+    def use_chosen(self, connection: "Connection") -> None:
+        """The peer has chosen this connection."""
+
+    def message_received(self, connection: "Connection", message: dict[str, Any]) -> None:
+        """A message has arrived on a chosen connection."""
+
+    def refused(self, connection: "Connection", refusal: Refusal) -> None:
+        """One side refuses the other; the connection is about to end."""
+
+    def connection_closed(self, connection: "Connection") -> None:
+        """The connection has ended; called once."""
+
+
 class Connection(asyncio.Protocol):
-    """``dialled`` is the name of the node dialled, None for a connection accepted from ``address``."""
+    """``dialled`` is the name of the node dialled, None for an accepted connection; ``address`` is ``IP:PORT``."""
 
     def __init__(
-        self, owner: "SecureTransport", loop: asyncio.AbstractEventLoop, *, dialled: str | None, address: str
+        self, owner: ConnectionOwner, loop: asyncio.AbstractEventLoop, *, dialled: str | None, address: str
     ) -> None:
         self.dialled = dialled
         self.address = address
-        self.established: Established | None = None
+        self.hello: Hello | None = None
+        """The peer's hello, once both sides have accepted the other's."""
         self.chosen = False
         self.closed = False
-        self.heard_at = time.monotonic()
+        self.begun_at = self.heard_at = time.monotonic()
         self.transport: asyncio.Transport | None = None
-        self.making: asyncio.Future[None] | None = None
-        """The task that creates the transport of an accepted connection."""
+        self.tls = TlsSession(owner.credentials, is_dialling=dialled is not None)
         self._owner = owner
         self._loop = loop
         self._is_first_data = True
@@ -75,13 +99,8 @@ class Connection(asyncio.Protocol):
         transport.get_extra_info("socket").setsockopt(
             socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, _UNSENT_BYTES
         )
-        try:
-            self._handshake = self._owner.handshake(self)
-        except Refusal as refusal:
-            self.refuse(refusal)
-            return
         if self.dialled is not None:
-            transport.write(frame(self._handshake.start()))
+            self._continue_tls(b"")
 
     def data_received(self, data: bytes) -> None:
         """Handle received bytes; invalid ones end the connection."""
@@ -89,13 +108,17 @@ class Connection(asyncio.Protocol):
             return
         try:
             self._check_first(data)
-            for payload in self._reader.feed(data):
-                self._take(payload)
+            self._continue_tls(data)
+            for plaintext in self.tls.read():
+                for payload in self._reader.feed(plaintext):
+                    self._take(payload)
+        except ssl.SSLError as error:
+            self._fail_tls(error)
         except BadFrame as error:
             self.refuse(Refusal("bad-frame", str(error)))
         except Refusal as refusal:
             self.refuse(refusal)
-        if self.established is not None:
+        if self.hello is not None:
             self.heard_at = time.monotonic()
             if self._reader.is_incomplete and self.heard_at - self._received_at > _PART_EVERY_S:
                 self._receive(PART_RECEIVED)
@@ -105,11 +128,10 @@ class Connection(asyncio.Protocol):
         if self.chosen and not self.closed:
             self._owner.message_received(self, message)
 
-    def connection_lost(self, exc: Exception | None) -> None:
+    def connection_lost(self, _exc: Exception | None) -> None:
         """Notify the owner. If a dialled node closes before the handshake, it has refused this one."""
-        if not self.closed and self.dialled is not None and self.established is None:
-            refusal = refusal_of(exc) if exc is not None else None
-            self._owner.refused(self, refusal or Refusal("closed", ""))
+        if not self.closed and self.dialled is not None and self.hello is None:
+            self._owner.refused(self, Refusal("closed", ""))
         self._end()
 
     def resume_writing(self) -> None:
@@ -151,14 +173,14 @@ class Connection(asyncio.Protocol):
     @property
     def peer(self) -> str | None:
         """Name of the peer, authenticated or dialled."""
-        return self.established.peer.node if self.established is not None else self.dialled
+        return self.hello.node if self.hello is not None else self.dialled
 
     def close(self, refusal: Refusal | None = None) -> None:
-        """Close the connection and send the reason."""
+        """Close the connection. Only a peer that TLS has authenticated is told the reason."""
         if self.transport is not None and not self.closed:
-            if refusal is not None and not refusal.by_peer:
-                self._tell(refusal)
-            self._flush()
+            if refusal is not None and not refusal.by_peer and self.tls.peer_certificate is not None:
+                self._put(refusal_payload(refusal))
+            self.push()
             if self.transport.get_write_buffer_size():
                 self.transport.abort()
             else:
@@ -168,67 +190,78 @@ class Connection(asyncio.Protocol):
     def refuse(self, refusal: Refusal) -> None:
         if not self.closed:
             self._owner.refused(self, refusal)
-            if self.transport is None:
-                self.abort()
-            else:
-                self.close(refusal)
+            self.close(refusal)
 
     def abort(self) -> None:
         if self.transport is not None:
             self.transport.abort()
-        elif self.making is not None:
-            self.making.cancel()
         self._end()
 
-    def _tell(self, refusal: Refusal) -> None:
-        assert self.transport is not None
-        if self.established is None:
-            self.transport.write(frame(refusal_payload(refusal)))
-        else:
-            self._put(_REFUSED + refusal.code.encode())
-
     def _check_first(self, data: bytes) -> None:
-        if self._is_first_data and data.startswith(_TLS_RECORD):
-            raise Refusal("tls", "")
-        self._is_first_data = False
+        """Tell a node of a version without TLS why it is refused, in a frame that it can read."""
+        is_first, self._is_first_data = self._is_first_data, False
+        if is_first and is_without_tls(data):
+            refusal = Refusal("version", "without TLS")
+            self._write(frame(refusal_payload(refusal)))
+            raise refusal
+
+    def _continue_tls(self, data: bytes) -> None:
+        """Pass bytes to TLS, and begin the hellos once it has authenticated the peer."""
+        self.tls.feed(data)
+        if self._handshake is not None:
+            return
+        self._write(self.tls.take_output())
+        if self.tls.peer_certificate is not None:
+            self._handshake = self._owner.handshake(self)
+            if self.dialled is not None:
+                self._put(self._handshake.start())
+
+    def _fail_tls(self, error: ssl.SSLError) -> None:
+        """Send the alert, which tells the peer why, and close. The session cannot encrypt any more."""
+        if not self.closed:
+            self._write(self.tls.take_output())
+            self._outbox.clear()
+            self._owner.refused(self, self._owner.credentials.refusal_of(error))
+            self.close()
 
     def _take(self, payload: bytes) -> None:
         if self.closed:
             return
-        if self.established is None:
+        if self.hello is None:
             self._take_handshake(payload)
             return
-        opened = self.established.decrypt(payload)
-        kind = opened[:1]
+        kind = payload[:1]
         if kind == _MESSAGE:
-            self._receive(decode_message(memoryview(opened)[1:]))
-        elif opened == _USE:
+            self._receive(decode_message(memoryview(payload)[1:]))
+        elif payload == _USE:
             self.chosen = True
             self._deadline.cancel()
             self._owner.use_chosen(self)
         elif kind == _REFUSED:
-            raise Refusal.from_peer(opened[1:])
-        elif opened != _PING:
+            raise Refusal.from_peer(payload[1:])
+        elif payload != _PING:
             raise BadFrame(f"a frame of unknown kind {kind.hex()}")
 
     def _take_handshake(self, payload: bytes) -> None:
         assert self._handshake is not None
-        assert self.transport is not None
         reply = self._handshake.receive(payload)
-        for answer in reply.payloads:
-            self.transport.write(frame(answer))
-        if reply.established is not None:
-            self.established = reply.established
-            self._reader.frame_bytes_max = FRAME_BYTES_MAX + TAG_BYTES + len(_MESSAGE)
+        if reply.payload is not None:
+            self._put(reply.payload)
+        if reply.peer is not None:
+            self.hello = reply.peer
+            self._reader.frame_bytes_max = FRAME_BYTES_MAX + len(_MESSAGE)
             self._owner.handshake_done(self)
 
     def _put(self, payload: bytes) -> None:
-        assert self.established is not None
         if not self.closed:
-            sealed = frame(self.established.encrypt(payload))
-            self._outbox.append(sealed)
-            self._outbox_bytes += len(sealed)
+            framed = frame(payload)
+            self._outbox.append(framed)
+            self._outbox_bytes += len(framed)
             self._plan_flush()
+
+    def _write(self, data: bytes) -> None:
+        if data and self.transport is not None and not self.transport.is_closing():  # else uvloop raises
+            self.transport.write(data)
 
     def _plan_flush(self) -> None:
         if not self._flush_planned:
@@ -237,8 +270,8 @@ class Connection(asyncio.Protocol):
 
     def push(self) -> None:
         """Write all buffered messages now with one system call, not at the end of the loop's turn."""
-        if self._outbox and not self.closed and self.transport is not None:
-            self.transport.write(b"".join(self._outbox))
+        if self._outbox and not self.closed:
+            self._write(self.tls.encrypt(b"".join(self._outbox)))
             self._outbox.clear()
             self._outbox_bytes = 0
 

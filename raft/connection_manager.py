@@ -5,17 +5,11 @@ import ipaddress
 import socket
 from collections import Counter
 from collections.abc import Callable, Collection
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from pysyncobj.node import Node
-
-from raft.connection import HANDSHAKE_MAX_S, Connection
+from raft.connection import Connection, ConnectionOwner
 from raft.errors import EXIT_WRONG_SETUP, RaftError, Refusal
-from raft.identity import NodeIdentity, parse_address
-from raft.tls import TlsReloader, refusal_of
-
-if TYPE_CHECKING:
-    from raft.transport import SecureTransport
+from raft.identity import parse_address
 
 _ACCEPTS_PER_TURN: Final = 8
 _PAUSE_S: Final = 0.2
@@ -98,26 +92,18 @@ def socket_address(address: tuple[str, int]) -> str:
 
 
 PENDING_CONNECTIONS_MAX: Final = 64
-CLOSING_MAX_S: Final = 1.0
 
 
 class ConnectionManager:
     """Creates the connections of ``owner``; ``hosts`` returns the IP addresses of its peers."""
 
     def __init__(
-        self,
-        loop: asyncio.AbstractEventLoop,
-        owner: "SecureTransport",
-        trust: TlsReloader | None,
-        hosts: Callable[[], Collection[str]],
+        self, loop: asyncio.AbstractEventLoop, owner: ConnectionOwner, hosts: Callable[[], Collection[str]]
     ) -> None:
         self.pending: dict[Connection, tuple[str, bytes]] = {}
         """Connections not in use yet, oldest first, with the peer's IP address and network."""
         self._loop = loop
         self._owner = owner
-        self._trust = trust
-        self._handshake_max_s = HANDSHAKE_MAX_S if trust is not None else None
-        self._closing_max_s = CLOSING_MAX_S if trust is not None else None
         self._hosts = hosts
         self._listener = Listener(loop, self._accept)
         self._tasks: set[asyncio.Task[None]] = set()
@@ -131,76 +117,38 @@ class ConnectionManager:
         self._listener.close()
         for connection in list(self.pending):
             connection.abort()
-        for task in self._tasks:
-            task.cancel()
 
     async def wait_closed(self) -> None:
-        """Wait until the tasks that ``close`` cancelled have ended."""
+        """Wait until the sockets that were just accepted are closed, too."""
         if self._tasks:
             await asyncio.wait(self._tasks)
 
-    async def dial(self, node: Node) -> Connection:
-        """Return a new connection to the node. Raises ``OSError``."""
-        host, port = parse_address(node.address)
-        connection = self._begin(node.id, node.address)
+    async def dial(self, name: str, ip_address: str, port: int) -> Connection:
+        """Return a new connection to the node with this name, before its handshake. Raises ``OSError``."""
+        connection = self._begin(name, socket_address((ip_address, port)))
         try:
-            await self._loop.create_connection(
-                lambda: connection,
-                host,
-                port,
-                ssl=self._trust.contexts.dialling if self._trust is not None else None,
-                ssl_handshake_timeout=self._handshake_max_s,
-                ssl_shutdown_timeout=self._closing_max_s,
-            )
-        except BaseException as error:
-            self._fail(connection, error)
+            await self._loop.create_connection(lambda: connection, ip_address, port)
+        except BaseException:
+            connection.abort()
             raise
         return connection
-
-    def certified(self, connection: Connection) -> NodeIdentity | None:
-        """Return the identity in the peer's certificate, None without TLS.
-
-        Raises ``Refusal`` if the certificate is not, or no longer, trusted.
-        """
-        if self._trust is None or connection.transport is None:
-            return None
-        ssl_object = connection.transport.get_extra_info("ssl_object")
-        return self._trust.contexts.certified(ssl_object) if ssl_object is not None else None
 
     def _accept(self, accepted: socket.socket, address: str) -> None:
         if len(self.pending) >= PENDING_CONNECTIONS_MAX:
             self._drop_pending()
-        connection = self._begin(None, address)
-        task = self._loop.create_task(self._adopt(accepted, connection))
-        connection.making = task
+        task = self._loop.create_task(self._adopt(accepted, self._begin(None, address)))
         self._tasks.add(task)
-        task.add_done_callback(lambda _: self._adopted(task, accepted, connection))
+        task.add_done_callback(self._tasks.discard)
 
     async def _adopt(self, accepted: socket.socket, connection: Connection) -> None:
+        """Hand the socket to the event loop. This never waits for the peer, and a closed connection closes it then.
+
+        The task is never cancelled: asyncio and uvloop differ in who would have to close the socket.
+        """
         try:
-            await self._loop.connect_accepted_socket(
-                lambda: connection,
-                accepted,
-                ssl=self._trust.contexts.accepting if self._trust is not None else None,
-                ssl_handshake_timeout=self._handshake_max_s,
-                ssl_shutdown_timeout=self._closing_max_s,
-            )
-        except OSError as error:
-            self._fail(connection, error)
-
-    def _adopted(self, task: asyncio.Task[None], accepted: socket.socket, connection: Connection) -> None:
-        self._tasks.discard(task)
-        connection.making = None
-        if task.cancelled():
-            accepted.close()
-
-    def _fail(self, connection: Connection, error: BaseException) -> None:
-        refusal = refusal_of(error) if self._trust is not None else None
-        if refusal is not None and not connection.closed:
-            self._owner.refused(connection, refusal)
-        connection.close()
-        if isinstance(error, OSError):
-            error.__traceback__ = None  # its frames hold the future that holds it, and 256 KiB of TLS buffers
+            await self._loop.connect_accepted_socket(lambda: connection, accepted)
+        except OSError:
+            connection.abort()
 
     def _drop_pending(self) -> None:
         """Close one pending connection: of unknown hosts first, then of the network with the most, then the oldest."""

@@ -50,7 +50,6 @@ RefusalCode = Literal[
     "not-yet-valid",
     "revoked",
     "clock",
-    "security-mode",
     "secret",
     "superseded",
     "bad-frame",
@@ -58,14 +57,19 @@ RefusalCode = Literal[
     "closed",
     "too-many-connections",
     "backlog",
+    "unresolved",
+    "unreachable",
 ]
 
 MEMBER_CODES: Final[frozenset[RefusalCode]] = frozenset({"not-a-member", "data-directory", "cluster-id"})
 """Refusals that only a node sends which knows the members of its cluster."""
 
+_MUTUAL_CODES: Final[frozenset[RefusalCode]] = frozenset({"secret", "version"})
+"""Differences that read the same on both sides, whichever noticed them."""
+
 _REASONS: Final[dict[RefusalCode, str]] = {
     "protocol": "does not speak the protocol between nodes",
-    "tls": "uses another kind of security: give every node certificates, or every node the shared secret",
+    "tls": "does not speak TLS 1.3 with a certificate, as nodes do; check the address and the port",
     "version": "speaks another version of the protocol between nodes; upgrade the older side",
     "cluster": "belongs to another cluster; correct its address or its cluster name",
     "duplicate-name": "uses this node's own name; give every node a name of its own",
@@ -79,19 +83,21 @@ _REASONS: Final[dict[RefusalCode, str]] = {
     "until both name the same. Correct the wrong one and restart that node",
     "role": "has another role than the configuration gives it",
     "certificate": "says another name, role or cluster than its certificate",
-    "unknown-ca": "has a certificate that this cluster's authority did not make; issue it one by qdns init --issue",
+    "unknown-ca": "has a certificate that this cluster's authority did not make, or only a shared secret; "
+    "issue it one by qdns init --issue",
     "expired": "has a certificate that has expired; renew it by qdns init --renew, or correct the clock",
     "not-yet-valid": "has a certificate that is not valid yet; set the clocks of both machines by NTP",
     "revoked": "has a revoked certificate; issue it a new one if it may join again",
     "clock": "has a clock that is far off; set the clocks of both machines by NTP",
-    "security-mode": "has another kind of security; give every node the same secret or none",
-    "secret": "has another shared secret; give every node the same",
+    "secret": "has another shared secret, none, or certificates instead; give every node the same [cluster] settings",
     "superseded": "was replaced by a newer process under the same name; stop one of the two",
     "bad-frame": "sent what cannot be accepted",
     "timeout": "did not prove who it is in time",
     "closed": "ended the connection before it said who it is; look at what it logs about this node",
     "too-many-connections": "too many connections wait to prove who they are",
     "backlog": "does not read what it is sent",
+    "unresolved": "has a host name that cannot be resolved; check the name and the resolver",
+    "unreachable": "accepts no connection at the addresses of its host name",
 }
 
 
@@ -116,6 +122,8 @@ class Refusal(Exception):
     def reason(self) -> str:
         """The reason as text for the log."""
         text = _REASONS[self.code]
+        if self.by_peer and self.code in _MUTUAL_CODES:
+            return text
         if self.by_peer:
             return f"refuses this node: it {text}"
         return f"{text} ({self.detail!r})" if self.detail else text

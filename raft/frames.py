@@ -1,27 +1,19 @@
-"""Framing and encryption of messages.
+"""Frames and messages inside a TLS connection.
 
 A frame is a 32-bit big-endian length followed by its payload. Messages are msgpack maps of plain values:
 text, integers, bytes, lists, maps, booleans and nil. Decoding cannot create other objects.
-
-Each direction has its own ChaCha20-Poly1305 key (RFC 8439) and a counter as nonce. Decryption fails for a
-frame that is changed, repeated, missing or out of order, and the connection ends.
 """
 
-import hashlib
 import struct
 from collections.abc import Iterator
 from typing import Any, Final
 
 import msgspec
-from cryptography.exceptions import InvalidTag
-from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
-from cryptography.hazmat.primitives.hashes import SHA256
-from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 HANDSHAKE_FRAME_BYTES_MAX: Final = 64 * 1024
-"""Largest frame before authentication; a handshake needs less than 1 KiB."""
+"""Largest frame before both hellos are accepted; a hello needs less than 1 KiB."""
 FRAME_BYTES_MAX: Final = 16 * 1024 * 1024
-"""Largest frame after authentication."""
+"""Largest frame afterwards."""
 
 _LENGTH: Final = struct.Struct(">I")
 LENGTH_BYTES: Final = _LENGTH.size
@@ -88,46 +80,3 @@ class FrameReader:
         if len(self._buffer) - begin < length:
             return None
         return bytes(memoryview(self._buffer)[begin : begin + length])
-
-
-KEY_BYTES: Final = 32
-TAG_BYTES: Final = 16
-"""Encryption makes a payload so much longer."""
-
-
-class FrameCipher:
-    """Encrypts or decrypts the payloads of one direction; each has the next number as nonce."""
-
-    def __init__(self, key: bytes) -> None:
-        self._cipher = ChaCha20Poly1305(key)
-        self._number = 0
-
-    def _nonce(self) -> bytes:
-        self._number += 1
-        return self._number.to_bytes(12, "big")
-
-    def encrypt(self, payload: bytes) -> bytes:
-        return self._cipher.encrypt(self._nonce(), payload, None)
-
-    def decrypt(self, payload: bytes) -> bytes:
-        """Return the next payload decrypted. Raises ``BadFrame``."""
-        try:
-            return self._cipher.decrypt(self._nonce(), payload, None)
-        except InvalidTag:
-            raise BadFrame("a frame that was changed, repeated or out of order") from None
-
-
-def stretch_secret(secret: bytes, cluster: str) -> bytes:
-    """Return the cluster's key (scrypt, RFC 7914). Slow on purpose, so call it once."""
-    salt = b"raft cluster key 1\0" + cluster.encode()
-    return hashlib.scrypt(secret, salt=salt, n=1 << 14, r=8, p=1, dklen=KEY_BYTES)
-
-
-def derive_frame_keys(shared: bytes, cluster_key: bytes, transcript: bytes) -> tuple[bytes, bytes]:
-    """Return the keys for frames of the dialler and of the acceptor (HKDF, RFC 5869).
-
-    ``transcript`` is the digest of the connection's handshake.
-    """
-    kdf = HKDF(algorithm=SHA256(), length=2 * KEY_BYTES, salt=transcript, info=b"raft frames 1")
-    keys = kdf.derive(shared + cluster_key)
-    return keys[:KEY_BYTES], keys[KEY_BYTES:]

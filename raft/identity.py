@@ -1,6 +1,7 @@
 """Names, roles and addresses of nodes."""
 
 import ipaddress
+import re
 import secrets
 import time
 from collections.abc import Callable, Mapping
@@ -15,6 +16,12 @@ Role = Literal["voter", "replica", "admin"]
 """A voter votes and holds the log, a replica only holds the log, an admin certificate belongs to no node."""
 
 ROLES: Final[tuple[Role, ...]] = ("voter", "replica", "admin")
+
+LOCALHOST: Final = "localhost"
+_HOST_NAME: Final = re.compile(
+    r"(?=.{1,254}$)([a-z0-9_][a-z0-9_-]{0,62}\.)*(?![0-9]+\.?$)[a-z0-9_][a-z0-9_-]{0,62}\.?"
+)
+"""The last label is not a number, so that a mistyped IP address is no name. Containers may have underscores."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,30 +63,38 @@ class NodeIdentity:
 def peer_node(name: str, address: str, role: Role = "voter") -> Node:
     """Return PySyncObj's node object; the transport reads ``id``, ``address`` and ``role``.
 
-    Raises ``RaftError`` if the address is not ``IP:PORT``.
+    Raises ``RaftError`` if the address is not ``HOST:PORT``.
     """
     parse_address(address)
     return Node(name, address=address, role=role)
 
 
 def parse_address(text: str) -> tuple[str, int]:
-    """Split ``192.0.2.1:7300`` or ``[2001:db8::1]:7300``. Raises ``RaftError``, also for a host name."""
-    host, _, port = text.rpartition(":")
+    """Split ``ns1.example.net:7300``, ``192.0.2.1:7300`` or ``[2001:db8::1]:7300``. Raises ``RaftError``."""
+    host, _, port = text.lower().rpartition(":")
+    if re.fullmatch(r"[0-9]{1,5}", port) and int(port) <= 65535:
+        bare = host.removeprefix("[").removesuffix("]")
+        if is_ip_address(bare):
+            return str(ipaddress.ip_address(bare)), int(port)
+        if _HOST_NAME.fullmatch(host):
+            return host, int(port)
+    raise RaftError(
+        f"{text!r} is not the address of a node: write a host name or an IP address, and a port, like "
+        "ns1.example.net:7300, 192.0.2.1:7300 or [2001:db8::1]:7300.",
+        exit_code=EXIT_WRONG_SETUP,
+    )
+
+
+def is_ip_address(host: str) -> bool:
+    """Return whether the host is an IPv4 or IPv6 address, without brackets."""
     try:
-        ip = ipaddress.ip_address(host.removeprefix("[").removesuffix("]"))
-        number = int(port)
+        ipaddress.ip_address(host)
     except ValueError:
-        ip, number = ipaddress.ip_address("::"), -1
-    if not 0 <= number <= 65535:
-        raise RaftError(
-            f"{text!r} is not the address of a node: write an IP address and a port, like 192.0.2.1:7300 "
-            "or [2001:db8::1]:7300.",
-            exit_code=EXIT_WRONG_SETUP,
-        )
-    return str(ip), number
+        return False
+    return True
 
 
 def is_loopback(address: str) -> bool:
-    """Return whether this ``IP:PORT`` is a loopback address. Raises ``RaftError`` if it is not an address."""
+    """Return whether this ``HOST:PORT`` is certain to be on this machine. Raises ``RaftError`` if it is malformed."""
     host, _ = parse_address(address)
-    return ipaddress.ip_address(host).is_loopback
+    return ipaddress.ip_address(host).is_loopback if is_ip_address(host) else host == LOCALHOST

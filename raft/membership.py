@@ -30,7 +30,7 @@ class RefusedChange(Exception):
 
 
 class RaftMember(msgspec.Struct, frozen=True, array_like=True):
-    """One node of the cluster. ``address`` is ``IP:PORT``."""
+    """One node of the cluster. ``address`` is ``HOST:PORT``."""
 
     name: str
     address: str

@@ -1,14 +1,14 @@
 """RaftSettings: identity, peers, data directory, connection security."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final, Literal
+from typing import Literal
 
 from raft.errors import EXIT_WRONG_SETUP, RaftError
 from raft.identity import is_loopback
-
-SECRET_BYTES_MIN: Final = 16
+from raft.resolver import Lookup, system_lookup
+from raft.secret import SECRET_BYTES_MIN, SECRET_COMMAND, find_weakness
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,17 +27,18 @@ class TlsFiles:
 
 @dataclass(frozen=True, slots=True)
 class RaftSettings:
-    """Settings of one node. Addresses are ``IP:PORT``, times are in seconds."""
+    """Settings of one node. Addresses are ``HOST:PORT``, times are in seconds."""
 
     node: str
     members: Mapping[str, str]
     """Address by name, including this node's own."""
     bind: str
+    """``IP:PORT`` to listen on. It is never a name, so that a node starts without a resolver."""
     cluster: str
     data_dir: Path | None
     """None keeps everything in memory; only for a cluster of one."""
     secret: bytes | None = field(repr=False)
-    """The same on every node, of at least 16 bytes. Without secret and ``tls``, all addresses must be loopback addresses."""
+    """The same on every node; see ``raft.secret``. Without secret and ``tls``, all addresses must be on loopback."""
     replicas: frozenset[str] = frozenset()
     """Members that hold the log but never vote."""
     tls: TlsFiles | None = None
@@ -47,27 +48,30 @@ class RaftSettings:
     snapshot_entries: int = 20_000
     """Take a snapshot after so many applied entries."""
     tags: Mapping[str, str] = field(default_factory=dict, repr=False)
-    """At most 16 facts about this process for ``PeerStatus.tags`` on other nodes.
-
-    With a shared secret they are sent before the connection is encrypted.
-    """
+    """At most 16 facts about this process for ``PeerStatus.tags`` on other nodes."""
+    address_hints: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    """IP addresses by host name, to try if the lookup of a member's name fails."""
+    lookup: Lookup = field(default=system_lookup, repr=False)
 
     @property
     def role(self) -> Literal["voter", "replica"]:
         return "replica" if self.node in self.replicas else "voter"
 
 
-def check_security(settings: RaftSettings, address: str) -> None:
-    """Raise ``RaftError`` if the security is too weak for a node at this address."""
-    if settings.tls is not None:
-        return
-    if settings.secret and len(settings.secret) < SECRET_BYTES_MIN:
+def check_secret(secret: bytes) -> None:
+    """Raise ``RaftError`` if the shared secret could be guessed."""
+    weakness = find_weakness(secret)
+    if weakness is not None:
         raise RaftError(
-            f"The shared secret of the cluster has {len(settings.secret)} bytes; give at least "
-            f"{SECRET_BYTES_MIN}, from a random generator.",
+            f"The shared secret of the cluster {weakness}. It must be {SECRET_BYTES_MIN} random bytes: create one with "
+            f"`{SECRET_COMMAND}` and give it to every node.",
             exit_code=EXIT_WRONG_SETUP,
         )
-    if not settings.secret and not is_loopback(address):
+
+
+def check_security(settings: RaftSettings, address: str) -> None:
+    """Raise ``RaftError`` if the security is too weak for a node at this address."""
+    if settings.tls is None and not settings.secret and not is_loopback(address):
         raise RaftError(
             f"The node address {address} can be reached from other machines, but there is neither a shared "
             "secret nor a certificate: configure one of them, or use a loopback address.",

@@ -10,6 +10,7 @@ from raft.member_tracker import by_name
 from raft.membership import RaftMember
 from raft.pysyncobj_adapter import CANDIDATE, LEADER, Node, now_s
 from raft.settings import RaftSettings
+from raft.tls import CertificateStatus as CertificateStatus  # noqa: PLC0414  # part of the status
 
 RaftRole = Literal["leader", "follower", "candidate", "learner"]
 
@@ -31,16 +32,6 @@ class PeerStatus:
     """The peer's ``RaftSettings.tags``; empty while it is not connected."""
     halt: Halt | None = None
     """Set for a connected replica that has stopped applying entries."""
-
-
-@dataclass(frozen=True, slots=True)
-class CertificateStatus:
-    """The certificate that this node uses. Times in seconds since 1970."""
-
-    begins_at_s: float
-    ends_at_s: float
-    problem: str
-    """Reason why newer files are not in use; empty if they are."""
 
 
 @dataclass(frozen=True, slots=True)

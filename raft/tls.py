@@ -1,43 +1,93 @@
-"""TLS contexts and trusted certificates, reloaded when files change.
+"""The TLS credentials of a node: certificate files, or a certificate derived from the shared secret.
 
-If new files cannot be used, the old ones stay in use and the error is logged.
+Files are reloaded when they change. If new files cannot be used, the old ones stay in use and the error is logged.
 """
 
 import datetime as dt
+import os
 import ssl
 import stat
 from collections.abc import Callable
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Final, Protocol
 
 import structlog
 from cryptography import x509
 from cryptography.hazmat.primitives.hashes import SHA256
 
-from raft.certificates import BadCertificate, is_issued_by, read_identity
+from raft.certificates import BadCertificate, derive_certificate, is_issued_by, read_identity
 from raft.errors import EXIT_WRONG_SETUP, RaftError, Refusal, RefusalCode
 from raft.identity import NodeIdentity
 from raft.settings import TlsFiles
-from raft.status import CertificateStatus
 
 _NOT_YET_VALID: Final = 9
 _HAS_EXPIRED: Final = 10
 """OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED."""
 _CODES: Final[tuple[tuple[str, RefusalCode], ...]] = (
     ("CERTIFICATE_EXPIRED", "expired"),
-    ("CERTIFICATE_REQUIRED", "tls"),
-    ("RETURN_A_CERTIFICATE", "tls"),
     ("UNKNOWN_CA", "unknown-ca"),
     ("BAD_CERTIFICATE", "not-yet-valid"),  # OpenSSL's alert for a certificate that is not valid yet
     ("CERTIFICATE_UNKNOWN", "unknown-ca"),
     ("CERTIFICATE_VERIFY", "unknown-ca"),
     ("DECRYPT_ERROR", "unknown-ca"),
+    ("BAD_RECORD_MAC", "bad-frame"),
 )
 REVOKED_BYTES_MAX: Final = 1024 * 1024
 _FINGERPRINT_DIGITS: Final = 64
 
 
-class TlsContexts:
+@dataclass(frozen=True, slots=True)
+class CertificateStatus:
+    """The certificate that this node uses. Times in seconds since 1970."""
+
+    begins_at_s: float
+    ends_at_s: float
+    problem: str
+    """Reason why newer files are not in use; empty if they are."""
+
+
+class Credentials(Protocol):
+    """The contexts for mutual TLS 1.3, and the meaning of their results."""
+
+    accepting: ssl.SSLContext
+    dialling: ssl.SSLContext
+
+    def certified(self, der: bytes, /) -> NodeIdentity | None:
+        """Return the identity in a peer's certificate, if it has one. Raises ``Refusal`` unless it is trusted now."""
+
+    def refusal_of(self, error: ssl.SSLError, /) -> Refusal:
+        """Return why TLS failed."""
+
+
+class SecretCredentials:
+    """Trusts exactly the nodes that have the same secret; their hellos say which nodes they are.
+
+    Without a secret, anyone can derive the key. ``raft.settings.check_security`` allows this on loopback only.
+    """
+
+    def __init__(self, secret: bytes | None) -> None:
+        pair = derive_certificate(secret or b"")
+        self.accepting = _new_context(ssl.PROTOCOL_TLS_SERVER)
+        self.dialling = _new_context(ssl.PROTOCOL_TLS_CLIENT)
+        # The ssl module reads keys only from paths. This file exists in memory only.
+        with os.fdopen(os.memfd_create("raft-key"), "wb", buffering=0) as file:
+            file.write(pair.certificate + pair.key)
+            for context in (self.accepting, self.dialling):
+                context.load_verify_locations(cadata=pair.certificate.decode())
+                context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")
+
+    def certified(self, _der: bytes) -> None:
+        """The derived certificate names no node, and cannot be revoked."""
+
+    def refusal_of(self, error: ssl.SSLError) -> Refusal:
+        refusal = _refusal_of(error)
+        if refusal.code in ("unknown-ca", "expired", "not-yet-valid"):  # only another certificate can fail
+            return Refusal("secret", "", by_peer=refusal.by_peer)
+        return refusal
+
+
+class FileCredentials:
     """The TLS files of a node, read once. Raises ``RaftError`` unless they are valid for ``own``."""
 
     def __init__(self, files: TlsFiles, own: NodeIdentity) -> None:
@@ -47,13 +97,10 @@ class TlsContexts:
         self.revoked = read_revoked(files.revoked) if files.revoked is not None else frozenset()
         """SHA-256 fingerprints of revoked certificates."""
         self.accepting = _context(ssl.PROTOCOL_TLS_SERVER, files)
-        self.accepting.num_tickets = 0
         self.dialling = _context(ssl.PROTOCOL_TLS_CLIENT, files)
 
-    def certified(self, connection: ssl.SSLObject) -> NodeIdentity:
+    def certified(self, der: bytes) -> NodeIdentity:
         """Return the identity in the peer's certificate if it is trusted now. Raises ``Refusal``."""
-        der = connection.getpeercert(binary_form=True)
-        assert der is not None  # CERT_REQUIRED
         try:
             certificate = x509.load_der_x509_certificate(der)
             who = read_identity(certificate)
@@ -64,6 +111,9 @@ class TlsContexts:
         if not any(is_issued_by(certificate, each) for each in self.authorities):
             raise Refusal("unknown-ca", who.node)  # its CA was removed after the connection began
         return who
+
+    def refusal_of(self, error: ssl.SSLError) -> Refusal:
+        return _refusal_of(error)
 
     def _check_own(self, files: TlsFiles, own: NodeIdentity) -> x509.Certificate:
         try:
@@ -112,17 +162,12 @@ def read_revoked(path: Path) -> frozenset[str]:
     return frozenset(found - {""})
 
 
-def refusal_of(error: BaseException) -> Refusal | None:
-    """Return why TLS failed; None for a network error."""
+def _refusal_of(error: ssl.SSLError) -> Refusal:
     if isinstance(error, ssl.SSLCertVerificationError):
         return Refusal(_verification_code(error.verify_code), error.verify_message)
-    if isinstance(error, ssl.SSLError):
-        reason = error.reason or ""
-        code: RefusalCode = next((code for part, code in _CODES if part in reason), "tls")
-        return Refusal(code, "" if "ALERT" in reason else reason.lower(), by_peer="ALERT" in reason)
-    if isinstance(error, ConnectionAbortedError):  # asyncio raises it for a handshake timeout
-        return Refusal("timeout", "TLS")
-    return None
+    reason = error.reason or ""
+    code: RefusalCode = next((code for part, code in _CODES if part in reason), "tls")
+    return Refusal(code, reason.lower().replace("_", " "), by_peer="ALERT" in reason and code != "tls")
 
 
 def _verification_code(openssl_code: int) -> RefusalCode:
@@ -155,11 +200,18 @@ def _read_authorities(path: Path) -> list[x509.Certificate]:
         raise _unusable(f"the CA certificate {path}", error) from error
 
 
-def _context(protocol: int, files: TlsFiles) -> ssl.SSLContext:
+def _new_context(protocol: int) -> ssl.SSLContext:
     context = ssl.SSLContext(protocol)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
-    context.check_hostname = False  # the handshake compares the names in the certificate's URI
+    context.check_hostname = False  # a node is identified by the URI in its certificate, not by its address
     context.verify_mode = ssl.CERT_REQUIRED
+    if protocol == ssl.PROTOCOL_TLS_SERVER:
+        context.num_tickets = 0  # no resumption: every connection verifies the certificates
+    return context
+
+
+def _context(protocol: int, files: TlsFiles) -> ssl.SSLContext:
+    context = _new_context(protocol)
     try:
         context.load_verify_locations(files.authority)
     except (OSError, ValueError) as error:
@@ -218,7 +270,7 @@ class TlsReloader:
         self._loaded = self._seen = _stamps(files)
         self._warned_event = ""
         self._warned_at = dt.datetime.min.replace(tzinfo=dt.UTC)
-        self.contexts = TlsContexts(files, own)
+        self.credentials = FileCredentials(files, own)
         self.status = self._described()
         self._warn_if_key_is_exposed()
         self.warn_of_expiry()
@@ -233,22 +285,22 @@ class TlsReloader:
         """Reload the files now. False if they cannot be used; ``status`` has the reason."""
         self._loaded = self._seen = _stamps(self._files)
         try:
-            self.contexts = TlsContexts(self._files, self._own)
+            self.credentials = FileCredentials(self._files, self._own)
         except RaftError as error:
             self.status = self._described(str(error))
             logger.error("certificate.not_reloaded", detail=str(error))
             return False
         self.status = self._described()
         self._warned_event = ""
-        ends = self.contexts.certificate.not_valid_after_utc
-        logger.info("certificate.reloaded", ends=f"{ends:%Y-%m-%d}", revoked=len(self.contexts.revoked))
+        ends = self.credentials.certificate.not_valid_after_utc
+        logger.info("certificate.reloaded", ends=f"{ends:%Y-%m-%d}", revoked=len(self.credentials.revoked))
         self._warn_if_key_is_exposed()
         self.warn_of_expiry()
         return True
 
     def warn_of_expiry(self) -> None:
         """Log, at most every 12 hours, that the certificate expires soon or has expired."""
-        now, ends = self._now(), self.contexts.certificate.not_valid_after_utc
+        now, ends = self._now(), self.credentials.certificate.not_valid_after_utc
         event = "certificate.expired" if now > ends else "certificate.ends_soon"
         if ends - now >= dt.timedelta(days=WARN_DAYS) or (
             self._warned_event == event and now - self._warned_at < _WARN_AGAIN
@@ -260,7 +312,7 @@ class TlsReloader:
         tell(event, ends=f"{ends:%Y-%m-%d %H:%M}", hint=hint)
 
     def _described(self, problem: str = "") -> CertificateStatus:
-        certificate = self.contexts.certificate
+        certificate = self.credentials.certificate
         return CertificateStatus(
             begins_at_s=certificate.not_valid_before_utc.timestamp(),
             ends_at_s=certificate.not_valid_after_utc.timestamp(),
@@ -276,7 +328,7 @@ class TlsReloader:
 
 def check_files(files: TlsFiles, own: NodeIdentity) -> dt.datetime:
     """Return when the certificate expires. Raises ``RaftError`` unless the files are valid for ``own`` now."""
-    return TlsContexts(files, own).certificate.not_valid_after_utc
+    return FileCredentials(files, own).certificate.not_valid_after_utc
 
 
 def is_world_readable(path: Path) -> bool:

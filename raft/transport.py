@@ -1,14 +1,12 @@
-"""Ordered, authenticated messages between nodes.
+"""Ordered messages between nodes, over mutual TLS 1.3.
 
 Everything, including callbacks, runs in the thread of the given event loop. A callback that raises closes
 the connection of its message, and the loop's exception handler gets the error.
 """
 
 import asyncio
-import random
 import time
-from collections import deque
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Mapping
 from typing import Any, Final
 
 from pysyncobj.node import Node
@@ -17,109 +15,13 @@ from pysyncobj.transport import Transport
 from raft.connection import Connection
 from raft.connection_manager import ConnectionManager
 from raft.errors import EXIT_WRONG_SETUP, RaftError, Refusal, RefusalLog
-from raft.frames import FRAME_BYTES_MAX, encode_message, stretch_secret
+from raft.frames import FRAME_BYTES_MAX, encode_message
 from raft.handshake import Handshake, Hello
-from raft.identity import LocalIdentity, NodeIdentity, Role, parse_address
-from raft.settings import RaftSettings, check_security
-from raft.status import CertificateStatus
-from raft.tls import TlsReloader
-
-DIAL_MAX_S: Final = 2.0
-RETRY_MIN_S: Final = 0.2
-RETRY_MAX_S: Final = 2.0
-_YIELD_S: Final = 0.1
-"""The node that does not choose dials a little later: usually the other one has dialled by then."""
-_SUPERSEDED_MAX: Final = 64
-
-
-class Peer:
-    """Another node and its connection; ``decides`` says whether this node chooses among several connections."""
-
-    def __init__(self, node: Node, dial: Callable[[Node], Awaitable[Connection]], *, decides: bool) -> None:
-        self.node = node
-        self.decides = decides
-        self.current: Connection | None = None
-        self.task: asyncio.Task[None] | None = None
-        self._dial = dial
-        self._heard_at: float | None = None
-        self._changed = asyncio.Event()
-        self._superseded: deque[bytes] = deque(maxlen=_SUPERSEDED_MAX)
-
-    @property
-    def heard_at(self) -> float | None:
-        """When anything was last heard from the node, on ``time.monotonic``."""
-        return self.current.heard_at if self.current is not None else self._heard_at
-
-    def is_superseded(self, instance: bytes) -> bool:
-        """Return whether a newer process with the same name has replaced this one."""
-        return instance in self._superseded
-
-    def use(self, connection: Connection) -> None:
-        """Use this connection and close the previous one."""
-        old, self.current = self.current, connection
-        self._changed.set()
-        if old is None or old is connection:
-            return
-        assert old.established is not None
-        assert connection.established is not None
-        if old.established.peer.instance != connection.established.peer.instance:
-            self._superseded.append(old.established.peer.instance)
-        old.close()
-
-    def lose(self, connection: Connection) -> bool:
-        """Note that a connection ended; return whether it was in use."""
-        self._changed.set()
-        if self.current is not connection:
-            return False
-        self.current = None
-        self._heard_at = connection.heard_at
-        return True
-
-    def ping(self, silence_max_s: float | None) -> None:
-        """Send a sign of life, or close the connection if the peer was silent for too long."""
-        if self.current is None:
-            return
-        if silence_max_s is not None and time.monotonic() - self.current.heard_at > silence_max_s:
-            self.current.abort()
-        else:
-            self.current.ping()
-
-    def stop(self) -> None:
-        """Close the connection and stop dialling."""
-        if self.task is not None:
-            self.task.cancel()
-        connection, self.current = self.current, None
-        if connection is not None:
-            connection.close()
-
-    async def keep(self) -> None:
-        """Dial whenever there is no connection; runs until cancelled."""
-        wait_s = 0.0 if self.decides else _YIELD_S
-        retry_s = RETRY_MIN_S
-        while True:
-            await asyncio.sleep(wait_s)
-            if self.current is None:
-                await self._try()
-            if self.current is not None:
-                retry_s = RETRY_MIN_S
-                await self._wait(lambda: self.current is None)
-            wait_s = retry_s * random.uniform(0.5, 1.0)  # noqa: S311 - spreads dialling, guards nothing
-            retry_s = min(2 * retry_s, RETRY_MAX_S)
-
-    async def _try(self) -> None:
-        """Dial once; return when a connection is in use or this one has failed."""
-        try:
-            async with asyncio.timeout(DIAL_MAX_S):  # wait_for may lose a cancellation (CPython issue 86296)
-                connection = await self._dial(self.node)
-        except (OSError, TimeoutError):
-            return
-        await self._wait(lambda: connection.closed or self.current is not None)
-
-    async def _wait(self, condition: Callable[[], bool]) -> None:
-        while not condition():
-            self._changed.clear()
-            await self._changed.wait()
-
+from raft.identity import LocalIdentity, NodeIdentity, Role
+from raft.peer import Peer
+from raft.resolver import Resolver
+from raft.settings import RaftSettings, check_secret, check_security
+from raft.tls import CertificateStatus, Credentials, SecretCredentials, TlsReloader
 
 PING_INTERVAL_S: Final = 1.0
 SILENCE_MAX_S: Final = 4.0
@@ -149,14 +51,16 @@ class SecureTransport(Transport):  # type: ignore[misc]  # the library has no ty
         self._loop = loop
         self._settings = settings
         self._local = local
+        if settings.secret is not None:
+            check_secret(settings.secret)
         self._trust: TlsReloader | None = None
-        self._cluster_key: bytes | None = None
+        """None unless there are certificate files."""
         if settings.tls is not None:
             self._trust = TlsReloader(settings.tls, NodeIdentity(local.cluster, local.node, local.role))
-        elif settings.secret:
-            self._cluster_key = stretch_secret(settings.secret, local.cluster)
+        self._derived = SecretCredentials(settings.secret)
+        self._resolver = Resolver(loop, settings.lookup, settings.address_hints, settings.data_dir)
         self._refusals = RefusalLog(on_refused, time.monotonic)
-        self._connections = ConnectionManager(loop, self, self._trust, self._hosts)
+        self._connections = ConnectionManager(loop, self, self._hosts)
         self._peers: dict[str, Peer] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._ping_timer: asyncio.TimerHandle | None = None
@@ -197,7 +101,9 @@ class SecureTransport(Transport):  # type: ignore[misc]  # the library has no ty
             )
         self.dropNode(node)
         decides = self._local.node < node.id
-        peer = self._peers[node.id] = Peer(node, self._connections.dial, decides=decides)
+        peer = self._peers[node.id] = Peer(
+            node, self._resolver, self._connections.dial, self._report, decides=decides
+        )
         if self.ready:
             peer.task = self._spawn(peer.keep())
 
@@ -257,9 +163,7 @@ class SecureTransport(Transport):  # type: ignore[misc]  # the library has no ty
     def _hello(self, node: Node) -> Hello | None:
         """Return what the connected node said about itself."""
         peer = self._peers.get(node.id)
-        if peer is None or peer.current is None or peer.current.established is None:
-            return None
-        return peer.current.established.peer
+        return None if peer is None or peer.current is None else peer.current.hello
 
     def last_contact(self, node: Node) -> float | None:
         """Return when the last data from this node arrived, on ``time.monotonic``; None for never."""
@@ -268,7 +172,7 @@ class SecureTransport(Transport):  # type: ignore[misc]  # the library has no ty
 
     @property
     def certificate(self) -> CertificateStatus | None:
-        """Status of this node's certificate; None without certificates."""
+        """Status of this node's certificate; None without certificate files."""
         return self._trust.status if self._trust is not None else None
 
     def reload(self) -> None:
@@ -296,36 +200,39 @@ class SecureTransport(Transport):  # type: ignore[misc]  # the library has no ty
         await self._connections.wait_closed()
         if self._tasks:
             await asyncio.wait(self._tasks)
+        await self._resolver.close()
 
-    # Called by connections
+    # Called by connections: see ``ConnectionOwner``
+
+    @property
+    def credentials(self) -> Credentials:
+        return self._derived if self._trust is None else self._trust.credentials
 
     def handshake(self, connection: Connection) -> Handshake:
-        return Handshake(
-            self._local,
-            dialled=connection.dialled,
-            role_of=self._role_of,
-            cluster_key=self._cluster_key,
-            certified=self._connections.certified(connection),
-        )
+        assert connection.tls.peer_certificate is not None
+        certified = self.credentials.certified(connection.tls.peer_certificate)
+        return Handshake(self._local, dialled=connection.dialled, role_of=self._role_of, certified=certified)
 
     def handshake_done(self, connection: Connection) -> None:
         """Use the connection, or let the peer choose."""
-        assert connection.established is not None
-        hello = connection.established.peer
+        hello = connection.hello
+        assert hello is not None
         peer = self._peers.get(hello.node)
         if peer is None:
             raise Refusal("not-a-member", hello.node)
         if peer.is_superseded(hello.instance):
             raise Refusal("superseded", hello.node)
         self._check_initial_members(hello)
-        if peer.decides:
+        if peer.decides and peer.is_redundant(connection):
+            connection.close()
+        elif peer.decides:
             connection.choose()
             self._use(peer, connection)
 
     def _check_initial_members(self, peer: Hello) -> None:
         """Refuse a voter with other initial members while there is no cluster.
 
-        Only an authenticated node can block the bootstrap, so both sides check it after the handshake.
+        Both sides must notice the conflict, so each checks it after the handshake.
         """
         own = self._local.initial_members()
         if own and peer.initial_members not in ("", own) and {peer.role, self._local.role} == {"voter"}:
@@ -344,9 +251,13 @@ class SecureTransport(Transport):  # type: ignore[misc]  # the library has no ty
             self._onMessageReceived(peer.node, message)
 
     def refused(self, connection: Connection, refusal: Refusal) -> None:
-        if connection.peer is not None:
-            self._local.refused(connection.peer, refusal)
-        self._refusals.log(connection.address, refusal.code, refusal.reason)
+        self._report(connection.peer, connection.address, refusal)
+
+    def _report(self, name: str | None, address: str, refusal: Refusal) -> None:
+        """Show the reason in the status of the node with this name, if it is known, and log it."""
+        if name is not None:
+            self._local.refused(name, refusal)
+        self._refusals.log(address, refusal.code, refusal.reason)
 
     def connection_closed(self, connection: Connection) -> None:
         """Forget the connection; notify the core if it was in use."""
@@ -359,6 +270,9 @@ class SecureTransport(Transport):  # type: ignore[misc]  # the library has no ty
         self._connections.pending.pop(connection, None)
         was_connected = peer.current is not None
         peer.use(connection)
+        for attempt in list(self._connections.pending):
+            if attempt.dialled == peer.node.id and attempt.hello is None:
+                attempt.close()  # it would replace this connection, and messages would be lost
         if was_connected:
             self._notify_disconnected(peer.node)
         if connection.closed or peer.current is not connection:
@@ -379,7 +293,9 @@ class SecureTransport(Transport):  # type: ignore[misc]  # the library has no ty
         return peer.node.role if peer is not None else None
 
     def _hosts(self) -> set[str]:
-        return {parse_address(peer.node.address)[0] for peer in self._peers.values()}
+        return {
+            address for peer in self._peers.values() for address in self._resolver.known_addresses(peer.host)
+        }
 
     def _ping_all(self) -> None:
         now = self._loop.time()
@@ -401,7 +317,8 @@ class SecureTransport(Transport):  # type: ignore[misc]  # the library has no ty
         in_use = (peer.current for peer in self._peers.values())
         for connection in [*self._connections.pending, *(each for each in in_use if each is not None)]:
             try:
-                self._connections.certified(connection)
+                if connection.tls.peer_certificate is not None:
+                    self.credentials.certified(connection.tls.peer_certificate)
             except Refusal as refusal:
                 connection.refuse(refusal)
 

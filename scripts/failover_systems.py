@@ -4,6 +4,7 @@ Each probes the same endpoints at its fastest sane settings: once a second where
 """
 
 import os
+import secrets
 import shutil
 import socket
 import subprocess
@@ -15,7 +16,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 NAME = "www.failover.test"
-SECRET = "a secret of the benchmark, for loopback only"
+SECRET = secrets.token_hex(32)
 
 ENDPOINT = """
 import asyncio, sys

@@ -25,7 +25,8 @@ from raft.proposal import Committed
 from raft.settings import RaftSettings
 
 ZONE = from_text("bench.test")
-SECRET = b"a secret of the benchmark, for loopback only"
+SECRET = b"f4063a9d5c8eb7216f34d0a9c75b2e1836d94f0ca5127b8e3d60b49a27e8c1f5"
+"""The same in every process of the benchmark, which uses loopback only."""
 
 Act = Callable[..., Awaitable[dict[str, Any]]]
 

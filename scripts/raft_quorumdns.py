@@ -5,6 +5,7 @@ import contextlib
 import ipaddress
 import json
 import os
+import secrets
 import subprocess
 import sys
 import time
@@ -19,7 +20,7 @@ ROOT = Path(__file__).resolve().parent.parent
 CONFIG = """
 [cluster]
 name   = "bench"
-secret = "file:{folder}/secret"
+secret = "file:{folder}/cluster-secret"
 {nodes}
 [raft]
 data_dir = "{folder}/{{node}}"
@@ -140,10 +141,10 @@ class OursHttp(Cluster):
     async def start(self) -> None:
         """Write their configuration and start them."""
         self._folder.mkdir(parents=True)
-        secret = self._folder / "secret"
-        secret.write_text(UPDATE_SECRET)
+        for name, secret in (("secret", UPDATE_SECRET), ("cluster-secret", secrets.token_hex(32))):
+            (self._folder / name).write_text(secret)
+            (self._folder / name).chmod(0o600)
         write_certificate(self._folder)
-        secret.chmod(0o600)
         nodes = "".join(map(self._node_table, range(self._size)))
         text = CONFIG.format(folder=self._folder, nodes=nodes, dns_port=self.port, tls_port=self.tls_port)
         (self._folder / "cluster.toml").write_text(text)

@@ -11,11 +11,11 @@ from msgspec import Meta, field
 
 from node.addresses import (
     Network,
-    is_any,
     is_loopback,
     join,
     parse_api_url,
     parse_endpoint,
+    parse_node_address,
     parse_server,
     parse_url,
 )
@@ -139,15 +139,6 @@ def _scope(text: str) -> str:
     return " ".join(text.split())
 
 
-def _node_address(text: str) -> str:
-    host, port = parse_endpoint(text)
-    if is_any(host):
-        raise ValueError(
-            f"{text!r} is not an address that other nodes can reach; use bind to listen on all addresses"
-        )
-    return join(host, port)
-
-
 def _bind_address(text: str) -> str:
     return join(*parse_endpoint(text))
 
@@ -175,7 +166,7 @@ Word = Annotated[str, Require(_word)]
 Label = Annotated[str, Require(_label)]
 KeyName = Annotated[str, Parse(parse_key_name)]
 IpAddress = Annotated[str, Parse(canonical_address)]
-NodeAddress = Annotated[str, Parse(_node_address)]
+NodeAddress = Annotated[str, Parse(parse_node_address)]
 BindAddress = Annotated[str, Parse(_bind_address)]
 ListenAddress = Annotated[str, Parse(_listen_address)]
 ScopeText = Annotated[str, Parse(_scope)]

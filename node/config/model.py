@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Literal
 
+from node.addresses import host_of, is_host_name, read_plain
 from node.config.errors import Diagnostic
 from node.config.schema import (
     ApiTable,
@@ -28,7 +29,8 @@ from node.state.command import Member, PutZone, Seed
 from node.state.command_types import Target
 from node.state.secondary_types import SecondaryZone
 from node.zone.catalog import Catalog
-from node.zone.name import Name
+from node.zone.name import Name, from_text
+from node.zone.rrset import AAAA, A
 
 NodeSource = Literal["flag", "environment", "file", "address", "only", "unknown"]
 
@@ -39,7 +41,7 @@ class Node:
 
     name: str
     raft: str
-    """Raft address for the other nodes."""
+    """Raft address for the other nodes; the only one that may have a host name instead."""
     api: str
     """API URL without path, for the other nodes and the CLI."""
     site: str
@@ -100,6 +102,17 @@ class Config:
     warnings: tuple[Diagnostic, ...] = ()
     sources: Mapping[str, str] = field(default_factory=dict, repr=False)
     """Texts of the files, by name, for ``errors.render``."""
+
+    def node_addresses(self) -> dict[str, tuple[str, ...]]:
+        """Return the IP addresses that the zones in this file give to the host names of nodes."""
+        hosts = [host for node in self.nodes if is_host_name(host := host_of(node.raft))]
+        owners = {from_text(host): host for host in hosts}
+        addresses: dict[str, tuple[str, ...]] = {}
+        for rrset in (rrset for zone in self.zones for rrset in zone.rrsets):
+            if rrset.type in (A, AAAA) and rrset.name in owners:
+                host = owners[rrset.name]
+                addresses[host] = (*addresses.get(host, ()), *(str(read_plain(data)) for data in rrset.rdatas))
+        return addresses
 
     def seed(self) -> Seed:
         """Return the command that seeds an empty cluster."""

@@ -6,7 +6,7 @@ import socket
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
-from node.addresses import host_of, is_loopback, join, port_of
+from node.addresses import host_of, is_host_name, is_loopback, join, port_of
 from node.config.errors import did_you_mean
 from node.config.fields import ADDRESS_PLACEHOLDER
 from node.config.model import Node, NodeSource
@@ -24,11 +24,13 @@ def build_nodes(root: Root) -> tuple[Node, ...]:
 
 
 def _node(root: Root, table: NodeTable) -> Node:
-    host = host_of(table.raft)
-    url = table.api or f"{'https' if root.api.tls else 'http'}://{join(host, API_PORT)}"
+    scheme = "https" if root.api.tls else "http"
+    url = table.api or f"{scheme}://{join(host_of(table.raft).removesuffix('.'), API_PORT)}"
     authority = url.partition("://")[2]
-    is_ip = ":" in host_of(authority) or host_of(authority).replace(".", "").isdigit()
-    api_listen = root.api.listen or (authority if is_ip else join(host, port_of(authority)))
+    host = _listen_host(table)
+    api_listen = root.api.listen or (
+        join(host, port_of(authority)) if is_host_name(host_of(authority)) else authority
+    )
     dns = root.dns.listen
     if dns is None:
         dns = [f"127.0.0.1:{DNS_PORT}"] if root.zones else []
@@ -41,12 +43,25 @@ def _node(root: Root, table: NodeTable) -> Node:
         raft=table.raft,
         api=url,
         site=table.site,
-        bind=table.bind or table.raft,
+        bind=table.bind or join(host, port_of(table.raft)),
         dns=tuple(map(own, dns)),
         dns_tls=tuple(map(own, root.dns.tls_listen)),
         api_listen=own(api_listen),
         role=table.role,
     )
+
+
+def _listen_host(table: NodeTable) -> str:
+    """Return the IP address that ``{address}`` stands for.
+
+    A host name is never looked up for listening: its address may change, and this cluster may be its name server.
+    """
+    host = host_of(table.raft)
+    if not is_host_name(host):
+        return host
+    if table.bind is not None:
+        return host_of(table.bind)
+    return "127.0.0.1" if is_loopback(host) else "0.0.0.0"  # noqa: S104
 
 
 def default_data_dir(environ: Mapping[str, str]) -> Path:
@@ -70,7 +85,7 @@ class UnknownNode(Exception):
 
 
 def is_own_address(address: str) -> bool:
-    """Check whether this machine has an address, by binding a UDP port to it."""
+    """Check whether this machine has an IP address, by binding a UDP port to it."""
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     try:
         with socket.socket(family, socket.SOCK_DGRAM) as probe:
@@ -80,16 +95,31 @@ def is_own_address(address: str) -> bool:
     return True
 
 
+def is_own_host(host: str) -> bool:
+    """Check whether an IP address, or one that the resolver returns for a name, belongs to this machine."""
+    try:
+        answers = socket.getaddrinfo(host, None, type=socket.SOCK_DGRAM)
+    except OSError:
+        return False
+    return any(is_own_address(str(address[0])) for *_, address in answers)
+
+
+def _has_name_of_machine(node: Node) -> bool:
+    """Check whether the machine ``ns1`` or ``ns1.example.net`` is meant by the address ``ns1.example.net:7300``."""
+    host, machine = host_of(node.raft), socket.gethostname().lower()
+    return is_host_name(host) and f"{host}.".startswith(f"{machine}.")
+
+
 def choose(
     nodes: Sequence[Node],
     flag: str | None,
     environ: Mapping[str, str],
     in_file: str = "",
-    is_own: Callable[[str], bool] = is_own_address,
+    is_own: Callable[[str], bool] = is_own_host,
 ) -> tuple[Node, NodeSource]:
-    """Find this node by ``--node``, LOCAL_NODE, ``local_node`` in the file or its address; a single node is this one.
+    """Find this node by ``--node``, LOCAL_NODE, ``local_node`` in the file its host name or its address.
 
-    Nodes are named by name, or by the ``ip:port`` of their raft or api address. Raises ``UnknownNode``.
+    A single node is this one. Nodes are named by name, or by the ``host:port`` of their raft or api address. Raises ``UnknownNode``.
     """
     if flag:
         return _named(nodes, flag, "--node"), "flag"
@@ -99,7 +129,8 @@ def choose(
         return _named(nodes, in_file, "local_node"), "file"
     if len(nodes) == 1:
         return nodes[0], "only"
-    found = [each for each in nodes if is_own(host_of(each.raft))]
+    found = [node for node in nodes if _has_name_of_machine(node)]  # first, as it needs no resolver
+    found = found or [node for node in nodes if is_own(host_of(node.raft))]
     if len(found) == 1:
         return found[0], "address"
     candidates = ", ".join(f"{each.name} ({each.raft})" for each in found or nodes)

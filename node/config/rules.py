@@ -217,6 +217,9 @@ def _check_secret(draft: Draft, path: KeyPath, table: Any, secret: Secret, envir
     except SecretError as error:
         draft.warning(path, str(error), code="secret-missing")
         return
+    if path == ("cluster", "secret"):
+        _check_cluster_secret(draft, value)
+        return
     least, example = SECRET_BYTES_MIN, "-hex 32"
     try:
         if isinstance(table, TsigTable):
@@ -233,6 +236,19 @@ def _check_secret(draft: Draft, path: KeyPath, table: Any, secret: Secret, envir
         suggestion = f"openssl rand {example} makes a good one"
         report = draft.error if path[0] == "encryption" else draft.warning
         report(path, message, code="short-secret", suggestion=suggestion)
+
+
+def _check_cluster_secret(draft: Draft, value: bytes) -> None:
+    from raft import secret  # noqa: PLC0415  # slow to import, and only a cluster needs it
+
+    weakness = secret.find_weakness(value)
+    if weakness is not None:
+        draft.error(
+            ("cluster", "secret"),
+            f"the secret {weakness}; {secret.SECRET_BYTES_MIN} random bytes are required",
+            code="weak-secret",
+            suggestion=f"{secret.SECRET_COMMAND} makes a good one; give it to every node",
+        )
 
 
 def _check_certificate(draft: Draft, tls: CertificateTable, environ: Mapping[str, str]) -> None:

@@ -1,8 +1,6 @@
 """Converts the configuration to the settings of the DNS server."""
 
 import base64
-import hashlib
-import hmac
 import os
 import secrets
 import socket
@@ -29,7 +27,7 @@ from node.dns.worker.udp_workers import is_supported
 from node.push.settings import TsigSecret
 from node.tls import CertificateFiles
 from node.zone.name import Name, from_text
-from raft.frames import stretch_secret
+from raft.secret import derive_key
 
 WORKERS_DIRECTORY = "udp_workers"
 """Directory in the data directory for the sockets of UDP workers."""
@@ -204,13 +202,13 @@ def _cookie_master(config: Config, secret: bytes | None) -> bytes | None:
         return None
     if secret is None:
         return secrets.token_bytes(32)
-    key = stretch_secret(secret, config.cluster.name)
-    return hmac.new(key, b"quorumdns dns cookies v1", hashlib.sha256).digest()
+    return derive_key(secret, f"dns cookies {config.cluster.name}")
 
 
 def _notify(config: Config, keys: Mapping[str, TsigSecret]) -> NotifySettings:
     also = config.dns.also_notify
     signed = {read_address(each.address): _key(each.key, keys[each.key]) for each in also if each.key in keys}
     own = {host_of(node.raft) for node in config.nodes}
+    own |= {address for addresses in config.node_addresses().values() for address in addresses}
     own |= {host_of(listen) for node in config.nodes for listen in node.dns}
     return NotifySettings(also=tuple(each.address for each in also), own_addresses=frozenset(own), keys=signed)

@@ -6,7 +6,6 @@ This is where secrets are read, at start and at a reload; afterwards they are in
 import base64
 import contextlib
 import hashlib
-import hmac
 import os
 import secrets
 import socket
@@ -37,8 +36,8 @@ from node.tls import CertificateFiles
 from node.version import version
 from node.zone.keys import NO_KEYRING, Keyring
 from node.zone.name import Name
-from raft.frames import stretch_secret
 from raft.identity import NodeIdentity
+from raft.secret import derive_key
 from raft.settings import RaftSettings, TlsFiles
 from raft.tls import check_files
 
@@ -187,7 +186,7 @@ class NodeSettings:
     def tags(self) -> NodeTags:
         """Data that Raft connections carry to the other nodes."""
         restore_format = 0 if self.restore is None else self.restore.header.state_format
-        # Without a secret, Raft connections are limited to this machine or protected by certificates.
+        # With a secret, every node derives the same token.
         token = self.node_token if self.raft.secret is None else None
         return NodeTags(
             version(), restore_format=restore_format, api_token=token or "", secret_id=self.keyring.secret_id
@@ -238,6 +237,7 @@ def node_settings(config: Config, environ: Mapping[str, str] = os.environ) -> No
             secret=found.cluster_secret,
             tls=tls,
             snapshot_entries=raft.snapshot_every,
+            address_hints=config.node_addresses(),
         ),
         seed=config.seed(),
         dns=found.dns,
@@ -383,5 +383,4 @@ def _node_token(cluster: str, secret: bytes | None) -> str:
     """Derive the API token of nodes; it is sent in requests, so it must not reveal the secret."""
     if secret is None:
         return f"{_NODE_PREFIX}{secrets.token_hex(32)}"
-    key = stretch_secret(secret, cluster)
-    return _NODE_PREFIX + hmac.new(key, b"quorumdns node to node api v2", hashlib.sha256).hexdigest()
+    return _NODE_PREFIX + derive_key(secret, f"node api token {cluster}").hex()

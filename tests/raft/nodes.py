@@ -11,10 +11,11 @@ from raft.node import RaftNode
 from raft.proposal import Outcome
 from raft.settings import RaftSettings
 from tests.support.ports import free_port, free_ports
+from tests.support.secrets import CLUSTER_SECRET
 from tests.support.wait import wait_until
 
 NAMES = ("ns1", "ns2", "ns3")
-SECRET = b"0123456789abcdef0123456789abcdef"
+SECRET = CLUSTER_SECRET.encode()
 
 
 class RecordingStateMachine:

@@ -14,7 +14,7 @@ from raft.certificates import BadCertificate, KeyPair, create_ca, issue, read_id
 from raft.errors import RaftError
 from raft.identity import NodeIdentity, peer_node
 from raft.settings import TlsFiles
-from raft.tls import TlsContexts
+from raft.tls import FileCredentials
 from tests.raft.transports import SECRET, TransportNode, closing, until
 
 LONG_AGO = dt.datetime(2001, 1, 1, tzinfo=dt.UTC)
@@ -75,6 +75,7 @@ def test_openssl_verifies_the_chain(tmp_path: Path) -> None:
         assert "OK" in subprocess.run(command, capture_output=True, text=True, check=True).stdout
 
 
+@pytest.mark.usefixtures("both_event_loops")
 def test_nodes_with_certificates_exchange_messages(tmp_path: Path) -> None:
     async def run() -> None:
         authority = create_ca("c1")
@@ -99,8 +100,7 @@ def test_nodes_with_certificates_exchange_messages(tmp_path: Path) -> None:
                     )
                 )
             assert list(range(200)) == b.texts()
-            assert connection.transport is not None
-            assert "TLSv1.3" == connection.transport.get_extra_info("ssl_object").version()
+            assert "TLSv1.3" == connection.tls._tls.version()
             assert [] == a.refusals == b.refusals
 
     asyncio.run(run())
@@ -125,7 +125,7 @@ def invalid_files(folder: Path, authority: KeyPair, what: str) -> tuple[Any, Any
     return (SECRET if what == "secret" else None), None
 
 
-def _unchecked(_: TlsContexts, files: TlsFiles, __: NodeIdentity) -> x509.Certificate:
+def _unchecked(_: FileCredentials, files: TlsFiles, __: NodeIdentity) -> x509.Certificate:
     return x509.load_pem_x509_certificate(files.certificate.read_bytes())
 
 
@@ -138,10 +138,11 @@ def _unchecked(_: TlsContexts, files: TlsFiles, __: NodeIdentity) -> x509.Certif
         ("other-name", "another name, role or cluster than its certificate"),
         ("other-cluster", "another name, role or cluster than its certificate"),
         ("other-role", "another name, role or cluster than its certificate"),
-        ("secret", "uses another kind of security"),
-        ("plain", "uses another kind of security"),
+        ("secret", "or only a shared secret"),
+        ("plain", "or only a shared secret"),
     ],
 )
+@pytest.mark.usefixtures("both_event_loops")
 def test_peer_without_valid_certificate_is_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, what: str, reason: str
 ) -> None:
@@ -150,15 +151,16 @@ def test_peer_without_valid_certificate_is_refused(
         a = TransportNode("a", security=files_of(tmp_path, "a", authority))
         security, unchecked = invalid_files(tmp_path, authority, what)
         if unchecked is not None:
-            monkeypatch.setattr("raft.tls.TlsContexts._check_own", _unchecked)
-            monkeypatch.setattr("raft.tls.TlsContexts._check_issuer", lambda *_: None)
+            monkeypatch.setattr("raft.tls.FileCredentials._check_own", _unchecked)
+            monkeypatch.setattr("raft.tls.FileCredentials._check_issuer", lambda *_: None)
         b = TransportNode("b", security=security or unchecked)
         async with closing(a, b):
             known = peer_node("b", "127.0.0.1:1")
             a.transport.addNode(known)
             b.add_peer(a)
             await until(lambda: any(reason in text for _, text in a.refusals))
-            await until(lambda: b.refusals)
+            expected = "or certificates instead" if unchecked is None else reason
+            await until(lambda: any(expected in text for _, text in b.refusals))
             assert [] == a.events == b.events
 
     asyncio.run(run())

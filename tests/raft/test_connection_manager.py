@@ -9,6 +9,8 @@ from raft.identity import peer_node
 from tests.raft.transports import TransportNode, closing, until
 from tests.support.ports import needs_ipv6
 
+pytestmark = pytest.mark.usefixtures("both_event_loops")
+
 
 @pytest.mark.parametrize(
     ("address", "text"),
@@ -39,6 +41,19 @@ def test_peer_addresses_are_preferred_on_a_dual_stack_socket() -> None:
             assert addresses <= {each.address for each in b.transport._connections.pending}
             for _, writer in (*peers, *strangers):
                 writer.close()
+
+    asyncio.run(run())
+
+
+def test_failed_dial_leaves_nothing_behind() -> None:
+    """A leftover would time out, and blame a node that is merely down."""
+
+    async def run() -> None:
+        a = TransportNode("a")
+        async with closing(a):
+            with pytest.raises(ConnectionRefusedError):
+                await a.transport._connections.dial("b", "127.0.0.1", 1)
+            assert ({}, []) == (a.transport._connections.pending, a.refusals)
 
     asyncio.run(run())
 

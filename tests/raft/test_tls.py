@@ -3,7 +3,6 @@
 import asyncio
 import datetime as dt
 import gc
-from asyncio.sslproto import SSLProtocol
 from pathlib import Path
 
 import pytest
@@ -17,6 +16,7 @@ from raft.errors import RaftError
 from raft.identity import NodeIdentity, peer_node
 from raft.settings import TlsFiles
 from raft.tls import TlsReloader, fingerprint, read_revoked
+from raft.tls_session import TlsSession
 from tests.raft.transports import TransportNode, closing, node_of, until
 
 NS1 = NodeIdentity("c1", "ns1", "voter")
@@ -132,14 +132,14 @@ def test_invalid_file_keeps_the_old_certificate_in_use(tmp_path: Path, damaged: 
     certificates = CertificateFiles(tmp_path)
     files = certificates.issue_files("ns1")
     trust = TlsReloader(files, NS1)
-    before = trust.contexts
+    before = trust.credentials
     path: Path = getattr(files, damaged)
     good = path.read_bytes()
     path.write_bytes(b"no such thing")
     with capture_logs() as logs:
         assert not trust.reload()
     assert ["certificate.not_reloaded"] == [each["event"] for each in logs]
-    assert trust.contexts is before
+    assert trust.credentials is before
     assert str(path) in trust.status.problem
     path.write_bytes(good)
     assert trust.reload()
@@ -157,11 +157,11 @@ def test_certificate_is_loaded_only_with_its_key(tmp_path: Path) -> None:
     assert not trust.look()  # it changed just now
     assert not trust.look()  # it does not fit
     assert "does not match the certificate" in trust.status.problem
-    assert old == fingerprint(trust.contexts.certificate)
+    assert old == fingerprint(trust.credentials.certificate)
     files.key.write_bytes(new_key)
     assert not trust.look()
     assert trust.look()
-    assert certificates.fingerprint_of("ns1") == fingerprint(trust.contexts.certificate)
+    assert certificates.fingerprint_of("ns1") == fingerprint(trust.credentials.certificate)
     assert not trust.look()
 
 
@@ -267,7 +267,7 @@ def test_second_process_with_the_same_certificate_is_reported(tmp_path: Path) ->
 
 @pytest.mark.parametrize("says", [b"", b"GET / HTTP/1.1\r\n\r\n"], ids=["nothing", "no TLS"])
 def test_failed_connection_frees_its_tls_buffers(tmp_path: Path, says: bytes) -> None:
-    """They are 256 KiB each. Without reference cycles no garbage collection is needed."""
+    """Without reference cycles no garbage collection is needed."""
 
     async def run() -> None:
         a = TransportNode("a", security=CertificateFiles(tmp_path).issue_files("a"))
@@ -283,7 +283,7 @@ def test_failed_connection_frees_its_tls_buffers(tmp_path: Path, says: bytes) ->
             await until(lambda: not left())
 
     def left() -> list[object]:
-        return [each for each in gc.get_objects() if isinstance(each, (SSLProtocol, Connection))]
+        return [each for each in gc.get_objects() if isinstance(each, (TlsSession, Connection))]
 
     writers: list[asyncio.StreamWriter] = []
     gc.collect()

@@ -10,6 +10,7 @@ from raft.errors import RaftError
 from raft.identity import peer_node
 from tests.raft.transports import SECRET, TransportNode, closing, until
 
+pytestmark = pytest.mark.usefixtures("both_event_loops")
 MODES = pytest.mark.parametrize("security", [SECRET, None], ids=["secret", "loopback"])
 
 
@@ -52,7 +53,11 @@ def test_message_size_is_limited_to_16_mib(security: bytes | None) -> None:
 
 
 @pytest.mark.parametrize("names", [("a", "b"), ("b", "a")])
-def test_simultaneous_dials_end_in_one_connection(names: tuple[str, str]) -> None:
+def test_simultaneous_dials_end_in_one_connection(
+    names: tuple[str, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("raft.peer._YIELD_S", 0.0)
+
     async def run() -> None:
         first, second = TransportNode(names[0]), TransportNode(names[1])
         async with closing(first, second):
@@ -64,8 +69,9 @@ def test_simultaneous_dials_end_in_one_connection(names: tuple[str, str]) -> Non
             assert first.transport.send(one, {"text": 1})
             assert second.transport.send(other, {"text": 2})
             await until(lambda: first.messages and second.messages)
-            assert ("connected", second.name) == first.events[-1]
-            assert ("connected", first.name) == second.events[-1]
+            assert [("connected", second.name)] == first.events
+            assert [("connected", first.name)] == second.events
+            assert [] == first.refusals == second.refusals
 
     asyncio.run(run())
 
@@ -96,8 +102,8 @@ def test_restarted_peer_is_connected_again() -> None:
 @pytest.mark.parametrize(
     ("changes", "reason"),
     [
-        ({"security": b"quite another secret, yes"}, "another shared secret"),
-        ({"security": None}, "another kind of security"),
+        ({"security": SECRET[::-1]}, "another shared secret"),
+        ({"security": None}, "another shared secret, none"),
         ({"cluster": "c2"}, "another cluster"),
         ({"role": "replica"}, "another role"),
         ({"name": "c"}, "is not a member"),
@@ -109,7 +115,7 @@ def test_restarted_peer_is_connected_again() -> None:
 def test_wrong_peer_is_refused_with_a_reason(changes: dict[str, Any], reason: str) -> None:
     async def run() -> None:
         a = TransportNode("a")
-        stranger = TransportNode(changes.pop("name", "b"), **changes)
+        stranger = TransportNode(**{"name": "b", **changes})
         async with closing(a, stranger):
             known = peer_node("b", "127.0.0.1:1")
             a.transport.addNode(known)
@@ -141,7 +147,7 @@ def test_without_authentication_only_loopback_addresses_are_allowed() -> None:
 
 def test_short_secret_is_refused() -> None:
     async def run() -> None:
-        with pytest.raises(RaftError, match="at least 16"):
+        with pytest.raises(RaftError, match="openssl rand -hex 32"):
             TransportNode("a", security=b"hunter2")
 
     asyncio.run(run())

@@ -1,4 +1,4 @@
-"""Unauthenticated clients, changed frames, broken networks and slow peers."""
+"""Unauthenticated clients, changed records, broken networks and slow peers."""
 
 import asyncio
 import random
@@ -16,8 +16,11 @@ from raft.certificates import create_ca
 from raft.connection_manager import PENDING_CONNECTIONS_MAX
 from raft.identity import peer_node
 from raft.settings import TlsFiles
+from raft.tls import SecretCredentials
 from tests.raft.test_certificates import files_of
 from tests.raft.transports import SECRET, TransportNode, closing, until
+
+pytestmark = pytest.mark.usefixtures("both_event_loops")
 
 Change = Callable[[int, bytes], list[bytes]]
 
@@ -32,7 +35,7 @@ def security(request: pytest.FixtureRequest, tmp_path: Path) -> tuple[bytes | Tl
 
 
 class Proxy:
-    """Passes frames to the target, changed; passes the answers back unchanged."""
+    """Passes TLS records to the target, changed; passes the answers back unchanged."""
 
     def __init__(self, change: Change) -> None:
         self.change = change
@@ -52,23 +55,23 @@ class Proxy:
         self.connections += 1
         number = self.connections
         far_reader, far_writer = await asyncio.open_connection("127.0.0.1", self.target)
-        there = asyncio.create_task(self._pass_frames(reader, far_writer, number))
+        there = asyncio.create_task(self._pass_records(reader, far_writer, number))
         back = asyncio.create_task(self._pass_back(far_reader, writer))
         self._tasks |= {there, back}
         await asyncio.wait([there, back], return_when=asyncio.FIRST_COMPLETED)
         writer.close()
         far_writer.close()
 
-    async def _pass_frames(
+    async def _pass_records(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, connection: int
     ) -> None:
         count = 0
         with suppress(asyncio.IncompleteReadError, ConnectionError):
             while True:
-                head = await reader.readexactly(4)
-                frame = head + await reader.readexactly(struct.unpack(">I", head)[0])
+                head = await reader.readexactly(5)  # RFC 8446 section 5.1
+                record = head + await reader.readexactly(int.from_bytes(head[3:]))
                 await self.passes.wait()
-                for out in self.change(count, frame) if connection == 1 else [frame]:
+                for out in self.change(count, record) if connection == 1 else [record]:
                     writer.write(out)
                 count += 1
 
@@ -99,34 +102,34 @@ async def between(change: Change) -> AsyncIterator[tuple[TransportNode, Transpor
             await proxy.stop()
 
 
-def repeat(count: int, frame: bytes) -> list[bytes]:
-    return [frame, frame] if count == 8 else [frame]
+def repeat(count: int, record: bytes) -> list[bytes]:
+    return [record, record] if count == 8 else [record]
 
 
-def leave_out(count: int, frame: bytes) -> list[bytes]:
-    return [] if count == 8 else [frame]
+def leave_out(count: int, record: bytes) -> list[bytes]:
+    return [] if count == 8 else [record]
 
 
-def flip(count: int, frame: bytes) -> list[bytes]:
-    return [frame[:10] + bytes((frame[10] ^ 1,)) + frame[11:]] if count == 8 else [frame]
+def flip(count: int, record: bytes) -> list[bytes]:
+    return [record[:10] + bytes((record[10] ^ 1,)) + record[11:]] if count == 8 else [record]
 
 
-def cut(count: int, frame: bytes) -> list[bytes]:
-    return [struct.pack(">I", len(frame) - 9) + frame[4:-5]] if count == 8 else [frame]
+def cut(count: int, record: bytes) -> list[bytes]:
+    return [record[:3] + struct.pack(">H", len(record) - 10) + record[5:-5]] if count == 8 else [record]
 
 
-def insert(count: int, frame: bytes) -> list[bytes]:
-    return [struct.pack(">I", 30) + bytes(30), frame] if count == 8 else [frame]
+def insert(count: int, record: bytes) -> list[bytes]:
+    return [record[:3] + struct.pack(">H", 30) + bytes(30), record] if count == 8 else [record]
 
 
 def swapping() -> Change:
     held: list[bytes] = []
 
-    def change(count: int, frame: bytes) -> list[bytes]:
+    def change(count: int, record: bytes) -> list[bytes]:
         if count == 8:
-            held.append(frame)
+            held.append(record)
             return []
-        return [frame, held.pop()] if held else [frame]
+        return [record, held.pop()] if held else [record]
 
     return change
 
@@ -136,18 +139,18 @@ def swapping() -> Change:
     [repeat, leave_out, flip, cut, insert, swapping()],
     ids=["repeat", "omit", "flip", "cut", "insert", "swap"],
 )
-def test_changed_frames_end_the_connection(change: Change) -> None:
+def test_changed_records_end_the_connection(change: Change) -> None:
     async def run() -> None:
         async with between(change) as (a, b, proxy):
             to_b = a.transport._peers["b"].node
             await until(lambda: a.transport.is_connected(to_b))
             for number in range(20):
                 a.transport.send(to_b, {"text": number})
-                await asyncio.sleep(0)
-                await asyncio.sleep(0)
+                a.transport.push()  # one record each
             await until(lambda: ("disconnected", "a") in b.events)
             assert list(range(len(b.messages))) == b.texts()
             assert len(b.messages) < 20
+            assert any("bad record mac" in reason for _, reason in b.refusals)
             await until(lambda: proxy.connections >= 2 and a.transport.is_connected(to_b))
             before = len(b.messages)
             assert a.transport.send(to_b, {"text": "again"})
@@ -161,7 +164,7 @@ def test_silent_connection_is_closed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raft.transport.SILENCE_MAX_S", 0.4)
 
     async def run() -> None:
-        async with between(lambda _count, frame: [frame]) as (a, b, proxy):
+        async with between(lambda _count, record: [record]) as (a, b, proxy):
             to_b = a.transport._peers["b"].node
             await until(lambda: ("connected", "a") in b.events and a.transport.is_connected(to_b))
             await asyncio.sleep(1.0)
@@ -183,7 +186,7 @@ def test_peer_that_does_not_read_is_disconnected(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr("raft.connection.BACKLOG_BYTES_MAX", 4 << 20)
 
     async def run() -> None:
-        async with between(lambda _count, frame: [frame]) as (a, _, proxy):
+        async with between(lambda _count, record: [record]) as (a, _, proxy):
             to_b = a.transport._peers["b"].node
             await until(lambda: a.transport.is_connected(to_b))
             proxy.passes.clear()
@@ -277,11 +280,13 @@ def test_idle_handshakes_time_out(
     asyncio.run(run())
 
 
-def test_unauthenticated_frame_is_limited_to_64_kib() -> None:
+def test_hello_is_limited_to_64_kib() -> None:
     async def run() -> None:
         b = TransportNode("b")
         async with closing(b):
-            reader, writer = await asyncio.open_connection("127.0.0.1", b.port)
+            reader, writer = await asyncio.open_connection(
+                "127.0.0.1", b.port, ssl=SecretCredentials(SECRET).dialling
+            )
             writer.write(struct.pack(">I", 64 * 1024 + 1))
             assert b"\3bad-frame" == (await asyncio.wait_for(reader.read(), 20))[4:]
             writer.close()
@@ -340,7 +345,9 @@ def test_node_accepts_again_after_running_out_of_file_descriptors() -> None:
                     await wait_for_message(a, number)
                 for connection in connections:
                     connection.close()
-                reader, writer = await asyncio.open_connection("127.0.0.1", int(address.rpartition(":")[2]))
+                reader, writer = await asyncio.open_connection(
+                    "127.0.0.1", int(address.rpartition(":")[2]), ssl=SecretCredentials(SECRET).dialling
+                )
                 writer.write(struct.pack(">I", 2**31))
                 assert b"bad-frame" in await asyncio.wait_for(reader.read(), 5)
                 writer.close()

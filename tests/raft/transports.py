@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable
+from dataclasses import replace
 from typing import Any
 
 from pysyncobj.node import Node
@@ -11,19 +12,21 @@ from raft.connection import PART_RECEIVED
 from raft.identity import LocalIdentity, Role, peer_node
 from raft.settings import RaftSettings, TlsFiles
 from raft.transport import SecureTransport
+from tests.support.secrets import CLUSTER_SECRET
 
-SECRET = b"a secret of the tests' own making"
+SECRET = CLUSTER_SECRET.encode()
 DEADLINE_S = 60.0
 
 
 class TransportNode:
-    """A transport and a record of its callbacks."""
+    """A transport and a record of its callbacks. ``settings`` are fields of ``RaftSettings``, the rest of ``LocalIdentity``."""
 
     def __init__(
         self, name: str, *, security: bytes | TlsFiles | None = SECRET, cluster: str = "c1", **more: Any
     ) -> None:
         role: Role = more.pop("role", "voter")
         bind: str = more.pop("bind", "127.0.0.1:0")
+        settings: dict[str, Any] = more.pop("settings", {})
         self.name = name
         self.role = role
         self.messages: list[tuple[str, dict[str, Any]]] = []
@@ -35,7 +38,7 @@ class TransportNode:
         secret = security if isinstance(security, bytes) else None
         self.transport = SecureTransport(
             asyncio.get_running_loop(),
-            RaftSettings(name, {}, bind, cluster, None, secret, tls=tls),
+            replace(RaftSettings(name, {}, bind, cluster, None, secret, tls=tls), **settings),
             LocalIdentity(cluster, name, role, **more),
             on_refused=lambda address, reason: self.refusals.append((address, reason)),
         )

@@ -16,6 +16,7 @@ import requests
 
 from tests.support.links import Link, Links
 from tests.support.netns import Lab
+from tests.support.secrets import CLUSTER_SECRET
 from tests.support.servers import TSIG_SECRET
 from tests.support.wait import wait_until
 
@@ -113,7 +114,11 @@ class Nodes:
 
     def _write(self, endpoints: list[str], targets: dict[str, str], health: dict[str, Any]) -> None:
         self.folder.mkdir(parents=True, exist_ok=True)
-        for name, text in (("raft-secret", "x" * 40), ("tsig-secret", TSIG_SECRET), ("api-token", API_TOKEN)):
+        for name, text in (
+            ("raft-secret", CLUSTER_SECRET),
+            ("tsig-secret", TSIG_SECRET),
+            ("api-token", API_TOKEN),
+        ):
             path = self.folder / name
             path.write_text(text)
             path.chmod(0o600)

@@ -13,6 +13,7 @@ import dns.query
 import dns.rcode
 import requests
 
+from tests.support.secrets import CLUSTER_SECRET
 from tests.support.wait import wait_until
 
 ROOT = Path(__file__).parent.parent.parent.parent
@@ -44,7 +45,7 @@ class LocalCluster:
         self.folder = folder
         self.net = f"127.{20 + os.getpid() % 200}.{100 + next(NUMBERS) % 100}"
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
-        (folder / "secret").write_text("s" * 40)
+        (folder / "secret").write_text(CLUSTER_SECRET)
         (folder / "secret").chmod(0o600)
 
     def address(self, name: str) -> str:

@@ -95,7 +95,8 @@ def test_secrets_are_not_disclosed(tmp_path: Path, monkeypatch: pytest.MonkeyPat
     """Every push target and receiver fails, and the log level is debug."""
     write_certificate(tmp_path / "cert.pem", tmp_path / "key.pem")
     refusing = free_port()
-    known = {name: new_secret() for name in ("raft", "push-token", "hook-key", "api-token", "cookie")}
+    known = {name: new_secret() for name in ("push-token", "hook-key", "api-token", "cookie")}
+    known["raft"] = secrets.token_hex(32)
     known["tsig"] = base64.b64encode(secrets.token_bytes(32)).decode()
     known["hook"] = f"http://user:{new_secret()}@127.0.0.1:{refusing}/{new_secret()}?key={new_secret()}"
     password = new_secret()

@@ -13,7 +13,7 @@ from raft.certificates import create_ca, hosts_in, issue_server_certificate
 from raft.errors import RaftError, Refusal
 from raft.identity import NodeIdentity
 from raft.settings import TlsFiles
-from raft.tls import TlsContexts, check_files
+from raft.tls import FileCredentials, check_files
 from tests.node.cli.conftest import Qdns
 from tests.node.cli.test_init import THREE, certificate_end, files_of, print_of
 
@@ -75,11 +75,12 @@ def test_node_certificate_is_not_valid_for_api(cluster: Qdns) -> None:
 
 def test_api_certificate_is_not_valid_between_nodes(cluster: Qdns) -> None:
     del cluster
-    node = TlsContexts(files_of("ns2"), NodeIdentity("prod", "ns2", "voter"))
+    node = FileCredentials(files_of("ns2"), NodeIdentity("prod", "ns2", "voter"))
     with pytest.raises(ssl.SSLCertVerificationError, match="purpose"):
         handshake(node.accepting, context_with(ssl.PROTOCOL_TLS_CLIENT, API_1))
+    session = handshake(context_with(ssl.PROTOCOL_TLS_SERVER, API_1), node.dialling)
     with pytest.raises(Refusal, match="names 0 nodes"):
-        node.certified(handshake(context_with(ssl.PROTOCOL_TLS_SERVER, API_1), node.dialling))
+        node.certified(session.getpeercert(binary_form=True) or b"")
     with pytest.raises(RaftError, match="names 0 nodes"):
         check_files(API_1, OWN)
 

@@ -20,6 +20,7 @@ from node.validation import Faults, read
 from node.zone.name import from_text, to_text
 from node.zone.rrset import CNAME, MX, NS, SOA, TXT, A
 from tests.node.config.helpers import MINIMAL, SERVICE, accepted, write_certificate
+from tests.support.secrets import CLUSTER_SECRET
 
 DATA = Path(__file__).parent / "data"
 ROOT = Path(__file__).parents[3]
@@ -32,7 +33,7 @@ def complete(tmp_path):
         shutil.copy(file, tmp_path)
     (tmp_path / "token-ci").write_text("0123456789abcdef0123\n")
     (tmp_path / "token-ci").chmod(0o600)
-    (tmp_path / "raft-secret").write_bytes(b"x" * 32)
+    (tmp_path / "raft-secret").write_text(CLUSTER_SECRET)
     for name, digits in (("cookie-new", "0a" * 16), ("cookie-old", "0b" * 16)):
         (tmp_path / name).write_text(digits + "\n")
         (tmp_path / name).chmod(0o600)
@@ -217,7 +218,7 @@ def test_dns_defaults_are_restrictive():
 
 def test_secrets_are_read_on_demand(complete):
     config, environ = complete
-    assert b"x" * 32 == config.cluster.secret.read(environ)
+    assert CLUSTER_SECRET.encode() == config.cluster.secret.read(environ)
     assert b"0123456789abcdef0123" == config.api.tokens[0].token.read(environ)
     assert ["records:write", "read"] == config.api.tokens[0].scopes
     assert "0123456789abcdef" not in repr(config)

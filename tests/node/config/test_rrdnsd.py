@@ -12,6 +12,7 @@ from node.config.parse import read
 from node.config.reader import load, loads
 from node.config.rrdnsd_convert import convert
 from node.health.service import Check
+from tests.support.secrets import CLUSTER_SECRET
 
 SEED = Path(__file__).parent / "data" / "rrdnsd.json"
 
@@ -185,7 +186,7 @@ def test_converted_file_refers_to_required_secrets(write_with):
     nodes = ["10.0.0.1:3333", "10.0.0.2:3333", "10.0.0.3:3333"]
     converted = convert(read(write_with(nodes=nodes, local_node="10.0.0.2:3333")))
     assert ("QDNS_RAFT_SECRET", "QDNS_ADMIN_TOKEN") == converted.to_provide
-    environ = dict.fromkeys(converted.to_provide, "x" * 32) | {"LOCAL_NODE": converted.local_node}
+    environ = dict.fromkeys(converted.to_provide, CLUSTER_SECRET) | {"LOCAL_NODE": converted.local_node}
     assert "n2" == loads(converted.text, environ).node.name
 
 

@@ -8,6 +8,7 @@ from node.config.errors import ConfigError, Diagnostic, render
 from node.config.reader import loads
 from node.config.secret import SecretError, parse_secret
 from tests.node.config.helpers import accepted, errors_of, warnings_of
+from tests.support.secrets import CLUSTER_SECRET
 
 TSIG = '[[tsig]]\nname = "k"\nsecret = "env:K"\n'
 
@@ -40,7 +41,7 @@ def test_file_readable_by_others_is_rejected(tmp_path, mode):
 
 @pytest.mark.parametrize("mode", [0o600, 0o400])
 def test_private_file_is_accepted(tmp_path, mode):
-    (tmp_path / "s").write_text("hush" * 8)
+    (tmp_path / "s").write_text(CLUSTER_SECRET)
     (tmp_path / "s").chmod(mode)
     assert () == accepted('[cluster]\nsecret = "file:s"\n', base=tmp_path).warnings
 
@@ -101,9 +102,16 @@ def test_invalid_tsig_secrets(value, level, fragment):
     assert fragment in values[0][2]
 
 
-def test_warning_for_short_cluster_secret():
-    ((_, _, message),) = warnings_of('[cluster]\nsecret = "env:S"\n', {"S": "short"})
-    assert "5 bytes" in message
+@pytest.mark.parametrize(
+    ("value", "reason"), [(CLUSTER_SECRET[:32], "only 16 bytes"), ("x" * 64, "repeats itself")]
+)
+def test_weak_cluster_secret_is_an_error(value, reason):
+    with pytest.raises(ConfigError) as caught:
+        loads('[cluster]\nsecret = "env:S"\n', {"S": value})
+    rendered = caught.value.render()
+    assert reason in rendered
+    assert "openssl rand -hex 32" in rendered
+    assert value not in rendered
 
 
 def test_excerpts_hide_secrets():

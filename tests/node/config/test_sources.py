@@ -8,6 +8,7 @@ from node.config.origin import dump_with_origin
 from node.config.parse import find
 from node.config.reader import load
 from tests.node.config.helpers import MINIMAL, accepted
+from tests.support.secrets import CLUSTER_SECRET
 
 NODES = "".join(f'[[nodes]]\nname = "ns{n}"\nraft = "127.0.0.{n}:7300"\n' for n in (1, 2, 3))
 
@@ -109,11 +110,11 @@ def test_config_check_on_other_machine(tmp_path):
     path.write_text(
         NODES.replace("127.0.0", "203.0.113") + '[cluster]\nsecret = "env:S"\n[api]\nlisten = "127.0.0.1:1"\n'
     )
-    config = load(path, {"S": "x" * 32}, needs_node=False)
+    config = load(path, {"S": CLUSTER_SECRET}, needs_node=False)
     assert ("ns1", "unknown") == (config.node.name, config.node_source)
     assert ["no-identity"] == [each.code for each in config.warnings]
     with pytest.raises(ConfigError, match="does not match a node in this file"):
-        load(path, {"S": "x" * 32}, "ns9", needs_node=False)
+        load(path, {"S": CLUSTER_SECRET}, "ns9", needs_node=False)
 
 
 def test_unknown_node_suggestion():

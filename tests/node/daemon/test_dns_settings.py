@@ -14,6 +14,7 @@ from node.dns.sockets import ListenAddress
 from node.dns.worker import native
 from node.zone.name import from_text
 from tests.node.config.helpers import write_certificate
+from tests.support.secrets import CLUSTER_SECRET
 
 KEYS = "".join(
     f'[[tsig]]\nname = "{name}"\nsecret = "env:K"\n{grant}'
@@ -23,7 +24,7 @@ NODES = (
     '[[nodes]]\nname = "ns1"\nraft = "127.0.0.1:7300"\n[[nodes]]\nname = "ns2"\nraft = "127.0.0.2:7300"\n'
     '[[nodes]]\nname = "ns3"\nraft = "127.0.0.3:7300"\n'
 )
-ENVIRON = {"K": base64.b64encode(b"k" * 32).decode(), "S": "s" * 32, "C": "0a" * 16}
+ENVIRON = {"K": base64.b64encode(b"k" * 32).decode(), "S": CLUSTER_SECRET, "C": "0a" * 16}
 CERTBOT, XFR = from_text("certbot"), from_text("xfr")
 
 

@@ -242,7 +242,7 @@ class NodeBody(Body):
     """Addresses of a node."""
 
     raft: Annotated[
-        str, Meta(examples=["192.0.2.4:7300"], description="IP:PORT of its log, as the other nodes reach it")
+        str, Meta(examples=["192.0.2.4:7300"], description="HOST:PORT of Raft, as the other nodes reach it")
     ]
     api: Annotated[
         ApiUrl | None,

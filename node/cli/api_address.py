@@ -154,7 +154,9 @@ def _node_url(node: Mapping[str, Any], scheme: str) -> str | None:
         url = str(node["api"]).rstrip("/")
         return url if "://" in url else f"{scheme}://{url}"
     raft = node.get("raft")
-    return f"{scheme}://{raft.rpartition(':')[0]}:{API_PORT}" if isinstance(raft, str) else None
+    return (
+        f"{scheme}://{raft.rpartition(':')[0].removesuffix('.')}:{API_PORT}" if isinstance(raft, str) else None
+    )
 
 
 def _listen_urls(data: Mapping[str, Any], scheme: str) -> tuple[str, ...]:

@@ -91,7 +91,7 @@ class ApiCertificates:
         known = next((each for each in self._config.nodes if each.name == node), None)
         found = list(more) + (list(hosts_in(present)) if present is not None else [])
         if known is not None:
-            found += [host_of(known.raft), host_of(known.api.partition("://")[2])]
+            found += [host_of(known.raft).removesuffix("."), host_of(known.api.partition("://")[2])]
         return list(dict.fromkeys([*found, node])) if found else []
 
 

@@ -9,6 +9,7 @@ from typing import Literal
 import structlog
 from starlette.responses import Response
 
+from node.addresses import parse_node_address
 from node.api import schemas
 from node.api.authentication import authenticate_again
 from node.api.cluster_status import node_rows
@@ -180,7 +181,9 @@ async def put_node(context: ApiContext, request: Request) -> Response:
         site=body.site if body.site is not None else known.site,
     )
     role: Literal["learner", "replica"] = "replica" if body.role == "replica" else "learner"
-    return _response(await change_nodes(context, request, "add", raft=body.raft, role=role, member=member))
+    return _response(
+        await change_nodes(context, request, "add", raft=_raft_address(body.raft), role=role, member=member)
+    )
 
 
 @Route("DELETE", "/v1/nodes/{name}", "cluster:admin", returns=schemas.NodesChanged)
@@ -195,7 +198,8 @@ async def replace_node(context: ApiContext, request: Request) -> Response:
     body = read_model(ReplaceBody, request) if request.body else ReplaceBody()
     known = _known(context.state(), request)
     member = Member(known.name, api=body.api if body.api is not None else known.api, site=known.site)
-    return _response(await change_nodes(context, request, "replace", raft=body.raft or "", member=member))
+    raft = _raft_address(body.raft) if body.raft else ""
+    return _response(await change_nodes(context, request, "replace", raft=raft, member=member))
 
 
 @Route("POST", "/v1/nodes/{name}/transfer-leader", "cluster:admin", returns=schemas.NodesChanged)
@@ -235,6 +239,14 @@ def _known(state: State, request: Request) -> Member:
         raise Problem("invalid", detail)
     nodes = (*state.members, *(each.member for each in state.learners))
     return next((each for each in nodes if each.name == name), Member(name))
+
+
+def _raft_address(text: str) -> str:
+    """Return the address as the configuration would have it, so that the two can be compared. Raises ``Problem``."""
+    try:
+        return parse_node_address(text)
+    except ValueError as error:
+        raise Problem("invalid", f"raft: {error}") from None
 
 
 def _response(index: int) -> Response:

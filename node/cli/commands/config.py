@@ -168,7 +168,10 @@ def import_(session: Session, file: Path, credentials: Path) -> None:
             f"set this environment variable on this machine: LOCAL_NODE={converted.local_node}", err=True
         )
     for name in converted.to_provide:
-        click.echo(f"set the environment variable {name}", err=True)
+        click.echo(
+            f"set the environment variable {name} on all machines; openssl rand -hex 32 makes a good value",
+            err=True,
+        )
 
 
 def _write_secret(path: Path, secret: bytes) -> None:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from node.addresses import host_of, is_any, is_loopback, join, parse_endpoint
+from node.addresses import host_of, is_host_name, is_loopback, join, parse_node_address
 from node.cli.api_address import load_config
 from node.cli.atomic_files import PRIVATE, NewFile, write_new
 from node.cli.ca import CA_KEY, REVOKED_HEAD, CaDirectory, check_host
@@ -41,8 +41,8 @@ class InitialNode:
 
     @property
     def host(self) -> str:
-        """The address without the port."""
-        return host_of(self.raft)
+        """The host name or IP address, without the port."""
+        return host_of(self.raft).removesuffix(".")
 
     @property
     def api_authority(self) -> str:
@@ -72,19 +72,17 @@ def parse_name(text: str, where: str) -> str:
 
 
 def parse_node(text: str) -> InitialNode:
-    """Parse ``ns1=192.0.2.1`` or ``ns1=[2001:db8::1]:7300``. Raises ``Failure``."""
+    """Parse ``ns1=192.0.2.1``, ``ns1=ns1.example.net`` or ``ns1=[2001:db8::1]:7300``. Raises ``Failure``."""
     name, equals, address = text.partition("=")
     if not equals:
         raise usage(
-            f'--node {text}: the address is missing; example: "ns1=192.0.2.1" or "ns1=[2001:db8::1]:7300"'
+            f'--node {text}: the address is missing; example: "ns1=192.0.2.1" or "ns1=ns1.example.net:7300"'
         )
     try:
-        host, port = parse_endpoint(address, RAFT_PORT)
+        raft = parse_node_address(address, RAFT_PORT)
     except ValueError as error:
         raise usage(f"--node {text}: {error}") from None
-    if is_any(host):
-        raise usage(f"--node {text}: other nodes cannot reach the address {host}")
-    return InitialNode(parse_name(name, f"--node {text}"), join(host, port))
+    return InitialNode(parse_name(name, f"--node {text}"), raft)
 
 
 def new_cluster(cluster: str, nodes: Sequence[InitialNode], zones: Sequence[str]) -> NewCluster:
@@ -106,7 +104,20 @@ def new_cluster(cluster: str, nodes: Sequence[InitialNode], zones: Sequence[str]
             f"{', '.join(local)} has a loopback address; nodes on other machines cannot reach it",
             "use the address of each machine, or only 127.0.0.1, 127.0.0.2 ...",
         )
-    return NewCluster(cluster, tuple(nodes), tuple(dict.fromkeys(each.rstrip(".").lower() for each in zones)))
+    zone_names = tuple(dict.fromkeys(zone.rstrip(".").lower() for zone in zones))
+    for zone in zone_names:
+        for node in nodes:
+            _check_name_server(node, zone)
+    return NewCluster(cluster, tuple(nodes), zone_names)
+
+
+def _check_name_server(node: InitialNode, zone: str) -> None:
+    """A node's host name becomes an NS record. It must be a full name, and need no address in the zone."""
+    if is_host_name(node.host) and ("." not in node.host or f".{node.host}".endswith(f".{zone}")):
+        raise usage(
+            f"--zone {zone} needs the IP address of its name server {node.name}, but --node gives the name {node.host}",
+            f"use --node {node.name}=IP; or leave out --zone, and add [[zones]] with the addresses to {CONFIG_NAME}",
+        )
 
 
 def _duplicate(key: str, value: str, first: str, second: str) -> Exception:
@@ -163,15 +174,18 @@ def _node(node: InitialNode) -> str:
 def _listeners(wanted: NewCluster) -> str:
     port = LOOPBACK_DNS_PORT if wanted.is_local else 53
     data = '[raft]\ndata_dir = "data/{node}"         # beside this file\n\n' if wanted.is_local else ""
-    return f'{data}[dns]\nlisten = ["{{address}}:{port}"]     # the address of the node\'s raft, UDP and TCP\n'
+    has_names = not wanted.is_local and any(is_host_name(node.host) for node in wanted.nodes)
+    meaning = "the node's bind, else all IPv4 addresses" if has_names else "the address of the node's raft"
+    return f'{data}[dns]\nlisten = ["{{address}}:{port}"]     # {meaning}, UDP and TCP\n'
 
 
 def _zone(wanted: NewCluster, zone: str) -> str:
-    names = [f"{node.name.lower()}.{zone}" for node in wanted.nodes]
+    names = [node.host if is_host_name(node.host) else f"{node.name.lower()}.{zone}" for node in wanted.nodes]
     width = max(len(node.name) for node in wanted.nodes)
     records = "".join(
         f"{node.name.lower():<{width}}  300  {'AAAA' if ':' in node.host else 'A   '}  {node.host}\n"
         for node in wanted.nodes
+        if not is_host_name(node.host)
     )
     return (
         f"[[zones]]\nname        = {toml_value(zone)}\nnameservers = {toml_value(names)}\n"
@@ -219,7 +233,7 @@ _DEFAULT_NODES = ("ns1=127.0.0.1", "ns2=127.0.0.2", "ns3=127.0.0.3")
 )
 @click.option("--cluster", metavar="NAME", help="Name of the cluster.")
 @click.option(
-    "--node", "nodes", multiple=True, metavar="NAME=IP[:PORT]", help="Node name and address; repeatable."
+    "--node", "nodes", multiple=True, metavar="NAME=HOST[:PORT]", help="Node name and address; repeatable."
 )
 @click.option("--zone", "zones", multiple=True, metavar="ZONE", help="Zone to create; repeatable.")
 @click.option(
@@ -299,7 +313,7 @@ def _cluster_options(options: dict[str, object], *, may_ask: bool) -> NewCluster
     assert isinstance(zones, tuple)
     if may_ask and not (cluster and nodes):
         if not (sys.stdin.isatty() and sys.stdout.isatty()):
-            missing = "--cluster NAME" if not cluster else "--node NAME=IP for each node"
+            missing = "--cluster NAME" if not cluster else "--node NAME=HOST for each node"
             raise usage(
                 f"missing option: {missing}",
                 "qdns init --yes creates three nodes on this machine",
@@ -342,7 +356,7 @@ def _create_cluster(session: Session, wanted: NewCluster, out: Path) -> None:
         files[out / f"tls/{node.name}.pem"] = NewFile(pair.certificate)
         files[out / f"tls/{node.name}.key"] = NewFile(pair.key, PRIVATE)
         if not wanted.is_local:
-            pair = issue_server_certificate(ca, node.name, (node.host, node.name))
+            pair = issue_server_certificate(ca, node.name, tuple(dict.fromkeys((node.host, node.name))))
             files[out / f"{API_FOLDER}/{node.name}.pem"] = NewFile(pair.certificate)
             files[out / f"{API_FOLDER}/{node.name}.key"] = NewFile(pair.key, PRIVATE)
     files[out / "secrets/nodes"] = NewFile(f"{secrets.token_hex(32)}\n".encode(), PRIVATE)
@@ -432,7 +446,7 @@ def _issue(
     _issue_api_certificate(session, ca, node, hosts)
     say(f"next: copy these and the shared files of the other nodes to {node}")
     if node not in ca.nodes:
-        add = f"qdns node add {node} --raft IP:PORT{' --replica' if replica else ''}"
+        add = f"qdns node add {node} --raft HOST:PORT{' --replica' if replica else ''}"
         say(f"then: {add}, and add it to [[nodes]] in {out / CONFIG_NAME}")
 
 

@@ -72,7 +72,7 @@ def show_node(session: Session, name: str) -> None:
 
 @node.command("add", example="qdns node add ns4 --raft 10.0.3.1:7300 --url https://10.0.3.1:7380")
 @click.argument("name", metavar="NODE")
-@click.option("--raft", required=True, metavar="IP:PORT", help="Raft address of the node.")
+@click.option("--raft", required=True, metavar="HOST:PORT", help="Raft address of the node.")
 @click.option("--url", metavar="URL", help="API address of the node.")
 @click.option("--site", metavar="NAME", help="Site of the node.")
 @click.option("--replica", is_flag=True, help="A node that never votes.")
@@ -105,7 +105,7 @@ def remove_node(session: Session, name: str, *, yes: bool) -> None:
 
 @node.command("replace", example="qdns node replace ns3")
 @click.argument("name", metavar="NODE", shell_complete=complete_nodes)
-@click.option("--raft", metavar="IP:PORT", help="Raft address of the node.")
+@click.option("--raft", metavar="HOST:PORT", help="Raft address of the node.")
 @click.option("--url", metavar="URL", help="API address of the node.")
 @client_options
 def replace_node(session: Session, name: str, raft: str | None, url: str | None) -> None:
@@ -164,7 +164,7 @@ def force_new_cluster(session: Session, name: str | None, *, yes: bool) -> None:
     out.line(out.commands(f"  start it:            qdns run --node {settings.node}"))
     for other in found.lost:
         out.line(
-            f"  to let {other} rejoin: empty its data directory, run qdns node add {other} --raft IP:PORT, and start it"
+            f"  to let {other} rejoin: empty its data directory, run qdns node add {other} --raft HOST:PORT, and start it"
         )
 
 

@@ -36,6 +36,16 @@ def test_list_and_show(api: Api) -> None:
     )
 
 
+@pytest.mark.parametrize(("method", "path"), [("PUT", "/v1/nodes/ns4"), ("POST", "/v1/nodes/ns3/replace")])
+def test_raft_address_may_be_a_host_name(cluster: FakeCluster, method: str, path: str) -> None:
+    asked = Asked(Committed(77, None))
+    api = Api(cluster, change_nodes=asked)
+    assert 200 == api.call(method, path, json={"raft": "NS4.example.net:7300"}).status_code
+    for wrong in ("ns4.example.net", "192.0.2.256:7300", "0.0.0.0:7300", "ns 4:7300"):
+        assert 422 == api.call(method, path, json={"raft": wrong}).status_code
+    assert ["ns4.example.net:7300"] == [more["raft"] for _, _, more in asked.calls]
+
+
 def test_add_node(cluster: FakeCluster) -> None:
     """What only the State knows of it travels with the change."""
     asked = Asked(Committed(77, None))

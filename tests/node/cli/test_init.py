@@ -13,7 +13,7 @@ from node.cli.atomic_files import NewFile, write_new
 from node.cli.ca import CaDirectory
 from node.config.reader import load
 from node.zone.name import to_text
-from raft.certificates import create_ca, issue
+from raft.certificates import create_ca, hosts_in, issue
 from raft.identity import NodeIdentity
 from raft.settings import TlsFiles
 from raft.tls import check_files, fingerprint, read_revoked
@@ -133,9 +133,24 @@ def test_local_nodes_share_a_secret(qdns: Qdns, count: int) -> None:
     certificate_end("n1")
 
 
+def test_nodes_with_host_names(qdns: Qdns) -> None:
+    nodes = ("--node", "ns1=A.example.net.", "--node", "ns2=b.example.net:7400", "--node", "ns3=192.0.2.3")
+    assert 0 == qdns("init", "--cluster", "prod", *nodes, "--zone", "example.com").code
+    config = load("cluster.toml", {}, "ns1")
+    assert ["a.example.net.:7300", "b.example.net:7400", "192.0.2.3:7300"] == [
+        node.raft for node in config.nodes
+    ]
+    assert ("https://a.example.net:7380", ()) == (config.node.api, config.warnings)
+    assert '["a.example.net", "b.example.net", "ns3.example.com"]' in Path("cluster.toml").read_text()
+    assert ("a.example.net", "ns1") == hosts_in(
+        x509.load_pem_x509_certificate(Path("tls/api/ns1.pem").read_bytes())
+    )
+    assert 0 == qdns("config", "check", "--node", "ns2").code
+
+
 def test_defaults_need_yes(qdns: Qdns) -> None:
     result = qdns("init", "--cluster", "prod")
-    assert (2, True, {}) == (result.code, "--node NAME=IP" in result.err, files_with_modes())
+    assert (2, True, {}) == (result.code, "--node NAME=HOST" in result.err, files_with_modes())
     assert 0 == qdns("init", "--yes").code
     assert ["127.0.0.1:7300", "127.0.0.2:7300", "127.0.0.3:7300"] == [
         each.raft for each in load("cluster.toml", {}, "ns1").nodes
@@ -146,8 +161,13 @@ def test_defaults_need_yes(qdns: Qdns) -> None:
     ("words", "message"),
     [
         (("--node", "ns1"), 'example: "ns1=192.0.2.1"'),
-        (("--node", "ns1=example.com"), "is not an address"),
-        (("--node", "ns1=0.0.0.0"), "other nodes cannot reach the address"),
+        (("--node", "ns1=192.0.2.256"), "is not an address"),
+        (
+            ("--node", "ns1=ns1.example.com", "--zone", "example.com"),
+            "needs the IP address of its name server ns1",
+        ),
+        (("--node", "ns1=ns1", "--zone", "example.com"), "needs the IP address of its name server ns1"),
+        (("--node", "ns1=0.0.0.0"), "not an address that other nodes can reach"),
         (("--node", "ns/1=192.0.2.1"), "is not a valid name"),
         (("--node", "a=192.0.2.1", "--node", "a=192.0.2.2"), "two nodes have the name a"),
         (("--node", "a=127.0.0.1:1", "--node", "b=127.0.0.1:2"), "a and b have the same address 127.0.0.1"),

@@ -1,18 +1,18 @@
-# Three nodes on three machines of a Kubernetes cluster. They use the machines' addresses, because name servers
-# need fixed addresses. Label the machines:
-#   kubectl label node WORKER1 WORKER2 WORKER3 quorumdns=node
-# Write their addresses into the ConfigMap below. Then create the secrets and the nodes:
+# Three nodes on three machines of a Kubernetes cluster. They reach each other by the names of their pods.
+# Create the secrets and the nodes:
+#   umask 077; for name in raft-secret encryption-secret api-token; do openssl rand -hex 32 > $name; done
 #   kubectl create namespace quorumdns
 #   kubectl -n quorumdns create secret generic quorumdns --from-file=raft-secret --from-file=encryption-secret \
 #     --from-file=api-token
 #   kubectl apply -f deploy/kubernetes.yaml
-# Each pod recognizes its node by the address. Updates replace one pod at a time.
+# Each pod recognizes its node by its host name. Updates replace one pod at a time.
+# Delegate your zones to the external addresses of the Services dns-0, dns-1 and dns-2.
 apiVersion: v1
 kind: Namespace
 metadata:
   name: quorumdns
   labels:
-    pod-security.kubernetes.io/enforce: privileged
+    pod-security.kubernetes.io/enforce: baseline
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -26,19 +26,16 @@ data:
     secret = "file:/etc/quorumdns/secrets/raft-secret"
 
     [[nodes]]
-    name = "ns1"
-    raft = "198.51.100.1:7300"
-    api  = "http://198.51.100.1:7380"
+    name = "ns-0"
+    raft = "ns-0.nodes:7300"
 
     [[nodes]]
-    name = "ns2"
-    raft = "198.51.100.2:7300"
-    api  = "http://198.51.100.2:7380"
+    name = "ns-1"
+    raft = "ns-1.nodes:7300"
 
     [[nodes]]
-    name = "ns3"
-    raft = "198.51.100.3:7300"
-    api  = "http://198.51.100.3:7380"
+    name = "ns-2"
+    raft = "ns-2.nodes:7300"
 
     [raft]
     data_dir = "/var/lib/quorumdns"
@@ -53,25 +50,44 @@ data:
     name  = "operator"
     token = "file:/etc/quorumdns/secrets/api-token"
 ---
-apiVersion: apps/v1
-kind: DaemonSet
+# Gives each pod its name. The pods must find each other before they can be ready.
+apiVersion: v1
+kind: Service
 metadata:
-  name: quorumdns
+  name: nodes
   namespace: quorumdns
 spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: { app: quorumdns }
+  ports:
+    - { name: raft, port: 7300, protocol: TCP }
+    - { name: api, port: 7380, protocol: TCP }
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: ns
+  namespace: quorumdns
+spec:
+  serviceName: nodes
+  replicas: 3
+  podManagementPolicy: Parallel # no pod is ready without a majority
   selector:
     matchLabels: { app: quorumdns }
   updateStrategy:
     type: RollingUpdate
-    rollingUpdate: { maxUnavailable: 1 }
   minReadySeconds: 10
   template:
     metadata:
       labels: { app: quorumdns }
     spec:
-      nodeSelector: { quorumdns: node }
-      hostNetwork: true
-      dnsPolicy: Default
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: { app: quorumdns }
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 20
       containers:
@@ -96,7 +112,7 @@ spec:
             requests: { cpu: 250m, memory: 256Mi }
             limits: { memory: 1Gi }
           securityContext:
-            # With hostNetwork, port 53 needs this capability, and Kubernetes gives it only to root.
+            # The files of a Secret belong to root, and nodes refuse secrets that a group can read.
             runAsUser: 0
             runAsGroup: 0
             readOnlyRootFilesystem: true
@@ -110,14 +126,49 @@ spec:
             - { name: tmp, mountPath: /tmp }
             - { name: run, mountPath: /run }
       volumes:
-        - name: data
-          hostPath: { path: /var/lib/quorumdns, type: DirectoryOrCreate }
         - name: configuration
           configMap: { name: quorumdns }
         - name: secrets
           secret: { secretName: quorumdns, defaultMode: 0400 }
         - { name: tmp, emptyDir: { medium: Memory, sizeLimit: 64Mi } }
         - { name: run, emptyDir: { medium: Memory, sizeLimit: 64Mi } }
+  volumeClaimTemplates:
+    - metadata: { name: data }
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources: { requests: { storage: 10Gi } }
+---
+# Each name server has a fixed address. It stays reachable while it is not ready, because a node without a majority
+# still answers. The policy Local preserves the addresses of clients.
+apiVersion: v1
+kind: Service
+metadata: { name: dns-0, namespace: quorumdns }
+spec:
+  type: LoadBalancer
+  externalTrafficPolicy: Local
+  publishNotReadyAddresses: true
+  selector: { statefulset.kubernetes.io/pod-name: ns-0 }
+  ports: [{ name: dns-udp, port: 53, protocol: UDP }, { name: dns-tcp, port: 53, protocol: TCP }]
+---
+apiVersion: v1
+kind: Service
+metadata: { name: dns-1, namespace: quorumdns }
+spec:
+  type: LoadBalancer
+  externalTrafficPolicy: Local
+  publishNotReadyAddresses: true
+  selector: { statefulset.kubernetes.io/pod-name: ns-1 }
+  ports: [{ name: dns-udp, port: 53, protocol: UDP }, { name: dns-tcp, port: 53, protocol: TCP }]
+---
+apiVersion: v1
+kind: Service
+metadata: { name: dns-2, namespace: quorumdns }
+spec:
+  type: LoadBalancer
+  externalTrafficPolicy: Local
+  publishNotReadyAddresses: true
+  selector: { statefulset.kubernetes.io/pod-name: ns-2 }
+  ports: [{ name: dns-udp, port: 53, protocol: UDP }, { name: dns-tcp, port: 53, protocol: TCP }]
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

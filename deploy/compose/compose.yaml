@@ -1,6 +1,6 @@
 # Three nodes on one machine, for trials:   docker compose -f deploy/compose/compose.yaml up --build
-# Query one:                                dig www.demo.test @10.53.0.11
-# In production, run one of these services on each machine with network_mode: host.
+# Query one:                                dig www.demo.test @127.0.0.1 -p 9001
+# In production, run one of these services on each machine with network_mode: host, and use the machines' names.
 name: quorumdns
 
 x-node: &node
@@ -24,21 +24,17 @@ services:
     <<: *node
     command: [run, -c, /etc/quorumdns/cluster.toml, --node, ns1]
     volumes: ["./cluster.toml:/etc/quorumdns/cluster.toml:ro", "ns1:/var/lib/quorumdns"]
-    networks: { nodes: { ipv4_address: 10.53.0.11 } }
+    ports: ["127.0.0.1:9001:53/udp", "127.0.0.1:9001:53/tcp"]
   ns2:
     <<: *node
     command: [run, -c, /etc/quorumdns/cluster.toml, --node, ns2]
     volumes: ["./cluster.toml:/etc/quorumdns/cluster.toml:ro", "ns2:/var/lib/quorumdns"]
-    networks: { nodes: { ipv4_address: 10.53.0.12 } }
+    ports: ["127.0.0.1:9002:53/udp", "127.0.0.1:9002:53/tcp"]
   ns3:
     <<: *node
     command: [run, -c, /etc/quorumdns/cluster.toml, --node, ns3]
     volumes: ["./cluster.toml:/etc/quorumdns/cluster.toml:ro", "ns3:/var/lib/quorumdns"]
-    networks: { nodes: { ipv4_address: 10.53.0.13 } }
-
-networks:
-  nodes:
-    ipam: { config: [{ subnet: 10.53.0.0/24 }] }
+    ports: ["127.0.0.1:9003:53/udp", "127.0.0.1:9003:53/tcp"]
 
 volumes: { ns1: , ns2: , ns3: }
 

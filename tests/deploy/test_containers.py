@@ -11,6 +11,7 @@ import pytest
 from node.api.app import find_route
 from node.cli.main import main
 from node.config.reader import load
+from tests.support.secrets import CLUSTER_SECRET
 
 yaml = pytest.importorskip("yaml", reason="PyYAML is missing")
 ROOT = Path(__file__).parent.parent.parent
@@ -24,9 +25,9 @@ def is_command(words: list[str]) -> bool:
     return main([*words, "--help"]) == 0
 
 
-def loaded(folder: Path, text: str, secrets: str, node: str) -> Any:
+def loaded(folder: Path, text: str, secrets: str, node: str | None) -> Any:
     for name in ("raft-secret", "encryption-secret", "api-token"):
-        (folder / name).write_text("a-secret-of-no-use-elsewhere-0123456789\n")
+        (folder / name).write_text(f"{CLUSTER_SECRET}\n")
         (folder / name).chmod(0o600)
     (folder / "cluster.toml").write_text(text.replace(secrets, str(folder)))
     return load(folder / "cluster.toml", {}, node)
@@ -74,7 +75,7 @@ def test_containerfile_instructions() -> None:
         if line.startswith(("ENTRYPOINT", "CMD", "HEALTHCHECK")):
             assert all(isinstance(word, str) for word in json.loads(line[line.index("[") :])), line
     (exposed,) = re.findall(r"^EXPOSE (.+)$", CONTAINERFILE, re.MULTILINE)
-    pod = next(each for each in KUBERNETES if each["kind"] == "DaemonSet")["spec"]["template"]["spec"]
+    pod = next(each for each in KUBERNETES if each["kind"] == "StatefulSet")["spec"]["template"]["spec"]
     ports = {f"{each['containerPort']}/{each['protocol'].lower()}" for each in pod["containers"][0]["ports"]}
     assert ports == set(exposed.split())
     (volume,) = re.findall(r"^VOLUME (\S+)$", CONTAINERFILE, re.MULTILINE)
@@ -85,7 +86,8 @@ def test_containerfile_instructions() -> None:
 KINDS = {
     "Namespace": ("v1", set()),
     "ConfigMap": ("v1", {"data"}),
-    "DaemonSet": ("apps/v1", {"spec"}),
+    "Service": ("v1", {"spec"}),
+    "StatefulSet": ("apps/v1", {"spec"}),
     "PodDisruptionBudget": ("policy/v1", {"spec"}),
 }
 """By kind: its version and what it has beside its name."""
@@ -97,11 +99,9 @@ def test_kubernetes_objects_are_complete() -> None:
         version, parts = KINDS[each["kind"]]
         assert (version, {"apiVersion", "kind", "metadata", *parts}) == (each["apiVersion"], set(each))
         assert re.fullmatch(r"[a-z0-9-]{1,63}", each["metadata"]["name"])
-    spec = next(each for each in KUBERNETES if each["kind"] == "DaemonSet")["spec"]
+    spec = next(each for each in KUBERNETES if each["kind"] == "StatefulSet")["spec"]
     assert spec["selector"]["matchLabels"] == spec["template"]["metadata"]["labels"]
     text = (DEPLOY / "kubernetes.yaml").read_text()
-    (label,) = spec["template"]["spec"]["nodeSelector"].items()
-    assert f"kubectl label node WORKER1 WORKER2 WORKER3 {label[0]}={label[1]}" in text
     made = set(re.findall(r"--from-file=([\w-]+)", text))
     assert made == set(re.findall(r"/etc/quorumdns/secrets/([\w-]+)", text))
     (secret,) = (each["secret"] for each in spec["template"]["spec"]["volumes"] if "secret" in each)
@@ -110,12 +110,12 @@ def test_kubernetes_objects_are_complete() -> None:
 
 
 def test_compose(tmp_path: Path) -> None:
-    """Every service is a node of the configuration, with its address and secrets."""
+    """Every service is a node of the configuration, with its host name and secrets."""
     text = (DEPLOY / "compose" / "cluster.toml").read_text()
     config = loaded(tmp_path, text, "/run/secrets", "ns1")
-    addresses = {node.name: node.raft.rpartition(":")[0] for node in config.nodes}
+    hosts = {node.name: node.raft.rpartition(":")[0] for node in config.nodes}
     services = COMPOSE["services"]
-    assert addresses == {name: each["networks"]["nodes"]["ipv4_address"] for name, each in services.items()}
+    assert hosts == {name: name for name in services}
     for name, service in services.items():
         assert is_command(service["command"])
         assert name == service["command"][-1]
@@ -133,13 +133,14 @@ def test_kubernetes(tmp_path: Path) -> None:
     """Configuration, probes, mounts and ports match."""
     by_kind = {each["kind"]: each for each in KUBERNETES}
     text = by_kind["ConfigMap"]["data"]["cluster.toml"]
-    config = loaded(tmp_path, text, "/etc/quorumdns/secrets", "ns2")
-    pod = by_kind["DaemonSet"]["spec"]["template"]["spec"]
+    config = loaded(tmp_path, text, "/etc/quorumdns/secrets", "ns-1")
+    pod = by_kind["StatefulSet"]["spec"]["template"]["spec"]
     (container,) = pod["containers"]
+    (claim,) = by_kind["StatefulSet"]["spec"]["volumeClaimTemplates"]
     assert is_command(container["args"])
     mounts = {each["mountPath"]: each["name"] for each in container["volumeMounts"]}
     assert {container["args"][-1], str(config.data_dir), "/etc/quorumdns/secrets"} <= set(mounts)
-    assert set(mounts.values()) == {each["name"] for each in pod["volumes"]}
+    assert set(mounts.values()) == {claim["metadata"]["name"], *(each["name"] for each in pod["volumes"])}
     ports = {each["name"]: each["containerPort"] for each in container["ports"]}
     assert {"dns-udp": 53, "dns-tcp": 53, "raft": 7300, "api": 7380} == ports
     for probe in ("readinessProbe", "livenessProbe"):
@@ -149,12 +150,30 @@ def test_kubernetes(tmp_path: Path) -> None:
     security = container["securityContext"]
     assert {"drop": ["ALL"], "add": ["NET_BIND_SERVICE"]} == security["capabilities"]
     assert security["readOnlyRootFilesystem"]
-    labels = by_kind["DaemonSet"]["spec"]["template"]["metadata"]["labels"]
+    labels = by_kind["StatefulSet"]["spec"]["template"]["metadata"]["labels"]
     assert labels == by_kind["PodDisruptionBudget"]["spec"]["selector"]["matchLabels"]
     majority = len(config.nodes) // 2 + 1
     assert majority == by_kind["PodDisruptionBudget"]["spec"]["minAvailable"]
-    assert 1 == by_kind["DaemonSet"]["spec"]["updateStrategy"]["rollingUpdate"]["maxUnavailable"]
+    assert {"type": "RollingUpdate"} == by_kind["StatefulSet"]["spec"]["updateStrategy"]
     assert {"quorumdns"} == {each["metadata"].get("namespace", "quorumdns") for each in KUBERNETES}
+
+
+def test_pods_have_the_host_names_of_the_nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    by_name = {(each["kind"], each["metadata"]["name"]): each for each in KUBERNETES}
+    spec = by_name["StatefulSet", "ns"]["spec"]
+    headless = by_name["Service", spec["serviceName"]]["spec"]
+    assert ("None", True) == (headless["clusterIP"], headless["publishNotReadyAddresses"])
+    assert (spec["template"]["metadata"]["labels"], "Parallel") == (
+        headless["selector"],
+        spec["podManagementPolicy"],
+    )
+    text = by_name["ConfigMap", "quorumdns"]["data"]["cluster.toml"]
+    for number in range(spec["replicas"]):
+        pod = f"ns-{number}"
+        monkeypatch.setattr("socket.gethostname", lambda pod=pod: pod)
+        config = loaded(tmp_path, text, "/etc/quorumdns/secrets", None)
+        assert (f"{pod}.{spec['serviceName']}:7300", spec["replicas"]) == (config.node.raft, len(config.nodes))
+        assert [pod] == list(by_name["Service", f"dns-{number}"]["spec"]["selector"].values())
 
 
 def test_comments_name_existing_files_and_commands() -> None:

@@ -4,6 +4,7 @@ import contextlib
 import json
 import secrets
 import tempfile
+import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -74,10 +75,10 @@ def _lab(podman: list[str]) -> Iterator[Lab]:
             yield lab
 
 
-def write_files(folder: Path, configuration: str, prefix: str) -> None:
-    """Write the secrets, and the configuration with the lab's addresses."""
-    for number in NUMBERS:
-        configuration = configuration.replace(f"{prefix}{number}", Lab.address(number))
+def write_files(folder: Path, configuration: str) -> None:
+    """Write the secrets, and the configuration with the lab's addresses: the lab has no names for containers."""
+    for number, node in zip(NUMBERS, tomllib.loads(configuration)["nodes"], strict=True):
+        configuration = configuration.replace(node["raft"], f"{Lab.address(number)}:7300")
     (folder / "cluster.toml").write_text(configuration)
     (folder / "secrets").mkdir()
     for name in COMPOSE["secrets"]:
@@ -93,7 +94,7 @@ def all_succeed(path: str) -> bool:
 
 
 def test_services_of_compose_become_healthy(podman: list[str], lab: Lab, tmp_path: Path) -> None:
-    write_files(tmp_path, (DEPLOY / "compose" / "cluster.toml").read_text(), "10.53.0.1")
+    write_files(tmp_path, (DEPLOY / "compose" / "cluster.toml").read_text())
     run("chown", "-R", "65532", tmp_path / "secrets")
     for number, (name, service) in enumerate(COMPOSE["services"].items(), 1):
         options = [
@@ -123,15 +124,15 @@ def test_services_of_compose_become_healthy(podman: list[str], lab: Lab, tmp_pat
     assert "0\n" == run(*podman, "wait", "ns1")
 
 
-def test_pods_of_the_daemon_set_form_a_cluster(podman: list[str], lab: Lab, tmp_path: Path) -> None:
+def test_pods_of_the_stateful_set_form_a_cluster(podman: list[str], lab: Lab, tmp_path: Path) -> None:
     by_kind = {each["kind"]: each for each in KUBERNETES}
-    write_files(tmp_path, by_kind["ConfigMap"]["data"]["cluster.toml"], "198.51.100.")
-    spec: dict[str, Any] = by_kind["DaemonSet"]["spec"]["template"]["spec"]
+    write_files(tmp_path, by_kind["ConfigMap"]["data"]["cluster.toml"])
+    spec: dict[str, Any] = by_kind["StatefulSet"]["spec"]["template"]["spec"]
     (container,) = spec["containers"]
     for number in NUMBERS:
         # Podman 4 lacks subPath, so files of the host stand for all volumes.
         volumes = []
-        for name in (each["name"] for each in spec["volumes"]):
+        for name in (each["name"] for each in container["volumeMounts"]):
             path = tmp_path / {"configuration": "cluster.toml", "secrets": "secrets"}.get(
                 name, f"{name}{number}"
             )
@@ -139,7 +140,11 @@ def test_pods_of_the_daemon_set_form_a_cluster(podman: list[str], lab: Lab, tmp_
                 path.mkdir()
             volumes.append({"name": name, "hostPath": {"path": str(path)}})
         mounts = [each | {"subPath": ""} for each in container["volumeMounts"]]
-        own = {"volumes": volumes, "containers": [container | {"volumeMounts": mounts, "ports": []}]}
+        own: dict[str, Any] = {
+            "volumes": volumes,
+            "containers": [container | {"volumeMounts": mounts, "ports": []}],
+        }
+        own |= {"hostNetwork": True}  # the network of the lab's machine
         pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": f"pod{number}"}, "spec": spec | own}
         (tmp_path / "pod.json").write_text(json.dumps(pod))
         with lab.entered(lab.namespace(number)):

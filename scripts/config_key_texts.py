@@ -3,7 +3,7 @@
 TEXTS: dict[str, dict[str, str]] = {
     "ClusterTable": {
         "name": "name of the cluster; nodes refuse connections from other clusters",
-        "secret": "secret shared by all nodes, at least 16 bytes; required outside loopback without `tls`",
+        "secret": "secret shared by all nodes: 32 random bytes, as from `openssl rand -hex 32`; required outside loopback without `tls`",
         "tls": "certificates of the nodes, created by `qdns init`",
     },
     "ClusterTlsTable": {
@@ -14,10 +14,10 @@ TEXTS: dict[str, dict[str, str]] = {
     },
     "NodeTable": {
         "name": "unique name; letters, digits, `-` and `_`",
-        "raft": "`IP:PORT` of Raft, as the other nodes reach it",
+        "raft": "`HOST:PORT` of Raft, as the other nodes reach it; an IP address or a [host name](operations.md#host-names)",
         "api": "URL of the HTTP API, as other nodes, `qdns` and browsers reach it",
         "site": "location, shown beside the node's health votes",
-        "bind": "listen address of Raft, if different from `raft`",
+        "bind": "`IP:PORT` on which Raft listens; by default `raft`, with `0.0.0.0` for a host name",
         "role": "a replica serves DNS and never votes",
     },
     "RaftTable": {
@@ -25,7 +25,7 @@ TEXTS: dict[str, dict[str, str]] = {
         "snapshot_every": "log entries between two snapshots",
     },
     "DnsTable": {
-        "listen": "addresses for UDP and TCP; `{address}` stands for the address in the node's `raft`",
+        "listen": "addresses for UDP and TCP; `{address}` stands for the IP address in the node's `raft`; with a host name there, for that of `bind`",
         "tls_listen": "addresses for DNS over TLS (RFC 7858)",
         "tls": "certificate for DNS over TLS",
         "default_ttl": "TTL of services without their own TTL, in seconds",

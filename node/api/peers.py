@@ -9,9 +9,9 @@ import contextlib
 import http.client
 import json
 import ssl
+import threading
 import time
 from collections.abc import Callable, Collection, Mapping
-from concurrent.futures import ThreadPoolExecutor
 from functools import lru_cache
 from pathlib import Path
 from typing import Any
@@ -22,7 +22,7 @@ from node.api.context import PeerAnswer
 DEADLINE_S = 1.0
 CACHE_S = 1.0
 THREADS_MAX = 64
-"""A node that does not answer occupies a thread until the deadline. Threads start only when they are needed."""
+"""A node that does not answer occupies a thread until the deadline, or until the resolver gives up."""
 ROW_BYTES_MAX = 256 * 1024
 STATUS_PATH = "/v1/status?scope=local"
 
@@ -46,7 +46,7 @@ class Peers:
         self._ca = ca or None
         self._find_urls = urls
         self._find_tokens = tokens
-        self._pool = ThreadPoolExecutor(THREADS_MAX, "api-peers")
+        self._free_threads = asyncio.Semaphore(THREADS_MAX)
         self._asked: dict[_Question, tuple[float, asyncio.Task[Mapping[str, PeerAnswer]]]] = {}
         """Time and answers of the last request."""
         self._closed = False
@@ -77,21 +77,40 @@ class Peers:
     def close(self) -> None:
         """Send no more requests; running ones end at their deadline."""
         self._closed = True
-        self._pool.shutdown(wait=False, cancel_futures=True)
 
     async def _ask_all(self, path: str, urls: Mapping[str, str]) -> Mapping[str, PeerAnswer]:
-        loop = asyncio.get_running_loop()
         tokens = self._find_tokens()
         futures = {
-            name: loop.run_in_executor(self._pool, self._ask, url, path, tokens.get(name, ""))
+            name: asyncio.create_task(self._ask_in_thread(url, path, tokens.get(name, "")))
             for name, url in urls.items()
         }
         await asyncio.wait(futures.values(), timeout=DEADLINE_S)
         late = PeerAnswer(error=f"no answer within {DEADLINE_S:g} s")
-        return {
-            name: future.result() if future.done() and not future.cancelled() else late
-            for name, future in futures.items()
-        }
+        answers = {name: future.result() if future.done() else late for name, future in futures.items()}
+        for future in futures.values():
+            future.cancel()  # requests that still wait for a thread must not pile up
+        return answers
+
+    async def _ask_in_thread(self, url: str, path: str, token: str) -> PeerAnswer:
+        """Use a daemon thread: the lookup of a host name has no deadline, and an executor's threads delay the exit."""
+        loop = asyncio.get_running_loop()
+        finished: asyncio.Future[PeerAnswer] = loop.create_future()
+        finished.add_done_callback(lambda _: self._free_threads.release())
+
+        def run() -> None:
+            answer = PeerAnswer(error="internal error; see the log")
+            try:
+                answer = self._ask(url, path, token)
+            finally:
+                with contextlib.suppress(RuntimeError):  # the event loop was closed meanwhile
+                    loop.call_soon_threadsafe(finished.set_result, answer)
+
+        await self._free_threads.acquire()
+        try:
+            threading.Thread(target=run, name="api-peers", daemon=True).start()
+        except RuntimeError as error:  # the limit of threads is reached
+            finished.set_result(PeerAnswer(error=str(error)))
+        return await asyncio.shield(finished)
 
     def _ask(self, url: str, path: str, token: str) -> PeerAnswer:
         """Fetch one answer; runs in a thread and never raises."""

@@ -9,7 +9,7 @@ from node.api.peers import Peers
 from node.daemon.run import run_dev
 from node.daemon.settings import DevSettings
 
-asyncio.run(Peers(lambda: {"ns2": "http://127.0.0.1:1"}, dict).ask())
+asyncio.run(Peers(lambda _: {"ns2": "http://127.0.0.1:1"}, dict).ask())
 settings = DevSettings(None, dns_port=0, api_port=0, with_demo=False)
 run_dev(settings, ready=lambda _: signal.raise_signal(signal.SIGTERM))
 """

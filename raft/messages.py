@@ -11,7 +11,7 @@ import msgspec
 from raft.pysyncobj_adapter import Message
 
 TERM_STEP_MAX: Final = 2**32
-"""A term that is more than so far ahead comes from no election. With it, a peer could use up all terms."""
+"""One message raises the term by at most so much. Otherwise a peer could use up all terms."""
 
 Number = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
 Index = Annotated[int, msgspec.Meta(ge=1, le=2**63 - 1)]
@@ -19,6 +19,10 @@ Index = Annotated[int, msgspec.Meta(ge=1, le=2**63 - 1)]
 
 class BadMessage(ValueError):
     """A message lacks a field, or has one of the wrong type or size."""
+
+
+class TermFarAhead(BadMessage):
+    """The term of a message is more than ``TERM_STEP_MAX`` ahead of the own one."""
 
 
 class _Typed(TypedDict):
@@ -138,5 +142,5 @@ def check_message(message: Message, own_term: int) -> Message:
     except msgspec.ValidationError as error:
         raise BadMessage(f"{kind}: {error}") from None
     if checked.get("term", 0) > own_term + TERM_STEP_MAX:
-        raise BadMessage(f"{kind}: the term is far ahead of {own_term}")
+        raise TermFarAhead(f"{kind}: the term is far ahead of {own_term}")
     return checked

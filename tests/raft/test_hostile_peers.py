@@ -9,6 +9,7 @@ from msgspec import Raw
 from raft.election import DEGRADED_TIMEOUTS
 from raft.frames import FRAME_BYTES_MAX
 from raft.membership import Change
+from raft.messages import TERM_STEP_MAX
 from raft.proposal import Committed
 from raft.pysyncobj_adapter import CANDIDATE, LEADER, Message, Node
 from raft.timeouts import ELECTION_TIMEOUT_S
@@ -179,3 +180,17 @@ def test_follower_cannot_acknowledge_what_was_not_sent(clock: Clock) -> None:
     assert not sender.is_round_acknowledged(number)
     harness.acknowledge("n2", engine.last_index)
     assert sender.is_round_acknowledged(number)
+
+
+def test_new_node_can_join_after_a_peer_has_raised_the_term() -> None:
+    """The term of the cluster is then more than ``TERM_STEP_MAX`` ahead of an empty node's."""
+    with fault_free_cluster() as cluster, patch("raft.core.logger"):
+        leader, follower = cluster.find_leader(), cluster.followers()[0]
+        core = cluster.driver(leader).core
+        with cluster.in_turn(leader):
+            core.on_message(cluster.peer(leader, follower), rejection(core.engine.term + TERM_STEP_MAX, 0, 1))
+        cluster.run_until(cluster.now_s + 5.0)
+        cluster.write(cluster.find_leader())
+        assert core.engine.term > TERM_STEP_MAX
+        add_replica(cluster, "n4")
+        assert cluster.driver("n4").core.engine.applied_index >= cluster.checker.acknowledged_index

@@ -54,6 +54,7 @@ class Compaction:
     ) -> None:
         self._engine = core.engine
         self._members = core.members
+        self._halts = core.halts
         self._snapshot_sender = core.sender.snapshot_sender
         self._machine = machine
         self._store = store
@@ -200,11 +201,8 @@ class Compaction:
     def _positions_of_followers(self, end: int) -> Iterator[int]:
         """Yield where connected followers go on in the log, now or after their snapshot, if that is not too far before ``end``."""
         engine = self._engine
-        indexes = (
-            [engine.match_index.get(node, 0) for node in self._members.connected]
-            if engine.role == LEADER
-            else []
-        )
+        followers = self._members.connected.difference(self._halts.of_peers)  # a halted replica does not go on
+        indexes = [engine.match_index.get(node, 0) for node in followers] if engine.role == LEADER else []
         if self._snapshot_sender is not None:
             indexes += self._snapshot_sender.last_indexes
         for index in indexes:

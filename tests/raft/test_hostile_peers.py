@@ -8,6 +8,7 @@ from msgspec import Raw
 
 from raft.election import DEGRADED_TIMEOUTS
 from raft.frames import FRAME_BYTES_MAX
+from raft.halt import Halt
 from raft.membership import Change
 from raft.messages import TERM_STEP_MAX
 from raft.proposal import Committed
@@ -194,3 +195,14 @@ def test_new_node_can_join_after_a_peer_has_raised_the_term() -> None:
         assert core.engine.term > TERM_STEP_MAX
         add_replica(cluster, "n4")
         assert cluster.driver("n4").core.engine.applied_index >= cluster.checker.acknowledged_index
+
+
+def test_halted_replica_does_not_keep_the_log_of_the_leader_long() -> None:
+    with fault_free_cluster(snapshot_entries=10) as cluster, patch("raft.compaction.TRAILING_ENTRIES", 2):
+        add_replica(cluster, "n4")
+        replica, leader = cluster.driver("n4").core, cluster.find_leader()
+        with cluster.in_turn("n4"):
+            replica.halts.begin(Halt(replica.engine.applied_index, "too old"))
+        cluster.write(leader, 40)
+        cluster.run_until(cluster.now_s + 1.0)
+        assert cluster.driver(leader).core.engine.base_index > replica.engine.last_index

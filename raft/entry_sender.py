@@ -64,8 +64,8 @@ class EntrySender:
         self._awaited_index = 0
         self._inflight: dict[Node, deque[tuple[int, int]]] = {}
         """Last index and size of each unacknowledged message."""
-        self._blocked_s: dict[Node, float] = {}
-        """When a follower last got a heartbeat in place of entries, because too many were in flight."""
+        self._blocked: set[Node] = set()
+        """Followers that have got a heartbeat in place of entries, because too many were in flight."""
 
     def start_term(self) -> None:
         """Forget the replies of earlier terms, and send with the next tick."""
@@ -78,7 +78,7 @@ class EntrySender:
         """Messages in flight to this node are lost, or will be repeated."""
         self._engine.stop_sending_to(node)
         self._inflight.pop(node, None)
-        self._blocked_s.pop(node, None)
+        self._blocked.discard(node)
         if self.snapshot_sender is not None:
             self.snapshot_sender.stop(node)
 
@@ -128,16 +128,13 @@ class EntrySender:
             self._announced_index, self._announced_s = engine.commit_index, now
         elif not self._wants_reply:
             return
-        heartbeat_s = self._timeouts.heartbeat_s
-        if not is_heartbeat:
-            # For a follower with a full window, the library would collect entries in every round, in vain.
-            for node, blocked_s in self._blocked_s.items():
-                if now - blocked_s < heartbeat_s and not self._has_window(node):
-                    recipients.discard(node)
+        # For a follower with a full window, the library would collect entries in every round, in vain.
+        skipped = set() if is_heartbeat else {node for node in self._blocked if not self._has_window(node)}
         self.round += 1
-        engine.send_entries(recipients, heartbeat_s)
-        if not self._wants_reply:
-            engine.heartbeat_due_s = heartbeat_due_s  # only replies keep a leader in office
+        engine.send_entries(recipients - skipped, self._timeouts.heartbeat_s)
+        if skipped or not self._wants_reply:
+            # This round was no heartbeat: every follower must hear the leader, and only replies keep it in office.
+            engine.heartbeat_due_s = heartbeat_due_s
 
     # --- what to send ------------------------------------------------------------------------------
 
@@ -160,12 +157,13 @@ class EntrySender:
         """Guard: PySyncObj sends all that a follower lacks at once, and heartbeats without pause if a snapshot waits."""
         entries = message.get("entries")
         if entries and self._has_window(node):
+            self._blocked.discard(node)
             size = sum([len(command) for command, _, _ in entries])
             self._inflight.setdefault(node, deque()).append((entries[-1][1], size))
         elif entries:  # send only a heartbeat, and take back that the library counts the entries as sent
             self._engine.next_index[node] = entries[0][1]
             message["entries"] = []
-            self._blocked_s[node] = now_s()
+            self._blocked.add(node)
         if not self.can_send_to(node):
             self._engine.stop_sending_to(node)
 

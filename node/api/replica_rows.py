@@ -35,6 +35,8 @@ def _report(peer: PeerStatus, commit_index: int) -> ReplicaReport:
         "lag_entries": None if index is None else max(0, commit_index - index),
         "version": tags.version or None,
         "reads_format": tags.reads_format or None,
+        # Every log starts with entry 1. Only the leader has a match index.
+        "is_empty": peer.match_index is not None and peer.match_index <= 1,
         "halt_reason": None if peer.halt is None else one_line(peer.halt.reason),
     }
 
@@ -77,4 +79,6 @@ def reported_row(reporter: str, report: ReplicaReport, now_ms: int) -> Row:
             row["since_at"] = format_time(now_ms - int(report["last_contact_s"] * 1000))
     elif report["halt_reason"] is not None:
         row |= {"state": "halted", "error": report["halt_reason"], "applied_index": report["index"]}
+    elif report["is_empty"]:
+        row["error"] = f"it has not confirmed any data to {reporter}"
     return row

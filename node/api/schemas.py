@@ -775,6 +775,7 @@ class ReplicaReport(TypedDict):
     lag_entries: int | None
     version: str | None
     reads_format: int | None
+    is_empty: Annotated[bool, msgspec.Meta(description="it has confirmed no data to this leader")]
     halt_reason: Annotated[str | None, msgspec.Meta(description="why it has stopped applying the log")]
 
 

@@ -129,3 +129,11 @@ def test_replica_without_majority(cluster: FakeCluster) -> None:
     status = build_status(cluster.context(node="r0"), {"ns1": PeerAnswer({"name": "ns1", "replicas": 5})})
     assert "this node reaches 1 of 3 nodes" in status["problems"][0]["text"]
     assert "unknown" == row_of(status, "r7")["state"]
+
+
+@pytest.mark.parametrize("match_index", [0, 1])
+def test_replica_without_data_is_not_healthy(cluster: FakeCluster, match_index: int) -> None:
+    """It has not replied yet, or waits for its first snapshot. A short log makes no large lag."""
+    with_replicas(cluster, r1={"match_index": match_index})
+    status = build_status(cluster.context(), peers(cluster))
+    assert ["r1 is connected; it has not confirmed any data to ns1"] == [p["text"] for p in status["problems"]]

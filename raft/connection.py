@@ -118,7 +118,9 @@ class Connection(asyncio.Protocol):
             self.refuse(Refusal("bad-frame", str(error)))
         except Refusal as refusal:
             self.refuse(refusal)
-        if self.hello is not None:
+        if self.tls.is_ended and self.transport is not None:
+            self.transport.abort()  # connection_lost follows, as after the end of TCP
+        elif self.hello is not None:
             self.heard_at = time.monotonic()
             if self._reader.is_incomplete and self.heard_at - self._received_at > _PART_EVERY_S:
                 self._receive(PART_RECEIVED)

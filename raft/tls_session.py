@@ -25,6 +25,8 @@ class TlsSession:
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=not is_dialling)
         self.peer_certificate: bytes | None = None
         """The peer's verified certificate in DER; None until the handshake is complete."""
+        self.is_ended = False
+        """Whether ``read`` has met the peer's close_notify. Later bytes are never read (RFC 8446 section 6.1)."""
 
     def feed(self, data: bytes) -> None:
         """Take bytes from the peer, and continue the handshake. Raises ``ssl.SSLError``."""
@@ -41,9 +43,12 @@ class TlsSession:
         while self._incoming.pending:
             try:
                 plaintext = self._tls.read(_RECORD_BYTES)
-            except (ssl.SSLWantReadError, ssl.SSLZeroReturnError):
+            except ssl.SSLWantReadError:
                 return
-            if not plaintext:  # the peer has ended the session
+            except ssl.SSLZeroReturnError:
+                plaintext = b""
+            if not plaintext:
+                self.is_ended = True
                 return
             yield plaintext
 

@@ -131,7 +131,10 @@ class Refusal(Exception):
 
 REPEAT_S: Final = 10.0
 """Minimum time between two log lines with the same reason and host."""
-_REMEMBERED_MAX: Final = 256
+_LINES_MAX: Final = 256
+"""Maximum number of log lines in ``REPEAT_S`` seconds."""
+_STRANGER_LINES_MAX: Final = 16
+"""Strangers are not logged beyond this number of lines: one with many addresses must leave room for the nodes."""
 
 
 class RefusalLog:
@@ -142,17 +145,22 @@ class RefusalLog:
         self._monotonic = monotonic
         self._logged_at: dict[tuple[str, str], float] = {}
 
-    def log(self, address: str, code: str, reason: str) -> None:
-        """Log a refusal, unless the same one was logged recently or too many different ones were."""
+    def log(self, address: str, code: str, reason: str, *, is_stranger: bool) -> None:
+        """Log a refusal, unless the same one was logged recently or too many different ones were.
+
+        A stranger is a host that was neither dialled nor authenticated.
+        """
         now = self._monotonic()
+        self._forget_until(now - REPEAT_S)
         key = (address.rpartition(":")[0], code)
-        if now - self._logged_at.get(key, now - REPEAT_S) < REPEAT_S:
-            return
-        self._logged_at.pop(key, None)
-        if len(self._logged_at) >= _REMEMBERED_MAX:
+        lines_max = _STRANGER_LINES_MAX if is_stranger else _LINES_MAX
+        if key not in self._logged_at and len(self._logged_at) < lines_max:
+            self._logged_at[key] = now
+            self._write(address, reason)
+
+    def _forget_until(self, limit: float) -> None:
+        while self._logged_at:
             oldest = next(iter(self._logged_at))
-            if now - self._logged_at[oldest] < REPEAT_S:
+            if self._logged_at[oldest] > limit:
                 return
             del self._logged_at[oldest]
-        self._logged_at[key] = now
-        self._write(address, reason)

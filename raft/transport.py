@@ -251,13 +251,16 @@ class SecureTransport(Transport):  # type: ignore[misc]  # the library has no ty
             self._onMessageReceived(peer.node, message)
 
     def refused(self, connection: Connection, refusal: Refusal) -> None:
-        self._report(connection.peer, connection.address, refusal)
+        if connection.peer is not None:
+            self._report(connection.peer, connection.address, refusal)
+        else:
+            is_stranger = connection.tls.peer_certificate is None
+            self._refusals.log(connection.address, refusal.code, refusal.reason, is_stranger=is_stranger)
 
-    def _report(self, name: str | None, address: str, refusal: Refusal) -> None:
-        """Show the reason in the status of the node with this name, if it is known, and log it."""
-        if name is not None:
-            self._local.refused(name, refusal)
-        self._refusals.log(address, refusal.code, refusal.reason)
+    def _report(self, name: str, address: str, refusal: Refusal) -> None:
+        """Show the reason in the status of the node with this name, and log it."""
+        self._local.refused(name, refusal)
+        self._refusals.log(address, refusal.code, refusal.reason, is_stranger=False)
 
     def connection_closed(self, connection: Connection) -> None:
         """Forget the connection; notify the core if it was in use."""

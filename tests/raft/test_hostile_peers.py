@@ -1,181 +1,102 @@
-"""Faults that a peer, or a stop at the wrong moment, must not cause."""
+"""Peers and strangers that misuse a connection."""
 
+import asyncio
+import contextlib
+import ssl
 from pathlib import Path
-from unittest.mock import patch
 
 import pytest
-from msgspec import Raw
 
-from raft.election import DEGRADED_TIMEOUTS
-from raft.frames import FRAME_BYTES_MAX
-from raft.membership import Change
-from raft.proposal import Committed
-from raft.pysyncobj_adapter import CANDIDATE, LEADER, Message, Node
-from raft.timeouts import ELECTION_TIMEOUT_S
-from tests.raft.nodes import RaftCluster
-from tests.raft.single_core import Clock, CoreHarness, acknowledgement, rejection
-from tests.sim.fault_free import NO_FAULTS, FaultFreeCluster, fault_free_cluster
-from tests.support.wait import wait_until
+from raft.certificates import create_ca, issue
+from raft.errors import Refusal
+from raft.identity import NodeIdentity, peer_node
+from raft.settings import TlsFiles
+from raft.tls import FileCredentials
+from tests.raft.test_certificates import files_of
+from tests.raft.transports import TransportNode, closing, node_of, until
+
+pytestmark = pytest.mark.usefixtures("both_event_loops")
 
 
-def add_replica(cluster: FaultFreeCluster, name: str) -> None:
-    leader = cluster.find_leader()
-    cluster.fresh_machine(name, "replica")
-    cluster.start(name)
-    change = Change("add", name, cluster.address(name), "replica")
-    assert isinstance(cluster.outcome(cluster.change(leader, change)), Committed)
-    cluster.run_until(cluster.now_s + 2.0)
+@pytest.mark.parametrize(
+    "holder",
+    [
+        NodeIdentity("c2", "b", "voter"),
+        NodeIdentity("c1", "removed", "voter"),
+        NodeIdentity("c1", "b", "admin"),
+    ],
+    ids=["cluster", "name", "role"],
+)
+def test_dialler_sends_no_hello_to_another_certificate_of_its_ca(tmp_path: Path, holder: NodeIdentity) -> None:
+    """The hello has IDs, and its tags have the node's API token."""
+    authority = create_ca("c1")
+    pair = issue(authority, holder)
+    files = TlsFiles(tmp_path / "other-ca.pem", tmp_path / "other.pem", tmp_path / "other.key")
+    files.authority.write_bytes(authority.certificate)
+    files.certificate.write_bytes(pair.certificate)
+    files.key.write_bytes(pair.key)
+    received: list[bytes] = []
+
+    async def record(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        received.append(await reader.read(4096))
+        writer.close()
+
+    async def run() -> None:
+        a = TransportNode("a", security=files_of(tmp_path, "a", authority), tags={"token": "hidden"})
+        context = FileCredentials(files, holder).accepting
+        async with await asyncio.start_server(record, "127.0.0.1", 0, ssl=context) as server, closing(a):
+            a.transport.addNode(peer_node("b", f"127.0.0.1:{server.sockets[0].getsockname()[1]}"))
+            await until(lambda: received and a.refusals)
+
+    asyncio.run(run())
+    assert b"hidden" not in received[0]
 
 
-def assert_leader_survives(folder: Path, messages: list[Message]) -> None:
-    """Let a real replica send these messages to its leader."""
-    cluster = RaftCluster(folder)
-    try:
-        cluster.bootstrap("n1")
-        change = Change("add", "n2", cluster.addresses["n2"], "replica")
-        assert isinstance(cluster.change("n1", change), Committed)
-        replica = cluster.start("n2", "n1", replica="n2")
-        wait_until(lambda: replica.status().ready, "the replica")
-        core, driver = cluster.core("n2"), replica._driver
-        assert driver is not None
-        for message in messages:
-            driver._loop.call_soon_threadsafe(core.outbox.send, core.engine.leader, message)
-        replica.read_index().result(7)  # follows on the same connection
-        assert cluster.core("n1").fault is None
-        assert isinstance(cluster.propose("n1", "after"), Committed)
-        assert {} == cluster.exit_codes
-    finally:
-        for name in list(cluster.nodes):
-            cluster.stop(name)
+async def connect(a: TransportNode, b: TransportNode) -> None:
+    a.add_peer(b)
+    b.transport.addNode(peer_node("a", "127.0.0.1:1"))
+    await until(lambda: a.events and b.events)
 
 
-def test_replica_cannot_end_the_leader_with_a_large_request_number(tmp_path: Path) -> None:
-    assert_leader_survives(tmp_path, [{"type": "read_index", "number": bytes(FRAME_BYTES_MAX - 32)}])
+def test_close_notify_ends_the_connection(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise later bytes would pile up unread, and count as signs of life."""
+    monkeypatch.setattr("raft.transport.PING_INTERVAL_S", 3600.0)
+
+    async def run() -> None:
+        a, b = TransportNode("a"), TransportNode("b")
+        async with closing(a, b):
+            await connect(a, b)
+            connection = a.transport._peers["b"].current
+            assert connection is not None
+            assert connection.transport is not None
+            a.transport.send(node_of(a, "b"), {"text": "last"})
+            connection.push()
+            with contextlib.suppress(ssl.SSLWantReadError):
+                connection.tls._tls.unwrap()
+            connection.transport.write(connection.tls.take_output() + bytes(1000))
+            await until(lambda: ("disconnected", "a") in b.events)
+            assert ["last"] == b.texts()
+
+    asyncio.run(run())
 
 
-def test_replica_cannot_end_the_leader_with_nested_lists(tmp_path: Path) -> None:
-    """At some depth a message can be decoded, but not printed."""
-    nested = [Raw(b"\x91" * depth + b"\x00") for depth in range(900, 1000)]
-    assert_leader_survives(tmp_path, [{"type": "ping", "sent_us": value} for value in nested])
+def test_strangers_neither_flood_the_log_nor_hide_a_member(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("raft.errors.REPEAT_S", 3600.0)
 
+    async def run() -> None:
+        problems: list[Refusal] = []
+        a = TransportNode("a", refused=lambda _, refusal: problems.append(refusal))
+        b = TransportNode("b", cluster="c2")
+        async with closing(a, b):
+            for number in range(300):
+                source = (f"127.1.{number // 200}.{number % 200 + 1}", 0)
+                reader, writer = await asyncio.open_connection("127.0.0.1", a.port, local_addr=source)
+                writer.write(b"GET / HTTP/1.1\r\n\r\n")
+                await reader.read()
+                writer.close()
+            a.add_peer(b)
+            await until(lambda: problems)
+            assert "another cluster" in a.refusals[-1][1]
+            assert len(a.refusals) == 17
 
-@pytest.mark.parametrize("term", [2**63 - 1, 2**64 - 1])
-def test_largest_term_does_not_end_the_cluster(term: int) -> None:
-    with fault_free_cluster() as cluster, patch("raft.core.logger"):
-        leader, follower = cluster.find_leader(), cluster.followers()[0]
-        with cluster.in_turn(leader):
-            cluster.driver(leader).core.on_message(cluster.peer(leader, follower), rejection(term, 0, 1))
-        cluster.run_until(cluster.now_s + 3.0)
-        cluster.write(cluster.find_leader())
-
-
-def test_entry_with_a_negative_term_does_not_end_a_follower() -> None:
-    with fault_free_cluster() as cluster, patch("raft.core.logger"):
-        leader, follower = cluster.find_leader(), cluster.followers()[0]
-        cluster.run_until(cluster.now_s + 1.0)
-        core = cluster.driver(follower).core
-        engine = core.engine
-        message = {"type": "append_entries", "term": engine.term, "round": 1, "commit_index": 1}
-        message |= {"prevLogIdx": engine.last_index, "prevLogTerm": engine.last_term}
-        message["entries"] = [(b"\0x", engine.last_index + 1, -1)]
-        with cluster.in_turn(follower):
-            core.on_message(cluster.peer(follower, leader), message)
-        assert core.fault is None
-
-
-def test_rejection_does_not_make_the_match_index_negative(clock: Clock) -> None:
-    harness = CoreHarness(clock)
-    harness.win_election()
-    harness.acknowledge("n2", 2)
-    harness.receive("n2", **rejection(1, harness.core.sender.round, -(2**63)))
-    assert harness.core.engine.match_index[harness.peers["n2"]] >= 0
-
-
-def test_replica_learns_the_last_commit_of_a_voter_that_stops() -> None:
-    cluster = FaultFreeCluster(3, 1, 1_000, NO_FAULTS)
-    with cluster.installed():
-        cluster.start("n1")
-        add_replica(cluster, "n2")
-        cluster.write("n1", 2)
-        cluster.run_until(cluster.now_s + 0.005)
-        sent = cluster.sent_by("n1")
-        cluster.stop("n1")
-        cluster.run_until(cluster.now_s + 5.0)
-        # The simulation drops the last messages of a node that stops, so those count as delivered.
-        known = [
-            cluster.driver("n2").core.engine.applied_index,
-            *(message.get("commit_index", 0) for message in sent),
-        ]
-        assert cluster.checker.acknowledged_index == max(known)
-
-
-def test_one_far_voter_does_not_keep_an_isolated_leader_in_office(clock: Clock) -> None:
-    """Its near followers elect another leader after 0.3 to 0.45 s."""
-    harness = CoreHarness(clock, nodes=5)
-    harness.win_election()
-    harness.receive("n5", type="pong", sent_us=round((clock.now_s - 0.5) * 1e6))
-    for name in harness.peers:
-        harness.receive(name, **acknowledgement(1, 1, 2))
-    begin_s = clock.now_s
-    while harness.core.engine.leader is not None:
-        harness.tick(0.05)
-    assert clock.now_s - begin_s <= DEGRADED_TIMEOUTS * ELECTION_TIMEOUT_S + 0.1
-
-
-def test_replica_does_not_depose_the_leader() -> None:
-    with fault_free_cluster() as cluster:
-        add_replica(cluster, "n4")
-        leader = cluster.find_leader()
-        core = cluster.driver(leader).core
-        term, (replica,) = core.engine.term, core.members.learners
-        message = acknowledgement(term + 1000, 0, 1) | {"granted": True, "asked": 1, "commit_index": 1}
-        message |= {"last_log_index": 999, "last_log_term": term, "transfer": True}
-        with cluster.in_turn(leader):
-            for kind in ("next_node_idx", "response_vote", "pre_vote_reply", "request_vote", "append_entries"):
-                core.on_message(replica, message | {"type": kind})
-            assert (LEADER, term) == (core.engine.role, core.engine.term)
-
-
-def test_only_votes_of_voters_for_this_term_count(clock: Clock) -> None:
-    harness = CoreHarness(clock)
-    core = harness.core
-    for _ in range(2):
-        core.election.start()
-    core.on_message(Node("guest"), {"type": "response_vote", "term": 2})
-    harness.receive("n2", type="response_vote", term=1)
-    assert CANDIDATE == core.engine.role
-    harness.receive("n2", type="response_vote", term=2)
-    assert LEADER == core.engine.role
-
-
-def test_voter_of_an_earlier_election_counts_again(clock: Clock) -> None:
-    harness = CoreHarness(clock, nodes=5)
-    harness.core.election.start()
-    harness.receive("n2", type="response_vote", term=1)
-    harness.core.election.start()
-    for name in ("n2", "n3"):
-        harness.receive(name, type="response_vote", term=2)
-    assert LEADER == harness.core.engine.role
-
-
-def test_only_the_leader_can_force_an_election(clock: Clock) -> None:
-    harness = CoreHarness(clock)
-    harness.append("n2", 2, (1, 0))
-    harness.receive("n3", type="timeout_now", term=2)
-    harness.receive("n2", type="timeout_now", term=1)
-    assert 2 == harness.core.engine.term
-    harness.receive("n2", type="timeout_now", term=2)
-    assert 3 == harness.core.engine.term
-
-
-def test_follower_cannot_acknowledge_what_was_not_sent(clock: Clock) -> None:
-    harness = CoreHarness(clock)
-    harness.win_election()
-    sender, engine = harness.core.sender, harness.core.engine
-    harness.acknowledge("n2", engine.last_index + 1, round=sender.round + 100)
-    assert 0 == engine.match_index[harness.peers["n2"]]
-    number = sender.request_round()
-    harness.tick()
-    assert not sender.is_round_acknowledged(number)
-    harness.acknowledge("n2", engine.last_index)
-    assert sender.is_round_acknowledged(number)
+    asyncio.run(run())

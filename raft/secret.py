@@ -10,6 +10,7 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 SECRET_BYTES_MIN: Final = 32
 SECRET_COMMAND: Final = f"openssl rand -hex {SECRET_BYTES_MIN}"
 _KEY_BYTES: Final = 32
+_HEXADECIMAL: Final = re.compile(rb"[0-9A-Fa-f]*")
 _DISTINCT_BYTES_MIN: Final = 20
 """32 random bytes have 30 different values on average."""
 _COMMON_LETTERS: Final = b"etaoinshrl"
@@ -36,14 +37,22 @@ def find_weakness(secret: bytes) -> str | None:
         return f"encodes only {len(decoded)} bytes"
     if len(set(decoded)) < _DISTINCT_BYTES_MIN:
         return "repeats itself"
-    common_letters = sum(character in _COMMON_LETTERS for character in text)
-    if decoded.isascii() or common_letters > _COMMON_LETTERS_SHARE_MAX * len(text):
+    if decoded.isascii() or _is_like_words(text):
         return "looks like a passphrase"
     return None
 
 
+def _is_like_words(text: bytes) -> bool:
+    if _HEXADECIMAL.fullmatch(text):
+        return False
+    if text.islower() or text.isupper():  # one in 3 billion random secrets in base64 has only one case
+        return True
+    common_letters = sum(character in _COMMON_LETTERS for character in text)
+    return common_letters > _COMMON_LETTERS_SHARE_MAX * len(text)
+
+
 def _decode(text: bytes) -> bytes | None:
-    if re.fullmatch(rb"[0-9A-Fa-f]*", text):
+    if _HEXADECIMAL.fullmatch(text):
         return bytes.fromhex(text[: len(text) // 2 * 2].decode())
     if not re.fullmatch(rb"[0-9A-Za-z+/_-]+={0,2}", text):
         return None

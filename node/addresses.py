@@ -11,7 +11,7 @@ IPV6_PREFIX_BITS = 64
 _BRACKETED = re.compile(r"\[([^\]]*)\](?::([0-9]{1,5}))?")
 _PLAIN = re.compile(r"([^:\[\]]*)(?::([0-9]{1,5}))?")
 _HOST_NAME = re.compile(
-    r"(?=.{1,254}$)([a-z0-9_][a-z0-9_-]{0,62}\.)*(?![0-9]+\.?$)[a-z0-9_][a-z0-9_-]{0,62}\.?"
+    r"(?=.{1,253}\.?$)([a-z0-9_][a-z0-9_-]{0,62}\.)*(?![0-9]+\.?$)[a-z0-9_][a-z0-9_-]{0,62}\.?"
 )
 """The last label is not a number, so that a mistyped IP address is no name. Containers may have underscores."""
 

@@ -19,7 +19,7 @@ ROLES: Final[tuple[Role, ...]] = ("voter", "replica", "admin")
 
 LOCALHOST: Final = "localhost"
 _HOST_NAME: Final = re.compile(
-    r"(?=.{1,254}$)([a-z0-9_][a-z0-9_-]{0,62}\.)*(?![0-9]+\.?$)[a-z0-9_][a-z0-9_-]{0,62}\.?"
+    r"(?=.{1,253}\.?$)([a-z0-9_][a-z0-9_-]{0,62}\.)*(?![0-9]+\.?$)[a-z0-9_][a-z0-9_-]{0,62}\.?"
 )
 """The last label is not a number, so that a mistyped IP address is no name. Containers may have underscores."""
 

@@ -62,6 +62,7 @@ def test_only_localhost_needs_no_secret() -> None:
         ('raft = "ns1.example.com"', "has no port"),
         ('raft = "192.0.2.256:7300"', 'write "ns1.example.net:7300"'),
         ('raft = "ns1:7300"\nbind = "ns1:7300"', "is not an address"),
+        pytest.param(f'raft = "{"a." * 126}bc:7300"', "is not an address", id="254 characters"),
     ],
 )
 def test_malformed_address(keys: str, message: str) -> None:

@@ -47,8 +47,9 @@ class Resolution:
 class Resolver:
     """Used in the event loop's thread only.
 
-    If a lookup fails, the name's last answer and its ``hints`` stand in. The answers are kept in ``data_dir``, because
-    a cluster may serve its own nodes' names. A wrong address is harmless: TLS and the hello identify a node.
+    If a lookup fails, the name's last answer stands in. Its ``hints`` follow every answer, which may be wrong. The
+    answers are kept in ``data_dir``, because a cluster may serve its own nodes' names. A wrong address lets no
+    stranger in: TLS and the hello identify a node.
     """
 
     def __init__(
@@ -67,6 +68,8 @@ class Resolver:
         """The result is the error of the lookup, empty for none."""
         self._saving: asyncio.Task[None] | None = None
         self._is_saved = True
+        self._has_save_failed = False
+        """Whether the last attempt failed; the next answer then causes another."""
         self._is_closed = False
 
     def known_addresses(self, host: str) -> tuple[str, ...]:
@@ -84,9 +87,7 @@ class Resolver:
         lookup = self._running.get(host) or self._start_lookup(host)
         await asyncio.wait([lookup], timeout=LOOKUP_WAIT_S)
         error = lookup.result() if lookup.done() else f"no answer in {LOOKUP_WAIT_S:g} s"
-        if error or host not in self._answers:
-            return Resolution(self.known_addresses(host), error)
-        return Resolution(self._answers[host])
+        return Resolution(self.known_addresses(host), error)
 
     async def close(self) -> None:
         """Finish writing the answers. Lookups that still run are abandoned."""
@@ -129,7 +130,7 @@ class Resolver:
         self._answers[host] = addresses
         if len(self._answers) > _NAMES_MAX:
             del self._answers[next(iter(self._answers))]
-        if self._path is None or set(previous) == set(addresses):
+        if self._path is None or (set(previous) == set(addresses) and not self._has_save_failed):
             return
         self._is_saved = False
         if self._saving is None or self._saving.done():
@@ -141,7 +142,11 @@ class Resolver:
             try:
                 await asyncio.to_thread(_write_answers, path, msgspec.json.encode(self._answers))
             except OSError as error:
-                logger.warning("peer_addresses.not_saved", path=str(path), detail=error.strerror)
+                if not self._has_save_failed:
+                    logger.warning("peer_addresses.not_saved", path=str(path), detail=error.strerror)
+                self._has_save_failed = True
+            else:
+                self._has_save_failed = False
 
 
 def _read_answers(path: Path) -> dict[str, tuple[str, ...]]:
@@ -152,7 +157,12 @@ def _read_answers(path: Path) -> dict[str, tuple[str, ...]]:
     except (OSError, ValueError, msgspec.DecodeError) as error:
         logger.warning("peer_addresses.unreadable", path=str(path), detail=str(error))
         return {}
-    return {host: tuple(filter(is_ip_address, addresses)) for host, addresses in answers.items()}
+    return {host: tuple(filter(_is_answer, addresses)) for host, addresses in answers.items()}
+
+
+def _is_answer(address: str) -> bool:
+    """No lookup returns a scope as in ``fe80::1%eth0``. It can be any text, and dialling fails badly on some."""
+    return is_ip_address(address) and "%" not in address
 
 
 def _write_answers(path: Path, content: bytes) -> None:

@@ -262,3 +262,52 @@ def test_status_blames_the_resolver_only_while_it_fails(cluster: ThreeNodes, nam
     wait_until(lambda: "accepts no connection" in reason(), "another reason")
     cluster.start("ns2")
     wait_until(lambda: not reason(), "a connection")
+
+
+def test_wrong_answer_does_not_hide_the_addresses_in_the_zones(names: Names) -> None:
+    """Some resolvers answer with an address of their own when the name servers of a name are down."""
+
+    async def run() -> None:
+        a = TransportNode("a", settings={"lookup": names, "address_hints": {"b.test": ["127.0.0.2"]}})
+        b = accepting_only("127.0.0.2:0")
+        names.addresses["b.test"] = ["127.0.0.9"]
+        async with closing(a, b):
+            a.transport.addNode(peer_node("b", f"b.test:{b.port}"))
+            await until(lambda: a.events)
+            assert [("connected", "b")] == a.events
+
+    asyncio.run(run())
+
+
+def test_addresses_are_saved_once_the_disk_works_again(names: Names, tmp_path: Path) -> None:
+    data_dir = tmp_path / "missing"
+    names.addresses["b.test"] = ["192.0.2.2"]
+
+    async def run() -> None:
+        resolver = Resolver(asyncio.get_running_loop(), names, {}, data_dir)
+        for _ in range(3):
+            await resolver.resolve("b.test")
+            assert resolver._saving is not None
+            await resolver._saving
+        data_dir.mkdir()
+        await resolver.resolve("b.test")
+        await resolver.close()
+
+    with capture_logs() as logs:
+        asyncio.run(run())
+    assert ["peer_addresses.not_saved"] == [line["event"] for line in logs]
+    assert "192.0.2.2" in (data_dir / ADDRESSES_FILE).read_text()
+
+
+def test_damaged_address_in_the_file_does_not_end_dialling(names: Names, tmp_path: Path) -> None:
+    (tmp_path / ADDRESSES_FILE).write_text('{"b.test": ["::1%a..b", "127.0.0.2"]}')
+
+    async def run() -> None:
+        a = TransportNode("a", settings={"lookup": names, "data_dir": tmp_path})
+        b = accepting_only("127.0.0.2:0")
+        async with closing(a, b):
+            a.transport.addNode(peer_node("b", f"b.test:{b.port}"))
+            await until(lambda: a.events)
+            assert [("connected", "b")] == a.events
+
+    asyncio.run(run())

@@ -26,6 +26,8 @@ SEARCH = (Path("cluster.toml"), Path("/etc/quorumdns/cluster.toml"))
 
 def segment(text: str) -> str:
     """Return a name as one segment of a URL path."""
+    if text in (".", ".."):  # such as the root zone; they would be dropped (RFC 3986 section 5.2.4)
+        return text.replace(".", "%2E")
     return quote(text, safe="")
 
 

@@ -64,6 +64,8 @@ def _majority_problem(replica: RaftStatus) -> str:
     if reached >= needed:
         return "no contact with a leader yet"
     refusals = dict(replica.refusals)
-    names = ", ".join(f"{name} ({refusals[name]})" if name in refusals else name for name in missing)
+    silent = [name for name in missing if name not in refusals]
+    advice = [f"start {', '.join(silent)}"] if silent else []
+    advice += [f"no connection to {name} ({refusals[name]})" for name in missing if name in refusals]
     are = "is" if reached == 1 else "are"
-    return f"{needed} of {voters} nodes must be connected, but {reached} {are}; start {names}"
+    return f"{needed} of {voters} nodes must be connected, but {reached} {are}; {'; '.join(advice)}"

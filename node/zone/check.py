@@ -300,5 +300,8 @@ def _soa_findings(soa: RRset) -> Iterator[Finding]:
         )
     if negative > _DAY_S:
         yield Finding(
-            "warning", soa.name, SOA, f"that something is not there is kept for {negative} s (RFC 2308)"
+            "warning",
+            soa.name,
+            SOA,
+            f"resolvers may cache negative responses for {negative} s, more than a day (RFC 2308)",
         )

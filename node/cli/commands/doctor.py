@@ -136,7 +136,7 @@ def check_nodes(session: Session, config: "Config | None", status: Json) -> Iter
         if row["api"]:
             yield from _check_api(session, name, row["api"])
         if name in raft:
-            yield _check_port(f"log of {name}", raft[name])
+            yield _check_port(f"Raft port of {name}", raft[name])
 
 
 def _check_api(session: Session, name: str, url: str) -> Iterator[CheckResult]:

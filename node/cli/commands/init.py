@@ -444,10 +444,14 @@ def _issue(
     files = ca.issue(node, replica=replica)
     say(f"created {files.certificate} and {files.key}, valid until {ca.expiry_date(node)}")
     _issue_api_certificate(session, ca, node, hosts)
-    say(f"next: copy these and the shared files of the other nodes to {node}")
-    if node not in ca.nodes:
-        add = f"qdns node add {node} --raft HOST:PORT{' --replica' if replica else ''}"
-        say(f"then: {add}, and add it to [[nodes]] in {out / CONFIG_NAME}")
+    is_new = node not in ca.nodes
+    if is_new:
+        role = ' with role = "replica"' if replica else ""
+        say(f"next: add {node} to [[nodes]] in {out / CONFIG_NAME}{role}")
+    shared = f"{CONFIG_NAME}, tls/ca.pem, tls/revoked and secrets/"
+    say(f"{'then' if is_new else 'next'}: copy the new files, {shared} to {HOME} on {node}")
+    if is_new:
+        say(f"then: qdns node add {node} --raft HOST:PORT{' --replica' if replica else ''}, and start it")
 
 
 def _check_hosts_option(ca: CaDirectory, node: str, hosts: tuple[str, ...]) -> None:

@@ -79,7 +79,7 @@ def zone_of(path: Path, text: str, given: str | None) -> str:
 
     found = given or find_soa_owner(text) or _zone_of_file_name(path.name)
     if found is None:
-        raise usage(f"{path} does not name its zone", f"qdns zone import ZONE {path}")
+        raise usage(f"{path} does not name its zone", "add --zone NAME")
     return found.rstrip(".") or "."
 
 

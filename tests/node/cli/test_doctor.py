@@ -55,7 +55,7 @@ def test_doctor(node: Process, qdns: Qdns) -> None:
         "quorum",
         "versions",
         "API of ns1",
-        "log of ns1",
+        "Raft port of ns1",
     ):
         assert "ok" == rows[subject]["verdict"], rows[subject]
     assert {"clock of ns1", "DNS of ns1"} < set(rows)

@@ -192,7 +192,9 @@ def test_issue(cluster: Qdns) -> None:
 
 
 def test_role_in_certificate(cluster: Qdns) -> None:
-    assert "--replica, and add it to [[nodes]]" in cluster("init", "--issue", "edge", "--replica").out
+    steps = cluster("init", "--issue", "edge", "--replica").out
+    for text in ('with role = "replica"', "cluster.toml, tls/ca.pem, tls/revoked and secrets/", "--replica"):
+        assert text in steps
     for _ in range(2):
         check_files(files_of("edge"), NodeIdentity("prod", "edge", "replica"))
         assert 0 == cluster("init", "--renew", "edge").code

@@ -116,6 +116,7 @@ def test_name_of_zone(run_commands: RunCommands, cluster: FakeCluster) -> None:
     names = ("example.net", "example.com", "example.edu", "example.info")
     assert [7] * 4 == [cluster.state.zones[from_text(name)].serial for name in names]
     assert "plain does not name its zone" in results[4].err
+    assert "add --zone NAME" in results[4].err
     assert "cannot read gone.zone: no such file" in results[5].err
 
 
@@ -327,3 +328,22 @@ def test_export_is_equal_for_bind_and_ldns(run_commands: RunCommands) -> None:
     )
     assert compiled("example.edu.zone") == compiled("out.zone")
     assert normalised("with-origin") == normalised("out.zone")
+
+
+def test_root_zone(run_commands: RunCommands) -> None:
+    Path("root").write_text(
+        ". 60 SOA a.root-servers.net. x.net. 9 7200 900 604800 604800\n. 60 NS a.root-servers.net.\n"
+        "a.root-servers.net. 60 A 192.0.2.1\n"
+    )
+    results = run_commands(
+        "zone create . --ns a.root-servers.net",
+        "zone import root --zone . --yes",
+        "record set . TXT hello",
+        "zone show .",
+        "zone export .",
+        "zone check root --zone .",
+    )
+    assert [0] * 5 == [result.code for result in results[:5]], [result.err for result in results]
+    assert "192.0.2.1" in results[4].out
+    assert "hello" in results[4].out
+    assert "resolvers may cache negative responses for" in results[5].out

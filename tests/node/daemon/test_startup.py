@@ -36,7 +36,7 @@ RESTORING = apply_entry(EMPTY, 1, Entry(StartRestore("f11e", SEED.members, 1, 1,
                 refusals=(("ns3", "wrong secret"),),
             ),
             THIS_PROGRAM,
-            "2 of 3 nodes must be connected, but 1 is; start ns2, ns3 (wrong secret)",
+            "2 of 3 nodes must be connected, but 1 is; start ns2; no connection to ns3 (wrong secret)",
         ),
         (
             EMPTY,

@@ -31,6 +31,10 @@ class RetryLater(Exception):
     """The node did not carry out the request; another one may."""
 
 
+class ReadOnly(RetryLater):
+    """The node is a replica, and refused a write."""
+
+
 def new_key() -> str:
     """Return a new value for the Idempotency-Key header."""
     return f'"{secrets.token_urlsafe(16)}"'
@@ -43,7 +47,7 @@ def send_until_known(
 
     While the outcome is unknown the write is sent again, to the next node or the same one, up to ``TRIES_MAX`` times.
     """
-    passed: list[str] = []
+    passed: list[tuple[str, Exception]] = []
     doubt: Failure | None = None
     refusal: Failure | None = None
     tries = position = 0
@@ -55,7 +59,7 @@ def send_until_known(
         try:
             return send(url)
         except RetryLater as reason:
-            passed.append(f"{url}  {reason}")
+            passed.append((url, reason))
         except Failure as failure:
             tries += 1
             if failure.code is ExitCode.UNKNOWN:
@@ -86,7 +90,7 @@ EXIT_CODES = {
     "stopped": ExitCode.NO_QUORUM,
     "outcome_unknown": ExitCode.UNKNOWN,
     "not_ready": ExitCode.UNREACHABLE,
-    "read_only": ExitCode.UNREACHABLE,
+    "read_only": ExitCode.USAGE,
 }
 _HINTS = {
     "unauthorized": "use --token-file FILE or QDNS_TOKEN_FILE=FILE",
@@ -117,7 +121,9 @@ def _refused(problem: Json) -> Exception:
     """Return the exception for a problem document (RFC 9457)."""
     code = str(problem["code"])
     detail = str(problem.get("detail") or problem.get("title") or code)
-    if code in ("not_ready", "read_only"):
+    if code == "read_only":
+        return ReadOnly(detail)
+    if code == "not_ready":
         return RetryLater(detail)
     errors = problem.get("errors") or []
     facts = [f"{each.get('pointer', '')} {each.get('message', '')}".strip() for each in errors]
@@ -146,16 +152,20 @@ _ISSUER_UNKNOWN = (18, 19, 20, 21)
 """X509_V_ERR codes of OpenSSL for self-signed certificates and unknown issuers."""
 
 
-def unreachable(passed: list[str]) -> Failure:
+def unreachable(passed: list[tuple[str, Exception]]) -> Failure:
     """Return the failure if no node handled a request; ``passed`` has the URL and the reason of each."""
+    facts = [f"{shown(url)}  {reason}" for url, reason in passed]
+    replicas = sum(isinstance(reason, ReadOnly) for _, reason in passed)
+    if replicas and replicas == len(passed):
+        hint = "send it to a voter with --api URL; qdns node list -o wide shows the URLs"
+        return Failure(
+            "not changed: replicas accept no writes", EXIT_CODES["read_only"], facts=facts, hint=hint
+        )
     hint = "check that the node is running, or use another one: --api URL"
-    if any(_UNTRUSTED in each for each in passed):
+    if any(_UNTRUSTED in fact for fact in facts):
         hint = "use the CA certificate of the cluster, tls/ca.pem on its nodes: --ca FILE or QDNS_CA=FILE"
     return Failure(
-        "no node answered",
-        ExitCode.UNREACHABLE,
-        facts=[shown(each) for each in passed],
-        hint=hint,
+        "no voter answered" if replicas else "no node answered", ExitCode.UNREACHABLE, facts=facts, hint=hint
     )
 
 

@@ -259,12 +259,12 @@ class Client:
 
     def _first(self, attempt: Callable[[str], T]) -> T:
         """Return the result of the first node that handles a request. Raises ``Failure``."""
-        passed = []
+        passed: list[tuple[str, Exception]] = []
         for url in self.urls:
             try:
                 return attempt(url)
             except RetryLater as reason:
-                passed.append(f"{url}  {reason}")
+                passed.append((url, reason))
         raise unreachable(passed)
 
     def put_etcd_key(self, key: str, fields: Mapping[str, str], *, reason: str = "") -> Json:
@@ -324,14 +324,14 @@ class Client:
     def lines(self, path: str, last_id: str = "") -> Iterator[bytes]:
         """Yield the lines of an event stream. Raises ``Failure`` when it ends."""
         headers = {"Accept": EVENTS, "Last-Event-ID": last_id} if last_id else {"Accept": EVENTS}
-        passed = []
+        passed: list[tuple[str, Exception]] = []
         for url in self.urls:
             try:
                 with self._send("GET", url + path, None, None, headers, stream=True) as response:
                     _require_content_type(response, EVENTS)
                     yield from response.iter_lines(chunk_size=1)
             except (RetryLater, requests.RequestException) as reason:
-                passed.append(f"{url}  {reason}")
+                passed.append((url, reason))
         raise unreachable(passed)
 
     def _send(

@@ -8,6 +8,7 @@ import asyncio
 import contextlib
 import http.client
 import json
+import socket
 import ssl
 import threading
 import time
@@ -122,6 +123,8 @@ class Peers:
             return PeerAnswer(row=row, clock_offset_s=_offset_s(row, asked_at_s, time.time()))
         except TimeoutError:
             return PeerAnswer(error=f"timed out {where}")
+        except socket.gaierror as error:
+            return PeerAnswer(error=f"the name {urlsplit(url).hostname} does not resolve ({error.strerror})")
         except OSError as error:
             return PeerAnswer(error=f"{_connection_text(error)} {where}")
         except http.client.HTTPException:
@@ -178,12 +181,7 @@ def _offset_s(row: Mapping[str, Any], asked_at_s: float, answered_at_s: float) -
 
 def _connection_text(error: OSError) -> str:
     text = str(error)
-    for known in (
-        "Connection refused",
-        "No route to host",
-        "Network is unreachable",
-        "Name or service not known",
-    ):
+    for known in ("Connection refused", "No route to host", "Network is unreachable"):
         if known in text:
             return known.lower()
     return "the connection failed"

@@ -1,6 +1,7 @@
 """Requests to other nodes: TLS, and answers that cannot be used."""
 
 import asyncio
+import socket
 import ssl
 from pathlib import Path
 
@@ -61,3 +62,12 @@ def test_certificate_is_verified(host: str, has_ca: bool, is_accepted: bool, tmp
     authority.cert_pem.write_to_path(tmp_path / "ca.pem")
     answer = ask(ROW, tls, str(tmp_path / "ca.pem") if has_ca else None)
     assert ({"name": "ns2"} if is_accepted else None) == answer.row
+
+
+def test_name_does_not_resolve(monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(*_arguments: object) -> None:
+        raise socket.gaierror(socket.EAI_AGAIN, "Temporary failure")
+
+    monkeypatch.setattr(socket, "getaddrinfo", fail)
+    answers = asyncio.run(peers.Peers(lambda _: {"ns3": "http://ns3.a.test:7380"}, dict).ask())
+    assert "the name ns3.a.test does not resolve (Temporary failure)" == answers["ns3"].error

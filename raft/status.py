@@ -30,6 +30,8 @@ class PeerStatus:
     """None while it is not connected."""
     tags: Mapping[str, str] = field(default_factory=dict, repr=False)
     """The peer's ``RaftSettings.tags``; empty while it is not connected."""
+    last_tags: Mapping[str, str] = field(default_factory=dict, repr=False)
+    """Like ``tags``, but they outlast the connection, until the peer gets another address or this node restarts."""
     halt: Halt | None = None
     """Set for a connected replica that has stopped applying entries."""
 
@@ -101,6 +103,8 @@ class StatusBuilder:
         self._clock = clock
         self._ready_index: int | None = None
         self._ready = False
+        self._last_tags: dict[str, tuple[str, Mapping[str, str]]] = {}
+        """Address and tags of each peer when it was last connected."""
 
     def build(self, snapshot_index: int, log_bytes: int, refusals: tuple[tuple[str, str], ...]) -> RaftStatus:
         core, settings = self._core, self._settings
@@ -170,13 +174,18 @@ class StatusBuilder:
     def _peer(self, node: Node) -> PeerStatus:
         core = self._core
         heard = self._transport.last_contact(node)
+        name, address, tags = str(node.id), str(node.address), self._transport.tags_of(node)
+        if tags:
+            self._last_tags[name] = address, tags
+        last_address, last_tags = self._last_tags.get(name, (address, {}))
         return PeerStatus(
-            name=str(node.id),
-            address=str(node.address),
+            name=name,
+            address=address,
             connected=node in core.members.connected,
             last_contact_s=None if heard is None else max(0.0, self._clock() - heard),
             match_index=core.engine.match_index.get(node) if core.engine.role == LEADER else None,
             round_trip_s=core.timeouts.round_trips_s.get(node),
-            tags=self._transport.tags_of(node),
+            tags=tags,
+            last_tags=last_tags if last_address == address else {},
             halt=core.halts.of_peers.get(node),
         )

@@ -317,13 +317,15 @@ def find_token_problems(state: State, in_file: Sequence[Token], now_ms: int) -> 
 
 def _config_problems(context: ApiContext, state: State, nodes: list[Row]) -> Iterator[Row]:
     """Report nodes whose configurations differ from each other, or from the members, which count."""
-    by_hash: dict[str, list[str]] = defaultdict(list)
+    by_hash: dict[frozenset[tuple[str, str]], list[str]] = defaultdict(list)
     for row in nodes:
-        if row.get("config_hash"):
-            by_hash[row["config_hash"]].append(row["name"])
+        if row.get("config_hashes"):
+            by_hash[frozenset(row["config_hashes"].items())].append(row["name"])
     if len(by_hash) > 1:
         sides = " and ".join(", ".join(each) for each in sorted(by_hash.values(), key=len))
-        text = f"the configuration files of {sides} differ in settings that must be equal"
+        not_shared = frozenset.union(*by_hash) - frozenset.intersection(*by_hash)
+        settings = ", ".join(sorted({setting for setting, _ in not_shared}))
+        text = f"the configuration files of {sides} differ in settings that must be equal: {settings}"
         yield _problem("config_drift", "warning", text, "qdns config show")
     if not context.configured or not state.members:
         return

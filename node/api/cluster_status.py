@@ -19,7 +19,7 @@ from node.api.cluster_problems import find_problems, health_of
 from node.api.context import ApiContext, PeerAnswer
 from node.api.http_types import Compute, Request, compute_if_large
 from node.api.name_order import ROWS_PER_OBJECT
-from node.api.replica_rows import best_reports, report_replicas, reported_row
+from node.api.replica_rows import announced_url, best_reports, report_replicas, reported_row
 from node.api.rows import DAY_MS, Row, format_time, push_rows, service_row
 from node.metrics.counters import ProbeSummary
 from node.state.command import Member
@@ -38,7 +38,7 @@ def local_row(context: ApiContext) -> Row:
     index, digest = context.digest()
     applied = max(index, replica.applied_index)  # an entry without a command changes no State
     return {
-        **_member_row(context.state(), replica, context.node),
+        **_member_row(context.state(), replica, context.node, context.api_url),
         "role": replica.role,
         "leader": replica.leader,
         "quorum": replica.has_quorum,
@@ -53,7 +53,7 @@ def local_row(context: ApiContext) -> Row:
         "dns": list(context.dns_addresses()),
         "format": context.state().format,
         "reads_format": context.reads_format,
-        "config_hash": context.config_hash(),
+        "config_hashes": dict(context.config_hashes()),
         "probes": _probe_row(context.probes()),
         "answers": dict(context.answers()),
         "stale_s": None if replica.stale_s is None else round(replica.stale_s, 3),
@@ -160,11 +160,11 @@ def readable_row(state: State, node: Row) -> Row:
     return _EMPTY | {key: node[key] for key in keys}
 
 
-def _member_row(state: State, status: RaftStatus, name: str) -> Row:
+def _member_row(state: State, status: RaftStatus, name: str, url: str) -> Row:
     roles = {each.name: (each, "voter") for each in state.members}
     roles |= {each.member.name: (each.member, each.role) for each in state.learners}
     member, role = roles.get(name, (Member(name), "replica" if name in status.replica_names else "voter"))
-    return {"name": name, "member_role": role, "site": member.site, "api": member.api}
+    return {"name": name, "member_role": role, "site": member.site, "api": url or member.api}
 
 
 def node_rows(context: ApiContext, answers: Mapping[str, PeerAnswer]) -> list[Row]:
@@ -173,11 +173,12 @@ def node_rows(context: ApiContext, answers: Mapping[str, PeerAnswer]) -> list[Ro
     peers = {peer.name: peer for peer in (*replica.peers, *replica.learners)}
     commit = max([replica.commit_index, *(_number(answer, "commit_index") for answer in answers.values())])
     reports = best_reports(replica, answers)
+    announced = _announced_urls(replica)
     rows = []
     for name in node_names(context, state):
         answer, member = (
             answers.get(name, PeerAnswer(error="its API address is unknown")),
-            _member_row(state, replica, name),
+            _member_row(state, replica, name, announced.get(name, "")),
         )
         is_reported = member["member_role"] == "replica" and name != context.node and answer.row is None
         if name == context.node:
@@ -189,7 +190,7 @@ def node_rows(context: ApiContext, answers: Mapping[str, PeerAnswer]) -> list[Ro
         else:
             row = _EMPTY | dict(answer.row) | member | {"clock_offset_s": answer.clock_offset_s}
             if name in peers and not peers[name].connected:
-                row |= _unreachable(context, peers[name], f"no log connection with {peers[name].address}")
+                row |= _unreachable(context, peers[name], f"no Raft connection with {peers[name].address}")
         if not is_reported:
             index = row["applied_index"] if answer.row or name == context.node else row["commit_index"]
             row["lag_entries"] = max(0, commit - index) if isinstance(index, int) else None
@@ -215,7 +216,7 @@ def _replica_row(
 def urls_to_ask(context: ApiContext, replicas: Collection[str] = ()) -> dict[str, str]:
     """Return the API URLs of the other voters and learners, and of these replicas.
 
-    Without a shared secret, tokens travel over log connections. Replicas have none with each other, so they cannot ask.
+    Without a shared secret, tokens travel over Raft connections. Replicas have none with each other, so they cannot ask.
     """
     all_replicas = context.replica().replica_names
     has_tokens = context.node not in all_replicas or context.shared_token is not None
@@ -224,12 +225,17 @@ def urls_to_ask(context: ApiContext, replicas: Collection[str] = ()) -> dict[str
 
 
 def peer_urls(context: ApiContext) -> dict[str, str]:
-    """Return the API URLs of the other nodes, from the State or the configuration."""
+    """Return the API URLs of the other nodes: as they announce them, else from the configuration or the State."""
     state = context.state()
     nodes = (*state.members, *(each.member for each in state.learners))
     known = {each.name: context.peer_urls.get(each.name, each.api) for each in nodes}
-    urls = known or context.peer_urls
+    urls = {**(known or context.peer_urls), **_announced_urls(context.replica())}
     return {name: url for name, url in urls.items() if url and name != context.node}
+
+
+def _announced_urls(status: RaftStatus) -> dict[str, str]:
+    urls = {peer.name: announced_url(peer) for peer in (*status.peers, *status.learners)}
+    return {name: url for name, url in urls.items() if url}
 
 
 def peer_tokens(context: ApiContext) -> dict[str, str]:
@@ -268,7 +274,7 @@ def _silent_row(context: ApiContext, error: str, peer: PeerStatus | None) -> Row
 
 
 def _unreachable(context: ApiContext, peer: PeerStatus, error: str) -> Row:
-    """Return what changes in the row of a node whose log connection is down."""
+    """Return what changes in the row of a node whose Raft connection is down."""
     row: Row = {"state": "unreachable", "error": error}
     if peer.last_contact_s is not None:
         row["since_at"] = format_time(context.now_ms() - int(peer.last_contact_s * 1000))
@@ -279,7 +285,7 @@ _EMPTY: Row = {
     **dict.fromkeys(key for key in get_type_hints(schemas.Node) if key in schemas.Node.__required_keys__),
     "state": "unreachable",
     "dns": [],
-    "config_hash": "",
+    "config_hashes": {},
     "answers": {},
     "refusals": {},
     "unreadable": [],

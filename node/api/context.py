@@ -199,6 +199,8 @@ class ApiContext:
     """Sends a test notification; None for an unknown receiver. Raises ``Problem``."""
     probe_history: Callable[[Name, str, int, int], Sequence[ProbeInterval | None]]
     """Probes of an endpoint by this node: FQDN, address, number of intervals, minutes of each; oldest first."""
+    api_url: str = ""
+    """URL of the API of this node, from its configuration."""
     peer_urls: Mapping[str, str] = field(default_factory=dict)
     """Configured API URLs of the other nodes, by name."""
     configured: Mapping[str, str] = field(default_factory=dict)
@@ -234,7 +236,7 @@ class ApiContext:
     secondary_warnings: Callable[[], Sequence[str]] = tuple
     probes: Callable[[], ProbeSummary] = ProbeSummary
     counters: NodeCounters = field(default_factory=lambda: NodeCounters(""))
-    config_hash: Callable[[], str] = str
+    config_hashes: Callable[[], Mapping[str, str]] = dict
     """Hash of the settings that must be equal on all nodes; empty without a file."""
     log_level: Callable[[], str] = lambda: "info"
     set_log_level: Callable[[LogLevel], object] = lambda _level: None

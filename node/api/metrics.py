@@ -6,6 +6,7 @@ Functions import prometheus_client, so that it takes no memory before the first 
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from heapq import nsmallest
 from typing import TYPE_CHECKING, Any
@@ -106,7 +107,8 @@ def _node_metrics(context: ApiContext) -> Iterator[Metric]:
         "build_info", "Cluster, node and version as labels; always 1.", named, "cluster", "node", "version"
     )
     text = "Hash of the settings that must be equal on all nodes; always 1."
-    yield _gauge("config_info", text, [((context.config_hash(),), 1)], "hash")
+    config_hash = hashlib.sha256("".join(context.config_hashes().values()).encode()).hexdigest()[:12]
+    yield _gauge("config_info", text, [((config_hash,), 1)], "hash")
     text = "Start time of the process, in seconds since the Unix epoch."
     yield _gauge("start_time_seconds", text, context.started_at_ms / 1000, prefix="process")
     yield from _raft_metrics(context)

@@ -1,6 +1,6 @@
 """Status rows of replicas, without a request to each.
 
-Every voter has a log connection to every replica, and reports on them in its own status. The leader's report is the
+Every voter has a Raft connection to every replica, and reports on them in its own status. The leader's report is the
 best: only the leader knows how much of the log each replica has.
 """
 
@@ -8,6 +8,7 @@ from collections.abc import Mapping
 
 import msgspec
 
+from node.addresses import parse_api_url
 from node.api.context import PeerAnswer
 from node.api.rows import Row, format_time
 from node.api.schemas import ReplicaReport
@@ -24,12 +25,22 @@ def report_replicas(status: RaftStatus) -> dict[str, ReplicaReport]:
     return {peer.name: _report(peer, status.commit_index) for peer in status.learners if peer.name in names}
 
 
+def announced_url(peer: PeerStatus) -> str:
+    """Return the API URL that a node gave when it last connected; an empty text if there is no valid one."""
+    url = decode(peer.last_tags).api_url
+    try:
+        return url and parse_api_url(url, None)
+    except ValueError:
+        return ""
+
+
 def _report(peer: PeerStatus, commit_index: int) -> ReplicaReport:
     tags = decode(peer.tags)
     # A new leader starts with a match index of 0, which says nothing about a replica that is away.
     index = peer.halt.applied_index if peer.halt is not None else peer.match_index or None
     return {
         "connected": peer.connected,
+        "api": announced_url(peer),
         "last_contact_s": None if peer.last_contact_s is None else round(peer.last_contact_s, 3),
         "index": index,
         "lag_entries": None if index is None else max(0, commit_index - index),
@@ -73,8 +84,10 @@ def reported_row(reporter: str, report: ReplicaReport, now_ms: int) -> Row:
         "version": report["version"],
         "reads_format": report["reads_format"],
     }
+    if report["api"]:
+        row["api"] = report["api"]
     if not report["connected"]:
-        row |= {"state": "unreachable", "error": f"no log connection with {reporter}"}
+        row |= {"state": "unreachable", "error": f"no Raft connection with {reporter}"}
         if report["last_contact_s"] is not None:
             row["since_at"] = format_time(now_ms - int(report["last_contact_s"] * 1000))
     elif report["halt_reason"] is not None:

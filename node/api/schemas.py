@@ -42,6 +42,12 @@ class NodesChanged(TypedDict):
     changed: bool
 
 
+class NodeAdded(NodesChanged):
+    """The result of adding a node."""
+
+    is_new: Annotated[bool, msgspec.Meta(description="false if it was a member already")]
+
+
 class LogLevel(TypedDict):
     """Log level of a node."""
 
@@ -230,6 +236,7 @@ class SignedZone(TypedDict):
     ds_seen: Annotated[list[int], msgspec.Meta(description="key tags of the DS records that it has")]
     ds_seen_at: Timestamp
     signatures_end_at: Annotated[Timestamp, msgspec.Meta(description="no signature ends earlier")]
+    warnings: Annotated[list[str], msgspec.Meta(description="replicas whose answers the DS makes bogus")]
     index: Index
 
 
@@ -767,8 +774,9 @@ class Certificate(TypedDict):
 
 
 class ReplicaReport(TypedDict):
-    """What a voter knows of a replica from their log connection."""
+    """What a voter knows of a replica from their Raft connection."""
 
+    api: Annotated[str, msgspec.Meta(description="the API URL that it announced; empty if unknown")]
     connected: bool
     last_contact_s: float | None
     index: Annotated[int | None, msgspec.Meta(description="the last log entry that it is known to have")]
@@ -792,8 +800,9 @@ class Node(TypedDict):
     state: Annotated[
         Literal["ready", "starting", "connected", "halted", "unreachable", "unknown"],
         msgspec.Meta(
-            description="connected: its log connection works, its status is unknown; unreachable: that connection is down; "
-            "halted: a replica that answers DNS but cannot apply the log; unknown: no voter has reported on this replica"
+            description="connected: its Raft connection works, its status is unknown; unreachable: that connection is down; "
+            "halted: a replica that cannot apply the log; it answers DNS from its old data, or SERVFAIL without any; "
+            "unknown: no voter has reported on this replica"
         ),
     ]
     term: int | None
@@ -806,7 +815,7 @@ class Node(TypedDict):
     dns: list[str]
     format: int | None
     reads_format: int | None
-    config_hash: str
+    config_hashes: Annotated[dict[str, str], msgspec.Meta(description="of the settings that must be equal")]
     probes: Probes | None
     answers: Annotated[dict[str, Any], msgspec.Meta(description="counts of DNS answers since the start")]
     stale_s: Annotated[float | None, msgspec.Meta(description="since it heard a leader")]

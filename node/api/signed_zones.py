@@ -10,6 +10,7 @@ from node.zone.keys import ALGORITHMS, ZoneKey
 from node.zone.name import Name, plain
 from node.zone.rrset import CDS, DNSKEY, DS, rdata_to_text
 from node.zone.zone import Zone
+from raft.status import RaftStatus
 
 ALGORITHM_NAMES: Final[Mapping[int, str]] = {number: name for name, number in ALGORITHMS.items()}
 
@@ -31,6 +32,22 @@ def signing_row(state: State, zone: Name) -> Row:
         "signatures_end_at": format_time(signing.valid_until_s * 1000),
         "index": signing.index,
     }
+
+
+def replica_warnings(status: RaftStatus) -> list[str]:
+    """Warn of replicas that get no keys and signatures. A replica knows this only of itself."""
+    replica_names = status.replica_names
+    replicas = [peer for peer in status.learners if peer.name in replica_names]
+    halted = [peer.name for peer in replicas if peer.connected and peer.halt is not None]
+    if status.halt is not None:
+        halted.append(status.node)
+    away = [peer.name for peer in replicas if not peer.connected]
+    return [
+        f"{state} replicas get no new signatures: {', '.join(names)}. Once the parent zone has the DS, their unsigned "
+        "or outdated answers are bogus and resolvers reject them; repair or stop these replicas before you publish it"
+        for state, names in (("halted", halted), ("unreachable", away))
+        if names
+    ]
 
 
 def _describe(state: State, zone: Zone) -> str:

@@ -182,6 +182,8 @@ def headline(status: Json) -> str:
     nodes = running_text(status["nodes"])
     if any(node["name"] == status["node"] and node["state"] == "halted" for node in status["nodes"]):
         answering = f"DNS answers from log index {grouped(status['applied_index'])}"
+        if not status["zones"]:
+            answering = "it has no zones to answer from"
         return "   ".join((status["cluster"], "THIS REPLICA HAS HALTED", nodes, answering))
     if not status["quorum"]:
         answering = f"DNS answers from log index {grouped(status['commit_index'])}, writes refused"
@@ -220,6 +222,8 @@ def show(status: Json, out: Printer) -> None:
         own = [node for node in replicas if node["name"] == status["node"]]
         out.table([*others, *own], node_columns(status["node"]))
         out.line(f"{_replica_summary(replicas)}  -> {out.commands('qdns node list')}")
+    if len(status["nodes"]) > 1:
+        out.line(f"* as seen by {status['node']}; --api URL asks another node")
     if status["services"]:
         out.line()
         out.table(status["services"], service_columns(status["pushes"]))

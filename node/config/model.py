@@ -93,7 +93,7 @@ class Config:
     """API tokens by push target; they are never replicated."""
     tables_of: Callable[[str], Root] = field(compare=False, repr=False)
     """Tables for the node of a name, without zones and services."""
-    shared_hash: str = ""
+    shared_hashes: Mapping[str, str] = field(default_factory=dict)
     """12 hexadecimal digits; the same on nodes with the same shared settings."""
     is_rrdnsd: bool = False
     """The file is rrdnsd's JSON."""

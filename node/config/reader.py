@@ -120,7 +120,7 @@ def load_source(
         warnings=tuple(diagnostics),
         sources=sources,
     )
-    return dataclasses.replace(config, shared_hash=shared_hash(config))
+    return dataclasses.replace(config, shared_hashes=shared_hashes(config))
 
 
 def _choose(
@@ -197,23 +197,28 @@ def _located(draft: Draft, source: Source) -> list[Diagnostic]:
     return locate(items, Index(source.text, is_json=source.is_json), source.name)
 
 
-def shared_hash(config: Config) -> str:
-    """Return a short hash of the settings that must be the same on all nodes."""
+def shared_hashes(config: Config) -> dict[str, str]:
+    """Return a short hash of each setting that must be the same on all nodes, by its name in the file.
+
+    A replica has to be in its own file only, and every node announces its API URL, so neither counts.
+    """
     dns = config.dns
-    shared = (
-        config.cluster.name,
-        [(each.name, each.raft, each.api, each.site) for each in config.nodes],
-        dns.default_ttl,
-        dns.cookies,
-        [each.text for each in dns.allow_transfer],
-        None if dns.allow_update is None else [each.text for each in dns.allow_update],
-        [(each.address, each.key) for each in dns.also_notify],
-        (*config.zones, *config.catalogs, *config.secondary_zones),
-        config.services,
-        config.targets,
-        config.classes,
-        dns.client_subnet,
-        sorted((key.name, key.algorithm) for key in config.tsig),
-        sorted(token.name for token in config.api.tokens),
-    )
-    return hashlib.sha256(msgspec.msgpack.encode(shared)).hexdigest()[:12]
+    shared = {
+        "cluster.name": config.cluster.name,
+        "[[nodes]]": [(node.name, node.raft, node.site) for node in config.nodes if node.role != "replica"],
+        "dns.default_ttl": dns.default_ttl,
+        "dns.cookies": dns.cookies,
+        "dns.allow_transfer": [rule.text for rule in dns.allow_transfer],
+        "dns.allow_update": None if dns.allow_update is None else [rule.text for rule in dns.allow_update],
+        "dns.also_notify": [(server.address, server.key) for server in dns.also_notify],
+        "dns.client_subnet": dns.client_subnet,
+        "zones and catalogs": (*config.zones, *config.catalogs, *config.secondary_zones),
+        "[[services]]": config.services,
+        "push targets": config.targets,
+        "client classes": config.classes,
+        "TSIG keys": sorted((key.name, key.algorithm) for key in config.tsig),
+        "[[api.tokens]]": sorted(token.name for token in config.api.tokens),
+    }
+    return {
+        name: hashlib.sha256(msgspec.msgpack.encode(value)).hexdigest()[:12] for name, value in shared.items()
+    }

@@ -55,7 +55,7 @@ class ApiComponentSettings:
     """File with the CA certificates for connections to other nodes; None for those of the system."""
     status_page: Mapping[str, Name] = field(default_factory=dict)
     """Services on the public status page, by title."""
-    config_hash: str = ""
+    config_hashes: Mapping[str, str] = field(default_factory=dict)
     """Hash of the settings that must be the same on all nodes."""
     inherited: Mapping[str, socket.socket] = field(default_factory=dict, compare=False, repr=False)
     """Listening sockets from systemd or a previous process, by their text in ``listen``."""
@@ -79,7 +79,7 @@ def _api_settings(config: Config, environ: Mapping[str, str]) -> ApiComponentSet
         certificate=None if tls is None else CertificateFiles(tls.cert, tls.key.file(environ)),
         ca=None if tls is None or tls.ca is None else str(tls.ca),
         status_page=api.status_page,
-        config_hash=config.shared_hash,
+        config_hashes=config.shared_hashes,
     )
 
 
@@ -181,6 +181,8 @@ class NodeSettings:
     dev: bool = False
     restore: BackupFile | None = None
     """Backup to start an empty cluster from, instead of the seed."""
+    api_url: str = ""
+    """URL at which others reach the API of this node; empty in development mode."""
 
     @property
     def tags(self) -> NodeTags:
@@ -189,7 +191,11 @@ class NodeSettings:
         # With a secret, every node derives the same token.
         token = self.node_token if self.raft.secret is None else None
         return NodeTags(
-            version(), restore_format=restore_format, api_token=token or "", secret_id=self.keyring.secret_id
+            version(),
+            restore_format=restore_format,
+            api_token=token or "",
+            secret_id=self.keyring.secret_id,
+            api_url=self.api_url,
         )
 
 
@@ -245,6 +251,7 @@ def node_settings(config: Config, environ: Mapping[str, str] = os.environ) -> No
             vote_lease_s=max(VOTE_LEASE_S_MIN, (3 * health.interval + health.timeout) / 1000)
         ),
         api=found.api,
+        api_url=config.node.api,
         configured=members,
         peer_urls={each.name: each.api for each in config.nodes if each.name != config.node.name},
         node_token=_node_token(config.cluster.name, found.cluster_secret),

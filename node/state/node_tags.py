@@ -1,4 +1,4 @@
-"""Facts that nodes exchange over Raft connections: version, command format, backup to restore.
+"""Facts that nodes exchange over Raft connections: version, command format, backup to restore, API URL.
 
 Unlike the status over HTTP they need no token, so the cluster's decisions may depend on them.
 """
@@ -7,6 +7,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from node.state.command import FORMAT
+
+_TAG_CHARACTERS_MAX = 255
+"""Other nodes refuse a connection with a longer tag."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,6 +25,8 @@ class NodeTags:
     """Token with which other nodes read its status; empty if there is a shared [cluster] secret."""
     secret_id: str = ""
     """ID of the [encryption] secret; empty if the node cannot sign zones."""
+    api_url: str = ""
+    """URL of its API, from its own configuration. Nobody has checked it."""
 
     def encode(self) -> dict[str, str]:
         """Return the tags for ``raft``."""
@@ -31,6 +36,7 @@ class NodeTags:
             "restore": str(self.restore_format),
             "api_token": self.api_token,
             "secret_id": self.secret_id,
+            "api_url": self.api_url if len(self.api_url) <= _TAG_CHARACTERS_MAX else "",
         }
 
 
@@ -45,6 +51,7 @@ def decode(tags: Mapping[str, str]) -> NodeTags:
         _number(tags.get("restore", "")),
         tags.get("api_token", ""),
         tags.get("secret_id", ""),
+        tags.get("api_url", ""),
     )
 
 

@@ -14,7 +14,7 @@ from node.api.problem_details import Problem
 from node.api.query_params import list_page, read_flag
 from node.api.request_body import Body, read_model
 from node.api.routes import FLAG, Parameter, Route
-from node.api.signed_zones import ALGORITHM_NAMES, signing_row
+from node.api.signed_zones import ALGORITHM_NAMES, replica_warnings, signing_row
 from node.api.v1.responses import write_response
 from node.state.command_types import NoteDs, RollKey, SignZone, UnsignZone
 from node.state.state import Accepted, State, ZoneSigning
@@ -61,7 +61,8 @@ class DsSeenBody(Body):
 def list_signed(context: ApiContext, request: Request) -> Response:
     """List the signed zones."""
     state = context.state()
-    rows = [signing_row(state, zone) for zone in sort_names(state.signing)]
+    warnings = replica_warnings(context.replica())
+    rows = [signing_row(state, zone) | {"warnings": warnings} for zone in sort_names(state.signing)]
     return json_response(list_page(request, rows, "zone"), state.index)
 
 
@@ -70,7 +71,8 @@ def get_dnssec(context: ApiContext, request: Request) -> Response:
     """Show keys, DS records and the present step of a zone."""
     state = context.state()
     zone, _ = _signed_zone(state, request)
-    return json_response(signing_row(state, zone), state.index)
+    row = signing_row(state, zone) | {"warnings": replica_warnings(context.replica())}
+    return json_response(row, state.index)
 
 
 @Route("PUT", _DNSSEC, "records:write", SignBody, returns=schemas.ZoneSigned)
@@ -84,6 +86,7 @@ def put_dnssec(context: ApiContext, request: Request) -> Proposal:
     def answer(state: State, accepted: Accepted) -> Response:
         apex = state.zones[zone].nodes[zone].rrsets  # qdns zone check looks at all TTLs
         warnings = [each.text for each in iter_signing_findings(apex, zone)]
+        warnings += replica_warnings(context.replica())
         if zone in state.signing and state.signing[zone].step == "signing":
             warnings.append(
                 "the nodes are still signing the names of the zone; its status shows when they are done"

@@ -165,13 +165,16 @@ async def get_node(context: ApiContext, request: Request) -> Response:
     A replica is asked for its status here, but not for the list of nodes.
     """
     name = request.values["name"]
-    for row in node_rows(context, await context.ask_peers(replicas=(name,))):
+    answers = dict(await context.ask_peers(replicas=(name,)))
+    if name != context.node and name in context.replica().replica_names:
+        answers.setdefault(name, PeerAnswer(error=f"{context.node} lacks its API URL or token; ask a voter"))
+    for row in node_rows(context, answers):
         if row["name"] == name:
             return json_response(row, context.state().index)
     raise Problem("not_found", f"{name} is not a node of this cluster", "qdns node list")
 
 
-@Route("PUT", "/v1/nodes/{name}", "cluster:admin", NodeBody, returns=schemas.NodesChanged)
+@Route("PUT", "/v1/nodes/{name}", "cluster:admin", NodeBody, returns=schemas.NodeAdded)
 async def put_node(context: ApiContext, request: Request) -> Response:
     """Add a node, or change its addresses."""
     body, known = read_model(NodeBody, request), _known(context.state(), request)
@@ -181,9 +184,9 @@ async def put_node(context: ApiContext, request: Request) -> Response:
         site=body.site if body.site is not None else known.site,
     )
     role: Literal["learner", "replica"] = "replica" if body.role == "replica" else "learner"
-    return _response(
-        await change_nodes(context, request, "add", raft=_raft_address(body.raft), role=role, member=member)
-    )
+    is_new = known not in _members(context.state())
+    index = await change_nodes(context, request, "add", raft=_raft_address(body.raft), role=role, member=member)
+    return _response(index, is_new=is_new)
 
 
 @Route("DELETE", "/v1/nodes/{name}", "cluster:admin", returns=schemas.NodesChanged)
@@ -237,8 +240,11 @@ def _known(state: State, request: Request) -> Member:
     if not is_word or len(name) > NAME_CHARACTERS_MAX:
         detail = f"{name!r} is not a node's name: letters, digits, '-' and '_', {NAME_CHARACTERS_MAX} at most"
         raise Problem("invalid", detail)
-    nodes = (*state.members, *(each.member for each in state.learners))
-    return next((each for each in nodes if each.name == name), Member(name))
+    return next((member for member in _members(state) if member.name == name), Member(name))
+
+
+def _members(state: State) -> tuple[Member, ...]:
+    return (*state.members, *(learner.member for learner in state.learners))
 
 
 def _raft_address(text: str) -> str:
@@ -249,5 +255,5 @@ def _raft_address(text: str) -> str:
         raise Problem("invalid", f"raft: {error}") from None
 
 
-def _response(index: int) -> Response:
-    return json_response({"index": index, "changed": True}, headers={"Qdns-Index": str(index)})
+def _response(index: int, **more: object) -> Response:
+    return json_response({"index": index, "changed": True, **more}, headers={"Qdns-Index": str(index)})

@@ -67,7 +67,12 @@ def sign_zone(session: Session, zone: str, nsec3: bool, algorithm: str | None, r
 
 def _report_signed(session: Session, what: str, reply: Json) -> None:
     report(session.out, "signed", what, reply)
-    for text in reply.get("warnings", ()):
+    _warn(reply)
+
+
+def _warn(*rows: Json) -> None:
+    """Print each warning of these rows once."""
+    for text in dict.fromkeys(text for row in rows for text in row.get("warnings", ())):
         click.echo(f"warning: {text}", err=True)
 
 
@@ -82,9 +87,13 @@ def _show_next(session: Session, text: str) -> None:
 def show_status(session: Session, zone: str | None) -> None:
     """Show keys, DS records and signatures."""
     if zone is None:
-        session.show_list("/v1/dnssec", COLUMNS, "zone")
+        rows = list(session.client.items("/v1/dnssec"))
+        session.out.rows(rows, COLUMNS, lambda row: str(row["zone"]))
+        _warn(*rows)
         return
-    session.out.show(session.client.get(_path(zone)), _show)
+    signed = session.client.get(_path(zone))
+    session.out.show(signed, _show)
+    _warn(signed)
 
 
 def _show(row: Json, out: Printer) -> None:
@@ -128,6 +137,7 @@ _UNSIGNED = "until then resolvers may have unsigned answers, which they would re
 def show_ds(session: Session, zone: str) -> None:
     """Show the DS record for the registrar."""
     row = session.client.get(_path(zone))
+    _warn(row)
     if not session.out.is_for_people:
         session.out.document({"zone": row["zone"], "ds": row["ds"], "keys": row["keys"]})
         return

@@ -66,14 +66,17 @@ def show_node(session: Session, name: str) -> None:
         role = "replica" if row.get("member_role") == "replica" else row.get("role")
         session.out.heading("   ".join(part for part in (row["name"], row.get("site"), role) if part))
         session.out.fields(_fields(row, status))
+        if row["state"] == "unreachable":
+            session.out.line(f"next: start {name}; if it runs, read its log and check the firewall for Raft")
+            session.out.line(session.out.commands(f"if it is gone for good: qdns node remove {name}"))
     else:
         session.out.document(row)
 
 
-@node.command("add", example="qdns node add ns4 --raft 10.0.3.1:7300 --url https://10.0.3.1:7380")
+@node.command("add", example="qdns node add ns4 --raft 10.0.3.1:7300")
 @click.argument("name", metavar="NODE")
 @click.option("--raft", required=True, metavar="HOST:PORT", help="Raft address of the node.")
-@click.option("--url", metavar="URL", help="API address of the node.")
+@click.option("--url", metavar="URL", help="API address, until the node announces its own.")
 @click.option("--site", metavar="NAME", help="Site of the node.")
 @click.option("--replica", is_flag=True, help="A node that never votes.")
 @client_options
@@ -86,6 +89,9 @@ def add_node(
     """
     body = {"raft": raft, "api": _api_url(url), "site": site, "role": "replica" if replica else "voter"}
     answer = session.client.request("PUT", _path(name), body={k: v for k, v in body.items() if v is not None})
+    if not answer.value["is_new"]:
+        report(session.out, "updated", f"node {name}", answer.value, note=f"its Raft address is {raft}")
+        return
     note = "start it now" if replica else "start it now; it votes after it has caught up"
     report(session.out, "added", f"node {name}", answer.value, note=note)
 
@@ -106,7 +112,7 @@ def remove_node(session: Session, name: str, *, yes: bool) -> None:
 @node.command("replace", example="qdns node replace ns3")
 @click.argument("name", metavar="NODE", shell_complete=complete_nodes)
 @click.option("--raft", metavar="HOST:PORT", help="Raft address of the node.")
-@click.option("--url", metavar="URL", help="API address of the node.")
+@click.option("--url", metavar="URL", help="API address, until the node announces its own.")
 @client_options
 def replace_node(session: Session, name: str, raft: str | None, url: str | None) -> None:
     """Replace a node that lost its data."""

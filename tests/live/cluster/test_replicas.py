@@ -209,3 +209,42 @@ def test_replica_refuses_to_restore(cluster: LocalCluster) -> None:
     (cluster.folder / "backup").touch()
     output = cluster.qdns("run", "-c", f"{REPLICA}.toml", "--node", REPLICA, "--restore", "backup", code=3)
     assert "is a replica and cannot restore a backup" in output
+
+
+def test_replica_that_is_only_in_its_own_file(cluster: LocalCluster) -> None:
+    cluster.configure(VOTER, VOTER, more=ENCRYPTION)
+    cluster.configure(REPLICA, VOTER, REPLICA, replicas=(REPLICA,), more=ENCRYPTION)
+    start_with_record(cluster)
+    add = ("node", "add", REPLICA, "--raft", f"{cluster.address(REPLICA)}:7300", "--replica")
+    assert "start it now" in cluster.qdns(*add, by=VOTER)
+    cluster.start(REPLICA)
+    wait_answer(cluster, REPLICA, "before")
+    assert cluster.qdns(*add, by=VOTER).startswith(f"updated  node {REPLICA}")
+    assert 200 == put(cluster, "after", "?wait=all").status_code
+    row = get(cluster, VOTER, f"/v1/nodes/{REPLICA}").json()
+    assert ("ready", cluster.url(REPLICA)) == (row["state"], row["api"])
+    assert "config_drift" not in [problem["code"] for problem in cluster.status(REPLICA)["problems"]]
+
+    write = ("record", "set", "a.example.org", "A", "192.0.2.1")
+    assert "replicas accept no writes" in cluster.qdns(*write, by=REPLICA, code=2)
+    assert "no voter answered" in cluster.qdns(
+        *write, "--api", f"{cluster.url(REPLICA)},{cluster.url(OTHER_REPLICA)}", code=4
+    )
+
+    cluster.terminate(REPLICA)
+    status = wait_state(cluster, VOTER, REPLICA, "unreachable")
+    assert cluster.url(REPLICA) == status["nodes"][-1]["api"]
+    assert 200 == put(cluster, "away", "?wait=all").status_code
+    assert f"next: start {REPLICA}" in cluster.qdns("node", "show", REPLICA, by=VOTER)
+
+
+def test_dnssec_commands_warn_of_replicas(cluster: LocalCluster) -> None:
+    configure(cluster, REPLICA, "")
+    start_with_record(cluster)
+    warning = f"unreachable replicas get no new signatures: {REPLICA}, {OTHER_REPLICA}."
+    assert warning in cluster.qdns("dnssec", "sign", "example.org", by=VOTER)
+    cluster.start(REPLICA)
+    wait_state(cluster, VOTER, REPLICA, "halted")
+    for words in (("status",), ("status", "example.org"), ("ds", "example.org", "-o", "json")):
+        output = cluster.qdns("dnssec", *words, by=VOTER)
+        assert f"warning: halted replicas get no new signatures: {REPLICA}." in output

@@ -68,7 +68,7 @@ def test_unreachable_node(cluster: FakeCluster) -> None:
     assert ("degraded", ["qdns", "node", "show", "ns3"]) == (status["health"], problem["next"])
 
 
-def test_log_connection_decides_unreachable(cluster: FakeCluster) -> None:
+def test_raft_connection_decides_unreachable(cluster: FakeCluster) -> None:
     """A refused status request makes no node unreachable, and an answered one makes none reachable."""
     tags = NodeTags("2.0", 7).encode()
     cut_off = Peer("ns3", connected=False, last_contact_s=5.0)
@@ -78,11 +78,11 @@ def test_log_connection_decides_unreachable(cluster: FakeCluster) -> None:
     assert ("connected", "2.0", 7) == (second["state"], second["version"], second["reads_format"])
     assert "its status is unknown: 127.0.0.2:7380: it asks for a token" == second["error"]
     assert ("unreachable", "follower") == (third["state"], third["role"])
-    assert "no log connection with 127.0.0.2:7300" == third["error"]
+    assert "no Raft connection with 127.0.0.2:7300" == third["error"]
 
 
 def test_peer_tokens(cluster: FakeCluster) -> None:
-    """The token comes over the log connection; with a secret all nodes derive the same one. None shows its own."""
+    """The token comes over the Raft connection; with a secret all nodes derive the same one. None shows its own."""
     cluster.replica = replace(
         cluster.replica, peers=(Peer("ns2", tags=NodeTags(api_token="theirs").encode()), Peer("ns3"))
     )

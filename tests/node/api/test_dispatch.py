@@ -8,6 +8,7 @@ import pytest
 from node.api import dispatch
 from node.api.context import PeerAnswer
 from node.api.peers import Peers
+from raft.membership import RaftMember
 from tests.node.api.conftest import Api, FakeCluster, Peer
 
 PATH = "/v1/zones/example.org/rrsets/a.example.org/A"
@@ -72,3 +73,11 @@ def test_refusals_do_not_wait(cluster: FakeCluster) -> None:
     """A write can have ``wait=all`` only."""
     assert 400 == Api(cluster).put(f"{PATH}?wait=5s", json=BODY).status_code
     assert 422 == Api(cluster).put(f"{PATH}?wait=all", json={"rdatas": ["x"], "ttl": 60}).status_code
+
+
+@pytest.mark.usefixtures("answers")
+@pytest.mark.parametrize(("connected", "status"), [(False, 200), (True, 202)])
+def test_replica_without_url(cluster: FakeCluster, connected: bool, status: int) -> None:
+    members = (RaftMember("ns4", "127.0.0.4:7300", "replica"),)
+    cluster.replica = replace(cluster.replica, learners=(Peer("ns4", connected=connected),), members=members)
+    assert status == write(cluster)[0]

@@ -133,18 +133,18 @@ def test_invalid_names(cluster: FakeCluster, name: str) -> None:
 
 def test_different_configuration_files(cluster: FakeCluster) -> None:
     """Nodes whose files say otherwise in what all share are named, those of the smaller side first."""
-    context = cluster.context(config_hash=lambda: "aaaaaaaaaaaa")
+    context = cluster.context(config_hashes=lambda: {"dns.cookies": "a", "[[nodes]]": "a"})
     own = local_row(context)
     answers = {
-        "ns2": PeerAnswer(own | {"name": "ns2", "config_hash": "bbbbbbbbbbbb"}),
+        "ns2": PeerAnswer(own | {"name": "ns2", "config_hashes": {"dns.cookies": "b", "[[nodes]]": "a"}}),
         "ns3": PeerAnswer(own | {"name": "ns3"}),
     }
     told = {each["code"]: each["text"] for each in build_status(context, answers)["problems"]}
     assert (
-        "the configuration files of ns2 and ns1, ns3 differ in settings that must be equal"
+        "the configuration files of ns2 and ns1, ns3 differ in settings that must be equal: dns.cookies"
         == told["config_drift"]
     )
-    answers["ns2"] = PeerAnswer(own | {"name": "ns2", "config_hash": ""})
+    answers["ns2"] = PeerAnswer(own | {"name": "ns2", "config_hashes": {}})
     assert "config_drift" not in {each["code"] for each in build_status(context, answers)["problems"]}
 
 

@@ -98,7 +98,7 @@ def test_follower_and_replica_show_leaders_view(cluster: FakeCluster) -> None:
     become_replica(cluster)
     for status in (on_follower, build_status(cluster.context(node="r0"), answers)):
         assert ["node_unreachable", "replica_halted"] == codes(status)
-        assert "(no log connection with ns1)" in status["problems"][0]["text"]
+        assert "(no Raft connection with ns1)" in status["problems"][0]["text"]
         assert (
             "r2 has halted at log index 3 and gets no more changes. Upgrade it."
             == status["problems"][1]["text"]
@@ -137,3 +137,27 @@ def test_replica_without_data_is_not_healthy(cluster: FakeCluster, match_index: 
     with_replicas(cluster, r1={"match_index": match_index})
     status = build_status(cluster.context(), peers(cluster))
     assert ["r1 is connected; it has not confirmed any data to ns1"] == [p["text"] for p in status["problems"]]
+
+
+@pytest.mark.parametrize(
+    ("announced", "used"), [("http://new:7380", "http://new:7380"), ("file:///x", "http://ns3")]
+)
+def test_announced_url_replaces_configured_one(cluster: FakeCluster, announced: str, used: str) -> None:
+    moved = Peer("ns3", last_tags=NodeTags(api_url=announced).encode())
+    cluster.replica = replace(cluster.replica, peers=(Peer("ns2"), moved))
+    assert used == urls_to_ask(cluster.context(peer_urls=VOTER_URLS))["ns3"]
+
+
+def test_replica_says_that_it_cannot_ask_another(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    leader = PeerAnswer(local_row(with_replicas(cluster).context()))
+    monkeypatch.setattr(Peers, "_ask", lambda *_: leader)
+    become_replica(cluster)
+    row = Api(cluster, node="r0", peer_urls=VOTER_URLS).get("/v1/nodes/r7").json()
+    assert "its status is unknown: r0 lacks its API URL or token; ask a voter" == row["error"]
+
+
+def test_halted_replica_without_data_claims_no_answers(cluster: FakeCluster) -> None:
+    become_replica(with_replicas(cluster), halt=Halt(1, "Upgrade it."))
+    status = build_status(cluster.context(node="r0"), {})
+    assert "DNS answers from log index" in headline(status)
+    assert headline(status | {"zones": []}).endswith("it has no zones to answer from")

@@ -240,7 +240,7 @@ def test_seed(complete):
 def test_example_file():
     configs = [load(ROOT / "cluster.toml", {}, name) for name in ("ns1", "ns2", "ns3")]
     assert ["127.0.0.1", "127.0.0.2", "127.0.0.3"] == [host_of(each.node.dns[0]) for each in configs]
-    assert 1 == len({each.shared_hash for each in configs})
+    assert 1 == len({tuple(each.shared_hashes.items()) for each in configs})
     assert [()] * 3 == [each.warnings for each in configs]
     assert 3 == len({each.data_dir for each in configs})
 
@@ -294,8 +294,8 @@ def test_shared_hash_ignores_local_settings():
         "# a comment\n" + MINIMAL + SERVICE + '[log]\nlevel = "debug"\n[raft]\ndata_dir = "elsewhere"\n'
     )
     other = accepted(MINIMAL + SERVICE + "ttl = 6\n")
-    assert base.shared_hash == same.shared_hash
-    assert base.shared_hash != other.shared_hash
+    assert base.shared_hashes == same.shared_hashes
+    assert base.shared_hashes != other.shared_hashes
 
 
 def test_name_servers_ignore_case():

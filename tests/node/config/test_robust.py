@@ -223,7 +223,7 @@ _ORIGINS = (
     "notes",
     "warnings",
     "sources",
-    "shared_hash",
+    "shared_hashes",
     "tables_of",
 )
 """Fields of a configuration that say where it comes from."""

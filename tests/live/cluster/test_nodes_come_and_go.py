@@ -73,7 +73,7 @@ def test_add_replace_and_remove_nodes(cluster: LocalCluster) -> None:
     cluster.start("ns4")
     cluster.wait_for("ns2", ns1="voter", ns2="voter", ns3="voter", ns4="replica")
     assert 1 == len(cluster.ask("ns4", "w0.example.org").answer)
-    refused = cluster.qdns("record", "set", "x.example.org", "A", "192.0.2.99", by="ns4", code=4)
+    refused = cluster.qdns("record", "set", "x.example.org", "A", "192.0.2.99", by="ns4", code=2)
     assert "replica, which is read-only" in refused
 
     cluster.qdns("node", "remove", "ns3", "--yes", by="ns1")

@@ -134,7 +134,7 @@ REPEAT_S: Final = 10.0
 _LINES_MAX: Final = 256
 """Maximum number of log lines in ``REPEAT_S`` seconds."""
 _STRANGER_LINES_MAX: Final = 16
-"""Strangers are not logged beyond this number of lines: one with many addresses must leave room for the nodes."""
+"""Strangers are not logged beyond this number of lines: one with many addresses must not hide the refusals of nodes."""
 
 
 class RefusalLog:

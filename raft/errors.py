@@ -29,9 +29,6 @@ class BrokenLog(RaftError):
         )
 
 
-CLOCK_SKEW_MAX_S: Final = 300
-"""Maximum difference between the wall clocks of two nodes, the same as for TSIG (RFC 8945 section 10)."""
-
 RefusalCode = Literal[
     "protocol",
     "tls",
@@ -49,7 +46,6 @@ RefusalCode = Literal[
     "expired",
     "not-yet-valid",
     "revoked",
-    "clock",
     "secret",
     "superseded",
     "bad-frame",
@@ -88,7 +84,6 @@ _REASONS: Final[dict[RefusalCode, str]] = {
     "expired": "has a certificate that has expired; renew it by qdns init --renew, or correct the clock",
     "not-yet-valid": "has a certificate that is not valid yet; set the clocks of both machines by NTP",
     "revoked": "has a revoked certificate; issue it a new one if it may join again",
-    "clock": "has a clock that is far off; set the clocks of both machines by NTP",
     "secret": "has another shared secret, none, or certificates instead; give every node the same [cluster] settings",
     "superseded": "was replaced by a newer process under the same name; stop one of the two",
     "bad-frame": "sent what cannot be accepted",

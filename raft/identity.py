@@ -3,7 +3,6 @@
 import ipaddress
 import re
 import secrets
-import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Final, Literal
@@ -45,8 +44,6 @@ class LocalIdentity:
     """Called for every refusal of, or by, a node whose name is known."""
     tags: Mapping[str, str] = field(default_factory=dict, repr=False)
     """See ``RaftSettings.tags``."""
-    clock: Callable[[], float] = time.time
-    """Wall clock, seconds since 1970."""
     instance: bytes = field(default_factory=lambda: secrets.token_bytes(16))
     """Random bytes of this process. They distinguish a restarted node from two nodes with one name."""
 

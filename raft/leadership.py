@@ -1,11 +1,11 @@
 """What only the leader does, beside replication: append entries and transfer its leadership."""
 
-import time
 from collections import deque
 from typing import Final
 
 import msgspec
 
+from raft.clocks import Clocks
 from raft.election import Election
 from raft.entry_sender import EntrySender
 from raft.member_tracker import MemberTracker, by_name
@@ -21,13 +21,20 @@ class Leadership:
     """Appends commands and memberships to the log of a leader."""
 
     def __init__(
-        self, engine: Engine, members: MemberTracker, election: Election, sender: EntrySender, outbox: Outbox
+        self,
+        engine: Engine,
+        members: MemberTracker,
+        election: Election,
+        sender: EntrySender,
+        outbox: Outbox,
+        clocks: Clocks,
     ) -> None:
         self._engine = engine
         self._members = members
         self._election = election
         self._sender = sender
         self._outbox = outbox
+        self._clocks = clocks
         self._transfer_until_s = 0.0
         self._uncommitted: deque[tuple[int, int]] = deque()
         """Index and size of each command of this leader term that may not be committed yet."""
@@ -76,7 +83,7 @@ class Leadership:
         """Append a membership, which is valid at once; return its index and term."""
         members = self._members
         index, term = self._engine.last_index + 1, self._engine.term
-        membership = msgspec.structs.replace(membership, at_ms=wall_clock_ms())
+        membership = msgspec.structs.replace(membership, at_ms=self._clocks.compare().now_ms())
         removed = {member.name for member in members.log.current.members if not membership.member(member.name)}
         self._engine.log.add(encode_membership(membership), index, term)
         members.log.append(index, membership)
@@ -110,7 +117,3 @@ class Leadership:
     def is_transferring(self) -> bool:
         """Whether a follower was asked to take over less than an election timeout ago."""
         return self._engine.role == LEADER and now_s() < self._transfer_until_s
-
-
-def wall_clock_ms() -> int:
-    return time.time_ns() // 1_000_000

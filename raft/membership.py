@@ -48,7 +48,7 @@ class Membership(msgspec.Struct, frozen=True, array_like=True, dict=True):
     note: bytes = b""
     """Extra data for the state machine."""
     at_ms: int = 0
-    """The leader's wall clock, milliseconds since 1970 UTC; only for display."""
+    """The cluster's time, milliseconds since 1970 UTC; only for display."""
 
     def member(self, name: str) -> RaftMember | None:
         return self._by_name.get(name)

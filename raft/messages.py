@@ -85,6 +85,11 @@ class _Ping(_Typed):
     sent_us: Number
 
 
+class _Pong(_Ping):
+    clock_ms: Annotated[int, msgspec.Meta(ge=0, le=2**47)]
+    """The sender's wall clock, in milliseconds since 1970 UTC."""
+
+
 class _Request(_Typed):
     number: Number
     """The reply repeats it."""
@@ -119,7 +124,7 @@ _FIELDS: Final[dict[str, Any]] = {
     "members": _Members,
     "halted": _Halted,
     "ping": _Ping,
-    "pong": _Ping,
+    "pong": _Pong,
     "part_received": _Typed,  # from the own transport, while a long message arrives
     "propose": _Propose,
     "change": _Change,

@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
+from raft.clocks import ClockStatus
 from raft.core import Core
 from raft.halt import Halt
 from raft.member_tracker import by_name
@@ -75,6 +76,7 @@ class RaftStatus:
     """Heartbeat interval that this node uses as leader."""
     halt: Halt | None = None
     """Set if this node is a replica that has stopped applying entries."""
+    clock: ClockStatus = field(default_factory=ClockStatus)
 
     @property
     def replica_names(self) -> frozenset[str]:
@@ -135,6 +137,7 @@ class StatusBuilder:
             ),
             heartbeat_s=core.timeouts.heartbeat_s,
             halt=core.halts.own,
+            clock=core.clocks.compare(),
         )
 
     def _has_quorum(self) -> bool:

@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from statistics import median_low
 from typing import Final
 
+from raft import clocks
 from raft.outbox import Outbox
 from raft.pysyncobj_adapter import Message, Node, now_s
 
@@ -52,7 +53,9 @@ class Timeouts:
         self._measured_s.pop(node, None)
 
     def on_ping(self, node: Node, message: Message) -> None:
-        self._outbox.send(node, {"type": "pong", "sent_us": message["sent_us"]})
+        self._outbox.send(
+            node, {"type": "pong", "sent_us": message["sent_us"], "clock_ms": clocks.wall_clock_ms()}
+        )
 
     def on_pong(self, node: Node, message: Message) -> None:
         """Store a measurement. A peer that changes the time cannot leave the limits."""

@@ -115,7 +115,7 @@ def test_one_far_voter_does_not_keep_an_isolated_leader_in_office(clock: Clock) 
     """Its near followers elect another leader after 0.3 to 0.45 s."""
     harness = CoreHarness(clock, nodes=5)
     harness.win_election()
-    harness.receive("n5", type="pong", sent_us=round((clock.now_s - 0.5) * 1e6))
+    harness.receive("n5", type="pong", clock_ms=0, sent_us=round((clock.now_s - 0.5) * 1e6))
     for name in harness.peers:
         harness.receive(name, **acknowledgement(1, 1, 2))
     begin_s = clock.now_s

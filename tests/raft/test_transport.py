@@ -108,9 +108,8 @@ def test_restarted_peer_is_connected_again() -> None:
         ({"role": "replica"}, "another role"),
         ({"name": "c"}, "is not a member"),
         ({"name": "a"}, "own name"),
-        ({"clock": lambda: 1e9}, "a clock that is far off"),
     ],
-    ids=["secret", "mode", "cluster", "role", "unknown", "own-name", "clock"],
+    ids=["secret", "mode", "cluster", "role", "unknown", "own-name"],
 )
 def test_wrong_peer_is_refused_with_a_reason(changes: dict[str, Any], reason: str) -> None:
     async def run() -> None:

@@ -1,13 +1,15 @@
 """Flap damping and failback: when a recovered endpoint is published again.
 
 An endpoint on hold is up, but it is only published if nothing better is left. Applying an entry reads no clock, so
-a hold begins without an end. The leader's clock sets the end (``ApplySchedule``) and ends the hold.
+a hold begins without an end. The leader sets the end (``ApplySchedule``) and ends the hold.
 """
 
 from collections.abc import Sequence
 from typing import Literal
 
 import msgspec
+
+from node.times import is_in_future
 
 FailbackKind = Literal["auto", "after", "manual"]
 HoldKind = Literal["flapping", "failback"]
@@ -44,8 +46,10 @@ class Hold(msgspec.Struct, frozen=True, omit_defaults=True):
 def changes_within(limit: FlapLimit, changes: Sequence[int], at_ms: int) -> tuple[int, ...]:
     """Return the times of recent verdict changes with this one, in ms since 1970 UTC.
 
-    If a node's clock is behind, its change counts as made at the time of the latest one.
+    If a node's clock is a little behind, its change counts as made at the time of the latest one. Changes in the future
+    are forgotten: they would stay recent until their time has come.
     """
+    changes = [change_ms for change_ms in changes if not is_in_future(change_ms, at_ms)]
     now_ms = max(at_ms, *changes, 0) if changes else at_ms
     recent = [each for each in changes if now_ms - each < limit.per_ms]
     return (*recent, now_ms)[-limit.changes :]

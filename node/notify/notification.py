@@ -29,6 +29,7 @@ _PROBLEMS: dict[str, tuple[Severity, str]] = {
     "push.held": ("warning", "push.released"),
     "node.votes_cleared": ("warning", ""),
     "dnssec.ds_missing": ("warning", "dnssec.ds_seen"),
+    "dnssec.time_set_back": ("warning", ""),
     "zone.refresh_failed": ("warning", "zone.refreshed"),
     "zone.expired": ("critical", "zone.refreshed"),
     "notification.failed": ("warning", ""),

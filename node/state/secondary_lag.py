@@ -40,7 +40,8 @@ def find_lag(state: State, name: Name, secondary: str, serial: Serial, now_ms: i
     oldest = zone.history[0].index if zone.history else settings_index(zone)
     index = next((delta.index for delta in zone.history if delta.serial_from == serial), oldest)
     event = next(iter_events_after(state, index - 1), None)
-    behind_s = None if event is None else max(0, now_ms - event.at_ms) // 1000
+    # A change that has a time in the future must not hide a lag.
+    behind_s = None if event is None else abs(now_ms - event.at_ms) // 1000
     is_late = behind_s is None or behind_s > min(LATE_S, zone_settings(zone).refresh_s)
     if serial == "missing":  # only a catalog says that the secondary should have the zone
         catalog = catalog_of(state, name)

@@ -19,6 +19,7 @@ from node.state.command import Member
 from node.state.command_types import ApiToken, RecordFailure, SealedKind, SealedTable, Target
 from node.state.secondary_types import SecondaryState
 from node.text import Glob
+from node.times import is_in_future
 from node.zone.catalog import Catalog
 from node.zone.keys import Keyring, ZoneKey
 from node.zone.lease import LeaseKey
@@ -225,7 +226,7 @@ SigningStep = Literal["signing", "signed", "publish", "replace-ds", "resign", "r
 
 
 class ZoneSigning(msgspec.Struct, frozen=True, omit_defaults=True):
-    """How the cluster signs a zone. Times are in seconds since 1970 UTC, by the leader's clock."""
+    """How the cluster signs a zone. Times are in seconds since 1970 UTC, by the cluster's time."""
 
     keys: tuple[ZoneKey, ...]
     """The present key; during a roll-over also the new one, last."""
@@ -240,7 +241,7 @@ class ZoneSigning(msgspec.Struct, frozen=True, omit_defaults=True):
     next_s: int = 0
     """Earliest time of the next step; 0 if it waits for something else."""
     valid_until_s: int = 0
-    """No signature ends before."""
+    """No signature ends before; 0 until the leader has gone through all names."""
     ds_tags: tuple[int, ...] = ()
     """Tags of the keys that the parent zone names in DS records."""
     ds_s: int = 0
@@ -251,6 +252,14 @@ class ZoneSigning(msgspec.Struct, frozen=True, omit_defaults=True):
     """The roll-over skips the waits."""
     ds_from_s: int = 0
     """When resolvers have forgotten the answers from before the first signatures: with a DS they would reject them."""
+    ahead_s: int = 0
+    """The signing time before the clock went back, or 0. New signatures cover it: it may have been the right one."""
+    set_back_s: int = 0
+    """The signing time just after the clock went back, or 0."""
+
+    def is_ahead_of(self, now_s: int) -> bool:
+        """Return whether the signing time is in the future, and still used."""
+        return self.step != "unsign" and is_in_future(1000 * self.time_s, 1000 * now_s)
 
     @property
     def active(self) -> int:
@@ -272,7 +281,7 @@ class ZoneSigning(msgspec.Struct, frozen=True, omit_defaults=True):
         if self.step == "unsign":
             return None
         keys = [(key, keyring.signer(zone, key, is_cached=is_cached)) for key in self.keys]
-        return Signer(zone, keys, self.active, self.time_s, is_hashed=self.nsec3)
+        return Signer(zone, keys, self.active, self.time_s, is_hashed=self.nsec3, ahead_s=self.ahead_s)
 
     def own_records(self, zone: Name) -> dict[int, tuple[bytes, ...]]:
         """Return the records at the apex that the cluster makes, by type (RFC 7344, RFC 8078)."""

@@ -59,6 +59,10 @@ SPREAD_S: Final = 5 * 86_400
 """Signatures end up to this much earlier, by name and type, so that not all are renewed at once."""
 RENEWAL_S: Final = 10 * 86_400
 """A signature that ends sooner is renewed."""
+EXCESS_S: Final = 30 * 86_400
+"""A signature that ends this much later than a new one is replaced: it could be replayed for too long."""
+_EXTRA_S_MAX: Final = 50 * 365 * 86_400
+"""The times of a signature must be less than 68 years apart (RFC 4034 section 3.1.5)."""
 
 _HEAD: Final = Struct(">HBBIIIH")
 """An RRSIG up to the signer's name (RFC 4034 section 3.1)."""
@@ -116,17 +120,27 @@ class Signer:
     """Signs the RRsets of one zone at its signing time."""
 
     def __init__(
-        self, zone: Name, keys: Iterable[tuple[ZoneKey, Sign]], active: int, time_s: int, *, is_hashed: bool
+        self,
+        zone: Name,
+        keys: Iterable[tuple[ZoneKey, Sign]],
+        active: int,
+        time_s: int,
+        *,
+        is_hashed: bool,
+        ahead_s: int = 0,
     ) -> None:
         """``active`` is the position of the key that signs everything but the key RRsets, which all keys sign.
 
-        ``time_s`` is the signing time in seconds since 1970 UTC; ``is_hashed`` selects NSEC3.
+        ``time_s`` is the signing time in seconds since 1970 UTC; ``is_hashed`` selects NSEC3. Signatures are valid at
+        the later time ``ahead_s``, too.
         """
         self._zone = zone
         self._keys = tuple([_Key(key, sign) for key, sign in keys])
         self._active = self._keys[active : active + 1]
         self._begin_s = time_s - CLOCK_ERROR_S
-        self._last_end_s = time_s + VALIDITY_S
+        self._last_end_s = min(max(time_s, ahead_s), time_s + _EXTRA_S_MAX) + VALIDITY_S
+        self._latest_begin = time_s.to_bytes(4, "big")
+        self._latest_end = (self._last_end_s + EXCESS_S).to_bytes(4, "big")
         self._renewed_end = (time_s + RENEWAL_S).to_bytes(4, "big")
         self._is_hashed = is_hashed
         self._denial_type = NSEC3 if is_hashed else NSEC
@@ -336,11 +350,11 @@ class Signer:
         return rrsets[0], kept, new
 
     def _usable_signatures(self, signatures: RRset | None) -> dict[bytes, bytes]:
-        """Return the signatures that need no renewal, by type and key."""
+        """Return the signatures that have begun and need no renewal, by type and key."""
         return {
             rdata[:3] + rdata[16:18]: rdata
             for rdata in (() if signatures is None else signatures.rdatas)
-            if rdata[8:12] >= self._renewed_end
+            if self._renewed_end <= rdata[8:12] <= self._latest_end and rdata[12:16] <= self._latest_begin
         }
 
     # --- what is left to do -----------------------------------------------------------------------
@@ -353,7 +367,7 @@ class Signer:
         return (self._owner(name) or name,)
 
     def is_current(self, zone: Zone, name: Name) -> bool:
-        """Return whether a name has all signatures and its NSEC or NSEC3, and none ends soon."""
+        """Return whether a name has all signatures and its NSEC or NSEC3, and none needs renewal."""
         rrsets = self._own_rrsets(zone.nodes, name)
         signed, signatures = self._signed(name, rrsets), zone.get(name, RRSIG)
         if signed and signatures is None:

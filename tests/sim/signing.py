@@ -51,7 +51,7 @@ class Signing:
         self._next()
 
     def _command(self, state: State) -> Command | None:
-        self._now_s += 2 * DAY_S
+        self._now_s += 2 * DAY_S if self._rng.random() < 0.9 else -7 * DAY_S  # a wrong clock is corrected
         if ZONE not in state.zones:
             return None
         if ZONE not in state.signing:

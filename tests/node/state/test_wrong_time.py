@@ -1,0 +1,207 @@
+"""The State recovers after entries with a wrong time."""
+
+import pytest
+
+from node.health.flap_damping import Failback, FlapLimit, changes_within
+from node.state.command import ChangeZone, PutZone
+from node.state.command_types import (
+    AddUserToken,
+    ApplySchedule,
+    KeepSignatures,
+    NoteDs,
+    PutRRset,
+    PutTarget,
+    PutToken,
+    PutUser,
+    ReportPush,
+    RollKey,
+    SetMaintenance,
+    SetOverrides,
+    SignZone,
+    Target,
+)
+from node.state.overrides import due_services
+from node.state.push_targets import describe_delivery
+from node.state.signing_time import DOUBT_S
+from node.state.state import Refused, State
+from node.state.tokens import has_future_tokens
+from node.zone.name import from_text
+from node.zone.rrset import CDS, DS, RRSIG
+from node.zone.signer import VALIDITY_S
+from tests.node.state.conftest import SETTINGS, ZONE, rrset, seeded
+from tests.node.state.strategies import WWW, endpoint_keys
+from tests.node.state.test_overrides import ADDRESSES, ONE, ServiceCluster
+from tests.node.state.test_signing import DAY_S, KEY, KEYRING, NEW_KEY, TIME_S, Cluster, findings, many, signed
+from tests.node.state.test_users import HASH, names, run, token
+
+HOUR_S, YEAR_S = 3_600, 365 * DAY_S
+NOW_MS, AHEAD_MS, MINUTE_MS = 1000 * TIME_S, 1000 * (TIME_S + YEAR_S), 60_000
+
+
+def set_back(cluster: Cluster, now_s: int) -> None:
+    """Do what the leader does when the signing time is in the future."""
+    cluster.do(KeepSignatures(ZONE, now_s, cluster.state.signing[ZONE].index))
+    cluster.keep(now_s)
+
+
+@pytest.mark.parametrize("nsec3", [False, True])
+@pytest.mark.parametrize("name_count", [1, 150])
+@pytest.mark.parametrize("ahead_s", [3 * HOUR_S, 69 * YEAR_S])
+def test_signatures_from_the_future_are_replaced(nsec3: bool, name_count: int, ahead_s: int) -> None:
+    cluster = Cluster()
+    cluster.do(ChangeZone(ZONE, many(name_count)))
+    cluster.do(SignZone(ZONE, KEY, TIME_S + ahead_s, nsec3))
+    cluster.keep(TIME_S + ahead_s)
+    assert findings(cluster.zone)
+    set_back(cluster, TIME_S)
+    assert [] == findings(cluster.zone)
+    assert cluster.state.signing[ZONE].next_s <= TIME_S + DAY_S, "the DS does not wait for the wrong time"
+
+
+def test_a_pass_from_before_the_correction_is_void() -> None:
+    cluster = signed()
+    index = cluster.state.signing[ZONE].index
+    cluster.do(KeepSignatures(ZONE, TIME_S - DAY_S, index))
+    assert isinstance(cluster.do(KeepSignatures(ZONE, TIME_S - DAY_S, index, complete=True)).result, Refused)
+
+
+def test_a_clock_that_falls_behind_does_not_make_the_zone_bogus() -> None:
+    cluster = signed()
+    set_back(cluster, TIME_S - YEAR_S)
+    cluster.do(ChangeZone(ZONE, (PutRRset(rrset("new", "A", "192.0.2.8")),)))
+    assert [] == findings(cluster.zone, TIME_S) == findings(cluster.zone, TIME_S - YEAR_S)
+
+
+def test_signatures_for_both_times_are_replaced_after_a_week() -> None:
+    cluster = signed()
+    cluster.keep(TIME_S + DAY_S)
+    cluster.keep(TIME_S + YEAR_S)
+    set_back(cluster, TIME_S)
+    for _ in range(2):
+        cluster.keep(TIME_S + DOUBT_S)
+    signatures = (rrset for rrset in cluster.zone.iter_rrsets() if rrset.type == RRSIG)
+    ends_s = [int.from_bytes(rdata[8:12], "big") for rrset in signatures for rdata in rrset.rdatas]
+    assert max(ends_s) <= TIME_S + DOUBT_S + VALIDITY_S
+
+
+def test_the_ds_stays_when_the_time_goes_back() -> None:
+    cluster, org = signed(), from_text("org")
+    cluster.do(PutZone(org, SETTINGS))
+    cluster.do(SignZone(org, KEYRING.new_key(org), TIME_S))
+    cluster.keep(TIME_S + DAY_S)
+    cluster.keep(TIME_S + YEAR_S)
+    set_back(cluster, TIME_S)
+    assert cluster.zone.get(ZONE, CDS) is not None
+    assert cluster.state.zones[org].get(ZONE, DS) is not None
+
+
+@pytest.mark.parametrize("error_s", [YEAR_S, -YEAR_S])
+def test_a_roll_over_waits_as_long_as_it_should(error_s: int) -> None:
+    cluster = signed()
+    now_s = TIME_S + DAY_S
+    cluster.keep(now_s)
+    set_back(cluster, now_s + error_s)
+    cluster.do(RollKey(ZONE, NEW_KEY, now_s + error_s))
+    wait_s = cluster.state.signing[ZONE].next_s - (now_s + error_s)
+    set_back(cluster, now_s)
+    cluster.keep(now_s + wait_s - 1)
+    assert "publish" == cluster.step
+    cluster.keep(now_s + wait_s)
+    assert "replace-ds" == cluster.step
+
+
+def test_the_wait_for_the_old_ds_begins_again() -> None:
+    cluster = signed()
+    cluster.do(RollKey(ZONE, NEW_KEY, TIME_S))
+    now_s = TIME_S + 2 * DAY_S
+    cluster.keep(now_s)
+    cluster.do(NoteDs(ZONE, now_s + YEAR_S, (NEW_KEY.tag,), HOUR_S))
+    cluster.keep(now_s + YEAR_S)
+    set_back(cluster, now_s)
+    cluster.do(NoteDs(ZONE, now_s, (NEW_KEY.tag,), HOUR_S))
+    assert ("replace-ds", now_s + HOUR_S) == (cluster.step, cluster.state.signing[ZONE].next_s)
+
+
+def run_schedule(cluster: ServiceCluster, now_ms: int) -> None:
+    cluster.now_ms = now_ms
+    cluster.do(ApplySchedule(now_ms))
+    assert [] == due_services(cluster.state, now_ms), "the leader would propose it without end"
+
+
+def test_a_drain_lasts_as_long_as_was_asked_for() -> None:
+    cluster = ServiceCluster()
+    cluster.now_ms = AHEAD_MS
+    cluster.do(SetOverrides(endpoint_keys(ONE), "drain", AHEAD_MS + 10 * MINUTE_MS))
+    run_schedule(cluster, NOW_MS)
+    run_schedule(cluster, NOW_MS + 10 * MINUTE_MS - 1)
+    assert ONE not in cluster.published
+    run_schedule(cluster, NOW_MS + 10 * MINUTE_MS)
+    assert ADDRESSES == cluster.published
+
+
+def test_maintenance_lasts_as_long_as_was_asked_for() -> None:
+    cluster = ServiceCluster()
+    cluster.now_ms = AHEAD_MS
+    cluster.do(SetMaintenance(WWW, True, until_ms=AHEAD_MS + 10 * MINUTE_MS))
+    run_schedule(cluster, NOW_MS)
+    assert cluster.state.services[WWW].maintenance is not None
+    run_schedule(cluster, NOW_MS + 10 * MINUTE_MS)
+    assert cluster.state.services[WWW].maintenance is None
+
+
+def test_maintenance_that_started_early_no_longer_freezes_the_service() -> None:
+    cluster = ServiceCluster()
+    cluster.do(SetMaintenance(WWW, True, from_ms=NOW_MS + 60 * MINUTE_MS))
+    run_schedule(cluster, AHEAD_MS)
+    cluster.cast(ONE, False)
+    assert ONE in cluster.published
+    run_schedule(cluster, NOW_MS)
+    assert ONE not in cluster.published
+    run_schedule(cluster, NOW_MS + 60 * MINUTE_MS)
+    assert "maintenance.started" == cluster.kinds[-1]
+
+
+def test_a_hold_lasts_as_long_as_configured() -> None:
+    cluster = ServiceCluster(failback=Failback("after", 10 * MINUTE_MS))
+    cluster.cast(ONE, False)
+    cluster.cast(ONE, True)
+    run_schedule(cluster, AHEAD_MS)
+    run_schedule(cluster, NOW_MS)
+    assert ONE not in cluster.published
+    run_schedule(cluster, NOW_MS + 10 * MINUTE_MS)
+    assert ONE in cluster.published
+
+
+def test_changes_in_the_future_are_not_flapping() -> None:
+    assert (NOW_MS,) == changes_within(FlapLimit(), (AHEAD_MS, AHEAD_MS + 1), NOW_MS)
+
+
+def test_tokens_and_sessions_last_as_long_as_was_asked_for() -> None:
+    state = run(
+        State(),
+        PutUser("alice", ("admin",), HASH),
+        AddUserToken("alice", token("session", expires_ms=AHEAD_MS + MINUTE_MS)),
+        PutToken(token("ci", "read", expires_ms=AHEAD_MS + MINUTE_MS)),
+        at_ms=AHEAD_MS,
+    )
+    assert has_future_tokens(state, NOW_MS)
+    state = run(state, ApplySchedule(NOW_MS))
+    tokens = (state.tokens["ci"], *state.users["alice"].tokens)
+    assert [NOW_MS + MINUTE_MS] * 2 == [known.token.expires_ms for known in tokens]
+    assert not has_future_tokens(state, NOW_MS)
+
+
+def test_a_login_in_the_future_deletes_no_token() -> None:
+    lasting = token("ci", "read", expires_ms=NOW_MS + MINUTE_MS)
+    state = run(State(), PutUser("alice", ("read",), HASH), AddUserToken("alice", lasting), at_ms=NOW_MS)
+    state = run(state, AddUserToken("alice", token("session", expires_ms=AHEAD_MS + 1)), at_ms=AHEAD_MS)
+    assert ["ci", "session"] == names(state)
+
+
+def test_a_push_in_the_future_does_not_hide_a_failure() -> None:
+    cluster = seeded()
+    cluster.do(PutTarget(Target("bind", "rfc2136")))
+    index = cluster.state.index
+    cluster.do(ReportPush("bind", "ns1", index - 1, True), AHEAD_MS)
+    cluster.do(ReportPush("bind", "ns2", index, False, "refused"), NOW_MS)
+    assert ("failing", "refused") == describe_delivery(cluster.state.deliveries["bind"], index)

@@ -11,14 +11,17 @@ from node.api.context import ApiContext, Token
 from node.api.rows import DAY_MS, Row, format_time
 from node.api.signed_zones import describe_step
 from node.state.command_formats import newest_read, nodes_blocking_upgrade
-from node.state.state import ServiceState, State, entry_time_ms, parent_zone
+from node.state.state import ServiceState, State, ZoneSigning, entry_time_ms, parent_zone
 from node.state.token_scopes import Need, allows
 from node.state.tokens import has_administrator, is_administrator
 from node.state.zone_view import ZoneView
 from node.text import describe_halt, pluralize
+from node.times import is_in_future
 from node.zone.name import plain
 from node.zone.rrset import NS
+from node.zone.signer import CLOCK_ERROR_S
 from node.zone.zone import sort_names
+from raft.clocks import OFFSET_S_MAX
 from raft.status import RaftStatus
 
 LAG_ENTRIES_MAX = 100
@@ -36,8 +39,6 @@ EXPIRY_DAYS = 30
 SIGNATURE_DAYS = 7
 """Signatures that end sooner are a problem: the leader renews them 10 days before."""
 DAY_S = 86_400
-CLOCK_OFFSET_MAX_S = 5.0
-"""Larger differences are a problem: they make timestamps misleading. Leases and votes do not depend on clocks."""
 _SEVERITIES = ("critical", "warning", "note")
 _OVERRIDES = {
     "drain": ("drained", "is drained", "qdns endpoint undrain {}"),
@@ -86,7 +87,8 @@ def find_problems(context: ApiContext, state: State, replica: RaftStatus, status
         *(problem for row, problem in of_nodes if row["member_role"] != "replica"),
         *_summarize([problem for row, problem in of_nodes if row["member_role"] == "replica"]),
         *_format_problems(state, nodes),
-        *find_trust_problems(context.node, nodes),
+        *find_trust_problems(nodes),
+        *find_clock_problems(replica),
         *find_token_problems(state, context.tokens, now_ms),
         *_config_problems(context, state, nodes),
         *of_zones,
@@ -247,8 +249,8 @@ def _format_problems(state: State, nodes: list[Row]) -> Iterator[Row]:
         yield _problem("format_blocked", "warning", text, "qdns nodes -o wide")
 
 
-def find_trust_problems(own: str, rows: Sequence[Row]) -> Iterator[Row]:
-    """Yield problems with certificates, connections and clocks; ``own`` is this node."""
+def find_trust_problems(rows: Sequence[Row]) -> Iterator[Row]:
+    """Yield problems with certificates and connections."""
     for row in rows:
         yield from _certificate_problems(row["name"], row.get("certificate"))
     seen_by: dict[tuple[str, str], list[str]] = defaultdict(list)
@@ -258,7 +260,6 @@ def find_trust_problems(own: str, rows: Sequence[Row]) -> Iterator[Row]:
     for (name, reason), observers in seen_by.items():
         text = f"{', '.join(observers)}: no connection to {name}: it {reason}"
         yield _problem("node_refused", "warning", text, "qdns node show", name)
-    yield from _clock_problems(own, rows)
 
 
 def _certificate_problems(name: str, certificate: Mapping[str, Any] | None) -> Iterator[Row]:
@@ -276,19 +277,29 @@ def _certificate_problems(name: str, certificate: Mapping[str, Any] | None) -> I
         yield _problem("certificate_unusable", "warning", text, "qdns config check --node", name)
 
 
-def _clock_problems(own: str, rows: Sequence[Row]) -> Iterator[Row]:
-    """Report wrong clocks: the clock of this node if it differs from all others and these agree."""
-    known = {row["name"]: row["clock_offset_s"] for row in rows if row.get("clock_offset_s") is not None}
-    far = {name: offset_s for name, offset_s in known.items() if abs(offset_s) > CLOCK_OFFSET_MAX_S}
-    agree = bool(far) and max(far.values()) - min(far.values()) <= CLOCK_OFFSET_MAX_S
-    if len(far) > 1 and len(far) == len(known) and agree:
-        offset = _offset_text(-sorted(far.values())[len(far) // 2])
-        text = f"the clock of {own} is {offset} the clocks of {', '.join(far)}; synchronize it with NTP"
-        yield _problem("clock_off", "warning", text, "qdns node show", own)
+def find_clock_problems(status: RaftStatus) -> Iterator[Row]:
+    """Report the nodes whose clocks are wrong, or that the voters do not agree on the time."""
+    clock = status.clock
+    if clock.is_disputed:
+        voters_s = {name: offset_s for name, offset_s in clock.offsets_s.items() if name in status.voters}
+        earliest = min(voters_s, key=voters_s.__getitem__)
+        differences = ", ".join(
+            f"{name} is {_offset_text(offset_s - voters_s[earliest])} {earliest}"
+            for name, offset_s in voters_s.items()
+            if name != earliest
+        )
+        text = (
+            f"no majority agrees on the time: {differences}; signatures are not renewed, and drains, holds and "
+            "maintenance do not start or end by time; synchronize the clocks with NTP"
+        )
+        yield _problem("clocks_disagree", "warning", text, "qdns doctor")
         return
-    for name, offset_s in far.items():
-        text = f"the clock of {name} is {_offset_text(offset_s)} the clock of {own}; synchronize both with NTP"
-        yield _problem("clock_off", "warning", text, "qdns node show", name)
+    for name, offset_s in clock.offsets_s.items():
+        if abs(offset_s) > OFFSET_S_MAX:
+            text = (
+                f"the clock of {name} is {_offset_text(offset_s)} the cluster's time; synchronize it with NTP"
+            )
+            yield _problem("clock_off", "warning", text, "qdns node show", name)
 
 
 def _offset_text(offset_s: float) -> str:
@@ -345,6 +356,23 @@ def _config_problems(context: ApiContext, state: State, nodes: list[Row]) -> Ite
         yield _problem("config_differs", "warning", text, "qdns node list")
 
 
+def _signing_time_problems(zone: str, signing: ZoneSigning, now_s: int) -> Iterator[Row]:
+    """Report signatures from the future until all are replaced, and afterwards that the clock went back."""
+    latest_s = signing.time_s if signing.valid_until_s else max(signing.time_s, signing.ahead_s)
+    if latest_s - CLOCK_ERROR_S > now_s and signing.step != "unsign":
+        text = (
+            f"{zone} was signed at {format_time(latest_s * 1000)}, which is in the future; "
+            "resolvers refuse these signatures until the leader has replaced them"
+        )
+        yield _problem("signatures_ahead", "critical", text, "qdns dnssec status", zone)
+    elif signing.ahead_s > now_s:
+        text = (
+            f"the clock went back after {zone} was signed at {format_time(signing.ahead_s * 1000)}; "
+            f"check that it is {format_time(now_s * 1000)} now"
+        )
+        yield _problem("clock_went_back", "note", text, "qdns doctor")
+
+
 def _signing_problems(state: State, now_s: int) -> Iterator[Row]:
     """Report what makes resolvers refuse signed zones, now or soon, and what waits for a person."""
     for zone, signing in state.signing.items():
@@ -354,6 +382,7 @@ def _signing_problems(state: State, now_s: int) -> Iterator[Row]:
             text = f"the signatures of {name} {'end' if left_s > 0 else 'ended'} on {day} and are not renewed"
             severity: Literal["critical", "warning"] = "critical" if left_s < 3 * DAY_S else "warning"
             yield _problem("signatures_end", severity, text, "qdns dnssec status", name)
+        yield from _signing_time_problems(name, signing, now_s)
         active = signing.keys[signing.active].tag
         if signing.ds_tags and active not in signing.ds_tags:
             text = f"resolvers refuse {name}: the parent zone has no DS for its key {active}"
@@ -398,7 +427,7 @@ def _service_problems(state: State, row: Row, known: ServiceState, now_ms: int) 
     undecided = [each["address"] for each in judged if each["verdict"] == "undecided"]
     patience_ms = UNDECIDED_INTERVALS * max(known.service.interval_ms, known.service.timeout_ms)
     defined_ms = entry_time_ms(state, known.index)
-    if undecided and now_ms - defined_ms >= patience_ms:
+    if undecided and (now_ms - defined_ms >= patience_ms or is_in_future(defined_ms, now_ms)):
         text = f"{fqdn}: no majority yet for {', '.join(undecided)}; they stay published until then"
         since_at = format_time(defined_ms)
         yield _problem("undecided", "warning", text, "qdns service show", fqdn, since_at=since_at)
@@ -464,7 +493,7 @@ def _push_problems(state: State, row: Row, now_ms: int) -> Iterator[Row]:
     elif row["state"] == "failing":
         text = f"push target {name} fails: {row['detail']}"
         yield _problem("push_failing", "warning", text, *show, since_at=since_at)
-    elif row["state"] == "behind" and now_ms - since_ms > PUSH_DELAY_MS_MAX:
+    elif row["state"] == "behind" and (now_ms - since_ms > PUSH_DELAY_MS_MAX or is_in_future(since_ms, now_ms)):
         text = f"push target {name} is behind: index {row['applied_index']} of {row['desired_index']}"
         yield _problem("push_behind", "warning", text, *show, since_at=since_at)
 

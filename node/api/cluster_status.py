@@ -64,7 +64,7 @@ def local_row(context: ApiContext) -> Row:
         "refusals": dict(replica.refusals),
         "unreadable": [f"{kind} {name}: {why}" for (kind, name), why in sorted(context.unreadable().items())],
         "secondary_warnings": list(context.secondary_warnings()),
-        "clock_ms": context.now_ms(),
+        "clock_ms": context.now_ms() + round(1000 * replica.clock.offsets_s.get(context.node, 0.0)),
         "replicas": report_replicas(replica),
     }
 
@@ -182,19 +182,21 @@ def node_rows(context: ApiContext, answers: Mapping[str, PeerAnswer]) -> list[Ro
         )
         is_reported = member["member_role"] == "replica" and name != context.node and answer.row is None
         if name == context.node:
-            row = local_row(context) | {"clock_offset_s": None, "round_trip_ms": None}
+            row = local_row(context) | {"round_trip_ms": None}
         elif is_reported:
             row = _EMPTY | member | _replica_row(context, reports.get(name), answers.get(name))
         elif answer.row is None:
             row = _EMPTY | member | _silent_row(context, answer.error, peers.get(name))
         else:
-            row = _EMPTY | dict(answer.row) | member | {"clock_offset_s": answer.clock_offset_s}
+            row = _EMPTY | dict(answer.row) | member
             if name in peers and not peers[name].connected:
                 row |= _unreachable(context, peers[name], f"no Raft connection with {peers[name].address}")
         if not is_reported:
             index = row["applied_index"] if answer.row or name == context.node else row["commit_index"]
             row["lag_entries"] = max(0, commit - index) if isinstance(index, int) else None
         row.pop("replicas", None)
+        offset_s = replica.clock.offsets_s.get(name)
+        row["clock_offset_s"] = None if offset_s is None else round(offset_s, 3)
         if name in peers and (round_trip_s := peers[name].round_trip_s) is not None:
             row["round_trip_ms"] = round(1000 * round_trip_s, 1)
         rows.append(row)

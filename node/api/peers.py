@@ -116,11 +116,10 @@ class Peers:
     def _ask(self, url: str, path: str, token: str) -> PeerAnswer:
         """Fetch one answer; runs in a thread and never raises."""
         where = urlsplit(url).netloc
-        asked_at_s = time.time()
         try:
             headers = {"Authorization": f"Bearer {token}"} if token else {}
             row = _fetch(url.rstrip("/") + path, headers, self._ca)
-            return PeerAnswer(row=row, clock_offset_s=_offset_s(row, asked_at_s, time.time()))
+            return PeerAnswer(row=row)
         except TimeoutError:
             return PeerAnswer(error=f"timed out {where}")
         except socket.gaierror as error:
@@ -169,14 +168,6 @@ def _create_connection(url: SplitResult, ca: str | None) -> http.client.HTTPConn
 def _tls_context(ca: str | None, _changed_ns: int) -> ssl.SSLContext:
     """Load the CAs again only if their file has changed: those of the system take 60 ms."""
     return ssl.create_default_context(cafile=ca)
-
-
-def _offset_s(row: Mapping[str, Any], asked_at_s: float, answered_at_s: float) -> float | None:
-    """Return how far the clock in a row is ahead of this one's, read halfway between question and answer."""
-    clock_ms = row.get("clock_ms")
-    if not isinstance(clock_ms, int):
-        return None
-    return round(clock_ms / 1000 - (asked_at_s + answered_at_s) / 2, 3)
 
 
 def _connection_text(error: OSError) -> str:

@@ -94,7 +94,7 @@ def outcome_problem(outcome: NotCommitted | Unknown) -> Problem:
             f"outcome unknown: {outcome.detail}",
             "send it again with the same Idempotency-Key, or check whether it was committed",
         )
-    code = outcome.reason.replace("-", "_")
+    code = "conflict" if outcome.reason == "refused" else outcome.reason.replace("-", "_")
     detail = f"not changed: {outcome.detail}" if outcome.detail else f"not changed: {outcome.reason}"
     hint = "DNS queries are still answered" if code in ("no_leader", "no_quorum") else ""
     return Problem(code, detail, hint)

@@ -831,7 +831,9 @@ class Node(TypedDict):
         list[str],
         msgspec.Meta(description="receivers and TSIG keys of the cluster that it cannot use, and why"),
     ]
-    clock_offset_s: NotRequired[float | None]
+    clock_offset_s: NotRequired[
+        Annotated[float | None, msgspec.Meta(description="how far its clock is ahead of the cluster's time")]
+    ]
     round_trip_ms: NotRequired[
         Annotated[float | None, msgspec.Meta(description="between it and the node that answers")]
     ]

@@ -67,9 +67,10 @@ def _down_times(state: State, fqdns: set[Name], since_ms: int, now_ms: int) -> d
         if event.at_ms < since_ms:
             break
         if event.kind in ("service.down", "service.up") and event.subject in names:
+            at_ms = min(event.at_ms, until_ms[event.subject])  # a clock may have been ahead
             if event.kind == "service.down":
-                found[event.subject] += until_ms[event.subject] - event.at_ms
-            until_ms[event.subject] = event.at_ms
+                found[event.subject] += until_ms[event.subject] - at_ms
+            until_ms[event.subject] = at_ms
             (down.discard if event.kind == "service.down" else down.add)(event.subject)
     for name in down:
         found[name] += until_ms[name] - since_ms

@@ -1,6 +1,6 @@
 """Periodic work of the leader: seeding, command formats, votes of silent nodes, schedules, abandoned imports.
 
-The leader decides by its own clock and writes the decision to the log as a command. Doing a task twice is harmless.
+The leader decides by the cluster's time and writes the decision to the log as a command. Doing a task twice is harmless.
 """
 
 import time
@@ -9,12 +9,13 @@ from dataclasses import dataclass
 
 import structlog
 
-from node.cluster.cluster import Cluster, now_ms
+from node.cluster.cluster import Cluster
 from node.state.command import ClearVotes, ExpireImports, Seed, SetFormat
 from node.state.command_types import ApplySchedule
 from node.state.node_tags import THIS_PROGRAM, NodeTags, decode
 from node.state.overrides import due_services
 from node.state.state import Accepted, Refused, State
+from node.state.tokens import has_future_tokens
 from node.timers import next_period
 from raft.proposal import Committed, NotCommitted, Outcome
 from raft.status import RaftStatus
@@ -49,7 +50,6 @@ class LeaderTasks:
         sleep: Callable[[float], Awaitable[None]] = next_period,
         monotonic_s: Callable[[], float] = time.monotonic,
         own: NodeTags = THIS_PROGRAM,
-        wall_ms: Callable[[], int] = now_ms,
     ) -> None:
         """``own`` are the tags of this node."""
         self._cluster = cluster
@@ -58,7 +58,6 @@ class LeaderTasks:
         self._sleep = sleep
         self._monotonic_s = monotonic_s
         self._own = own
-        self._wall_ms = wall_ms
         self._refused_at: int | None = None
         self._leading_since_s: float | None = None
         self._imports: dict[str, tuple[int, float]] = {}
@@ -91,16 +90,20 @@ class LeaderTasks:
             await self._cluster.propose(ClearVotes(name), actor=status.node, reason="no contact")
 
     async def _keep_schedule(self, node: str) -> None:
-        """Start and end scheduled drains and maintenance by this node's wall clock."""
-        now_ms, is_changing = self._wall_ms(), True
-        while is_changing and self._has_schedule(now_ms):
+        """Start and end scheduled drains and maintenance, and correct times from a clock that was ahead."""
+        clock, is_changing = self._cluster.status().clock, True
+        now_ms = clock.now_ms()
+        while is_changing and self._has_schedule(now_ms, is_agreed=clock.is_agreed):
             outcome = await self._cluster.propose(ApplySchedule(now_ms), actor=node, reason="scheduled")
             result = outcome.result if isinstance(outcome, Committed) else None
             is_changing = isinstance(result, Accepted) and result.changed
 
-    def _has_schedule(self, now_ms: int) -> bool:
+    def _has_schedule(self, now_ms: int, *, is_agreed: bool) -> bool:
+        """Nothing is due at a time that no majority confirms: a drain that ended too early cannot be taken back."""
         state = self._cluster.state
-        return state.evaluate_from is not None or bool(due_services(state, now_ms))
+        if state.evaluate_from is not None:
+            return True
+        return is_agreed and (bool(due_services(state, now_ms)) or has_future_tokens(state, now_ms))
 
     async def _drop_idle_imports(self, node: str) -> None:
         now_s, imports = self._monotonic_s(), self._cluster.state.imports

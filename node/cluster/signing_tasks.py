@@ -13,7 +13,7 @@ from typing import Literal
 import msgspec
 import structlog
 
-from node.cluster.cluster import Cluster, now_ms
+from node.cluster.cluster import Cluster
 from node.cluster.parent_ds import DsUnknown, ParentDs, find_parent_ds
 from node.state.command import Command
 from node.state.command_types import KeepSignatures, NoteDs, SignZone
@@ -69,12 +69,15 @@ class _Progress:
     """Commands that are still to be proposed."""
     rest: KeepSignatures | None = None
     """A command that was taken from ``work`` already, or what is left of it."""
+    is_ahead: bool = False
+    is_late: bool = False
+    """The zone's signatures at the last look."""
 
 
 class SigningTasks:
     """Runs on every node, but does nothing on followers.
 
-    Nodes refuse connections if their clocks differ by more than 5 minutes, so a leader with a quorum has a usable clock.
+    The leader waits while no majority agrees on the time. Changes are then signed with the zone's last signing time.
     """
 
     def __init__(
@@ -83,14 +86,12 @@ class SigningTasks:
         configured: Mapping[Name, SigningSettings],
         find_ds: Callable[[Name, Sequence[str]], Awaitable[ParentDs]] = find_parent_ds,
         monotonic_s: Callable[[], float] = time.monotonic,
-        wall_s: Callable[[], int] = lambda: now_ms() // 1000,
     ) -> None:
         """``configured`` are the zones that the configuration of this node signs."""
         self._cluster = cluster
         self._configured = configured
         self._find_ds = find_ds
         self._monotonic_s = monotonic_s
-        self._wall_s = wall_s
         self._zones: dict[Name, _Progress] = {}
         self._sign_configured_at_s = 0.0
         self._events_next = 0
@@ -112,19 +113,29 @@ class SigningTasks:
 
     def _is_leader(self) -> bool:
         status = self._cluster.status()
-        return status.role == "leader" and status.has_quorum and status.ready
+        return status.role == "leader" and status.has_quorum and status.ready and status.clock.is_agreed
+
+    def _wall_s(self) -> int:
+        return self._cluster.now_ms() // 1000
 
     def _due(self, time_of: Callable[[_Progress], float]) -> list[tuple[Name, _Progress]]:
-        """Return the signed zones whose time has come; all after they entered a step."""
+        """Return the signed zones whose time has come; all after they entered a step, or after a jump of the time."""
         signing: Mapping[Name, ZoneSigning] = self._cluster.state.signing if self._is_leader() else {}
-        now_s = self._monotonic_s()
+        now_s, wall_s = self._monotonic_s(), self._wall_s()
         for zone in [zone for zone in self._zones if zone not in signing]:
             del self._zones[zone]
         due = []
         for zone, present in signing.items():
             progress = self._zones.get(zone)
-            if progress is None or progress.step != (present.index, present.next_s):
+            is_ahead, is_late = present.is_ahead_of(wall_s), _is_late(present, wall_s)
+            if (
+                progress is None
+                or progress.step != (present.index, present.next_s)
+                or (is_ahead and not progress.is_ahead)
+                or (is_late and not progress.is_late)
+            ):
                 progress = self._zones[zone] = _Progress((present.index, present.next_s))
+            progress.is_ahead, progress.is_late = is_ahead, is_late
             if time_of(progress) <= now_s:
                 due.append((zone, progress))
         return due
@@ -143,8 +154,7 @@ class SigningTasks:
         if zone not in state.signing:
             return False
         signing = state.signing[zone]
-        is_late = signing.valid_until_s < self._wall_s() + LATE_S  # after a restore or a long outage
-        is_urgent = is_late or signing.step in PASS_STEPS
+        is_urgent = progress.is_late or progress.is_ahead or signing.step in PASS_STEPS
         work, progress.work = progress.work or signing_work(state, zone, self._wall_s()), None
         command, progress.rest = progress.rest, None
         progress.sign_at_s = self._monotonic_s() + RETRY_S  # after an error
@@ -154,7 +164,7 @@ class SigningTasks:
         if command.names:  # other changes would queue behind parts that the answer table does not have yet
             await self._cluster.wait_answered(RETRY_S, None)
         # A pass over a large zone takes hours, and the time also decides when the next step of the keys is due.
-        command = msgspec.structs.replace(command, now_s=max(command.now_s, self._wall_s()))
+        command = msgspec.structs.replace(command, now_s=self._wall_s())
         if not await self._propose(command, zone):
             return False
         wait_s = 0.0
@@ -240,8 +250,13 @@ class SigningTasks:
             return  # with this DS, perhaps of a former key, resolvers would reject the unsigned zone
         now_s = self._wall_s()
         is_first = signing.ds_s <= signing.since_s  # the step may wait for this
-        if is_first or tags != signing.ds_tags or now_s - signing.ds_s >= DAY_S:
+        if is_first or tags != signing.ds_tags or abs(now_s - signing.ds_s) >= DAY_S:
             await self._propose(NoteDs(zone, now_s, tags, found.ttl), zone)
+
+
+def _is_late(signing: ZoneSigning, now_s: int) -> bool:
+    """Return whether signatures end soon: after a restore, a long outage, or a clock that was behind."""
+    return signing.valid_until_s < now_s + LATE_S
 
 
 def _next_command(work: Iterator[KeepSignatures | None]) -> KeepSignatures:

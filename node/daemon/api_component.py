@@ -12,7 +12,7 @@ from node.api.replication_history import RECORD_INTERVAL_S
 from node.api.server import ApiServer
 from node.api.sockets import ApiError, ApiSettings
 from node.api.status_page import StatusPage
-from node.cluster.cluster import Cluster, now_ms
+from node.cluster.cluster import Cluster
 from node.cluster.lease_ttl import LeaseAwareZones
 from node.daemon.cluster_tables import ClusterTables
 from node.daemon.dns_component import DnsComponent
@@ -119,11 +119,11 @@ def _context(
         replica=cluster.status,
         subscribe=cluster.subscribe,
         digest=cluster.digest,
-        now_ms=now_ms,
+        now_ms=cluster.now_ms,
         node=settings.node,
         cluster=settings.cluster,
         version=version(),
-        started_at_ms=now_ms(),
+        started_at_ms=cluster.now_ms(),
         dns_addresses=lambda: components.dns.server.addresses,
         api_url=settings.api_url,
         peer_urls=settings.peer_urls,

@@ -58,13 +58,14 @@ class DnsComponent:
         self._classes = ClassViews(settings.node, cluster.keyring)
         self._forwarder = None if settings.forward is None else Forwarder(settings.forward)
         self._notifier = Notifier(settings.notify, lambda: cluster.state, self._is_leader)
-        self.monitor = SecondaryMonitor(lambda: cluster.state, lambda: self.settings.notify)
+        self.monitor = SecondaryMonitor(lambda: cluster.state, lambda: self.settings.notify, cluster.now_ms)
         self._refresher = Refresher(
             lambda: cluster.state,
             cluster.propose,
             self._is_leader,
             lambda: self.settings.respond.keys,
             lambda: client_context(self.settings.tls),
+            cluster.now_ms,
         )
         self._home: tempfile.TemporaryDirectory[str] | None = None
         self.is_leaving = False

@@ -258,7 +258,7 @@ def _fields(row: Json, status: Json) -> tuple[tuple[str, object], ...]:
         ("format", f"reads {row['reads_format']}" if row.get("reads_format") else None),
         ("started", started),
         ("certificate", _certificate(row)),
-        ("clock", None if offset_s is None else f"{offset_s:+.1f} s compared with {status['node']}"),
+        ("clock", None if offset_s is None else f"{offset_s:+.1f} s compared with the cluster's time"),
         (
             "refuses",
             "; ".join(f"{name}, which {why}" for name, why in (row.get("refusals") or {}).items()) or None,

@@ -25,6 +25,7 @@ from node.state.secondary_types import FinishRefresh, FollowCatalog, RequestRefr
 from node.state.secondary_zones import MEMBERS_PER_ENTRY, followed_members, member_problem
 from node.state.staging import stage_changes
 from node.state.state import Refused, State
+from node.times import is_in_future
 from node.zone.catalog import new_owner, read_members
 from node.zone.name import Name, plain
 from node.zone.zone import Replacement, with_served_rrsets
@@ -45,7 +46,6 @@ DELETIONS_ALLOWED = 5
 """A catalog may lose more members at once only if at least half of them stay (RFC 9432 section 6)."""
 _SCAN_PAUSE_S = 0.02
 _RETRY_S = 1.0
-_CLOCK_OFFSET_MS_MAX = 60_000
 
 
 class _NotCommitted(Exception):
@@ -53,7 +53,7 @@ class _NotCommitted(Exception):
 
 
 class Refresher:
-    """``keys`` returns the TSIG keys, ``tls`` the context for primaries. ``propose`` is ``Cluster.propose``."""
+    """``keys`` returns the TSIG keys, ``tls`` the context for primaries. ``propose`` and ``now_ms`` are those of ``Cluster``."""
 
     def __init__(
         self,
@@ -62,12 +62,14 @@ class Refresher:
         is_leader: Callable[[], bool],
         keys: Callable[[], Mapping[Name, Key]],
         tls: Callable[[], ssl.SSLContext],
+        now_ms: Callable[[], int],
     ) -> None:
         self._state = state
         self._propose = propose
         self._is_leader = is_leader
         self._keys = keys
         self._tls = tls
+        self._now_ms = now_ms
         self._notified: dict[Name, None] = {}
         self._has_notified = asyncio.Event()
         self._has_work = asyncio.Event()
@@ -116,7 +118,7 @@ class Refresher:
 
     def _start_due(self, tasks: asyncio.TaskGroup) -> None:
         """Start the zones that were checked longest ago. A check in the future is from a wrong clock."""
-        state, now_ms = self._state(), int(1000 * time.time())
+        state, now_ms = self._state(), self._now_ms()
         self._running = {name: each for name, each in self._running.items() if not each[1].done()}
         self._unreachable = {
             each: end_s for each, end_s in self._unreachable.items() if end_s > time.monotonic()
@@ -124,7 +126,7 @@ class Refresher:
         due = [
             known
             for known in state.secondary_zones.values()
-            if known.requested or not known.checked_ms - _CLOCK_OFFSET_MS_MAX <= now_ms < known.due_ms
+            if known.requested or known.due_ms <= now_ms or is_in_future(known.checked_ms, now_ms)
         ]
         counts = Counter(primary for primary, _ in self._running.values())
         for known in sorted(due, key=lambda each: each.checked_ms):

@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import struct
-import time
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
@@ -34,9 +33,12 @@ _BURST = 32
 class SecondaryMonitor:
     """Surveys on request. The leader also goes through all zones, one survey every ``PERIOD_S``."""
 
-    def __init__(self, state: Callable[[], State], settings: Callable[[], NotifySettings]) -> None:
+    def __init__(
+        self, state: Callable[[], State], settings: Callable[[], NotifySettings], now_ms: Callable[[], int]
+    ) -> None:
         self._state = state
         self._settings = settings
+        self._now_ms = now_ms
         self._surveys = asyncio.Semaphore(4)
         self._rest: list[Name] = []
         self._suspects: list[Name] = []
@@ -59,7 +61,7 @@ class SecondaryMonitor:
                 break
         async with self._surveys:
             answers = await asyncio.gather(*(self._ask(*each) for each in asked.items()))
-        state, now_ms = self._state(), int(1000 * time.time())
+        state, now_ms = self._state(), self._now_ms()
         for target, serials in zip(asked, answers, strict=True):
             for name in filter(state.zones.__contains__, asked[target]):
                 found[name].append(find_lag(state, name, str(target), serials.get(name, "unreachable"), now_ms))

@@ -10,7 +10,7 @@ from typing import Any, Self
 from node.api.context import ApiContext
 from node.api.server import ApiServer
 from node.api.sockets import ApiSettings
-from node.cluster.cluster import Cluster, now_ms
+from node.cluster.cluster import Cluster
 from node.state.state import State
 from node.version import version
 from raft.proposal import Committed
@@ -68,11 +68,11 @@ class Node:
             replica=cluster.status,
             subscribe=cluster.subscribe,
             digest=cluster.digest,
-            now_ms=now_ms,
+            now_ms=cluster.now_ms,
             node=self.settings.node,
             cluster="test",
             version=version(),
-            started_at_ms=now_ms(),
+            started_at_ms=cluster.now_ms(),
             dns_addresses=tuple,
             change_nodes=cluster.change_nodes,
             liveness=_unused,

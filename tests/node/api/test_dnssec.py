@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 
 from node.dns.explain import explain
 from node.state.command import ChangeZone, PutZone
-from node.state.command_types import PutRRset, SignZone
+from node.state.command_types import KeepSignatures, PutRRset, SignZone
 from node.state.signing import signing_work
 from node.zone.name import from_text
 from node.zone.rrset import NS, A, RRset
@@ -198,6 +198,17 @@ def test_a_token_for_one_zone_signs_that_zone(cluster: FakeCluster) -> None:
 
 def problems(api: Api) -> dict[str, str]:
     return {each["code"]: each["severity"] for each in api.get("/v1/status").json()["problems"]}
+
+
+def test_the_status_reports_signatures_from_the_future_until_all_are_replaced(api: Api) -> None:
+    cluster, now_s = api.cluster, NOW_MS // 1000
+    cluster.do(SignZone(ZONE, KEYRING.new_key(ZONE), now_s + 3 * 3_600))
+    for is_complete in (False, True):
+        assert "critical" == problems(api)["signatures_ahead"]
+        index = cluster.state.signing[ZONE].index
+        cluster.do(KeepSignatures(ZONE, now_s, index, complete=is_complete, valid_until_s=now_s + 10**6))
+    assert "signatures_ahead" not in problems(api)
+    assert "note" == problems(api)["clock_went_back"]
 
 
 def test_the_status_warns_of_what_resolvers_refuse(api: Api) -> None:

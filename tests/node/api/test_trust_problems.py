@@ -5,27 +5,27 @@ from typing import Any
 
 import pytest
 
-from node.api.cluster_problems import find_trust_problems
+from node.api.cluster_problems import find_clock_problems, find_trust_problems
 from node.api.cluster_status import build_status, local_row
 from node.api.context import PeerAnswer
-from node.api.peers import _offset_s
+from raft.clocks import ClockStatus
 from raft.status import CertificateStatus
 from tests.node.api.conftest import NOW_MS, FakeCluster
 
 
 def row(name: str, **fields: Any) -> dict[str, Any]:
-    return {"name": name, "certificate": None, "refusals": {}, "clock_offset_s": None} | fields
+    return {"name": name, "certificate": None, "refusals": {}} | fields
 
 
 def told(*rows: dict[str, Any]) -> list[tuple[str, str, str]]:
-    return [(each["code"], each["severity"], each["text"]) for each in find_trust_problems("ns1", rows)]
+    return [(each["code"], each["severity"], each["text"]) for each in find_trust_problems(rows)]
 
 
 def ending(name: str, in_days: float, problem: str = "") -> dict[str, Any]:
     cluster = FakeCluster()
     certificate = CertificateStatus(0, NOW_MS / 1000 + in_days * 86_400, problem)
     cluster.replica = replace(cluster.replica, certificate=certificate)
-    return local_row(cluster.context()) | {"name": name, "clock_offset_s": None}
+    return local_row(cluster.context()) | {"name": name}
 
 
 @pytest.mark.parametrize(
@@ -39,7 +39,7 @@ def ending(name: str, in_days: float, problem: str = "") -> dict[str, Any]:
 )
 def test_certificate_expiry(in_days: float, expected: list[tuple[str, str]]) -> None:
     """Nothing while there is time, a warning in the last 30 days, critical afterwards; with the command that renews."""
-    found = list(find_trust_problems("ns1", [ending("ns3", in_days)]))
+    found = list(find_trust_problems([ending("ns3", in_days)]))
     assert expected == [(each["code"], each["severity"]) for each in found]
     assert [["qdns", "init", "--renew", "ns3"]] * len(expected) == [each["next"] for each in found]
     assert all("ns3" in each["text"] for each in found)
@@ -61,45 +61,30 @@ def test_refused_node() -> None:
 
 
 @pytest.mark.parametrize(
-    ("offsets", "expected"),
+    ("offsets_s", "expected"),
     [
-        ({"ns2": 4.9, "ns3": -4.9}, []),
-        (
-            {"ns2": 0.1, "ns3": 12.0},
-            ["the clock of ns3 is 12.0 s ahead of the clock of ns1; synchronize both with NTP"],
-        ),
-        ({"ns2": -30.0}, ["the clock of ns2 is 30.0 s behind the clock of ns1; synchronize both with NTP"]),
-        (
-            {"ns2": 60.0, "ns3": 60.5},
-            ["the clock of ns1 is 60.5 s behind the clocks of ns2, ns3; synchronize it with NTP"],
-        ),
-        (
-            {"ns2": 60.0, "ns3": -60.5},
-            [
-                "the clock of ns2 is 60.0 s ahead of the clock of ns1; synchronize both with NTP",
-                "the clock of ns3 is 60.5 s behind the clock of ns1; synchronize both with NTP",
-            ],
-        ),
+        ({"ns1": 0.0, "ns2": 4.9, "ns3": -4.9}, []),
+        ({"ns1": 0.0, "ns2": 0.1, "ns3": 12.0}, ["the clock of ns3 is 12.0 s ahead of the cluster's time"]),
+        ({"ns1": -60.5, "ns2": 0.0, "ns3": 0.5}, ["the clock of ns1 is 60.5 s behind the cluster's time"]),
     ],
 )
-def test_wrong_clocks(offsets: dict[str, float], expected: list[str]) -> None:
-    """More than 5 s apart is told, with the node whose clock stands alone."""
-    rows = [row("ns1"), *(row(name, clock_offset_s=offset_s) for name, offset_s in offsets.items())]
-    assert expected == [text for _, _, text in told(*rows)]
+def test_wrong_clocks(cluster: FakeCluster, offsets_s: dict[str, float], expected: list[str]) -> None:
+    status = replace(cluster.replica, clock=ClockStatus(offsets_s=offsets_s))
+    assert expected == [problem["text"].partition(";")[0] for problem in find_clock_problems(status)]
 
 
-def test_clock_offset() -> None:
-    """A slow answer is not a wrong clock; a row without a clock tells nothing."""
-    assert 0.0 == _offset_s({"clock_ms": 100_500}, 100.0, 101.0)
-    assert 10.0 == _offset_s({"clock_ms": 110_500}, 100.0, 101.0)
-    assert _offset_s({}, 100.0, 101.0) is None
+def test_disputed_time_blames_nobody(cluster: FakeCluster) -> None:
+    clock = ClockStatus(is_agreed=False, is_disputed=True, offsets_s={"ns1": 0.0, "ns2": -900.0})
+    (problem,) = find_clock_problems(replace(cluster.replica, clock=clock))
+    assert "clocks_disagree" == problem["code"]
+    assert problem["text"].startswith("no majority agrees on the time: ns1 is 900.0 s ahead of ns2;")
 
 
 def test_problems_in_status(cluster: FakeCluster) -> None:
-    """A peer's clock and refusals come from its answer, and stand among the problems."""
+    """A peer's refusals come from its answer. Its clock is known without one."""
+    cluster.replica = replace(cluster.replica, clock=ClockStatus(offsets_s={"ns1": 0.0, "ns2": 7.0}))
     own = local_row(cluster.context())
     third = own | {"name": "ns3", "role": "follower", "refusals": {"ns2": "has another shared secret"}}
-    answers = {"ns2": PeerAnswer(own | {"name": "ns2"}, clock_offset_s=7.0), "ns3": PeerAnswer(third)}
-    status = build_status(cluster.context(), answers)
+    status = build_status(cluster.context(), {"ns3": PeerAnswer(third)})
     assert {"clock_off", "node_refused"} <= {each["code"] for each in status["problems"]}
-    assert [None, 7.0, None] == [each["clock_offset_s"] for each in status["nodes"]]
+    assert [0.0, 7.0, None] == [each["clock_offset_s"] for each in status["nodes"]]

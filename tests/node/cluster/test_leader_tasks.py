@@ -21,10 +21,12 @@ from node.state.command import (
     StageImport,
     StartRestore,
 )
+from node.state.command_types import SetMaintenance
 from node.state.machine import apply_entry
 from node.state.node_tags import NodeTags
 from node.state.state import State
 from node.zone.name import from_text
+from raft.clocks import ClockStatus
 from raft.proposal import Committed, NotCommitted, Outcome
 from raft.status import PeerStatus, RaftStatus
 from tests.node.state.conftest import SETTINGS, WWW, service
@@ -190,3 +192,14 @@ def test_abandoned_import_is_deleted(clock: Clock) -> None:
     clock.now_s += 20
     asyncio.run(tasks.run_once())
     assert 0 == len(log.state.imports)
+
+
+def test_nothing_ends_without_an_agreed_time(clock: Clock) -> None:
+    log = FakeLog(replace(LEADER, clock=ClockStatus(is_agreed=False, is_disputed=True)))
+    asyncio.run(log.propose(SEED))
+    asyncio.run(log.propose(SetMaintenance(WWW, True, until_ms=1)))
+    asyncio.run(leader_tasks(log, clock).run_once())
+    assert log.state.services[WWW].maintenance is not None
+    log.role = LEADER
+    asyncio.run(leader_tasks(log, clock).run_once())
+    assert log.state.services[WWW].maintenance is None

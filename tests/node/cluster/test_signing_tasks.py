@@ -16,10 +16,12 @@ from node.state.state import Accepted, State, ZoneSigning
 from node.zone.keys import Keyring
 from node.zone.name import Name, from_text
 from node.zone.rrset import DS, NS, RRSIG, A, make_rrset
+from raft.clocks import ClockStatus
 from raft.proposal import Committed, Outcome
 from raft.status import RaftStatus
 from tests.node.cluster.test_leader_tasks import LEADER
 from tests.node.state.conftest import SETTINGS, ZONE
+from tests.node.state.test_signing import findings
 
 KEYRING = Keyring(bytes(32))
 NOW_S = 1_700_000_000
@@ -33,6 +35,7 @@ class Scene:
     ds: frozenset[bytes] | None = frozenset()
     """None: the servers do not answer."""
     now_s: int = NOW_S
+    clock_error_s: int = 0
     role: RaftStatus = LEADER
     state: State = field(default_factory=State)
     proposed: list[Command] = field(default_factory=list)
@@ -48,13 +51,15 @@ class Scene:
             self.configured,
             self.find_ds,
             lambda: float(self.now_s),
-            lambda: self.now_s,
         )
 
     def do(self, command: Command) -> object:
         applied = apply_entry(self.state, self.state.index + 1, Entry(command, 0), KEYRING)
         self.state = applied.state
         return applied.result
+
+    def now_ms(self) -> int:
+        return 1000 * (self.now_s + self.clock_error_s)
 
     def status(self) -> RaftStatus:
         return self.role
@@ -204,15 +209,39 @@ def test_the_signatures_stay_while_the_parent_zone_has_any_ds() -> None:
     assert ZONE not in scene.state.signing
 
 
-@pytest.mark.parametrize("seconds", [-1, -DAY_S])
-def test_a_clock_that_goes_back_changes_nothing(seconds: int) -> None:
+@pytest.mark.parametrize("seconds", [-1, -60])
+def test_a_leader_whose_time_is_a_little_behind_changes_nothing(seconds: int) -> None:
     scene = Scene()
     scene.sign()
     scene.run(3_600)
     before = scene.state.signing
-    scene.tasks = SigningTasks(scene, {}, scene.find_ds, lambda: 0.0, lambda: scene.now_s)  # type: ignore[arg-type]
+    scene.tasks = SigningTasks(scene, {}, scene.find_ds, lambda: 0.0)  # type: ignore[arg-type]
     scene.run(seconds)
     assert before[ZONE].time_s == scene.state.signing[ZONE].time_s
+
+
+def test_nothing_is_signed_without_an_agreed_time() -> None:
+    scene = Scene()
+    scene.sign()
+    scene.role = replace(LEADER, clock=ClockStatus(is_agreed=False, is_disputed=True))
+    assert [] == scene.run(12 * DAY_S)
+    scene.role = LEADER
+    assert KeepSignatures in scene.run()
+
+
+@pytest.mark.parametrize("error_s", [3 * 3_600, 400 * DAY_S, -400 * DAY_S])
+def test_a_corrected_clock_is_noticed_at_once(error_s: int) -> None:
+    """The leader would look at the zone again only after an hour."""
+    scene = Scene(clock_error_s=error_s)
+    records = [make_rrset(from_text(f"h{number}.example.org"), A, 60, [bytes(4)]) for number in range(250)]
+    scene.do(ChangeZone(ZONE, tuple(map(PutRRset, records))))
+    scene.do(SignZone(ZONE, KEYRING.new_key(ZONE), NOW_S + error_s))
+    scene.run()
+    scene.run(1)
+    assert findings(scene.state.zones[ZONE], scene.now_s)
+    scene.clock_error_s = 0
+    scene.run(1)
+    assert [] == findings(scene.state.zones[ZONE], scene.now_s)
 
 
 def test_new_signatures_have_the_time_at_which_they_are_made() -> None:

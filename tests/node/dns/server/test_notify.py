@@ -17,6 +17,7 @@ from node.state.state import CatalogState, State
 from node.zone.catalog import Catalog
 from node.zone.name import Name, from_text
 from node.zone.zone import Zone
+from raft.clocks import wall_clock_ms
 from tests.node.dns.log import KEYS
 from tests.node.dns.server.test_dns_server import until
 from tests.node.dns.test_tsig import dnspython_key
@@ -295,7 +296,7 @@ def test_unreachable_secondary_does_not_delay_others() -> None:
 def test_monitor_warns_of_a_secondary_that_is_silent_twice() -> None:
     async def test(notifier: Notifier, secondary: Secondary) -> None:
         answering, silent = notifier.settings, f"127.0.0.1:{free_port()}"
-        monitor = SecondaryMonitor(notifier.state, lambda: notifier.settings)
+        monitor = SecondaryMonitor(notifier.state, lambda: notifier.settings, wall_clock_ms)
         both = NotifySettings(also=(*answering.also, silent), name_servers=False)
         for notifier.settings, expected in ((both, []), (both, [f"{silent} does not answer"]), (answering, [])):
             await monitor.check_some()

@@ -80,7 +80,12 @@ class Pair:
             server = DnsServer(DnsSettings((self.address,) if is_up else ()), lambda: view_of(self.primary))
             await server.start()
             refresher = Refresher(
-                lambda: self.ours.state, propose, lambda: True, lambda: KEYS, ssl.create_default_context
+                lambda: self.ours.state,
+                propose,
+                lambda: True,
+                lambda: KEYS,
+                ssl.create_default_context,
+                lambda: 1000 * now_s,
             )
             assert await refresher.refresh(self.ours.state, zone)
             self.types = [type_ for _, type_ in server.counters.queries]
@@ -271,3 +276,19 @@ def test_member_starts_again_and_moves(pair: Pair) -> None:
 
 def test_zone_without_version_is_no_catalog() -> None:
     assert 'needs the one record version.shop.example TXT "2"' in Pair().follow(SHOP).problem
+
+
+def test_a_zone_that_expired_by_a_wrong_clock_is_served_again() -> None:
+    pair = Pair()
+    accept(pair.ours, PutSecondary(pair.source))
+    pair.refresh()
+    assert "expired" == pair.refresh(now_s=10**8, is_up=False).status
+    assert "loaded" == pair.refresh(now_s=2, is_up=False).status
+
+
+def test_a_refresh_in_the_future_does_not_postpone_the_expiry() -> None:
+    pair = Pair()
+    accept(pair.ours, PutSecondary(pair.source))
+    pair.refresh(now_s=10**9)
+    assert "loaded" == pair.refresh(now_s=2, is_up=False).status
+    assert "expired" == pair.refresh(now_s=10**8, is_up=False).status

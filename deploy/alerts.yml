@@ -26,13 +26,13 @@ groups:
           summary: "{{ or $labels.peer $labels.instance }} is {{ $value }} entries behind"
           description: "It may answer with outdated records. Run: qdns status -o wide"
 
-      - alert: QuorumdnsReplicaHalted
+      - alert: QuorumdnsNodeHalted
         expr: qdns_raft_halted == 1
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has halted and answers from outdated data"
-          description: "Upgrade this replica, or give it the encryption secret. Run: qdns status"
+          description: "Its disk is full or broken, or it is a replica that needs an upgrade or the encryption secret. Run: qdns status"
 
       - alert: QuorumdnsPeerUnreachable
         expr: qdns_raft_peer_connected == 0

@@ -7,6 +7,7 @@ Fields in journald are ``MESSAGE``, ``PRIORITY``, ``SYSLOG_IDENTIFIER``, ``CODE_
 """
 
 import asyncio
+import contextlib
 import logging
 import os
 import re
@@ -234,6 +235,16 @@ def _field(name: str, text: str) -> bytes:
     return name.encode() + b"\n" + len(data).to_bytes(8, "little") + data + b"\n"
 
 
+class StderrLogger(structlog.WriteLogger):
+    """Drops a line that cannot be written: a log file on a full disk must not make the caller fail."""
+
+    def msg(self, message: str) -> None:
+        with contextlib.suppress(OSError):
+            super().msg(message)
+
+    debug = info = warning = warn = error = exception = critical = fatal = log = msg
+
+
 class JournalLogger:
     """Sends datagrams to journald; if that fails, writes the line to standard error."""
 
@@ -247,8 +258,7 @@ class JournalLogger:
             self._socket.sendto(datagram, self._path)
         except OSError:
             first = datagram.partition(b"\n")[0].removeprefix(b"MESSAGE=")
-            sys.stderr.write(first.decode("utf-8", "replace") + "\n")
-            sys.stderr.flush()
+            StderrLogger(sys.stderr).msg(first.decode("utf-8", "replace"))
 
     debug = info = warning = warn = error = exception = critical = fatal = log = msg
 
@@ -292,7 +302,8 @@ def _factory(chosen: LogFormat) -> Any:
     if chosen == "journal":
         logger = JournalLogger()
         return lambda *_: logger
-    return structlog.WriteLoggerFactory(file=sys.stderr)
+    stream = sys.stderr
+    return lambda *_: StderrLogger(stream)
 
 
 def _rendering(chosen: LogFormat) -> list[Any]:

@@ -10,9 +10,9 @@ def pluralize(count: int, one: str, many: str = "") -> str:
     return f"{count} {one if count == 1 else many or f'{one}s'}"
 
 
-def describe_halt(replica: str, index: int, reason: str) -> str:
-    """Say where and why a replica has stopped applying the log."""
-    return f"{replica} has halted at log index {index} and gets no more changes. {reason}"
+def describe_halt(node: str, index: int, reason: str) -> str:
+    """Say where and why a node has stopped following the log."""
+    return f"{node} has halted at log index {index} and gets no more changes. {reason}"
 
 
 def split_list(text: str) -> list[str]:

@@ -201,7 +201,7 @@ class Compaction:
     def _positions_of_followers(self, end: int) -> Iterator[int]:
         """Yield where connected followers go on in the log, now or after their snapshot, if that is not too far before ``end``."""
         engine = self._engine
-        followers = self._members.connected.difference(self._halts.of_peers)  # a halted replica does not go on
+        followers = self._halts.working_peers
         indexes = [engine.match_index.get(node, 0) for node in followers] if engine.role == LEADER else []
         if self._snapshot_sender is not None:
             indexes += self._snapshot_sender.last_indexes
@@ -226,6 +226,18 @@ class Compaction:
             if worked_s >= REST_S_MIN:
                 time.sleep(min(REST_S_MAX, worked_s))
                 rested_s = time.thread_time()
+
+    def abandon(self) -> bool:
+        """Drop the work in progress after a disk error; False while the worker still runs."""
+        if self._worker is not None:
+            if not self._worker.done():
+                return False
+            self._worker.exception()  # mark its error as seen
+            self._worker = None
+        self._is_received = False
+        if self._store is not None:
+            self._store.remove_incomplete_files()
+        return True
 
     async def close(self) -> None:
         """End the worker. The next start removes its incomplete files."""
@@ -271,9 +283,9 @@ class Compaction:
             store.abort()
             return
         store.promote()
+        self._restore_log(meta)  # the disk may fail up to here, and the state stays as it is
         self._machine.install(prepared)
         self._note_state(meta.last_index)
-        self._restore_log(meta)
         engine.applied_index = meta.last_index
         engine.advance_commit(meta.last_index)
         self._members.reconfigure()

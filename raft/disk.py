@@ -100,8 +100,8 @@ class RealDisk:
             self.sync_directory(path.parent)
 
     def lock(self, path: Path) -> Callable[[], None]:
-        """Lock with ``flock``: the kernel unlocks it when the process ends."""
-        descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, _FILE_MODE)
+        """Lock with ``flock``: the kernel unlocks it when the process ends. That works on a read-only disk, too."""
+        descriptor = os.open(path, os.O_RDONLY | os.O_CREAT | os.O_CLOEXEC, _FILE_MODE)
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError:
@@ -143,7 +143,8 @@ class RealDisk:
         source.replace(target)
 
     def remove(self, path: Path) -> None:
-        path.unlink(missing_ok=True)
+        if path.exists():  # on a read-only disk, even removing a missing file fails
+            path.unlink(missing_ok=True)
 
     def sync_directory(self, path: Path) -> None:
         descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)

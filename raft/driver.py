@@ -1,14 +1,15 @@
 """The Raft thread: opens journal and transport, runs ticks, proposals and reads."""
 
 import asyncio
+from contextlib import suppress
 from typing import Any
 
 import structlog
 
 from raft.compaction import Compaction
 from raft.core import Core
-from raft.errors import EXIT_WRONG_SETUP, MEMBER_CODES, RaftError, Refusal
-from raft.halt import Halt
+from raft.disk_recovery import DiskRecovery
+from raft.errors import EXIT_WRONG_SETUP, MEMBER_CODES, DiskFault, RaftError, Refusal
 from raft.identity import LocalIdentity, is_loopback, peer_node
 from raft.journal import WalJournal
 from raft.membership import Membership
@@ -119,6 +120,7 @@ class Driver:
             self.core, self._machine, store, settings.snapshot_entries, self._snapshot_installed
         )
         self.compaction.load()
+        self._disk_recovery = DiskRecovery(self.core, self.compaction)
         self.changes = MembershipChanges(self.core)
         self.dispatcher = RequestDispatcher(settings, self._loop, self.core, self.changes, self.wake)
         self._is_open = True
@@ -142,7 +144,8 @@ class Driver:
             self._settings.node, core.members.data_dir_id, core.engine.commit_index
         )
         if removed_at is not None:
-            self._journal.onOneSecondTimer()  # the next start must find the commit index
+            with suppress(DiskFault):
+                self._journal.onOneSecondTimer()  # the next start must find the commit index
             raise RaftError(
                 f"{self._settings.node} was removed from the cluster at index {removed_at}. To let it join again, "
                 f"empty its data directory and run `qdns node add {self._settings.node}` on a node of the cluster.",
@@ -179,9 +182,11 @@ class Driver:
         except CannotApply as error:
             if self._settings.role != "replica":
                 raise
-            halt = Halt(self.core.engine.applied_index, str(error))
-            logger.error("replica.halted", index=halt.applied_index, detail=halt.reason)
-            self.core.halts.begin(halt)
+            logger.error("replica.halted", index=self.core.engine.applied_index, detail=str(error))
+            self.core.halts.apply_fault = str(error)
+            self.core.halts.announce(self.core.engine.applied_index)
+        except DiskFault as fault:
+            self._disk_recovery.halt(fault)
         self._note_status()
 
     def _run_parts(self) -> None:
@@ -191,7 +196,8 @@ class Driver:
             self._require_member()
         self.dispatcher.run()
         self.changes.run()
-        if self.core.halts.own is None:
+        self._disk_recovery.run()
+        if not self.core.halts.reason:
             self.compaction.run()
 
     def _pause_s(self) -> float:
@@ -218,7 +224,7 @@ class Driver:
     def _may_stop(self) -> bool:
         """Return whether this node does not lead, or no other voter is connected; else start a leadership transfer."""
         core = self.core
-        if core.engine.role != LEADER or not core.members.voters & core.members.connected:
+        if core.engine.role != LEADER or not core.members.voters & core.halts.working_peers:
             return True
         if not self._transfer_requested:
             self._transfer_requested = core.leadership.transfer()
@@ -283,17 +289,18 @@ class Driver:
             core.engine.role,
             core.engine.leader,
             core.engine.term,
+            core.halts.reason,
             core.engine.applied_index,
             core.known_commit_index,
             len(core.members.connected),
         )
 
     def _note_status(self) -> None:
-        """Update the status: at once for a new leader or term, else as rarely as it may be."""
+        """Update the status: at once for a new leader, term or halt, else as rarely as it may be."""
         assert self._status_builder is not None
         core, now, key = self.core, now_s(), self._status_key()
         age_s = now - self._status_s
-        if age_s < (TICK_S if key == self._status_of else STATUS_S) and key[:3] == self._status_of[:3]:
+        if age_s < (TICK_S if key == self._status_of else STATUS_S) and key[:4] == self._status_of[:4]:
             return
         self._status_s, self._status_of = now, key
         for node in core.members.connected:

@@ -8,6 +8,8 @@ from collections import deque
 from math import inf
 from typing import Final
 
+import structlog
+
 from raft.election import Election
 from raft.halt import Halts
 from raft.member_tracker import MemberTracker
@@ -15,6 +17,8 @@ from raft.outbox import Outbox
 from raft.pysyncobj_adapter import LEADER, Chunk, Engine, Message, Node, now_s
 from raft.snapshot_sender import SnapshotSender
 from raft.timeouts import Timeouts
+
+logger = structlog.get_logger()
 
 INFLIGHT_BYTES_MAX: Final = 2 * 1024 * 1024
 """Maximum size of unacknowledged entries for one follower; a single message may be larger."""
@@ -45,6 +49,8 @@ class EntrySender:
         """Last entry that is known to be on this leader's own disk."""
         self.snapshot_sender = snapshot_sender
         """None without a data directory."""
+        self.losses: dict[Node, tuple[float, int]] = {}
+        """When a follower last turned out to lack entries that it had acknowledged, and how many."""
         self._engine = engine
         self._members = members
         self._election = election
@@ -120,7 +126,7 @@ class EntrySender:
     def send_round(self) -> None:
         """Let PySyncObj send if a heartbeat is due, or there are new entries or a new commit index."""
         engine, now = self._engine, now_s()
-        recipients = self._members.connected.difference(self._halts.of_peers)
+        recipients = self._halts.working_peers
         heartbeat_due_s = engine.heartbeat_due_s
         is_heartbeat = now >= heartbeat_due_s
         self._wants_reply = is_heartbeat or any(self.can_send_to(node) for node in recipients)
@@ -233,7 +239,13 @@ class EntrySender:
     def _forget_lost_entries(self, node: Node, index: int) -> None:
         """Guard: PySyncObj never lowers a match index, although a follower may have lost the end of its journal."""
         match_index = self._engine.match_index
-        match_index[node] = min(match_index[node], index - 1)
+        lost = match_index[node] - (index - 1)
+        if lost > 0:
+            logger.warning(
+                "follower.lost_entries", peer=node.id, entries=lost, hint="its disk is older than it was"
+            )
+            self.losses[node] = (now_s(), lost)
+            match_index[node] = index - 1
 
     def sync_counted_entries(self) -> None:
         """Guard: PySyncObj counts the leader in a majority for entries that are not on its disk yet."""

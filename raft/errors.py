@@ -1,5 +1,6 @@
 """RaftError; why a connection was refused, with rate-limited logging."""
 
+import errno
 from collections.abc import Callable
 from typing import Final, Literal, get_args
 
@@ -16,6 +17,14 @@ class RaftError(Exception):
         super().__init__(message)
         self.exit_code = exit_code
         """Exit code for the process: ``EXIT_DISK_FAULT`` or ``EXIT_WRONG_SETUP``."""
+
+
+class DiskFault(RaftError):
+    """The disk is full, or a read or write has failed. A running node halts: see ``raft.disk_recovery``."""
+
+    def __init__(self, what: str, error: OSError) -> None:
+        advice = "Free some space" if error.errno in (errno.ENOSPC, errno.EDQUOT) else "Repair the disk"
+        super().__init__(f"{what}: {error.strerror or error}. {advice}.", exit_code=EXIT_DISK_FAULT)
 
 
 class BrokenLog(RaftError):

@@ -1,7 +1,10 @@
-"""Replicas that cannot apply the log.
+"""Nodes that have stopped following the log, but keep their state and their connections.
 
-A voter ends if its state machine raises ``CannotApply``. A replica halts instead: it keeps its state, its files and its
-connections, and takes no more entries or snapshots. It tells every node that it connects to, so the leader sends it none.
+Any node halts if its disk fails or is full, until ``disk_recovery`` can write again. A replica also halts if its
+state machine raises ``CannotApply``, until it restarts; a voter ends in that case.
+
+A halted node neither votes nor takes entries or snapshots. It tells every node that it connects to, so the leader
+sends it none.
 """
 
 from dataclasses import dataclass
@@ -16,34 +19,40 @@ REASON_CHARACTERS_MAX: Final = 500
 
 @dataclass(frozen=True, slots=True)
 class Halt:
-    """Where and why a replica has stopped applying entries. It lasts until the replica restarts."""
+    """Where and why a node has stopped following the log."""
 
     applied_index: int
     reason: str
-    """The message of ``CannotApply``."""
+    """The message of ``CannotApply`` or ``DiskFault``."""
 
 
 class Halts:
-    """The halt of this node, and those of connected replicas."""
+    """The halt of this node, and those of connected nodes."""
 
     def __init__(self, members: MemberTracker, outbox: Outbox) -> None:
-        self.own: Halt | None = None
+        self.disk_fault = ""
+        """Why this node cannot write to its disk; empty if it can."""
+        self.apply_fault = ""
+        """Why this replica cannot apply the next entry; empty if it can."""
         self.of_peers: dict[Node, Halt] = {}
         self._members = members
         self._outbox = outbox
 
-    def begin(self, halt: Halt) -> None:
-        self.own = halt
-        for node in by_name(self._members.connected):
-            self.announce_to(node)
+    @property
+    def reason(self) -> str:
+        """Why this node has halted; empty if it has not."""
+        return self.apply_fault or self.disk_fault
 
-    def announce_to(self, node: Node) -> None:
-        """Tell a node if this one has halted."""
-        if self.own is not None:
-            self._outbox.send(
-                node, {"type": "halted", "index": self.own.applied_index, "reason": self.own.reason}
-            )
+    @property
+    def working_peers(self) -> set[Node]:
+        """The connected nodes that have not halted."""
+        return self._members.connected.difference(self.of_peers)
+
+    def announce(self, applied_index: int, to: Node | None = None) -> None:
+        """Tell one node, or all, if this one has halted. Its pings tell them when that is over."""
+        if self.reason:
+            for node in by_name(self._members.connected) if to is None else (to,):
+                self._outbox.send(node, {"type": "halted", "index": applied_index, "reason": self.reason})
 
     def on_halted(self, node: Node, message: Message) -> None:
-        if not self._members.may_be_voter(node):
-            self.of_peers[node] = Halt(message["index"], message["reason"][:REASON_CHARACTERS_MAX])
+        self.of_peers[node] = Halt(message["index"], message["reason"][:REASON_CHARACTERS_MAX])

@@ -1,8 +1,8 @@
 """The persistent log: entries, term and vote in one file.
 
 ``add`` buffers an entry; ``sync`` writes all of them and returns when they are on disk, so a hundred
-entries cost one wait. Term and vote are synced at once. Any disk error ends the journal: after a failed
-``fdatasync`` the file's contents are unknown.
+entries cost one wait. Term and vote are synced at once. After any disk error, all writes fail until
+``recover`` has written a new file: after a failed ``fdatasync`` the file's contents are unknown.
 
 Each batch proves that the previous one was completely on disk, so a bad record before the last batch is
 damage. A quiet journal gets an empty batch within a second (a seal), and a closed or rewritten one at once.
@@ -12,6 +12,7 @@ Only the last moment before a crash can then be mistaken for an incomplete write
 import errno
 import os
 from array import array
+from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
@@ -21,7 +22,7 @@ from typing import Final, overload
 from pysyncobj.journal import Journal
 
 from raft.disk import AppendFile, Disk, RealDisk
-from raft.errors import EXIT_DISK_FAULT, EXIT_WRONG_SETUP, RaftError
+from raft.errors import EXIT_DISK_FAULT, EXIT_WRONG_SETUP, DiskFault, RaftError
 from raft.journal_records import (
     MARK_BYTES,
     SALT_BYTES,
@@ -37,9 +38,14 @@ from raft.journal_records import (
     read_header,
     replay,
 )
+from raft.pysyncobj_adapter import now_s
+from raft.timeouts import SLOW_SYNC_S
 
 _BUFFERED_BYTES_MAX: Final = 16 * 1024 * 1024
 _COPY_BYTES: Final = 4 * 1024 * 1024
+_MEASURED_SYNCS: Final = 5
+_MEASURE_AGAIN_S: Final = 2.0
+"""A slow disk gets an empty batch after so long without a write. Otherwise an idle node would call it slow forever."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,6 +66,9 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
     """
 
     def __init__(self, path: Path, cluster: str, node: str, disk: Disk | None = None) -> None:
+        self.recent_syncs_s: deque[float] = deque(maxlen=_MEASURED_SYNCS)
+        """Duration of the latest writes to disk."""
+        self._synced_s = 0.0
         self._path = path
         self._disk = disk if disk is not None else RealDisk()
         self._broken: RaftError | None = None
@@ -154,7 +163,9 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
             if self._file is not None:
                 self._file.close()
             self._unlock()
-            self._broken = self._broken or self._fault("used after it was closed", None)
+            self._broken = self._broken or RaftError(
+                f"The journal {self._path} is closed.", exit_code=EXIT_DISK_FAULT
+            )
 
     def setRaftCommitIndex(self, raftCommitIndex: int) -> None:  # noqa: N802, N803
         """Note the commit index; it is written with the next sync."""
@@ -178,6 +189,9 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
 
     def onOneSecondTimer(self) -> None:  # noqa: N802
         """Seal the last batch, and write the commit index."""
+        is_slow = max(self.recent_syncs_s, default=0.0) > SLOW_SYNC_S
+        if is_slow and now_s() - self._synced_s > _MEASURE_AGAIN_S:
+            self._is_sealed = False
         self.seal()
 
     # Our additions
@@ -209,9 +223,12 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
         self._buffered[:MARK_BYTES] = encode_mark(self._header.salt, len(self._buffered))
         file = self._file
         assert file is not None
+        begin_s = now_s()
         with self._faults("written"):
             file.write(bytes(self._buffered))
             file.fdatasync()
+        self._synced_s = now_s()
+        self.recent_syncs_s.append(self._synced_s - begin_s)
         self._size += len(self._buffered)
         self._buffered.clear()
         self._is_sealed = False
@@ -225,9 +242,23 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
 
     def reset(self, entries: Sequence[Entry]) -> None:
         """Replace all entries at once and durably, after a received snapshot."""
+        commit = max(self._commit, entries[-1][1]) if entries else self._commit
+        self._replace_entries(entries, commit)
+
+    def recover(self) -> None:
+        """Write a new file from memory after a disk error. Raises ``DiskFault`` if the disk still fails."""
+        self._broken = None
+        self._replace_entries(self._entries, self._commit)
+
+    def _replace_entries(self, entries: Sequence[Entry], commit: int) -> None:
+        """Write a new file with these entries. Memory changes only if that succeeds."""
         records = [encode_entry(index, term, command) for command, index, term in entries]
-        self._commit = max(self._commit, entries[-1][1]) if entries else self._commit
-        begin = self._rewrite(b"".join(records))
+        former_commit, self._commit = self._commit, commit
+        try:
+            begin = self._rewrite(b"".join(records))
+        except DiskFault:
+            self._commit = former_commit
+            raise
         self._entries = list(entries)
         self._offsets = array("Q")
         for record in records:
@@ -250,7 +281,6 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
 
     def _open(self, cluster: str, node: str) -> None:
         size = self._disk.size(self._path)
-        self._disk.remove(self._new_path)
         if size is None:
             self._take(Header(cluster, node, os.urandom(SALT_BYTES)), Replayed())
             self._rewrite(b"")
@@ -259,12 +289,15 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
         header, begin = read_header(self._path, data, cluster, node)
         replayed = replay(self._path, data, begin, header.salt)
         self._take(header, replayed)
-        if replayed.end < size:
-            self._disk.truncate(self._path, replayed.end)
         self._size = replayed.end
-        self._file = self._disk.open_append(self._path)
-        self._file.fdatasync()  # a killed process may not have synced its writes,
-        self._disk.sync_directory(self._path.parent)  # nor the name of a new file
+        # A node that can read its data answers from it. Its first write raises the error again.
+        with suppress(DiskFault), self._faults("opened for writing"):
+            self._disk.remove(self._new_path)
+            if replayed.end < size:
+                self._disk.truncate(self._path, replayed.end)
+            self._file = self._disk.open_append(self._path)
+            self._file.fdatasync()  # a killed process may not have synced its writes,
+            self._disk.sync_directory(self._path.parent)  # nor the name of a new file
 
     def _take(self, header: Header, replayed: Replayed) -> None:
         self._header = header
@@ -291,9 +324,14 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
         self._drop_copy()
         head = self._head()
         with self._faults("rewritten"):
-            file = self._disk.create(self._new_path)
-            file.write(head + records)
-            self._install(file, len(head) + len(records))
+            self._copy = copy = _Copy(0, 0, self._disk.create(self._new_path), len(head))
+            try:
+                copy.file.write(head + records)
+                self._install(copy.file, len(head) + len(records))
+            except OSError:
+                self._drop_copy()
+                self._disk.remove(self._new_path)  # it may have taken the last free space
+                raise
         return len(head)
 
     def _copy_from(self, begin: int, end: int, head: bytes) -> None:
@@ -312,7 +350,7 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
         """Continue in a copy that starts at this offset, with the records added since; return the offset of the first record."""
         if self._copy is None or self._copy.begin != begin:
             self._copy_from(begin, self._size, self._head())
-        copy, self._copy = self._copy, None
+        copy = self._copy
         assert copy is not None
         with self._faults("rewritten"):
             size = copy.head_bytes + copy.end - copy.begin
@@ -335,16 +373,19 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
         file.fdatasync()
         self._disk.replace(self._new_path, self._path)
         self._disk.sync_directory(self._path.parent)
-        if self._file is not None:
-            self._file.close()
-        self._file, self._size = file, size + len(seal)
+        former, self._file, self._copy = self._file, file, None
+        if former is not None:
+            with suppress(OSError):  # its contents no longer matter
+                former.close()
+        self._size = size + len(seal)
         self._buffered.clear()
         self._commit_written, self._is_sealed = self._commit, True
 
     def _drop_copy(self) -> None:
-        if self._copy is not None:
-            self._copy.file.close()
-            self._copy = None
+        copy, self._copy = self._copy, None
+        if copy is not None:
+            with suppress(OSError):  # its contents no longer matter
+                copy.file.close()
 
     def _lock(self) -> Callable[[], None]:
         try:
@@ -362,7 +403,7 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
 
     @contextmanager
     def _faults(self, what: str) -> Iterator[None]:
-        """Turn a disk error into a ``RaftError`` that every later call raises, too."""
+        """Turn a disk error into a ``DiskFault`` that every later call raises, too."""
         if self._broken is not None:
             raise self._broken
         try:
@@ -371,9 +412,5 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
             self._broken = self._fault(what, error)
             raise self._broken from error
 
-    def _fault(self, what: str, error: OSError | None) -> RaftError:
-        because = f": {error.strerror or error}" if error is not None else ""
-        return RaftError(
-            f"The journal {self._path} could not be {what}{because}. Repair the disk and restart the node.",
-            exit_code=EXIT_DISK_FAULT,
-        )
+    def _fault(self, what: str, error: OSError) -> DiskFault:
+        return DiskFault(f"The journal {self._path} could not be {what}", error)

@@ -8,6 +8,7 @@ import msgspec
 from raft.clocks import Clocks
 from raft.election import Election
 from raft.entry_sender import EntrySender
+from raft.halt import Halts
 from raft.member_tracker import MemberTracker, by_name
 from raft.membership import Membership, encode_membership
 from raft.outbox import Outbox
@@ -15,6 +16,8 @@ from raft.pysyncobj_adapter import LEADER, REGULAR, Engine, now_s
 
 UNCOMMITTED_BYTES_MAX: Final = 128 * 1024 * 1024
 """A leader refuses commands while more than this is not committed."""
+STALLED_S: Final = 3.0
+"""A leader that commits nothing for so long, and an election timeout more, has no quorum."""
 
 
 class Leadership:
@@ -26,6 +29,7 @@ class Leadership:
         members: MemberTracker,
         election: Election,
         sender: EntrySender,
+        halts: Halts,
         outbox: Outbox,
         clocks: Clocks,
     ) -> None:
@@ -33,8 +37,11 @@ class Leadership:
         self._members = members
         self._election = election
         self._sender = sender
+        self._halts = halts
         self._outbox = outbox
         self._clocks = clocks
+        self._progress = (0, 0.0)
+        """The commit index, and when it last rose or a majority had the whole log."""
         self._transfer_until_s = 0.0
         self._uncommitted: deque[tuple[int, int]] = deque()
         """Index and size of each command of this leader term that may not be committed yet."""
@@ -46,6 +53,7 @@ class Leadership:
         self._uncommitted.clear()
         self._uncommitted_bytes = 0
         self._transfer_until_s = 0.0
+        self._progress = (self._engine.commit_index, now_s())
         self._sender.start_term()
         if self._members.log.is_bootstrapping and self._members.data_dir_id:
             self.append_membership(self._members.first_membership())
@@ -61,6 +69,22 @@ class Leadership:
             and engine.term_start_index is not None
             and engine.commit_index >= engine.term_start_index
         )
+
+    def stalled_s(self) -> float:
+        """Return for how long this leader has been unable to commit; 0 for a short wait. Call it several times a second.
+
+        A follower that replies keeps the leader in office, even if it is far behind. With the third node down, no
+        write succeeds until that follower has caught up.
+        """
+        engine, members, now = self._engine, self._members, now_s()
+        if engine.role != LEADER:
+            return 0.0
+        voters = members.voters & self._halts.working_peers
+        complete = sum(engine.match_index.get(node) == engine.last_index for node in voters) + members.is_voter
+        if complete >= members.majority or engine.commit_index != self._progress[0]:
+            self._progress = (engine.commit_index, now)
+        waited_s = now - self._progress[1]
+        return waited_s if waited_s > STALLED_S + self._election.timeout_s() else 0.0
 
     # --- appending ---------------------------------------------------------------------------------
 
@@ -104,7 +128,7 @@ class Leadership:
         engine = self._engine
         successors = [
             node
-            for node in by_name(self._members.voters & self._members.connected)
+            for node in by_name(self._members.voters & self._halts.working_peers)
             if engine.match_index.get(node) == engine.last_index and to in (None, str(node.id))
         ]
         if engine.role != LEADER or not successors:

@@ -75,7 +75,7 @@ class MembershipChanges:
         """Refuse a change after which no majority can be reached."""
         if change.kind not in ("remove", "replace"):
             return
-        here = {str(self._core.engine.own.id), *(str(node.id) for node in self._core.members.connected)}
+        here = {str(self._core.engine.own.id), *(str(node.id) for node in self._core.halts.working_peers)}
         voters = wanted.voters
         reached = [name for name in voters if name in here]
         if len(reached) < len(voters) // 2 + 1:

@@ -83,6 +83,9 @@ class _Halted(_Typed):
 
 class _Ping(_Typed):
     sent_us: Number
+    halted: NotRequired[bool]
+    sync_us: NotRequired[Number]
+    """The longest of the sender's latest writes to disk, if its disk is slow."""
 
 
 class _Pong(_Ping):

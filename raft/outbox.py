@@ -27,6 +27,10 @@ class Outbox:
         is_bulk = message.get("serialized") is not None
         return bool(self._transport.send(node, message, bulk=is_bulk))
 
+    def discard(self) -> None:
+        """Drop the messages that wait: the journal has failed."""
+        self._waiting.clear()
+
     def flush(self) -> None:
         """Sync the journal, then send the messages that waited for it. Raises ``RaftError``."""
         if self._journal.needs_sync:

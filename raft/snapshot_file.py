@@ -15,6 +15,7 @@ import struct
 import threading
 import zlib
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -22,7 +23,7 @@ from typing import Final
 import msgspec
 
 from raft.disk import AppendFile, Disk, ReadFile, RealDisk
-from raft.errors import EXIT_DISK_FAULT, EXIT_WRONG_SETUP, RaftError
+from raft.errors import EXIT_DISK_FAULT, EXIT_WRONG_SETUP, DiskFault, RaftError
 
 MAGIC: Final = b"RAFTSNAP"
 FORMAT_VERSION: Final = 1
@@ -95,10 +96,9 @@ class SnapshotStore:
 
     def read(self) -> tuple[SnapshotMeta, Iterator[bytes]] | None:
         """Return the verified snapshot, or None if there is none."""
+        self.remove_incomplete_files()
         try:
             size = self._disk.size(self._path)
-            self._disk.remove(self._path.with_suffix(".new"))
-            self._disk.remove(self._part_path)
             if size is None:
                 return None
             header, digest = self._verified(self._path, size)
@@ -123,6 +123,13 @@ class SnapshotStore:
             )
         self._current = (_identity(header.meta, digest), header.meta.last_index, size)
         return header.meta, self._pieces(self._path, size)
+
+    def remove_incomplete_files(self) -> None:
+        """Free the space of snapshots that were not written or received to their end, if the disk allows it."""
+        self.abort()
+        with suppress(OSError):  # a node with a read-only disk still starts
+            self._disk.remove(self._path.with_suffix(".new"))
+            self._disk.remove(self._part_path)
 
     # --- sending ----------------------------------------------------------------------------------------
 
@@ -197,17 +204,16 @@ class SnapshotStore:
         assert receiving is not None
         assert receiving.verified is not None
         try:
-            receiving.file.close()
+            self.abort()
             self._replace(self._part_path, receiving.verified)
         except OSError as error:
             raise self._fault("replaced", error) from error
-        self._receiving = None
 
     def abort(self) -> None:
         """Discard the chunks received so far."""
-        if self._receiving is not None:
-            self._receiving.file.close()
-            self._receiving = None
+        receiving, self._receiving = self._receiving, None
+        if receiving is not None:
+            receiving.file.close()
 
     # --- the file ---------------------------------------------------------------------------------------
 
@@ -258,12 +264,8 @@ class SnapshotStore:
             yield self._exactly(path, offset + _PIECE.size, length, size)
             offset += _PIECE.size + length
 
-    def _fault(self, what: str, error: OSError) -> RaftError:
-        return RaftError(
-            f"The snapshot {self._path} could not be {what}: {error.strerror or error}. Repair "
-            "the disk and restart the node.",
-            exit_code=EXIT_DISK_FAULT,
-        )
+    def _fault(self, what: str, error: OSError) -> DiskFault:
+        return DiskFault(f"The snapshot {self._path} could not be {what}", error)
 
 
 @dataclass

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from statistics import median_low
 from typing import Any, Literal
 
 from raft.clocks import ClockStatus
@@ -12,6 +13,8 @@ from raft.membership import RaftMember
 from raft.pysyncobj_adapter import CANDIDATE, LEADER, Node, now_s
 from raft.settings import RaftSettings
 from raft.tls import CertificateStatus as CertificateStatus  # noqa: PLC0414  # part of the status
+
+LOSS_SHOWN_S = 3600.0
 
 RaftRole = Literal["leader", "follower", "candidate", "learner"]
 
@@ -34,7 +37,9 @@ class PeerStatus:
     last_tags: Mapping[str, str] = field(default_factory=dict, repr=False)
     """Like ``tags``, but they outlast the connection, until the peer gets another address or this node restarts."""
     halt: Halt | None = None
-    """Set for a connected replica that has stopped applying entries."""
+    """Set for a connected node that has stopped following the log."""
+    lost_entries: int = 0
+    """Acknowledged entries that it turned out to lack within ``LOSS_SHOWN_S``, while this node was the leader."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +80,11 @@ class RaftStatus:
     heartbeat_s: float = 0.0
     """Heartbeat interval that this node uses as leader."""
     halt: Halt | None = None
-    """Set if this node is a replica that has stopped applying entries."""
+    """Set if this node has stopped following the log, and has applied all that it can."""
+    sync_s: float = 0.0
+    """Median duration of the latest writes to disk; 0 before there were several."""
+    stalled_s: float = 0.0
+    """For how long this leader has been unable to commit; 0 for a short wait."""
     clock: ClockStatus = field(default_factory=ClockStatus)
 
     @property
@@ -91,8 +100,9 @@ class RaftStatus:
 
     @property
     def reached_voters(self) -> int:
-        """Number of connected voters, including this node if it is one."""
-        return (self.node in self.voters) + sum(peer.connected for peer in self.peers)
+        """Number of connected voters that have not halted, including this node."""
+        is_working = self.node in self.voters and self.halt is None
+        return is_working + sum(peer.connected and peer.halt is None for peer in self.peers)
 
 
 class StatusBuilder:
@@ -111,6 +121,8 @@ class StatusBuilder:
     def build(self, snapshot_index: int, log_bytes: int, refusals: tuple[tuple[str, str], ...]) -> RaftStatus:
         core, settings = self._core, self._settings
         self._note_ready()
+        stalled_s = core.leadership.stalled_s()
+        syncs_s = core.engine.log.recent_syncs_s
         leader = None if core.engine.leader is None else str(core.engine.leader.id)
         return RaftStatus(
             node=settings.node,
@@ -122,7 +134,7 @@ class StatusBuilder:
             last_index=core.engine.last_index,
             snapshot_index=snapshot_index,
             log_bytes=log_bytes,
-            has_quorum=self._has_quorum(),
+            has_quorum=self._has_quorum() and not stalled_s,
             ready=self._ready,
             voters=core.members.log.current.voters,
             peers=tuple(self._peer(node) for node in by_name(core.members.voters)),
@@ -136,9 +148,17 @@ class StatusBuilder:
                 None if core.engine.role == LEADER else core.engine.leader
             ),
             heartbeat_s=core.timeouts.heartbeat_s,
-            halt=core.halts.own,
             clock=core.clocks.compare(),
+            halt=self._halt(),
+            sync_s=median_low(syncs_s) if len(syncs_s) > 2 else 0.0,
+            stalled_s=stalled_s,
         )
+
+    def _halt(self) -> Halt | None:
+        core = self._core
+        if not core.halts.reason or core.is_behind:
+            return None
+        return Halt(core.engine.applied_index, core.halts.reason)
 
     def _has_quorum(self) -> bool:
         core = self._core
@@ -181,6 +201,7 @@ class StatusBuilder:
         if tags:
             self._last_tags[name] = address, tags
         last_address, last_tags = self._last_tags.get(name, (address, {}))
+        lost_at_s, lost_entries = core.sender.losses.get(node, (0.0, 0))
         return PeerStatus(
             name=name,
             address=address,
@@ -191,4 +212,5 @@ class StatusBuilder:
             tags=tags,
             last_tags=last_tags if last_address == address else {},
             halt=core.halts.of_peers.get(node),
+            lost_entries=lost_entries if now_s() - lost_at_s < LOSS_SHOWN_S else 0,
         )

@@ -24,6 +24,7 @@ from node.zone.zone import sort_names
 from raft.clocks import OFFSET_S_MAX
 from raft.status import RaftStatus
 
+DISK_WRITE_MS_MAX = 250
 LAG_ENTRIES_MAX = 100
 """A node further behind is a problem."""
 UNDECIDED_INTERVALS = 5
@@ -83,6 +84,7 @@ def find_problems(context: ApiContext, state: State, replica: RaftStatus, status
     problems = [
         *_digest_problems(nodes),
         *_restore_problems(state),
+        *_replication_problems(nodes),
         *_quorum_problems(replica, own),
         *(problem for row, problem in of_nodes if row["member_role"] != "replica"),
         *_summarize([problem for row, problem in of_nodes if row["member_role"] == "replica"]),
@@ -166,14 +168,34 @@ def _restore_problems(state: State) -> Iterator[Row]:
         yield _problem("restoring", "critical", text, "qdns status --watch")
 
 
+def _replication_problems(nodes: list[Row]) -> Iterator[Row]:
+    """Yield what the leader knows: that it cannot commit, and which nodes have lost acknowledged entries."""
+    lags = {row["name"]: row["lag_entries"] for row in nodes}
+    for row in nodes:
+        if row["stalled_s"]:
+            text = (
+                f"the leader {row['name']} has been unable to commit for {row['stalled_s']:.0f} s, because too few nodes "
+                "are up to date; writes fail, and failed endpoints stay in DNS"
+            )
+            yield _problem("cannot_commit", "critical", text, "qdns node list")
+        for name, count in row["lost_entries"].items():
+            has_caught_up = lags.get(name) is not None and lags[name] < count
+            text = (
+                f"{name} came back without {pluralize(count, 'change')} that it had confirmed, as after a rollback of "
+                f"its disk; {'it has caught up' if has_caught_up else 'it is catching up'}. Such a node can lose "
+                "confirmed changes of the whole cluster: next time, use qdns node replace"
+            )
+            yield _problem("entries_lost", "note" if has_caught_up else "warning", text, "qdns node show", name)
+
+
 def _quorum_problems(replica: RaftStatus, own: Row) -> Iterator[Row]:
     answers = f"DNS queries are answered from log index {own['applied_index']}, writes are refused"
     if own["state"] == "starting":
         answers = "DNS queries get SERVFAIL, writes are refused"
     if replica.halt is not None:  # it hears no leader, so it cannot tell whether there is a quorum
-        text = "this replica has halted; what it shows of zones and services is outdated"
+        text = "this node has halted; what it shows of zones and services is outdated"
         yield _problem("data_outdated", "critical", text, "qdns node show", replica.node)
-    elif not replica.has_quorum:
+    elif not replica.has_quorum and not replica.stalled_s:
         reached, count = replica.reached_voters, len(replica.voters)
         is_late = 2 * reached > count
         why = "the other nodes reply too late" if is_late else f"this node reaches {reached} of {count} nodes"
@@ -193,9 +215,7 @@ def _node_problems(row: Row, *, is_cut_off: bool) -> Iterator[Row]:
         yield _problem("node_unreachable", "warning", text, *show, since_at=row.get("since_at"))
         return
     if row["state"] == "halted":
-        yield _problem(
-            "replica_halted", "warning", describe_halt(name, row["applied_index"], row["error"]), *show
-        )
+        yield _problem("node_halted", "warning", describe_halt(name, row["applied_index"], row["error"]), *show)
         return
     if row["state"] == "unknown":
         yield _problem("replica_unknown", "warning", f"the state of {name} is unknown: {row['error']}", *show)
@@ -204,7 +224,7 @@ def _node_problems(row: Row, *, is_cut_off: bool) -> Iterator[Row]:
         yield _problem("node_starting", "warning", text, *show)
     if row["state"] == "connected" and row["error"]:  # a replica that was not asked has no error
         yield _problem("node_status_unknown", "warning", f"{name} is connected; {row['error']}", *show)
-    if is_cut_off and row["quorum"] is False:
+    if is_cut_off and row["quorum"] is False and not row["stalled_s"]:
         yield _problem("node_isolated", "warning", f"{name} is not connected to the other nodes", *show)
     if (row["lag_entries"] or 0) > LAG_ENTRIES_MAX:
         yield _problem("node_lags", "warning", f"{name} is {row['lag_entries']} entries behind", *show)
@@ -213,6 +233,11 @@ def _node_problems(row: Row, *, is_cut_off: bool) -> Iterator[Row]:
             f"{name} has had no contact with a leader for {row['stale_s']:.0f} s; its DNS data may be outdated"
         )
         yield _problem("replica_stale", "warning", text, *show)
+    if (row["disk_write_ms"] or 0) > DISK_WRITE_MS_MAX:
+        text = (
+            f"the disk of {name} needs {row['disk_write_ms']} ms for a write; changes and failover may be slow"
+        )
+        yield _problem("disk_slow", "warning", text, *show)
     if row["unreadable"]:
         more = f" ({len(row['unreadable']) - 1} more)" if len(row["unreadable"]) > 1 else ""
         text = f"{name} cannot use the {row['unreadable'][0]}{more}"

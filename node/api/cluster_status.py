@@ -59,6 +59,11 @@ def local_row(context: ApiContext) -> Row:
         "stale_s": None if replica.stale_s is None else round(replica.stale_s, 3),
         "election_timeout_ms": round(1000 * replica.election_timeout_s),
         "heartbeat_ms": round(1000 * replica.heartbeat_s),
+        "disk_write_ms": round(1000 * replica.sync_s),
+        "stalled_s": round(replica.stalled_s, 1),
+        "lost_entries": {
+            peer.name: peer.lost_entries for peer in (*replica.peers, *replica.learners) if peer.lost_entries
+        },
         "error": replica.halt.reason if replica.halt is not None else context.not_ready_reason() or None,
         "certificate": _certificate_row(replica.certificate, context.now_ms()),
         "refusals": dict(replica.refusals),
@@ -290,6 +295,7 @@ _EMPTY: Row = {
     "config_hashes": {},
     "answers": {},
     "refusals": {},
+    "lost_entries": {},
     "unreadable": [],
     "secondary_warnings": [],
     "clock_offset_s": None,

@@ -144,28 +144,33 @@ def _raft_metrics(context: ApiContext) -> Iterator[Metric]:
     yield _gauge("raft_has_leader", "Whether this node knows a leader.", replica.leader is not None)
     yield _gauge("raft_has_quorum", "Whether a majority of the voters is connected.", replica.has_quorum)
     yield _gauge("raft_ready", "Whether this node has caught up with the log since its start.", replica.ready)
-    text = "Whether this replica has stopped applying the log: it is too old, or cannot sign."
+    text = (
+        "Whether this node has halted: its disk has failed, or it is a replica that is too old or cannot sign."
+    )
     yield _gauge("raft_halted", text, replica.halt is not None)
     yield _gauge("raft_term", "Raft term.", replica.term)
     text = "Index of the newest committed log entry that this node knows."
     yield _gauge("raft_commit_index", text, replica.commit_index)
     yield _gauge("raft_applied_index", "Index of the newest log entry applied on this node.", applied)
     yield _gauge("raft_log_bytes", "Size of the journal in bytes.", replica.log_bytes)
+    yield _gauge(
+        "raft_disk_write_seconds", "Median duration of the latest writes to the journal.", replica.sync_s
+    )
     yield _counter("raft_elections", "Elections that this node started.", replica.elections)
     text = "Committed log entries not yet applied on this node."
     yield _gauge("raft_lag_entries", text, max(0, replica.commit_index - applied))
     if replica.stale_s is not None:
         text = "Seconds since the last message from a leader."
         yield _gauge("raft_leader_last_contact_seconds", text, replica.stale_s)
-    peers, replicas = (*replica.peers, *replica.learners), replica.replica_names
+    peers = (*replica.peers, *replica.learners)
     yield _gauge("raft_peers", "Other nodes of the cluster; on a replica, without other replicas.", len(peers))
     yield _gauge(
         "raft_connected_peers", "Other nodes that are connected.", sum(each.connected for each in peers)
     )
     connected = [((each.name,), each.connected) for each in peers]
     yield _gauge("raft_peer_connected", "Whether the other node is connected.", connected, "peer")
-    halted = [((peer.name,), peer.halt is not None) for peer in peers if peer.name in replicas]
-    yield _gauge("raft_peer_halted", "Whether the other replica has stopped applying the log.", halted, "peer")
+    halted = [((peer.name,), peer.halt is not None) for peer in peers]
+    yield _gauge("raft_peer_halted", "Whether the other node has halted.", halted, "peer")
     distances = [((each.name,), each.round_trip_s) for each in peers if each.round_trip_s is not None]
     yield _gauge("raft_peer_round_trip_seconds", "Round-trip time to the other node.", distances, "peer")
     heard = [((each.name,), each.last_contact_s) for each in peers if each.last_contact_s is not None]

@@ -801,7 +801,7 @@ class Node(TypedDict):
         Literal["ready", "starting", "connected", "halted", "unreachable", "unknown"],
         msgspec.Meta(
             description="connected: its Raft connection works, its status is unknown; unreachable: that connection is down; "
-            "halted: a replica that cannot apply the log; it answers DNS from its old data, or SERVFAIL without any; "
+            "halted: its disk has failed, or it is a replica that cannot apply the log; it answers DNS from its old data, or SERVFAIL without any; "
             "unknown: no voter has reported on this replica"
         ),
     ]
@@ -823,6 +823,12 @@ class Node(TypedDict):
         int | None, msgspec.Meta(description="minimum; grows with the round-trip time")
     ]
     heartbeat_ms: Annotated[int | None, msgspec.Meta(description="heartbeat interval while it is the leader")]
+    disk_write_ms: Annotated[int | None, msgspec.Meta(description="median of its latest writes to disk")]
+    stalled_s: Annotated[float | None, msgspec.Meta(description="for how long this leader cannot commit")]
+    lost_entries: Annotated[
+        dict[str, int],
+        msgspec.Meta(description="by node: acknowledged changes that it lacked in the last hour"),
+    ]
     error: Annotated[str | None, msgspec.Meta(description="why it is not ready, and what to do")]
     certificate: Certificate | None
     refusals: Annotated[dict[str, str], msgspec.Meta(description="by node: why there is no connection")]

@@ -184,7 +184,7 @@ def headline(status: Json) -> str:
         answering = f"DNS answers from log index {grouped(status['applied_index'])}"
         if not status["zones"]:
             answering = "it has no zones to answer from"
-        return "   ".join((status["cluster"], "THIS REPLICA HAS HALTED", nodes, answering))
+        return "   ".join((status["cluster"], "THIS NODE HAS HALTED", nodes, answering))
     if not status["quorum"]:
         answering = f"DNS answers from log index {grouped(status['commit_index'])}, writes refused"
         return "   ".join((status["cluster"], "NO QUORUM", "no leader", nodes, answering))

@@ -141,7 +141,7 @@ def status_line(state: State, replica: RaftStatus, own: NodeTags) -> str:
     if reason:
         return f"starting: {reason}"
     if replica.halt is not None:
-        return describe_halt("this replica", replica.halt.applied_index, replica.halt.reason)
+        return describe_halt("this node", replica.halt.applied_index, replica.halt.reason)
     role = "replica" if replica.node in replica.replica_names else replica.role
     nodes = f"{replica.reached_voters}/{len(replica.voters)} nodes"
     endpoints = [each for service in state.services.values() for _, each in service.endpoints]

@@ -61,7 +61,7 @@ class SmallDisks:
     def fill(self, folder: Path) -> Path:
         """Fill a disk; return the file that uses the space."""
         ballast = self.path(folder) / "ballast"
-        with ballast.open("wb", buffering=0) as file, contextlib.suppress(OSError):
+        with ballast.open("ab", buffering=0) as file, contextlib.suppress(OSError):
             while file.write(b"x" * PAGE_BYTES):
                 pass
         return ballast

@@ -31,6 +31,7 @@ class Fault:
     raft: str = ""
     """Lines of that table of the configuration."""
     has_clocks: bool = False
+    """Whether the nodes run with the library that moves clocks and delays disks."""
 
 
 def kill_all(cluster: LoadedCluster) -> None:
@@ -133,20 +134,70 @@ def _flapping_connection(cluster: LoadedCluster, leader: int, follower: int, oth
 
 
 def fill_disk(cluster: LoadedCluster) -> None:
-    """Fill the disk of the leader, then of a follower. The node stops with an error and catches up later."""
+    """Fill the disk of the leader, then of a follower, which is restarted. The node answers, and catches up later."""
     for is_leader in (True, False) * ROUNDS:
         leader, followers = cluster.leader_and_others()
-        full = leader if is_leader else followers[0]
-        others = [number for number in cluster.nodes.numbers if number != full]
+        _fill_disk_of(cluster, leader if is_leader else followers[0], restarts=not is_leader)
+
+
+def _fill_disk_of(cluster: LoadedCluster, full: int, *, restarts: bool) -> None:
+    nodes = cluster.nodes
+    others = [number for number in nodes.numbers if number != full]
+    ballast = cluster.disks.fill(nodes.folder / "data" / f"ns{full}")
+    wait_until(lambda: "No space left" in problem_text(cluster, others[0], "node_halted"), "the node halts")
+    assert "Free some space" in cluster.last_line(full, "disk.failed")
+    cluster.wait_writes(10, *others)
+    if restarts:
         with cluster.queries.away(full):
-            ballast = cluster.disks.fill(cluster.nodes.folder / "data" / f"ns{full}")
-            assert cluster.nodes.wait_ended(full) == EXIT_DISK_FAULT
-            cluster.wait_writes(10, *others)
-            for part in (f"ns{full}/journal", "No space left on device", "restart the node"):
-                assert part in cluster.last_line(full, "raft.stopped")
-            ballast.unlink()
-            cluster.nodes.start(full)
-            cluster.nodes.wait_ready(full)
+            nodes.signal(full, signal.SIGTERM)
+            assert nodes.wait_ended(full) == 0
+            cluster.disks.fill(nodes.folder / "data" / f"ns{full}")
+            nodes.start(full)
+            wait_until(lambda: problem_text(cluster, others[0], "node_halted"), "it halts again")
+            wait_until(lambda: nodes.answer(full, "example.org", "SOA"), "it answers")
+    assert 503 == nodes.api("GET", full, "/readyz").status_code
+    ballast.unlink()
+    cluster.wait_writes(5, full)
+
+
+def slow_disks(cluster: LoadedCluster) -> None:
+    """Let each write to disk take half a second on all nodes. Writes go on, and the status names the cause."""
+    leader, _ = cluster.leader_and_others()
+    with _no_election(cluster, leader):
+        cluster.delay_syncs(500)
+        cluster.wait_writes(8, *cluster.nodes.numbers)
+        wait_until(lambda: "ms for a write" in problem_text(cluster, leader, "disk_slow"), "the status warns")
+        cluster.delay_syncs(0)
+        wait_until(lambda: not problem_text(cluster, leader, "disk_slow"), "the warning ends")
+
+
+def roll_back_disk(cluster: LoadedCluster) -> None:
+    """Give a follower an older journal. It catches up, and is then the leader's only follower."""
+    leader, (old, other) = cluster.leader_and_others()
+    term, path = _term(cluster, leader), cluster.data(old) / "journal"
+    journal = path.read_bytes()
+    cluster.wait_writes(20, old)
+    with cluster.queries.away(old):
+        cluster.nodes.kill(old)
+        cluster.wait_writes(5, leader, other)  # now both have all that it loses
+        path.write_bytes(journal)
+        cluster.nodes.start(old)
+        cluster.nodes.wait_ready(old)
+    if _term(cluster, leader) == term:  # a later leader knows nothing of what it had confirmed
+        wait_until(
+            lambda: "has caught up" in problem_text(cluster, other, "entries_lost"), "the status says so"
+        )
+    with cluster.queries.away(other):
+        cluster.nodes.kill(other)
+        cluster.wait_writes(5, leader, old)
+        cluster.nodes.start(other)
+        cluster.nodes.wait_ready(other)
+
+
+def problem_text(cluster: LoadedCluster, node: int, code: str) -> str:
+    """Return the texts of the problems with this code in the status of a node."""
+    problems = cluster.nodes.api("GET", node, "/v1/status").json().get("problems", ())
+    return " ".join(problem["text"] for problem in problems if problem["code"] == code)
 
 
 def move_clocks(cluster: LoadedCluster) -> None:
@@ -211,6 +262,8 @@ FAULTS = {
     "leader stopped": Fault(stop_leader),
     "network partitions": Fault(partition_network),
     "disk full": Fault(fill_disk),
+    "disks slow": Fault(slow_disks, has_clocks=True),
+    "disk rolled back": Fault(roll_back_disk),
     "clock jumps": Fault(move_clocks, has_clocks=True),
     "journal damaged": Fault(damage_journal),
     "rolling restart": Fault(restart_each),

@@ -28,9 +28,9 @@ class Clocks:
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self._library = folder / "clock.so"
-        source = Path(__file__).with_name("clock.c")
+        sources = [Path(__file__).with_name(name) for name in ("clock.c", "slow_disk.c")]
         subprocess.run(
-            [*compiler(), "-shared", "-fPIC", "-Wall", "-Werror", "-o", self._library, source], check=True
+            [*compiler(), "-shared", "-fPIC", "-Wall", "-Werror", "-o", self._library, *sources], check=True
         )
 
     def move(self, node: int, seconds: int) -> None:
@@ -43,7 +43,16 @@ class Clocks:
         """Return the words before a command that runs with the clock of the node."""
         if not (self._folder / f"clock-{node}").exists():
             self.move(node, 0)
-        return ["env", f"LD_PRELOAD={self._library}", f"CLOCK_FILE={self._folder}/clock-{node}"]
+        return [
+            "env",
+            f"LD_PRELOAD={self._library}",
+            f"CLOCK_FILE={self._folder}/clock-{node}",
+            f"SYNC_FILE={self._folder}/sync-ms",
+        ]
+
+    def delay_syncs(self, milliseconds: int) -> None:
+        """Let each write to disk of all nodes take so much longer."""
+        (self._folder / "sync-ms").write_text(str(milliseconds))
 
 
 class LoadedCluster:
@@ -61,6 +70,10 @@ class LoadedCluster:
     def move_clock(self, node: int, seconds: int) -> None:
         assert self._clocks is not None
         self._clocks.move(node, seconds)
+
+    def delay_syncs(self, milliseconds: int) -> None:
+        assert self._clocks is not None
+        self._clocks.delay_syncs(milliseconds)
 
     def leader_and_others(self) -> tuple[int, list[int]]:
         leader = self.nodes.leader()

@@ -221,3 +221,26 @@ def test_a_journal_that_is_gone_leaves_standard_error() -> None:
     assert any("[main] a.shown target=t" in line for line in said("journal"))
     (line,) = said("auto", JOURNAL_STREAM="1:2")
     assert "a.shown" == json.loads(line)["event"]
+
+
+_GO_ON = """
+import structlog
+from node.logs import configure_logging
+
+configure_logging()
+structlog.get_logger().error("disk.failed")
+print("went on")
+"""
+
+
+def test_log_file_on_a_full_disk_does_not_fail_the_caller() -> None:
+    with Path("/dev/full").open("w") as full:
+        done = subprocess.run(
+            [sys.executable, "-c", _GO_ON],
+            cwd=ROOT,
+            stdout=subprocess.PIPE,
+            stderr=full,
+            text=True,
+            check=False,
+        )
+    assert "went on\n" == done.stdout

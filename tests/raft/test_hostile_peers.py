@@ -8,7 +8,6 @@ from msgspec import Raw
 
 from raft.election import DEGRADED_TIMEOUTS
 from raft.frames import FRAME_BYTES_MAX
-from raft.halt import Halt
 from raft.membership import Change
 from raft.messages import TERM_STEP_MAX
 from raft.proposal import Committed
@@ -202,7 +201,8 @@ def test_halted_replica_does_not_keep_the_log_of_the_leader_long() -> None:
         add_replica(cluster, "n4")
         replica, leader = cluster.driver("n4").core, cluster.find_leader()
         with cluster.in_turn("n4"):
-            replica.halts.begin(Halt(replica.engine.applied_index, "too old"))
+            replica.halts.apply_fault = "too old"
+            replica.halts.announce(replica.engine.applied_index)
         cluster.write(leader, 40)
         cluster.run_until(cluster.now_s + 1.0)
         assert cluster.driver(leader).core.engine.base_index > replica.engine.last_index

@@ -27,6 +27,10 @@ class SimDisk:
         self.is_full = False
         self.is_broken = False
         self.syncs = 0
+        self.sync_s = 0.0
+        """Duration of each ``fdatasync``."""
+        self.wait: Callable[[float], None] = lambda _seconds: None
+        """Lets time pass for the process that uses the disk."""
 
     # --- what the log calls ---------------------------------------------------------------------------
 
@@ -140,6 +144,7 @@ class SimFile:
 
     def fdatasync(self) -> None:
         self._disk.syncs += 1
+        self._disk.wait(self._disk.sync_s)
         self._disk._check_broken()
         self._blob.durable = len(self._blob.data)
 

@@ -44,7 +44,8 @@ class FaultInjector:
             (1, self._flap),
             (3, self._transfer_leadership),
             (1, self._stop_one),
-            (1, self._fill_disk),
+            (2, self._fill_disk),
+            (1, self._slow_down_disk),
             (1, self._break_leaders_disk),
             (2, self._crash_leader),
             (2, self._fall_behind),
@@ -71,6 +72,7 @@ class FaultInjector:
         self._cluster.network.heal()
         for name, machine in self._cluster.machines.items():
             machine.disk.is_full = machine.disk.is_broken = False
+            machine.disk.sync_s = 0.0
             self._cluster.resume(name)
             self._start(name)
 
@@ -144,6 +146,11 @@ class FaultInjector:
             self._start(name)
 
         self._for(0.3, 1.5, mend)
+
+    def _slow_down_disk(self) -> None:
+        disk = self._cluster.machines[self._one()].disk
+        disk.sync_s = self._rng.uniform(0.01, 0.1)
+        self._for(0.3, 1.5, lambda: setattr(disk, "sync_s", 0.0))
 
     def _jump_clock(self) -> None:
         """Change the wall clock by a minute, a day or a year."""

@@ -149,7 +149,9 @@ def _counts(status: Row) -> Row:
         "replicas": len(replicas),
         "replicas_following": sum(node["state"] in ("ready", "connected") for node in replicas),
         "replica_lag": max(lags, default=None),
-        "is_halted": any(node["name"] == status["node"] and node["state"] == "halted" for node in replicas),
+        "is_halted": any(
+            node["name"] == status["node"] and node["state"] == "halted" for node in status["nodes"]
+        ),
         "endpoints": len(endpoints),
         "published": sum(each["published"] for each in endpoints),
         "withdrawn": sum(each["verdict"] == "down" and not each["published"] for each in endpoints),

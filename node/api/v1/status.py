@@ -87,7 +87,9 @@ async def get_health(context: ApiContext, _request: Request) -> Response:
 def _leader_problem(context: ApiContext) -> str:
     replica = context.replica()
     if replica.halt is not None:
-        return describe_halt("this replica", replica.halt.applied_index, replica.halt.reason)
+        return describe_halt("this node", replica.halt.applied_index, replica.halt.reason)
+    if replica.stalled_s:
+        return f"this node leads, but has been unable to commit for {replica.stalled_s:.0f} s"
     if replica.leader is None:
         return "no leader is known"
     return "" if replica.has_quorum else "a majority is not in contact"

@@ -88,7 +88,7 @@ def assert_halted(cluster: LocalCluster, reason: str) -> None:
     wait_state(cluster, VOTER, VOTER, "ready")
     for by in (REPLICA, VOTER):
         problems = wait_state(cluster, by, REPLICA, "halted")["problems"]
-        (text,) = (problem["text"] for problem in problems if problem["code"] == "replica_halted")
+        (text,) = (problem["text"] for problem in problems if problem["code"] == "node_halted")
         assert reason in text
         assert "no_quorum" not in [problem["code"] for problem in problems]
     assert reason in (cluster.folder / f"{REPLICA}.log").read_text()
@@ -130,7 +130,7 @@ def test_old_replica_halts_at_new_format(cluster: LocalCluster) -> None:
     assert_halted(cluster, "upgrade this node")
     assert {"present": FORMAT + 1, "newest": FORMAT + 1, "blocked_by": []} == cluster.status(VOTER)["format"]
     assert f"{REPLICA} has halted at log index" in cluster.qdns("status", by=VOTER)
-    assert "THIS REPLICA HAS HALTED" in cluster.qdns("status", by=REPLICA)
+    assert "THIS NODE HAS HALTED" in cluster.qdns("status", by=REPLICA)
     restart(cluster, REPLICA)
     assert_halted(cluster, "upgrade this node")
     restart(cluster, VOTER, NEXT_VERSION)

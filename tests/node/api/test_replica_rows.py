@@ -97,7 +97,7 @@ def test_follower_and_replica_show_leaders_view(cluster: FakeCluster) -> None:
     on_follower = build_status(cluster.context(node="ns2"), answers)
     become_replica(cluster)
     for status in (on_follower, build_status(cluster.context(node="r0"), answers)):
-        assert ["node_unreachable", "replica_halted"] == codes(status)
+        assert ["node_unreachable", "node_halted"] == codes(status)
         assert "(no Raft connection with ns1)" in status["problems"][0]["text"]
         assert (
             "r2 has halted at log index 3 and gets no more changes. Upgrade it."

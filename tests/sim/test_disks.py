@@ -1,0 +1,179 @@
+"""Disks that are slow, full, broken or older than they were."""
+
+from copy import deepcopy
+from typing import Any
+
+import pytest
+
+from raft.membership import Change
+from raft.proposal import Committed, NotCommitted
+from raft.timeouts import ELECTION_TIMEOUT_S
+from tests.sim.fault_free import NO_FAULTS, FaultFreeCluster, fault_free_cluster
+
+
+def terms(cluster: FaultFreeCluster) -> set[int]:
+    return {cluster.driver(name).core.engine.term for name in cluster.running()}
+
+
+def set_sync_time(cluster: FaultFreeCluster, seconds: float) -> None:
+    for machine in cluster.machines.values():
+        machine.disk.sync_s = seconds
+
+
+def wait_for_halt(cluster: FaultFreeCluster, name: str) -> str:
+    cluster.wait(lambda: cluster.driver(name).status.halt is not None)
+    halt = cluster.driver(name).status.halt
+    assert halt is not None
+    return halt.reason
+
+
+def wait_until_equal(cluster: FaultFreeCluster) -> None:
+    acknowledged = cluster.checker.acknowledged_index
+    cluster.wait(
+        lambda: all(cluster.driver(name).status.applied_index >= acknowledged for name in cluster.names)
+    )
+    assert {None} == {cluster.driver(name).status.halt for name in cluster.names}
+
+
+@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("sync_s", [0.2, 0.5, 1.0])
+def test_disks_that_become_slow_cause_no_election(seed: int, sync_s: float) -> None:
+    with fault_free_cluster(seed=seed) as cluster:
+        cluster.run_until(cluster.now_s + 3.0)
+        before = terms(cluster)
+        set_sync_time(cluster, sync_s)
+        for name in cluster.names * 3:
+            assert isinstance(cluster.outcome(cluster.propose(name, 5.0)), Committed)
+            cluster.run_until(cluster.now_s + cluster.rng.choice((0.0, 0.7, 5.0)))
+        assert before == terms(cluster)
+        assert [pytest.approx(sync_s, 0.05)] * 3 == [
+            cluster.driver(name).status.sync_s for name in cluster.names
+        ]
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_cluster_with_slow_disks_elects_and_replaces_a_leader(seed: int) -> None:
+    cluster = FaultFreeCluster(seed, 3, 1000, NO_FAULTS)
+    with cluster.installed():
+        set_sync_time(cluster, 0.5)
+        for name in cluster.names:
+            cluster.start(name)
+        for _ in range(2):
+            cluster.wait(lambda: cluster.leader() is not None, 15.0)
+            leader = cluster.find_leader()
+            cluster.write(leader, 3)
+            assert max(terms(cluster)) < 6
+            cluster.crash(leader, power=True)
+
+
+def test_timeouts_are_short_again_after_an_idle_disk_has_become_fast() -> None:
+    with fault_free_cluster() as cluster:
+        leader = cluster.find_leader()
+        set_sync_time(cluster, 0.5)
+        cluster.write(leader, 5)
+        cluster.run_until(cluster.now_s + 5.0)
+        set_sync_time(cluster, 0.0)
+        cluster.run_until(cluster.now_s + 20.0)
+        for name in cluster.names:
+            assert cluster.driver(name).status.election_timeout_s < ELECTION_TIMEOUT_S + 0.05
+            assert 0.0 == cluster.driver(name).status.sync_s
+
+
+@pytest.mark.parametrize("fault", ["is_full", "is_broken"])
+@pytest.mark.parametrize("is_leader", [True, False])
+def test_node_halts_while_its_disk_fails_and_then_catches_up(fault: str, is_leader: bool) -> None:
+    with fault_free_cluster(snapshot_entries=20) as cluster:
+        name = cluster.find_leader() if is_leader else cluster.followers()[0]
+        process, disk = cluster.process(name), cluster.machines[name].disk
+        setattr(disk, fault, True)
+        cluster.propose(name)
+        assert ("Free some space" if fault == "is_full" else "Repair the disk") in wait_for_halt(cluster, name)
+        refused = cluster.outcome(cluster.propose(name))
+        assert isinstance(refused, NotCommitted)
+        assert "halted" in refused.detail
+        leader = cluster.find_leader()
+        cluster.write(leader, 60)
+        assert [name] == [peer.name for peer in cluster.driver(leader).status.peers if peer.halt is not None]
+        assert 2 == cluster.driver(leader).status.reached_voters
+        setattr(disk, fault, False)
+        wait_until_equal(cluster)
+        assert process is cluster.process(name)
+        (other,) = set(cluster.followers()) - {name}
+        cluster.crash(other, power=True)
+        cluster.write(name)
+        cluster.crash(name, power=True)
+        for stopped in (name, other):
+            cluster.start(stopped)
+        wait_until_equal(cluster)
+
+
+def test_halted_node_does_not_vote() -> None:
+    with fault_free_cluster() as cluster:
+        leader, (full, other) = cluster.find_leader(), cluster.followers()
+        cluster.machines[full].disk.is_full = True
+        cluster.write(leader)
+        wait_for_halt(cluster, full)
+        cluster.run_until(cluster.now_s + 0.1)
+        sent = cluster.sent_by(full)
+        assert isinstance(cluster.outcome(cluster.change(leader, Change("remove", other))), NotCommitted)
+        cluster.crash(leader, power=True)
+        cluster.run_until(cluster.now_s + 5.0)
+        assert cluster.leader() is None
+        assert {message["type"] for message in sent} <= {"ping", "pong", "members"}
+        cluster.machines[full].disk.is_full = False
+        cluster.write(cluster.find_leader())
+
+
+@pytest.mark.parametrize("fault", ["is_full", "is_broken"])
+def test_node_starts_with_its_committed_data_while_its_disk_fails(fault: str) -> None:
+    with fault_free_cluster(snapshot_entries=20) as cluster:
+        leader, (name, _) = cluster.find_leader(), cluster.followers()
+        cluster.write(leader, 30)
+        cluster.run_until(cluster.now_s + 2.0)
+        cluster.crash(name, power=True)
+        setattr(cluster.machines[name].disk, fault, True)
+        cluster.start(name)
+        wait_for_halt(cluster, name)
+        assert cluster.checker.acknowledged_index == cluster.process(name).machine.state.index
+        setattr(cluster.machines[name].disk, fault, False)
+        cluster.write(leader)
+        wait_until_equal(cluster)
+
+
+def test_single_node_goes_on_when_it_has_space_again() -> None:
+    with fault_free_cluster(nodes=1) as cluster:
+        cluster.machines["n1"].disk.is_full = True
+        assert not isinstance(cluster.outcome(cluster.propose("n1")), Committed)
+        wait_for_halt(cluster, "n1")
+        cluster.machines["n1"].disk.is_full = False
+        cluster.write(cluster.find_leader())
+
+
+def test_leader_that_cannot_commit_has_no_quorum_and_names_the_lost_entries() -> None:
+    """One follower is down. The other one has an old disk and replies, but its snapshot does not arrive."""
+    with fault_free_cluster(snapshot_entries=25) as cluster:
+        leader, (old, down) = cluster.find_leader(), cluster.followers()
+        cluster.run_until(cluster.now_s + 2.0)
+        old_disk = deepcopy(cluster.machines[old].disk)
+        cluster.write(leader, 60)
+        cluster.run_until(cluster.now_s + 2.0)
+        transport = cluster.network.transports[leader]
+        send = transport.send
+
+        def lose_snapshot(node: Any, message: Any, *, bulk: bool = False) -> bool:
+            return bulk or send(node, message, bulk=bulk)
+
+        transport.send = lose_snapshot  # type: ignore[method-assign]
+        cluster.crash(old, power=True)
+        cluster.machines[old].disk = old_disk
+        cluster.start(old)
+        cluster.run_until(cluster.now_s + 5.0)
+        driver = cluster.driver(leader)
+        assert driver.status.has_quorum
+        assert {old: 60, down: 0} == {peer.name: peer.lost_entries for peer in driver.status.peers}
+        cluster.crash(down, power=True)
+        cluster.wait(lambda: driver.status.stalled_s > 0)
+        assert ("leader", False) == (driver.status.role, driver.status.has_quorum)
+        transport.send = send  # type: ignore[method-assign]
+        cluster.wait(lambda: driver.status.has_quorum, 10.0)
+        cluster.write(leader)

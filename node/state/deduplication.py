@@ -110,4 +110,7 @@ def _cache_for(state: State, request_id: RequestId) -> ResultCache:
 
 
 def _digest(number: int, row: CachedResult) -> int:
+    """Leave out the text of a refusal: versions may word it differently, and still agree."""
+    if row.refused is not None:
+        row = msgspec.structs.replace(row, refused=Refused(row.refused.index, row.refused.code, ""))
     return int.from_bytes(hashlib.blake2b(_encode((number, row)), digest_size=16).digest(), "big")

@@ -183,3 +183,12 @@ def test_results_survive_snapshot(keys: list[int], rows_max: int, restored_at: i
         for key in keys:
             reference = do(reference, put(f"192.0.2.{key}"), request_id(key, since=reference.index)).state
     assert (reference, digest(reference)) == (state_, digest(state_))
+
+
+def test_text_of_a_refusal_is_not_in_the_digest() -> None:
+    def digest_after(refusal: RecordRefusal) -> str:
+        return digest(apply_entry(State(), 1, Entry(refusal, 0, request_id=RequestId("ns1", 1, b"", 0))).state)
+
+    usual = digest_after(RecordRefusal("conflict", "one wording", "a hint"))
+    assert usual == digest_after(RecordRefusal("conflict", "another wording", ""))
+    assert usual != digest_after(RecordRefusal("invalid", "one wording", "a hint"))

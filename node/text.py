@@ -10,6 +10,9 @@ def pluralize(count: int, one: str, many: str = "") -> str:
     return f"{count} {one if count == 1 else many or f'{one}s'}"
 
 
+DIVERGED_TEXT = "the data of this node differs from that of the majority"
+
+
 def describe_halt(node: str, index: int, reason: str) -> str:
     """Say where and why a node has stopped following the log."""
     return f"{node} has halted at log index {index} and gets no more changes. {reason}"

@@ -73,6 +73,8 @@ class Compaction:
         """Size of the entries after ``index`` up to ``_counted_index``."""
         self.index = 0
         """Last index in the newest snapshot."""
+        self.is_paused = False
+        """Set while a repair uses the store: no snapshot is written, and none is taken from the leader."""
 
     # --- start ---------------------------------------------------------------------------------
 
@@ -134,7 +136,7 @@ class Compaction:
             if self._is_received:
                 self._is_received = False
                 self._start(self._read_received, self._install)
-            elif self._is_due():
+            elif self._is_due() and not self.is_paused:
                 self._begin()
         elif worker.done():
             self._worker = None
@@ -255,7 +257,7 @@ class Compaction:
         """
         self._busy_s = now_s()  # the worker could not store the next parts while it writes a snapshot
         store = self._store
-        if store is not None and self._worker is None and not self._is_received:
+        if store is not None and not self.is_busy and not self.is_paused:
             self._is_received = store.accept(identity, offset, total, data)
 
     def _read_received(self) -> "tuple[SnapshotMeta, Any] | SnapshotDamaged":
@@ -282,6 +284,12 @@ class Compaction:
         if meta.last_index <= engine.applied_index:
             store.abort()
             return
+        self.replace_state(meta, prepared)
+
+    def replace_state(self, meta: SnapshotMeta, prepared: Any) -> None:
+        """Replace the snapshot file and the state by the received ones. Raises ``RaftError``."""
+        store, engine = self._store, self._engine
+        assert store is not None
         store.promote()
         self._restore_log(meta)  # the disk may fail up to here, and the state stays as it is
         self._machine.install(prepared)
@@ -291,6 +299,31 @@ class Compaction:
         self._members.reconfigure()
         logger.info("snapshot.received", index=meta.last_index)
         self._on_replaced()
+
+    # --- for repairs ----------------------------------------------------------------------------------
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether a snapshot is being written or read."""
+        return self._worker is not None or self._is_received
+
+    def take_snapshot(self) -> bool:
+        """Start a snapshot although none is due; False if that is not possible now."""
+        if self.is_busy or self.is_paused or self._engine.applied_index <= max(self.index, 1):
+            return False
+        self._begin()
+        return True
+
+    def prepare_received(self, then: "Callable[[tuple[SnapshotMeta, Any] | Exception], None]") -> None:
+        """Decode the received snapshot in the worker. ``then`` also gets errors: a failed repair must not end the node."""
+
+        def read() -> "tuple[SnapshotMeta, Any] | Exception":
+            try:
+                return self._read_received()
+            except RaftError as error:
+                return error
+
+        self._start(read, then)
 
 
 def _unusable(what: str, error: BadSnapshot) -> RaftError:

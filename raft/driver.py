@@ -19,7 +19,9 @@ from raft.request_dispatcher import RequestDispatcher
 from raft.settings import RaftSettings
 from raft.snapshot_file import SnapshotDamaged, SnapshotStore
 from raft.snapshot_sender import SnapshotSender
+from raft.state_comparison import StateComparison
 from raft.state_machine import CannotApply, StateMachine
+from raft.state_repair import RepairStatus, StateRepair
 from raft.status import StatusBuilder
 from raft.transport import ClosedTransport, SecureTransport
 
@@ -65,6 +67,9 @@ class Driver:
     changes: MembershipChanges
     dispatcher: RequestDispatcher
     compaction: Compaction
+    comparison: StateComparison
+    repair: StateRepair | None
+    """None without a data directory: such a node has no peers."""
 
     def __init__(self, settings: RaftSettings, machine: StateMachine, loop: asyncio.AbstractEventLoop) -> None:
         self._settings = settings
@@ -121,6 +126,8 @@ class Driver:
         )
         self.compaction.load()
         self._disk_recovery = DiskRecovery(self.core, self.compaction)
+        self.comparison = StateComparison(self.core, self._machine, self.wake)
+        self.repair = None if store is None else StateRepair(self.core, self.comparison, self.compaction, store)
         self.changes = MembershipChanges(self.core)
         self.dispatcher = RequestDispatcher(settings, self._loop, self.core, self.changes, self.wake)
         self._is_open = True
@@ -187,6 +194,8 @@ class Driver:
             self.core.halts.announce(self.core.engine.applied_index)
         except DiskFault as fault:
             self._disk_recovery.halt(fault)
+            if self.repair is not None:
+                self.repair.abandon(str(fault))
         self._note_status()
 
     def _run_parts(self) -> None:
@@ -199,6 +208,9 @@ class Driver:
         self._disk_recovery.run()
         if not self.core.halts.reason:
             self.compaction.run()
+            self.comparison.run()
+            if self.repair is not None:
+                self.repair.run()
 
     def _pause_s(self) -> float:
         tick_s = TICK_S if self._status_of == self._status_key() else STATUS_S
@@ -243,17 +255,25 @@ class Driver:
             self._journal.close()
 
     def on_request(self, node: Node, message: Message) -> None:
-        self.dispatcher.on_request(node, message)
+        kind = message["type"]
+        if kind in self.comparison.handlers:
+            self.comparison.handlers[kind](node, message)
+        elif self.repair is not None and kind in self.repair.handlers:
+            self.repair.handlers[kind](node, message)
+        else:
+            self.dispatcher.on_request(node, message)
 
     # --- events of the core ----------------------------------------------------------------------------
 
     def apply(self, index: int, term: int, command: bytes | None) -> None:
         """Apply a committed entry and resolve the requests that wait for it."""
         result = self._machine.apply(index, command) if command is not None else None
+        self.comparison.note_applied(index)
         self.dispatcher.pending_entries.applied(index, term, result)
 
     def apply_membership(self, index: int, term: int, membership: Membership) -> None:
         result = self._machine.change_members(index, membership)
+        self.comparison.note_applied(index)
         self._is_checked = False
         logger.info("members.changed", index=index, nodes=[member.name for member in membership.members])
         self.dispatcher.pending_entries.applied(index, term, result)
@@ -307,6 +327,11 @@ class Driver:
             self._refusals.pop(str(node.id), None)
         known = {str(node.id) for node in core.members.voters | core.members.learners}
         refusals = tuple((name, reason) for name, reason in self._refusals.items() if name in known)
+        repair = RepairStatus() if self.repair is None else self.repair.status
         self.status = self._status_builder.build(
-            self.compaction.index, int(self._journal.bytes_on_disk), refusals
+            self.compaction.index,
+            int(self._journal.bytes_on_disk),
+            refusals,
+            self.comparison.divergence,
+            repair,
         )

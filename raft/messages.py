@@ -116,6 +116,26 @@ class _Proposed(_ReadIndexReply):
     refused: NotRequired[str]
 
 
+class _CompareStates(_WithTerm):
+    count: Number
+    """With the term of the leader that started the comparison, this identifies it."""
+    index: Number
+
+
+class _StateDigest(_CompareStates):
+    digest: Annotated[str, msgspec.Meta(max_length=128)]
+
+
+class _RepairRequest(_Request):
+    index: Index
+    """The snapshot must include this entry."""
+
+
+class _RepairChunk(_Request):
+    chunk: tuple[str, Number, Number, bytes]
+    """ID of the snapshot, offset, total size and data."""
+
+
 _FIELDS: Final[dict[str, Any]] = {
     "request_vote": _RequestVote,
     "response_vote": _WithTerm,
@@ -134,6 +154,11 @@ _FIELDS: Final[dict[str, Any]] = {
     "proposed": _Proposed,
     "read_index": _Request,
     "read_index_reply": _ReadIndexReply,
+    "compare_states": _CompareStates,
+    "state_digest": _StateDigest,
+    "repair_request": _RepairRequest,
+    "repair_chunk": _RepairChunk,
+    "repair_refused": _Request,
 }
 
 

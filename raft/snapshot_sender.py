@@ -21,6 +21,8 @@ class SnapshotSender:
     """
 
     def __init__(self, store: SnapshotStore, backlog_bytes: Callable[[Node], int]) -> None:
+        self.may_start: Callable[[], bool] = lambda: True
+        """Asked before a transfer starts, or starts again."""
         self._store = store
         self._backlog_bytes = backlog_bytes
         self._sending: dict[Node, Sending] = {}
@@ -36,7 +38,8 @@ class SnapshotSender:
         """Return whether the next chunk may be sent now."""
         if self._store.is_empty or self._backlog_bytes(node) >= BACKLOG_BYTES_MAX:
             return False
-        return now_s() >= self._next_s.get(node, 0.0)
+        is_under_way = node in self._sending and node not in self._next_s
+        return now_s() >= self._next_s.get(node, 0.0) and (is_under_way or self.may_start())
 
     def next_chunk(self, node: Node) -> Chunk | None:
         """Return the next chunk; None if it has to wait."""

@@ -1,6 +1,6 @@
 """The interface that the log drives: apply, snapshot, restore."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Protocol
 
 from raft.errors import EXIT_WRONG_SETUP, RaftError
@@ -39,6 +39,12 @@ class StateMachine(Protocol):
 
         The call is cheap: it takes an immutable version. Another thread reads the iterator while ``apply``
         continues.
+        """
+
+    def digest(self) -> Callable[[], str]:
+        """Return a function that computes a digest of the current state, of at most 128 characters.
+
+        Equal states have equal digests. As with ``snapshot``, the call is cheap, and another thread does the work.
         """
 
     def prepare(self, pieces: Iterable[bytes]) -> Any:

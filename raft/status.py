@@ -12,6 +12,8 @@ from raft.member_tracker import by_name
 from raft.membership import RaftMember
 from raft.pysyncobj_adapter import CANDIDATE, LEADER, Node, now_s
 from raft.settings import RaftSettings
+from raft.state_comparison import Divergence
+from raft.state_repair import RepairStatus
 from raft.tls import CertificateStatus as CertificateStatus  # noqa: PLC0414  # part of the status
 
 LOSS_SHOWN_S = 3600.0
@@ -86,6 +88,13 @@ class RaftStatus:
     stalled_s: float = 0.0
     """For how long this leader has been unable to commit; 0 for a short wait."""
     clock: ClockStatus = field(default_factory=ClockStatus)
+    divergence: Divergence = field(default_factory=Divergence)
+    repair: RepairStatus = field(default_factory=RepairStatus)
+
+    @property
+    def is_diverged(self) -> bool:
+        """Whether this node's state differs from that of a majority of the voters."""
+        return any(name == self.node for name, _ in self.divergence.differing)
 
     @property
     def replica_names(self) -> frozenset[str]:
@@ -118,7 +127,14 @@ class StatusBuilder:
         self._last_tags: dict[str, tuple[str, Mapping[str, str]]] = {}
         """Address and tags of each peer when it was last connected."""
 
-    def build(self, snapshot_index: int, log_bytes: int, refusals: tuple[tuple[str, str], ...]) -> RaftStatus:
+    def build(
+        self,
+        snapshot_index: int,
+        log_bytes: int,
+        refusals: tuple[tuple[str, str], ...],
+        divergence: Divergence,
+        repair: RepairStatus,
+    ) -> RaftStatus:
         core, settings = self._core, self._settings
         self._note_ready()
         stalled_s = core.leadership.stalled_s()
@@ -152,6 +168,8 @@ class StatusBuilder:
             halt=self._halt(),
             sync_s=median_low(syncs_s) if len(syncs_s) > 2 else 0.0,
             stalled_s=stalled_s,
+            divergence=divergence,
+            repair=repair,
         )
 
     def _halt(self) -> Halt | None:

@@ -1,6 +1,7 @@
 """Real Raft nodes on loopback: a single one, three, or a cluster whose members change."""
 
-from collections.abc import Iterable, Iterator
+import zlib
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -37,6 +38,10 @@ class RecordingStateMachine:
 
     def snapshot(self) -> Iterator[bytes]:
         return iter(list(self.commands))
+
+    def digest(self) -> Callable[[], str]:
+        commands = list(self.commands)
+        return lambda: str(zlib.crc32(b"".join(commands)))
 
     def prepare(self, pieces: Iterable[bytes]) -> list[bytes]:
         return list(pieces)

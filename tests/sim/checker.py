@@ -43,6 +43,8 @@ class ClusterChecker:
         self.repetitions = 0
         self.memberships: dict[int, Membership] = {}
         """Applied membership by index."""
+        self.allows_divergence = False
+        """Set by tests that damage a state on purpose."""
 
     def leads(self, process: str, term: int) -> None:
         """A term has at most one leader."""
@@ -57,6 +59,8 @@ class ClusterChecker:
             raise Violation(
                 f"{node} applies {describe(command)} at {index}, where {describe(self.commands[index])} was applied"
             )
+        if self.allows_divergence:
+            return
         after_digest = digest(after)
         if self.digests.setdefault(index, after_digest) != after_digest:
             raise Violation(f"the state of {node} after {index} differs from that of others")
@@ -130,7 +134,7 @@ class ClusterChecker:
                 raise Violation(
                     f"{describe(command)} is called committed at {outcome.index}, where it is not applied"
                 )
-            if outcome.result != self.results[outcome.index]:
+            if not self.allows_divergence and outcome.result != self.results[outcome.index]:
                 raise Violation(f"{describe(command)} gave {outcome.result}, not {self.results[outcome.index]}")
             self.acknowledged_index = max(self.acknowledged_index, outcome.index)
         elif isinstance(outcome, NotCommitted):
@@ -172,7 +176,7 @@ class CheckedMachine(Machine):
         if index <= before.index:
             raise Violation(f"{self._node} applies {index} after {before.index}")
         result = super().apply(index, command)
-        if self.failures:
+        if self.skipped is not None and not self._checker.allows_divergence:
             raise Violation(f"{self._node} cannot apply {describe(command)} at {index}")
         self._checker.applied(self._node, index, command, self.state, result)
         self._checker.counted(index, command, before, self.state)
@@ -191,7 +195,8 @@ class CheckedMachine(Machine):
 
     def install(self, prepared: State) -> None:
         super().install(prepared)
-        if self._checker.digests.get(self.state.index) != digest(self.state):
+        is_known = self._checker.digests.get(self.state.index) == digest(self.state)
+        if not is_known and not self._checker.allows_divergence:
             raise Violation(f"{self._node} restores a state after {self.state.index} that no node had")
         for zone in self.state.zones.values():
             if zone.digest != digest_with(0, zone.iter_rrsets()):

@@ -199,12 +199,13 @@ def test_exception_in_apply_refuses_entry(monkeypatch: pytest.MonkeyPatch) -> No
         patch.setattr(machine, "apply_entry", lambda *_: 1 / 0)
         result = machine_.apply(1, encode(Entry(SEED, 0)))
     assert isinstance(result, Refused)
-    assert ("failed", 1, 1) == (result.code, machine_.failures, machine_.state.index)
+    assert machine_.skipped is not None
+    assert ("failed", 1, 1) == (result.code, machine_.skipped.index, machine_.state.index)
     with monkeypatch.context() as patch:
         patch.setattr(members, "change_members", lambda *_: 1 / 0)
         result = machine_.change_members(2, Membership("", ()))
     assert isinstance(result, Refused)
-    assert ("failed", 2, 2) == (result.code, machine_.failures, machine_.state.index)
+    assert ("failed", 2, 2) == (result.code, machine_.skipped.index, machine_.state.index)
     assert isinstance(machine_.apply(3, encode(Entry(SEED, 0))), Accepted)
 
 

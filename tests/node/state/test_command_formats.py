@@ -65,7 +65,7 @@ class TestApply:
                 node.apply(1, encode(Entry(SetFormat(2), 0)))
             assert 3 == raised.value.exit_code
             assert State() == node.state
-        assert 0 == node.failures
+        assert node.skipped is None
 
     def test_old_node_rejects_newer_snapshot(self) -> None:
         newer = Machine(lambda _: None, newest=2)

@@ -1,0 +1,269 @@
+"""A node whose state differs from the majority replaces it by a snapshot of a voter that agrees.
+
+Only the state and the snapshot file change. Term, vote and log stay, so the node votes and acknowledges entries as
+before. It applies none during the transfer: the snapshot is then at least as new as its state, which never goes back.
+"""
+
+from dataclasses import dataclass
+from math import inf
+from typing import Any, Final
+
+import structlog
+
+from raft.compaction import Compaction
+from raft.core import Core
+from raft.errors import RaftError
+from raft.member_tracker import by_name
+from raft.pysyncobj_adapter import LEADER, Message, Node, now_s
+from raft.snapshot_file import SnapshotDamaged, SnapshotMeta, SnapshotStore
+from raft.snapshot_sender import SnapshotSender
+from raft.state_comparison import StateComparison
+
+logger = structlog.get_logger()
+
+RETRY_WAITS_S: Final = (10.0, 60.0, 600.0, 3600.0)
+"""Minimum time after the first attempt, the second, and so on; the last one repeats."""
+FORGET_S: Final = 2 * 3600.0
+"""After so long without an attempt, the next one counts as the first."""
+STALLED_S: Final = 60.0
+"""An attempt ends after so long without progress. The source may have to write a large snapshot first."""
+TRANSFER_S: Final = 2.0
+"""A diverged leader tries this long to transfer its leadership, and then steps down."""
+LEADERLESS_TIMEOUTS: Final = 10
+"""A diverged voter is a candidate only after so many election timeouts without a leader: its log may be the longest."""
+SNAPSHOT_GAP_S: Final = 5.0
+"""Minimum time between two snapshots that a source writes on request."""
+CHUNKS_PER_TICK_MAX: Final = 16
+
+
+@dataclass(frozen=True, slots=True)
+class RepairStatus:
+    """The repairs of one node since its start."""
+
+    is_running: bool = False
+    next_attempt_s: float = 0.0
+    """Seconds until another attempt is allowed."""
+    error: str = ""
+    """Why the latest attempt failed."""
+    repaired_s: float | None = None
+    """Seconds since the latest successful repair; None for never."""
+
+
+@dataclass(slots=True)
+class _Attempt:
+    source: Node
+    number: int
+    until_s: float
+    is_received: bool = False
+    snapshot: tuple[SnapshotMeta, Any] | None = None
+    """Description and prepared state."""
+
+
+class StateRepair:
+    """Repairs this node, and sends snapshots to others that repair themselves. Used in the Raft thread only."""
+
+    def __init__(
+        self, core: Core, comparison: StateComparison, compaction: Compaction, store: SnapshotStore
+    ) -> None:
+        self._core = core
+        self._comparison = comparison
+        self._compaction = compaction
+        self._store = store
+        self._source = _RepairSource(core, comparison, compaction, store)
+        self._attempt: _Attempt | None = None
+        self._number = 0
+        self._recent_attempts = 0
+        self._next_attempt_s = -inf
+        self._error = ""
+        self._repaired_s: float | None = None
+        self._had_leader_s = now_s()
+        self._step_down_s = inf
+        self.handlers = {
+            "repair_request": self._source.on_repair_request,
+            "repair_chunk": self._on_repair_chunk,
+            "repair_refused": self._on_repair_refused,
+        }
+        assert core.sender.snapshot_sender is not None  # there is a store
+        self._leader_snapshots = core.sender.snapshot_sender
+        self._leader_snapshots.may_start = lambda: comparison.may_send_snapshot(compaction.index)
+
+    @property
+    def status(self) -> RepairStatus:
+        repaired_s = None if self._repaired_s is None else now_s() - self._repaired_s
+        next_attempt_s = max(0.0, self._next_attempt_s - now_s())
+        return RepairStatus(self._attempt is not None, next_attempt_s, self._error, repaired_s)
+
+    def run(self) -> None:
+        """Do what is due. Raises ``RaftError`` if the snapshot file cannot be replaced."""
+        self._source.run()
+        if self._comparison.is_disputed:
+            for node in self._core.members.connected:
+                self._leader_snapshots.stop(node)
+        self._avoid_leadership()
+        if self._compaction.is_busy:
+            return
+        if self._attempt is not None:
+            self._continue(self._attempt)
+        elif self._comparison.is_diverged and now_s() >= self._next_attempt_s:
+            self._start()
+
+    # --- leadership ----------------------------------------------------------------------------------
+
+    def _avoid_leadership(self) -> None:
+        engine, election, now = self._core.engine, self._core.election, now_s()
+        if election.hears_leader():
+            self._had_leader_s = now
+        is_diverged = self._comparison.is_diverged
+        election.stands_aside = (
+            is_diverged and now - self._had_leader_s < LEADERLESS_TIMEOUTS * election.timeout_s()
+        )
+        if not is_diverged or engine.role != LEADER:
+            self._step_down_s = inf
+            return
+        self._step_down_s = min(self._step_down_s, now + TRANSFER_S)
+        if now >= self._step_down_s:
+            election.step_down()
+            return
+        for name in self._comparison.majority:
+            if self._core.leadership.is_transferring or self._core.leadership.transfer(name):
+                return
+
+    # --- an attempt ----------------------------------------------------------------------------------
+
+    def _start(self) -> None:
+        core = self._core
+        sources = [node for node in by_name(core.halts.working_peers) if node.id in self._comparison.majority]
+        if not sources or core.engine.role == LEADER:
+            return
+        if now_s() - self._next_attempt_s > FORGET_S:
+            self._recent_attempts = 0
+        sources.sort(key=lambda node: node is core.engine.leader)  # the leader has enough to do
+        source = sources[self._recent_attempts % len(sources)]
+        self._recent_attempts += 1
+        self._number += 1
+        self._attempt = _Attempt(source, self._number, now_s() + STALLED_S)
+        core.is_applying_paused = self._compaction.is_paused = True
+        index = core.engine.applied_index
+        logger.warning("repair.started", source=source.id, index=index)
+        core.outbox.send(source, {"type": "repair_request", "number": self._number, "index": index})
+
+    def _attempt_for(self, node: Node, message: Message) -> _Attempt | None:
+        """Return the attempt that waits for this message."""
+        attempt = self._attempt
+        if attempt is None or attempt.is_received:
+            return None
+        return attempt if (node, message["number"]) == (attempt.source, attempt.number) else None
+
+    def _on_repair_refused(self, node: Node, message: Message) -> None:
+        if self._attempt_for(node, message) is not None:
+            self._fail(f"the state of {node.id} is in doubt, too")
+
+    def _on_repair_chunk(self, node: Node, message: Message) -> None:
+        attempt = self._attempt_for(node, message)
+        if attempt is None:
+            return
+        attempt.until_s = now_s() + STALLED_S
+        try:
+            attempt.is_received = self._store.accept(*message["chunk"])
+        except (SnapshotDamaged, RaftError) as error:
+            self._fail(f"the snapshot of {node.id} cannot be stored: {error}")
+            return
+        if attempt.is_received:
+            self._compaction.prepare_received(lambda result: self._on_prepared(attempt, result))
+
+    def _on_prepared(self, attempt: _Attempt, result: tuple[SnapshotMeta, Any] | Exception) -> None:
+        if isinstance(result, Exception):
+            self._fail(f"the snapshot of {attempt.source.id} cannot be used: {result}")
+        else:
+            attempt.snapshot, attempt.until_s = result, now_s() + STALLED_S
+
+    def _continue(self, attempt: _Attempt) -> None:
+        engine, source = self._core.engine, attempt.source
+        if engine.role == LEADER:
+            self._fail("this node had to lead, because no other one could")
+        elif attempt.snapshot is not None and attempt.snapshot[0].last_index <= engine.commit_index:
+            # The own log has the end of the snapshot now, so installing it removes no entry.
+            self._install(source, *attempt.snapshot)
+        elif not attempt.is_received and source not in self._core.halts.working_peers:
+            self._fail(f"{source.id} has halted or is not connected")
+        elif now_s() >= attempt.until_s:
+            self._fail(f"the repair from {source.id} made no progress for {STALLED_S:.0f} s")
+
+    def _install(self, source: Node, meta: SnapshotMeta, prepared: Any) -> None:
+        engine = self._core.engine
+        if meta.last_index < engine.applied_index or engine.term_at(meta.last_index) != meta.last_term:
+            self._fail(f"the snapshot of {source.id} does not fit the log of this node")
+            return
+        self._compaction.replace_state(meta, prepared)
+        self._comparison.note_repaired()
+        self._error, self._repaired_s = "", now_s()
+        logger.warning("repair.finished", source=source.id, index=meta.last_index)
+        self._end_attempt()
+
+    def _fail(self, reason: str) -> None:
+        self._store.abort()
+        self.abandon(reason)
+
+    def abandon(self, reason: str) -> None:
+        """End the running attempt, if any, so that entries are applied again."""
+        if self._attempt is None:
+            return
+        self._error = reason
+        logger.error("repair.failed", detail=reason)
+        self._end_attempt()
+
+    def _end_attempt(self) -> None:
+        self._attempt = None
+        self._core.is_applying_paused = self._compaction.is_paused = False
+        self._next_attempt_s = now_s() + RETRY_WAITS_S[min(self._recent_attempts, len(RETRY_WAITS_S)) - 1]
+
+
+class _RepairSource:
+    """Sends this node's snapshot to nodes that ask for it, after writing a newer one if necessary."""
+
+    def __init__(
+        self, core: Core, comparison: StateComparison, compaction: Compaction, store: SnapshotStore
+    ) -> None:
+        self._core = core
+        self._comparison = comparison
+        self._compaction = compaction
+        self._sender = SnapshotSender(store, core.transport.backlog_bytes)
+        self._requests: dict[Node, Message] = {}
+        self._next_snapshot_s = -inf
+
+    def on_repair_request(self, node: Node, message: Message) -> None:
+        self._sender.stop(node)
+        self._requests[node] = message
+
+    def run(self) -> None:
+        for node in by_name(self._requests):
+            request = self._requests[node]
+            if node not in self._core.members.connected:
+                self._forget(node)
+            elif self._comparison.is_disputed:
+                self._core.outbox.send(node, {"type": "repair_refused", "number": request["number"]})
+                self._forget(node)
+            elif self._compaction.index >= request["index"]:
+                self._send_chunks(node, request["number"])
+            elif self._core.engine.applied_index >= request["index"]:
+                self._take_snapshot()
+
+    def _take_snapshot(self) -> None:
+        if now_s() >= self._next_snapshot_s and self._compaction.take_snapshot():
+            self._next_snapshot_s = now_s() + SNAPSHOT_GAP_S
+
+    def _send_chunks(self, node: Node, number: int) -> None:
+        for _ in range(CHUNKS_PER_TICK_MAX):
+            chunk = self._sender.next_chunk(node)
+            if chunk is None:
+                return
+            message = {"type": "repair_chunk", "number": number, "chunk": chunk}
+            is_sent = self._core.transport.send(node, message, bulk=True)
+            _, offset, total, data = chunk
+            if not is_sent or offset + len(data) == total:
+                self._forget(node)
+                return
+
+    def _forget(self, node: Node) -> None:
+        self._sender.stop(node)
+        del self._requests[node]

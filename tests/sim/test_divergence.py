@@ -1,0 +1,251 @@
+"""Nodes find a state that differs, and repair it."""
+
+import errno
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+import pytest
+
+from node.state import machine, snapshot
+from node.state.command import Entry
+from node.state.state import Refused
+from raft.errors import DiskFault
+from raft.membership import Change
+from raft.proposal import Committed
+from raft.snapshot_file import SnapshotStore
+from raft.state_comparison import INTERVAL_S, Divergence
+from raft.state_repair import STALLED_S
+from tests.sim.fault_free import FaultFreeCluster, fault_free_cluster
+from tests.sim.records import put, value_of
+
+FOUND_S = INTERVAL_S + 2
+REPAIRED_S = FOUND_S + 5
+
+
+@contextmanager
+def cluster_to_damage(snapshot_entries: int = 1000, seed: int = 1) -> Iterator[FaultFreeCluster]:
+    with fault_free_cluster(snapshot_entries, seed) as cluster:
+        cluster.run_until(cluster.now_s + 2)
+        cluster.checker.allows_divergence = True
+        yield cluster
+
+
+def damage(cluster: FaultFreeCluster, name: str, value: str = "wrong") -> None:
+    """Give one node a record that is not in the log."""
+    node = cluster.process(name).machine
+    node.state = machine.apply_entry(node.state, node.state.index, Entry(put("damage", value), 0)).state
+
+
+def is_damaged(cluster: FaultFreeCluster, name: str) -> bool:
+    return value_of(cluster.process(name).machine.state, "damage") is not None
+
+
+def differing(cluster: FaultFreeCluster, by: str) -> list[str]:
+    return [name for name, _ in cluster.driver(by).status.divergence.differing]
+
+
+def all_agree(cluster: FaultFreeCluster) -> bool:
+    names = cluster.running()
+    if any(cluster.driver(name).status.divergence != Divergence() for name in names):
+        return False
+    return len({snapshot.digest(cluster.process(name).machine.state) for name in names}) == 1
+
+
+def drop_messages(cluster: FaultFreeCluster, kind: str, *names: str) -> None:
+    for name in names:
+        transport = cluster.network.transports[name]
+
+        def send(node: Any, message: Any, *, bulk: bool = False, original: Any = transport.send) -> bool:
+            return message["type"] == kind or bool(original(node, message, bulk=bulk))
+
+        transport.send = send  # type: ignore[method-assign]
+
+
+def keep_writing(cluster: FaultFreeCluster, name: str, seconds: float) -> None:
+    def write() -> None:
+        cluster.propose(name)
+
+    for step in range(int(seconds / 0.02)):
+        cluster.after(step * 0.02, write)
+
+
+def test_idle_follower_repairs_itself_and_keeps_term_vote_and_log() -> None:
+    with cluster_to_damage() as cluster:
+        name = cluster.followers()[0]
+        engine = cluster.driver(name).core.engine
+        before = (engine.term, engine.voted_for, list(engine.log[:]))
+        damage(cluster, name)
+        cluster.wait(lambda: all(differing(cluster, by) == [name] for by in cluster.names), FOUND_S)
+        cluster.wait(lambda: all_agree(cluster), REPAIRED_S)
+        assert not is_damaged(cluster, name)
+        assert before == (engine.term, engine.voted_for, list(engine.log[:]))
+        assert cluster.driver(name).status.repair.repaired_s is not None
+
+
+@pytest.mark.parametrize("seed", [1, 2, 3])
+def test_repair_during_writes_replaces_the_snapshot_on_disk(seed: int) -> None:
+    with cluster_to_damage(snapshot_entries=50, seed=seed) as cluster:
+        leader, name = cluster.find_leader(), cluster.followers()[0]
+        damage(cluster, name)
+        keep_writing(cluster, leader, 8)
+        cluster.wait(lambda: cluster.driver(name).compaction.index > 0)
+        cluster.crash(name, power=True)
+        cluster.start(name)
+        assert is_damaged(cluster, name)
+        cluster.wait(lambda: not is_damaged(cluster, name), FOUND_S)
+        cluster.crash(name, power=True)
+        cluster.start(name)
+        assert not is_damaged(cluster, name)
+        cluster.run_until(cluster.now_s + 8)
+        cluster.wait(lambda: all_agree(cluster), REPAIRED_S)
+
+
+def test_leader_gives_up_leadership_before_its_repair() -> None:
+    with cluster_to_damage() as cluster:
+        name = cluster.find_leader()
+        damage(cluster, name)
+        cluster.wait(lambda: cluster.leader() not in (name, None), FOUND_S)
+        cluster.wait(lambda: all_agree(cluster), REPAIRED_S)
+        assert not any(is_damaged(cluster, node) for node in cluster.names)
+        cluster.write(name)
+
+
+def test_leader_steps_down_if_the_transfer_fails() -> None:
+    with cluster_to_damage() as cluster:
+        name = cluster.find_leader()
+        drop_messages(cluster, "timeout_now", name)
+        damage(cluster, name)
+        cluster.wait(lambda: cluster.leader() not in (name, None), REPAIRED_S)
+
+
+def test_replica_repairs_itself() -> None:
+    with cluster_to_damage() as cluster:
+        cluster.fresh_machine("n4", "replica")
+        added = Change("add", "n4", cluster.address("n4"), "replica")
+        assert isinstance(cluster.outcome(cluster.change(cluster.find_leader(), added)), Committed)
+        cluster.start("n4")
+        cluster.wait(lambda: all_agree(cluster))
+        damage(cluster, "n4")
+        cluster.wait(lambda: all(differing(cluster, by) == ["n4"] for by in cluster.names), FOUND_S)
+        cluster.wait(lambda: not is_damaged(cluster, "n4"))
+
+
+def test_nobody_repairs_without_a_majority() -> None:
+    with cluster_to_damage() as cluster:
+        damage(cluster, "n1", "one")
+        damage(cluster, "n2", "two")
+        cluster.run_until(cluster.now_s + 3 * INTERVAL_S)
+        for name in cluster.names:
+            assert Divergence(sides=(("n1",), ("n2",), ("n3",))) == cluster.driver(name).status.divergence
+        values = [value_of(cluster.process(name).machine.state, "damage") for name in cluster.names]
+        assert ["one", "two", None] == values
+
+
+def test_wrong_leader_sends_no_snapshot_before_it_is_found_out() -> None:
+    """With the follower that got its snapshot, it would outvote the only right node."""
+    with cluster_to_damage(snapshot_entries=20) as cluster:
+        leader, (right, lagging) = cluster.find_leader(), cluster.followers()
+        cluster.crash(lagging, power=False)
+        damage(cluster, leader)
+        cluster.write(leader, 30)
+        cluster.wait(lambda: cluster.driver(leader).core.engine.base_index > 5)
+        assert Divergence() == cluster.driver(leader).status.divergence
+        cluster.start(lagging)
+        cluster.run_until(cluster.now_s + 3 * INTERVAL_S)
+        assert not is_damaged(cluster, lagging)
+        assert 2 == len(cluster.driver(right).status.divergence.sides)
+        # The operator stops the wrong node until the lagging one has caught up.
+        cluster.crash(leader, power=False)
+        cluster.wait(lambda: all_agree(cluster), 2 * REPAIRED_S)
+        cluster.start(leader)
+        assert is_damaged(cluster, leader)
+        cluster.wait(lambda: all_agree(cluster), REPAIRED_S)
+        assert not any(is_damaged(cluster, name) for name in cluster.names)
+
+
+def test_permanent_fault_is_repaired_less_and_less_often() -> None:
+    with cluster_to_damage() as cluster:
+        name = cluster.followers()[0]
+        for _ in range(150):
+            if not is_damaged(cluster, name):
+                damage(cluster, name)
+            cluster.run_until(cluster.now_s + 1)
+        assert 3 == cluster.machines[name].restores
+        assert cluster.driver(name).status.is_diverged
+        assert cluster.driver(name).status.repair.next_attempt_s > 400
+
+
+def test_stalled_repair_commits_entries_and_tries_another_source() -> None:
+    with cluster_to_damage() as cluster:
+        leader, (name, source) = cluster.find_leader(), cluster.followers()
+        drop_messages(cluster, "repair_chunk", source)
+        damage(cluster, name)
+        cluster.wait(lambda: cluster.driver(name).status.repair.is_running, FOUND_S)
+        cluster.network.block(leader, source)
+        cluster.write(leader)  # needs the acknowledgement of the node under repair
+        cluster.wait(lambda: "no progress" in cluster.driver(name).status.repair.error, STALLED_S + 1)
+        cluster.wait(lambda: not is_damaged(cluster, name), 15)
+
+
+def test_diverged_voter_leads_if_no_other_can() -> None:
+    with cluster_to_damage() as cluster:
+        leader, (name, other) = cluster.find_leader(), cluster.followers()
+        drop_messages(cluster, "repair_request", name)
+        damage(cluster, name)
+        cluster.wait(lambda: cluster.driver(name).status.is_diverged, FOUND_S)
+        cluster.network.block(leader, other)
+        cluster.write(leader)
+        cluster.crash(leader, power=True)
+        cluster.wait(lambda: cluster.leader() == other, 10)
+        assert str(cluster.number) == value_of(cluster.process(name).machine.state, "k")
+
+
+def test_disk_error_during_a_repair_only_delays_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(_store: SnapshotStore) -> None:
+        raise DiskFault("The snapshot could not be replaced", OSError(errno.ENOSPC, "No space left on device"))
+
+    with cluster_to_damage() as cluster:
+        name = cluster.followers()[0]
+        damage(cluster, name)
+        with monkeypatch.context() as patch:
+            patch.setattr(SnapshotStore, "promote", fail)
+            cluster.wait(lambda: "No space" in cluster.driver(name).status.repair.error, FOUND_S)
+        cluster.write(cluster.find_leader())
+        cluster.wait(lambda: value_of(cluster.process(name).machine.state, "k") == "2")
+        cluster.wait(lambda: all_agree(cluster), 2 * REPAIRED_S)
+
+
+def fail_next_entry(cluster: FaultFreeCluster, monkeypatch: pytest.MonkeyPatch, *names: str) -> None:
+    index, original = cluster.driver(cluster.find_leader()).core.engine.last_index + 1, machine.apply
+
+    def apply(state: Any, at: int, *arguments: Any) -> Any:
+        if at == index and any(state is cluster.process(name).machine.state for name in names):
+            raise MemoryError
+        return original(state, at, *arguments)
+
+    monkeypatch.setattr(machine, "apply", apply)
+
+
+def test_entry_that_fails_on_one_node_arrives_by_repair(monkeypatch: pytest.MonkeyPatch) -> None:
+    with cluster_to_damage() as cluster:
+        name = cluster.followers()[0]
+        node = cluster.process(name).machine
+        fail_next_entry(cluster, monkeypatch, name)
+        cluster.write(cluster.find_leader())
+        cluster.wait(lambda: node.skipped is not None)
+        assert "1" == value_of(node.state, "k")
+        cluster.wait(lambda: value_of(node.state, "k") == "2", REPAIRED_S)
+        assert node.skipped is None
+
+
+def test_entry_that_fails_everywhere_stops_no_node(monkeypatch: pytest.MonkeyPatch) -> None:
+    with cluster_to_damage() as cluster:
+        fail_next_entry(cluster, monkeypatch, *cluster.names)
+        outcome = cluster.outcome(cluster.propose(cluster.find_leader()))
+        assert isinstance(outcome, Committed)
+        assert isinstance(outcome.result, Refused)
+        cluster.run_until(cluster.now_s + REPAIRED_S)
+        assert all(cluster.process(name).machine.skipped for name in cluster.names)
+        assert all_agree(cluster)
+        cluster.write(cluster.find_leader())

@@ -86,7 +86,7 @@ def propose_or_preview(
     """Make the change if the form's ``step`` is commit, and go to ``next_path``. Else show what it would do.
 
     ``lines`` is the difference as ``diff`` writes it; without it, the preview shows what the audit log would, and then
-    the lines in ``details``. ``no_undo`` is a sentence for a change that cannot be undone.
+    the lines in ``details``. With it, the caller tries the command. ``no_undo`` is a sentence for a change that cannot be undone.
     """
     if request.form.get("step") == "commit":
         return redirect_after(proposal, next_path)

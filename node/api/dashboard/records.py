@@ -13,7 +13,7 @@ from node.api.dashboard.zones import read_seconds
 from node.api.http_types import Proposal, Reply, Request
 from node.api.models import RecordsBody
 from node.api.request_body import read_model
-from node.api.v1.bulk import plan_row, propose_plan
+from node.api.v1.bulk import plan_row, propose_plan, try_plan
 from node.api.v1.records import plan_records
 
 CHANGES_SHOWN = 200
@@ -40,6 +40,7 @@ def post_records(context: ApiContext, request: Request) -> Reply:
     if sent.get("step") == "commit":
         reply = propose_plan(plan, model.plan, state)
         return redirect_after(reply, "/events", "at") if isinstance(reply, Proposal) else reply
+    try_plan(plan, state, context)
     row = plan_row(plan, state.index)
     changes = [each for each in row["changes"] if each["change"] != "left"]
     return render_page(

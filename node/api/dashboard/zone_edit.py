@@ -12,7 +12,7 @@ from node.api.names import named_zone
 from node.api.problem_details import Problem
 from node.api.rows import zone_row
 from node.api.v1.responses import write_response
-from node.api.v1.zone_files import finding_rows, get_file, plan_file, require_any_scope
+from node.api.v1.zone_files import finding_rows, get_file, plan_file, require_any_scope, try_import
 from node.api.v1.zones import delete_zone, put_zone
 from node.state.staging import PART_CHANGES
 from node.text import pluralize, split_list
@@ -86,6 +86,8 @@ def import_file(context: ApiContext, request: Request, apex: Name) -> Proposal |
     """Preview or make the changes of a zone file in the form's field ``file``. Raises ``Problem``."""
     require_any_scope(request.identity, apex)
     plan = plan_file(context.state(), apex, request.form.get("file", "").encode())
+    if request.form.get("step") != "commit":
+        plan = try_import(plan, request, context)
     row, name = plan.row(), plain(apex)
     request.form = {"serial": str(plan.base_serial), **request.form}  # of the preview
     if request.form["serial"] != str(plan.base_serial):

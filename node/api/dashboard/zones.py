@@ -20,6 +20,7 @@ from node.api.request_body import invalid_body
 from node.api.rows import Row, newest_event_rows, rrset_row, zone_row
 from node.api.signed_zones import signing_row
 from node.api.v1 import dnssec, rrsets
+from node.api.v1.bulk import try_commands
 from node.api.v1.classes import rrset_rows
 from node.state.classes import iter_class_rrsets
 from node.state.command import ChangeZone
@@ -205,6 +206,7 @@ def _preview(
 ) -> Response:
     """Show the records before and after the change, as they will be stored."""
     assert isinstance(proposal.command, ChangeZone)
+    try_commands([proposal.command], request, context)
     (change,) = proposal.command.changes
     after = change.rrset if isinstance(change, PutRRset) else None
     before = find_own_rrset(context.state(), zone, name, type_)

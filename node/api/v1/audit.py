@@ -15,11 +15,10 @@ from node.api.query_params import list_response, read_count, read_limit
 from node.api.request_body import read_model
 from node.api.routes import Parameter, Route
 from node.api.rows import Row, format_time, parse_time
-from node.api.v1.bulk import change_row, plan_row, propose_plan, state_after
+from node.api.v1.bulk import change_row, plan_row, propose_plan, try_plan
 from node.api.v1.events import read_patterns
 from node.state.audit import entry_hash, find_entry, first_changed, is_about, iter_newest
 from node.state.plan import Plan, TooManyDifferences
-from node.state.staging import split_steps
 from node.state.state import AuditEntry, AuditLog, State
 from node.state.undo import find_differences, plan_undo
 
@@ -180,9 +179,5 @@ def plan_entry_undo(context: ApiContext, request: Request) -> tuple[Plan, State]
         plan = plan_undo(state, entry, raise_if_cancelled)
     except TooManyDifferences as error:
         raise Problem("too_large", str(error)) from None
-    if plan.steps:  # the preview shows why it would be refused
-        after, (staging, last) = state, split_steps(state, plan.steps, "preview")
-        for command in (*staging, last):
-            raise_if_cancelled()
-            after = state_after(after, command, context)
+    try_plan(plan, state, context)
     return plan, state

@@ -5,7 +5,7 @@ can create a zone and fill it.
 """
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from datetime import UTC, datetime
 from typing import cast, get_args
@@ -16,6 +16,7 @@ from starlette.responses import Response
 
 from node.api import schemas
 from node.api.authentication import require_scope
+from node.api.authorization import require_allowed
 from node.api.cancellation import raise_if_cancelled, until_cancelled
 from node.api.context import ApiContext
 from node.api.http_types import SAFE_METHODS, Download, Proposal, Reply, Request, encode, json_response
@@ -133,6 +134,23 @@ def state_after(state: State, command: Command, context: ApiContext) -> State:
     return applied.state
 
 
+def try_plan(plan: Plan, state: State, context: ApiContext) -> None:
+    """Run the commands of a plan on a copy of the State. Raises ``Problem`` if the commit would be refused."""
+    if not plan.steps:
+        return
+    staging, last = split_steps(state, plan.steps, uuid4().hex)
+    for command in until_cancelled((*staging, last)):
+        state = state_after(state, command, context)
+
+
+def try_commands(commands: Iterable[Command], request: Request, context: ApiContext) -> None:
+    """Authorize and run commands on a copy of the State. Raises ``Problem`` if the commit would be refused."""
+    state = context.state().whole
+    for command in until_cancelled(commands):
+        require_allowed(request.identity, command, state)
+        state = state_after(state, command, context)
+
+
 def _unconditional(step: Step, base: State) -> Step:
     """Drop ``If-Match: *`` for an object of an earlier operation: it exists, but its index is not known yet."""
     index = getattr(step, "if_index", None)
@@ -233,7 +251,9 @@ def post_plan(context: ApiContext, request: Request) -> Response:
     """Compare the cluster with a configuration file, as qdns plan sends it."""
     asked = _read(request)
     state = context.state()
-    return json_response(plan_row(_plan(asked, state), state.index), state.index)
+    plan = _plan(asked, state)
+    try_plan(plan, state, context)
+    return json_response(plan_row(plan, state.index), state.index)
 
 
 @Route("POST", "/v1/apply", "read", returns=schemas.Applied, body_bytes_max=DESIRED_BYTES_MAX, is_heavy=True)

@@ -11,7 +11,7 @@ from node.api.names import named_zone, read_rdatas, read_type
 from node.api.problem_details import Problem
 from node.api.request_body import invalid_body, read_model
 from node.api.routes import Route
-from node.api.v1.bulk import plan_row, propose_plan
+from node.api.v1.bulk import plan_row, propose_plan, try_plan
 from node.health.service import canonical_address
 from node.state.plan import Plan, TooManyDifferences
 from node.state.record_changes import Selection, plan_change
@@ -31,9 +31,9 @@ from node.zone.rrset import AAAA, A
 def post_records_plan(context: ApiContext, request: Request) -> Response:
     """Show what a change of many records would do."""
     state = context.state()
-    return json_response(
-        plan_row(plan_records(state, read_model(RecordsBody, request)), state.index), state.index
-    )
+    plan = plan_records(state, read_model(RecordsBody, request))
+    try_plan(plan, state, context)
+    return json_response(plan_row(plan, state.index), state.index)
 
 
 @Route("POST", "/v1/records/apply", "records:write", RecordsBody, returns=schemas.Applied, is_heavy=True)

@@ -3,8 +3,8 @@
 import asyncio
 import time
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
-from itertools import islice
+from dataclasses import dataclass, replace
+from itertools import chain, islice
 from typing import Any
 from uuid import uuid4
 
@@ -27,6 +27,7 @@ from node.api.query_params import read_flag
 from node.api.request_body import invalid_body
 from node.api.routes import FLAG, Parameter, Route
 from node.api.rows import Row
+from node.api.v1.bulk import try_commands
 from node.state.command import ChangeZone, Command, CommitImport, PutZone, StageImport, ZoneSettings
 from node.state.command_types import Change, DeleteRRset, PutRRset
 from node.state.signing import find_own_rrset, is_kept, own_rrsets
@@ -52,6 +53,11 @@ SINGLE_ENTRY_CHANGES_MAX = 2_000
 """A smaller import is one ordinary change, with history; a larger one is staged."""
 
 _UNSIGNED = "warning: the zone is signed now and the file is not; while the parent zone has a DS record, resolvers reject it"
+
+TRIED_CHANGES_MAX = 100_000
+"""A preview runs an import of up to so many RRsets on a copy of the State. Freeing a larger copy would stop all threads."""
+
+_UNTRIED = f"warning: more than {TRIED_CHANGES_MAX} RRsets change, too many to try in advance; the import may still be refused"
 
 _SIGNED_HERE = "warning: the file's signatures and keys are left out: this cluster signs the zone"
 
@@ -87,6 +93,10 @@ class ImportPlan:
             "diff_is_cut": len(lines) > lines_max,
             "findings": list(self.findings),
         }
+
+    def as_untried(self) -> "ImportPlan":
+        """Return the plan with a finding that its commands were not run."""
+        return replace(self, findings=(_UNTRIED, *self.findings))
 
     def at_once(self, changes_max: int) -> Command | None:
         """Return one command for all changes, or None if it would be too large."""
@@ -335,6 +345,7 @@ async def put_file(context: ApiContext, request: Request) -> Response:
                 now = "does not exist" if plan.base_serial is None else f"has serial {plan.base_serial}"
                 raise Problem("precondition", f"{plain(apex)} {now}, not {if_serial}", "look again")
             if read_flag(request, "dry_run"):
+                plan = await asyncio.to_thread(try_import, plan, request, context)
                 row = await asyncio.to_thread(plan.row)
                 await release_plan(plan)
                 return json_response(row, state.index)
@@ -347,6 +358,29 @@ async def put_file(context: ApiContext, request: Request) -> Response:
     raise AssertionError("the last attempt returns")
 
 
+def try_import(plan: ImportPlan, request: Request, context: ApiContext) -> ImportPlan:
+    """Run an import on a copy of the State, or add a finding if it is too large. Raises ``Problem`` as the import would."""
+    if len(plan.found) > TRIED_CHANGES_MAX:
+        return plan.as_untried()
+    if plan.found or plan.create:
+        try_commands(_iter_commands(context, plan), request, context)
+    return plan
+
+
+def _iter_commands(context: ApiContext, plan: ImportPlan) -> Iterator[Command]:
+    """Yield one command for all changes, or parts and the command with which they take effect."""
+    is_signed_here = plan.zone in context.state().signing
+    command = plan.at_once(PART_CHANGES if is_signed_here else SINGLE_ENTRY_CHANGES_MAX)
+    if command is not None:
+        yield command
+        return
+    id_, parts = uuid4().hex, 0
+    for part in plan.parts(id_):
+        yield part
+        parts += 1
+    yield plan.commit(id_, parts)
+
+
 async def release_plan(plan: ImportPlan) -> None:
     """Free the changes of a plan outside the event loop, which they would stop for seconds."""
     await asyncio.to_thread(free_gradually, plan.found, _pause)
@@ -354,18 +388,13 @@ async def release_plan(plan: ImportPlan) -> None:
 
 async def _apply_plan(context: ApiContext, request: Request, plan: ImportPlan) -> Accepted | Refused:
     """Propose the changes in one entry, or in parts that take effect with the last one. Raises ``Problem``."""
-    is_signed_here = plan.zone in context.state().signing
-    changes_max = PART_CHANGES if is_signed_here else SINGLE_ENTRY_CHANGES_MAX
-    command = await asyncio.to_thread(plan.at_once, changes_max)
-    if command is not None:
-        return await context.submit(request, command)
-    id_, parts = uuid4().hex, 0
-    for part in plan.parts(id_):
-        result = await context.submit(request, part)
+    commands = _iter_commands(context, plan)
+    first = await asyncio.to_thread(next, commands)  # it looks at all changes
+    for command in chain([first], commands):
+        result = await context.submit(request, command)
         if isinstance(result, Refused):
-            return result
-        parts += 1
-    return await context.submit(request, plan.commit(id_, parts))
+            break
+    return result
 
 
 def _import_response(plan: ImportPlan, result: Accepted | Refused) -> Response:

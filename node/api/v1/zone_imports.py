@@ -17,8 +17,10 @@ from node.api.names import read_name
 from node.api.problem_details import Problem, refusal_problem
 from node.api.query_params import read_flag
 from node.api.routes import FLAG, Parameter, Route
+from node.api.v1.bulk import try_commands
 from node.api.v1.zone_files import (
     FILE_BYTES_MAX,
+    TRIED_CHANGES_MAX,
     ImportPlan,
     plan_file,
     release_plan,
@@ -78,8 +80,12 @@ async def _apply_all(
     if refused and not is_dry_run:
         zone, reason = next(iter(refused.items()))
         raise Problem("invalid", f"{zone}: {reason}", "send the other zones without it")
-    body: dict[str, object] = {"zones": await asyncio.to_thread(_rows, plans), "refused": refused}
     changed = [plan for plan in plans if plan.found or plan.create]
+    if is_dry_run and sum(len(plan.found) for plan in changed) > TRIED_CHANGES_MAX:
+        plans = [plan.as_untried() for plan in plans]
+    elif is_dry_run and changed:
+        await asyncio.to_thread(try_commands, _commands(changed), request, context)
+    body: dict[str, object] = {"zones": await asyncio.to_thread(_rows, plans), "refused": refused}
     if is_dry_run or not changed:
         return json_response(body | {"changed": False}, context.state().index)
     for command in _commands(changed):

@@ -1,0 +1,50 @@
+"""Every kind of preview refuses what its commit would refuse."""
+
+import json
+
+import msgspec
+import pytest
+
+from node.api.v1 import zone_files
+from node.zone.name import from_text
+from node.zone.rrset import CNAME, make_rrset
+from tests.node.api.conftest import SEED, WWW, Api
+from tests.node.api.test_dashboard import send
+from tests.node.api.test_page import text
+from tests.node.api.test_plan import FILE, post
+
+ALIAS_AT_SERVICE = "@ NS ns1\nwww CNAME example.net.\n"
+"""The file is valid by itself, but www has the addresses of a service."""
+
+
+@pytest.mark.parametrize("step", ["preview", "commit"])
+def test_cname_at_the_apex(api: Api, step: str) -> None:
+    page = send(api, "/zones/example.org", step=step, name="@", type="CNAME", rdatas="example.net.")
+    assert page.is_client_error
+    assert "CNAME" in text(page.text)
+
+
+def test_zone_file(api: Api) -> None:
+    path = "/v1/zones/example.org/file"
+    refusal = api.put(path, content=ALIAS_AT_SERVICE)
+    dry_run = api.put(f"{path}?dry_run=true", content=ALIAS_AT_SERVICE)
+    assert refusal.is_client_error
+    assert (refusal.status_code, refusal.json()["detail"]) == (dry_run.status_code, dry_run.json()["detail"])
+    page = send(api, "/zones/example.org/edit", action="import", file=ALIAS_AT_SERVICE)
+    assert refusal.status_code == page.status_code
+    line = json.dumps({"zone": "example.org", "file": ALIAS_AT_SERVICE})
+    assert refusal.status_code == api.put("/v1/zone-files?dry_run=true", content=line).status_code
+
+
+def test_zone_file_that_is_too_large_to_try_says_so(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(zone_files, "TRIED_CHANGES_MAX", 0)
+    dry_run = api.put("/v1/zones/example.org/file?dry_run=true", content=ALIAS_AT_SERVICE)
+    assert "the import may still be refused" in dry_run.json()["findings"][0]
+
+
+def test_plan(api: Api) -> None:
+    alias = make_rrset(WWW, CNAME, 60, [from_text("example.net")])
+    desired = msgspec.structs.replace(FILE, zones=(msgspec.structs.replace(SEED.zones[0], rrsets=(alias,)),))
+    planned, applied = post(api, "/v1/plan", desired), post(api, "/v1/apply", desired)
+    assert applied.is_client_error
+    assert (applied.status_code, applied.json()["detail"]) == (planned.status_code, planned.json()["detail"])

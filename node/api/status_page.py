@@ -2,13 +2,15 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from itertools import takewhile
 
-from node.state.state import ServiceState, State, events_since_ms, newest_events
+from node.state.state import Event, ServiceState, State, events_since_ms, newest_events
 from node.zone.name import Name, to_text
 
 SPAN_MS = 30 * 86_400_000
 CACHE_MS = 5_000
 """Anybody may read the page, so its content is made at most so often."""
+_KINDS = ("service.created", "service.down", "service.up", "verdict.changed")
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,7 +21,9 @@ class PublicStatus:
     word: str
     """up, degraded, down, maintenance or unknown"""
     percent: float | None
-    """Share of the known time of the last 30 days in which an endpoint was up."""
+    """Share of ``known_ms`` in which an endpoint was up."""
+    known_ms: int
+    """The part of the last 30 days in which the service existed and its state is known."""
 
 
 @dataclass(slots=True)
@@ -39,15 +43,22 @@ class StatusPage:
 
 def _statuses(state: State, services: Mapping[str, Name], now_ms: int) -> list[PublicStatus]:
     since_ms = max(now_ms - SPAN_MS, events_since_ms(state) or now_ms)
-    down_ms = _down_times(state, set(services.values()), since_ms, now_ms)
+    events = _events_by_service(state, set(map(to_text, services.values())), since_ms)
     rows = []
     for title, fqdn in services.items():
         known = state.services.get(fqdn)
-        percent = None
-        if known is not None and now_ms > since_ms:
-            percent = 100 - 100 * down_ms[to_text(fqdn)] / (now_ms - since_ms)
-        rows.append(PublicStatus(title, "unknown" if known is None else _word(known), percent))
+        if known is None or _is_undecided(known):
+            rows.append(PublicStatus(title, "unknown" if known is None else _word(known), None, 0))
+            continue
+        up_ms, known_ms = _up_and_known_ms(known, events[to_text(fqdn)], since_ms, now_ms)
+        rows.append(PublicStatus(title, _word(known), 100 * up_ms / known_ms if known_ms else None, known_ms))
     return rows
+
+
+def _is_undecided(known: ServiceState) -> bool:
+    """Return whether nothing is known yet: no endpoint has a verdict or an override."""
+    has_verdict = any(endpoint.verdict != "undecided" for _, endpoint in known.endpoints)
+    return not (has_verdict or known.overrides or known.is_down)
 
 
 def _word(known: ServiceState) -> str:
@@ -55,23 +66,38 @@ def _word(known: ServiceState) -> str:
         return "maintenance"
     if known.is_down:
         return "down"
+    if _is_undecided(known):
+        return "unknown"
     return "degraded" if any(each.verdict == "down" for _, each in known.endpoints) else "up"
 
 
-def _down_times(state: State, fqdns: set[Name], since_ms: int, now_ms: int) -> dict[str, int]:
-    """Return for how long each service was down, from the events back to ``since_ms``."""
-    names = set(map(to_text, fqdns))
-    down = {to_text(fqdn) for fqdn in fqdns if fqdn in state.services and state.services[fqdn].is_down}
-    until_ms, found = dict.fromkeys(names, now_ms), dict.fromkeys(names, 0)
+def _events_by_service(state: State, fqdns: set[str], since_ms: int) -> dict[str, list[Event]]:
+    """Return the events of some services since a time, newest first."""
+    events: dict[str, list[Event]] = {fqdn: [] for fqdn in fqdns}
     for event in newest_events(state):
         if event.at_ms < since_ms:
             break
-        if event.kind in ("service.down", "service.up") and event.subject in names:
-            at_ms = min(event.at_ms, until_ms[event.subject])  # a clock may have been ahead
-            if event.kind == "service.down":
-                found[event.subject] += until_ms[event.subject] - at_ms
-            until_ms[event.subject] = at_ms
-            (down.discard if event.kind == "service.down" else down.add)(event.subject)
-    for name in down:
-        found[name] += until_ms[name] - since_ms
-    return found
+        if event.kind in _KINDS and event.data["service"] in events:
+            events[event.data["service"]].append(event)
+    return events
+
+
+def _up_and_known_ms(known: ServiceState, events: list[Event], since_ms: int, now_ms: int) -> tuple[int, int]:
+    """Return for how long a service was up, and for how long its state was known.
+
+    The time before its creation does not count. Nor does the time after it, until an endpoint is up or all are down.
+    """
+    changes = list(takewhile(lambda event: event.kind != "service.created", events))
+    if len(changes) < len(events):
+        decided = [
+            event for event in changes if event.kind == "service.down" or event.data.get("after") == "up"
+        ]
+        since_ms = decided[-1].at_ms if decided else now_ms
+    up_ms, until_ms, is_down = 0, now_ms, known.is_down
+    for event in changes:
+        if event.kind in ("service.down", "service.up"):
+            at_ms = min(max(event.at_ms, since_ms), until_ms)  # the clocks of nodes differ
+            up_ms += 0 if is_down else until_ms - at_ms
+            until_ms, is_down = at_ms, event.kind == "service.up"
+    up_ms += 0 if is_down else max(0, until_ms - since_ms)
+    return up_ms, max(0, now_ms - since_ms)

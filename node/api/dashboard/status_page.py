@@ -3,7 +3,7 @@
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.dashboard.layout import render_problem_page, render_template
+from node.api.dashboard.layout import format_duration, render_problem_page, render_template
 from node.api.http_types import Request
 from node.api.problem_details import Problem
 from node.api.routes import Route
@@ -15,4 +15,4 @@ def get_status_page(context: ApiContext, _request: Request) -> Response:
     if not context.status_page.services:
         raise Problem("not_found", "this cluster has no public status page")
     rows = context.status_page.rows(context.state(), context.now_ms())
-    return render_template("status_page.html.j2", services=rows)
+    return render_template("status_page.html.j2", services=rows, format_duration=format_duration)

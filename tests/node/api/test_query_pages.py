@@ -4,6 +4,7 @@ from typing import Any
 
 from node.api.context import Token
 from node.api.status_page import StatusPage
+from node.state.command import DeleteService, PutService
 from node.zone.name import from_text
 from tests.node.api.conftest import WWW, Api, FakeCluster
 from tests.node.api.test_page import text
@@ -49,3 +50,24 @@ def test_status_page_is_public_and_shows_no_names(cluster: FakeCluster) -> None:
     cluster.now_ms += 3_600_000
     page = Api(cluster, status_page=StatusPage(services)).get("/status")
     assert "Web shop ✕ Down 50.00 %" in text(page.text)
+
+
+def test_status_page_counts_only_the_life_of_a_service(cluster: FakeCluster) -> None:
+    def shown() -> str:
+        return text(Api(cluster, status_page=StatusPage({"Shop": WWW})).get("/status").text)
+
+    service = cluster.state.services[WWW].service
+    cluster.vote("192.0.2.10", True)
+    cluster.now_ms += 1_320_000
+    cluster.do(DeleteService(WWW))
+    cluster.do(PutService(service))
+    cluster.now_ms += 5_000
+    assert "Shop ◌ Unknown –" in shown()  # noqa: RUF001
+    for endpoint in service.endpoints:
+        cluster.now_ms += 2_000
+        cluster.vote(endpoint.address, False)
+    cluster.now_ms += 180_000
+    assert "Shop ✕ Down 0.00 % in the last 3 min" in shown()
+    cluster.vote("192.0.2.10", True)
+    cluster.now_ms += 60_000
+    assert "25.00 % in the last 4 min" in shown()

@@ -246,7 +246,7 @@ def _vote(vote: Json | None) -> str:
     if vote is None:
         return "· no vote"
     if vote["up"]:
-        return f"▲ {vote['latency_ms']} ms"
+        return "▲ up"
     return f"▼ {vote['evidence'] or 'down'}"
 
 

@@ -197,7 +197,7 @@ async def get_service(context: ApiContext, request: Request) -> Reply:
 
         return render_page(
             "service.html.j2", context, request, part="services", command=f"qdns service show {quote(name)}",
-            service=row, nodes=nodes, span=span, spans=tuple(SPANS),
+            service=row, nodes=nodes, span=span, spans=tuple(SPANS), step_min=SPANS[span][1],
             events=newest_event_rows(context.state(), SERVICE_EVENTS_SHOWN, is_wanted),
         )  # fmt: skip
 
@@ -247,7 +247,9 @@ def _add_probes(row: Row, names: list[str], histories: Mapping[str, Mapping[str,
 def _summary(cells: list[Row | None]) -> Row:
     probes = sum(cell["probes"] for cell in cells if cell)
     good = sum(cell["good"] for cell in cells if cell)
+    latest = cells[-1] or cells[-2]  # the present minute may have no probe yet
     return {
+        "latency_ms": latest["mean_ms"] if latest and latest["good"] else None,
         "cells": [_verdict_label(cell) for cell in cells],
         "percent": 100 * good / probes if probes else None,
         "probes": probes,

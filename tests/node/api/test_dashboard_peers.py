@@ -51,7 +51,7 @@ def test_probes_of_each_node(cluster: FakeCluster, span: str, words: str) -> Non
     assert f'aria-label="192.0.2.10 from ns1: up 1, down 0 of the {words}"' in page
     assert f'aria-label="192.0.2.10 from ns2: up 0, down 1 of the {words}"' in page
     shown = text(page)
-    assert "40.00 %" in shown
+    assert "7 ms 40.00 %" in shown
     assert "ns1 7 ms throughout; ns2 7 ms throughout; ns3 nothing measured" in shown
     assert "node does not answer" in shown
 

@@ -38,7 +38,7 @@ def test_overview(api: Api) -> None:
         "qdns service show www.example.org",
         "✕ down, withdrawn ▼ down HTTP 503 ▼ down HTTP 503 · no vote",
         "◐ undecided",
-        "▲ up 12 ms",
+        "▲ up",
         "pushed to knot",
         "verdict.changed",
         "up 1, down 0 of the last 60 minutes",

@@ -15,7 +15,7 @@ from node.state.state import ServiceState, State, ZoneSigning, entry_time_ms, pa
 from node.state.token_scopes import Need, allows
 from node.state.tokens import has_administrator, is_administrator
 from node.state.zone_view import ZoneView
-from node.text import describe_halt, pluralize
+from node.text import DIVERGED_TEXT, describe_halt, pluralize
 from node.times import is_in_future
 from node.zone.name import plain
 from node.zone.rrset import NS
@@ -35,6 +35,8 @@ STALE_S_MAX = 10.0
 REPLICA_PROBLEMS_MAX = 3
 """If more replicas have the same problem, it is reported once."""
 PUSH_DELAY_MS_MAX = 5_000
+REPAIRED_WARNING_S = 60
+"""A repair may take less than a second. It stays a warning for so long, so that monitoring sees it."""
 EXPIRY_DAYS = 30
 """A certificate that expires sooner is a problem. An earlier expiry of the last admin token is a warning, not a note."""
 SIGNATURE_DAYS = 7
@@ -75,6 +77,8 @@ def find_problems(context: ApiContext, state: State, replica: RaftStatus, status
         ),
     ]
     if isinstance(state, ZoneView):
+        if replica.is_diverged:
+            of_zones.append(_problem("state_diverged", "critical", DIVERGED_TEXT, "qdns status"))
         return sorted([*_quorum_problems(replica, own), *of_zones], key=_rank)
     of_nodes = [
         (row, problem)
@@ -83,6 +87,7 @@ def find_problems(context: ApiContext, state: State, replica: RaftStatus, status
     ]
     problems = [
         *_digest_problems(nodes),
+        *_consistency_problems(nodes),
         *_restore_problems(state),
         *_replication_problems(nodes),
         *_quorum_problems(replica, own),
@@ -125,7 +130,11 @@ def health_of(problems: list[Row]) -> str:
 
 
 def _digest_problems(nodes: list[Row]) -> Iterator[Row]:
-    """Two nodes with the same index must have the same state."""
+    """Report a difference that the rows show, before the nodes have found it with their next comparison."""
+    if any(
+        row["consistency"] and (row["consistency"]["differing"] or row["consistency"]["sides"]) for row in nodes
+    ):
+        return
     by_index: dict[int, dict[str, list[str]]] = defaultdict(lambda: defaultdict(list))
     for row in nodes:
         if row["state_digest"] and row["applied_index"] is not None:
@@ -133,8 +142,55 @@ def _digest_problems(nodes: list[Row]) -> Iterator[Row]:
     for index, digests in by_index.items():
         if len(digests) > 1:
             sides = " and ".join(", ".join(names) for names in digests.values())
-            text = f"the states of {sides} differ at index {index}; replace the node that differs: qdns node replace"
+            text = f"the states of {sides} differ at index {index}; a node that differs from the majority repairs itself"
             yield _problem("digest_mismatch", "critical", text, "qdns status -o wide")
+
+
+def _consistency_problems(nodes: list[Row]) -> Iterator[Row]:
+    """Report what the nodes have found by comparing their digests, and entries that they could not apply."""
+    reports = {row["name"]: row["consistency"] for row in nodes if row["consistency"]}
+    differing = {name: index for report in reports.values() for name, index in report["differing"].items()}
+    for name, index in sorted(differing.items()):
+        if name in reports and name not in reports[name]["differing"] and _is_just_repaired(reports[name]):
+            continue  # the others learn of the repair with the next comparison
+        text = f"the data of {name} differs from that of the majority at log index {index}, so its answers may be wrong"
+        yield _problem(
+            "state_diverged", "critical", text + _repair_text(reports.get(name)), "qdns node show", name
+        )
+    sides = next((report["sides"] for report in reports.values() if report["sides"]), None)
+    if sides:
+        text = (
+            f"the data of {' and '.join(', '.join(side) for side in sides)} differs, and no version has a majority, "
+            "so no node repairs itself; start all voters, or create a new cluster from a node with the right data"
+        )
+        yield _problem("states_split", "critical", text, "qdns status -o wide")
+    skipped_by: dict[int, list[str]] = defaultdict(list)
+    for name, report in reports.items():
+        if report["skipped_index"] is not None:
+            skipped_by[report["skipped_index"]].append(name)
+        if report["repaired_s"] is not None and report["repaired_s"] < DAY_S:
+            text = f"{name} had other data than the majority, and has repaired itself; please report this bug"
+            severity: Literal["warning", "note"] = "warning" if _is_just_repaired(report) else "note"
+            yield _problem("state_repaired", severity, text, "qdns bugreport")
+    for index, names in skipped_by.items():
+        text = f"{', '.join(names)} skipped the change at log index {index} because of an internal error; please report this bug"
+        yield _problem("entry_skipped", "warning", text, "qdns bugreport")
+
+
+def _is_just_repaired(report: Row) -> bool:
+    return report["repaired_s"] is not None and report["repaired_s"] < REPAIRED_WARNING_S
+
+
+def _repair_text(report: Row | None) -> str:
+    """Return what a diverged node does about it, as the end of a sentence."""
+    if report is None:
+        return ""
+    if report["is_repairing"]:
+        return "; it is repairing itself"
+    if not report["next_repair_s"]:
+        return "; it repairs itself as soon as it reaches a node of the majority"
+    why = report["repair_error"] or "the fault came back"
+    return f"; its last repair did not help ({why}), the next is in {report['next_repair_s']} s"
 
 
 def _transfer_problems(state: State, nodes: list[Row]) -> Iterator[Row]:

@@ -48,6 +48,7 @@ def local_row(context: ApiContext) -> Row:
         "applied_index": applied,
         "lag_entries": max(0, replica.commit_index - applied),
         "state_digest": digest,
+        "consistency": _consistency_row(replica, context.skipped_index()),
         "version": context.version,
         "started_at": format_time(context.started_at_ms),
         "dns": list(context.dns_addresses()),
@@ -77,7 +78,22 @@ def local_row(context: ApiContext) -> Row:
 def _own_state(status: RaftStatus) -> str:
     if status.halt is not None:
         return "halted"
+    if status.is_diverged:
+        return "diverged"
     return "ready" if status.ready else "starting"
+
+
+def _consistency_row(status: RaftStatus, skipped_index: int | None) -> schemas.Consistency:
+    repair = status.repair
+    return {
+        "differing": dict(status.divergence.differing),
+        "sides": [list(side) for side in status.divergence.sides],
+        "is_repairing": repair.is_running,
+        "next_repair_s": round(repair.next_attempt_s),
+        "repair_error": repair.error,
+        "repaired_s": None if repair.repaired_s is None else round(repair.repaired_s),
+        "skipped_index": skipped_index,
+    }
 
 
 def _certificate_row(certificate: CertificateStatus | None, now_ms: int) -> Row | None:

@@ -197,6 +197,8 @@ class ApiContext:
     """Sends a test notification; None for an unknown receiver. Raises ``Problem``."""
     probe_history: Callable[[Name, str, int, int], Sequence[ProbeInterval | None]]
     """Probes of an endpoint by this node: FQDN, address, number of intervals, minutes of each; oldest first."""
+    skipped_index: Callable[[], int | None] = lambda: None
+    """``Cluster.skipped_index``."""
     api_url: str = ""
     """URL of the API of this node, from its configuration."""
     peer_urls: Mapping[str, str] = field(default_factory=dict)

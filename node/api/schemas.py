@@ -540,7 +540,7 @@ class Vote(TypedDict):
 
     node: str
     up: bool
-    latency_ms: int
+    latency_ms: Annotated[int, msgspec.Meta(description="of the probe that changed the vote, not the latest")]
     evidence: str
     at: Timestamp
 
@@ -787,6 +787,25 @@ class ReplicaReport(TypedDict):
     halt_reason: Annotated[str | None, msgspec.Meta(description="why it has stopped applying the log")]
 
 
+class Consistency(TypedDict):
+    """What a node knows from comparing digests with the others, and its own repairs."""
+
+    differing: Annotated[
+        dict[str, int], msgspec.Meta(description="nodes that differ from the majority, with the log index")
+    ]
+    sides: Annotated[
+        list[list[str]],
+        msgspec.Meta(description="the voters by digest, if they differ and none has a majority"),
+    ]
+    is_repairing: bool
+    next_repair_s: Annotated[int, msgspec.Meta(description="seconds until another repair is allowed")]
+    repair_error: Annotated[str, msgspec.Meta(description="why the latest repair failed")]
+    repaired_s: Annotated[int | None, msgspec.Meta(description="seconds since the latest repair")]
+    skipped_index: Annotated[
+        int | None, msgspec.Meta(description="a log entry that it could not apply in the last hour")
+    ]
+
+
 class Node(TypedDict):
     """Status of a node; unknown values are null. Of a replica that was not asked, it has what the leader knows."""
 
@@ -798,10 +817,11 @@ class Node(TypedDict):
     leader: str | None
     quorum: bool | None
     state: Annotated[
-        Literal["ready", "starting", "connected", "halted", "unreachable", "unknown"],
+        Literal["ready", "starting", "connected", "halted", "diverged", "unreachable", "unknown"],
         msgspec.Meta(
             description="connected: its Raft connection works, its status is unknown; unreachable: that connection is down; "
             "halted: its disk has failed, or it is a replica that cannot apply the log; it answers DNS from its old data, or SERVFAIL without any; "
+            "diverged: its data differs from that of the majority; "
             "unknown: no voter has reported on this replica"
         ),
     ]
@@ -810,6 +830,7 @@ class Node(TypedDict):
     applied_index: int | None
     lag_entries: int | None
     state_digest: str | None
+    consistency: Consistency | None
     version: str | None
     started_at: Timestamp
     dns: list[str]

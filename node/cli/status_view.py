@@ -15,6 +15,7 @@ NODE_STATES: dict[str, str] = {
     "starting": "◐ starting",
     "connected": "● connected",
     "halted": "! halted",
+    "diverged": "! diverged",
     "unreachable": "✕ unreachable",
     "unknown": "◌ unknown",
 }

@@ -120,6 +120,7 @@ def _context(
         subscribe=cluster.subscribe,
         digest=cluster.digest,
         now_ms=cluster.now_ms,
+        skipped_index=cluster.skipped_index,
         node=settings.node,
         cluster=settings.cluster,
         version=version(),

@@ -10,7 +10,7 @@ from node.api.context import ApiContext
 from node.api.http_types import Compute, Reply, Request, json_response
 from node.api.metrics import CONTENT_TYPE, expose
 from node.api.routes import Parameter, Route
-from node.text import describe_halt
+from node.text import DIVERGED_TEXT, describe_halt
 
 
 @Route("GET", "/metrics", "read", answers_early=True)
@@ -64,6 +64,8 @@ async def get_readyz(context: ApiContext, request: Request) -> Response:
         "the UDP workers still have the answers from before the restart" if context.has_former_answers() else ""
     )
     parts = [("node", problems["dns"] or former), ("store", problems["raft"] or context.not_ready_reason())]
+    if context.replica().is_diverged:
+        parts.append(("data", DIVERGED_TEXT))
     if "noleader" not in request.query:
         parts.insert(1, ("leader", _leader_problem(context)))
     response = _checks_response(parts)
@@ -75,9 +77,10 @@ async def get_readyz(context: ApiContext, request: Request) -> Response:
 async def get_health(context: ApiContext, _request: Request) -> Response:
     """Liveness of DNS, Raft and the prober."""
     problems = await context.liveness()
+    diverged = DIVERGED_TEXT if context.replica().is_diverged else ""
     return _checks_response(
         [
-            ("dns", problems["dns"] or context.not_ready_reason()),
+            ("dns", problems["dns"] or context.not_ready_reason() or diverged),
             ("raft", problems["raft"] or _leader_problem(context)),
             ("probes", problems["probes"]),
         ]

@@ -39,10 +39,11 @@ published pushes query_name query_type quorum reads_format recheck_ms rise role 
 separate_families serial server services severity since_at site stale stale_s started_at state state_digest subject tags target
 term text tls tries ttl ttl_min ttl_now type types until_at up verdict verify version votes wanted warn_expiry_days weight what
 when_down zone zones
+consistency differing is_repairing next_repair_s repair_error repaired_s sides skipped_index
 """
 _PUBLIC_KEYS = frozenset(_PUBLIC.split())
 """Keys of API responses without secrets. Paths, headers and texts of checks are not included."""
-_COUNTS = frozenset({"answers", "data", "refusals"})
+_COUNTS = frozenset({"answers", "data", "differing", "refusals"})
 """Keys of objects whose own keys are data."""
 _REMOVED = "(removed)"
 

@@ -1,0 +1,54 @@
+"""What the status and the health endpoints say of data that differs between nodes."""
+
+from dataclasses import replace
+
+import pytest
+
+from node.api.cluster_status import build_status
+from raft.state_comparison import Divergence
+from raft.state_repair import RepairStatus
+from tests.node.api.conftest import Api, FakeCluster
+from tests.node.api.test_cluster_status import codes, decided, peers
+from tests.node.api.test_page import text
+
+
+@pytest.mark.parametrize(
+    ("repair", "sentence"),
+    [
+        (RepairStatus(is_running=True), "it is repairing itself"),
+        (RepairStatus(next_attempt_s=50, repaired_s=10), "(the fault came back), the next is in 50 s"),
+        (RepairStatus(next_attempt_s=9, error="disk full"), "(disk full), the next is in 9 s"),
+    ],
+)
+def test_diverged_node(api: Api, repair: RepairStatus, sentence: str) -> None:
+    cluster = decided(api.cluster)
+    answers = peers(cluster)
+    assert 200 == api.get("/readyz").status_code
+    cluster.replica = replace(cluster.replica, divergence=Divergence((("ns1", 7),)), repair=repair)
+    status = build_status(cluster.context(), answers)
+    assert ("critical", "state_diverged") == (status["health"], codes(status)[0])
+    assert sentence in status["problems"][0]["text"]
+    assert "✕ diverged" in text(api.get("/").text)
+    statuses = [api.get(path).status_code for path in ("/readyz", "/readyz?noleader", "/health", "/healthz")]
+    assert [503, 503, 503, 200] == statuses
+
+
+def test_no_majority_leaves_all_nodes_ready(api: Api) -> None:
+    cluster = decided(api.cluster)
+    cluster.replica = replace(cluster.replica, divergence=Divergence(sides=(("ns1",), ("ns2",))))
+    status = build_status(cluster.context(), peers(cluster))
+    assert ("critical", ["states_split"]) == (status["health"], codes(status))
+    assert 200 == api.get("/readyz").status_code
+
+
+@pytest.mark.parametrize(("repaired_s", "health"), [(1, "degraded"), (600, "healthy")])
+def test_repair_is_a_warning_then_a_note(cluster: FakeCluster, repaired_s: int, health: str) -> None:
+    answers = peers(decided(cluster))
+    cluster.replica = replace(cluster.replica, repair=RepairStatus(repaired_s=repaired_s))
+    status = build_status(cluster.context(), answers)
+    assert (health, ["state_repaired"]) == (status["health"], codes(status))
+
+
+def test_skipped_entry_is_a_warning(cluster: FakeCluster) -> None:
+    status = build_status(decided(cluster).context(skipped_index=lambda: 5), peers(cluster))
+    assert ("degraded", ["entry_skipped"]) == (status["health"], codes(status))

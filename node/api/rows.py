@@ -10,8 +10,7 @@ import msgspec
 
 from node.api import schemas
 from node.api.context import ApiContext
-from node.api.models import check_row
-from node.health.check import public_check, write_check
+from node.health.check import check_row, public_check, write_check
 from node.health.flap_damping import Hold
 from node.health.service import Endpoint, Maintenance, Override, Service
 from node.state.catalogs import catalog_of

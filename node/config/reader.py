@@ -184,6 +184,8 @@ def localized(value: T, base: Path, node: str) -> T:
         changed = msgspec.structs.replace(value, **fields)
     elif isinstance(value, list):
         changed = [localized(each, base, node) for each in value]
+    elif isinstance(value, dict):
+        changed = {key: localized(entry, base, node) for key, entry in value.items()}
     return cast(T, changed)
 
 

@@ -173,6 +173,7 @@ def check_files(draft: Draft, environ: Mapping[str, str]) -> None:
         ("push",),
         ("tsig",),
         ("notify",),
+        ("checks",),
     ):
         for path, table, secret in _secrets(draft, functools.reduce(getattr, section, draft.root), section):
             _check_secret(draft, path, table, secret, environ)
@@ -198,6 +199,9 @@ def _secrets(
     elif isinstance(value, Table):
         for key in value.__struct_fields__:
             yield from _secrets(draft, getattr(value, key), (*path, key), value)
+    elif isinstance(value, dict):
+        for key, entry in value.items():
+            yield from _secrets(draft, entry, (*path, key), table)
     elif isinstance(value, list):
         is_tables = bool(value) and isinstance(value[0], Table)
         pairs = (

@@ -52,7 +52,8 @@ from node.config.fields import (
     Word,
     default_text,
 )
-from node.health.service import ENDPOINTS_MAX, FALLBACKS_MAX, TAGS_MAX, canonical_address
+from node.health.check import CredentialScope
+from node.health.service import ENDPOINTS_MAX, FALLBACKS_MAX, TAGS_MAX, WhenDown, canonical_address
 from node.health.verdict import Rule, read_rule
 from node.logs import LogFormat, LogLevel
 from node.notify.notification import NAMES, Severity, matches
@@ -112,6 +113,9 @@ class CheckTable(Table):
     expect_status: Annotated[list[StatusRange], Meta(min_length=1)] = default_text(["200-399"])
     expect_body: str = ""
     headers: dict[str, str] = field(default_factory=dict)
+    body: str = ""
+    follow_redirects: bool = False
+    credentials: Word | None = None
     send: str = ""
     expect: str = ""
     query_name: DomainName | None = None
@@ -417,7 +421,7 @@ class EndpointTable(Table):
 
     address: IpAddress
     name: Label = ""
-    priority: Annotated[int, Meta(ge=1, le=1000)] = 1
+    priority: Annotated[int, Meta(ge=1, le=1000)] | None = None
     weight: Annotated[int, Meta(ge=0, lt=2**20)] = 1
     probe_from: Annotated[list[Word], Listed] = field(default_factory=list)
     probe_address: Annotated[str, Parse(lambda text: text and canonical_address(text))] = ""
@@ -446,7 +450,7 @@ class ServiceTable(Table, kw_only=True):
     fail_open: Percent | None = None
     rule: RuleText | None = None
     min_voters: Annotated[int, Meta(ge=0, le=99)] = 0
-    when_down: Literal["nodata", "all", "last_good", "fallback"] | None = None
+    when_down: WhenDown = "auto"
     fallback: Annotated[list[IpAddress], Listed, Meta(max_length=FALLBACKS_MAX)] = field(default_factory=list)
     min_up: Annotated[int, Meta(ge=0, le=ENDPOINTS_MAX)] = 0
     max_answers: Annotated[int, Meta(ge=0, le=ENDPOINTS_MAX)] = 0
@@ -465,12 +469,40 @@ class ExecTable(Table):
     argv: Annotated[list[Annotated[str, Meta(min_length=1)]], Meta(min_length=1, max_length=64)]
 
 
+class CredentialsTable(Table):
+    """[checks.credentials.NAME]: a password, token or client certificate for checks."""
+
+    services: Annotated[list[ServicePattern], Listed, Meta(min_length=1, max_length=EVENTS_MAX)]
+    user: Annotated[str, Meta(pattern=r"^[^:]+$")] | None = None
+    password: SecretText | None = None
+    token: SecretText | None = None
+    cert: FilePath | None = None
+    key: KeyFile | None = None
+
+    def problems(self) -> Iterator[tuple[str, str]]:
+        """Check the keys that depend on each other."""
+        if (self.user is None) != (self.password is None):
+            yield "", "set both user and password"
+        elif (self.cert is None) != (self.key is None):
+            yield "", "set both cert and key"
+        elif self.password is not None and self.token is not None:
+            yield "token", "use either password or token, not both"
+        elif self.password is None and self.token is None and self.cert is None:
+            yield "", "set user and password, or token, or cert and key"
+
+    def scope(self) -> CredentialScope:
+        """Return what decides which checks can use them."""
+        has_authorization = self.password is not None or self.token is not None
+        return CredentialScope(tuple(self.services), has_authorization, self.cert is not None)
+
+
 class ChecksTable(Table):
     """[checks]: settings for probes from this machine, never replicated."""
 
     ca_file: FilePath | None = None
     references: Annotated[list[ServerAddress], Listed, Meta(max_length=16)] = field(default_factory=list)
     exec: dict[Word, ExecTable] = field(default_factory=dict)
+    credentials: dict[Word, CredentialsTable] = field(default_factory=dict)
 
 
 _PUSH_KEYS = dict.fromkeys(TARGET_TYPES, "token! url") | {

@@ -24,6 +24,7 @@ from node.config.model import Config
 from node.config.nodes import is_own_address
 from node.config.schema import ClusterTlsTable, NotifyTable, OidcTable, TsigTable
 from node.config.secret import Secret, SecretError
+from node.daemon.check_credentials import credential_sources
 from node.daemon.dns_settings import WORKERS_DIRECTORY, DnsComponentSettings, NoReader, dns_settings
 from node.dns.worker.udp_workers import is_supported
 from node.metrics.statsd import StatsdSettings
@@ -260,6 +261,7 @@ def node_settings(config: Config, environ: Mapping[str, str] = os.environ) -> No
         prober=ProberSettings(
             ca_file=config.checks.ca_file,
             exec_checks={name: tuple(each.argv) for name, each in config.checks.exec.items()},
+            credentials=credential_sources(config.checks.credentials, environ),
             references=tuple(config.checks.references),
         ),
         statsd=None

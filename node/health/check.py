@@ -6,7 +6,8 @@ all read checks here.
 
 import re
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from fnmatch import fnmatchcase
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -48,7 +49,7 @@ _PUBLIC = (
         "query_type",
         "expect_rcodes",
     ),
-    *("tls", "grpc_service", "command", "min_passing", "lease_s"),
+    *("tls", "grpc_service", "command", "min_passing", "lease_s", "follow_redirects", "credentials"),
 )
 """Fields without secrets, besides kind and port."""
 _PUBLIC_WORDS = (
@@ -73,6 +74,11 @@ class BadCheck(ValueError):
 
 def read_check(text: str, kind: str = "tcp") -> Check:
     """Parse the one-line form; ``kind`` is the scheme of a text without one. Raises ``BadCheck``."""
+    if _has_user_info(text):
+        raise BadCheck(
+            "a check's URL cannot hold a user or password; name them with the check's option credentials",
+            suggestion="put user and password into [checks.credentials.NAME] on each node",
+        )
     match = _TEXT.fullmatch(text)
     if match is None:
         raise BadCheck("this is not a check", suggestion=EXAMPLES)
@@ -93,6 +99,13 @@ def read_check(text: str, kind: str = "tcp") -> Check:
     return _READERS.get(scheme, _plain)(scheme, _port(text, scheme, match["port"]), rest, text)
 
 
+def _has_user_info(text: str) -> bool:
+    """Return whether the text has ``user:password@``, even with a password that holds an unescaped slash."""
+    authority = text.split("://", 1)[-1].partition("/")[0]
+    before_address, placeholder, _ = text.partition("{}")
+    return "@" in authority.partition("?")[0] or bool(placeholder and "@" in before_address)
+
+
 def write_check(check: Check) -> str:
     """Write the one-line form, without the options that it has no place for."""
     if check.kind == "composite":
@@ -111,7 +124,7 @@ def write_check(check: Check) -> str:
 def public_check(check: Check) -> Check:
     """Return the check without possible secrets: paths, headers, and texts that are sent or expected."""
     options: dict[str, Any] = {field: getattr(check, field) for field in _PUBLIC}
-    options |= {field: HIDDEN for field in ("expect_body", "send", "expect") if getattr(check, field)}
+    options |= {field: HIDDEN for field in ("expect_body", "body", "send", "expect") if getattr(check, field)}
     options["path"] = check.path if check.path in _PUBLIC_PATHS else f"/{HIDDEN}"
     options["headers"] = tuple((name, HIDDEN) for name, _ in check.headers)
     options["parts"] = tuple(
@@ -216,16 +229,19 @@ _READERS: dict[str, Callable[[str, int, str, str], Check]] = {
     "dns": _dns,
 }
 
-_HTTP = ("path", "method", "host", "expect_status", "expect_body", "headers")
+_HTTP = (
+    *("path", "method", "host", "expect_status", "expect_body", "headers"),
+    *("body", "follow_redirects", "credentials", "verify"),
+)
 OPTIONS: Mapping[str, tuple[str, ...]] = {
     "http": _HTTP,
-    "https": (*_HTTP, "verify", "warn_expiry_days"),
+    "https": (*_HTTP, "warn_expiry_days"),
     "tcp": ("send", "expect"),
-    "tls": ("host", "verify", "warn_expiry_days"),
+    "tls": ("host", "verify", "warn_expiry_days", "credentials"),
     "dns": ("query_name", "query_type", "expect_rcodes", "expect"),
     "udp": ("send", "expect"),
     "icmp": (),
-    "grpc": ("host", "tls", "verify", "grpc_service"),
+    "grpc": ("host", "tls", "verify", "grpc_service", "credentials"),
     "exec": ("command",),
     "composite": ("parts", "min_passing"),
     "push": ("lease_s",),
@@ -237,6 +253,29 @@ assert set(OPTIONS) == set(CHECK_KINDS)
 def has_option(kind: str, option: str) -> bool:
     """Return whether checks of this kind have the option."""
     return option in ("kind", "port") or option in OPTIONS[kind]
+
+
+_OF_CHECK: Mapping[str, Callable[[Any], Any]] = {
+    "expect_status": lambda value: [list(each) for each in value],
+    "headers": dict,
+    "query_name": lambda value: plain(value) if value != Name(b"") else "",
+    "query_type": type_to_text,
+    "expect_rcodes": list,
+    "parts": lambda value: [_part_row(each) for each in value],
+}
+
+
+def check_row(check: Check) -> dict[str, Any]:
+    """Return the long form of a check, as the API shows and reads it."""
+    row: dict[str, Any] = {"kind": check.kind, "port": check.port}
+    for key in OPTIONS[check.kind]:
+        value = getattr(check, key)
+        row[key] = _OF_CHECK[key](value) if key in _OF_CHECK else value
+    return row
+
+
+def _part_row(part: Part) -> dict[str, Any]:
+    return check_row(part.check) | {"must_pass": part.must_pass, "observe_only": part.observe_only}
 
 
 def with_options(check: Check, options: Mapping[str, Any]) -> Check:
@@ -253,6 +292,29 @@ def with_options(check: Check, options: Mapping[str, Any]) -> Check:
     if sentence:
         raise BadCheck(sentence)
     return made
+
+
+class CredentialScope(NamedTuple):
+    """Which checks can use a table ``[checks.credentials.NAME]``."""
+
+    services: tuple[str, ...]
+    """Patterns of service names. Without them, anybody who may create a service could send a password to their own server."""
+    has_authorization: bool
+    """Whether there is a password or a token."""
+    has_certificate: bool
+
+    def problem(self, check: Check, fqdn: Name) -> str | None:
+        """Return why this check of a service cannot use the credentials, or None."""
+        subject, service = f"the credentials {check.credentials}", plain(fqdn)
+        if not any(fnmatchcase(service, pattern) for pattern in self.services):
+            return f"{subject} are not for {service}; add it to their services"
+        if not self.has_certificate and check.kind not in ("http", "https"):
+            return f"{subject} have no client certificate, and a {check.kind} check sends no password or token"
+        if not self.has_authorization and check.kind == "http" and not check.follow_redirects:
+            return f"{subject} have only a client certificate, which needs https://"
+        if self.has_authorization and any(name.lower() == "authorization" for name, _ in check.headers):
+            return f"{subject} set the header Authorization; remove it from the check"
+        return None
 
 
 def composite_check(parts: Sequence[Part], min_passing: int) -> Check:

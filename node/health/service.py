@@ -53,13 +53,14 @@ _TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 """A method or a header's name (RFC 9110 section 5.6.2)."""
 _HOST = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9._*-]+)(:[0-9]{1,5})?|[0-9A-Fa-f:.]+")
 """A name or an address, perhaps with a port."""
+REQUEST_BODY_BYTES_MAX = 16 * 1024
 PARTS_MAX = 8
 """Of a composite check."""
 SelectionMode = Literal["all", "weighted", "weighted-one", "sticky", "site", "nearest"]
 CheckKind = Literal["http", "https", "tcp", "tls", "dns", "udp", "icmp", "grpc", "exec", "composite", "push"]
 CHECK_KINDS: tuple[CheckKind, ...] = get_args(CheckKind)
 Mode = Literal["active-active", "active-standby"]
-WhenDown = Literal["nodata", "all", "last_good", "fallback"]
+WhenDown = Literal["auto", "nodata", "all", "last_good", "fallback"]
 
 
 class Check(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -74,7 +75,7 @@ class Check(msgspec.Struct, frozen=True, omit_defaults=True):
     """Host header and TLS server name; empty means the service's own name."""
     expect_status: tuple[tuple[int, int], ...] = ((200, 399),)
     expect_body: str = ""
-    """A regular expression searched in the first 64 KiB of the body; empty matches everything."""
+    """A regular expression searched in the first 256 KiB of the body; empty matches everything."""
     headers: tuple[tuple[str, str], ...] = ()
     verify: bool = True
     send: str = ""
@@ -98,6 +99,12 @@ class Check(msgspec.Struct, frozen=True, omit_defaults=True):
     """Number of parts of a composite check that must pass; 0 for all."""
     lease_s: int = 60
     """How long a heartbeat counts (push)."""
+    body: str = ""
+    """Content of the HTTP request."""
+    follow_redirects: bool = False
+    """Whether redirects that stay on the endpoint are followed."""
+    credentials: str = ""
+    """Name of a password, token or client certificate in each node's configuration."""
 
 
 class Part(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -147,8 +154,8 @@ class Service(msgspec.Struct, frozen=True, omit_defaults=True):
     mode: Mode = "active-active"
     rule: Rule = Rule()
     """How votes become a verdict."""
-    when_down: WhenDown = "nodata"
-    """What to publish when every endpoint is down and fail-open does not apply."""
+    when_down: WhenDown = "auto"
+    """What to publish when every endpoint is down. ``auto`` leaves it to fail-open; the others come before it."""
     fallback: tuple[str, ...] = ()
     """Addresses to publish when all endpoints are down and ``when_down`` is ``fallback``."""
     min_up: int = 0
@@ -218,8 +225,10 @@ def service_problem(service: Service) -> str | None:
 
 
 def _fallback_problem(service: Service) -> str | None:
-    if bool(service.fallback) != (service.when_down == "fallback"):
-        return "when_down = fallback and fallback addresses need one another"
+    if service.when_down == "fallback" and not service.fallback:
+        return "when_down = fallback needs fallback addresses"
+    if service.fallback and service.when_down != "fallback":
+        return f"fallback has no effect with when_down = {service.when_down}; remove one of them"
     if len(service.fallback) > FALLBACKS_MAX:
         return f"a service can have at most {FALLBACKS_MAX} fallback addresses"
     if not 0 <= service.min_up <= ENDPOINTS_MAX or not 0 <= service.max_answers <= ENDPOINTS_MAX:
@@ -269,6 +278,14 @@ def _kind_problem(check: Check) -> str | None:
         (not 0 <= check.warn_expiry_days <= 3650, "warn_expiry must be between 0 and 3650 days"),
         (not 1 <= check.query_type <= 65_535, "the query type must be between 1 and 65535"),
         (not 1 <= check.lease_s <= 86_400, "the lease of heartbeats must be between 1 second and 1 day"),
+        (
+            len(check.body.encode("utf-8", "replace")) > REQUEST_BODY_BYTES_MAX,
+            f"the check's body can have at most {REQUEST_BODY_BYTES_MAX // 1024} KiB",
+        ),
+        (
+            check.credentials and not _TAG.fullmatch(check.credentials),
+            "credentials is the name of a table [checks.credentials.NAME], not the secret itself",
+        ),
         (not check.expect_rcodes, "at least one rcode must be expected"),
         (any(not 0 <= rcode <= 15 for rcode in check.expect_rcodes), "an rcode is between 0 and 15"),
     )

@@ -11,15 +11,17 @@ from types import TracebackType
 import structlog
 
 from node.health.service import Check, Part
+from node.probe.credentials import ClientCertificate, CredentialSource, CredentialStore
 from node.probe.datagram import probe_dns, probe_icmp, probe_udp
 from node.probe.exec import probe_exec
 from node.probe.grpc import probe_grpc
 from node.probe.heartbeats import Heartbeats
-from node.probe.http import probe_http
+from node.probe.http import HttpProbe
+from node.probe.http_request import HttpRequest
 from node.probe.pattern import Patterns
 from node.probe.result import ProbeFailed, ProbeResult, Progress
 from node.probe.tcp import explain_os_error, probe_tcp, probe_tls
-from node.probe.tls import SessionKey, Sessions, make_context
+from node.probe.tls import SessionKey, Sessions, load_client_certificate, make_context
 from node.probe.transport import Tls
 from node.zone.name import Name, to_text
 
@@ -176,7 +178,9 @@ class ProbeResources:
         exec_checks: Mapping[str, tuple[str, ...]] | None = None,
         heartbeats: Heartbeats | None = None,
         clock_s: Callable[[], float] = time.monotonic,
+        credentials: Mapping[str, CredentialSource] | None = None,
     ) -> None:
+        self.credentials = CredentialStore(credentials or {}, clock_s)
         self.exec_checks = dict(exec_checks or {})
         """Command lines of exec checks by name, from this node's configuration."""
         self.heartbeats = heartbeats
@@ -186,15 +190,25 @@ class ProbeResources:
         self.sessions = Sessions(clock_s)
         """TLS sessions for resumption."""
         self._ca_file = ca_file
-        self._contexts: dict[tuple[bool, tuple[str, ...]], SSLContext] = {}
+        self._contexts: dict[tuple[object, ...], tuple[ClientCertificate | None, SSLContext]] = {}
 
-    def tls(self, host: str, *, verify: bool, protocols: tuple[str, ...] = ()) -> Tls:
-        """Return the TLS settings for ``host``. Raises ``OSError`` if the CA file cannot be read."""
-        key = verify, protocols
-        if key not in self._contexts:
+    def tls(
+        self,
+        host: str,
+        *,
+        verify: bool,
+        protocols: tuple[str, ...] = (),
+        certificate: ClientCertificate | None = None,
+    ) -> Tls:
+        """Return the TLS settings for ``host``. Raises ``OSError`` if a file cannot be read."""
+        key = verify, protocols, certificate and (certificate.cert, certificate.key)
+        if key not in self._contexts or self._contexts[key][0] != certificate:
             ca_file = self._ca_file if verify else None
-            self._contexts[key] = make_context(verify=verify, ca_file=ca_file, protocols=protocols)
-        return Tls(self._contexts[key], host)
+            context = make_context(verify=verify, ca_file=ca_file, protocols=protocols)
+            if certificate is not None:
+                load_client_certificate(context, certificate.cert, certificate.key)
+            self._contexts[key] = certificate, context
+        return Tls(self._contexts[key][1], host)
 
     async def close(self) -> None:
         await self.patterns.close()
@@ -253,7 +267,10 @@ async def _run(
         )
         logger.exception("probe.failed", kind=check.kind, fqdn=to_text(fqdn), address=address)
     latency_ms = round((clock_s() - started_s) * 1000)
-    return ProbeResult(up, latency_ms, str(failure), failure.answered, failure.tried, progress.warning)
+    evidence = str(failure)
+    if progress.redirect and not up and not evidence.startswith(progress.redirect):
+        evidence = f"{progress.redirect}, then {evidence}"
+    return ProbeResult(up, latency_ms, evidence, failure.answered, failure.tried, progress.warning)
 
 
 async def _run_parts(
@@ -269,17 +286,12 @@ async def _probe(
 ) -> str:
     host = check.host or host_of(fqdn)
     match check.kind:
-        case "http":
-            return await probe_http(check, host, address, None, resources.patterns, progress)
-        case "https":
-            tls = _tls(check, host, resources, session_of=(fqdn, address) if resume else None)
-            evidence = await probe_http(check, host, address, tls, resources.patterns, progress)
-            resources.sessions.release(tls.acquired)
-            return evidence
+        case "http" | "https":
+            return await _probe_http(check, fqdn, address, resources, progress, resume)
         case "tcp":
             return await probe_tcp(check, address, progress)
         case "tls":  # checks the certificate, which needs a full handshake
-            return await probe_tls(check, address, _tls(check, host, resources), progress)
+            return await probe_tls(check, address, _tls(check, fqdn, host, resources), progress)
         case "dns":
             return await probe_dns(check, fqdn, address, progress)
         case "udp":
@@ -287,7 +299,7 @@ async def _probe(
         case "icmp":
             return await probe_icmp(address, progress)
         case "grpc" if check.tls:
-            tls = _tls(check, host, resources, ("h2",), session_of=(fqdn, address) if resume else None)
+            tls = _tls(check, fqdn, host, resources, ("h2",), resume_at=address if resume else None)
             evidence = await probe_grpc(check, host, address, tls, progress)
             resources.sessions.release(tls.acquired)
             return evidence
@@ -305,6 +317,20 @@ async def _probe(
             raise ProbeFailed(f"this version has no check of kind {check.kind}", answered=False, tried=False)
 
 
+async def _probe_http(
+    check: Check, fqdn: Name, address: str, resources: ProbeResources, progress: Progress, resume: bool
+) -> str:
+    host = check.host or host_of(fqdn)
+    request = HttpRequest(check, host, resources.credentials.find(check, fqdn).authorization)
+    probe = HttpProbe(address, resources.patterns, progress, lambda name: _tls(check, fqdn, name, resources))
+    if check.kind == "http":
+        return await probe.run(request, None)
+    tls = _tls(check, fqdn, host, resources, resume_at=address if resume else None)
+    evidence = await probe.run(request, tls)
+    resources.sessions.release(tls.acquired)
+    return evidence
+
+
 @lru_cache(maxsize=16_384)
 def host_of(fqdn: Name) -> str:
     """Return the service's name as a Host header has it."""
@@ -313,21 +339,22 @@ def host_of(fqdn: Name) -> str:
 
 def _tls(
     check: Check,
+    fqdn: Name,
     host: str,
     resources: ProbeResources,
     protocols: tuple[str, ...] = (),
-    session_of: tuple[Name, str] | None = None,
+    resume_at: str | None = None,
 ) -> Tls:
-    """Return the TLS settings, with the stored session of the endpoint ``session_of``."""
+    """Return the TLS settings, with the stored session of the endpoint at the address ``resume_at``."""
+    certificate = resources.credentials.find(check, fqdn).certificate
     try:
-        tls = resources.tls(tls_name(host), verify=check.verify, protocols=protocols)
+        tls = resources.tls(tls_name(host), verify=check.verify, protocols=protocols, certificate=certificate)
     except OSError as error:
         raise ProbeFailed(str(error), answered=False, tried=False) from None
-    if session_of is None:
+    if resume_at is None:
         return tls
-    fqdn, address = session_of
     return tls._replace(
-        acquired=resources.sessions.acquire(SessionKey(tls.context, tls.name, address, check.port, fqdn))
+        acquired=resources.sessions.acquire(SessionKey(tls.context, tls.name, resume_at, check.port, fqdn))
     )
 
 

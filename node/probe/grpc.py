@@ -8,7 +8,7 @@ import asyncio
 import struct
 
 from node.health.service import Check
-from node.probe.http import authority
+from node.probe.http_request import authority
 from node.probe.result import ProbeFailed, Progress
 from node.probe.tcp import Exchange, run_exchange
 from node.probe.transport import Tls

@@ -1,273 +1,169 @@
-"""HTTP and HTTPS checks (RFC 9112).
-
-Interim responses are skipped. Redirects are not followed, and proxies are not used.
-"""
+"""HTTP and HTTPS checks. They connect only to the endpoint, never to a proxy or to another host."""
 
 import asyncio
 import re
+from collections.abc import Callable
 from functools import lru_cache
-from urllib.parse import quote
 
 from node.health.service import Check
+from node.probe.http_request import HttpRequest, describe_location, encode_request, follow_redirect
+from node.probe.http_response import HttpReader
 from node.probe.pattern import NotSearched, Patterns
 from node.probe.result import ProbeFailed, Progress
 from node.probe.tcp import Exchange, run_exchange
 from node.probe.tls import expiry_warning
 from node.probe.transport import Tls
+from node.text import pluralize
 
-HEAD_BYTES_MAX = 16 * 1024
-"""Limit for interim responses and the final header together."""
-BODY_BYTES_MAX = 64 * 1024
-_CHUNK_LINE_BYTES_MAX = 1024
+REDIRECTS_MAX = 10
+_SEARCH_EVERY_S = 0.1
+"""How long a body may take to end before its beginning is searched."""
+_NEEDS_END = re.compile(r"(?<!\\)\$|\\Z|\(\?!")
+"""Patterns that can match the beginning of a body and not the whole: ``^ok$`` matches the "ok" of "ok: no"."""
 
-_HEAD_END = re.compile(rb"\r?\n\r?\n")
-_STATUS_LINE = re.compile(rb"HTTP/1\.[01] ([1-5][0-9][0-9])(?: [^\r\n]*)?\r?(?:\n|\Z)")
-_CHUNK_SIZE = re.compile(rb"([0-9A-Fa-f]{1,15})[ \t]*(?:;[^\r\n]*)?")
-
-
-class HttpReader:
-    """Parses one response; ``status`` is 0 until the final header is complete."""
-
-    def __init__(self, *, wants_body: bool, method: str = "GET") -> None:
-        self.status = 0
-        self.body = bytearray()
-        """At most ``BODY_BYTES_MAX`` bytes without transfer encoding; empty unless wanted."""
-        self._wants_body = wants_body
-        self._method = method
-        self._buffer = bytearray()
-        self._searched = 0
-        self._skipped = 0
-        self._length: int | None = None
-        self._chunks: _Chunks | None = None
-
-    def feed(self, data: bytes) -> bool:
-        """Parse more data; return whether enough has been read. Raises ``ProbeFailed``."""
-        if self.status:
-            return self._feed_body(data)
-        self._buffer += data
-        while (end := self._find_head_end()) is not None:
-            head, rest = bytes(self._buffer[:end]), bytes(self._buffer[end:])
-            status = _read_status(head)
-            if 100 <= status < 200 and status != 101:
-                self._skip(end)
-                continue
-            self._buffer.clear()
-            return self._begin_body(status, head, rest)
-        return False
-
-    def finish(self) -> None:
-        """Process the end of the connection. Raises ``ProbeFailed`` if the response is not complete."""
-        if not self.status:
-            raise ProbeFailed(
-                "answer ended within its header" if self._buffer else "connection closed unanswered"
-            )
-        if self._chunks is not None or self._length is not None:
-            raise ProbeFailed("answer ended within its body")
-
-    def _find_head_end(self) -> int | None:
-        found = _HEAD_END.search(self._buffer, max(0, self._searched - 3))
-        end = found.end() if found else len(self._buffer)
-        if self._skipped + end > HEAD_BYTES_MAX:
-            raise ProbeFailed(f"header is longer than {HEAD_BYTES_MAX // 1024} KiB")
-        if found is None:
-            if len(self._buffer) >= 5 and not self._buffer.startswith(b"HTTP/"):
-                raise ProbeFailed("not an HTTP answer")
-            self._searched = len(self._buffer)
-            return None
-        return end
-
-    def _skip(self, size: int) -> None:
-        """Remove an interim response (RFC 9110 section 15.2)."""
-        del self._buffer[:size]
-        self._skipped += size
-        self._searched = 0
-
-    def _begin_body(self, status: int, head: bytes, rest: bytes) -> bool:
-        self.status = status
-        if not self._wants_body or self._method == "HEAD" or status in (204, 304):
-            return True
-        fields = _read_fields(head)
-        encoding = fields.get(b"content-encoding", b"identity").lower()
-        if encoding not in (b"", b"identity"):
-            raise ProbeFailed(f"body came as {encoding.decode('latin-1')[:20]} though plain text was asked for")
-        if b"transfer-encoding" in fields:
-            if fields[b"transfer-encoding"].lower() != b"chunked":
-                raise ProbeFailed("body has an unknown transfer encoding")
-            self._chunks = _Chunks()
-        elif b"content-length" in fields:
-            self._length = _read_length(fields[b"content-length"])
-        return self._feed_body(rest)
-
-    def _feed_body(self, data: bytes) -> bool:
-        space = BODY_BYTES_MAX - len(self.body)
-        if self._chunks is not None:
-            ended = self._chunks.feed(data, self.body, BODY_BYTES_MAX)
-        elif self._length is not None:
-            self.body += data[: min(space, self._length - len(self.body))]
-            ended = len(self.body) >= self._length
-        else:
-            self.body += data[:space]
-            ended = False
-        return ended or len(self.body) >= BODY_BYTES_MAX
+_encode_cached = lru_cache(maxsize=16_384)(encode_request)
 
 
-class _Chunks:
-    """Decodes the chunked transfer encoding (RFC 9112 section 7.1)."""
+class HttpProbe:
+    """One probe of an endpoint: a request, and those that follow from redirects."""
 
-    def __init__(self) -> None:
-        self._buffer = bytearray()
-        self._left = 0
-        """Missing bytes of the current chunk, including its final line break."""
+    def __init__(
+        self, address: str, patterns: Patterns, progress: Progress, tls_for: Callable[[str], Tls]
+    ) -> None:
+        """``tls_for`` returns the TLS settings for the host of a redirect."""
+        self._address = address
+        self._patterns = patterns
+        self._progress = progress
+        self._tls_for = tls_for
 
-    def feed(self, data: bytes, body: bytearray, size_max: int) -> bool:
-        """Append the decoded data to ``body``; return whether the last chunk was read."""
-        self._buffer += data
-        while self._buffer and len(body) < size_max:
-            if self._left == 0 and not self._begin_chunk():
-                return self._left < 0
-            self._take(body, size_max)
-        return False
+    async def run(self, request: HttpRequest, tls: Tls | None) -> str:
+        """Return the evidence of a good response. Raises ``ProbeFailed`` or ``OSError``."""
+        check = request.check
+        exchange = _HttpExchange(check, _encode_cached(request), self._progress)
+        redirects = 0
+        while True:
+            await self._fetch(exchange, request.check.port, tls)
+            if not exchange.must_follow():
+                break
+            if redirects == REDIRECTS_MAX:
+                raise ProbeFailed(f"{_describe(exchange.reader, check)}: more than {REDIRECTS_MAX} redirects")
+            redirects += 1
+            request = self._follow(request, exchange.reader, check)
+            self._progress.redirect = _describe(exchange.reader, check)
+            self._progress.missing = "no connection"
+            tls = self._tls_for(request.host) if request.check.kind == "https" else None
+            exchange = _HttpExchange(request.check, encode_request(request), self._progress)
+        evidence = await self._verify_response(exchange, check)
+        return f"{evidence} after {pluralize(redirects, 'redirect')}" if redirects else evidence
 
-    def _begin_chunk(self) -> bool:
-        """Parse a chunk's size; return whether data follows. The last chunk sets ``_left`` to -1."""
-        end = self._buffer.find(b"\n", 0, _CHUNK_LINE_BYTES_MAX)
-        if end < 0:
-            if len(self._buffer) >= _CHUNK_LINE_BYTES_MAX:
-                raise ProbeFailed("body has a bad chunk")
-            return False
-        size = _CHUNK_SIZE.fullmatch(bytes(self._buffer[:end]).rstrip(b"\r"))
-        if size is None:
-            raise ProbeFailed("body has a bad chunk")
-        del self._buffer[: end + 1]
-        count = int(size[1], 16)
-        self._left = count + 2 if count else -1
-        return count > 0
+    def _follow(self, request: HttpRequest, reader: HttpReader, check: Check) -> HttpRequest:
+        try:
+            return follow_redirect(request, reader.status, reader.location, self._address)
+        except ProbeFailed as error:
+            raise ProbeFailed(f"{_describe(reader, check)}: {error}") from None
 
-    def _take(self, body: bytearray, size_max: int) -> None:
-        piece = self._buffer[: self._left]
-        data = max(0, min(len(piece), self._left - 2))
-        body += piece[: min(data, size_max - len(body))]
-        if any(byte not in b"\r\n" for byte in piece[data:]):
-            raise ProbeFailed("body has a bad chunk")
-        del self._buffer[: len(piece)]
-        self._left -= len(piece)
+    async def _fetch(self, exchange: "_HttpExchange", port: int, tls: Tls | None) -> None:
+        """Read the response until it ends, or until an unfinished body has the expected text."""
+        pattern = exchange.check.expect_body
+        if not pattern or _NEEDS_END.search(pattern):
+            await run_exchange(exchange, self._address, port, tls)
+            return
+        watcher = asyncio.create_task(self._search_unfinished_body(exchange))
+        try:
+            await run_exchange(exchange, self._address, port, tls)
+        finally:
+            watcher.cancel()
 
+    async def _search_unfinished_body(self, exchange: "_HttpExchange") -> None:
+        """End the exchange once the text has come. Streams never end, and some servers forget the last chunk."""
+        while not exchange.has_matched:
+            await exchange.has_more_body.wait()
+            await asyncio.sleep(_SEARCH_EVERY_S)
+            exchange.has_more_body.clear()
+            try:
+                exchange.has_matched = await self._search(exchange)
+            except ProbeFailed as error:
+                if not exchange.finished.done():
+                    exchange.finished.set_exception(error)
+                return
+            self._progress.wait_for_endpoint("no match in the unfinished body")
+        exchange.succeed("")
 
-def _read_status(head: bytes) -> int:
-    found = _STATUS_LINE.match(head)
-    if found is None:
-        raise ProbeFailed("not an HTTP/1 answer" if head.startswith(b"HTTP/") else "not an HTTP answer")
-    return int(found[1])
+    async def _verify_response(self, exchange: "_HttpExchange", check: Check) -> str:
+        reader = exchange.reader
+        evidence = _describe(reader, check)
+        if not exchange.has_expected_status():
+            raise ProbeFailed(evidence)
+        if not check.expect_body or exchange.has_matched or await self._search(exchange):
+            return evidence
+        mismatch = "body does not match"
+        if reader.is_cut:
+            mismatch += f" in its first {len(reader.body) // 1024} KiB"
+        raise ProbeFailed(mismatch if reader.status == 200 else f"{evidence}: {mismatch}")
 
-
-def _read_fields(head: bytes) -> dict[bytes, bytes]:
-    """Return the header fields by lower-case name; repeated ones are joined (RFC 9110 section 5.2)."""
-    fields: dict[bytes, bytes] = {}
-    for line in head.split(b"\n")[1:]:
-        name, colon, value = line.partition(b":")
-        if colon:
-            key = name.strip().lower()
-            text = value.strip()
-            fields[key] = fields[key] + b", " + text if key in fields else text
-    return fields
-
-
-def _read_length(text: bytes) -> int:
-    """Parse Content-Length; a list of equal numbers counts as one (RFC 9110 section 8.6)."""
-    numbers = {part.strip() for part in text.split(b",")}
-    if len(numbers) != 1:
-        raise ProbeFailed("answer has two different content lengths")
-    number = numbers.pop()
-    if not number.isdigit() or len(number) > 18:
-        raise ProbeFailed("answer has a bad content length")
-    return int(number)
-
-
-_PRINTABLE = "".join(chr(code) for code in range(33, 127))
-_PORTS = {"http": 80, "https": 443}
-_WITH_CONTENT = ("POST", "PUT", "PATCH")
-"""Methods whose requests have a Content-Length even without content."""
-_DEFAULT_FIELDS = (("User-Agent", "quorumdns-probe"), ("Accept", "*/*"), ("Accept-Encoding", "identity"))
-
-
-async def probe_http(
-    check: Check, host: str, address: str, tls: Tls | None, patterns: Patterns, progress: Progress
-) -> str:
-    """Send a request and check the response. Raises ``ProbeFailed`` or ``OSError``."""
-    exchange = _HttpExchange(check, build_request(check, host), progress)
-    evidence = await run_exchange(exchange, address, check.port, tls)
-    if check.expect_body:
-        progress.wait_for_node("expect_body not searched")
-        await _search_body(check.expect_body, bytes(exchange.reader.body), patterns, f"{address}:{check.port}")
-    return evidence
+    async def _search(self, exchange: "_HttpExchange") -> bool:
+        check, text = exchange.check, exchange.reader.body.decode("utf-8", "replace")
+        self._progress.wait_for_node("expect_body not searched")
+        try:
+            return await self._patterns.search(check.expect_body, text, f"{self._address}:{check.port}")
+        except NotSearched as error:
+            raise ProbeFailed(str(error), tried=False) from None
 
 
-@lru_cache(maxsize=16_384)
-def build_request(check: Check, host: str) -> bytes:
-    """Return the request; the check's headers replace the default ones."""
-    custom = {name.lower() for name, _ in check.headers}
-    method = check.method.upper()
-    fields = [("Host", authority(host, check.port, _PORTS[check.kind])), *_DEFAULT_FIELDS]
-    if method in _WITH_CONTENT and "transfer-encoding" not in custom:
-        fields.append(("Content-Length", "0"))  # RFC 9110 section 8.6; some servers answer 411 without it
-    lines = [f"{method} {quote(check.path, safe=_PRINTABLE)} HTTP/1.1"]
-    lines += [f"{name}: {value}" for name, value in fields if name.lower() not in custom]
-    lines += [f"{name}: {value}" for name, value in check.headers if name.lower() != "connection"]
-    lines += ["Connection: close", "", ""]
-    return "\r\n".join(lines).encode()
-
-
-def authority(host: str, port: int, default_port: int) -> str:
-    """Return the Host header (RFC 9110 section 7.2): with the port if it is not the default, and with IPv6 brackets."""
-    if host.count(":") > 1 and not host.startswith("["):
-        host = f"[{host}]"
-    has_port = ":" in host.rpartition("]")[2]
-    return host if has_port or port == default_port else f"{host}:{port}"
+def _describe(reader: HttpReader, check: Check) -> str:
+    """Return ``HTTP 200``, or ``HTTP 302 to /login``."""
+    target = f" to {describe_location(reader.location, check)}" if reader.location else ""
+    return f"HTTP {reader.status}{target}"
 
 
 class _HttpExchange(Exchange):
-    """Sends the request and reads the status, and the body if it is checked."""
+    """Sends one request and reads as much of the response as the check needs."""
 
     def __init__(self, check: Check, request: bytes, progress: Progress) -> None:
         super().__init__(progress)
-        self._check = check
-        self._request = request
+        self.check = check
         self.reader = HttpReader(wants_body=bool(check.expect_body), method=check.method.upper())
+        self.has_more_body = asyncio.Event()
+        self.has_matched = False
+        self._request = request
 
     def check_connection(self, transport: asyncio.Transport) -> None:
-        if self._check.warn_expiry_days and self._check.kind == "https":
+        if self.check.warn_expiry_days and self.check.kind == "https":
             session = transport.get_extra_info("ssl_object")
-            self.progress.warning = expiry_warning(session, self._check.warn_expiry_days)
+            self.progress.warning = expiry_warning(session, self.check.warn_expiry_days)
 
     def begin(self, transport: asyncio.Transport) -> None:
         transport.write(self._request)
 
     def read(self, data: bytes) -> None:
-        complete = self.reader.feed(data)
-        if self.reader.status and not self._is_expected():
-            self.fail(f"HTTP {self.reader.status}")
-        elif complete:
-            self.succeed(f"HTTP {self.reader.status}")
-        else:
-            self.progress.missing = "no complete answer"
+        size_before = len(self.reader.body)
+        try:
+            is_complete = self.reader.feed(data)
+        except ProbeFailed:
+            if not self._is_decided_by_header():  # for a 503, the status says more than a fault in its body
+                raise
+            is_complete = True
+        if is_complete or self._is_decided_by_header():
+            self.succeed("")
+            return
+        self.progress.missing = "no complete answer"
+        if len(self.reader.body) > size_before:
+            self.has_more_body.set()
 
     def eof_received(self) -> None:
         if self.finished.done():
             return
         try:
             self.reader.finish()
-            self.succeed(f"HTTP {self.reader.status}")
+            self.succeed("")
         except ProbeFailed as error:
             self.fail(str(error))
 
-    def _is_expected(self) -> bool:
-        return any(low <= self.reader.status <= high for low, high in self._check.expect_status)
+    def must_follow(self) -> bool:
+        return self.check.follow_redirects and bool(self.reader.location)
 
+    def has_expected_status(self) -> bool:
+        return any(low <= self.reader.status <= high for low, high in self.check.expect_status)
 
-async def _search_body(pattern: str, body: bytes, patterns: Patterns, source: str) -> None:
-    try:
-        found = await patterns.search(pattern, body.decode("utf-8", "replace"), source)
-    except NotSearched as error:
-        raise ProbeFailed(str(error), tried=False) from None
-    if not found:
-        raise ProbeFailed("body does not match")
+    def _is_decided_by_header(self) -> bool:
+        return bool(self.reader.status) and (self.must_follow() or not self.has_expected_status())

@@ -25,6 +25,8 @@ _ANSWER_LIMIT_S = 30.0
 """Time after which a worker that gets no processor time is replaced."""
 _RESTART_S = 5.0
 _PLAIN_CHARACTERS_MAX = 200
+_PLAIN_STEPS_MAX = _PLAIN_CHARACTERS_MAX * 64 * 1024
+"""Limit for the length of the pattern times that of the text, for searches in the event loop."""
 _BRANCHING = re.compile(r"[*+?{|(]|\\[0-9]")
 _WORKER = Path(__file__).with_name("pattern_worker.py")
 
@@ -58,7 +60,7 @@ class Patterns:
 
         ``source`` identifies the endpoint: a slow search only delays searches of the same source.
         """
-        if cannot_backtrack(pattern):
+        if cannot_backtrack(pattern) and len(pattern) * len(text) <= _PLAIN_STEPS_MAX:
             return _search(pattern, text)
         if self._slow_until_s.get((pattern, source), 0.0) > asyncio.get_running_loop().time():
             raise PatternTooSlow

@@ -15,6 +15,7 @@ from node.health.verdict import ProbeStreak, update_streak, wants_recheck
 from node.metrics.counters import ProbeSummary
 from node.probe import checks
 from node.probe.checks import ProbeResources
+from node.probe.credentials import CredentialSource
 from node.probe.endpoint_probe import EndpointProbe, Schedule
 from node.probe.heartbeats import Heartbeats
 from node.probe.history import BEHIND_PERCENT, History, Meter
@@ -36,6 +37,8 @@ class ProberSettings:
     """CA certificates to trust in addition to the system's."""
     exec_checks: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     """Command lines of exec checks by name; the argument ``{}`` becomes the address."""
+    credentials: Mapping[str, CredentialSource] = field(default_factory=dict)
+    """Secrets of checks, by name."""
     references: tuple[str, ...] = ()
     """``ip:port`` of targets beyond this node's uplink; if none answers, the node is isolated."""
     probes_max: int = 1_000
@@ -100,7 +103,9 @@ class Prober:
         self._on_probe = on_probe
         self._meter = Meter(settings.probes_max)
         self._heartbeats = Heartbeats(node, state, lambda: self._running_s(clock_s()))
-        self._resources = ProbeResources(settings.ca_file, settings.exec_checks, self._heartbeats, clock_s)
+        self._resources = ProbeResources(
+            settings.ca_file, settings.exec_checks, self._heartbeats, clock_s, settings.credentials
+        )
         self._running: set[asyncio.Task[None]] = set()
         self._wake = asyncio.Event()
         self._changed_services: dict[Name, None] | None = None

@@ -34,6 +34,8 @@ class Progress:
     missing: str = "no connection"
     answered: bool = False
     warning: str = ""
+    redirect: str = ""
+    """The last redirect that was followed, such as ``HTTP 302 to /login``."""
     is_own_work: bool = False
     """Whether the probe waits for this node itself, so that a timeout does not count."""
 

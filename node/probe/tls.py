@@ -124,13 +124,13 @@ _NO_TLS = ("WRONG_VERSION_NUMBER", "HTTP_REQUEST", "UNEXPECTED_MESSAGE", "PACKET
 
 
 class _Session(ssl.SSLObject):
-    """A TLS connection that adds the expiry date of a rejected certificate to the error."""
+    """A TLS connection that adds a rejected certificate to the error."""
 
     def do_handshake(self) -> None:
         try:
             super().do_handshake()
         except ssl.SSLCertVerificationError as error:
-            error.not_after = _not_after(self)  # type: ignore[attr-defined]
+            error.certificate = _rejected_certificate(self)  # type: ignore[attr-defined]
             raise
 
 
@@ -143,6 +143,7 @@ def make_context(*, verify: bool, ca_file: Path | None, protocols: tuple[str, ..
     """
     if verify:
         context = ssl.create_default_context()
+        context.hostname_checks_common_name = False  # browsers ignore it, too (RFC 9525 section 6.3)
         if ca_file is not None:
             _load(context, ca_file)
         elif not _has_trust_store(context):
@@ -155,6 +156,16 @@ def make_context(*, verify: bool, ca_file: Path | None, protocols: tuple[str, ..
         context.set_alpn_protocols(protocols)
     context.sslobject_class = _Session
     return context
+
+
+def load_client_certificate(context: ssl.SSLContext, cert: Path, key: Path) -> None:
+    """Offer this certificate to servers that ask for one. Raises ``OSError``."""
+    try:
+        context.load_cert_chain(cert, key, password="")  # without a password, OpenSSL would ask the terminal
+    except OSError as error:
+        reason = error.strerror or error
+        raise OSError(f"the client certificate {cert} or its key cannot be used: {reason}") from None
+    context.post_handshake_auth = True  # for servers that ask only at some paths (RFC 8446 section 4.6.2)
 
 
 def _load(context: ssl.SSLContext, ca_file: Path) -> None:
@@ -179,14 +190,17 @@ def certificate_evidence(error: ssl.SSLError, name: str) -> str:
     reason = error.reason or ""
     if reason in _NO_TLS:
         return "no TLS on this port"
+    if reason == "TLSV13_ALERT_CERTIFICATE_REQUIRED":
+        return "the endpoint requires a client certificate"
     words = reason.replace("_", " ").lower() or str(error)
     return f"TLS failed: {words}"
 
 
 def _verification_error(error: ssl.SSLCertVerificationError, name: str) -> str:
     code = error.verify_code
+    certificate: x509.Certificate | None = getattr(error, "certificate", None)
     if code == _EXPIRED:
-        not_after: datetime | None = getattr(error, "not_after", None)
+        not_after = certificate and certificate.not_valid_after_utc
         return f"certificate expired {not_after:%Y-%m-%d}" if not_after else "certificate expired"
     if code == _NOT_YET_VALID:
         return "certificate is not valid yet"
@@ -195,12 +209,24 @@ def _verification_error(error: ssl.SSLCertVerificationError, name: str) -> str:
     if code in _UNTRUSTED:
         return "certificate is not from a trusted issuer"
     if code in _OTHER_NAME:
+        if certificate is not None and _lacks_alternative_names(certificate):
+            return "certificate has no subjectAltName; clients ignore its common name"
         return f"certificate is not for {name}"
     return f"certificate refused: {error.verify_message}"
 
 
-def _not_after(session: ssl.SSLObject) -> datetime | None:
-    """Return the expiry date of a certificate that was rejected.
+def _lacks_alternative_names(certificate: x509.Certificate) -> bool:
+    try:
+        certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
+    except x509.ExtensionNotFound:
+        return True
+    except (ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
+        return False  # the extensions cannot be read
+    return False
+
+
+def _rejected_certificate(session: ssl.SSLObject) -> x509.Certificate | None:
+    """Return the peer's certificate after a failed verification.
 
     ``ssl`` has a public method since Python 3.13; before, its inner object has it.
     """
@@ -208,7 +234,7 @@ def _not_after(session: ssl.SSLObject) -> datetime | None:
     try:
         leaf = inner.get_unverified_chain()[0]
         der = leaf if isinstance(leaf, bytes) else leaf.public_bytes(2)
-        return x509.load_der_x509_certificate(der).not_valid_after_utc
+        return x509.load_der_x509_certificate(der)
     except (AttributeError, TypeError, IndexError, ValueError):
         return None
 

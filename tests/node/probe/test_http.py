@@ -1,7 +1,9 @@
 """HTTP checks."""
 
 import asyncio
+import gzip
 import os
+import tracemalloc
 from itertools import pairwise
 
 import pytest
@@ -10,7 +12,9 @@ from hypothesis import strategies as st
 
 from node.health.service import Check
 from node.probe.checks import run
-from node.probe.http import BODY_BYTES_MAX, HttpReader, ProbeFailed, build_request
+from node.probe.http_request import HttpRequest, encode_request
+from node.probe.http_response import BODY_BYTES_MAX, HttpReader
+from node.probe.result import ProbeFailed
 from node.zone.name import from_text
 from tests.node.probe import faulty_servers
 from tests.node.probe.faulty_servers import (
@@ -24,6 +28,10 @@ from tests.node.probe.faulty_servers import (
 FQDN = from_text("www.example.test")
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 HEAD = b"HTTP/1.1 200 OK\r\n"
+
+
+def build_request(check, host):
+    return encode_request(HttpRequest(check, host))
 
 
 def probe(handler, timeout_s=0.4, **options):
@@ -52,7 +60,27 @@ GOOD = {
     "a redirect is an answer and is not followed": (
         responds(b"HTTP/1.1 302 Found\r\nLocation: http://127.0.0.1:1/\r\n\r\n"),
         {},
-        "HTTP 302",
+        "HTTP 302 to http://127.0.0.1:1/",
+    ),
+    "a redirect with secrets": (
+        responds(b"HTTP/1.1 302 Found\r\nLocation: https://me:pw@a.test/t0ken/\x1b;id=1?key=2\r\n\r\n"),
+        {"path": "/t0ken?a=b"},
+        "HTTP 302 to https://a.test/(hidden)/%1B",
+    ),
+    "text in chunks without the last one": (
+        responds_and_stays_open(HEAD + b"Transfer-Encoding: chunked\r\n\r\n7\r\nhealthy\r\n"),
+        {"expect_body": "healthy"},
+        "HTTP 200",
+    ),
+    "text behind 64 KiB": (
+        responds(HEAD + b"\r\n" + b"x" * 70_000 + b"healthy"),
+        {"expect_body": "healthy"},
+        "HTTP 200",
+    ),
+    "text in a compressed body": (
+        responds(HEAD + b"Content-Encoding: gzip\r\n\r\n" + gzip.compress(b"healthy")),
+        {"expect_body": "^healthy$"},
+        "HTTP 200",
     ),
     "a huge body that nobody asked about": (responds_endlessly(HEAD + b"\r\n", b"x" * 65536), {}, "HTTP 200"),
     "a body held back that nobody asked about": (
@@ -112,7 +140,7 @@ BAD = {
     "103 without end": (
         responds_endlessly(b"", b"HTTP/1.1 103 Hints\r\nA: b\r\n\r\n"),
         {},
-        "header is longer than 16 KiB",
+        "header is longer than 64 KiB",
     ),
     "never answers": (faulty_servers.never_answers, {}, "no answer within 400 ms"),
     "resets after the request": (faulty_servers.resets_after_request, {}, "connection reset"),
@@ -127,12 +155,12 @@ BAD = {
     "a header without end": (
         responds_endlessly(HEAD, b"A: " + b"x" * 512 + b"\r\n"),
         {},
-        "header is longer than 16 KiB",
+        "header is longer than 64 KiB",
     ),
     "a header line without end": (
         responds_endlessly(HEAD + b"A: ", b"x" * 4096),
         {},
-        "header is longer than 16 KiB",
+        "header is longer than 64 KiB",
     ),
     "an SSH banner": (responds(b"SSH-2.0-OpenSSH_9.2\r\n"), {}, "not an HTTP answer"),
     "garbage": (responds(bytes(range(256))), {}, "not an HTTP answer"),
@@ -146,23 +174,40 @@ BAD = {
     ),
     "a body held back": (
         responds_and_stays_open(HEAD + b"Content-Length: 100\r\n\r\nhealthy"),
-        {"expect_body": "healthy"},
+        {"expect_body": "healthy$"},
         "no complete answer within 400 ms",
     ),
     "a body dripped": (
         responds_slowly(HEAD + b"\r\n" + b"x" * 1000, 0.01),
-        {"expect_body": "x"},
+        {"expect_body": "x$"},
         "no complete answer within 400 ms",
     ),
     "a huge body without the text": (
         responds_endlessly(HEAD + b"\r\n", b"x" * 65536),
         {"expect_body": "y"},
-        "body does not match",
+        "body does not match in its first 256 KiB",
     ),
-    "the text after the first 64 KiB": (
-        responds(HEAD + b"\r\n" + b"x" * 65536 + b"healthy"),
+    "the text behind the limit": (
+        responds(HEAD + b"\r\n" + b"x" * BODY_BYTES_MAX + b"healthy"),
         {"expect_body": "healthy"},
-        "body does not match",
+        "body does not match in its first 256 KiB",
+    ),
+    "chunk extensions without end": (
+        responds_endlessly(
+            HEAD + b"Transfer-Encoding: chunked\r\n\r\n", (b"1;" + b"e" * 900 + b"\r\nx\r\n") * 64
+        ),
+        {"expect_body": "healthy"},
+        "body does not match in its first 1 KiB",
+    ),
+    "a redirect in place of the text": (
+        responds(b"HTTP/1.1 302 Found\r\nLocation: /default.cgi\r\nContent-Length: 0\r\n\r\n"),
+        {"expect_body": "healthy"},
+        "HTTP 302 to /default.cgi: body does not match",
+    ),
+    "an unknown compression": (
+        responds(HEAD + b"Content-Encoding: br\r\n\r\nhealthy"),
+        {"expect_body": "healthy"},
+        "body is encoded as br; only gzip and deflate can be read",
     ),
     "a bad chunk": (
         responds(HEAD + b"Transfer-Encoding: chunked\r\n\r\nzz\r\nhealthy"),
@@ -194,10 +239,10 @@ BAD = {
         {"expect_body": "ok"},
         "answer has a bad content length",
     ),
-    "an unwanted gzip bomb": (
+    "a compressed body cut short": (
         responds(HEAD + b"Content-Encoding: gzip\r\n\r\n\x1f\x8b"),
         {"expect_body": "ok"},
-        "body came as gzip though plain text was asked for",
+        "compressed body is incomplete",
     ),
     "an unknown transfer encoding": (
         responds(HEAD + b"Transfer-Encoding: gzip, chunked\r\n\r\n"),
@@ -210,7 +255,7 @@ BAD = {
 @pytest.mark.parametrize("name", BAD)
 def test_bad_endpoints_are_down(name):
     handler, options, evidence = BAD[name]
-    result = probe(handler, **options)
+    result = probe(handler, 0.4 if "400 ms" in evidence else 20.0, **options)
     assert (False, evidence, True) == (result.up, result.evidence, result.answered)
 
 
@@ -358,6 +403,26 @@ def test_body_size_is_limited():
         b"Transfer-Encoding: chunked\r\n\r\n" + chunked(body, [1000] * 60),
     ):
         assert (200, body[:BODY_BYTES_MAX]) == read(HEAD + data)
+
+
+def test_decompression_is_limited():
+    bomb = HEAD + b"Content-Encoding: gzip\r\n\r\n" + gzip.compress(bytes(50_000_000))
+    tracemalloc.start()
+    try:
+        result = read(bomb)
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert (200, bytes(BODY_BYTES_MAX)) == result
+    assert peak_bytes < 10 * BODY_BYTES_MAX
+
+
+@given(st.lists(st.binary(max_size=100), min_size=1, max_size=3), st.integers(1, 30))
+def test_compressed_body_in_any_pieces(members, size):
+    data = HEAD + b"Content-Encoding: gzip\r\n\r\n" + b"".join(map(gzip.compress, members))
+    assert (200, b"".join(members)) == read(
+        *(data[start : start + size] for start in range(0, len(data), size))
+    )
 
 
 def test_repeated_content_length():

@@ -1,0 +1,122 @@
+"""Requests of HTTP checks, and the requests that follow from redirects (RFC 9110 section 15.4)."""
+
+import re
+from typing import NamedTuple
+from urllib.parse import SplitResult, quote, urljoin, urlsplit
+
+import msgspec
+
+from node.health.check import public_check
+from node.health.service import Check
+from node.probe.result import ProbeFailed
+
+_PRINTABLE = "".join(chr(code) for code in range(33, 127))
+_PORTS = {"http": 80, "https": 443}
+_WITH_CONTENT = ("POST", "PUT", "PATCH")
+"""Methods whose requests have a Content-Length even without content."""
+_DEFAULT_FIELDS = (("User-Agent", "quorumdns-probe"), ("Accept", "*/*"), ("Accept-Encoding", "identity"))
+_LOCATION_CHARACTERS_MAX = 80
+
+
+class HttpRequest(NamedTuple):
+    """One request to an endpoint. ``check`` has scheme, port, method, path, headers and body."""
+
+    check: Check
+    host: str
+    """Name for the Host header and TLS, perhaps with a port."""
+    authorization: str = ""
+    """Value of the Authorization header, from this node's credentials."""
+
+    def __repr__(self) -> str:
+        return f"HttpRequest({self.check.kind}, {self.host})"  # the rest may be secret
+
+
+def encode_request(request: HttpRequest) -> bytes:
+    """Return the bytes to send; the check's headers replace the default ones."""
+    check = request.check
+    custom = {name.lower() for name, _ in check.headers}
+    method, body = check.method.upper(), check.body.encode()
+    fields = [("Host", authority(request.host, check.port, _PORTS[check.kind])), *_DEFAULT_FIELDS]
+    if request.authorization:
+        fields.append(("Authorization", request.authorization))
+    if (body or method in _WITH_CONTENT) and "transfer-encoding" not in custom:
+        fields.append(("Content-Length", str(len(body))))  # RFC 9110 section 8.6; some answer 411 without it
+    lines = [f"{method} {quote(check.path, safe=_PRINTABLE)} HTTP/1.1"]
+    lines += [f"{name}: {value}" for name, value in fields if name.lower() not in custom]
+    lines += [f"{name}: {value}" for name, value in check.headers]
+    if "connection" not in custom:
+        lines.append("Connection: close")
+    return "\r\n".join([*lines, "", ""]).encode() + body
+
+
+def authority(host: str, port: int, default_port: int) -> str:
+    """Return the Host header (RFC 9110 section 7.2): with the port if it is not the default, and with IPv6 brackets."""
+    if host.count(":") > 1 and not host.startswith("["):
+        host = f"[{host}]"
+    has_port = ":" in host.rpartition("]")[2]
+    return host if has_port or port == default_port else f"{host}:{port}"
+
+
+def follow_redirect(request: HttpRequest, status: int, location: str, address: str) -> HttpRequest:
+    """Return the next request to the same endpoint. Raises ``ProbeFailed`` if the redirect leads elsewhere.
+
+    A check tests one endpoint. If it followed to another host, that host's health would count, and an endpoint could
+    make the nodes send requests, and secrets, to any address that they reach.
+    """
+    check = request.check
+    host = next((value for name, value in check.headers if name.lower() == "host"), None)
+    try:
+        origin = urlsplit(f"{check.kind}://{host or authority(request.host, check.port, _PORTS[check.kind])}")
+        target = urlsplit(urljoin(origin.geturl() + check.path, _quote_location(location)))
+        if target.scheme not in _PORTS:
+            raise ProbeFailed("not an HTTP URL")
+        is_same_server = (target.scheme, _port_of(target)) == (origin.scheme, _port_of(origin))
+    except ValueError:
+        raise ProbeFailed("not a valid URL") from None
+    if (target.hostname or "").removesuffix(".") not in (origin.hostname, address):
+        raise ProbeFailed("redirects to other hosts are not followed")
+    if (origin.scheme, target.scheme) == ("https", "http"):
+        raise ProbeFailed("redirects from HTTPS to HTTP are not followed")
+
+    path = (target.path or "/") + (f"?{target.query}" if target.query else "")
+    check = msgspec.structs.replace(check, path=path)
+    method = check.method.upper()
+    if (status == 303 and method != "HEAD") or (status in (301, 302) and method == "POST"):
+        headers = tuple(pair for pair in check.headers if not pair[0].lower().startswith("content-"))
+        check = msgspec.structs.replace(check, method="GET", body="", headers=headers)
+    if is_same_server:
+        return request._replace(check=check)
+
+    # Another port may be another program, which gets no secrets. The step from HTTP to HTTPS is the exception.
+    is_upgrade = origin.scheme != target.scheme
+    if check.body and not is_upgrade:
+        raise ProbeFailed("the body is not sent to another port")
+    headers = tuple(pair for pair in check.headers if is_upgrade and pair[0].lower() != "host")
+    check = msgspec.structs.replace(
+        check, kind="https" if target.scheme == "https" else "http", port=_port_of(target), headers=headers
+    )
+    return HttpRequest(check, origin.hostname or address, request.authorization if is_upgrade else "")
+
+
+def _port_of(url: SplitResult) -> int:
+    return url.port or _PORTS[url.scheme]
+
+
+def _quote_location(location: str) -> str:
+    """Percent-encode the bytes that a URL cannot hold, as browsers do."""
+    return quote(location, safe=_PRINTABLE, encoding="latin-1")
+
+
+def describe_location(location: str, check: Check) -> str:
+    """Return the target of a redirect for the evidence, which everybody may read.
+
+    Passwords, parameters and queries are left out. So is the check's own path, if it may be a secret.
+    """
+    text = re.sub(r"//[^/]*@", "//", _quote_location(location), count=1)
+    text = re.split(r"[?;#]", text, maxsplit=1)[0]
+    own_path = quote(re.split(r"[?;]", check.path, maxsplit=1)[0], safe=_PRINTABLE).rstrip("/")
+    if own_path:
+        text = text.replace(own_path, public_check(msgspec.structs.replace(check, path=own_path)).path)
+    if len(text) > _LOCATION_CHARACTERS_MAX:
+        return f"{text[: _LOCATION_CHARACTERS_MAX - 3]}..."
+    return text or "the same path"

@@ -1,0 +1,150 @@
+"""Where redirects lead, and where secrets go."""
+
+import asyncio
+import os
+import ssl
+
+import pytest
+import trustme
+
+from node.config.schema import CredentialsTable
+from node.config.secret import Secret
+from node.daemon.check_credentials import credential_sources
+from node.health.service import Check
+from node.probe.checks import ProbeResources, run
+from node.probe.credentials import REREAD_S
+from node.zone.name import from_text
+from tests.node.probe.faulty_servers import listening, read_head, server_tls
+
+FQDN = from_text("www.example.test")
+OK = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
+SECRETS = {"credentials": "shop", "headers": (("X-Key", "hunter2"),), "follow_redirects": True}
+
+
+def recording(requests, response):
+    async def handler(reader, writer):
+        requests.append(await read_head(reader))
+        writer.write(response)
+        await reader.read()
+
+    return handler
+
+
+def moved(location):
+    return f"HTTP/1.1 307 Moved\r\nLocation: {location}\r\n\r\n".encode()
+
+
+def resources_with(authority, table=None, **options):
+    table = table or CredentialsTable(["*.example.test"], token=Secret("env:TOKEN"))
+    sources = credential_sources({"shop": table}, {"TOKEN": "t0ken", "BROKEN": "t0ken\r\nA: b"})
+    return ProbeResources(authority.path, credentials=sources, **options)
+
+
+def follow(authority, kind, target, name="www.example.test", **options):
+    """Probe a server that redirects to a second one; return the result and the requests of the second."""
+    requests = []
+    tls = server_tls(authority.issue_cert(name))
+
+    async def main():
+        async with listening(
+            recording(requests, OK), tls=tls if target.startswith("https") else None
+        ) as second:
+            handler = recording([], moved(target.format(second.port)))
+            async with listening(handler, tls=tls if kind == "https" else None) as first:
+                check = Check(kind, first.port, **SECRETS, **options)
+                return await run(check, FQDN, "127.0.0.1", 20, resources_with(authority))
+
+    return asyncio.run(main()), requests
+
+
+def test_upgrade_to_https_keeps_secrets(authority):
+    result, (request,) = follow(authority, "http", "https://www.example.test:{}/new")
+    assert (True, "HTTP 200 after 1 redirect") == (result.up, result.evidence)
+    assert b"Authorization: Bearer t0ken\r\n" in request
+    assert b"hunter2" in request
+
+
+def test_upgrade_to_https_verifies_the_certificate(authority):
+    result, requests = follow(authority, "http", "https://www.example.test:{}/new", name="other.test")
+    assert (False, []) == (result.up, requests)
+    assert result.evidence.endswith("/new, then certificate is not for www.example.test")
+
+
+@pytest.mark.parametrize("kind", ["http", "https"])
+def test_another_port_gets_no_secrets(authority, kind):
+    result, (request,) = follow(authority, kind, kind + "://www.example.test:{}/new")
+    assert result.up
+    assert b"t0ken" not in request
+    assert b"hunter2" not in request
+
+
+@pytest.mark.parametrize(
+    ("kind", "target", "options", "reason"),
+    [
+        ("http", "http://localhost:{}/", {}, "redirects to other hosts are not followed"),
+        ("http", "http://www.example.test@localhost:{}/", {}, "redirects to other hosts are not followed"),
+        ("http", "http://169.254.169.254/", {}, "redirects to other hosts are not followed"),
+        ("https", "http://www.example.test:{}/", {}, "redirects from HTTPS to HTTP are not followed"),
+        (
+            "http",
+            "http://www.example.test:{}/",
+            {"method": "POST", "body": "a"},
+            "the body is not sent to another port",
+        ),
+        ("http", "ftp://www.example.test:{}/", {}, "not an HTTP URL"),
+        ("http", "http://www.example.test:99999/", {}, "not a valid URL"),
+        ("http", "/", {}, "more than 10 redirects"),
+    ],
+)
+def test_refused_redirects(authority, kind, target, options, reason):
+    result, requests = follow(authority, kind, target, **options)
+    assert (False, True, []) == (result.up, result.tried, requests)
+    assert result.evidence.startswith("HTTP 307 to ")
+    assert result.evidence.endswith(reason)
+
+
+@pytest.mark.parametrize(
+    ("name", "table", "evidence"),
+    [
+        ("other", None, "this node has no [checks.credentials.other]"),
+        ("shop", CredentialsTable(["shop.test"], token=Secret("env:TOKEN")), "are not for www.example.test"),
+        ("shop", CredentialsTable(["*"], token=Secret("env:UNSET")), "UNSET is not set"),
+        ("shop", CredentialsTable(["*"], token=Secret("env:BROKEN")), "has spaces or characters"),
+    ],
+)
+def test_unusable_credentials_send_nothing_and_do_not_count(authority, name, table, evidence):
+    requests = []
+
+    async def main():
+        async with listening(recording(requests, OK)) as server:
+            check = Check("http", server.port, credentials=name)
+            return await run(check, FQDN, "127.0.0.1", 20, resources_with(authority, table))
+
+    result = asyncio.run(main())
+    assert (False, []) == (result.tried, requests)
+    assert evidence in result.evidence
+    assert "t0ken" not in result.evidence
+
+
+def test_renewed_client_certificate_is_used(authority, tmp_path):
+    path, clock = tmp_path / "client.pem", [0.0]
+    path.touch(0o600)
+    table = CredentialsTable(["*"], cert=path, key=Secret(f"file:{path}"))
+    tls = server_tls(authority.issue_cert("www.example.test"))
+    tls.verify_mode = ssl.CERT_REQUIRED
+    authority.configure_trust(tls)
+
+    async def main():
+        resources = resources_with(authority, table, clock_s=lambda: clock[0])
+        results = []
+        async with listening(recording([], OK), tls=tls) as server:
+            for issuer in (None, trustme.CA(), authority):
+                if issuer is not None:
+                    issuer.issue_cert("probe.test").private_key_and_cert_chain_pem.write_to_path(path)
+                clock[0] += REREAD_S
+                os.utime(path, (clock[0], clock[0]))
+                check = Check("https", server.port, credentials="shop")
+                results.append(await run(check, FQDN, "127.0.0.1", 20, resources))
+        return [(result.tried, result.up) for result in results]
+
+    assert [(False, False), (True, False), (True, True)] == asyncio.run(main())

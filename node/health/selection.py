@@ -55,10 +55,14 @@ def select(
 
     An undecided endpoint counts as good: nothing is withdrawn before a majority has said down. What is drained or
     forced down is outside every count. When less than ``fail_open_percent`` of the rest are up, or fewer than
-    ``min_up``, all of the rest are kept. ``last`` are the addresses published before. What waits is left out
+    ``min_up``, all of the rest are kept. If all are down, a given ``when_down`` comes first. ``last`` are the addresses published before. What waits is left out
     while enough others are up. All of that for each family alone where the service separates them.
     """
-    selections = [_select(part, verdicts, overrides, last, holds) for part in split_families(service)]
+    families = split_families(service)
+    selections = [_select(part, verdicts, overrides, last, holds) for part in families]
+    if any(selection.down < selection.counted for selection in selections):
+        # A family without endpoints is not down: its fallback waits until the other family needs one too.
+        selections = [selection for selection, part in zip(selections, families, strict=True) if part.endpoints]
     published = {address for each in selections for address in each.published}
     reasons = {address: word for each in selections for address, word in each.reasons}
     addresses = (*(each.address for each in service.endpoints), *service.fallback)
@@ -121,9 +125,14 @@ def _select(
     fail_open = _is_fail_open(service, len(eligible), len(down))
     outside = forced_up | withdrawn.keys() | down
     waiting = {address: _WAITING[each.kind] for address, each in holds.items() if address not in outside}
-    candidates = eligible if fail_open else _remove_unready(service, eligible, down, waiting)
-    chosen = _best_priority(candidates, down) if service.mode == "active-standby" else candidates
-    published = tuple(each.address for each in _limit_answers(service, chosen))
+    ready = _remove_unready(service, eligible, down, waiting)
+    chosen = eligible if fail_open else ready
+    if service.mode == "active-standby":
+        best = min((endpoint.priority for endpoint in ready or chosen), default=0)
+        chosen = tuple(endpoint for endpoint in chosen if endpoint.priority == best)
+    published = tuple(endpoint.address for endpoint in _limit_answers(service, chosen, down))
+    # With a healthy standby in DNS, for example, fail-open keeps nothing and must not be reported.
+    fail_open = fail_open and not down.isdisjoint(published)
     if not published:
         published = _all_down_addresses(service, eligible, last)
     left_out = withdrawn | {key: word for key, word in waiting.items() if key not in published}
@@ -144,24 +153,21 @@ def _remove_unready(
 
 
 def _is_fail_open(service: Service, eligible: int, down: int) -> bool:
-    if not down:
-        return False
     up = eligible - down
+    if not down or (not up and service.when_down != "auto"):
+        return False
     return up * 100 < service.fail_open_percent * eligible or up < service.min_up
 
 
-def _best_priority(candidates: tuple[Endpoint, ...], down: Collection[str]) -> tuple[Endpoint, ...]:
-    """Keep the best priority with an endpoint that is not down; if all are down, the best of all."""
-    able = [each for each in candidates if each.address not in down] or list(candidates)
-    best = min((each.priority for each in able), default=0)
-    return tuple(each for each in candidates if each.priority == best)
-
-
-def _limit_answers(service: Service, chosen: tuple[Endpoint, ...]) -> tuple[Endpoint, ...]:
-    """Keep the best endpoints by priority, then weight, in the service's order."""
+def _limit_answers(
+    service: Service, chosen: tuple[Endpoint, ...], down: Collection[str] = ()
+) -> tuple[Endpoint, ...]:
+    """Keep the best endpoints by health, then priority, then weight, in the service's order."""
     if not service.max_answers or len(chosen) <= service.max_answers:
         return chosen
-    best = sorted(chosen, key=lambda each: (each.priority, -each.weight))[: service.max_answers]
+    best = sorted(chosen, key=lambda each: (each.address in down, each.priority, -each.weight))[
+        : service.max_answers
+    ]
     return tuple(each for each in chosen if each in best)
 
 
@@ -171,12 +177,11 @@ def _all_down_addresses(
     """Return the addresses to publish when all endpoints are down; none if operators withdrew all of them."""
     if service.when_down == "fallback":
         return service.fallback
-    if service.when_down == "nodata" or not eligible:
+    if service.when_down in ("auto", "nodata"):
         return ()
-    addresses = tuple(each.address for each in eligible)
     if service.when_down == "last_good":
-        return tuple(address for address in addresses if address in last) or addresses
-    return addresses
+        eligible = tuple(endpoint for endpoint in eligible if endpoint.address in last) or eligible
+    return tuple(endpoint.address for endpoint in _limit_answers(service, eligible))
 
 
 def _reason(

@@ -273,7 +273,7 @@ def _selection_lines(service_state: ServiceState, endpoint: Endpoint, reason: Re
     share = f"{up} of {selection.counted} counted endpoints are up, fail_open is {service.fail_open_percent}%{min_up}"
     if is_open:
         yield Line(1, f"fail-open keeps all: {share}")
-    elif selection.down:
+    elif selection.down and (selection.down < selection.counted or service.when_down == "auto"):
         yield Line(1, f"fail-open does not apply: {share}")
     if 0 < selection.down == selection.counted and not is_open:
         yield Line(1, f"every counted endpoint is down: {_when_down(service)}")
@@ -284,6 +284,7 @@ def _selection_lines(service_state: ServiceState, endpoint: Endpoint, reason: Re
 
 def _when_down(service: Service) -> str:
     words = {
+        "auto": "no records are published",
         "nodata": "no records are published",
         "all": "all are published",
         "last_good": "what was published last stays",

@@ -10,6 +10,7 @@ from typing import Any, Literal
 from node.api.context import ApiContext, Token
 from node.api.rows import DAY_MS, Row, format_time
 from node.api.signed_zones import describe_step
+from node.health.combinations import find_idle_settings
 from node.state.command_formats import newest_read, nodes_blocking_upgrade
 from node.state.state import ServiceState, State, ZoneSigning, entry_time_ms, parent_zone
 from node.state.token_scopes import Need, allows
@@ -486,6 +487,10 @@ def _service_problems(state: State, row: Row, known: ServiceState, now_ms: int) 
         yield _maintenance_note(row, maintenance)
     for endpoint in row["endpoints"]:
         yield from _endpoint_notes(fqdn, endpoint)
+    for conflict in find_idle_settings(known.service, len(state.members)):
+        yield _problem(
+            "setting_without_effect", "warning", f"{fqdn}: {conflict.message}", "qdns service edit", fqdn
+        )
     if maintenance is not None and maintenance["active"]:
         return
     judged = [each for each in row["endpoints"] if each["override"] is None]

@@ -18,6 +18,7 @@ from node.health.check import (
     require_pattern,
     with_options,
 )
+from node.health.combinations import with_priorities_by_order
 from node.health.flap_damping import Failback, FlapLimit
 from node.health.service import (
     FALLBACKS_MAX,
@@ -29,6 +30,7 @@ from node.health.service import (
     Endpoint,
     Part,
     Service,
+    WhenDown,
     canonical_address,
 )
 from node.health.verdict import Rule, read_rule, rule_problem
@@ -67,6 +69,11 @@ class CheckBody(Body):
     grpc_service: str = ""
     command: Annotated[str, Meta(description="name of a command of every node's own configuration (exec)")] = ""
     parts: Annotated[list["PartBody"], Meta(max_length=PARTS_MAX)] = field(default_factory=list)
+    body: Annotated[str, Meta(description="content of the HTTP request")] = ""
+    follow_redirects: Annotated[bool, Meta(description="follow redirects that stay on the endpoint")] = False
+    credentials: Annotated[
+        str, Meta(description="name of a password, token or client certificate in every node's configuration")
+    ] = ""
     lease_s: Annotated[int, Meta(description="how long a heartbeat counts (push)")] = 60
     min_passing: Annotated[
         int, Meta(description="how many parts of a composite check must be good; 0: all")
@@ -80,7 +87,14 @@ class CheckBody(Body):
         for key in CheckBody.__struct_fields__:
             if not has_option(self.kind, key) and getattr(self, key) != getattr(usual, key):
                 yield key, f"has no meaning in a check of kind {self.kind}"
-        if HIDDEN in (self.path[1:], self.expect_body, self.send, self.expect, *self.headers.values()):
+        if HIDDEN in (
+            self.path[1:],
+            self.expect_body,
+            self.body,
+            self.send,
+            self.expect,
+            *self.headers.values(),
+        ):
             yield "", f'"{HIDDEN}" stands for a secret; read the service with a token that may change it'
         try:
             self.check()
@@ -117,24 +131,6 @@ _OF_BODY: Mapping[str, Callable[[Any], Any]] = {
     "query_type": type_from_text,
     "expect_rcodes": tuple,
 }
-_OF_CHECK: Mapping[str, Callable[[Any], Any]] = {
-    "expect_status": lambda value: [list(each) for each in value],
-    "headers": dict,
-    "query_name": lambda value: plain(value) if value != Name(b"") else "",
-    "query_type": type_to_text,
-    "expect_rcodes": list,
-    "parts": lambda value: [_part_row(each) for each in value],
-}
-
-
-def check_row(check: Check) -> dict[str, Any]:
-    """Return the long form of a check, as ``CheckBody`` reads it."""
-    options = {key: _OF_CHECK.get(key, _same)(getattr(check, key)) for key in OPTIONS[check.kind]}
-    return {"kind": check.kind, "port": check.port} | options
-
-
-def _part_row(part: Part) -> dict[str, Any]:
-    return check_row(part.check) | {"must_pass": part.must_pass, "observe_only": part.observe_only}
 
 
 CheckForm = Annotated[str, Require(read_check)] | CheckBody
@@ -393,16 +389,22 @@ class EndpointSettings(Body):
     """Settings of an endpoint."""
 
     name: str = ""
-    priority: int = 1
+    priority: Annotated[
+        int | None,
+        Meta(description="1 is the best. Omitted: 1, but in active-standby mode the order of the endpoints"),
+    ] = None
     weight: int = 1
     probe_from: list[str] = field(default_factory=list)
     probe_address: Annotated[str, Parse(lambda text: canonical_address(text) if text else "")] = ""
     site: Annotated[str, Meta(max_length=63)] = ""
     tags: Annotated[list[str], Meta(max_length=TAGS_MAX, examples=[["rack7"]])] = field(default_factory=list)
 
-    def endpoint(self, address: str) -> Endpoint:
+    def endpoint(self, address: str, default_priority: int = 1) -> Endpoint:
         """Return the endpoint with this canonical address."""
-        return msgspec.convert(msgspec.structs.asdict(self) | {"address": address}, Endpoint)
+        priority = default_priority if self.priority is None else self.priority
+        return msgspec.convert(
+            msgspec.structs.asdict(self) | {"address": address, "priority": priority}, Endpoint
+        )
 
 
 class EndpointBody(EndpointSettings, kw_only=True):
@@ -431,7 +433,10 @@ class ServiceBody(Body):
     ] = 50
     mode: Literal["active-active", "active-standby"] = "active-active"
     rule: Annotated[RuleForm, Meta(examples=["any", 2, "40%"])] = "majority"
-    when_down: Literal["nodata", "all", "last_good", "fallback"] = "nodata"
+    when_down: Annotated[
+        WhenDown,
+        Meta(description="answer if all endpoints are down; auto: fallback if given, else fail-open decides"),
+    ] = "auto"
     fallback: Annotated[list[Annotated[str, Parse(canonical_address)]], Meta(max_length=FALLBACKS_MAX)] = field(
         default_factory=list
     )
@@ -464,8 +469,11 @@ class ServiceBody(Body):
                 for each in self.endpoints
             ),
             "rule": parse_rule(self.rule),
-            "when_down": "fallback" if self.fallback and self.when_down == "nodata" else self.when_down,
+            "when_down": "fallback" if self.fallback and self.when_down == "auto" else self.when_down,
             "fallback": tuple(self.fallback),
             "failback": Failback(self.failback, self.failback_after_ms),
         }
-        return Service(**shared)
+        service = Service(**shared)
+        if any(not isinstance(entry, str) and entry.priority is not None for entry in self.endpoints):
+            return service
+        return with_priorities_by_order(service)

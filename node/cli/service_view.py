@@ -129,6 +129,8 @@ def settings(service: Json) -> list[str]:
         lines.append(f"flapping  {times}: on hold until stable for {span(limit['hold_ms'] / 1000)}")
     if service.get("selection", "all") != "all":
         lines.append(f"answers  {SELECTIONS[service['selection']]}")
+    if service.get("when_down", "auto") != "auto":
+        lines.append(f"all down  {' '.join(service['fallback']) or service['when_down']}")
     if service.get("separate_families"):
         lines.append("families  separate decisions for A and AAAA")
     if failback == "after":

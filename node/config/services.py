@@ -7,12 +7,13 @@ import msgspec
 
 from node.config.model import Node
 from node.config.parse import Draft
-from node.config.schema import CheckTable, PartTable, ServiceTable, TlsCheckTable
+from node.config.schema import CheckTable, EndpointTable, PartTable, ServiceTable, TlsCheckTable
 from node.config.toml import Path as KeyPath
 from node.health.check import BadCheck, composite_check, read_check, with_options
+from node.health.combinations import find_conflicts, with_priorities_by_order
 from node.health.service import Check, Endpoint, Part, Service, service_problem
 from node.validation import Faults, read
-from node.zone.name import Name, is_within, iter_ancestors, to_text
+from node.zone.name import Name, is_within, iter_ancestors, plain, to_text
 
 _DAY_MS = 86_400_000
 _URL_KEYS = ("url", "tcp", "dns", "udp", "grpc", "exec")
@@ -23,6 +24,9 @@ _FIELDS = {
     "expect_status": "expect_status",
     "expect_body": "expect_body",
     "headers": "headers",
+    "body": "body",
+    "follow_redirects": "follow_redirects",
+    "credentials": "credentials",
     "send": "send",
     "expect": "expect",
     "query_name": "query_name",
@@ -47,10 +51,20 @@ def build_check(table: CheckTable) -> Check:
     if _is_given(table, "min_passing"):
         raise BadCheck("min_passing needs parts: add parts, or remove min_passing", "min_passing")
     check = _base(table, kinds[0])
+    _refuse_repeated(table, check)
     try:
         return with_options(check, dict(_options(table)))
     except BadCheck as bad:
         raise BadCheck(str(bad).replace(bad.key, _key(bad.key), 1), _key(bad.key), bad.suggestion) from None
+
+
+def _refuse_repeated(table: CheckTable, check: Check) -> None:
+    """Refuse a key that would replace a part of the URL."""
+    plain_check = Check(check.kind, check.port)
+    for key in ("service", "query_name", "query_type"):
+        in_url = getattr(check, _FIELDS[key])
+        if _is_given(table, key) and in_url not in (getattr(plain_check, _FIELDS[key]), getattr(table, key)):
+            raise BadCheck(f"the URL already sets {key}; remove one of them", key)
 
 
 def _is_given(table: CheckTable, key: str) -> bool:
@@ -96,13 +110,13 @@ def _options(table: CheckTable) -> Iterator[tuple[str, Any]]:
                 value = tuple(value.items())
             yield field, tuple(value) if isinstance(value, list) else value
     if isinstance(table.tls, TlsCheckTable) and _is_given(table, "tls"):
-        yield "verify", table.tls.verify
+        yield "verify", table.tls.verify and table.verify
         if table.tls.warn_expiry is not None:
             yield "warn_expiry_days", -(-table.tls.warn_expiry // _DAY_MS)
 
 
 def _composite(table: CheckTable) -> Check:
-    for key in _FIELDS:
+    for key in (*_FIELDS, "tls"):
         if _is_given(table, key):
             raise BadCheck(f"{key} can only be set in a part", key)
     parts = [_part(number, each) for number, each in enumerate(table.parts or ())]
@@ -153,6 +167,8 @@ def build_services(draft: Draft, nodes: Sequence[Node]) -> list[tuple[Service, K
         if check is not None:
             service = _service(draft, table, check, zone or table.fqdn)
             _check_service(draft, service, path, [each.name for each in nodes])
+            _check_credentials(draft, service, path)
+            _check_combinations(draft, service, path, nodes)
             built.append((service, path))
     rate = sum(len(each.endpoints) * 1000 / each.interval_ms for each, _ in built)
     if rate > PROBES_PER_SECOND_MAX:
@@ -182,18 +198,49 @@ def _service(draft: Draft, table: ServiceTable, check: Check, zone: Name) -> Ser
         own = getattr(table, key)
         values[field] = getattr(health, key) if own is None else own
     flap_limit = table.flap_limit or health.flap_limit
-    return Service(
+    service = Service(
         fqdn=table.fqdn,
         zone=zone,
         check=check,
-        endpoints=tuple(msgspec.convert(each, Endpoint, from_attributes=True) for each in table.endpoints),
+        endpoints=tuple(map(_endpoint, table.endpoints)),
         ttl=table.ttl or draft.root.dns.default_ttl,
         rule=msgspec.structs.replace(table.rule or health.rule, min_voters=table.min_voters),
-        when_down=table.when_down or ("fallback" if table.fallback else "nodata"),
+        when_down="fallback" if table.fallback and table.when_down == "auto" else table.when_down,
         fallback=tuple(table.fallback),
         flap_limit=None if flap_limit is None else flap_limit.limit(),
         **values,
     )
+    has_priorities = any(endpoint.priority is not None for endpoint in table.endpoints)
+    return service if has_priorities else with_priorities_by_order(service)
+
+
+def _endpoint(table: EndpointTable) -> Endpoint:
+    return msgspec.convert(msgspec.structs.asdict(table) | {"priority": table.priority or 1}, Endpoint)
+
+
+def _check_credentials(draft: Draft, service: Service, path: KeyPath) -> None:
+    tables, where = draft.root.checks.credentials, (*path, "healthcheck")
+    for check in (service.check, *(part.check for part in service.check.parts)):
+        name = check.credentials
+        if name in tables:
+            problem = tables[name].scope().problem(check, service.fqdn)
+            if problem:
+                draft.error(where, problem, code="bad-healthcheck")
+        elif name and draft.is_whole("checks"):
+            hint = f"add a table [checks.credentials.{name}]"
+            draft.unknown_reference(where, f'there are no credentials "{name}"', name, tables, hint)
+
+
+def _check_combinations(draft: Draft, service: Service, path: KeyPath, nodes: Sequence[Node]) -> None:
+    if service_problem(service):
+        return
+    inherited = {field: getattr(draft.root.health, key) for key, field in _HEALTH_KEYS.items()}
+    voters = sum(node.role == "voter" for node in nodes) if draft.is_whole("nodes") else 0
+    for key, message in find_conflicts(service, voters, inherited):
+        where = (*path, key) if draft.has(*path, key) else path
+        # The cluster may have more nodes than the file, and a removed node must not keep the others from starting.
+        report = draft.warning if key in ("rule", "min_voters") else draft.error
+        report(where, f"{plain(service.fqdn)}: {message}", code="no-effect")
 
 
 def _check_service(draft: Draft, service: Service, path: KeyPath, nodes: Sequence[str]) -> None:

@@ -12,7 +12,7 @@ from node.api.dashboard.layout import form, page, render_page, url_part
 from node.api.dashboard.preview import call_api, propose_or_preview, read_numbers
 from node.api.dashboard.zones import read_field
 from node.api.http_types import Reply, Request
-from node.api.models import EndpointSettings, ServiceBody, check_row
+from node.api.models import EndpointSettings, ServiceBody
 from node.api.names import read_name
 from node.api.problem_details import Problem
 from node.api.request_body import invalid_body
@@ -25,7 +25,7 @@ from node.api.v1.services import (
     put_endpoint,
     put_service,
 )
-from node.health.check import BadCheck, read_check
+from node.health.check import BadCheck, check_row, read_check
 from node.health.flap_damping import FlapLimit
 from node.health.verdict import Rule, read_rule, write_rule
 from node.text import split_list

@@ -40,6 +40,13 @@ from node.api.routes import FLAG, SHORT_BYTES_MAX, VERDICT, Parameter, Route, na
 from node.api.rows import Row, definition_row, format_time, make_row, service_row
 from node.api.v1.responses import live_object_response, propose_write
 from node.health.check import describe_check
+from node.health.combinations import (
+    adapt_priorities,
+    endpoint_conflicts,
+    find_conflicts,
+    next_priority,
+    with_priorities_by_order,
+)
 from node.health.flap_damping import Failback, FlapLimit
 from node.health.service import Endpoint, Service, canonical_address, find_endpoint, service_problem
 from node.state.command import BatchCommand, ChangeZone, DeleteEndpoint, DeleteService, PutEndpoint, PutService
@@ -110,21 +117,38 @@ def put_service(context: ApiContext, request: Request) -> Proposal:
     body = read_model(ServiceBody, request)
     state = context.state()
     service = body.service(fqdn, _zone_of(state, fqdn, body.zone))
-    proposal = propose_write(context, request, PutService(service), partial(_show, fqdn))
-    if not read_flag(request, "replace_records"):
-        return proposal
     known = state.services.get(fqdn)
-    records = _conflicting_records(state, service) if known is None else []
-    command = proposal.command
-    if not service.endpoints:
+    is_replacing = read_flag(request, "replace_records")
+    records = _conflicting_records(state, service) if is_replacing and known is None else []
+    if is_replacing and not service.endpoints:
         addresses = [address for rrset in records for address in _addresses_of(rrset)]
         present = known.service.endpoints if known is not None else tuple(map(Endpoint, addresses))
-        command = msgspec.structs.replace(command, service=msgspec.structs.replace(service, endpoints=present))
+        service = msgspec.structs.replace(service, endpoints=present)
+        if known is None:
+            service = with_priorities_by_order(service)
+    if known is not None:
+        service = adapt_priorities(service, known.service)
+    _refuse_conflicts(state, service, known.service if known is not None else None)
+    proposal = propose_write(context, request, PutService(service), partial(_show, fqdn))
+    if not is_replacing:
+        return proposal
+    command = proposal.command
     if records:
         changes = tuple(DeleteRRset(fqdn, each.type) for each in records)
         as_seen = tuple(Prerequisite("rrset-equals", fqdn, each.type, each.rdatas) for each in records)
         command = BatchCommand((ChangeZone(service.zone, changes, as_seen), cast("PutService", command)))
     return replace(proposal, command=command, can_replan=True)
+
+
+def _refuse_conflicts(state: State, service: Service, before: Service | None) -> None:
+    """Raise ``Problem`` for new settings without effect. Those that were there before do not block other changes."""
+    if service_problem(service):
+        return  # the command is refused with this more basic error
+    voters = len(state.members)
+    old = set() if before is None else set(find_conflicts(before, voters))
+    errors = [("", conflict.message) for conflict in find_conflicts(service, voters) if conflict not in old]
+    if errors:
+        raise invalid_body(errors)
 
 
 def _conflicting_records(state: State, service: Service) -> list[RRset]:
@@ -181,12 +205,23 @@ def put_endpoint(context: ApiContext, request: Request) -> Proposal:
     """Add or change an endpoint."""
     fqdn, address = read_name(request.values["fqdn"]), read_address(request)
     known = context.state().services.get(fqdn)
-    present = find_endpoint(known.service, address) if known is not None else None
-    if request.body:
-        endpoint = read_model(EndpointSettings, request).endpoint(address)
+    settings = read_model(EndpointSettings, request) if request.body else None
+    if known is None:  # the command is refused, unless a batch creates the service first
+        endpoint = (settings or EndpointSettings()).endpoint(address)
     else:
-        endpoint = present or Endpoint(address)
+        endpoint = _changed_endpoint(known.service, address, settings)
+        errors = [("", conflict.message) for conflict in endpoint_conflicts(known.service, endpoint)]
+        if errors and settings is not None:
+            raise invalid_body(errors)
     return propose_write(context, request, PutEndpoint(fqdn, endpoint), partial(_show, fqdn))
+
+
+def _changed_endpoint(service: Service, address: str, settings: EndpointSettings | None) -> Endpoint:
+    """Return the endpoint with these settings. Without a priority it keeps its own: a new tag must not activate a standby."""
+    present = find_endpoint(service, address)
+    if present is None:
+        return (settings or EndpointSettings()).endpoint(address, next_priority(service))
+    return present if settings is None else settings.endpoint(address, present.priority)
 
 
 @Route("DELETE", "/v1/services/{fqdn}/endpoints/{address}", "services:write")
@@ -343,11 +378,11 @@ class SimulationBody(Body):
         changed = {key: value for key, value in msgspec.structs.asdict(self).items() if value is not None}
         if self.rule is not None:
             changed["rule"] = parse_rule(self.rule)
-        if self.failback is not None:
-            changed["failback"] = Failback(self.failback, self.failback_after_ms)
+        if self.failback is not None or self.failback_after_ms:
+            changed["failback"] = Failback(self.failback or present.failback.kind, self.failback_after_ms)
         for key in ("since_s", "failback_after_ms"):
             del changed[key]
-        return msgspec.structs.replace(present, **changed)
+        return adapt_priorities(msgspec.structs.replace(present, **changed), present)
 
 
 @Route(
@@ -366,6 +401,7 @@ async def post_simulation(context: ApiContext, request: Request) -> Response:
     wrong = service_problem(other)
     if wrong is not None:
         raise invalid_body([("", wrong)])
+    _refuse_conflicts(state, other, known.service)
     now_ms = context.now_ms()
     since_ms = now_ms - round(body.since_s * 1000)
     async with context.imports.acquire(request.identity.name) as has_slot:

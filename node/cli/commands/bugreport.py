@@ -31,7 +31,7 @@ _PUBLIC = """
 active actor address api applied_index at author automated behind_s blocked_by certificate changed_at changes check clock_ms
 clock_offset_s cluster code command commit_index config_hashes days_left delay_ms detail dns done_at election_timeout_ms
 endpoints ends_at error evidence expect_rcodes expect_status fail_open fail_open_percent failback failback_after_ms failed
-failures fall fallback fence flap_limit format fqdn from_at grpc_service health heartbeat_ms held hold hold_ms index
+failures fall fallback fence flap_limit follow_redirects format fqdn from_at grpc_service health heartbeat_ms held hold hold_ms index
 interval_ms isolated kind lag_entries late late_percent latency_ms leader lease_s load maintenance max_answers
 max_withdrawal_percent member_role method min_interval_ms min_passing min_up min_voters mode must_pass name newest next node nodes number
 observe_only ok override own part parts per_ms plan port present priority probe_address probe_from probes problem problems

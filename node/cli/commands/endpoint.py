@@ -1,11 +1,13 @@
 """The command ``qdns endpoint``."""
 
 import shlex
+from ipaddress import ip_address
 
 import click
 
 from node.cli import service_view
 from node.cli.api_address import segment
+from node.cli.commands.service_edit import ENDPOINT_KEYS
 from node.cli.errors import usage
 from node.cli.main import Group
 from node.cli.options import allow_empty_option, client_options, complete_services, for_option, reason_option
@@ -35,7 +37,12 @@ def list_endpoints(session: Session, fqdn: str | None) -> None:
 @click.argument("fqdn", shell_complete=complete_services)
 @click.argument("address")
 @click.option("--name", metavar="TEXT", help="Display name.")
-@click.option("--priority", type=int, metavar="N", help="Priority in active-standby mode; 1 is the highest.")
+@click.option(
+    "--priority",
+    type=int,
+    metavar="N",
+    help="Priority in active-standby mode; 1 is the highest (after all others).",
+)
 @click.option("--weight", type=int, metavar="N", help="Weight for --selection weighted.")
 @click.option("--site", metavar="SITE", help="Site, for --selection site.")
 @click.option(
@@ -53,11 +60,26 @@ def add_endpoint(
 ) -> None:
     """Add or change an endpoint.
 
-    It is published until enough nodes vote down.
+    It is published until enough nodes vote down. An existing endpoint keeps the settings that you do not give.
     """
     body: Json | None = {key: value for key, value in options.items() if value not in (None, ())} or None
+    if body is not None:
+        body = _present_settings(session, fqdn, address) | body
     reply = session.client.write("PUT", _path(fqdn, address), body, reason=reason)
     report(session.out, "added", f"{fqdn} {address}", reply)
+
+
+def _present_settings(session: Session, fqdn: str, address: str) -> Json:
+    """Return the settings of an existing endpoint, as the API replaces all of them."""
+    try:
+        canonical = str(ip_address(address.strip("[]")))
+    except ValueError:
+        return {}  # the API explains the error
+    service = session.client.find(f"/v1/services/{segment(fqdn)}")
+    for row in service["endpoints"] if service else ():
+        if row["address"] == canonical:
+            return {key: row[key] for key in ENDPOINT_KEYS if key in row and key != "address"}
+    return {}
 
 
 @endpoint.command("remove", example="qdns endpoint remove www.example.org 192.0.2.12")

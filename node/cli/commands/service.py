@@ -8,6 +8,7 @@ import click
 
 from node.cli import service_view, status_view, times
 from node.cli.api_address import segment
+from node.cli.check_options import check_options, pop_check
 from node.cli.commands.service_edit import edit
 from node.cli.errors import usage
 from node.cli.main import Command, Group
@@ -139,7 +140,7 @@ _SETTINGS: tuple[tuple[str, dict[str, Any], str, str], ...] = (
     (
         "--mode",
         {"type": click.Choice(("active-active", "active-standby"))},
-        "Publish all endpoints, or only those with the best priority",
+        "Publish all endpoints, or only the first one that is up",
         "active-active",
     ),
     ("--recheck", {"type": Duration(), "metavar": "TIME"}, "Probe interval after a changed result", "500ms"),
@@ -299,6 +300,7 @@ def _events(client: "Client", fqdn: str) -> list[Json]:
     metavar="URL",
     help="Health check: http://{}:80/path, https, tcp://{}:5432, tls, udp, dns://{}:53/NAME?type=A, icmp://{}, grpc, exec://NAME or push://60s.",
 )
+@check_options
 @click.option("--zone", help="Zone of the records (closest enclosing zone).")
 @click.option(
     "--ttl", type=Duration(), metavar="TIME", help="TTL of the records (5s; with --replace the present TTL)."
@@ -321,10 +323,13 @@ def _events(client: "Client", fqdn: str) -> list[Json]:
 @click.option(
     "--when-down",
     type=click.Choice(("nodata", "all", "last_good", "fallback")),
-    help="Records when all endpoints are down and fail-open is off (nodata).",
+    help="Records when all endpoints are down (the fallback if given, else --fail-open decides).",
 )
 @click.option(
-    "--fallback", multiple=True, metavar="ADDRESS", help="Address for --when-down fallback; repeatable."
+    "--fallback",
+    multiple=True,
+    metavar="ADDRESS",
+    help="Address to publish when all endpoints are down; repeatable.",
 )
 @click.option(
     "--selection",
@@ -353,7 +358,8 @@ def create_service(
     flap_damping = flap_damping_body(options.pop("flap_limit"), options.pop("failback"))
     if replace and options["ttl"] is None:
         options["ttl"] = _present_ttl(session.client, fqdn)
-    body = {"check": check, "endpoints": list(addresses)} | _definition(options) | rule | flap_damping
+    check_form = pop_check(check, options)
+    body = {"check": check_form, "endpoints": list(addresses)} | _definition(options) | rule | flap_damping
     if replace:
         reply = session.client.write("PUT", f"{_path(fqdn)}?replace_records=true", body, reason=reason)
     else:

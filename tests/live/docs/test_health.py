@@ -10,6 +10,7 @@ pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]
 EXPECTED = (
     ("created  service shop.example.com", "set  service shop.example.com", "fall 5"),
     ("set  service static.example.com", "its addresses remain as records"),
+    ("created  service api.example.com", '"follow_redirects": true', "ping"),
     ("created  service jobs.example.com", '"lease_s":60'),
     ("created  service pool.example.com", "added  pool.example.com 127.0.0.13"),
     ("drained  shop.example.com 127.0.0.13", "forced up  shop.example.com 127.0.0.12", "maintenance ended"),

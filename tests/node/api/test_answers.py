@@ -185,7 +185,7 @@ WRITES: tuple[tuple[str, str, Mapping[str, Any]], ...] = (
     ("DELETE", "/v1/classes/{class}", {}),
     ("PUT", "/v1/class-maps/{map}", {"json": map_body()}),
     ("DELETE", "/v1/class-maps/{map}", {}),
-    ("PUT", ENDPOINT, {"json": {"weight": 3}}),
+    ("PUT", ENDPOINT, {"json": {"name": "first"}}),
     ("PUT", f"{ENDPOINT}/drain", {}),
     ("DELETE", f"{ENDPOINT}/drain", {}),
     ("PUT", f"{ENDPOINT}/force", {"json": {"verdict": "down"}}),

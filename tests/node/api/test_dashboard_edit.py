@@ -72,9 +72,11 @@ def definition(api: Api) -> dict[str, object]:
 
 
 def test_endpoints_and_deletion(api: Api) -> None:
-    commit(api, EDIT, "192.0.2.77", action="endpoint", address="192.0.2.77", weight="3", name="new")
+    commit(
+        api, EDIT, "192.0.2.77", action="endpoint", address="192.0.2.77", site="fra", priority="", name="new"
+    )
     added = api.cluster.state.services[WWW].service.endpoints[-1]
-    assert ("192.0.2.77", 3, "new") == (added.address, added.weight, added.name)
+    assert ("192.0.2.77", "fra", "new") == (added.address, added.site, added.name)
     commit(api, EDIT, "Remove 192.0.2.77", action="remove", address="192.0.2.77")
     assert "192.0.2.77" not in dict(api.cluster.state.services[WWW].endpoints)
     commit(api, EDIT, "service www.example.org 3 endpoints", action="delete")

@@ -112,10 +112,10 @@ def test_endpoints(api: Api) -> None:
     """An endpoint is added, changed and removed by its address, however that is written."""
     path = "/v1/services/www.example.org/endpoints"
     assert api.put(f"{path}/2001:DB8:0::99").json()["changed"]
-    assert api.put(f"{path}/2001:db8::99", json={"name": "spare", "weight": 3}).json()["changed"]
+    assert api.put(f"{path}/2001:db8::99", json={"name": "spare", "site": "fra"}).json()["changed"]
     assert not api.put(f"{path}/%5B2001:db8::99%5D").json()["changed"]
     row = api.get(path).json()["items"][-1]
-    assert ("2001:db8::99", "spare", 3) == (row["address"], row["name"], row["weight"])
+    assert ("2001:db8::99", "spare", "fra") == (row["address"], row["name"], row["site"])
     assert api.call("DELETE", f"{path}/2001:db8::99").json()["changed"]
     assert 404 == api.call("DELETE", f"{path}/2001:db8::99").status_code
     assert 422 == api.put(f"{path}/nonsense").status_code
@@ -275,7 +275,7 @@ def test_no_304_for_services(api: Api) -> None:
     told = api.get(path, headers=etag).json()["endpoints"]
     assert ["undecided", "down", "undecided"] == [each["verdict"] for each in told]
     written = api.put(
-        f"{path}/endpoints/192.0.2.10", json={"weight": 2}, headers={"If-Match": etag["If-None-Match"]}
+        f"{path}/endpoints/192.0.2.10", json={"name": "first"}, headers={"If-Match": etag["If-None-Match"]}
     )
     assert 200 == written.status_code
 

@@ -5,6 +5,8 @@ from typing import Any
 import pytest
 
 from node.cli.commands.record import COLUMNS, Record, note
+from node.health.check import check_row
+from node.health.service import Check
 from tests.node.cli.conftest import Qdns, Serve
 from tests.node.cli.fake import scene
 
@@ -88,6 +90,28 @@ SENT: list[tuple[tuple[str, ...], str, str, Any]] = [
             "fall": 2,
             "fail_open_percent": 0,
             "mode": "active-standby",
+        },
+    ),
+    (
+        (
+            *(
+                "service",
+                "create",
+                "new.example.com",
+                "192.0.2.1",
+                "--check",
+                "http://{}/up",
+                "--method",
+                "POST",
+            ),
+            *("--header", "Accept: text/plain", "--follow-redirects", "--credentials", "shop"),
+        ),
+        "PUT",
+        "/v1/services/new.example.com",
+        {
+            "check": check_row(Check("http", 80, "/up", "POST", follow_redirects=True, credentials="shop"))
+            | {"headers": {"Accept": "text/plain"}},
+            "endpoints": ["192.0.2.1"],
         },
     ),
     (

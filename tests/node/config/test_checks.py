@@ -34,18 +34,26 @@ def service(check: str, more: str = "") -> str:
         ('{ udp = "{}:514", send = "x", expect = "y" }', Check("udp", 514, send="x", expect="y")),
         ("{ icmp = true }", Check("icmp", 0)),
         ('{ grpc = "{}:50051", service = "shop.Cart" }', Check("grpc", 50051, grpc_service="shop.Cart")),
+        (
+            '{ url = "https://{}/", verify = false, tls = { warn_expiry = "14d" } }',
+            Check("https", 443, verify=False, warn_expiry_days=14),
+        ),
+        (
+            '{ url = "http://{}/", method = "POST", body = "ping", follow_redirects = true }',
+            Check("http", 80, method="POST", body="ping", follow_redirects=True),
+        ),
         ('{ exec = "queue" }', Check("exec", 0, command="queue")),
         (
             '{ url = "https://{}/", tls = { verify = false, warn_expiry = "14d" } }',
             Check("https", 443, verify=False, warn_expiry_days=14),
         ),
         (
-            '{ parts = ["{}:22", { icmp = true, must_pass = true }], min_passing = "any" }',
+            '{ parts = ["{}:22", "{}:23", { icmp = true, must_pass = true }], min_passing = 2 }',
             Check(
                 "composite",
                 0,
-                parts=(Part(Check("tcp", 22)), Part(Check("icmp", 0), must_pass=True)),
-                min_passing=1,
+                parts=(Part(Check("tcp", 22)), Part(Check("tcp", 23)), Part(Check("icmp", 0), must_pass=True)),
+                min_passing=2,
             ),
         ),
     ],
@@ -111,3 +119,47 @@ def test_settings_of_prober() -> None:
     assert {"queue": ("/usr/lib/qdns/queue", "{}")} == settings.exec_checks
     assert ("192.0.2.53:53",) == settings.references
     assert Path("ca.pem").name == (settings.ca_file.name if settings.ca_file else "")
+
+
+CREDENTIALS = '[checks.credentials.shop]\nservices = "*.example.com"\n'
+PASSWORD = 'user = "me"\npassword = "file:{node}.password"\n'
+WITH_CREDENTIALS = '{ url = "http://{}/", credentials = "shop" }'
+
+
+def test_credentials_reach_the_prober(tmp_path: Path) -> None:
+    secret = tmp_path / "password"
+    secret.write_text("hunter2\n")
+    secret.chmod(0o600)
+    config = accepted(service(WITH_CREDENTIALS, f'{CREDENTIALS}user = "me"\npassword = "file:{secret}"\n'))
+    assert Check("http", 80, credentials="shop") == config.services[0].check
+    source = node_settings(config, {}).prober.credentials["shop"]
+    assert "Basic bWU6aHVudGVyMg==" == source.read().authorization
+
+
+def test_paths_of_credentials_belong_to_the_node() -> None:
+    config = accepted(service(WITH_CREDENTIALS, CREDENTIALS + PASSWORD))
+    path = config.checks.credentials["shop"].password.path()
+    assert (True, f"{config.node.name}.password") == (path.is_absolute(), path.name)
+
+
+@pytest.mark.parametrize(
+    ("check", "more", "message"),
+    [
+        (WITH_CREDENTIALS, "", 'there are no credentials "shop"'),
+        (WITH_CREDENTIALS, CREDENTIALS, "set user and password, or token, or cert and key"),
+        (WITH_CREDENTIALS, CREDENTIALS + 'token = "hunter2"', "secrets are not allowed"),
+        (WITH_CREDENTIALS, CREDENTIALS.replace("com", "org") + PASSWORD, "are not for www.example.com"),
+        (WITH_CREDENTIALS, CREDENTIALS + 'cert = "a"\nkey = "file:b"', "which needs https://"),
+        ('{ url = "tls://{}:853", credentials = "shop" }', CREDENTIALS + PASSWORD, "no client certificate"),
+        ('"http://me:hunter2@{}/"', "", "cannot hold a user or password"),
+        ('"http://me:a/hunter2@{}/"', "", "cannot hold a user or password"),
+        ('"me:hunter2@{}:80"', "", "cannot hold a user or password"),
+        ('{ parts = ["https://{}/"], tls = { verify = false } }', "", "tls can only be set in a part"),
+        ('{ url = "grpc://{}:1/a", service = "b" }', "", "the URL already sets service"),
+        ('{ url = "dns://{}/a.test", query_name = "b.test" }', "", "the URL already sets query_name"),
+    ],
+)
+def test_refused_checks(check: str, more: str, message: str) -> None:
+    ((_, _, error),) = errors_of(service(check, more))
+    assert message in error
+    assert "hunter2" not in error

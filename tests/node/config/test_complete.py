@@ -130,7 +130,7 @@ def test_services(complete):
             kind="https",
             port=8443,
             path="/ready?full=1",
-            method="HEAD",
+            method="POST",
             host="api.internal",
             expect_status=((200, 299), (301, 301)),
             expect_body='"status": ?"ok"',

@@ -1,0 +1,198 @@
+"""Settings of a service that depend on each other.
+
+A setting that has no effect is refused where an operator enters it: in the file, the API and the dashboard.
+"""
+
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+import msgspec
+
+from node.health.selection import split_families
+from node.health.service import Check, Endpoint, Service
+from node.zone.name import ROOT
+from node.zone.rrset import rdata_from_input
+
+_DEFAULTS = Service(ROOT, ROOT, Check("icmp", 0), ())
+_WEIGHTED = ("weighted", "weighted-one", "sticky")
+_PROBE_SETTINGS = {
+    "interval": "interval_ms",
+    "timeout": "timeout_ms",
+    "recheck": "recheck_ms",
+    "rise": "rise",
+    "fall": "fall",
+}
+
+
+class Conflict(NamedTuple):
+    """A setting without effect: its key in the file, and a sentence that says what to do."""
+
+    key: str
+    message: str
+
+
+def with_priorities_by_order(service: Service) -> Service:
+    """Return an active-standby service with the priorities 1, 2, 3 and so on; others stay as they are."""
+    if service.mode != "active-standby":
+        return service
+    endpoints = tuple(
+        msgspec.structs.replace(endpoint, priority=position)
+        for position, endpoint in enumerate(service.endpoints, 1)
+    )
+    return msgspec.structs.replace(service, endpoints=endpoints)
+
+
+def adapt_priorities(service: Service, before: Service) -> Service:
+    """Return the service with priorities that fit its new mode, unless the operator changed them as well."""
+    old = {endpoint.address: endpoint.priority for endpoint in before.endpoints}
+    is_edited = any(endpoint.priority != old.get(endpoint.address, 1) for endpoint in service.endpoints)
+    if service.mode == before.mode or is_edited:
+        return service
+    if _lacks_standby(service):
+        return with_priorities_by_order(service)
+    if _uses_priorities(service):
+        return service
+    endpoints = tuple(msgspec.structs.replace(endpoint, priority=1) for endpoint in service.endpoints)
+    return msgspec.structs.replace(service, endpoints=endpoints)
+
+
+def next_priority(service: Service) -> int:
+    """Return the priority of a new endpoint without one: in active-standby mode, it is the last standby."""
+    if service.mode != "active-standby":
+        return 1
+    return max((endpoint.priority for endpoint in service.endpoints), default=0) + 1
+
+
+def find_conflicts(
+    service: Service, voters: int, inherited: Mapping[str, object] | None = None
+) -> Iterator[Conflict]:
+    """Yield the settings that have no effect, or with which the check cannot pass.
+
+    ``voters`` is the number of voting nodes. ``inherited`` has the defaults of ``[health]`` by field of ``Service``: they
+    are for all services, so they need not fit this one.
+    """
+    yield from _probe_conflicts(service, inherited or {})
+    yield from _vote_conflicts(service, voters)
+    yield from _standby_conflicts(service)
+    yield from _answer_conflicts(service)
+    for endpoint in service.endpoints:
+        yield from endpoint_conflicts(service, endpoint)
+    for check in (service.check, *(part.check for part in service.check.parts)):
+        for message in _check_conflicts(check):
+            yield Conflict("healthcheck", message)
+
+
+def find_idle_settings(service: Service, voters: int) -> Iterator[Conflict]:
+    """Yield the settings that have no effect with the present nodes and endpoints, for the status.
+
+    These cannot always be refused: nodes and endpoints come and go one at a time.
+    """
+    yield from _vote_conflicts(service, voters)
+    yield from _standby_conflicts(service)
+    if service.selection not in ("site", "nearest") or not service.endpoints:
+        return
+    if not any(endpoint.site for endpoint in service.endpoints):
+        message = f"selection {service.selection} has no effect: no endpoint has a site"
+        yield Conflict("selection", f"{message}; set one with qdns endpoint add --site")
+
+
+def endpoint_conflicts(service: Service, endpoint: Endpoint) -> Iterator[Conflict]:
+    """Yield the settings of an endpoint that have no effect in this service."""
+    if endpoint.priority != 1 and not _uses_priorities(service):
+        message = f"the priority of {endpoint.address} has no effect"
+        yield Conflict("endpoints", f"{message}; set mode to active-standby, or set max_answers")
+    if endpoint.weight != 1 and service.selection not in _WEIGHTED and not service.max_answers:
+        message = f"the weight of {endpoint.address} has no effect with selection {service.selection}"
+        yield Conflict("endpoints", f"{message}; set selection to weighted, weighted-one or sticky")
+
+
+def _uses_priorities(service: Service) -> bool:
+    return service.mode == "active-standby" or service.max_answers > 0
+
+
+def _lacks_standby(service: Service) -> bool:
+    priorities = {endpoint.priority for endpoint in service.endpoints}
+    return service.mode == "active-standby" and len(service.endpoints) > 1 and len(priorities) == 1
+
+
+def _standby_conflicts(service: Service) -> Iterator[Conflict]:
+    if _lacks_standby(service):
+        message = "mode active-standby has no effect: all endpoints have the same priority"
+        yield Conflict("mode", f"{message}; give the standby a higher number")
+
+
+def _probe_conflicts(service: Service, inherited: Mapping[str, object]) -> Iterator[Conflict]:
+    given = [
+        key
+        for key, field in _PROBE_SETTINGS.items()
+        if getattr(service, field) != inherited.get(field, getattr(_DEFAULTS, field))
+    ]
+    if service.check.kind == "push":
+        for key in given:
+            yield Conflict(key, f"{key} has no effect on heartbeats; the time in push://60s decides")
+    elif "recheck" in given and service.recheck_ms > service.interval_ms:
+        yield Conflict("recheck", "recheck has no effect if it is longer than the interval; shorten it")
+
+
+def _vote_conflicts(service: Service, voters: int) -> Iterator[Conflict]:
+    rule = service.rule
+    needs = {"rule": rule.number if rule.kind == "count" else 0, "min_voters": rule.min_voters}
+    counts = [len(set(endpoint.probe_from)) or voters for endpoint in service.endpoints]
+    fewest = min(counts, default=voters)
+    for key, needed in needs.items():
+        if 0 < fewest < needed:
+            message = f"{key} needs {needed} votes, but an endpoint gets at most {fewest}"
+            yield Conflict(key, f"{message}, so it is never withdrawn; lower the number")
+
+
+def _answer_conflicts(service: Service) -> Iterator[Conflict]:
+    if service.ttl_min == service.ttl:
+        yield Conflict("ttl_min", f"ttl_min has no effect unless it is below the ttl of {service.ttl} s")
+    if any(0 < service.max_answers < len(family.fallback) for family in split_families(service)):
+        yield Conflict("fallback", "there are more fallback addresses than max_answers allows; remove some")
+    if service.selection == "all":
+        return
+    message = f"selection {service.selection} has no effect: only one address is published"
+    priorities = {endpoint.priority for endpoint in service.endpoints}
+    if service.max_answers == 1:
+        yield Conflict("selection", f"{message}; remove max_answers")
+    elif service.mode == "active-standby" and 1 < len(service.endpoints) == len(priorities):
+        yield Conflict("selection", f"{message}; give several endpoints the same priority")
+
+
+def _check_conflicts(check: Check) -> Iterator[str]:
+    if check.kind in ("http", "https"):
+        yield from _http_conflicts(check)
+    if check.kind == "grpc" and not check.tls and (check.credentials or not check.verify):
+        yield "verify and credentials have no effect without TLS; use grpcs://"
+    if check.kind == "dns" and check.expect:
+        try:
+            rdata_from_input(check.query_type, check.expect, ROOT)
+        except ValueError:
+            yield "expect is not a record of the query's type, so the check never passes"
+    required = sum(part.must_pass for part in check.parts)
+    optional = sum(not part.must_pass and not part.observe_only for part in check.parts)
+    if optional and 0 < check.min_passing <= required:
+        yield "the parts with must_pass already reach min_passing, so the others have no effect; raise it"
+
+
+def _http_conflicts(check: Check) -> Iterator[str]:
+    method = check.method.upper()
+    headers = {name.lower() for name, _ in check.headers}
+    statuses = {status for low, high in check.expect_status for status in range(low, high + 1)}
+    if not statuses - {100, *range(102, 200)}:
+        yield "expect_status has no final status code, so the check never passes"
+    elif check.follow_redirects and statuses <= {301, 302, 303, 307, 308}:
+        yield "expect_status has only redirects, which follow_redirects follows; remove one of them"
+    elif check.expect_body and statuses <= {204, 304}:
+        yield "expect_body cannot match: responses with status 204 or 304 have no body"
+    if check.expect_body and method == "HEAD":
+        yield "expect_body cannot match: responses to HEAD have no body; use GET"
+    if check.body and method in ("GET", "HEAD"):
+        yield f"servers ignore the body of a {method} request; set method to POST"
+    if check.body and headers & {"content-length", "transfer-encoding"}:
+        yield "the body sets its own length; remove the headers Content-Length and Transfer-Encoding"
+    if check.kind == "http" and check.host and "host" in headers:
+        yield "host has no effect beside the header Host; remove one of them"
+    if check.kind == "http" and not check.verify and not check.follow_redirects:
+        yield "verify has no effect without TLS; use https://, or follow_redirects"

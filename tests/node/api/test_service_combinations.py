@@ -1,0 +1,188 @@
+"""Combinations of a service's settings work or are refused, in the same way in the API and in the file."""
+
+import json
+from typing import Any
+
+import pytest
+
+from node.api.models import ServiceBody
+from node.validation import Faults, read
+from node.zone.name import from_text
+from tests.node.api.conftest import Api
+from tests.node.config.helpers import MINIMAL, accepted, errors_of
+
+PATH = "/v1/services/api.example.org"
+A, B, C, FALLBACK = "192.0.2.1", "192.0.2.2", "192.0.2.3", "198.51.100.1"
+STANDBY = {"mode": "active-standby"}
+BASE = {"check": "tcp://{}:80", "endpoints": [A, B]}
+PING = {"kind": "icmp"}
+
+
+def second(**settings: Any) -> dict[str, Any]:
+    return {"endpoints": [A, {"address": B, **settings}]}
+
+
+def http(**options: Any) -> dict[str, Any]:
+    return {"check": {"kind": "http", "port": 80, **options}}
+
+
+# Settings, and the published addresses or a part of the error.
+COMBINATIONS: list[tuple[dict[str, Any], list[str] | str]] = [
+    (STANDBY, [A]),
+    (STANDBY | {"endpoints": [B, {"address": A, "name": "spare"}]}, [B]),
+    (STANDBY | {"endpoints": [{"address": A, "priority": 2}, B]}, [B]),
+    (STANDBY | {"endpoints": [A, B, {"address": C, "priority": 2}], "selection": "sticky"}, [A, B]),
+    (STANDBY | {"endpoints": [A, "2001:db8::1", B, "2001:db8::2"], "separate_families": True}, [A, "2001:db8::1"]),
+    (STANDBY | second(priority=1), "all endpoints have the same priority"),
+    (STANDBY | {"selection": "weighted"}, "only one address is published"),
+    (second(priority=2), "priority of 192.0.2.2 has no effect"),
+    (second(priority=2) | {"max_answers": 1}, [A]),
+    (second(weight=0), "weight of 192.0.2.2 has no effect"),
+    (second(weight=5) | {"selection": "site"}, "weight of 192.0.2.2 has no effect"),
+    (second(weight=5) | {"selection": "weighted-one"}, [A, B]),
+    (second(weight=5) | {"max_answers": 1}, [B]),
+    ({"selection": "sticky", "max_answers": 1}, "only one address is published"),
+    ({"fallback": [FALLBACK]}, [A, B]),
+    ({"fallback": [FALLBACK], "when_down": "nodata"}, "fallback has no effect with when_down = nodata"),
+    ({"fallback": [FALLBACK], "when_down": "all"}, "fallback has no effect with when_down = all"),
+    ({"when_down": "fallback"}, "needs fallback addresses"),
+    ({"fallback": [FALLBACK, C], "max_answers": 1}, "more fallback addresses than max_answers"),
+    ({"ttl": 30, "ttl_min": 30}, "ttl_min has no effect"),
+    ({"ttl": 30, "ttl_min": 5}, [A, B]),
+    ({"recheck_ms": 3000}, "recheck has no effect"),
+    ({"interval_ms": 200, "timeout_ms": 100}, [A, B]),
+    ({"check": "push://60s"}, [A, B]),
+    ({"check": "push://60s", "rise": 5}, "rise has no effect on heartbeats"),
+    ({"check": "push://60s", "fall": 5}, "fall has no effect on heartbeats"),
+    ({"check": "push://60s", "interval_ms": 9000}, "interval has no effect on heartbeats"),
+    ({"check": "push://60s", "timeout_ms": 900}, "timeout has no effect on heartbeats"),
+    ({"check": "push://60s", "recheck_ms": 900}, "recheck has no effect on heartbeats"),
+    (http(method="HEAD", expect_body="ok"), "responses to HEAD have no body"),
+    (http(expect_status=[[204, 204]], expect_body="ok"), "204 or 304 have no body"),
+    (http(expect_status=[[100, 100]]), "no final status code"),
+    (http(expect_status=[[301, 302]], follow_redirects=True), "has only redirects"),
+    (http(body="ping"), "ignore the body of a GET request"),
+    (http(body="ping", method="POST"), [A, B]),
+    (http(body="x" * 16_385, method="POST"), "at most 16 KiB"),
+    (http(body="ping", method="POST", headers={"content-length": "2"}), "sets its own length"),
+    (http(host="a.test", headers={"Host": "b.test"}), "host has no effect"),
+    (http(verify=False), "verify has no effect without TLS"),
+    (http(verify=False, follow_redirects=True), [A, B]),
+    ({"check": {"kind": "grpc", "port": 1, "verify": False}}, "no effect without TLS"),
+    ({"check": {"kind": "tcp", "port": 1, "follow_redirects": True}}, "no meaning in a check of kind tcp"),
+    ({"check": {"kind": "dns", "port": 53, "expect": "www"}}, "not a record of the query's type"),
+    ({"check": {"kind": "composite", "parts": [PING, PING | {"must_pass": True}], "min_passing": 1}}, "the others have no effect"),
+    ({"check": "http://me:hunter2@{}/"}, "cannot hold a user or password"),
+]  # fmt: skip
+IDS = [str(settings)[:100] for settings, _ in COMBINATIONS]
+
+
+@pytest.mark.parametrize(("settings", "expected"), COMBINATIONS, ids=IDS)
+def test_api(api: Api, settings: dict[str, Any], expected: list[str] | str) -> None:
+    response = api.put(PATH, json=BASE | settings)
+    if isinstance(expected, str):
+        assert (422, 404) == (response.status_code, api.get(PATH).status_code)
+        assert expected in response.text
+        assert "hunter2" not in response.text
+    else:
+        assert expected == api.get(PATH).json()["published"]
+
+
+def toml_value(value: Any) -> str:
+    if isinstance(value, dict):
+        return "{" + ", ".join(f"{key} = {toml_value(entry)}" for key, entry in value.items()) + "}"
+    return f"[{', '.join(map(toml_value, value))}]" if isinstance(value, list) else json.dumps(value)
+
+
+def file_check(check: Any) -> Any:
+    """Return a check of the API with the keys of the file."""
+    if isinstance(check, str):
+        return check
+    table = dict(check)
+    kind, port = table.pop("kind"), table.pop("port", 0)
+    if "expect_status" in table:
+        table["expect_status"] = [f"{low}-{high}" for low, high in table["expect_status"]]
+    if kind == "composite":
+        return table | {"parts": list(map(file_check, table["parts"]))}
+    return table | {"url": f"{kind}://{{}}" + (f":{port}" if port else "")}
+
+
+@pytest.mark.parametrize(("settings", "expected"), COMBINATIONS, ids=IDS)
+def test_file(settings: dict[str, Any], expected: list[str] | str) -> None:
+    lines = ["[[services]]", 'fqdn = "www.example.com"']
+    for key, value in (BASE | settings).items():
+        if key == "check":
+            lines.append(f"healthcheck = {toml_value(file_check(value))}")
+        elif key.endswith("_ms"):
+            lines.append(f'{key.removesuffix("_ms")} = "{value}ms"')
+        else:
+            lines.append(f"{key} = {toml_value(value)}")
+    text = MINIMAL + "\n".join(lines)
+    if isinstance(expected, str):
+        ((_, _, error),) = errors_of(text)
+        assert expected in error
+    else:
+        body = read(ServiceBody, BASE | settings, Faults())
+        assert body is not None
+        assert (
+            body.service(from_text("www.example.com"), from_text("example.com")) == accepted(text).services[0]
+        )
+
+
+def priorities(api: Api) -> list[int]:
+    return [endpoint["priority"] for endpoint in api.get(PATH).json()["endpoints"]]
+
+
+def test_standby_endpoints_keep_their_order(api: Api) -> None:
+    api.put(PATH, json=BASE | STANDBY)
+    assert api.put(f"{PATH}/endpoints/{C}").json()["changed"]
+    assert api.put(f"{PATH}/endpoints/{B}", json={"tags": ["rack7"]}).json()["changed"]
+    assert ([1, 2, 3], [A]) == (priorities(api), api.get(PATH).json()["published"])
+
+
+def test_change_of_mode_adapts_priorities(api: Api) -> None:
+    """The editor and the dashboard send the present priorities with the new mode."""
+    api.put(PATH, json=BASE)
+    api.put(PATH, json=BASE | second(priority=1) | STANDBY)
+    assert [1, 2] == priorities(api)
+    api.put(PATH, json=BASE | second(priority=2))
+    assert [1, 1] == priorities(api)
+
+
+def test_records_become_standbys(api: Api) -> None:
+    api.put("/v1/zones/example.org/rrsets/api.example.org/A", json={"rdatas": [A, B]})
+    api.put(f"{PATH}?replace_records=true", json={"check": "icmp://{}"} | STANDBY)
+    assert [1, 2] == priorities(api)
+
+
+@pytest.mark.parametrize(
+    ("method", "path", "body", "message"),
+    [
+        ("PUT", f"/endpoints/{B}", {"weight": 0}, "weight of 192.0.2.2 has no effect"),
+        ("PUT", f"/endpoints/{B}", {"priority": 2}, "priority of 192.0.2.2 has no effect"),
+        ("PUT", "", BASE | {"rule": 9}, "rule needs 9 votes"),
+        ("PUT", "", BASE | {"rule": {"min_voters": 9}}, "min_voters needs 9 votes"),
+        ("PUT", "", BASE | second(probe_from=["ns1"]) | {"rule": 2}, "gets at most 1"),
+        ("POST", "/simulate", {"rule": 9}, "rule needs 9 votes"),
+        ("POST", "/simulate", {"failback_after_ms": 1000}, "failback is auto, manual, or after"),
+    ],
+)
+def test_refused_changes(api: Api, method: str, path: str, body: dict[str, Any], message: str) -> None:
+    api.put(PATH, json=BASE)
+    response = api.call(method, PATH + path, json=body)
+    assert (422, True) == (response.status_code, message in response.text)
+
+
+def test_status_names_settings_without_effect(api: Api) -> None:
+    def warnings() -> list[str]:
+        problems = api.get("/v1/status").json()["problems"]
+        return [problem["text"] for problem in problems if problem["code"] == "setting_without_effect"]
+
+    api.put(PATH, json=BASE | {"selection": "site"})
+    assert ["no endpoint has a site" in text for text in warnings()] == [True]
+    api.put(f"{PATH}/endpoints/{A}", json={"site": "fra"})
+    assert [] == warnings()
+    api.put(PATH, json=BASE | STANDBY | {"endpoints": [A, B, {"address": C, "priority": 2}]})
+    api.call("DELETE", f"{PATH}/endpoints/{C}")
+    assert ["the same priority" in text for text in warnings()] == [True]
+    assert api.put(PATH, json=BASE | STANDBY | second(priority=1) | {"ttl": 9}).json()["changed"]

@@ -20,10 +20,12 @@ _SECRET = re.compile(
 )
 
 _TEXT = re.compile(r"""(["'])(?!(?:env|file|credential):)([^"']+)""")
-_SECRET_TABLES = ("api", "cluster", "notify", "push", "tsig")
+_SECRET_TABLES = ("api", "checks", "cluster", "notify", "push", "tsig")
 """Tables in which the value of a misspelt key can be a secret."""
 _USER = re.compile(r"""(://)([^/@\s"']+)@""")
 """Name and password in a URL."""
+_CHECK_USER = re.compile(r"""(["'](?:[a-z]+://)?)([^"']+)@(?=\{\})""")
+"""The same before the address of a health check, where the password may hold any character."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,7 +135,8 @@ def _masked(line: str, diagnostic: Diagnostic) -> str:
     is_webhook = diagnostic.path[:1] == ("notify",) and diagnostic.path[-1] == "url"
     if is_misspelt or is_webhook or "headers" in line:
         return _TEXT.sub(lambda match: match[1] + "*" * len(match[2]), line)
-    line = _USER.sub(lambda match: match[1] + "*" * len(match[2]) + "@", line)
+    for pattern in (_CHECK_USER, _USER):
+        line = pattern.sub(lambda match: match[1] + "*" * len(match[2]) + "@", line)
     return _SECRET.sub(lambda match: match[1] + "*" * len(match[2]), line)
 
 

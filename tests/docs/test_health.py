@@ -1,11 +1,22 @@
 """The configuration in docs/health.md is valid."""
 
+from node.health.selection import select
 from tests.docs.commands import ROOT, blocks
 from tests.node.config.helpers import accepted
 
 
 def test_configuration() -> None:
-    (example,) = blocks(ROOT / "docs" / "health.md", "toml")
+    example, _ = blocks(ROOT / "docs" / "health.md", "toml")
     config = accepted(example)
     assert ["https", "composite"] == [service.check.kind for service in config.services]
     assert {"queue"} == set(config.checks.exec)
+    web, database = config.services
+    all_down = {endpoint.address: "down" for endpoint in web.endpoints}
+    assert ("198.51.100.1",) == select(web, all_down).published
+    assert ("192.0.2.20",) == select(database, {}).published
+
+
+def test_credentials() -> None:
+    _, example = blocks(ROOT / "docs" / "health.md", "toml")
+    config = accepted(example)
+    assert [service.check.credentials for service in config.services] == list(config.checks.credentials)

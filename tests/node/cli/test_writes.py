@@ -214,6 +214,16 @@ def test_unquoted_text(values: tuple[str, ...], is_told: bool, qdns: Qdns, serve
     assert is_told == ("for a single one use quotes: 'hello world'" in done.out)
 
 
+def test_changed_endpoint_keeps_its_other_settings(qdns: Qdns, serve: Serve) -> None:
+    answers, path = scene("degraded"), "/v1/services/api.example.com"
+    standby = answers[f"GET {path}"]["endpoints"][-1]
+    ok = {"index": 1, "serial": 1, "changed": True}
+    node = serve(answers | {f"PUT {path}/endpoints/{standby['address']}": ok})
+    assert 0 == qdns("endpoint", "add", "api.example.com", standby["address"], "--tag", "rack7").code
+    body = node.writes[0].body
+    assert (2, standby["name"], ["rack7"]) == (body["priority"], body["name"], body["tags"])
+
+
 def test_reason_header(qdns: Qdns, serve: Serve) -> None:
     """It cannot add another header."""
     node = serve("degraded")

@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from node.config.errors import ConfigError
 from node.daemon.settings import node_settings
 from node.health.flap_damping import Failback, FlapLimit
 from node.health.service import Check, Part
@@ -148,6 +149,7 @@ def test_paths_of_credentials_belong_to_the_node() -> None:
         (WITH_CREDENTIALS, "", 'there are no credentials "shop"'),
         (WITH_CREDENTIALS, CREDENTIALS, "set user and password, or token, or cert and key"),
         (WITH_CREDENTIALS, CREDENTIALS + 'token = "hunter2"', "secrets are not allowed"),
+        (WITH_CREDENTIALS, CREDENTIALS + 'pasword = "hunter2"', 'did you mean "password"'),
         (WITH_CREDENTIALS, CREDENTIALS.replace("com", "org") + PASSWORD, "are not for www.example.com"),
         (WITH_CREDENTIALS, CREDENTIALS + 'cert = "a"\nkey = "file:b"', "which needs https://"),
         ('{ url = "tls://{}:853", credentials = "shop" }', CREDENTIALS + PASSWORD, "no client certificate"),
@@ -160,6 +162,7 @@ def test_paths_of_credentials_belong_to_the_node() -> None:
     ],
 )
 def test_refused_checks(check: str, more: str, message: str) -> None:
-    ((_, _, error),) = errors_of(service(check, more))
-    assert message in error
-    assert "hunter2" not in error
+    with pytest.raises(ConfigError) as refused:
+        accepted(service(check, more))
+    assert message in refused.value.render()
+    assert "hunter2" not in refused.value.render()

@@ -165,7 +165,7 @@ def test_redirects_proxies_and_netrc_are_ignored(authority, monkeypatch, tmp_pat
 
     requests, heads, results = asyncio.run(main())
     assert [] == requests
-    assert ["HTTP 301", "HTTP 301"] == [each.evidence for each in results]
+    assert ["HTTP 301", "HTTP 301"] == [result.evidence.partition(" to ")[0] for result in results]
     assert not any(b"authorization" in head.lower() or b"secret" in head for head in heads)
     assert os.environ["NETRC"]
 

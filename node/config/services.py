@@ -5,9 +5,10 @@ from typing import Any
 
 import msgspec
 
+from node.config.check_tables import CheckTable, PartTable, TlsCheckTable
 from node.config.model import Node
 from node.config.parse import Draft
-from node.config.schema import CheckTable, EndpointTable, PartTable, ServiceTable, TlsCheckTable
+from node.config.schema import EndpointTable, ServiceTable
 from node.config.toml import Path as KeyPath
 from node.health.check import BadCheck, composite_check, read_check, with_options
 from node.health.combinations import find_conflicts, with_priorities_by_order

@@ -15,7 +15,7 @@ from typing import Any
 import structlog
 
 from raft.core import Core
-from raft.errors import EXIT_DISK_FAULT, RaftError
+from raft.errors import EXIT_DISK_FAULT, RaftError, recovery_advice
 from raft.membership import decode_membership, encode_membership
 from raft.pysyncobj_adapter import LEADER, NO_OPERATION, now_s
 from raft.snapshot_file import SnapshotDamaged, SnapshotMeta, SnapshotStore
@@ -94,7 +94,7 @@ class Compaction:
         if base > index:
             raise RaftError(
                 f"The journal begins with entry {base}, but the snapshot ends with entry {index}: the entries between "
-                "them are missing. Restore the data directory, or empty it and let the node join under another name.",
+                f"them are missing. {recovery_advice(self._engine.own.id)}",
                 exit_code=EXIT_DISK_FAULT,
             )
 
@@ -295,7 +295,6 @@ class Compaction:
 
 def _unusable(what: str, error: BadSnapshot) -> RaftError:
     return RaftError(
-        f"{what} cannot be used: {error}. Restore the data directory, or empty it and let the node join under "
-        "another name.",
+        f"{what} cannot be used: {error}. {recovery_advice()}",
         exit_code=EXIT_DISK_FAULT,
     )

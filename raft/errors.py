@@ -27,13 +27,23 @@ class DiskFault(RaftError):
         super().__init__(f"{what}: {error.strerror or error}. {advice}.", exit_code=EXIT_DISK_FAULT)
 
 
+def recovery_advice(node: str = "NODE") -> str:
+    """Return what to do with a node whose data directory cannot be used."""
+    return (
+        f"Stop this node, move the contents of its data directory away, run `qdns node replace {node}` on another node, "
+        "and start it again. If the other voters are no majority, use `qdns node force-new-cluster` on one of them instead. "
+        "If there is no other voter, start it with `qdns run --restore FILE`. Do not put back an older copy of the "
+        "directory or a VM snapshot: the cluster could lose acknowledged writes."
+    )
+
+
 class BrokenLog(RaftError):
     """A rule of Raft is broken: if this node continued, nodes would differ."""
 
     def __init__(self, node: str, reason: str) -> None:
         super().__init__(
-            f"The replicated log of {node} is broken: {reason}. Keep its data directory for a bug report, "
-            f"start the node with an empty one, and run `qdns node replace {node}`.",
+            f"The replicated log of {node} is broken: {reason}. Keep its data for a bug report. "
+            f"{recovery_advice(node)}",
             exit_code=EXIT_DISK_FAULT,
         )
 
@@ -82,8 +92,10 @@ _REASONS: Final[dict[RefusalCode, str]] = {
     "not-a-member": "is not a member of this cluster as far as that is known there: `qdns node add` lets it in. A node that is "
     "new or was emptied knows the nodes of its configuration alone, which has to name some of those that are there",
     "data-directory": "comes with another data directory than this cluster knows it by: what it promised before is forgotten, "
-    "and so it must not vote under that name. Give it its data directory back, or run `qdns node replace` for it",
-    "cluster-id": "holds the log of another cluster of the same name; empty its data directory if it is to join this one",
+    "and so it must not vote under that name. Run `qdns node replace` for it, unless its data directory is only "
+    "not mounted; do not put back an older copy",
+    "cluster-id": "holds the log of another cluster of the same name; if it is to join this one, empty its data directory "
+    "and run `qdns node replace` for it",
     "initial-members": "has other voters in its configuration than this node, and there is no cluster yet: none is founded "
     "until both name the same. Correct the wrong one and restart that node",
     "role": "has another role than the configuration gives it",

@@ -24,7 +24,7 @@ from typing import Final, Literal, NamedTuple
 
 import msgspec
 
-from raft.errors import EXIT_DISK_FAULT, EXIT_WRONG_SETUP, RaftError
+from raft.errors import EXIT_DISK_FAULT, EXIT_WRONG_SETUP, RaftError, recovery_advice
 
 MAGIC: Final = b"RAFTLOG\n"
 FORMAT_VERSION: Final = 1
@@ -231,8 +231,7 @@ def read_header(path: Path, data: bytes, cluster: str, node: str) -> tuple[Heade
         ) from None
     except BadHeader as error:
         raise RaftError(
-            f"The journal {path} cannot be used: {error}. Restore the data directory from a backup, or move it away "
-            "and let the node join under another name.",
+            f"The journal {path} cannot be used: {error}. {recovery_advice(node)}",
             exit_code=EXIT_DISK_FAULT,
         ) from None
     if (header.cluster, header.node) != (cluster, node):
@@ -254,8 +253,7 @@ def replay(path: Path, data: bytes, begin: int, salt: bytes) -> Replayed:
         return replay(path, data[: torn.offset], begin, salt)
     except (Damaged, ValueError, struct.error) as damage:
         raise RaftError(
-            f"The journal {path} is damaged {damage}. Restore the data "
-            "directory from a backup, or move it away and let the node join under another name.",
+            f"The journal {path} is damaged {damage}. {recovery_advice()}",
             exit_code=EXIT_DISK_FAULT,
         ) from None
     if replayed.entries:

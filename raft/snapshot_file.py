@@ -23,7 +23,7 @@ from typing import Final
 import msgspec
 
 from raft.disk import AppendFile, Disk, ReadFile, RealDisk
-from raft.errors import EXIT_DISK_FAULT, EXIT_WRONG_SETUP, DiskFault, RaftError
+from raft.errors import EXIT_DISK_FAULT, EXIT_WRONG_SETUP, DiskFault, RaftError, recovery_advice
 
 MAGIC: Final = b"RAFTSNAP"
 FORMAT_VERSION: Final = 1
@@ -111,8 +111,7 @@ class SnapshotStore:
             ) from None
         except SnapshotDamaged as damage:
             raise RaftError(
-                f"The snapshot {self._path} cannot be used: {damage}. Restore the data directory from a backup, or "
-                "move it away and let the node join under another name.",
+                f"The snapshot {self._path} cannot be used: {damage}. {recovery_advice()}",
                 exit_code=EXIT_DISK_FAULT,
             ) from None
         if header.cluster != self._cluster:

@@ -232,7 +232,7 @@ def damage_journal(cluster: LoadedCluster) -> None:
             for part in (
                 f"ns{leader}/journal",
                 f"at offset {offset}",
-                "Restore the data directory from a backup",
+                "qdns node replace",
             ):
                 assert part in cluster.last_line(leader, "node.start_failed")
             path.write_bytes(damage(whole, header.salt))

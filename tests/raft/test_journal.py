@@ -303,7 +303,7 @@ def test_error_names_offset_and_solution(tmp_path: Path) -> None:
     data = bytearray(path.read_bytes())
     data[steps[1][0] - 12] ^= 0xFF
     path.write_bytes(data)
-    with pytest.raises(RaftError, match=r"damaged at offset \d+: .*another name") as caught:
+    with pytest.raises(RaftError, match=r"damaged at offset \d+: .*qdns node replace") as caught:
         open_journal(tmp_path)
     assert caught.value.exit_code == 70
 

@@ -6,6 +6,7 @@ from typing import Any
 
 import structlog
 
+from raft.commit_file import CommitFile
 from raft.compaction import Compaction
 from raft.core import Core
 from raft.disk_recovery import DiskRecovery
@@ -33,6 +34,11 @@ def open_journal(settings: RaftSettings, *, alone: bool) -> Any:
     if alone:
         return VolatileJournal()
     raise RaftError("data_dir is required for a cluster with several nodes.", exit_code=EXIT_WRONG_SETUP)
+
+
+def open_commit_file(settings: RaftSettings, data_dir_id: str) -> CommitFile | None:
+    """Return the file with the newest commit index; None without a data directory."""
+    return None if settings.data_dir is None else CommitFile(settings.data_dir / "commit", data_dir_id)
 
 
 def make_transport(
@@ -85,6 +91,7 @@ class Driver:
         self._status_of: tuple[Any, ...] = ()
         self._transport: Any = None
         self._journal: Any = None
+        self._commit_file: CommitFile | None = None
 
     # --- start and stop -----------------------------------------------------------------------------------------
 
@@ -121,6 +128,7 @@ class Driver:
         )
         self.compaction.load()
         self._disk_recovery = DiskRecovery(self.core, self.compaction)
+        self._load_commit_index()
         self.changes = MembershipChanges(self.core)
         self.dispatcher = RequestDispatcher(settings, self._loop, self.core, self.changes, self.wake)
         self._is_open = True
@@ -128,6 +136,21 @@ class Driver:
         self.core.members.reconfigure()
         self._status_builder = StatusBuilder(settings, self.core, self._transport, self._loop.time)
         self._note_status()
+
+    def _load_commit_index(self) -> None:
+        """Take the commit index from its file, if that is newer than the journal's."""
+        self._commit_file = open_commit_file(self._settings, self._journal.data_dir_id)
+        position = None if self._commit_file is None else self._commit_file.read()
+        if position is not None:
+            index, term = position
+            if self.core.engine.term_at(index) == term:
+                self.core.engine.advance_commit(index)
+
+    def _store_commit_index(self) -> None:
+        """Call it before an entry is applied: no client may see an entry that a restart would hide."""
+        engine = self.core.engine
+        if self._commit_file is not None and (term := engine.term_at(engine.commit_index)) is not None:
+            self._commit_file.write(engine.commit_index, term)
 
     def _note_refusal(self, name: str, refusal: Refusal) -> None:
         """Remember why a node and this one cannot connect."""
@@ -148,7 +171,7 @@ class Driver:
                 self._journal.onOneSecondTimer()  # the next start must find the commit index
             raise RaftError(
                 f"{self._settings.node} was removed from the cluster at index {removed_at}. To let it join again, "
-                f"empty its data directory and run `qdns node add {self._settings.node}` on a node of the cluster.",
+                f"empty its data directory and run `qdns node add {self._settings.node} --raft HOST:PORT` on a node of the cluster.",
                 exit_code=EXIT_WRONG_SETUP,
             )
 
@@ -239,6 +262,8 @@ class Driver:
             await self._transport.wait_closed()
         if self._is_open:
             await self.compaction.close()
+        if self._commit_file is not None:
+            self._commit_file.close()
         if self._journal is not None:
             self._journal.close()
 
@@ -249,10 +274,12 @@ class Driver:
 
     def apply(self, index: int, term: int, command: bytes | None) -> None:
         """Apply a committed entry and resolve the requests that wait for it."""
+        self._store_commit_index()
         result = self._machine.apply(index, command) if command is not None else None
         self.dispatcher.pending_entries.applied(index, term, result)
 
     def apply_membership(self, index: int, term: int, membership: Membership) -> None:
+        self._store_commit_index()
         result = self._machine.change_members(index, membership)
         self._is_checked = False
         logger.info("members.changed", index=index, nodes=[member.name for member in membership.members])

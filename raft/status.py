@@ -86,6 +86,8 @@ class RaftStatus:
     stalled_s: float = 0.0
     """For how long this leader has been unable to commit; 0 for a short wait."""
     clock: ClockStatus = field(default_factory=ClockStatus)
+    stored_commit_index: int | None = None
+    """The commit index that this node found on its disk at its start; None if it found no committed entry."""
 
     @property
     def replica_names(self) -> frozenset[str]:
@@ -115,6 +117,8 @@ class StatusBuilder:
         self._clock = clock
         self._ready_index: int | None = None
         self._ready = False
+        # Every log begins with an empty entry 1.
+        self._stored_commit_index = core.engine.commit_index if core.engine.commit_index > 1 else None
         self._last_tags: dict[str, tuple[str, Mapping[str, str]]] = {}
         """Address and tags of each peer when it was last connected."""
 
@@ -152,6 +156,7 @@ class StatusBuilder:
             halt=self._halt(),
             sync_s=median_low(syncs_s) if len(syncs_s) > 2 else 0.0,
             stalled_s=stalled_s,
+            stored_commit_index=self._stored_commit_index,
         )
 
     def _halt(self) -> Halt | None:

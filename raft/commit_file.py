@@ -1,0 +1,92 @@
+"""The newest commit index, in a file of its own.
+
+The journal gets the commit index up to a second late: another sync for each write would double its latency. A node
+that restarts without a leader would then answer without its last writes. So the commit index is also written here,
+before the entries are applied. That outlasts the end of the process. A thread syncs the file, for power failures.
+
+The file is only a hint. It counts if the journal has an entry with its index and term, as all entries up to that one
+are then the committed ones (Raft §5.3). A node works without it.
+"""
+
+import os
+import struct
+import threading
+import zlib
+from pathlib import Path
+from typing import Final
+
+import structlog
+
+logger = structlog.get_logger()
+
+SYNC_INTERVAL_S: Final = 0.05
+"""Minimum time between two syncs, so that the disk stays free for the journal."""
+_POSITION: Final = struct.Struct("<QQ")
+_CRC_BYTES: Final = 4
+
+
+class CommitFile:
+    """The file at ``path``, valid for one data directory ID. No method raises; a disk error is logged once."""
+
+    def __init__(self, path: Path, data_dir_id: str) -> None:
+        self._path = path
+        self._data_dir_id = data_dir_id.encode()
+        self._descriptor: int | None = None
+        self._written_index = 0
+        self._is_unsynced = threading.Event()
+        self._has_ended = threading.Event()
+
+    def read(self) -> tuple[int, int] | None:
+        """Return index and term; None if the file is missing, damaged, or from another data directory."""
+        try:
+            with self._path.open("rb") as file:
+                data = file.read(_POSITION.size + _CRC_BYTES)
+        except OSError:
+            return None
+        position = data[: _POSITION.size]
+        if data != self._with_checksum(position) or len(position) < _POSITION.size:
+            return None
+        index, term = _POSITION.unpack(position)
+        return index, term
+
+    def write(self, index: int, term: int) -> None:
+        """Note a committed entry, without waiting for the disk."""
+        if index <= self._written_index or self._has_ended.is_set():
+            return
+        self._written_index = index
+        try:
+            if self._descriptor is None:
+                self._descriptor = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
+                own_copy = os.dup(self._descriptor)  # so ``close`` need not wait for a disk that hangs
+                threading.Thread(target=self._sync, args=(own_copy,), name="commit-file", daemon=True).start()
+            os.pwrite(self._descriptor, self._with_checksum(_POSITION.pack(index, term)), 0)
+        except OSError as error:
+            self._give_up(error)
+        self._is_unsynced.set()
+
+    def close(self) -> None:
+        self._has_ended.set()
+        self._is_unsynced.set()
+        if self._descriptor is not None:
+            os.close(self._descriptor)
+            self._descriptor = None
+
+    def _with_checksum(self, position: bytes) -> bytes:
+        return position + zlib.crc32(self._data_dir_id + position).to_bytes(_CRC_BYTES, "little")
+
+    def _sync(self, descriptor: int) -> None:
+        try:
+            while self._is_unsynced.wait() and not self._has_ended.is_set():
+                self._is_unsynced.clear()
+                os.fdatasync(descriptor)
+                if self._has_ended.wait(SYNC_INTERVAL_S):
+                    return
+        except OSError as error:
+            self._give_up(error)
+        finally:
+            os.close(descriptor)
+
+    def _give_up(self, error: OSError) -> None:
+        self._has_ended.set()
+        effect = "after a crash, this node may lack the last second of writes until it finds a leader"
+        logger.warning("commit_file.failed", file=str(self._path), detail=f"{error.strerror}; {effect}")

@@ -1,0 +1,75 @@
+"""The commit index beside the journal."""
+
+from pathlib import Path
+
+import pytest
+import structlog.testing
+
+from raft.commit_file import CommitFile
+from raft.journal import WalJournal
+from raft.node import RaftNode
+from raft.pysyncobj_adapter import NO_OPERATION
+from raft.settings import RaftSettings
+from tests.support.ports import free_port
+from tests.support.secrets import CLUSTER_SECRET
+from tests.support.wait import wait_until
+
+
+def write(path: Path, data_dir_id: str, index: int, term: int) -> None:
+    file = CommitFile(path, data_dir_id)
+    file.write(index, term)
+    file.close()
+
+
+def test_only_an_intact_file_of_this_data_directory_counts(tmp_path: Path) -> None:
+    path = tmp_path / "commit"
+    assert CommitFile(path, "ours").read() is None
+    write(path, "ours", 7, 2)
+    assert ((7, 2), None) == (CommitFile(path, "ours").read(), CommitFile(path, "other").read())
+    whole = path.read_bytes()
+    for damaged in (b"", whole[:-1], b"\xff" + whole[1:]):
+        path.write_bytes(damaged)
+        assert CommitFile(path, "ours").read() is None
+
+
+def test_full_disk_is_logged_once() -> None:
+    file = CommitFile(Path("/dev/full"), "ours")
+    with structlog.testing.capture_logs() as lines:
+        file.write(7, 2)
+        file.write(8, 2)
+        file.close()
+    assert ["commit_file.failed"] == [line["event"] for line in lines]
+
+
+@pytest.mark.parametrize(
+    ("index", "term", "applied_index"),
+    [(4, 1, 4), (4, 2, 2), (9, 1, 2)],
+    ids=["the journal has the entry", "it has another one", "it has lost its end"],
+)
+def test_node_without_a_leader_applies_committed_entries_only(
+    tmp_path: Path, index: int, term: int, applied_index: int
+) -> None:
+    journal = WalJournal(tmp_path / "journal", "lab", "ns1")
+    for number in range(1, 7):
+        journal.add(NO_OPERATION, number, 1)
+    journal.setRaftCommitIndex(2)
+    journal.close()
+    write(tmp_path / "commit", journal.data_dir_id, index, term)
+    members = {name: f"127.0.0.1:{free_port()}" for name in ("ns1", "ns2", "ns3")}
+    settings = RaftSettings(
+        node="ns1",
+        members=members,
+        bind=members["ns1"],
+        cluster="lab",
+        data_dir=tmp_path,
+        secret=CLUSTER_SECRET.encode(),
+    )
+    node = RaftNode(settings, None)  # type: ignore[arg-type]  # empty entries need no state machine
+    node.start()
+    try:
+        wait_until(lambda: node.status().applied_index > 1, "the entries are applied")
+        status = node.status()
+        assert (applied_index, applied_index) == (status.stored_commit_index, status.commit_index)
+        wait_until(lambda: node.status().applied_index == applied_index, "all of them are applied")
+    finally:
+        node.stop()

@@ -22,14 +22,17 @@ from node.dns.server.tcp_worker import READER, TRANSPORTS
 from node.dns.table.heap import Heap
 from node.dns.worker import ipc, stats
 from node.dns.worker.policy import Policy, to_row
-from node.dns.worker.process import start_module
+from node.dns.worker.process import describe_exit, is_stopped, read_stderr, start_module
 from node.timers import next_period
 from node.tls import CertificateFiles
 
 logger = structlog.get_logger()
 
-_PING_INTERVAL_S = 2.0
-_UNANSWERED_PINGS_MAX = 7
+_PING_INTERVAL_S = 0.5
+_UNANSWERED_PINGS_LATE, _UNANSWERED_PINGS_MAX = 4, 6
+"""With so many, the worker is reported, and then replaced."""
+_STARTING_PINGS = 24
+"""So many more may stay unanswered at first: starting takes long on a busy machine."""
 _QUEUE_BYTES = 512 * 1024
 _RELAYS_PER_TURN = 100
 """As many as asyncio accepts at once. One at a time, clients would wait for seconds while turns are long."""
@@ -66,13 +69,17 @@ class TcpSupervisor:
             self._table = table
             self._send(ipc.TABLE, {}, table.fd)
 
+    def is_hanging(self) -> bool:
+        """Return whether there is a worker that does not respond."""
+        process = self.process
+        return process is not None and (self._unanswered >= _UNANSWERED_PINGS_LATE or is_stopped(process.pid))
+
     async def run(self) -> None:
         """Serve until cancelled."""
         try:
             while True:
                 await _until_readable(*self._sockets)
                 await self._run_worker()
-                logger.warning("tcp_worker.ended")
         except OSError as error:
             logger.error("tcp_worker.failed", detail=str(error), instead="the main process answers")
             await self._server.accept_connections()
@@ -88,20 +95,27 @@ class TcpSupervisor:
                 theirs.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _QUEUE_BYTES)
                 process = start_module("node.dns.server.tcp_worker", [ipc.version()], theirs.fileno())
             link.setblocking(False)
-            self.process, self._link, self._unanswered = process, link, 0
+            self.process, self._link, self._unanswered = process, link, -_STARTING_PINGS
             self._send(ipc.POLICY, self._rules)
             if self._table is not None:
                 self._send(ipc.TABLE, {}, self._table.fd)
             setup = {"settings": asdict(self._server.settings.stream), "transports": [*self._sockets.values()]}
             self._send(ipc.SETUP, setup, self._counters_fd, *(each.fileno() for each in self._sockets))
             pinging = asyncio.create_task(self._ping(process))
+            has_ended = False
             try:
                 await self._read(link)
+                has_ended = True
             finally:
                 self.process = self._link = None
                 pinging.cancel()
                 process.kill()
                 process.wait()
+                _log_stderr(process)
+                assert process.stderr is not None
+                process.stderr.close()
+                if has_ended:
+                    logger.warning("tcp_worker.ended", detail=describe_exit(process.returncode))
                 if self._table is not None:
                     self._table.clear_reader(READER)
 
@@ -132,6 +146,8 @@ class TcpSupervisor:
             self._unanswered += 1
             self._send(ipc.PING, {})
             await next_period(_PING_INTERVAL_S)
+            _log_stderr(process)
+        logger.error("tcp_worker.hung", pid=process.pid)
         process.kill()
 
     def _send(self, kind: bytes, fields: dict[str, Any], *fds: int) -> None:
@@ -141,6 +157,11 @@ class TcpSupervisor:
                 ipc.send_json(self._link, kind, fields, list(fds))
             except OSError:
                 self.process.kill()
+
+
+def _log_stderr(process: "subprocess.Popen[bytes]") -> None:
+    if text := read_stderr(process):
+        logger.error("tcp_worker.stderr", detail=text)
 
 
 async def _until_readable(*sockets: socket.socket) -> None:

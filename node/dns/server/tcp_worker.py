@@ -8,13 +8,15 @@ import contextlib
 import mmap
 import os
 import socket
+import time
 import traceback
+from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from node.dns.server.tcp import StreamConnection, StreamListeners, StreamSettings
 from node.dns.table import layout
-from node.dns.worker import ipc, stats
+from node.dns.worker import expiry, ipc, stats
 from node.dns.worker.native import StreamReader
 from node.dns.worker.policy import from_row
 from node.tls import BadCertificate, Certificate, CertificateFiles
@@ -74,8 +76,12 @@ class _Relay(asyncio.Protocol):
 class _Client(StreamConnection):
     """A connection that relays what the table does not answer."""
 
-    def __init__(self, listeners: StreamListeners, over: "Transport", link: socket.socket) -> None:
+    def __init__(
+        self, listeners: StreamListeners, over: "Transport", link: socket.socket, must_fail: Callable[[], bool]
+    ) -> None:
+        """``must_fail`` says whether neither the table nor the main process can answer."""
         super().__init__(listeners, over)
+        self._must_fail = must_fail
         self._link = link
         self._relay: _Relay | None = None
 
@@ -88,6 +94,11 @@ class _Client(StreamConnection):
 
     def _answer(self, frame: bytes) -> None:
         self.note_use()
+        if self._must_fail():
+            if self.transport is not None and expiry.is_query(frame):
+                response = expiry.servfail(frame)
+                self.transport.write(len(response).to_bytes(2) + response)
+            return
         data = len(frame).to_bytes(2) + frame
         if self._to_main is not None:
             self._to_main.write(data)
@@ -150,6 +161,8 @@ class _TcpWorker:
         self._link = link
         self._reader = StreamReader()
         self._words: memoryview | None = None
+        self._heard_at = time.monotonic()
+        """When the last message of the main process came."""
         self._certificate: Certificate | None = None
         self._watching: asyncio.Task[None] | None = None
 
@@ -161,6 +174,7 @@ class _TcpWorker:
             has_messages.clear()
             while (received := ipc.receive(self._link)) is not None:
                 message, fds = received
+                self._heard_at = time.monotonic()
                 match message[:1]:
                     case ipc.POLICY:
                         self._apply_policy(ipc.read_fields(message))
@@ -196,12 +210,16 @@ class _TcpWorker:
     def _answer_prepared(self, data: bytearray, address: bytes, over: "Transport") -> tuple[int, bytes]:
         """Answer within an epoch, so that the writer reuses no block that is being read."""
         words = self._words
-        if words is None or not data:
+        if words is None or not data or expiry.has_expired(words):
             return 0, b""
         words[_EPOCH_WORD] = words[layout.WORD_EPOCH]
         answered = self._reader.answer_stream(data, address, over)
         words[_EPOCH_WORD] = layout.IDLE
         return answered
+
+    def _must_fail(self) -> bool:
+        is_main_silent = time.monotonic() - self._heard_at > expiry.MAIN_SILENT_S
+        return is_main_silent and self._words is not None and expiry.has_expired(self._words)
 
     async def _listen(self, fields: dict[str, Any], counters: int, *sockets: int) -> None:
         lines = stats.Stats(mmap.mmap(counters, stats.BYTES))
@@ -209,7 +227,7 @@ class _TcpWorker:
         listeners = StreamListeners(StreamSettings(**fields["settings"]), lambda *_: None, lambda _: None)
         self._reader.set_idle_timeout(listeners.settings.idle_s)
         listeners.answer_prepared = self._answer_prepared
-        listeners.new_connection = lambda over: _Client(listeners, over, self._link)
+        listeners.new_connection = lambda over: _Client(listeners, over, self._link, self._must_fail)
         contexts = {"tcp": None} | ({} if self._certificate is None else {"tls": self._certificate.context})
         for over, fd in zip(fields["transports"], sockets, strict=True):
             await listeners.listen(socket.socket(fileno=fd), contexts[over])

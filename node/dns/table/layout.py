@@ -8,7 +8,7 @@ its offset in one aligned word.
 import struct
 
 MAGIC = int.from_bytes(b"qdnstabl", "little")
-FORMAT = 6
+FORMAT = 7
 """Increase it with every change of this file: a worker with another format is replaced, not adopted."""
 
 # --- header words (indexes into the buffer seen as 64-bit words) ----------------------------------
@@ -26,6 +26,9 @@ WORD_LEASES = 7
 """Until when leased answers are valid, in milliseconds of the monotonic clock."""
 WORD_CLASSES = 8
 """Offset of the block with the classes of all addresses: a stack of ``node.zone.class_map``."""
+WORD_EXPIRY = 9
+"""When workers stop answering from the table, in milliseconds of the monotonic clock; or ``NEVER``."""
+NEVER = 0
 
 PAGE_BYTES = 4096
 READERS_MAX = 64

@@ -223,13 +223,9 @@ class TableWriter:
         return any(key in self.classes for key in names)
 
     def withdraw(self) -> None:
-        """Stop workers from answering from the table, until ``restore``."""
+        """Stop workers from answering from the table, for good."""
         self._is_withdrawn = True
         self.heap.withdraw()
-
-    def restore(self) -> None:
-        """Let workers answer from the table again, with the next change."""
-        self._is_withdrawn = False
 
     def is_wasteful(self, bytes_min: int) -> bool:
         """Say whether most of the memory is free blocks."""

@@ -121,6 +121,15 @@ class SystemBatch:
         self._note_time(began, count)
         return count
 
+    def forward_batch(self) -> int:
+        """Forward one batch of waiting datagrams without a look at the table; return how many were read."""
+        self._head[: len(self._fresh)] = self._fresh
+        count: int = self._recvmmsg(self._fd, self._received_at, BATCH, socket.MSG_DONTWAIT, None)
+        for number in range(count):
+            length = self._words[_HEADER_WORDS * number + _LENGTH_WORD]
+            self._forward(self.number, self._buffers[number][:length], self._sender(number))
+        return max(count, 0)
+
     def _answer(self, count: int) -> None:
         """Answer the received messages. A response is written around the question in its buffer."""
         lengths, behind_id, counts, miss = self._reply_lengths, _slices_behind_id(), self._counts, self._miss

@@ -28,10 +28,14 @@ from node.dns.worker.process import (
     WorkerRegistration,
     WorkerResources,
     WorkerSlot,
+    close_stderr,
     delete_state,
+    describe_exit,
     is_running,
+    is_stopped,
     kill,
     read_state,
+    read_stderr,
     send_signal,
     start,
     still_running,
@@ -45,7 +49,10 @@ _ADOPT_S = 2.0
 _CHECK_INTERVAL_S = 0.25
 _ENDING_S = 0.05
 """A process closes its connection a moment before it has ended."""
-_PING_INTERVAL_S, _HUNG_S = 2.0, 15.0
+_PING_INTERVAL_S = 0.4
+"""The next check after this time sends one: two a second."""
+_LATE_S, _HUNG_S = 2.0, 3.0
+"""A worker that is silent for so long is reported, and then replaced."""
 _NAMES_MAX = 10_000
 _SILENT_S = 10.0
 """A process that does not connect within this time is replaced; starting takes long on a busy machine."""
@@ -131,6 +138,8 @@ class Supervisor:
             await asyncio.gather(self._supervision, return_exceptions=True)
 
     def _close(self) -> None:
+        for slot in self.slots:
+            close_stderr(slot)
         self.resources.close()
         if self._registration is not None:
             self._registration.close()
@@ -305,11 +314,23 @@ class Supervisor:
     def _arguments(self, slot: WorkerSlot) -> list[str]:
         life = self.settings.orphan_life_s
         return [
-            str(self.settings.directory),
+            str(self.settings.directory.absolute()),
             str(slot.number),
             self._identity,
             "-" if life is None else str(life),
         ]
+
+    def problems(self) -> list[str]:
+        """Return a text for each worker that does not answer. One that is only starting is no problem."""
+        problems = []
+        for slot in self.slots:
+            if slot.last_error:
+                problems.append(f"UDP worker {slot.number} has failed: {slot.last_error}")
+            elif is_stopped(slot.pid) or (
+                slot.link is not None and self._checked_at - slot.last_message_at > _LATE_S
+            ):
+                problems.append(f"UDP worker {slot.number} hangs")
+        return problems
 
     async def _supervise(self) -> None:
         while True:
@@ -335,6 +356,7 @@ class Supervisor:
         for slot in self.slots:
             if is_ping:
                 self._send(slot, ipc.PING)
+            _log_stderr(slot)
             if slot.link is not None or is_running(slot):
                 silent_s = now - slot.last_message_at
                 if silent_s > (_SILENT_S if slot.link is None else _HUNG_S):
@@ -346,7 +368,11 @@ class Supervisor:
 
     def _replace(self, slot: WorkerSlot, now: float) -> None:
         slot.failures = slot.failures + 1 if now - slot.started_at < 10 * _BACK_OFF_S else 0
-        logger.warning("udp_worker.replaced", number=slot.number, pid=slot.pid)
+        _log_stderr(slot)
+        returncode = None if slot.process is None else slot.process.poll()
+        ending = "ended" if returncode is None else describe_exit(returncode)
+        slot.last_error = slot.last_error or ending
+        logger.warning("udp_worker.replaced", number=slot.number, pid=slot.pid, detail=ending)
         self._unlink(slot)
         self.on_gone(slot.number)
         start(slot, self._arguments(slot))
@@ -388,14 +414,23 @@ class Supervisor:
             if message[:1] == ipc.QUESTION:
                 self._replies.ask(link, *ipc.unpack_packet(message))
             elif message[:1] == ipc.PONG:
+                slot.last_error = ""
                 self.names.extend(name + b"\0" for name in message[1:].lower().split(b"\0")[:-1])
             else:
-                _log(slot.number, message[:1], message[1:].decode("utf-8", "replace"))
+                _log(slot, message[:1], message[1:].decode("utf-8", "replace"))
 
 
-def _log(number: int, kind: bytes, text: str) -> None:
+def _log_stderr(slot: WorkerSlot) -> None:
+    """A worker writes there only when it fails."""
+    if text := read_stderr(slot.process):
+        _log(slot, ipc.FAILED, text)
+
+
+def _log(slot: WorkerSlot, kind: bytes, text: str) -> None:
+    number = slot.number
     match kind, text:
         case ipc.FAILED, _:
+            slot.last_error = text.strip().rpartition("\n")[2]
             logger.error("udp_worker.failed", number=number, detail=text)
         case ipc.READER, "":
             logger.info("udp_worker.reader_loaded", number=number, reader="native")

@@ -22,7 +22,7 @@ from typing import Any
 from node.dns.rate_limit import ACCOUNTS_BYTES, Limiter
 from node.dns.table import layout
 from node.dns.table.reader import BadTable, Reader
-from node.dns.worker import ipc, stats
+from node.dns.worker import expiry, ipc, stats
 from node.dns.worker.batch import BATCH, Sender, SystemBatch, send_one
 from node.dns.worker.cache import AnswerCache
 from node.dns.worker.native import NativeBatch, NativeReader, checksum, load_library, rejection_reason
@@ -37,7 +37,6 @@ _ROUNDS = 4
 """Calls of ``serve`` for one socket before the others are served."""
 _QUEUE_BYTES = 512 * 1024
 _PRIORITY = -10
-_SERVFAIL = 2
 _TEXT_BYTES_MAX = 4000
 _NAMES_MAX = 200
 """Names of recent queries in a reply to the main process."""
@@ -53,6 +52,8 @@ class UdpWorker:
         self._orphan_life_s = orphan_life_s
         self._link: socket.socket | None = None
         self._alone_since = time.monotonic()
+        self._heard_at = time.monotonic()
+        """When the last message of the main process came."""
         self._missing_since: float | None = None
         self._next_try = 0.0
         # Not epoll: it makes the kernel search for a waiter with every datagram.
@@ -93,13 +94,25 @@ class UdpWorker:
                 if served is None:
                     self._read_messages()
                     continue
-                for _ in range(_ROUNDS):
-                    if served[1].serve() < served[1].turn:
-                        break
-                    self._renew()
+                self._serve(served[1])
         self._set_epoch(0)
 
+    def _serve(self, batch: SystemBatch) -> None:
+        if self._has_expired():
+            batch.forward_batch()
+            return
+        for _ in range(_ROUNDS):
+            if batch.serve() < batch.turn:
+                break
+            self._renew()
+
+    def _has_expired(self) -> bool:
+        return self._cache is not None and expiry.has_expired(self._cache.reader.words)
+
     def fail(self, text: str) -> None:
+        """Say why this worker ends. The connection is the better way: an adopted worker's stderr has no reader."""
+        if self._link is None:
+            print(text, file=sys.stderr)  # noqa: T201 - the main process logs it
         self._send(ipc.FAILED + text.encode()[-_TEXT_BYTES_MAX:])
 
     # --- epochs ----------------------------------------------------------------------------------
@@ -166,6 +179,7 @@ class UdpWorker:
                 self._link = None
                 self._alone_since = time.monotonic()
                 return
+            self._heard_at = time.monotonic()
             self._handle(message, fds)
 
     def _handle(self, message: bytes, fds: list[int]) -> None:
@@ -277,22 +291,19 @@ class UdpWorker:
 
     def _forward(self, number: int, packet: bytes, sender: Sender) -> None:
         """Forward a packet to the main process; drop it if the queue is full."""
-        if self._link is None:
+        if self._link is None or (
+            self._has_expired() and time.monotonic() - self._heard_at > expiry.MAIN_SILENT_S
+        ):
             self._line[stats.UNCONNECTED] += 1
             bound = self._bound(number)
-            if bound is not None and len(packet) >= 12:
-                send_one(bound, _servfail(packet), sender)
+            if bound is not None and expiry.is_query(packet):
+                send_one(bound, expiry.servfail(packet), sender)
             return
         try:
             self._link.send(ipc.pack_packet(ipc.QUESTION, number, sender, packet), socket.MSG_DONTWAIT)
             self._line[stats.FORWARDED] += 1
         except OSError:
             self._line[stats.SHED] += 1
-
-
-def _servfail(packet: bytes) -> bytes:
-    """Return SERVFAIL as a header only, with the query's opcode and RD."""
-    return packet[:2] + bytes((0x80 | packet[2] & 0x79, packet[3] & 0x10 | _SERVFAIL)) + bytes(8)
 
 
 def main(arguments: list[str]) -> int:

@@ -609,3 +609,31 @@ def test_tcp_server_shares_address_with_workers(tmp_path: Path) -> None:
         await server.stop()
 
     asyncio.run(scenario())
+
+
+def test_relative_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+    async def scenario() -> None:
+        main = MainProcess(Path("data/udp_workers"))
+        async with running(main, free_address()) as client:
+            await until_answers(client, packet(WWW, 1), expected(main, packet(WWW, 1)))
+
+    asyncio.run(scenario())
+
+
+def test_worker_that_cannot_start_says_why(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(supervisor.Supervisor, "_arguments", lambda *_: ["/missing", "0", "ns1", "-"])
+
+    async def scenario() -> None:
+        main = MainProcess(tmp_path)
+
+        async def is_reported() -> bool:
+            return any("No such file or directory: '/missing'" in text for text in main.workers.problems())
+
+        async with running(main, free_address()):
+            await until(is_reported)
+
+    with structlog.testing.capture_logs() as lines:
+        asyncio.run(scenario())
+    assert any("/missing" in line["detail"] for line in lines if line["event"] == "udp_worker.failed")

@@ -72,12 +72,12 @@ metadata:
 spec:
   serviceName: nodes
   replicas: 3
-  podManagementPolicy: Parallel # no pod is ready without a majority
+  podManagementPolicy: Parallel # no pod of a new cluster is ready without a majority
   selector:
     matchLabels: { app: quorumdns }
   updateStrategy:
     type: RollingUpdate
-  minReadySeconds: 10
+  minReadySeconds: 30 # a pod may be ready before it has caught up
   template:
     metadata:
       labels: { app: quorumdns }
@@ -101,8 +101,9 @@ spec:
             - { name: dns-tcp, containerPort: 53, protocol: TCP }
             - { name: raft, containerPort: 7300, protocol: TCP }
             - { name: api, containerPort: 7380, protocol: TCP }
+          # Without ?noleader, the loss of the majority would take the remaining pod out of the DNS service, too.
           readinessProbe:
-            httpGet: { path: /readyz, port: api }
+            httpGet: { path: "/readyz?noleader", port: api }
             periodSeconds: 5
           livenessProbe:
             httpGet: { path: /healthz, port: api }

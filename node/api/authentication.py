@@ -124,6 +124,14 @@ def _host_of(origin: str) -> str | None:
         return None
 
 
+def require_leader_for_local_write(context: ApiContext, request: Request) -> None:
+    """Give the real reason if a node without a leader cannot tell whether a write needs a token. Raises ``Problem``."""
+    if request.identity != LOCAL_READER or not request.is_write or context.replica().has_quorum:
+        return
+    if context.outdated_reason() or context.is_expired():
+        raise Problem("no_quorum", "not changed: this node has had no contact with a leader since its start")
+
+
 def require_scope(identity: Identity, scope: str) -> None:
     """Refuse a client without this scope. Raises ``Problem``.
 

@@ -190,7 +190,7 @@ def _replication_problems(nodes: list[Row]) -> Iterator[Row]:
 
 def _quorum_problems(replica: RaftStatus, own: Row) -> Iterator[Row]:
     answers = f"DNS queries are answered from log index {own['applied_index']}, writes are refused"
-    if own["state"] == "starting":
+    if own["state"] in ("starting", "expired"):
         answers = "DNS queries get SERVFAIL, writes are refused"
     if replica.halt is not None:  # it hears no leader, so it cannot tell whether there is a quorum
         text = "this node has halted; what it shows of zones and services is outdated"
@@ -222,6 +222,7 @@ def _node_problems(row: Row, *, is_cut_off: bool) -> Iterator[Row]:
     if row["state"] == "starting":
         text = f"{name} is starting and answers SERVFAIL: {row['error'] or 'catching up with the log'}"
         yield _problem("node_starting", "warning", text, *show)
+    yield from _answering_problems(row)
     if row["state"] == "connected" and row["error"]:  # a replica that was not asked has no error
         yield _problem("node_status_unknown", "warning", f"{name} is connected; {row['error']}", *show)
     if is_cut_off and row["quorum"] is False and not row["stalled_s"]:
@@ -243,6 +244,18 @@ def _node_problems(row: Row, *, is_cut_off: bool) -> Iterator[Row]:
         text = f"{name} cannot use the {row['unreadable'][0]}{more}"
         yield _problem("table_unreadable", "warning", text, "qdns config show")
     yield from _probe_problems(name, row["probes"] or {})
+
+
+def _answering_problems(row: Row) -> Iterator[Row]:
+    name, show = row["name"], ("qdns node show", row["name"])
+    if row["state"] == "outdated":
+        text = f"{name} has not caught up since its start: {row['error']}"
+        yield _problem("node_outdated", "warning", text, *show)
+    if row["state"] == "expired":
+        yield _problem("data_expired", "critical", f"{name} answers SERVFAIL: {row['error']}", *show)
+    if row.get("worker_problem"):
+        text = f"{name} leaves DNS queries unanswered: {row['worker_problem']}"
+        yield _problem("worker_failed", "critical", text, *show)
 
 
 def _probe_problems(name: str, probes: Mapping[str, Any]) -> Iterator[Row]:

@@ -42,7 +42,7 @@ def local_row(context: ApiContext) -> Row:
         "role": replica.role,
         "leader": replica.leader,
         "quorum": replica.has_quorum,
-        "state": _own_state(replica),
+        "state": _own_state(context, replica),
         "term": replica.term,
         "commit_index": replica.commit_index,
         "applied_index": applied,
@@ -64,7 +64,8 @@ def local_row(context: ApiContext) -> Row:
         "lost_entries": {
             peer.name: peer.lost_entries for peer in (*replica.peers, *replica.learners) if peer.lost_entries
         },
-        "error": replica.halt.reason if replica.halt is not None else context.not_ready_reason() or None,
+        "error": _own_error(context, replica) or None,
+        "worker_problem": context.worker_problem() or None,
         "certificate": _certificate_row(replica.certificate, context.now_ms()),
         "refusals": dict(replica.refusals),
         "unreadable": [f"{kind} {name}: {why}" for (kind, name), why in sorted(context.unreadable().items())],
@@ -74,10 +75,21 @@ def local_row(context: ApiContext) -> Row:
     }
 
 
-def _own_state(status: RaftStatus) -> str:
+def _own_state(context: ApiContext, status: RaftStatus) -> str:
+    if context.is_expired():
+        return "expired"
     if status.halt is not None:
         return "halted"
-    return "ready" if status.ready else "starting"
+    if status.ready:
+        return "ready"
+    return "outdated" if context.outdated_reason() else "starting"
+
+
+def _own_error(context: ApiContext, status: RaftStatus) -> str:
+    if status.halt is not None:
+        expiry = f"{context.not_ready_reason()}; " if context.is_expired() else ""
+        return expiry + status.halt.reason
+    return context.not_ready_reason() or ("" if status.ready else context.outdated_reason())
 
 
 def _certificate_row(certificate: CertificateStatus | None, now_ms: int) -> Row | None:
@@ -118,8 +130,14 @@ async def compute_with_status(
 def thread_context(context: ApiContext) -> ApiContext:
     """Return a context for a thread: always the present State, and copies of what only the event loop may read."""
     state, pushes, probes, answers = context.state(), context.pushes(), context.probes(), context.answers()
+    worker_problem = context.worker_problem()
     return replace(
-        context, state=lambda: state, pushes=lambda: pushes, probes=lambda: probes, answers=lambda: answers
+        context,
+        state=lambda: state,
+        pushes=lambda: pushes,
+        probes=lambda: probes,
+        answers=lambda: answers,
+        worker_problem=lambda: worker_problem,
     )
 
 

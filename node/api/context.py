@@ -245,7 +245,13 @@ class ApiContext:
     reads_format: int = FORMAT
     """The newest format of the log's commands that this node reads."""
     not_ready_reason: Callable[[], str] = lambda: ""
-    """Why the node does not answer DNS yet, and what to do; empty if it answers."""
+    """Why the node answers DNS queries with SERVFAIL, and what to do; empty if it answers from its data."""
+    outdated_reason: Callable[[], str] = lambda: ""
+    """Why the data that it answers from may be outdated; empty if it is current, or if the node does not answer."""
+    is_expired: Callable[[], bool] = lambda: False
+    """Whether its data is older than ``serve_stale_for``."""
+    worker_problem: Callable[[], str] = lambda: ""
+    """Which UDP or TCP workers do not answer, and why; empty if all do."""
     has_former_answers: Callable[[], bool] = lambda: False
     """Whether the UDP workers still answer as they did before this process started."""
     trusted_loopback: bool = True

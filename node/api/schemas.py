@@ -798,9 +798,11 @@ class Node(TypedDict):
     leader: str | None
     quorum: bool | None
     state: Annotated[
-        Literal["ready", "starting", "connected", "halted", "unreachable", "unknown"],
+        Literal["ready", "starting", "outdated", "expired", "connected", "halted", "unreachable", "unknown"],
         msgspec.Meta(
-            description="connected: its Raft connection works, its status is unknown; unreachable: that connection is down; "
+            description="outdated: it answers DNS from its disk, and has not caught up since its start; "
+            "expired: it answers SERVFAIL because of serve_stale_for; "
+            "connected: its Raft connection works, its status is unknown; unreachable: that connection is down; "
             "halted: its disk has failed, or it is a replica that cannot apply the log; it answers DNS from its old data, or SERVFAIL without any; "
             "unknown: no voter has reported on this replica"
         ),
@@ -830,6 +832,9 @@ class Node(TypedDict):
         msgspec.Meta(description="by node: acknowledged changes that it lacked in the last hour"),
     ]
     error: Annotated[str | None, msgspec.Meta(description="why it is not ready, and what to do")]
+    worker_problem: NotRequired[
+        Annotated[str | None, msgspec.Meta(description="which UDP or TCP workers do not answer, and why")]
+    ]
     certificate: Certificate | None
     refusals: Annotated[dict[str, str], msgspec.Meta(description="by node: why there is no connection")]
     secondary_warnings: Annotated[list[str], msgspec.Meta(description="what the leader finds at secondaries")]

@@ -13,6 +13,8 @@ Json = Mapping[str, Any]
 NODE_STATES: dict[str, str] = {
     "ready": "● ready",
     "starting": "◐ starting",
+    "outdated": "! outdated",
+    "expired": "✕ expired",
     "connected": "● connected",
     "halted": "! halted",
     "unreachable": "✕ unreachable",

@@ -159,7 +159,10 @@ def _context(
         set_log_level=set_level,
         answers=components.dns.answer_counts,
         queried_names=components.dns.names,
-        not_ready_reason=lambda: waits_for(cluster.state, cluster.status(), settings.tags),
+        not_ready_reason=partial(_not_ready_reason, settings, components),
+        outdated_reason=components.dns.freshness.outdated_reason,
+        is_expired=components.dns.freshness.is_expired,
+        worker_problem=components.dns.worker_problem,
         lease_left_s=components.zones.left_s,
         explain=explain,
         explain_at=explain_at,
@@ -170,6 +173,13 @@ def _context(
         signing_problem=cluster.signing_problem,
         signed_by_file=settings.signed_zones.keys(),
     )
+
+
+def _not_ready_reason(settings: NodeSettings, components: Components) -> str:
+    cluster, freshness = components.cluster, components.dns.freshness
+    if freshness.has_data():
+        return freshness.expiry_reason()
+    return waits_for(cluster.state, cluster.status(), settings.tags) or "loading the data from the disk"
 
 
 async def _push_diff(pusher: Pusher, target: str) -> tuple[PushChange, ...]:

@@ -15,6 +15,7 @@ import structlog
 from node.cluster.cluster import Cluster
 from node.cluster.lease_ttl import LeaseAwareZones
 from node.daemon.dns_settings import DnsComponentSettings
+from node.daemon.freshness import Freshness
 from node.dns.classes import ClassViews
 from node.dns.cookie import RollingSecrets
 from node.dns.query_types import RespondSettings, View
@@ -51,8 +52,7 @@ class DnsComponent:
         self.settings = settings
         self._cluster = cluster
         self._zones = zones
-        self._was_ready = False
-        self._quorum_at_s = time.monotonic()
+        self.freshness = Freshness(cluster, lambda: self.settings.serve_stale_for_s, settings.contact_file)
         self._cookies = _Cookies(settings)
         self._rules = _SelectionRules()
         self._classes = ClassViews(settings.node, cluster.keyring)
@@ -77,16 +77,6 @@ class DnsComponent:
         self._tasks: list[asyncio.Task[None]] = []
         self.server = DnsServer(DnsSettings(settings.listen), self.view, cluster.propose)
 
-    def _is_ready(self) -> bool:
-        """Return whether this node may give negative responses; stays true once it is.
-
-        A replica that has halted has applied all that it ever will.
-        """
-        if not self._was_ready and self._cluster.state.seeded:
-            status = self._cluster.status()
-            self._was_ready = status.ready or status.halt is not None
-        return self._was_ready
-
     def _is_leader(self) -> bool:
         status = self._cluster.status()
         return status.ready and status.role == "leader"
@@ -94,16 +84,14 @@ class DnsComponent:
     def view(self) -> View:
         """Return the data and settings for a query that arrives now."""
         settings = self._cookies.settings(int(time.time()))
-        limit_s = self.settings.serve_stale_for_s
-        is_stale = limit_s is not None and time.monotonic() - self._quorum_at_s > limit_s
         state = self._cluster.state
         return View(
             self._zones.zones,
-            self._is_ready(),
+            self.freshness.has_data(),
             self.settings.identity,
             settings,
             state.zones,
-            is_stale,
+            self.freshness.is_expired(),
             self._rules.of(state),
             self._cluster.signer,
             state=state,
@@ -144,6 +132,7 @@ class DnsComponent:
         self._zones.watch(self._extend_leases)
         self.state_changed(None)
         self._tasks.append(asyncio.create_task(self._follow_cluster()))
+        self._tasks.append(asyncio.create_task(self.freshness.keep_saved()))
         self._tasks.append(asyncio.create_task(self.monitor.run(self._is_leader)))
         self._tasks.append(asyncio.create_task(self._refresher.run()))
         if self._certificate is not None:
@@ -152,7 +141,7 @@ class DnsComponent:
     async def _await_readiness(self) -> None:
         """Let connections wait in inherited sockets for a while, rather than answer SERVFAIL."""
         deadline = time.monotonic() + _READY_TIMEOUT_S
-        while not self._is_ready() and time.monotonic() < deadline:  # noqa: ASYNC110 - no event tells
+        while not self.freshness.has_data() and time.monotonic() < deadline:  # noqa: ASYNC110 - no event tells
             await asyncio.sleep(_READY_POLL_S)
 
     async def _start_workers(self, settings: DnsComponentSettings, given: Mapping[str, socket.socket]) -> None:
@@ -165,6 +154,7 @@ class DnsComponent:
         self.udp_workers = UdpWorkers(
             supervisor, self.view, self.server.answer_datagram, settings.policy, self._zones
         )
+        self.udp_workers.expire_at(self.freshness.expires_at_s())
         await self.udp_workers.start(self.server.addresses, given)
         self.server.limiter = self.udp_workers.apply_policy(settings.policy)
         if not self.server.settings.connections:
@@ -195,6 +185,13 @@ class DnsComponent:
             0 if udp_workers is None else sum(slot.link is not None for slot in udp_workers.slots),
         )
 
+    def worker_problem(self) -> str:
+        """Return which workers do not answer, and why; an empty text if all do."""
+        problems = [] if self.udp_workers is None else self.udp_workers.problems()
+        if self._tcp is not None and self._tcp.is_hanging():
+            problems.append("the TCP worker hangs")
+        return "; ".join(problems)
+
     def names(self) -> dict[str, int]:
         """Return the most frequent names in a sample of the latest UDP queries, with their number."""
         return {} if self.udp_workers is None else self.udp_workers.names()
@@ -216,6 +213,7 @@ class DnsComponent:
         if self._home is not None:
             self._home.cleanup()
         await self.server.stop()
+        await self.freshness.save()
 
     def state_changed(self, changed: Changed | None) -> None:
         """Send NOTIFY for changed zones; None: any zone may have changed."""
@@ -266,8 +264,9 @@ class DnsComponent:
 
     def _check_cluster(self, *, was_leader: bool) -> bool:
         """Return whether this node is the leader."""
-        if self._cluster.status().has_quorum:
-            self._quorum_at_s = time.monotonic()
+        self.freshness.update()
+        if self.udp_workers is not None:
+            self.udp_workers.expire_at(self.freshness.expires_at_s())
         is_leader = self._is_leader()
         if is_leader and not was_leader:
             self._notifier.became_leader()

@@ -13,6 +13,7 @@ from node.addresses import Network, host_of
 from node.config.fields import Allowed
 from node.config.model import Config
 from node.config.schema import TsigTable
+from node.daemon import leader_contact
 from node.dns.access import LOOPBACK, Access
 from node.dns.query_types import RespondSettings
 from node.dns.rate_limit import LimiterSettings
@@ -57,6 +58,8 @@ class DnsComponentSettings:
     forward: ForwardSettings | None = None
     serve_stale_for_s: float | None = None
     """How long to answer without a majority; None: no limit."""
+    contact_file: Path | None = None
+    """File with the time of the last contact with a leader; None: it is not kept across restarts."""
     udp_workers: int = 0
     """Number of worker processes; 0: the main process answers UDP."""
     compiled: bool = True
@@ -127,6 +130,7 @@ def dns_settings(
         compiled=_is_compiled(dns.reader),
         directory=config.data_dir / WORKERS_DIRECTORY,
         serve_stale_for_s=stale_s,
+        contact_file=config.data_dir / leader_contact.FILE_NAME,
         orphan_life_s=min(ORPHAN_LIFE_S, stale_s or ORPHAN_LIFE_S),
     )
     return with_tsig_keys(settings, keys, config.tsig)

@@ -1,5 +1,7 @@
 """Liveness checks of the Raft thread, DNS and the prober, for ``/healthz`` and systemd's watchdog."""
 
+from collections.abc import Callable
+
 from node.cluster.cluster import Cluster
 from node.dns.sockets import SelfCheck
 from node.probe.prober import Prober
@@ -11,7 +13,11 @@ OVERDUE_FRACTION = 10
 
 
 class LivenessChecks:
-    def __init__(self, cluster: Cluster, dns: SelfCheck, prober: Prober) -> None:
+    def __init__(
+        self, cluster: Cluster, dns: SelfCheck, prober: Prober, worker_problem: Callable[[], str] = str
+    ) -> None:
+        """``worker_problem`` covers the workers that no test query may reach, such as one of many."""
+        self._worker_problem = worker_problem
         self._cluster = cluster
         self._dns = dns
         self._prober = prober
@@ -20,7 +26,7 @@ class LivenessChecks:
         """Return the problem of each component, empty if it works."""
         return {
             "raft": self._log_problem(),
-            "dns": _dns_problem(await self._dns.silent()),
+            "dns": _dns_problem(await self._dns.silent()) or self._worker_problem(),
             "probes": self._probe_problem(),
         }
 

@@ -1,4 +1,4 @@
-"""Why a starting node does not answer DNS yet, for the log, the status and the health endpoints."""
+"""Why a starting node has not caught up yet, for the log, the status and the health endpoints."""
 
 import asyncio
 from collections.abc import Callable
@@ -17,7 +17,7 @@ POLL_S = 5.0
 
 
 async def log_wait(find: Callable[[], str]) -> None:
-    """Log the reason whenever it changes; return when the node answers."""
+    """Log the reason whenever it changes; return when the node has caught up."""
     logged = ""
     await asyncio.sleep(POLL_S)
     while reason := find():
@@ -28,7 +28,7 @@ async def log_wait(find: Callable[[], str]) -> None:
 
 
 def waits_for(state: State, replica: RaftStatus, own: NodeTags) -> str:
-    """Return the reason and what to do; an empty text if the node answers DNS."""
+    """Return the reason and what to do; an empty text if the node has caught up, or has halted with data."""
     if state.seeded and (replica.ready or replica.halt is not None):
         return ""
     if replica.halt is not None:

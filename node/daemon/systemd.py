@@ -135,11 +135,14 @@ def _kind_and_address(bound: socket.socket) -> tuple[str, str] | None:
     return "tcp" if is_stream else "udp", f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
-def status_line(state: State, replica: RaftStatus, own: NodeTags) -> str:
-    """Return role, term, connected nodes and endpoints that are up, for ``systemctl status``."""
+def status_line(state: State, replica: RaftStatus, own: NodeTags, *, has_data: bool = False) -> str:
+    """Return role, term, connected nodes and endpoints that are up, for ``systemctl status``.
+
+    ``has_data`` says that the node answers DNS, even if it has not caught up.
+    """
     reason = waits_for(state, replica, own)
     if reason:
-        return f"starting: {reason}"
+        return f"answering from old data: {reason}" if has_data else f"starting: {reason}"
     if replica.halt is not None:
         return describe_halt("this node", replica.halt.applied_index, replica.halt.reason)
     role = "replica" if replica.node in replica.replica_names else replica.role

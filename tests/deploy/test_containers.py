@@ -145,7 +145,7 @@ def test_kubernetes(tmp_path: Path) -> None:
     assert {"dns-udp": 53, "dns-tcp": 53, "raft": 7300, "api": 7380} == ports
     for probe in ("readinessProbe", "livenessProbe"):
         asked = container[probe]["httpGet"]
-        route, _ = find_route("GET", asked["path"])
+        route, _ = find_route("GET", asked["path"].partition("?")[0])
         assert (None, True) == (route.scope, asked["port"] in ports)
     security = container["securityContext"]
     assert {"drop": ["ALL"], "add": ["NET_BIND_SERVICE"]} == security["capabilities"]

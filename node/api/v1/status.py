@@ -66,7 +66,7 @@ async def get_readyz(context: ApiContext, request: Request) -> Response:
     parts = [("node", problems["dns"] or former), ("store", problems["raft"] or context.not_ready_reason())]
     if "noleader" not in request.query:
         parts.insert(1, ("leader", _leader_problem(context)))
-    response = _checks_response(parts)
+    response = _checks_response(parts, context.outdated_reason())
     response.headers.update(cors_headers(context, request))
     return response
 
@@ -80,7 +80,8 @@ async def get_health(context: ApiContext, _request: Request) -> Response:
             ("dns", problems["dns"] or context.not_ready_reason()),
             ("raft", problems["raft"] or _leader_problem(context)),
             ("probes", problems["probes"]),
-        ]
+        ],
+        context.outdated_reason(),
     )
 
 
@@ -92,9 +93,13 @@ def _leader_problem(context: ApiContext) -> str:
         return f"this node leads, but has been unable to commit for {replica.stalled_s:.0f} s"
     if replica.leader is None:
         return "no leader is known"
-    return "" if replica.has_quorum else "a majority is not in contact"
+    if not replica.has_quorum:
+        return "a majority is not in contact"
+    return "this node has not caught up with the leader" if context.outdated_reason() else ""
 
 
-def _checks_response(parts: Iterable[tuple[str, str]]) -> Response:
+def _checks_response(parts: Iterable[tuple[str, str]], outdated_reason: str = "") -> Response:
     lines = [f"[-]{name} not ok: {problem}\n" if problem else f"[+]{name} ok\n" for name, problem in parts]
+    if outdated_reason:
+        lines.append(f"[!]data may be outdated: {outdated_reason}\n")
     return PlainTextResponse("".join(lines), 503 if any(line.startswith("[-]") for line in lines) else 200)

@@ -30,6 +30,7 @@ data_dir = "{folder}/data/{{node}}"
 
 [dns]
 listen = ["{{address}}:5300"]
+{dns}
 
 [[zones]]
 name        = "example.org"
@@ -54,26 +55,40 @@ class LocalCluster:
     def url(self, name: str) -> str:
         return f"http://{self.address(name)}:7380"
 
-    def configure(self, name: str, *known: str, replicas: Collection[str] = (), more: str = "") -> None:
-        """Write the configuration of a node: the nodes that it knows, and ``more`` tables."""
+    def configure(
+        self, name: str, *known: str, replicas: Collection[str] = (), more: str = "", dns: str = ""
+    ) -> None:
+        """Write the configuration of a node: the nodes that it knows, ``more`` tables, and lines of ``[dns]``."""
         tables = [
             f'[[nodes]]\nname = "{each}"\nraft = "{self.address(each)}:7300"\n'
             + ('role = "replica"\n' if each in replicas else "")
             for each in known
         ]
-        text = CONFIG.format(folder=self.folder, nodes="\n".join(tables))
+        text = CONFIG.format(folder=self.folder, nodes="\n".join(tables), dns=dns)
         (self.folder / f"{name}.toml").write_text(text + more)
 
-    def start(self, name: str, program: Sequence[str] = ("-m", "node")) -> None:
-        """Start a node; ``program`` are the arguments of Python that run ``qdns``."""
+    def start(self, name: str, program: Sequence[str] = ("-m", "node"), options: Sequence[str] = ()) -> None:
+        """Start a node; ``program`` are the arguments of Python that run ``qdns``, ``options`` those of ``qdns run``."""
         with (self.folder / f"{name}.log").open("ab") as log:
             self._processes[name] = subprocess.Popen(
-                [sys.executable, *program, "run", "-c", str(self.folder / f"{name}.toml"), "--node", name],
+                [
+                    sys.executable,
+                    *program,
+                    "run",
+                    "-c",
+                    str(self.folder / f"{name}.toml"),
+                    "--node",
+                    name,
+                    *options,
+                ],
                 stdout=log,
                 stderr=log,
                 cwd=self.folder,
                 env={**os.environ, "PYTHONPATH": str(ROOT)},
             )
+
+    def pid(self, name: str) -> int:
+        return self._processes[name].pid
 
     def kill(self, name: str) -> None:
         process = self._processes.pop(name)

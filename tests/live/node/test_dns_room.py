@@ -169,13 +169,15 @@ def test_missing_certificate_is_an_error_at_start(tmp_path: Path) -> None:
 
 def cluster_stub(state: State, has_quorum: Callable[[], bool]) -> Any:
     class Status:
-        ready, role = True, "follower"
+        ready, role, halt = True, "follower", None
 
         @property
         def has_quorum(self) -> bool:
             return has_quorum()
 
-    return SimpleNamespace(state=state, propose=None, status=Status, keyring=None, signer=None)
+    return SimpleNamespace(
+        state=state, propose=None, status=Status, blocked_s=lambda: 0.0, keyring=None, signer=None
+    )
 
 
 def component(cluster: Any, serve_stale_for_s: float | None = None) -> DnsComponent:

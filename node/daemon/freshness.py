@@ -1,0 +1,125 @@
+"""Decides whether this node answers DNS queries from its data.
+
+A node that starts waits a few seconds to catch up with a leader. Then it answers from the committed entries that it
+has, with or without a leader. It stops only when it has had no leader for ``serve_stale_for``.
+"""
+
+import asyncio
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+import structlog
+
+from node.cluster.cluster import Cluster
+from node.daemon.leader_contact import LeaderContact
+from raft.status import RaftStatus
+
+logger = structlog.get_logger()
+
+LEADER_WAIT_S = 3.0
+"""A starting node waits this long for a leader,"""
+CATCH_UP_WAIT_S = 10.0
+"""and this long if it has found one, but still lacks entries."""
+SAVE_INTERVAL_S_MIN, SAVE_INTERVAL_S_MAX = 1.0, 60.0
+SAVES_PER_LIMIT = 20
+"""After a crash the saved contact is one interval too old, so answers end up to a twentieth of the limit early."""
+
+
+class Freshness:
+    """``limit_s`` returns ``serve_stale_for``, None for no limit. ``path`` is the file for the last contact."""
+
+    def __init__(self, cluster: Cluster, limit_s: Callable[[], float | None], path: Path | None) -> None:
+        self._cluster = cluster
+        self._limit_s = limit_s
+        self._contact = LeaderContact(path)
+        self._started_s = time.monotonic()
+        self._has_data = False
+        self._was_expired = False
+
+    def has_data(self) -> bool:
+        """Return whether the State is complete enough to answer from; stays true once it is."""
+        if not self._has_data and self._cluster.state.seeded:
+            status = self._cluster.status()
+            self._has_data = status.ready or self._has_waited_enough(status)
+            if self._has_data and not status.ready:
+                detail = "this node has not caught up with a leader; it answers from the data on its disk"
+                logger.warning("dns.outdated", detail=detail, index=status.applied_index)
+        return self._has_data
+
+    def _has_waited_enough(self, status: RaftStatus) -> bool:
+        if status.halt is not None:  # it gets no more entries, so there is no leader to wait for
+            return self._cluster.has_applied(status.halt.applied_index)
+        if status.stored_commit_index is None:  # a new node would answer from the beginning of the log
+            return False
+        wait_s = CATCH_UP_WAIT_S if status.has_quorum else LEADER_WAIT_S
+        is_late = time.monotonic() - self._started_s >= wait_s
+        return is_late and self._cluster.has_applied(status.stored_commit_index)
+
+    def is_expired(self) -> bool:
+        """Return whether the data is older than ``serve_stale_for``."""
+        limit_s = self._limit_s()
+        if limit_s is None or self._contact.age_s() <= limit_s:
+            return False
+        self._note_contact()  # the event loop may only have been busy
+        return self._contact.age_s() > limit_s and self.has_data()
+
+    def expires_at_s(self) -> float | None:
+        """Return when the data expires without further contact, by the monotonic clock; None for never."""
+        limit_s = self._limit_s()
+        return None if limit_s is None else time.monotonic() + limit_s - self._contact.age_s()
+
+    def expiry_reason(self) -> str:
+        """Return why queries get SERVFAIL although there is data; an empty text if they do not."""
+        if not self.is_expired():
+            return ""
+        return (
+            f"no contact with a leader for {self._contact.age_s():.0f} s, which is longer than serve_stale_for"
+        )
+
+    def outdated_reason(self) -> str:
+        """Return why the answers may be outdated; an empty text if they are current, or if there are none."""
+        status = self._cluster.status()
+        if _is_in_contact(status) or not self.has_data() or self.is_expired():
+            return ""
+        why = "still catching up with the leader" if status.has_quorum else "no contact with a leader"
+        return f"{why}; answering from data that was current {self._contact.age_s():.0f} s ago"
+
+    def update(self) -> None:
+        """Follow the contact with a leader, and log the start and end of an expiry; call it several times a second."""
+        self._note_contact()
+        self.has_data()
+        reason = self.expiry_reason()
+        if reason and not self._was_expired:
+            logger.error("dns.expired", detail=f"DNS queries get SERVFAIL: {reason}")
+        elif self._was_expired and not reason:
+            logger.info("dns.resumed", detail="DNS queries are answered again")
+        self._was_expired = bool(reason)
+
+    def _note_contact(self) -> None:
+        # The status is as old as the last turn of the Raft thread, which may hang in a write to the disk.
+        status_age_s = self._cluster.blocked_s() or 0.0
+        if _is_in_contact(self._cluster.status()):
+            self._contact.note(status_age_s)
+
+    async def keep_saved(self) -> None:
+        """Save the last contact regularly, until cancelled."""
+        saved_s = float("-inf")
+        while True:
+            await asyncio.sleep(SAVE_INTERVAL_S_MIN)
+            limit_s = self._limit_s()
+            interval_s = SAVE_INTERVAL_S_MAX
+            if limit_s is not None:
+                interval_s = min(interval_s, limit_s / SAVES_PER_LIMIT)
+            if self._has_data and time.monotonic() - saved_s >= interval_s:
+                saved_s = time.monotonic()
+                await self.save()
+
+    async def save(self) -> None:
+        """Save the last contact, unless this node has never had data."""
+        if self._has_data:
+            await asyncio.to_thread(self._contact.save)
+
+
+def _is_in_contact(status: RaftStatus) -> bool:
+    return status.ready and status.has_quorum and status.halt is None

@@ -1,0 +1,190 @@
+"""Nodes that restart without a leader, stopped processes, and damaged data directories."""
+
+import contextlib
+import os
+import signal
+from collections.abc import Iterator
+from pathlib import Path
+
+import dns.exception
+import dns.message
+import dns.query
+import dns.rcode
+import pytest
+import requests
+
+from node.dns.worker.native import load_library
+from node.dns.worker.process import stop_orphans
+from node.dns.worker.udp_workers import is_supported
+from raft.errors import EXIT_DISK_FAULT
+from tests.live.cluster.local_cluster import LocalCluster
+from tests.support.wait import wait_until
+
+pytestmark = [pytest.mark.live, pytest.mark.timeout(240)]
+needs_workers = pytest.mark.skipif(
+    not is_supported() or load_library() is None, reason="the workers need x86-64 and the compiled reader"
+)
+
+NAMES = ("ns1", "ns2", "ns3")
+ADDRESS = "192.0.2.7"
+
+
+@pytest.fixture(name="cluster")
+def _cluster(tmp_path: Path) -> Iterator[LocalCluster]:
+    cluster = LocalCluster(tmp_path)
+    yield cluster
+    cluster.stop()
+    for directory in tmp_path.glob("data/*/udp_workers"):
+        stop_orphans(directory)
+
+
+def start(cluster: LocalCluster, *names: str, replicas: tuple[str, ...] = (), dns_lines: str = "") -> None:
+    """Start a cluster and write www.example.org; return as soon as all nodes answer with it."""
+    for name in names:
+        cluster.configure(name, *names, replicas=replicas, dns=f"udp_workers = 1\n{dns_lines}")
+        cluster.start(name)
+    cluster.wait_for("ns1", **{name: "replica" if name in replicas else "voter" for name in names})
+    cluster.qdns("record", "set", "www.example.org", "A", ADDRESS, by="ns1")
+    for name in names:
+        wait_for_answer(cluster, name, ADDRESS)
+
+
+def answer(cluster: LocalCluster, name: str, *, tcp: bool = False) -> str:
+    """Return the address of www.example.org, else the response code; an empty text without a response."""
+    send = dns.query.tcp if tcp else dns.query.udp
+    try:
+        response = send(dns.message.make_query("www.example.org", "A"), cluster.address(name), 1, 5300)
+    except (OSError, EOFError, dns.exception.Timeout):
+        return ""
+    return str(response.answer[0][0]) if response.answer else dns.rcode.to_text(response.rcode())
+
+
+def wait_for_answer(cluster: LocalCluster, name: str, expected: str, *, tcp: bool = False) -> None:
+    wait_until(lambda: answer(cluster, name, tcp=tcp) == expected, f"{name} answers {expected}")
+
+
+def get(cluster: LocalCluster, name: str, path: str) -> requests.Response:
+    return requests.get(cluster.url(name) + path, timeout=10)
+
+
+def problems(cluster: LocalCluster, name: str) -> set[str]:
+    return {problem["code"] for problem in cluster.status(name)["problems"]}
+
+
+def cut_power(cluster: LocalCluster, *names: str) -> None:
+    """Kill nodes with their workers."""
+    for name in names:
+        cluster.kill(name)
+    for name in names:
+        stop_orphans(cluster.folder / "data" / name / "udp_workers")
+
+
+def worker_pid(cluster: LocalCluster, name: str, module: str) -> int:
+    """Return the process ID of a node's ``udp_worker`` or ``tcp_worker``."""
+    pid = cluster.pid(name)
+    children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
+    return next(int(child) for child in children if module in Path(f"/proc/{child}/cmdline").read_text())
+
+
+@contextlib.contextmanager
+def stopped(pid: int) -> Iterator[None]:
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGCONT)
+
+
+def damage_journal(cluster: LocalCluster, name: str) -> str:
+    """Damage the journal of a node; return the log of its failed start, and move its data away as that advises."""
+    cluster.terminate(name)
+    data = cluster.folder / "data" / name
+    journal = bytearray((data / "journal").read_bytes())
+    journal[len(journal) // 2] ^= 0xFF
+    (data / "journal").write_bytes(journal)
+    cluster.start(name)
+    assert EXIT_DISK_FAULT == cluster.exit_code(name)
+    data.rename(data.with_suffix(".damaged"))
+    return (cluster.folder / f"{name}.log").read_text()
+
+
+def test_nodes_without_a_leader_answer_with_their_last_write(cluster: LocalCluster) -> None:
+    start(cluster, *NAMES, "ns4", replicas=("ns4",))
+    cut_power(cluster, *NAMES, "ns4")
+    for name in ("ns1", "ns4"):
+        cluster.start(name)
+    for name in ("ns1", "ns4"):
+        wait_for_answer(cluster, name, ADDRESS)
+        wait_for_answer(cluster, name, ADDRESS, tcp=True)
+        wait_until(lambda n=name: get(cluster, n, "/readyz?noleader").ok, "it is ready for queries")
+        assert "[!]data may be outdated: no contact" in get(cluster, name, "/readyz?noleader").text
+        assert 503 == get(cluster, name, "/readyz").status_code
+        assert {"no_quorum", "node_outdated"} <= problems(cluster, name)
+    assert "DNS queries are answered" in cluster.qdns("status", by="ns1")
+    cluster.qdns("record", "set", "www.example.org", "A", "192.0.2.8", by="ns1", code=8)
+    cluster.start("ns2")
+    wait_until(lambda: get(cluster, "ns1", "/readyz").ok, "ns1 has a leader")
+    assert "outdated" not in get(cluster, "ns1", "/readyz").text
+
+
+def test_serve_stale_for_counts_across_restarts(cluster: LocalCluster) -> None:
+    start(cluster, "ns1", "ns2", dns_lines='serve_stale_for = "8s"')
+    cluster.terminate("ns2")
+    wait_for_answer(cluster, "ns1", "SERVFAIL")
+    cut_power(cluster, "ns1")
+    cluster.start("ns1")
+
+    def has_expired() -> bool:
+        assert ADDRESS != answer(cluster, "ns1")
+        with contextlib.suppress(requests.ConnectionError):
+            return "data_expired" in problems(cluster, "ns1")
+        return False
+
+    wait_until(has_expired, "the status says why")
+    readiness = get(cluster, "ns1", "/readyz?noleader")
+    assert (503, True) == (readiness.status_code, "serve_stale_for" in readiness.text)
+    assert ("SERVFAIL", "SERVFAIL") == (answer(cluster, "ns1"), answer(cluster, "ns1", tcp=True))
+    cluster.start("ns2")
+    wait_for_answer(cluster, "ns1", ADDRESS)
+
+
+@needs_workers
+def test_workers_enforce_serve_stale_for(cluster: LocalCluster) -> None:
+    start(cluster, "ns1", dns_lines='serve_stale_for = "3s"')
+    wait_for_answer(cluster, "ns1", ADDRESS, tcp=True)
+    with stopped(cluster.pid("ns1")):
+        wait_for_answer(cluster, "ns1", "SERVFAIL")
+        wait_for_answer(cluster, "ns1", "SERVFAIL", tcp=True)
+    wait_for_answer(cluster, "ns1", ADDRESS)
+    wait_for_answer(cluster, "ns1", ADDRESS, tcp=True)
+
+
+@needs_workers
+@pytest.mark.parametrize("module", ["udp_worker", "tcp_worker"])
+def test_stopped_worker_is_reported_and_replaced(cluster: LocalCluster, module: str) -> None:
+    start(cluster, "ns1")
+    wait_for_answer(cluster, "ns1", ADDRESS, tcp=True)
+    with stopped(worker_pid(cluster, "ns1", module)):
+        wait_until(lambda: "worker_failed" in problems(cluster, "ns1"), "the status names the worker")
+        assert 503 == get(cluster, "ns1", "/healthz").status_code
+        wait_for_answer(cluster, "ns1", ADDRESS, tcp=module == "tcp_worker")
+    wait_until(lambda: get(cluster, "ns1", "/healthz").ok, "the node is healthy again")
+    assert f"{module}.hung" in (cluster.folder / "ns1.log").read_text()
+
+
+def test_advice_for_a_damaged_node_works(cluster: LocalCluster) -> None:
+    start(cluster, *NAMES)
+    assert "qdns node replace" in damage_journal(cluster, "ns3")
+    cluster.qdns("node", "replace", "ns3", by="ns1")
+    cluster.start("ns3")
+    cluster.wait_for("ns1", ns1="voter", ns2="voter", ns3="voter")
+    wait_for_answer(cluster, "ns3", ADDRESS)
+
+
+def test_advice_for_a_damaged_single_node_works(cluster: LocalCluster) -> None:
+    start(cluster, "ns1")
+    cluster.qdns("backup", "today.qdns", by="ns1")
+    assert "qdns run --restore FILE" in damage_journal(cluster, "ns1")
+    cluster.start("ns1", options=("--restore", "today.qdns"))
+    wait_for_answer(cluster, "ns1", ADDRESS)

@@ -1,0 +1,128 @@
+"""When a node answers from its data, and for how long."""
+
+from dataclasses import dataclass, replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+import structlog.testing
+
+from node.daemon import freshness, leader_contact
+from node.daemon.freshness import Freshness
+from node.daemon.leader_contact import LeaderContact
+from raft.halt import Halt
+from raft.status import RaftStatus
+from tests.node.cluster.test_leader_tasks import LEADER
+
+HOUR_S = 3600.0
+ALONE = replace(LEADER, ready=False, has_quorum=False, leader=None, stored_commit_index=9)
+
+
+@dataclass
+class Machine:
+    """Clocks and boot ID."""
+
+    boot_id: Path
+    uptime_s: float = 1000.0
+    unix_s: float = 1_800_000_000.0
+
+    def run_for(self, seconds: float) -> None:
+        self.uptime_s += seconds
+        self.unix_s += seconds
+
+    def reboot(self, off_s: float) -> None:
+        self.boot_id.write_text(self.boot_id.read_text() + "+")
+        self.uptime_s = 0.0
+        self.unix_s += off_s
+
+
+@pytest.fixture(name="machine")
+def _machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
+    machine = Machine(tmp_path / "boot_id")
+    machine.boot_id.write_text("first")
+    clocks = SimpleNamespace(monotonic=lambda: machine.uptime_s, time=lambda: machine.unix_s)
+    monkeypatch.setattr(leader_contact, "BOOT_ID", machine.boot_id)
+    monkeypatch.setattr(leader_contact, "time", clocks)
+    monkeypatch.setattr(freshness, "time", clocks)
+    return machine
+
+
+def cluster_stub(status: RaftStatus, applied_index: int = 9, *, seeded: bool = True) -> Any:
+    return SimpleNamespace(
+        state=SimpleNamespace(seeded=seeded),
+        status=lambda: status,
+        has_applied=lambda index: index <= applied_index,
+        blocked_s=lambda: 0.0,
+    )
+
+
+@pytest.mark.parametrize(
+    ("cluster", "answers"),
+    [
+        (cluster_stub(LEADER), (True, True, True)),
+        (cluster_stub(ALONE), (False, True, True)),
+        (cluster_stub(replace(ALONE, has_quorum=True)), (False, False, True)),
+        (cluster_stub(ALONE, applied_index=8), (False, False, False)),
+        (cluster_stub(replace(ALONE, halt=Halt(5, "Upgrade it.")), applied_index=5), (True, True, True)),
+        (cluster_stub(replace(ALONE, has_quorum=True, stored_commit_index=None)), (False, False, False)),
+        (cluster_stub(ALONE, seeded=False), (False, False, False)),
+    ],
+    ids=["caught up", "alone", "catching up", "still loading", "halted", "new node", "no zones yet"],
+)
+def test_start(machine: Machine, cluster: Any, answers: tuple[bool, ...]) -> None:
+    node = Freshness(cluster, lambda: None, None)
+    seen = []
+    for seconds in (0, freshness.LEADER_WAIT_S, freshness.CATCH_UP_WAIT_S):
+        machine.run_for(seconds)
+        seen.append(node.has_data())
+    assert answers == tuple(seen)
+
+
+def test_data_expires_while_the_raft_thread_hangs(machine: Machine) -> None:
+    """Its last status still says that there is a quorum."""
+    cluster = cluster_stub(LEADER)
+    node = Freshness(cluster, lambda: 60.0, None)
+    machine.run_for(61)
+    assert not node.is_expired()
+    machine.run_for(61)
+    cluster.blocked_s = lambda: 61.0
+    node.update()
+    assert (True, machine.uptime_s - 1) == (node.is_expired(), node.expires_at_s())
+
+
+def test_restart_of_the_process_ignores_the_wall_clock(machine: Machine, tmp_path: Path) -> None:
+    LeaderContact(tmp_path / "contact").save()
+    machine.run_for(100)
+    machine.unix_s += 5 * HOUR_S
+    assert 100 == LeaderContact(tmp_path / "contact").age_s()
+
+
+@pytest.mark.parametrize(
+    ("off_s", "counted_s"),
+    [(5 * HOUR_S, 5 * HOUR_S), (-1e9, 0), (1e9, 0)],
+    ids=["right clock", "clock in the past", "clock in the far future"],
+)
+def test_restart_of_the_machine(machine: Machine, tmp_path: Path, off_s: float, counted_s: float) -> None:
+    before = LeaderContact(tmp_path / "contact")
+    machine.run_for(100)
+    before.save()
+    machine.reboot(off_s)
+    after = LeaderContact(tmp_path / "contact")
+    assert 100 == after.age_s()
+    machine.run_for(HOUR_S)
+    assert 100 + HOUR_S + counted_s == after.age_s()
+    after.save()
+    machine.unix_s -= off_s  # a corrected clock leaves no trace
+    assert 100 + HOUR_S == LeaderContact(tmp_path / "contact").age_s()
+
+
+@pytest.mark.usefixtures("machine")
+def test_file_is_optional(tmp_path: Path) -> None:
+    (tmp_path / "contact").write_text("{")
+    (tmp_path / "contact.new").symlink_to("/dev/full")
+    contact = LeaderContact(tmp_path / "contact")
+    with structlog.testing.capture_logs() as lines:
+        contact.save()
+        contact.save()
+    assert (0, ["leader_contact.not_saved"]) == (contact.age_s(), [line["event"] for line in lines])

@@ -26,7 +26,7 @@ class LivenessChecks:
         """Return the problem of each component, empty if it works."""
         return {
             "raft": self._log_problem(),
-            "dns": _dns_problem(await self._dns.silent()) or self._worker_problem(),
+            "dns": self._worker_problem() or _dns_problem(await self._dns.silent()),
             "probes": self._probe_problem(),
         }
 

@@ -7,6 +7,7 @@ import signal
 import socket
 import threading
 from collections.abc import AsyncIterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -29,6 +30,7 @@ from tests.support.wait import wait_until
 ALONE = RaftSettings(
     node="ns1", members={"ns1": "127.0.0.1:0"}, bind="127.0.0.1:0", cluster="one", data_dir=None, secret=None
 )
+PATHS = ("/healthz", "/readyz", "/health")
 
 
 class DnsResponder:
@@ -180,19 +182,19 @@ def test_hanging_udp_worker_fails_health_endpoints(tmp_path: Path) -> None:
         base = f"http://127.0.0.1:{node.api}"
 
         def codes() -> list[int]:
-            return [
-                requests.get(base + path, timeout=5).status_code for path in ("/healthz", "/readyz", "/health")
-            ]
+            return [requests.get(base + path, timeout=5).status_code for path in PATHS]
 
         wait_until(lambda: codes() == [200, 200, 200], "the node is well")
         (pid,) = udp_workers(node)
         os.kill(pid, signal.SIGSTOP)
         try:
-            wait_until(lambda: codes() == [503, 503, 503], "it says that it does not answer")
-            text = requests.get(base + "/readyz", timeout=5).text
-            assert f"[-]node not ok: no answer from 127.0.0.1:{node.port}\n" in text
+            with ThreadPoolExecutor() as pool:  # all at once: the worker is replaced soon
+                responses = list(pool.map(lambda path: requests.get(base + path, timeout=5), PATHS))
+            assert [503, 503, 503] == [response.status_code for response in responses]
+            assert all("UDP worker 0 hangs" in response.text for response in responses)
         finally:
-            os.kill(pid, signal.SIGCONT)
+            with contextlib.suppress(ProcessLookupError):  # it has been replaced
+                os.kill(pid, signal.SIGCONT)
         wait_until(lambda: codes() == [200, 200, 200], "the node is well again")
 
 

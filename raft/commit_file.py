@@ -26,13 +26,14 @@ _CRC_BYTES: Final = 4
 
 
 class CommitFile:
-    """The file at ``path``, valid for one data directory ID. No method raises; a disk error is logged once."""
+    """The file at ``path``, valid for one data directory ID. No method raises; only the first disk error is logged."""
 
     def __init__(self, path: Path, data_dir_id: str) -> None:
         self._path = path
         self._data_dir_id = data_dir_id.encode()
         self._descriptor: int | None = None
         self._written_index = 0
+        self._has_failed = False
         self._is_unsynced = threading.Event()
         self._has_ended = threading.Event()
 
@@ -61,7 +62,7 @@ class CommitFile:
                 threading.Thread(target=self._sync, args=(own_copy,), name="commit-file", daemon=True).start()
             os.pwrite(self._descriptor, self._with_checksum(_POSITION.pack(index, term)), 0)
         except OSError as error:
-            self._give_up(error)
+            self._report(error)  # the next write tries again: the disk may have space then
         self._is_unsynced.set()
 
     def close(self) -> None:
@@ -75,18 +76,18 @@ class CommitFile:
         return position + zlib.crc32(self._data_dir_id + position).to_bytes(_CRC_BYTES, "little")
 
     def _sync(self, descriptor: int) -> None:
-        try:
-            while self._is_unsynced.wait() and not self._has_ended.is_set():
-                self._is_unsynced.clear()
+        while not self._has_ended.wait(SYNC_INTERVAL_S):
+            self._is_unsynced.wait()
+            self._is_unsynced.clear()
+            try:
                 os.fdatasync(descriptor)
-                if self._has_ended.wait(SYNC_INTERVAL_S):
-                    return
-        except OSError as error:
-            self._give_up(error)
-        finally:
-            os.close(descriptor)
+            except OSError as error:
+                self._report(error)
+        os.close(descriptor)
 
-    def _give_up(self, error: OSError) -> None:
-        self._has_ended.set()
+    def _report(self, error: OSError) -> None:
+        if self._has_failed:
+            return
+        self._has_failed = True
         effect = "after a crash, this node may lack the last second of writes until it finds a leader"
         logger.warning("commit_file.failed", file=str(self._path), detail=f"{error.strerror}; {effect}")

@@ -176,7 +176,13 @@ def cluster_stub(state: State, has_quorum: Callable[[], bool]) -> Any:
             return has_quorum()
 
     return SimpleNamespace(
-        state=state, propose=None, status=Status, blocked_s=lambda: 0.0, keyring=None, signer=None
+        state=state,
+        propose=None,
+        status=Status,
+        blocked_s=lambda: 0.0,
+        now_ms=lambda: 0,
+        keyring=None,
+        signer=None,
     )
 
 

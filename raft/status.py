@@ -88,6 +88,8 @@ class RaftStatus:
     stalled_s: float = 0.0
     """For how long this leader has been unable to commit; 0 for a short wait."""
     clock: ClockStatus = field(default_factory=ClockStatus)
+    stored_commit_index: int | None = None
+    """The commit index that this node found on its disk at its start; None if it found no committed entry."""
     divergence: Divergence = field(default_factory=Divergence)
     repair: RepairStatus = field(default_factory=RepairStatus)
 
@@ -124,6 +126,8 @@ class StatusBuilder:
         self._clock = clock
         self._ready_index: int | None = None
         self._ready = False
+        # Every log begins with an empty entry 1.
+        self._stored_commit_index = core.engine.commit_index if core.engine.commit_index > 1 else None
         self._last_tags: dict[str, tuple[str, Mapping[str, str]]] = {}
         """Address and tags of each peer when it was last connected."""
 
@@ -170,6 +174,7 @@ class StatusBuilder:
             stalled_s=stalled_s,
             divergence=divergence,
             repair=repair,
+            stored_commit_index=self._stored_commit_index,
         )
 
     def _halt(self) -> Halt | None:

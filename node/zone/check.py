@@ -4,8 +4,23 @@ from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from functools import cached_property
 from itertools import chain
 
-from node.zone.name import ROOT, Name, is_within, iter_ancestors, iter_labels, to_text
-from node.zone.rrset import AAAA, CNAME, DNAME, DS, MX, NS, SOA, SRV, TXT, A, RRset, names_in, type_to_text
+from node.zone.name import ROOT, Name, is_within, iter_ancestors, iter_labels, parent, to_text
+from node.zone.rrset import (
+    AAAA,
+    CNAME,
+    DNAME,
+    DS,
+    MX,
+    NS,
+    NSEC3,
+    SOA,
+    SRV,
+    TXT,
+    A,
+    RRset,
+    names_in,
+    type_to_text,
+)
 from node.zone.signatures import Finding, Level, SignatureCheck
 from node.zone.signer import RENEWAL_S
 from node.zone.zone import free_gradually
@@ -16,6 +31,8 @@ SIGNATURES_MAX = 10_000
 _BESIDE_CNAME = frozenset({CNAME, 46, 47, 50, 25})
 _DELEGATION_TYPES = frozenset({NS, 43, 46, 47, 50})
 """NS, DS, RRSIG, NSEC, NSEC3: records of the parent at a delegation (RFC 4035 section 2)."""
+_ADDRESS_TYPES = frozenset({A, AAAA, CNAME})
+_WILDCARD = b"\x01*"
 _STEPS_MAX = 16
 _HOST_BYTES = bytes((*range(33), *b"-0123456789abcdefghijklmnopqrstuvwxyz"))
 _DAY_S = 86_400
@@ -124,6 +141,36 @@ class _ZoneCheck:
                 continue
             for rrset in types.values():
                 yield from self._targets(rrset)
+        yield from self._hidden_wildcards()
+
+    def _hidden_wildcards(self) -> Iterator[Finding]:
+        """Warn of names that a wildcard no longer answers for, because they exist (RFC 4592 section 2.2).
+
+        With ``* A`` and ``_443._tcp.www TLSA``, the name www exists and has no address.
+        """
+        if not any(name.startswith(_WILDCARD) for name in self.names):
+            return
+        for number, name in enumerate(self._existing):
+            if number % 1000 == 0:
+                self.pause()
+            if len(name) <= len(self.origin) or name[1:2] == b"_":  # nobody expects a host at _dmarc or _tcp
+                continue
+            wildcard = Name(_WILDCARD + parent(name))
+            if wildcard not in self.names or self._cut_above(name) is not None:
+                continue
+            types = self.names.get(name)
+            if types is None:
+                cause = "exists because of names below it"
+            elif _ADDRESS_TYPES.isdisjoint(self.names[wildcard]) or NSEC3 in types:
+                continue
+            elif _ADDRESS_TYPES.isdisjoint(types):
+                cause = "has no address"
+            else:
+                continue
+            text = (
+                f"{cause}, and the wildcard {to_text(wildcard)} does not answer for it (RFC 4592 section 2.2)"
+            )
+            yield Finding("warning", name, 0, f"{text}; copy the wildcard's records to it if it needs them")
 
     def _apex(self) -> Iterator[Finding]:
         apex = self.names.get(self.origin, {})
@@ -263,14 +310,14 @@ class _ZoneCheck:
         return None
 
     @cached_property
-    def _existing(self) -> set[Name]:
-        """All existing names, with empty non-terminals."""
-        names: set[Name] = set()
+    def _existing(self) -> dict[Name, None]:
+        """All existing names, with empty non-terminals, in the order of the records."""
+        names: dict[Name, None] = {}
         for name in self.names:
             for ancestor in iter_ancestors(name):
                 if ancestor in names:
                     break
-                names.add(ancestor)
+                names[ancestor] = None
         return names
 
     def _has_address(self, name: Name) -> bool:

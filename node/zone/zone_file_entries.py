@@ -4,8 +4,8 @@ import re
 from collections.abc import Iterator
 from typing import TextIO
 
-DISABLED = "; disabled: "
-"""Prefix of a disabled record; other programs read a comment."""
+DISABLED = "; qdns-disabled: "
+"""Prefix of a disabled record; other programs read a comment. It has our name, as people also write "; disabled: "."""
 
 ENTRY_CHARACTERS_MAX = 512 * 1024
 """Enough for the longest record with every byte escaped, and some comments."""

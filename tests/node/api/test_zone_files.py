@@ -23,7 +23,7 @@ $TTL 300
 @ NS ns1
 ns1 A 192.0.2.53
 mail A 192.0.2.25 ; rack 4
-; disabled: old A 192.0.2.9
+; qdns-disabled: old A 192.0.2.9
 @ MX 10 mail
 """
 
@@ -66,7 +66,7 @@ def test_repeated_import(api: Api) -> None:
     exported = api.get(FILE)
     assert "text/dns" == exported.headers["content-type"].partition(";")[0]
     assert "mail 300 IN A 192.0.2.25 ; rack 4\n" in exported.text
-    assert "; disabled: old 300 IN A 192.0.2.9\n" in exported.text
+    assert "; qdns-disabled: old 300 IN A 192.0.2.9\n" in exported.text
     put(api, exported.text)
     put(api, TEXT.replace("NS ns1", "NS NS1").replace("10 mail", "10 MAIL").replace("host", "Host"))
     assert zone is api.cluster.state.zones[ZONE]

@@ -111,8 +111,8 @@ zone:
 """
 
 CASES = {
-    "dump.sql": (PG_DUMP, ["@ 3600 IN MX 10 mail", '; disabled: t 60 IN TXT "a;b"'], ["example.net: secondary zone"]),
-    "mysql.sql": (MYSQL_DUMP, ["@ 3600 IN MX 10 mail", '; disabled: t 60 IN TXT "a;b"'], []),
+    "dump.sql": (PG_DUMP, ["@ 3600 IN MX 10 mail", '; qdns-disabled: t 60 IN TXT "a;b"'], ["example.net: secondary zone"]),
+    "mysql.sql": (MYSQL_DUMP, ["@ 3600 IN MX 10 mail", '; qdns-disabled: t 60 IN TXT "a;b"'], []),
     "route53.json": (json.dumps(ROUTE53), ["* 60 IN A 192.0.2.1", "* 60 IN A 192.0.2.2"], ["example.org. A is an alias for lb"]),
     "cloudflare.txt": (CLOUDFLARE, ["www 300 IN A 192.0.2.1 ; the shop"], ["cannot have a CNAME beside SOA", "proxied by Cloudflare"]),
     "example.org.yaml": (OCTODNS, ["@ 3600 IN MX 10 mail", '@ 60 IN CAA 0 issue "ca.example.net"', 'www 3600 IN TXT "v=spf1; -all"', 'www 3600 IN TXT "say \\"hi\\""'], ["left out: bad"]),
@@ -234,7 +234,7 @@ def test_technitium_backup() -> None:
     assert {
         "www 300 IN A 192.0.2.80 ; Büro 4 rack 2",
         'www 300 IN HTTPS 1 . alpn="h2" ipv4hint="192.0.2.80"',
-        "; disabled: old 300 IN A 192.0.2.9",
+        "; qdns-disabled: old 300 IN A 192.0.2.9",
         "ns.sub 300 IN AAAA 2001:db8::54",
         "*.w 300 IN CNAME www",
     } <= {*preview.files["example.org"].splitlines()}
@@ -258,7 +258,7 @@ def test_cut_technitium_zone_is_not_imported() -> None:
 
 @pytest.mark.parametrize("order", [1, -1])
 def test_partly_disabled_rrset_keeps_the_enabled_records(order: int) -> None:
-    records = ["; disabled: www 5 A 192.0.2.1\n", "www 60 A 192.0.2.2\n"]
+    records = ["; qdns-disabled: www 5 A 192.0.2.1\n", "www 60 A 192.0.2.2\n"]
     Path("example.org.zone").write_text(ZONE + "".join(records[::order]))
     preview, told = read("example.org.zone")
     assert "www 60 IN A 192.0.2.2" in preview.files["example.org"].splitlines()

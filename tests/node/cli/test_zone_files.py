@@ -26,7 +26,7 @@ $TTL 300
 @ NS ns2.example.net.
 ns1 A 192.0.2.53
 mail A 192.0.2.25 ; rack 4
-; disabled: old A 192.0.2.9
+; qdns-disabled: old A 192.0.2.9
 @ MX 10 mail
 """
 
@@ -157,7 +157,7 @@ def test_export_and_diff(run_commands: RunCommands) -> None:
     )
     assert [0, 0, 0, 0, 6] == [each.code for each in results], results
     lines = Path("out.zone").read_text().splitlines()
-    assert {"mail 300 IN A 192.0.2.25 ; rack 4", "; disabled: old 300 IN A 192.0.2.9"} < set(lines)
+    assert {"mail 300 IN A 192.0.2.25 ; rack 4", "; qdns-disabled: old 300 IN A 192.0.2.9"} < set(lines)
     assert ["example.org.zone", "out.zone"] == sorted(each.name for each in Path().iterdir())
 
 

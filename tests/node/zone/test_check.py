@@ -83,7 +83,7 @@ def test_valid_zone_has_no_problems() -> None:
             "*.z NS ns1",
             "error: *.z.example.com. NS: a wildcard cannot delegate (RFC 4592 section 4.2)",
         ),
-        ("; disabled: off2 MX 1 gone", None),
+        ("; qdns-disabled: off2 MX 1 gone", None),
         ("y CNAME www.wild", None),
         ("y CNAME _tcp", None),
     ],
@@ -136,3 +136,20 @@ def test_agrees_with_named_checkzone(extra_line: str, tmp_path: Path) -> None:
     )
     complaints = [line for line in done.stdout.splitlines() if "example.com" in line and "loaded" not in line]
     assert bool(complaints) == bool(check(text)), done.stdout
+
+
+@pytest.mark.parametrize(
+    ("extra_line", "cause"),
+    [
+        (f"_443._tcp.www.wild TLSA 3 1 1 {'00' * 32}", "exists because of names below it"),
+        ("a.b.www.wild A 192.0.2.9", "exists because of names below it"),
+        ("www.wild TXT verification", "has no address"),
+        ("www.wild AAAA 2001:db8::1\n_acme-challenge.www.wild TXT x", None),
+        ("_dmarc.wild TXT x\nkey._domainkey.wild TXT x", None),
+        ("www.wild NS elsewhere.example.org.", None),
+        ("a.b.tame A 192.0.2.9", None),
+    ],
+)
+def test_name_that_hides_a_wildcard(extra_line: str, cause: str | None) -> None:
+    warning = f"warning: www.wild.example.com.: {cause}, and the wildcard *.wild.example.com. does not answer"
+    assert ([warning] if cause else []) == [text[: len(warning)] for text in check(f"{GOOD}{extra_line}\n")]

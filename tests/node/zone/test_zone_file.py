@@ -274,7 +274,7 @@ def test_write_comment_and_disabled_rrset():
     rdata = rdata_from_text(A, "192.0.2.1", ORIGIN)
     rrset = make_rrset(from_text("w", ORIGIN), A, 5, [rdata])
     commented = type(rrset)(rrset.name, A, 5, rrset.rdatas, comment="old\nbox", disabled=True)
-    assert "$ORIGIN example.com.\n; disabled: w 5 IN A 192.0.2.1 ; old box\n" == format_zone_file(
+    assert "$ORIGIN example.com.\n; qdns-disabled: w 5 IN A 192.0.2.1 ; old box\n" == format_zone_file(
         [commented], ORIGIN
     )
 
@@ -294,7 +294,7 @@ def test_first_comment_of_rrset_is_kept():
 
 def test_partly_disabled_rrset_is_rejected():
     assert [(2, "it is disabled here, unlike at line 1")] == problems_of(
-        "w A 192.0.2.1\n; disabled: w A 192.0.2.2\n"
+        "w A 192.0.2.1\n; qdns-disabled: w A 192.0.2.2\n"
     )
 
 
@@ -349,4 +349,10 @@ def test_generated_text_is_limited(monkeypatch):
 
 
 def test_invalid_disabled_entry():
-    assert [1] == [line for line, _ in problems_of("; disabled: ; a\rb\n")]
+    assert [1] == [line for line, _ in problems_of("; qdns-disabled: ; a\rb\n")]
+
+
+@pytest.mark.parametrize("comment", ["see ticket 12", "old A 192.0.2.9", "w A 192.0.2.2", "(for now"])
+def test_comment_of_a_person_is_no_disabled_record(comment):
+    (rrset,) = parse(f"; disabled: {comment}\nw A 192.0.2.1\n", ORIGIN, 5).rrsets
+    assert (1, False) == (len(rrset.rdatas), rrset.disabled)

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from starlette.responses import PlainTextResponse, Response
+from starlette.responses import JSONResponse, PlainTextResponse, Response
 
 from node.api import schemas
 from node.api.cluster_status import compute_with_status, cors_headers, local_row, readable_row, thread_context
@@ -72,16 +72,29 @@ async def get_readyz(context: ApiContext, request: Request) -> Response:
 
 
 @Route("GET", "/health", None)
-async def get_health(context: ApiContext, _request: Request) -> Response:
-    """Liveness of DNS, Raft and the prober."""
+async def get_health(context: ApiContext, request: Request) -> Response:
+    """Liveness of DNS, Raft and the prober.
+
+    Clients of etcd, and those that accept JSON, get etcd's form: ``{"health": "true", "reason": ""}``.
+    """
     problems = await context.liveness()
-    return _checks_response(
-        [
-            ("dns", problems["dns"] or context.not_ready_reason()),
-            ("raft", problems["raft"] or _leader_problem(context)),
-            ("probes", problems["probes"]),
-        ]
-    )
+    parts = [
+        ("dns", problems["dns"] or context.not_ready_reason()),
+        ("raft", problems["raft"] or _leader_problem(context)),
+        ("probes", problems["probes"]),
+    ]
+    if not _expects_etcd_health(request):
+        return _checks_response(parts)
+    reason = "; ".join(f"{name}: {problem}" for name, problem in parts if problem)
+    return JSONResponse({"health": "false" if reason else "true", "reason": reason}, 503 if reason else 200)
+
+
+def _expects_etcd_health(request: Request) -> bool:
+    """``etcdctl cluster-health`` sends no Accept header; it has the user agent of Go's library."""
+    accept = request.headers.get("accept")
+    if accept is None:
+        return request.headers.get("user-agent", "").startswith("Go-http-client/")
+    return "application/json" in accept
 
 
 def _leader_problem(context: ApiContext) -> str:

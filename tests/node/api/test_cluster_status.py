@@ -287,6 +287,8 @@ def test_health_of_components(
     health = api.get("/health")
     assert well == health.status_code
     assert f"[-]{sick} not ok: why\n" in health.text
+    as_json = api.get("/health", headers={"Accept": "application/json"})
+    assert (well, {"health": "false", "reason": f"{sick}: why"}) == (as_json.status_code, as_json.json())
 
 
 def test_node_is_not_ready_while_its_udp_workers_have_former_answers(cluster: FakeCluster) -> None:

@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Any
 
 import httpx
+import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -15,7 +16,7 @@ from hypothesis import strategies as st
 from node.api.etcd.keys import EtcdProblem, key_text, read_key, with_members
 from node.api.server import ApiServer
 from node.state.command import ChangeZone
-from node.state.command_types import DeleteRRset, PutRRset
+from node.state.command_types import DeleteRRset, Member, PutRRset
 from node.zone.name import from_labels, from_text, to_text
 from node.zone.rrset import A, make_rrset, type_from_text
 from raft.proposal import NotCommitted
@@ -393,6 +394,8 @@ def test_etcdctl(cluster: FakeCluster) -> None:
         assert "192.0.2.1" == await ctl("update", "/helix/org/example/foo/A", "192.0.2.1")
         assert "PrevNode.Value: 192.0.2.1" == await ctl("rm", "/helix/org/example/foo/A")
         assert "100" in await ctl("get", "/helix/org/example/foo/A")
+        cluster.state = msgspec.structs.replace(cluster.state, members=(Member("ns1"),))  # at this server's URL
+        assert "cluster is healthy" in await ctl("cluster-health")
 
     serve(cluster, work)
 

@@ -161,6 +161,7 @@ class _Walk:
         if self.type == RRSIG:
             self.kind = Kind.ANSWER
             self.answers += _split_by_ttl(found, name)
+            self._prove_expansion(zone, location, name)
             return None
         self._add_answer(zone, location, found, name)
         # With the queried name as owner: the target "." of an SVCB record means the owner (RFC 9460 section 2.5).
@@ -170,6 +171,10 @@ class _Walk:
     def _add_answer(self, zone: Zone, location: NameLocation, rrset: RRset, owner: Name) -> None:
         self.kind = Kind.ANSWER
         self.answers += self._signed(location.node, rrset, owner)
+        self._prove_expansion(zone, location, owner)
+
+    def _prove_expansion(self, zone: Zone, location: NameLocation, owner: Name) -> None:
+        """If a wildcard answers, prove that the name itself does not exist (RFC 4035 section 3.1.3.3)."""
         if self.dnssec and location.status is NameStatus.WILDCARD and has_chain(zone):
             self.expansions = ZoneChain(zone).prove_expansion(owner, location.encloser) + self.expansions
 

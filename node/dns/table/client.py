@@ -3,6 +3,7 @@
 import mmap
 import struct
 
+from node.dns.client_subnet import SubnetClient, classify_client
 from node.dns.table import layout
 from node.zone.class_map import StackSearch
 
@@ -10,14 +11,14 @@ _KNOWN_MAX = 65_536
 
 
 class TableClient:
-    """The client of the current query; set ``address`` (4 or 16 bytes) before each."""
+    """The client of the current query; set ``address`` (4 or 16 bytes, or a subnet) before each."""
 
     def __init__(self, buffer: mmap.mmap, words: memoryview) -> None:
         self._buffer, self._words = buffer, words
-        self.address = bytes(4)
+        self.address: bytes | SubnetClient = bytes(4)
         self.matters = False
         """The last answer depends on its class."""
-        self._known: dict[bytes, tuple[int, int]] = {}
+        self._known: dict[bytes | SubnetClient, tuple[int, int]] = {}
         """Class and scope by address."""
         self._search: tuple[int, StackSearch] | None = None
 
@@ -26,7 +27,7 @@ class TableClient:
         self._known.clear()
         self._search = None
 
-    def find(self, address: bytes) -> tuple[int, int]:
+    def find(self, address: bytes | SubnetClient) -> tuple[int, int]:
         """Return the class of an address, and its scope."""
         found = self._known.get(address)
         if found is None:
@@ -35,7 +36,7 @@ class TableClient:
             stack = self._words[layout.WORD_CLASSES] + layout.BLOCK_HEAD.size
             if self._search is None or self._search[0] != stack:
                 self._search = stack, StackSearch(self._buffer, stack)
-            found = self._known[address] = self._search[1].find(address)
+            found = self._known[address] = classify_client(address, self._search[1].find)
         return found
 
     def choose(self, node: int, name: bytes, type_: int) -> int:

@@ -28,10 +28,8 @@ static void exclude(struct client *client, int width, address_t bits)
     if (scope > client->scope) client->scope = scope;
 }
 
-static void find_class(const uint8_t *stack, const struct question *q, struct client *client)
+static void search_stack(const uint8_t *stack, address_t address, int width, struct client *client)
 {
-    int width = q->width;
-    address_t address = read_address(q->address, width);
     const uint8_t *at = stack + 1;
     client->scope = 1; /* SCOPE_MIN */
     for (int part = 0; part < 2 * stack[0] && !client->number; part++) {
@@ -47,6 +45,38 @@ static void find_class(const uint8_t *stack, const struct question *q, struct cl
         if (after > 1) exclude(client, width, address ^ (read_address(starts + (after - 1) * size, width) - 1));
         if (after < count) exclude(client, width, address ^ read_address(starts + after * size, width));
         client->number = starts[count * size + after - 1];
+    }
+}
+
+/* _PRIVATE_NETWORKS of dns/client_subnet.py */
+static const struct {
+    uint8_t first[16];
+    int width, prefix_bits;
+} PRIVATE_NETWORKS[] = {
+    {{10}, 4, 8},       {{100, 64}, 4, 10},  {{127}, 4, 8},   {{169, 254}, 4, 16},
+    {{172, 16}, 4, 12}, {{192, 168}, 4, 16}, {{0xFC}, 16, 7}, {{0xFE, 0x80}, 16, 10},
+};
+
+/* A private subnet without a class has that of its resolver; see classify_client in dns/client_subnet.py. */
+static void find_class(const uint8_t *stack, const struct question *q, struct client *client)
+{
+    address_t address = read_address(q->address, q->width);
+    search_stack(stack, address, q->width, client);
+    if (client->number || !q->options.resolver) return;
+    for (size_t i = 0; i < sizeof PRIVATE_NETWORKS / sizeof *PRIVATE_NETWORKS; i++) {
+        if (PRIVATE_NETWORKS[i].width != q->width) continue;
+        int prefix_bits = PRIVATE_NETWORKS[i].prefix_bits;
+        address_t difference = address ^ read_address(PRIVATE_NETWORKS[i].first, q->width);
+        if (difference >> (8 * q->width - prefix_bits)) {
+            exclude(client, q->width, difference);
+            continue;
+        }
+        struct client resolver = {0};
+        int width = q->options.resolver_width;
+        search_stack(stack, read_address(q->options.resolver, width), width, &resolver);
+        client->number = resolver.number;
+        if (prefix_bits > client->scope) client->scope = prefix_bits;
+        return;
     }
 }
 

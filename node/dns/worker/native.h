@@ -38,6 +38,8 @@ struct options {
     int bytes;
     bool is_trusted, is_padded; /* the query has a valid cookie, or padding */
     uint8_t subnet_address[16];
+    const uint8_t *resolver; /* the sender's address and its size, if a client subnet has taken its place */
+    int resolver_width;
     uint8_t data[28 + 24 + 6]; /* cookie, client subnet and idle timeout, each with code and length */
 };
 

@@ -94,6 +94,7 @@ static bool use_subnet(const uint8_t *subnet, int bytes, struct question *q)
     uint8_t *copy = memcpy(add_option(&q->options, CLIENT_SUBNET, bytes), subnet, (size_t)bytes);
     if (!bits) return true; /* the client asks for privacy */
     memcpy(q->options.subnet_address, subnet + 4, (size_t)bytes - 4);
+    q->options.resolver = q->address, q->options.resolver_width = q->width;
     q->address = q->options.subnet_address, q->width = width;
     q->options.scope = copy + 3;
     return true;

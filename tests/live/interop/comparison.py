@@ -70,7 +70,9 @@ class Response:
 
 def send_query(asked: Query, port: int) -> Response:
     """Query the server on a port of 127.0.0.1."""
-    return comparable(dns.message.from_wire(_sent(asked.packet(), port, tcp=asked.tcp), one_rr_per_rrset=True))
+    return comparable(
+        dns.message.from_wire(send_packet(asked.packet(), port, tcp=asked.tcp), one_rr_per_rrset=True)
+    )
 
 
 def comparable(message: dns.message.Message) -> Response:
@@ -96,7 +98,7 @@ def _line(rrset: dns.rrset.RRset) -> str:
     return f"{owner} {rrset.ttl} {dns.rdatatype.to_text(rrset.rdtype)} {text if len(text) < 120 else rdata}"
 
 
-def _sent(packet: bytes, port: int, *, tcp: bool) -> bytes:
+def send_packet(packet: bytes, port: int, *, tcp: bool) -> bytes:
     if tcp:
         with socket.create_connection(("127.0.0.1", port), TIMEOUT_S) as stream:
             stream.sendall(struct.pack("!H", len(packet)) + packet)

@@ -67,6 +67,11 @@ def _main() -> list[Query]:
             ("nsec.test", "nsec3.test"), ("DNSKEY", "NSEC3PARAM", "RRSIG", "NSEC3", "CDS")
         )
     ]
+    asks += [
+        Query(_at(label, zone), "RRSIG", edns=1232, do=True, tcp=True)
+        for zone, label in product(("nsec.test", "nsec3.test"), ("q.wild", "r.q.wild", "q.cwild"))
+    ]
+    asks += [Query(name, "AXFR", tcp=True) for name in ("www.example.test.", "example.com.")]
     return asks
 
 

@@ -1,12 +1,14 @@
 """Responses compared with BIND, Knot and NSD, for plain and signed zones."""
 
+import struct
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack
+from itertools import product
 from pathlib import Path
 
 import pytest
 
-from tests.live.interop.comparison import ITEMS, Query, Response, send_query
+from tests.live.interop.comparison import ITEMS, Query, Response, send_packet, send_query
 from tests.live.interop.questions import MAIN, ROOT
 from tests.live.interop.quorumdns_server import ServerThread, load_zones
 from tests.live.interop.references import PROGRAMS, ReferenceServer, missing_programs
@@ -20,9 +22,6 @@ EXCEPTIONS: dict[tuple[str, str], str] = {
     ("www.example.test. ANY A", "rcode"): (
         "RFC 1035 section 6.2: a response to QCLASS=* can never be authoritative, and we answer nothing else; "
         "BIND says FORMERR, the others answer as for IN."
-    ),
-    ("www.example.test. AXFR", "rcode"): (
-        "RFC 5936 section 4.2: AXFR over UDP is not defined; the three say NOTAUTH or NOTIMP, we say REFUSED."
     ),
     ("x.grow.example.test. A", "answer"): (
         "RFC 6672 section 3.1 and RFC 1034 section 3.6.2: a chain of aliases is followed up to a limit; "
@@ -104,3 +103,34 @@ def test_same_response_as_one_reference_where_they_differ(
         and not is_exception(ask, item)
     ]
     assert not alone, "\n".join(alone[:20])
+
+
+def record(owner: bytes, type_: int, rdata: bytes) -> bytes:
+    return owner + struct.pack("!HHIH", type_, 1, 0, len(rdata)) + rdata
+
+
+BROKEN_RECORDS = {
+    "short address": record(b"\0", 1, b"123"),
+    "no address": record(b"\0", 1, b""),
+    "pointer beyond the end": record(b"\xc0\xff", 1, b"1234"),
+    "pointer to itself": record(b"\xc0\x22", 1, b"1234"),
+    "long owner": record((b"\x3f" + b"a" * 63) * 5 + b"\0", 1, b"1234"),
+    "name without an end": record(b"\0", 2, b"\x05a"),
+}
+
+
+def test_broken_record_is_formerr(world: tuple[Ports, int, list[Query]]) -> None:
+    ports, ours, _ = world
+    query = Query("www.example.test.", "A").packet()
+    for (fault, broken), counts in product(BROKEN_RECORDS.items(), ((1, 0, 0), (0, 1, 0), (0, 0, 1))):
+        packet = query[:6] + struct.pack("!3H", *counts) + query[12:] + broken
+        rcodes = [send_packet(packet, port, tcp=False)[3] & 15 for port in (*ports.values(), ours)]
+        assert [1, 1, 1, 1] == rcodes, (fault, counts)
+
+
+def test_unknown_opcode_has_the_flags_of_bind(world: tuple[Ports, int, list[Query]]) -> None:
+    """Knot copies RD, and NSD also CD; ISC's compliance test counts both as faults."""
+    ports, ours, _ = world
+    for opcode in (1, 2, 3, 15):
+        packet = struct.pack("!6H", 1, opcode << 11 | 0x0130, 0, 0, 0, 0)
+        assert send_packet(packet, ports["named"], tcp=False)[2:4] == send_packet(packet, ours, tcp=False)[2:4]

@@ -46,6 +46,26 @@ def test_header_flags() -> None:
     assert ("QR AA RD", dns.rcode.NOERROR) == (flags(answer), answer.rcode())
 
 
+@pytest.mark.parametrize("opcode", range(1, 16))
+def test_only_queries_have_their_flags_copied(opcode: int) -> None:
+    """RFC 8906 section 8.1.4."""
+    request = struct.pack("!2H", 1, opcode << 11 | 0x0130) + query("example. SOA")[4:]
+    outcome = respond(request, UDP, VIEW)
+    assert isinstance(outcome, Send)
+    assert 0x8000 | opcode << 11 == int.from_bytes(outcome.packet[2:4]) & 0xFFF0
+
+
+@pytest.mark.parametrize(
+    ("count", "rdata", "rcode"), [(8, b"1234", 0), (9, b"1234", 1), (1, b"123", 1), (1, b"", 1)]
+)
+def test_records_in_a_query(count: int, rdata: bytes, rcode: int) -> None:
+    record = b"\xc0\x0c" + struct.pack("!HHIH", 1, 1, 0, len(rdata)) + rdata
+    request = struct.pack("!6H", 1, 0, 1, 0, 0, count) + b"\3www\7example\0\0\1\0\1" + record * count
+    outcome = respond(request, UDP, VIEW)
+    assert isinstance(outcome, Send)
+    assert rcode == outcome.rcode
+
+
 def test_case_of_query_name_is_preserved() -> None:
     """RFC 4343 section 4.1."""
     answer = exchange(query("wWw.ExAmPlE. A"), VIEW)
@@ -89,7 +109,9 @@ def test_addresses_rotate() -> None:
         (struct.pack("!6H", 1, 2 << 11, 0, 0, 0, 0), dns.rcode.NOTIMP),
         (struct.pack("!6H", 1, 1 << 11, 1, 0, 0, 0) + b"\xff", dns.rcode.NOTIMP),
         (query("www.elsewhere. A"), dns.rcode.REFUSED),
-        (query("www.example. AXFR"), dns.rcode.REFUSED),
+        (query("example. AXFR"), dns.rcode.REFUSED),
+        (query("www.example. AXFR"), dns.rcode.NOTAUTH),
+        (query("elsewhere. IXFR"), dns.rcode.NOTAUTH),
         (query("www.example. A", rdclass="ANY"), dns.rcode.REFUSED),
         (query("www.example. A", rdclass="HS"), dns.rcode.REFUSED),
     ],

@@ -180,6 +180,7 @@ TEXTS: dict[str, dict[str, str]] = {
         "token": "reference to the provider's token",
         "zones": "zones to push",
         "records": "records to push: those of services, or whole zones",
+        "apex_ns": 'with `records = "all"`: also push the NS records of the apex',
         "ownership": "records of a service's name that quorumdns manages at the target: its addresses, or all",
         "tsig": "name of the TSIG key for `rfc2136`",
         "fence": "TXT record at the target that prevents outdated updates",

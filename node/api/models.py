@@ -335,6 +335,7 @@ class PushBody(Body):
     ] = None
     tsig: Annotated[str | None, Meta(description="name of a TSIG key")] = None
     records: str = "services"
+    apex_ns: Annotated[bool, Meta(description="with all records: also the NS records of the apex")] = False
     ownership: str = "addresses"
     fence: bool = False
     min_interval: Annotated[str, Meta(examples=["5s"])] = "0s"

@@ -423,6 +423,7 @@ class PushTarget(TypedDict):
     records: Annotated[str, msgspec.Meta(description="services or all")]
     ownership: Annotated[str, msgspec.Meta(description="addresses or name")]
     fence: bool
+    apex_ns: bool
     min_interval_ms: int
     max_withdrawal_percent: int
     held: Annotated[
@@ -462,6 +463,7 @@ class PushDiff(TypedDict):
 
     target: str
     changes: list[PushChange]
+    note: Annotated[str, msgspec.Meta(description="which records are not compared; may be empty")]
 
 
 class PlanChange(TypedDict):

@@ -489,6 +489,7 @@ class PushTable(Table, kw_only=True):
     token: SecretText | None = None
     zones: Annotated[list[DomainName], Listed, Meta(min_length=1)]
     records: Literal["services", "all"] = "services"
+    apex_ns: bool = False
     ownership: Literal["addresses", "name"] = "addresses"
     tsig: KeyName | None = None
     fence: bool = False
@@ -496,8 +497,10 @@ class PushTable(Table, kw_only=True):
     max_withdrawal: Percent = default_text("50%")
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """Check the keys that depend on the type."""
-        return _type_problems(self, _PUSH_KEYS)
+        """Check the keys that depend on others."""
+        yield from _type_problems(self, _PUSH_KEYS)
+        if self.apex_ns and self.records != "all":
+            yield "apex_ns", 'apex_ns has no effect without records = "all" (--all-records)'
 
 
 class TsigTable(Table, kw_only=True):

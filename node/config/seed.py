@@ -77,6 +77,7 @@ def target_of(table: PushTable, name: str) -> Target:
         min_interval_ms=table.min_interval,
         ownership=table.ownership,
         fence=table.fence,
+        apex_ns=table.apex_ns,
         withdrawal_percent_max=table.max_withdrawal,
     )
 

@@ -16,7 +16,7 @@ from node.health import selection
 from node.state.command_types import Target
 from node.state.state import Delivery, ServiceState, State, is_catalog
 from node.zone.name import Name, iter_ancestors
-from node.zone.rrset import AAAA, NS, SOA, A, RRset
+from node.zone.rrset import AAAA, NS, A, RRset
 from node.zone.signer import SIGNING_TYPES
 from node.zone.zone import Zone
 
@@ -98,11 +98,11 @@ def desired_rrsets(
     for apex, keys in removed.items():
         zone = state.zones.get(apex) if target.records == "all" or target.ownership == "name" else None
         for key in keys:
-            if key[0] in names:  # the name may have other records by now
+            if key[0] in names and not target.leaves_out(apex, *key):  # the name may have other records by now
                 rrsets.setdefault(apex, {})[key] = _desired_rrset(None if zone is None else zone.get(*key), key)
     for zone in _whole_zones(state, target):
         if zone.rrset_count <= RRSETS_MAX:
-            rrsets.setdefault(zone.name, {}).update(_zone_rrsets(state, zone, since, names))
+            rrsets.setdefault(zone.name, {}).update(_zone_rrsets(state, target, zone, since, names))
     for known in _services(state, target):
         if service_change_index(known) > since or known.service.fqdn in names:
             found = {desired.key: desired for desired in _service_rrsets(known, target)}
@@ -166,7 +166,7 @@ def zone_change_index(zone: Zone) -> int:
 
 
 def _zone_rrsets(
-    state: State, zone: Zone, since: int, again: Collection[Name]
+    state: State, target: Target, zone: Zone, since: int, again: Collection[Name]
 ) -> Iterator[tuple[Key, DesiredRRset]]:
     """Yield the RRsets that changed after ``since``, or all if the zone's history does not reach back.
 
@@ -176,7 +176,7 @@ def _zone_rrsets(
     for key in _changed(zone, since, again) if reaches else _keys(zone):
         if zone.name in state.signing and key[1] in SIGNING_TYPES:
             continue
-        if key[0] != zone.name or key[1] not in (SOA, NS):  # the target has its own
+        if not target.leaves_out(zone.name, *key):
             yield key, _desired_rrset(zone.get(*key), key)
 
 

@@ -38,6 +38,7 @@ from node.zone.rrset import CNAME, NS, SOA, RRset, lowercase_names, make_rrset
 
 UDP_BYTES_MAX = 1232
 QUERIES_MAX = 16
+_TEMPORARY_NS = b"\x09quorumdns\x07invalid\x00"
 TRANSFER_KEYS_MIN = 1_000
 """More RRsets than this are read by zone transfer where the server allows it."""
 CONFLICTS = frozenset({dns.rcode.NXRRSET, dns.rcode.YXRRSET, dns.rcode.NXDOMAIN, dns.rcode.YXDOMAIN})
@@ -238,6 +239,9 @@ class Rfc2136:
                 without_ttl = msgspec.structs.replace(each.before, ttl=0)
                 message.present(library_name(each.name), library_rdataset(without_ttl))
         for each in replacements:
+            if each.key == (zone, NS):
+                _replace_apex_ns(message, each)
+                continue
             if each.before is not None:
                 message.delete(library_name(each.name), dns.rdatatype.RdataType.make(each.type))
             if each.after is not None:
@@ -393,6 +397,23 @@ def from_library_rrset(name: Name, rdataset: dns.rdataset.Rdataset) -> RRset:
     return make_rrset(
         name, type_, rdataset.ttl, [lowercase_names(type_, each.to_wire() or b"") for each in rdataset]
     )
+
+
+def _replace_apex_ns(message: dns.update.UpdateMessage, replacement: Replacement) -> None:
+    """Add the new records, then delete the others one by one.
+
+    Servers ignore the deletion of this whole RRset, and of its last record (RFC 2136 sections 3.4.2.3 and 3.4.2.4).
+    Knot DNS takes a new TTL only from a new record, so the same update adds and deletes one for this purpose.
+    """
+    name, before, after = library_name(replacement.name), replacement.before, replacement.after
+    old, new = set(before.rdatas if before else ()), set(after.rdatas if after else ())
+    added, deleted = new, old - new
+    if before is not None and after is not None and before.ttl != after.ttl and new <= old:
+        added, deleted = new | {_TEMPORARY_NS}, deleted | {_TEMPORARY_NS}
+    if after is not None:
+        message.add(name, library_rdataset(make_rrset(replacement.name, NS, after.ttl, list(added))))
+    if deleted:
+        message.delete(name, library_rdataset(make_rrset(replacement.name, NS, 0, list(deleted))))
 
 
 def delegation_above(response: dns.message.Message, zone: Name, name: Name) -> RRset | None:

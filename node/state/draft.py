@@ -224,9 +224,13 @@ class Draft:
         is_over = len(removed_records) > REMOVED_RECORDS_MAX
         removed = [] if is_over else [RemovedRecord(index, zone, *record) for record in removed_records]
         deliveries = self.state.deliveries
-        for name in followers if removed_records else ():
-            after = _add_removed_records(deliveries.get(name, Delivery()), removed, is_over=is_over)
-            deliveries = deliveries.set(name, after)
+        for name in followers:
+            pushed = [
+                record for record in removed if not targets[name].leaves_out(zone, record.name, record.type)
+            ]
+            if pushed or is_over:
+                after = _add_removed_records(deliveries.get(name, Delivery()), pushed, is_over=is_over)
+                deliveries = deliveries.set(name, after)
         self.update(deliveries=deliveries)
 
     def _restore_removed_records(self, zone: Name) -> None:
@@ -441,12 +445,12 @@ def is_own_delegation(servers: RRset | None, zone: Zone) -> bool:
 def _removed_records(
     before: Zone, after: Zone | None, touched: Collection[Name] | None
 ) -> Iterator[tuple[Name, int, bytes]]:
-    """Yield the records that the later version lacks, except for the SOA and apex NS, which no target gets."""
+    """Yield the records that the later version lacks, except for the SOA, which no target gets."""
     for name in before.nodes if touched is None else touched:
         old, new = before.nodes.get(name), None if after is None else after.nodes.get(name)
         for rrset in old.rrsets if old is not None and old is not new else ():
             kept = None if new is None else new.get(rrset.type)
-            if name != before.name or rrset.type not in (SOA, NS):
+            if name != before.name or rrset.type != SOA:
                 rdatas = frozenset() if kept is None else frozenset(kept.rdatas)
                 yield from ((name, rrset.type, rdata) for rdata in rrset.rdatas if rdata not in rdatas)
 

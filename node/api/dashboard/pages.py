@@ -166,14 +166,15 @@ def list_push(context: ApiContext, request: Request) -> Response:
 @page("/push/{name}/diff")
 async def get_diff(context: ApiContext, request: Request) -> Response:
     """Show the differences between a push target and its desired records."""
-    changes, error, name = None, "", push.find_target(context, request).name
+    target = push.find_target(context, request)
+    changes, error, name = None, "", target.name
     try:
         changes = await push.diff_rows(context, name)
     except Problem as problem:
         error = problem.detail
     return render_page(
         "push_diff.html.j2", context, request, part="push", command=f"qdns push diff {quote(name)}",
-        target=name, changes=changes, error=error,
+        target=name, changes=changes, error=error, note=push.diff_note(target),
     )  # fmt: skip
 
 

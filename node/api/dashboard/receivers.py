@@ -133,7 +133,8 @@ async def _test(context: ApiContext, request: Request) -> Response:
 def edit_target(context: ApiContext, request: Request) -> Reply:
     """Preview or make the change of a push target in a form. Raises ``Problem``."""
     action, name = _read_action(request)
-    body = _read_fields(request, PushBody.__struct_fields__) | {"fence": "fence" in request.form}
+    body = _read_fields(request, PushBody.__struct_fields__)
+    body |= {checkbox: checkbox in request.form for checkbox in ("fence", "apex_ns")}
     shown = ("type", "server", "url", "tsig", "zones", "records") if action == "add" else ()
     return propose_or_preview(
         context, request, _call(context, request, put_push, delete_push, body), part="push",

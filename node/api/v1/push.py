@@ -42,8 +42,18 @@ def get_push(context: ApiContext, request: Request) -> Response:
 @Route("GET", "/v1/push/{name}/diff", "read", returns=schemas.PushDiff)
 async def get_diff(context: ApiContext, request: Request) -> Response:
     """Show the differences between a push target and its desired records."""
-    name, index = find_target(context, request).name, context.state().index
-    return json_response({"target": name, "changes": await diff_rows(context, name)}, index)
+    target, index = find_target(context, request), context.state().index
+    changes = await diff_rows(context, target.name)
+    return json_response({"target": target.name, "changes": changes, "note": diff_note(target)}, index)
+
+
+def diff_note(target: Target) -> str:
+    """Return which records a target with all records does not get; empty for other targets."""
+    if target.records != "all":
+        return ""
+    if target.apex_ns:
+        return "the SOA record is not pushed"
+    return "the SOA and NS records of the apex are not pushed; apex_ns = true (--apex-ns) pushes the NS records"
 
 
 async def diff_rows(context: ApiContext, target: str) -> list[Row]:

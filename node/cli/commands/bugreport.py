@@ -28,7 +28,7 @@ _SECRETS = (
 )
 """Second check: the keys below already exclude most secrets."""
 _PUBLIC = """
-active actor address api applied_index at author automated behind_s blocked_by certificate changed_at changes check clock_ms
+active actor address apex_ns api applied_index at author automated behind_s blocked_by certificate changed_at changes check clock_ms
 clock_offset_s cluster code command commit_index config_hashes days_left delay_ms detail dns done_at election_timeout_ms
 endpoints ends_at error evidence expect_rcodes expect_status fail_open fail_open_percent failback failback_after_ms failed
 failures fall fallback fence flap_limit format fqdn from_at grpc_service health heartbeat_ms held hold hold_ms index

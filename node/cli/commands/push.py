@@ -51,7 +51,8 @@ FAILURE_COLUMNS = (
 
 def _terms(row: Json) -> str:
     fence = ", fenced" if row["fence"] else ""
-    return f"{row['records']}, ownership {row['ownership']}{fence}, max withdrawal {row['max_withdrawal_percent']}%"
+    records = "all with apex NS" if row.get("apex_ns") else row["records"]
+    return f"{records}, ownership {row['ownership']}{fence}, max withdrawal {row['max_withdrawal_percent']}%"
 
 
 @click.group(cls=Group, example="qdns push list")
@@ -121,6 +122,7 @@ def _show(row: Json, out: Printer) -> None:
 @click.option("--url", metavar="URL", help="URL of the API, for powerdns.")
 @click.option("--secret-file", type=SECRET_FILE, metavar="FILE", help="File with the API token (prompt).")
 @click.option("--all-records", is_flag=True, help="Push all records, not only those of services.")
+@click.option("--apex-ns", is_flag=True, help="With --all-records: also the NS records of the apex.")
 @click.option("--fence", is_flag=True, help="Prevent delayed updates with a TXT record.")
 @reason_option
 @client_options
@@ -198,6 +200,8 @@ def diff_push(session: Session, target: str) -> int:
     """
     reply = session.client.get(f"/v1/push/{segment(target)}/diff")
     out = session.out
+    if out.is_for_people and reply.get("note"):
+        out.line(f"note: {reply['note']}")
     if out.is_for_people and not reply["changes"]:
         out.line(f"{target} has no differences")
         return ExitCode.DONE

@@ -5,14 +5,25 @@ import statistics
 from typing import Any
 
 import dns.exception
+import msgspec
 import pytest
 
 from node.push.pusher import Pusher
 from node.push.settings import PusherSettings, TsigSecret
-from node.state.command import Command
-from node.state.command_types import PutTarget
+from node.state.command import ChangeZone, Command
+from node.state.command_types import DeleteRRset, PutRRset, PutTarget
 from raft.proposal import Committed, Outcome
-from tests.node.push.memory_target import Log, state_and_reason, state_of, until, with_target
+from tests.node.push.memory_target import (
+    TXT,
+    ZONE,
+    Log,
+    rrset,
+    state_and_reason,
+    state_of,
+    target,
+    until,
+    with_target,
+)
 from tests.node.push.servers import KEY_NAME, SECRET, WRONG_SECRET, NameServer
 
 pytestmark = pytest.mark.live
@@ -115,9 +126,6 @@ def test_wrong_tsig_secret_is_reported(knot: NameServer) -> None:
 
 def test_push_of_a_whole_zone(server: NameServer) -> None:
     """The SOA and NS records of the zone itself stay."""
-    from node.state.command import ChangeZone
-    from node.state.command_types import DeleteRRset, PutRRset
-    from tests.node.push.memory_target import TXT, ZONE, rrset, target
 
     async def main() -> None:
         log = Log(
@@ -132,6 +140,37 @@ def test_push_of_a_whole_zone(server: NameServer) -> None:
         log.do(ChangeZone(ZONE, (DeleteRRset(given.name, TXT),)))
         await until(lambda: server.ask("text.example.org", "TXT") == [], "deleted", 30)
         assert ["ns.elsewhere.test."] == server.ask("example.org", "NS")
+        await pusher.stop()
+
+    asyncio.run(main())
+
+
+def test_push_of_apex_ns(server: NameServer) -> None:
+    """Ours join those of the server, and replace them once we own the name."""
+
+    def put_target(**settings: Any) -> PutTarget:
+        return PutTarget(target(records="all", server=server.address, tsig=KEY_NAME, **settings))
+
+    async def until_servers_are(*names: str) -> None:
+        await until(lambda: server.ask("example.org", "NS") == sorted(names), f"NS are {names}", 30)
+
+    async def main() -> None:
+        log = Log(put_target(), zones=True, nodes=["ns1"])
+        log.do(ChangeZone(ZONE, (PutRRset(rrset("@", "NS", "a.example.net.")),)))
+        pusher = pusher_of(log)
+        log.listeners.append(pusher.state_changed)
+        await pusher.start()
+        await until(lambda: log.delivered() > 0, "first push", 30)
+        log.do(put_target(apex_ns=True))
+        await until_servers_are("a.example.net.", "ns.elsewhere.test.")
+        log.do(ChangeZone(ZONE, (PutRRset(rrset("@", "NS", "b.example.net.")),)))
+        await until_servers_are("b.example.net.", "ns.elsewhere.test.")
+        log.do(put_target(apex_ns=True, ownership="name"))
+        await until_servers_are("b.example.net.")
+        longer = msgspec.structs.replace(rrset("@", "NS", "b.example.net."), ttl=4321)
+        log.do(ChangeZone(ZONE, (PutRRset(longer),)))
+        await until(lambda: server.ttl("example.org", "NS") == 4321, "the new TTL", 30)
+        await until(lambda: state_of(pusher) == "synced", "synced", 30)
         await pusher.stop()
 
     asyncio.run(main())

@@ -55,3 +55,18 @@ def test_unreachable_target(far):
 
     reply = Api(far, push_diff=diff).get("/v1/push/far/diff")
     assert (502, "192.0.2.53:53 does not answer") == (reply.status_code, reply.json()["detail"])
+
+
+@pytest.mark.parametrize(
+    ("apex_ns", "note"),
+    [(False, "NS records of the apex are not pushed"), (True, "the SOA record is not pushed")],
+)
+def test_diff_says_what_is_left_out(cluster, apex_ns: bool, note: str) -> None:
+    async def diff(_name: str) -> tuple[()]:
+        return ()
+
+    cluster.do(PutTarget(Target("far", "rfc2136", "192.0.2.53:53", (ZONE,), "all", apex_ns=apex_ns)))
+    api = Api(cluster, push_diff=diff)
+    assert note in api.get("/v1/push/far/diff").json()["note"]
+    assert note in api.get("/push/far/diff").text
+    assert apex_ns == api.get("/v1/push/far").json()["apex_ns"]

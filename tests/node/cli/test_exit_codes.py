@@ -132,8 +132,9 @@ def test_12_differences(qdns: Qdns, serve: Serve) -> None:
     row = {"name": "a.example.org.", "type": "A", "before": None, "after": {"ttl": 5, "records": ["192.0.2.1"]}}
     node = serve({"GET /v1/push/knot/diff": {"target": "knot", "changes": [row]}})
     assert 12 == qdns("push", "diff", "knot").code
-    node.answers["GET /v1/push/knot/diff"] = {"target": "knot", "changes": []}
+    node.answers["GET /v1/push/knot/diff"] = {"target": "knot", "changes": [], "note": "NS are not pushed"}
     assert 0 == qdns("push", "diff", "knot", "--json").code
+    assert "note: NS are not pushed\nknot has no differences\n" == qdns("push", "diff", "knot").out
 
 
 def test_13_unconfirmed_write(qdns: Qdns, serve: Serve) -> None:

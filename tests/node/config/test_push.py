@@ -69,6 +69,10 @@ def test_rfc2136_settings():
     ("lines", "expected"),
     [
         (['type = "rfc2136"'], 'a push of type "rfc2136" needs the key "server"'),
+        (
+            ['type = "gandi"', 'token = "env:T"', "apex_ns = true"],
+            'apex_ns has no effect without records = "all"',
+        ),
         (['type = "desec"'], 'a push of type "desec" needs the key "token"'),
         (['type = "powerdns"', 'token = "env:T"'], 'a push of type "powerdns" needs the key "url"'),
         (

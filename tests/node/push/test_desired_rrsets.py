@@ -152,6 +152,21 @@ def test_all_records_except_soa_and_apex_ns() -> None:
     assert [gone] == [each for each in desired_of(log, log.state.index - 1).values() if not each.rdatas]
 
 
+@pytest.mark.parametrize("apex_ns", [True, False])
+def test_apex_ns_on_request(apex_ns: bool) -> None:
+    log = Log(PutTarget(target(records="all", apex_ns=apex_ns)), zones=True)
+    old, new = rrset("@", "NS", "old.example.net."), rrset("@", "NS", "new.example.net.")
+    log.do(ChangeZone(ZONE, (PutRRset(old),)))
+    log.do(ChangeZone(ZONE, (PutRRset(new),)))
+    desired = desired_of(log)
+    assert ({(ZONE, NS)} if apex_ns else set()) == desired.keys()
+    if apex_ns:
+        assert new.rdatas == desired[ZONE, NS].rdatas
+        assert old.rdatas[0] in desired[ZONE, NS].known
+        log.do(PutTarget(target(records="all")))
+        assert not desired_of(log)
+
+
 def sync(log: Log) -> dict[Any, RRset]:
     """Apply the desired records to an empty target, and report that."""
     present = apply_desired({}, desired_of(log))

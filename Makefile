@@ -6,7 +6,7 @@ PYTEST_ARGS ?=
 # Keep compiled modules: without them each start of a node takes a second longer.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: check fmt lint types arrows test check-live faults sim fuzz native openapi bench run wheel clean
+.PHONY: check fmt lint types arrows test check-live check-deploy faults sim fuzz native openapi bench run wheel clean
 
 check: lint  ## what must pass before each commit
 	$(MAKE) --no-print-directory -j3 types arrows test
@@ -28,11 +28,14 @@ arrows:  ## imports go down or sideways, never up
 test:
 	$(PYTHON) -m pytest -q -n $(WORKERS) --dist worksteal --ignore tests/live $(PYTEST_ARGS)
 
-# The most important tests first, then all others: .ci/run stops when its time is over.
+# The long tests first, so that all processes end at about the same time.
 LIVE = $(addprefix tests/live/,node docs deploy cluster dnssec push api interop) tests/node tests/raft tests
 
 check-live:  ## nodes, name servers and a browser (clusters need root): make check-live PYTEST_ARGS='-k knot'
-	$(PYTHON) -m pytest -q -m live -n $(WORKERS) --dist loadgroup --no-loadscope-reorder $(PYTEST_ARGS) $(LIVE)
+	$(PYTHON) -m pytest -q -m 'live and not machines' -n $(WORKERS) --dist loadgroup --no-loadscope-reorder $(PYTEST_ARGS) $(LIVE)
+
+check-deploy:  ## clusters under systemd and podman (as root, outside a container); not part of .ci/run
+	QDNS_FORBID_SKIPS=1 $(PYTHON) -m pytest -q -m machines $(PYTEST_ARGS) tests/live/deploy
 
 faults:  ## faults in a real cluster under load (as root): make faults PYTEST_ARGS='-k disk'
 	$(PYTHON) -m pytest -q -m live --durations=0 $(PYTEST_ARGS) tests/live/test_faults.py

@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 import os
 import signal
-import time
 from pathlib import Path
 
 import pytest
@@ -12,6 +11,8 @@ from hypothesis import HealthCheck, settings
 
 from raft.event_loop import EventLoop
 from scripts.build_native import build
+
+pytest_plugins = ["tests.support.forbidden_skips"]
 
 ALWAYS = settings(deadline=None, suppress_health_check=list(HealthCheck), print_blob=True)
 settings.register_profile("check", ALWAYS, max_examples=30, derandomize=True)
@@ -23,12 +24,6 @@ def pytest_configure(config: pytest.Config) -> None:
     """Build the compiled DNS reader before the test processes start."""
     if not hasattr(config, "workerinput"):
         build(only_if_changed=True)
-
-
-def pytest_runtest_setup() -> None:
-    """Skip tests that start after ``QDNS_TESTS_END`` (seconds since 1970)."""
-    if time.time() > float(os.environ.get("QDNS_TESTS_END", "inf")):
-        pytest.skip("the time for tests is over")
 
 
 class _NodeLoopPolicy(asyncio.DefaultEventLoopPolicy):

@@ -1,7 +1,6 @@
 """Rules for the repository: imports, texts, help and documentation."""
 
 import re
-import subprocess
 import tomllib
 from collections.abc import Iterator
 from pathlib import Path
@@ -11,6 +10,7 @@ import pytest
 
 from node.cli.main import COMMANDS, cli
 from node.cli.session import Session
+from tests.support.repository import list_files
 
 ROOT = Path(__file__).parent.parent
 SOURCES = sorted([*ROOT.glob("node/**/*.py"), *ROOT.glob("raft/**/*.py")])
@@ -44,12 +44,9 @@ def test_library_is_imported_only_by_listed_files(library: str) -> None:
 
 
 def test_no_machine_paths_in_texts() -> None:
-    listed = subprocess.run(["git", "ls-files"], cwd=ROOT, check=False, capture_output=True, text=True)
-    if listed.returncode != 0:
-        pytest.skip("not a git checkout")
     pattern = re.compile(r"(?<![\w.}])/(?:work|farm|home/\w+|root)/")
-    names = [name for name in listed.stdout.split("\n") if name.endswith((".py", ".md", ".toml", ".yaml"))]
-    found = [name for name in names if (ROOT / name).exists() and pattern.search((ROOT / name).read_text())]
+    names = [name for name in list_files() if name.endswith((".py", ".md", ".toml", ".yaml"))]
+    found = [name for name in names if pattern.search((ROOT / name).read_text())]
     assert [name for name in found if name != "tests/test_repository_rules.py"] == []
 
 

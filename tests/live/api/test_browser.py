@@ -288,6 +288,8 @@ def test_accessibility_of_every_page(cluster: FakeCluster) -> None:
     run_in_thread(cluster, work, status_page=StatusPage({"Web shop": WWW}))
     assert [] == found
     assert [] == errors
+    if not AXE.exists():
+        pytest.skip("axe-core, which .ci/run installs, is missing: only the width was checked")
 
 
 def accessibility_errors(page: Any, *rules: str) -> list[str]:

@@ -11,9 +11,8 @@ MIRROR = "http://deb.debian.org/debian"
 
 
 def needs_machines(program: str) -> pytest.MarkDecorator:
-    """Mark a test that needs minutes and control groups of its own."""
-    is_possible = os.environ.get("QDNS_DEPLOY") and shutil.which(program)
-    return pytest.mark.skipif(not is_possible, reason=f"needs QDNS_DEPLOY=1 and {program}")
+    """Skip a test with the mark ``machines`` if the program that boots them is missing."""
+    return pytest.mark.skipif(shutil.which(program) is None, reason=f"{program} is not installed")
 
 
 def run(*words: object) -> str:
@@ -26,12 +25,13 @@ def run(*words: object) -> str:
 
 
 @pytest.fixture(name="debian", scope="session")
-def _debian(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def _debian(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Install it; skip if its mirror is unreachable. Tests change only copies."""
     if shutil.which("debootstrap") is None or os.geteuid() != 0:
         pytest.skip("needs debootstrap and root")
     root = tmp_path_factory.mktemp("debian") / "root"
-    more = ",systemd,python3-venv,python-is-python3" if os.environ.get("QDNS_DEPLOY") else ""
+    is_booted = any(test.get_closest_marker("machines") for test in request.session.items)
+    more = ",systemd,python3-venv,python-is-python3" if is_booted else ""
     words = [
         "debootstrap",
         "--variant=minbase",

@@ -85,6 +85,7 @@ def test_install_and_remove(package: Path, debian: Path, tmp_path: Path) -> None
     assert not (root / "usr/bin/qdns").is_symlink()
 
 
+@pytest.mark.machines
 @needs_machines("systemd-nspawn")
 def test_cluster_under_systemd(package: Path, debian: Path, tmp_path: Path) -> None:
     """The commands that ``qdns init`` prints start a cluster, which survives a crash and an upgrade."""

@@ -22,6 +22,7 @@ pytestmark = [
     pytest.mark.live,
     pytest.mark.timeout(900),
     pytest.mark.xdist_group("package"),
+    pytest.mark.machines,
     needs_machines("podman"),
 ]
 NUMBERS = (1, 2, 3)

@@ -12,6 +12,7 @@ import pytest
 
 from node.dns.worker.udp_workers import is_supported
 from scripts.build_native import compiler
+from tests.support.repository import list_files
 
 pytestmark = pytest.mark.live
 ROOT = Path(__file__).parent.parent.parent.parent
@@ -41,12 +42,7 @@ def test_builds_from_checkout_and_image_sources_are_equal(tmp_path: Path) -> Non
     for number, needed in (("one", NEEDED), ("two", copy_image_sources())):
         source = tmp_path / number / "source"
         source.mkdir(parents=True)
-        listed = subprocess.run(["git", "ls-files"], cwd=ROOT, check=False, capture_output=True, text=True)
-        if listed.returncode != 0:
-            pytest.skip("not a git checkout")
-        names = [
-            name for name in listed.stdout.split("\n") if name.startswith(needed) and (ROOT / name).exists()
-        ]
+        names = [name for name in list_files() if name.startswith(needed)]
         for name in names:
             (source / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy2(ROOT / name, source / name)

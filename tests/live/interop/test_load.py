@@ -21,8 +21,10 @@ OPEN_MAX = 400
 
 def test_half_open_connections_do_not_block_other_clients() -> None:
     settings = DnsSettings(("127.0.0.1:0",), stream=StreamSettings(connections_max=OPEN_MAX))
-    if resource.getrlimit(resource.RLIMIT_NOFILE)[0] < 3 * OPEN_MAX:
+    files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    if files_max < 3 * OPEN_MAX:
         pytest.skip("too few file descriptors are allowed")
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
 
     async def crowd(port: int) -> None:
         half = b"\x00\x20" + query("www.example. A")[:10]

@@ -12,6 +12,7 @@ from node.probe.checks import run
 from node.probe.datagram import open_datagram
 from node.zone.name import from_text
 from tests.node.probe.faulty_servers import descriptors
+from tests.support.netns import Lab, why_not
 from tests.support.ports import free_port, needs_ipv6
 
 FQDN = from_text("www.example.test")
@@ -238,12 +239,24 @@ def test_icmp_with_raw_socket(address, monkeypatch):
     assert "lacks CAP_NET_RAW" in result.evidence
 
 
+@pytest.fixture
+def without_routes():
+    """Put the test in a network namespace that has only loopback."""
+    if reason := why_not():
+        pytest.skip(reason)
+    lab = Lab(0)
+    lab.start()
+    try:
+        with lab.entered():
+            yield
+    finally:
+        lab.stop()
+
+
 @pytest.mark.parametrize("kind", ["tcp", "udp", "dns", "http", "https", "icmp"])
+@pytest.mark.usefixtures("without_routes")
 def test_missing_route_is_untried(kind):
-    """This node's interface is down. Needs a network with loopback only."""
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
-        if not sock.connect_ex(("192.0.2.1", 9)):
-            pytest.skip("there is a route to everywhere")
+    """This node's interface is down."""
     port = 0 if kind == "icmp" else 9
     result = asyncio.run(run(Check(kind, port, verify=False), FQDN, "192.0.2.1", 1))
     assert (False, False, False) == (result.up, result.tried, result.answered)

@@ -183,9 +183,8 @@ def test_other_validators_accept_the_zone(tmp_path: Path, algorithm: int, is_has
         ["ldns-verify-zone", path],
         ["kzonecheck", "-d", "on", "-o", "example.com", path],
     ]
-    installed = [command for command in commands if shutil.which(str(command[0]))]
-    if not installed:
-        pytest.skip("no validator is installed")
-    for command in installed:
+    for command in commands:
+        if shutil.which(str(command[0])) is None:
+            pytest.skip(f"{command[0]} is not installed")
         result = subprocess.run(command, check=False, capture_output=True, text=True)
         assert result.returncode == 0, result.stdout + result.stderr

@@ -278,10 +278,9 @@ def test_sample_of_queried_names(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     asyncio.run(scenario())
 
 
+@pytest.mark.parametrize("reader", ["native"], indirect=True)
 def test_matching_library_is_loaded_later(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """An upgrade writes files one by one, so a worker may start with a library that does not match yet."""
-    if not is_native():
-        pytest.skip("no compiled reader is looked for")
     package = Path(process.__file__).parents[2]
     shutil.copytree(package, tmp_path / "node")
     monkeypatch.setattr(process, "__file__", str(tmp_path / "node" / "dns" / "worker" / "process.py"))

@@ -1,0 +1,28 @@
+"""A pytest plug-in: with ``QDNS_FORBID_SKIPS=1``, as in ``.ci/run``, a skipped test or module fails."""
+
+import os
+from collections.abc import Generator
+
+import pytest
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    report = yield
+    _fail_if_skipped(report)
+    return report
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_make_collect_report() -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
+    report = yield
+    _fail_if_skipped(report)
+    return report
+
+
+def _fail_if_skipped(report: pytest.TestReport | pytest.CollectReport) -> None:
+    """A skip has its file, line and reason as a tuple; an expected failure, which also counts as skipped, has not."""
+    if os.environ.get("QDNS_FORBID_SKIPS") and report.skipped and isinstance(report.longrepr, tuple):
+        path, line, reason = report.longrepr
+        report.outcome = "failed"
+        report.longrepr = f"{reason} ({path}:{line}); QDNS_FORBID_SKIPS forbids that"

@@ -178,7 +178,7 @@ def test_socket_activation(tmp_path: Path, udp_workers: int) -> None:
         assert (query[:2], 0) == (over_tcp[:2], over_tcp[3] & 15)
         assert (query[:2], 0) == (over_udp[:2], over_udp[3] & 15)
         ready = f"http://127.0.0.1:{node.api}/readyz"
-        wait_until(lambda: requests.get(ready, timeout=5).ok, "the node is ready, says its API", 30)
+        wait_until(lambda: requests.get(ready, timeout=30).ok, "the node is ready, says its API", 30)
 
 
 def test_inherited_sockets_are_recognized_by_address() -> None:
@@ -216,7 +216,7 @@ def test_sockets_of_another_process_are_ignored(monkeypatch: pytest.MonkeyPatch)
 def test_unused_sockets_are_removed_from_the_store(tmp_path: Path) -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager, socket.socket() as bound:
         manager.bind(str(tmp_path / "notify"))
-        manager.settimeout(5)
+        manager.settimeout(30)
         notifier = SystemdNotifier({"NOTIFY_SOCKET": str(tmp_path / "notify")})
         notifier.inherited = {("tcp", "[::1]:53"): bound, ("tcp", "127.0.0.1:53"): bound}
         notifier.keep({("tcp", "127.0.0.1:53"): bound, ("tls", "127.0.0.1:853"): bound})

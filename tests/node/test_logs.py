@@ -93,7 +93,9 @@ def test_lines_left_out_are_told_of() -> None:
 
     async def main() -> None:
         task = asyncio.create_task(log_omitted_lines())
-        await asyncio.sleep(0.05)
+        async with asyncio.timeout(60):
+            while not logs:  # noqa: ASYNC110 - the log has no event
+                await asyncio.sleep(0.01)
         task.cancel()
 
     with pytest.MonkeyPatch.context() as patch, structlog.testing.capture_logs() as logs:
@@ -181,7 +183,7 @@ def test_the_journal_gets_fields(tmp_path: Path) -> None:
     """Priority, identifier, the place in the code, and every value of the line under a name of its own."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as journald:
         journald.bind(str(tmp_path / "socket"))
-        journald.settimeout(5)
+        journald.settimeout(30)
         code = f"""
 import structlog
 from node import logs

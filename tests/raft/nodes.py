@@ -148,7 +148,7 @@ class RaftCluster:
         return self.nodes[by].change_members(change).result(12)
 
     def propose(self, by: str, text: str) -> Outcome:
-        return self.nodes[by].propose(text.encode()).result(7)
+        return self.nodes[by].propose(text.encode()).result(60)
 
     def voters(self, name: str) -> tuple[str, ...]:
         return self.nodes[name].status().voters

@@ -41,7 +41,7 @@ def assert_leader_survives(folder: Path, messages: list[Message]) -> None:
         assert driver is not None
         for message in messages:
             driver._loop.call_soon_threadsafe(core.outbox.send, core.engine.leader, message)
-        replica.read_index().result(7)  # follows on the same connection
+        replica.read_index().result(60)  # follows on the same connection
         assert cluster.core("n1").fault is None
         assert isinstance(cluster.propose("n1", "after"), Committed)
         assert {} == cluster.exit_codes

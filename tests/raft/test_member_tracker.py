@@ -214,8 +214,8 @@ def test_replica_applies_entries_but_does_not_count_for_the_quorum(cluster: Raft
     status = cluster.nodes["n4"].status()
     assert ("learner", ("n1",)) == (status.role, status.voters)
     assert status.stale_s is not None
-    assert isinstance(cluster.nodes["n4"].read_index().result(5), Committed)
-    assert isinstance(cluster.nodes["n4"].propose(b"y", 1.0).result(5), NotCommitted)
+    assert isinstance(cluster.nodes["n4"].read_index().result(60), Committed)
+    assert isinstance(cluster.nodes["n4"].propose(b"y", 1.0).result(60), NotCommitted)
     cluster.stop("n4")
     assert isinstance(cluster.propose("n1", "without the replica"), Committed)
 
@@ -255,7 +255,7 @@ def test_remote_member_needs_a_secret_or_certificates(tmp_path: Path) -> None:
         refused = node.change_members(Change("add", "n2", "192.0.2.1:7300")).result(12)
         assert isinstance(refused, NotCommitted)
         assert "neither a shared secret" in refused.detail
-        assert isinstance(node.propose(b"x").result(7), Committed)
+        assert isinstance(node.propose(b"x").result(60), Committed)
         assert before == node.status().members
         node.stop()
 
@@ -267,5 +267,5 @@ def test_node_without_data_directory_refuses_new_members(tmp_path: Path, address
     assert isinstance(refused, NotCommitted)
     assert "cannot join" in refused.detail
     assert ("n1",) == tuple(member.name for member in node.status().members)
-    assert isinstance(node.propose(b"x").result(7), Committed)
+    assert isinstance(node.propose(b"x").result(60), Committed)
     node.stop()

@@ -21,12 +21,15 @@ def test_stop_during_a_dial_ends_the_task(turns: int) -> None:
     async def run() -> None:
         connected: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
 
+        is_dialling = asyncio.Event()
+
         async def dial(*_address: object) -> Any:
+            is_dialling.set()
             return await connected
 
         peer = peer_with(dial)
         peer.task = asyncio.create_task(peer.keep())
-        await asyncio.sleep(0.01)
+        await is_dialling.wait()
 
         class Failed:
             closed = True

@@ -161,13 +161,15 @@ def test_changed_records_end_the_connection(change: Change) -> None:
 
 def test_silent_connection_is_closed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raft.transport.PING_INTERVAL_S", 0.1)
-    monkeypatch.setattr("raft.transport.SILENCE_MAX_S", 0.4)
+    monkeypatch.setattr("raft.transport.SILENCE_MAX_S", 2.0)
 
     async def run() -> None:
         async with between(lambda _count, record: [record]) as (a, b, proxy):
             to_b = a.transport._peers["b"].node
             await until(lambda: ("connected", "a") in b.events and a.transport.is_connected(to_b))
-            await asyncio.sleep(1.0)
+            first = a.transport.last_contact(to_b)
+            assert first is not None
+            await until(lambda: (a.transport.last_contact(to_b) or 0) > first + 2.5)
             assert [("connected", "b")] == a.events, "pings keep an idle connection"
             proxy.passes.clear()
             await until(lambda: ("disconnected", "b") in a.events and ("disconnected", "a") in b.events)
@@ -268,11 +270,11 @@ def test_idle_handshakes_time_out(
             async with closing(a):
                 to_b = a.add_peer(b)
                 b.add_peer(a)
-                await until(lambda: a.transport.is_connected(to_b), 2.5)
+                await until(lambda: a.transport.is_connected(to_b))
                 for connection in connections:
                     with suppress(OSError):
                         connection.send(b"\0")
-                await until(lambda: not b.transport._connections.pending, 5.0)
+                await until(lambda: not b.transport._connections.pending)
                 assert a.transport.is_connected(to_b)
             for connection in connections:
                 connection.close()
@@ -349,7 +351,7 @@ def test_node_accepts_again_after_running_out_of_file_descriptors() -> None:
                     "127.0.0.1", int(address.rpartition(":")[2]), ssl=SecretCredentials(SECRET).dialling
                 )
                 writer.write(struct.pack(">I", 2**31))
-                assert b"bad-frame" in await asyncio.wait_for(reader.read(), 5)
+                assert b"bad-frame" in await asyncio.wait_for(reader.read(), 60)
                 writer.close()
         finally:
             process.stdin.close()

@@ -72,7 +72,7 @@ class Process:
 
     def _is_ready(self) -> bool:
         try:
-            return requests.get(f"{self.scheme}://127.0.0.1:{self.api}/readyz", verify=False, timeout=5).ok
+            return requests.get(f"{self.scheme}://127.0.0.1:{self.api}/readyz", verify=False, timeout=30).ok
         except requests.ConnectionError:
             return False
 

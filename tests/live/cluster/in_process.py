@@ -18,7 +18,7 @@ from raft.settings import RaftSettings
 from tests.raft.nodes import NAMES, SECRET
 from tests.support.ports import free_ports
 
-DEADLINE_S = 20.0
+DEADLINE_S = 60.0
 
 
 class Node:

@@ -158,7 +158,7 @@ def test_an_update_changes_the_zone(node: Process) -> None:
     )
     assert (0, "") == (done.returncode, done.stderr)
     query = dns.message.make_query("host1.lan.example.com", "A")
-    response = dns.query.udp(query, f"{NET}.2", timeout=5)
+    response = dns.query.udp(query, f"{NET}.2", timeout=30)
     assert "192.0.2.7" == response.answer[0][0].to_text()
 
 

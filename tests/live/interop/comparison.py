@@ -14,7 +14,7 @@ import dns.rdataclass
 import dns.rdatatype
 import dns.rrset
 
-TRIES = 3
+TRIES = 15
 TIMEOUT_S = 2.0
 ITEMS = ("rcode", "aa", "tc", "answer", "authority", "additional", "question")
 
@@ -100,7 +100,7 @@ def _line(rrset: dns.rrset.RRset) -> str:
 
 def send_packet(packet: bytes, port: int, *, tcp: bool) -> bytes:
     if tcp:
-        with socket.create_connection(("127.0.0.1", port), TIMEOUT_S) as stream:
+        with socket.create_connection(("127.0.0.1", port), TRIES * TIMEOUT_S) as stream:
             stream.sendall(struct.pack("!H", len(packet)) + packet)
             file = stream.makefile("rb")
             return file.read(int.from_bytes(file.read(2), "big"))

@@ -14,7 +14,7 @@ import dns.query
 
 from tests.support.ports import free_port
 
-READY_S = 20.0
+READY_S = 60.0
 PROGRAMS = {"named": "/usr/sbin/named", "knotd": "/usr/sbin/knotd", "nsd": "/usr/sbin/nsd"}
 
 

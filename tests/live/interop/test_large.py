@@ -49,7 +49,7 @@ def large_zone(records: int) -> dict[Name, Zone]:
 def ask(port: int) -> float:
     """Return the seconds of one query."""
     with socket.socket(type=socket.SOCK_DGRAM) as client:
-        client.settimeout(5)
+        client.settimeout(30)
         client.connect(("127.0.0.1", port))
         started = time.monotonic()
         client.send(query("host-7.large.example. A"))

@@ -38,7 +38,7 @@ def test_half_open_connections_do_not_block_other_clients() -> None:
             if number % 100 == 0:
                 for ask in (dns.asyncquery.udp, dns.asyncquery.tcp):
                     answer = await ask(
-                        dns.message.make_query("www.example.", "A"), "127.0.0.1", port=port, timeout=5
+                        dns.message.make_query("www.example.", "A"), "127.0.0.1", port=port, timeout=30
                     )
                     assert answer.answer
         for writer in half_open:

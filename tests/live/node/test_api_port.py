@@ -47,7 +47,7 @@ def _node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Process, t
 
 def is_ready(process: Process) -> bool:
     ca = str(process.folder / "ca.pem")
-    return requests.get(f"https://127.0.0.1:{process.api}/readyz", verify=ca, timeout=5).ok
+    return requests.get(f"https://127.0.0.1:{process.api}/readyz", verify=ca, timeout=30).ok
 
 
 def client_of(process: Process, *urls: str, token: str | None = None) -> Client:
@@ -62,13 +62,13 @@ def test_tls(node: tuple[Process, trustme.CA]) -> None:
     with pytest.raises(Failure, match="token is required"):
         client_of(process, url).get("/v1/status")
     with pytest.raises(requests.ConnectionError):
-        requests.get(f"http://127.0.0.1:{process.api}/healthz", timeout=5)
+        requests.get(f"http://127.0.0.1:{process.api}/healthz", timeout=30)
     with pytest.raises(requests.exceptions.SSLError):
-        requests.get(f"{url}/healthz", timeout=5)
+        requests.get(f"{url}/healthz", timeout=30)
     form = requests.post(
         f"{url}/login",
         {"token": SECRET},
-        timeout=5,
+        timeout=30,
         allow_redirects=False,
         verify=str(process.folder / "ca.pem"),
     )

@@ -138,7 +138,7 @@ def test_takeover_loses_no_query(node: Process) -> None:
         assert 0 == node_process.wait(20)
         node.process = successor
         asked = dns.message.make_query("ns1.example.org.", "A")
-        assert dns.query.tcp(asked, "127.0.0.1", port=node.port, timeout=5).answer
+        assert dns.query.tcp(asked, "127.0.0.1", port=node.port, timeout=30).answer
         wait_until(lambda: stream.asked > 50_000, "50,000 questions", timeout_s=120)
     finally:
         stream.end()
@@ -172,7 +172,7 @@ def test_successor_of_a_killed_node_adopts_the_udp_workers(node: Process) -> Non
         asked = dns.message.make_query("new.example.org.", "A")
 
         def is_new() -> bool:
-            return "192.0.2.99" in str(dns.query.udp(asked, "127.0.0.1", port=node.port, timeout=5).answer)
+            return "192.0.2.99" in str(dns.query.udp(asked, "127.0.0.1", port=node.port, timeout=30).answer)
 
         wait_until(is_new, "the change shows", timeout_s=30)
     finally:

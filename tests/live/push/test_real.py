@@ -58,7 +58,7 @@ def test_change_reaches_the_server(server: NameServer) -> None:
         for number in range(20):
             log.vote("192.0.2.1", up=number % 2 == 1)
             expected = 1 + number % 2
-            took.append(await until(lambda n=expected: len(answer(server) or ()) == n, "seen", 10, 0.001))
+            took.append(await until(lambda n=expected: len(answer(server) or ()) == n, "seen", 30, 0.001))
         await pusher.stop()
         return took
 

@@ -294,8 +294,8 @@ def test_running_node_matches_openapi(tmp_path: Path) -> None:
     """What a real node shows, asked for every path that can be read, is described to the last key."""
     with Process(tmp_path, MORE) as node:
         url = f"http://127.0.0.1:{node.api}"
-        wait_until(lambda: requests.get(f"{url}/readyz", timeout=5).ok, "the node is ready")
-        wait_until(lambda: requests.get(f"{url}/v1/zones/example.org", timeout=5).ok, "it is seeded")
+        wait_until(lambda: requests.get(f"{url}/readyz", timeout=30).ok, "the node is ready")
+        wait_until(lambda: requests.get(f"{url}/v1/zones/example.org", timeout=30).ok, "it is seeded")
         record = {"rdatas": ["192.0.2.1"]}
         written = requests.put(f"{url}/v1/zones/example.org/rrsets/a.example.org/A", json=record, timeout=10)
         assert written.ok

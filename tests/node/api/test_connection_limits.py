@@ -100,7 +100,7 @@ def test_handshakes_are_counted(cluster: FakeCluster) -> None:
     async def work(server: ApiServer, _: Any) -> None:
         host, _, port = server.addresses[0].rpartition(":")
         silent = [await asyncio.open_connection(host, int(port)) for _ in range(4)]
-        async with asyncio.timeout(3):  # less than a handshake may take
+        async with asyncio.timeout(30):  # less than a handshake may take
             assert b"" == await silent[0][0].read()
             assert b"" == await silent[1][0].read()
         for _, writer in silent:

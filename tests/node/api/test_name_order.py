@@ -38,5 +38,5 @@ def test_small_zones_do_not_wait_for_large_ones() -> None:
         thread.start()
         assert 22 == len(list(order.after(zone(), None)))
         assert thread.is_alive()
-    thread.join(5)
+    thread.join(60)
     assert not thread.is_alive()

@@ -645,7 +645,7 @@ def test_peers_rows(cluster: FakeCluster) -> None:
         first = ApiServer(SETTINGS, cluster.context(peer_urls=urls | {"ns5": "http://127.0.0.1:1"}))
         await first.start()
         async with httpx.AsyncClient() as client:
-            status = (await client.get(f"http://{first.addresses[0]}/v1/status", timeout=5)).json()
+            status = (await client.get(f"http://{first.addresses[0]}/v1/status", timeout=30)).json()
         await first.stop()
         await second.stop()
         silent.close()

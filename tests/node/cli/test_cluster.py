@@ -19,7 +19,7 @@ from tests.node.cli.conftest import Qdns
 from tests.support.ports import free_ports
 
 STUB = (sys.executable, str(Path(__file__).parent / "stub_node.py"))
-DEADLINE_S = 15.0
+DEADLINE_S = 60.0
 
 
 def wait_until(holds: Callable[[], object], what: str) -> None:

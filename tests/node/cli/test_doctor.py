@@ -37,7 +37,7 @@ def _node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Process]:
     with Process(folder, MORE, {"token": TOKEN}) as process:
         url = f"http://127.0.0.1:{process.api}/v1/zones/example.org"
         headers = {"Authorization": f"Bearer {TOKEN}"}
-        wait_until(lambda: requests.get(url, headers=headers, timeout=5).status_code == 200, "it is seeded")
+        wait_until(lambda: requests.get(url, headers=headers, timeout=30).status_code == 200, "it is seeded")
         monkeypatch.setenv("QDNS_TOKEN_FILE", str(folder / "token"))
         monkeypatch.setenv("CONF", str(folder / "cluster.toml"))
         monkeypatch.setattr("node.cli.commands.doctor._RESERVED", ("org",))
@@ -75,7 +75,7 @@ def test_bugreport_has_no_secrets(node: Process, qdns: Qdns, tmp_path: Path) -> 
         f"http://127.0.0.1:{node.api}/v1/services/tcp.example.org",
         {"Authorization": f"Bearer {TOKEN}"},
     )
-    assert 200 == requests.put(url, json=body, headers=headers, timeout=5).status_code
+    assert 200 == requests.put(url, json=body, headers=headers, timeout=30).status_code
     assert 0 == qdns("bugreport", "--out", str(path)).code
     assert 0o600 == path.stat().st_mode & 0o777
     with tarfile.open(path) as archive:

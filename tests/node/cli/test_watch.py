@@ -32,13 +32,13 @@ def test_change_is_shown_before_next_interval(tmp_path: Path) -> None:
             )
         try:
             zone = {"nameservers": ["ns1.example.org"]}
-            wait_until(lambda: requests.get(f"{url}/metrics", timeout=5).ok, "it answers")
-            assert requests.put(f"{url}/v1/zones/example.org", json=zone, timeout=5).ok
+            wait_until(lambda: requests.get(f"{url}/metrics", timeout=30).ok, "it answers")
+            assert requests.put(f"{url}/v1/zones/example.org", json=zone, timeout=30).ok
 
             def has_new_service() -> bool:
-                number = len(requests.get(f"{url}/v1/services", timeout=5).json()["items"])
+                number = len(requests.get(f"{url}/v1/services", timeout=30).json()["items"])
                 body = {"check": "tcp://{}:1", "endpoints": ["127.0.0.1"]}
-                requests.put(f"{url}/v1/services/s{number}.example.org", json=body, timeout=5)
+                requests.put(f"{url}/v1/services/s{number}.example.org", json=body, timeout=30)
                 return "s0.example.org" in output.read_text()
 
             wait_until(has_new_service, "the watch shows it", timeout_s=20, every_s=0.5)

@@ -95,13 +95,13 @@ def test_wait_applied_waits_for_event_loop(monkeypatch: pytest.MonkeyPatch) -> N
         def status() -> RaftStatus:
             monkeypatch.setattr(cluster._raft, "status", real)
             data = encode(Entry(PutZone(from_text("example.net"), SETTINGS), 0))
-            cluster._raft.propose(data, 5.0).result(5.0)
+            cluster._raft.propose(data, 60.0).result(60.0)
             while real().applied_index <= seeded.index:
                 time.sleep(0.01)
             return real()
 
         monkeypatch.setattr(cluster._raft, "status", status)
-        assert await cluster.wait_applied(seeded.index + 1, 5.0)
+        assert await cluster.wait_applied(seeded.index + 1, 60.0)
         assert cluster.state.index > seeded.index
 
     with_cluster(scenario)
@@ -126,7 +126,7 @@ def test_lost_outcome_is_resolved_by_retry(monkeypatch: pytest.MonkeyPatch) -> N
             outcome = real(data, timeout_s)
             if lost:
                 return outcome
-            lost.append(outcome.result(5))
+            lost.append(outcome.result(60))
             result_: RaftFuture = RaftFuture()
             result_.set_result(Unknown("the leader went"))
             return result_

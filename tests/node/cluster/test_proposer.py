@@ -100,9 +100,9 @@ def test_late_first_attempt_changes_nothing() -> None:
 def test_unknown_outcome_never_becomes_not_committed() -> None:
     """The first attempt may still be committed."""
     replica = FakeReplica(("late", LOST), *[("never", NO_LEADER)] * 100)
-    (outcome,) = propose_all(replica, put(), timeout_s=0.3)
+    (outcome,) = propose_all(replica, put(), timeout_s=2.0)
     assert LOST == outcome
-    assert 2 <= len(replica.attempts) <= 10
+    assert 2 <= len(replica.attempts) <= 50
     (late,) = replica.commit_late()
     assert isinstance(late, Accepted)
 

@@ -115,7 +115,7 @@ def test_blocked_raft_thread_fails_liveness(monkeypatch: pytest.MonkeyPatch) -> 
 
             monkeypatch.setattr(cluster._machine, "apply", block)
             task = asyncio.create_task(cluster.propose(Seed((Member("ns1"),))))
-            await asyncio.to_thread(is_blocked.wait, 10)
+            await asyncio.to_thread(is_blocked.wait, 60)
             async with asyncio.timeout(20):
                 while not (reason := await liveness.reason_to_restart()):  # noqa: ASYNC110 - another thread
                     await asyncio.sleep(0.05)
@@ -203,7 +203,12 @@ def udp_workers(node: Process) -> list[int]:
 
 
 def test_watchdog_gets_messages_while_node_is_live(tmp_path: Path) -> None:
-    problems = ["", "the Raft thread has been blocked for 9 s", ""]
+    problems = [
+        "",
+        "the Raft thread has been blocked for 9 s",
+        "",
+        "the last one shows that the others are done",
+    ]
 
     async def main() -> list[bytes]:
         async def problem() -> str:
@@ -215,7 +220,6 @@ def test_watchdog_gets_messages_while_node_is_live(tmp_path: Path) -> None:
             environ = {"NOTIFY_SOCKET": str(tmp_path / "notify"), "WATCHDOG_USEC": "30000"}
             watching = asyncio.create_task(SystemdNotifier(environ).watch(problem))
             await until(lambda: not problems, "all checks were made", 30)
-            await asyncio.sleep(0.05)
             watching.cancel()
             messages = []
             with contextlib.suppress(BlockingIOError):

@@ -8,6 +8,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from typing import IO
 
 import httpx
 import pytest
@@ -30,6 +31,13 @@ def ready(info: RunInfo) -> None:
     print(info.api, flush=True)
 
 
+def read_count(request, name, *more, read=query_params.read_count):
+    if name == "min_index" and "99999999" in request.query.values():
+        print("waiting:", request.method, *request.query, flush=True)
+    return read(request, name, *more)
+
+
+query_params.read_count = read_count
 query_params.FRESH_TIMEOUT_S = 60
 sys.exit(run_dev(DevSettings(None, dns_port=0, api_port=0, with_demo=False), ready=ready))
 """
@@ -41,7 +49,7 @@ async def _until_ready(client: httpx.AsyncClient) -> None:
             await asyncio.sleep(0.05)
 
 
-async def _last_requests(api: str, pid: int) -> list[httpx.Response]:
+async def _last_requests(api: str, pid: int, output: IO[str]) -> list[httpx.Response]:
     async with httpx.AsyncClient(base_url=api, timeout=60) as client:
         await _until_ready(client)
         requests = [
@@ -49,7 +57,12 @@ async def _last_requests(api: str, pid: int) -> list[httpx.Response]:
             asyncio.create_task(client.put("/v1/zones/a.org?min_index=99999999", json={"nameservers": ["n."]})),
             asyncio.create_task(client.get("/v1/zones?index=99999999&wait=60s")),
         ]
-        await asyncio.sleep(2)  # Nothing tells that a request waits.
+        waiting: set[str] = set()
+        while len(waiting) < len(requests):
+            line = await asyncio.to_thread(output.readline)
+            assert line, "the node has ended"
+            if line.startswith("waiting:"):
+                waiting.add(line)
         os.kill(pid, signal.SIGTERM)
         return await asyncio.gather(*requests)
 
@@ -61,7 +74,7 @@ def test_pending_requests_are_answered_at_shutdown() -> None:
         try:
             assert node.stdout is not None
             api = next(line for line in node.stdout if line.startswith("http")).strip()
-            answers = asyncio.run(_last_requests(api, node.pid))
+            answers = asyncio.run(_last_requests(api, node.pid, node.stdout))
             _, log = node.communicate(timeout=60)
         finally:
             node.kill()

@@ -91,7 +91,7 @@ def run_forwarder(
 async def ask(port: int, question: str = "WWW.elsewhere. A", **options: object) -> dns.message.Message:
     name, type_ = question.split()
     request = dns.message.make_query(name, type_, **options)  # type: ignore[arg-type]
-    return await dns.asyncquery.udp(request, "127.0.0.1", port=port, timeout=5)
+    return await dns.asyncquery.udp(request, "127.0.0.1", port=port, timeout=30)
 
 
 def test_query_outside_zones_is_forwarded() -> None:
@@ -230,9 +230,9 @@ def test_long_response_is_truncated_over_udp() -> None:
         await server.start()
         port = read_address(server.addresses[0]).port
         request = dns.message.make_query("big.", "TXT", use_edns=0)
-        truncated = await dns.asyncquery.udp(request, "127.0.0.1", port=port, timeout=5)
+        truncated = await dns.asyncquery.udp(request, "127.0.0.1", port=port, timeout=30)
         assert (0, True) == (len(truncated.answer), bool(truncated.flags & dns.flags.TC))
-        complete = await dns.asyncquery.tcp(request, "127.0.0.1", port=port, timeout=5)
+        complete = await dns.asyncquery.tcp(request, "127.0.0.1", port=port, timeout=30)
         assert 20 == len(complete.answer[0])
         await server.stop()
         await upstream.stop()

@@ -45,7 +45,7 @@ def test_only_udp_is_limited() -> None:
         assert 10 <= len(answers) - len(truncated) <= 20
         assert all(not answer.answer and answer.question for answer in truncated)
         answer = await dns.asyncquery.tcp(
-            dns.message.make_query("x.wild.example.", "A"), host, port=port, timeout=5
+            dns.message.make_query("x.wild.example.", "A"), host, port=port, timeout=30
         )
         assert answer.answer
 
@@ -62,7 +62,7 @@ def test_client_with_cookie_is_not_limited() -> None:
             request = dns.message.make_query(
                 "www.example.", "A", use_edns=0, options=[dns.edns.GenericOption(COOKIE, option)]
             )
-            answer = await dns.asyncquery.udp(request, host, port=port, timeout=5)
+            answer = await dns.asyncquery.udp(request, host, port=port, timeout=30)
             option = next(each.to_wire() for each in answer.options if each.otype == COOKIE)
             assert answer.answer
         assert 0 == server.counters.cut + server.counters.dropped["limited"]

@@ -482,7 +482,7 @@ def test_query_is_answered_before_pending_update() -> None:
             second = await reader.readexactly(int.from_bytes(await reader.readexactly(2), "big"))
             assert dns.rcode.NOERROR == dns.message.from_wire(second, keyring=False).rcode()
             answer = await dns.asyncquery.udp(
-                dns.message.make_query("new.example.", "A"), address.host, port=address.port, timeout=5
+                dns.message.make_query("new.example.", "A"), address.host, port=address.port, timeout=30
             )
             assert "192.0.2.9" == answer.answer[0][0].address
         assert b"" == await reader.read()

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import re
 import socket
 import ssl
 import struct
@@ -9,6 +10,9 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
+
+PATIENCE_S = 30.0
+"""The timeout of a probe that is not meant to time out, also on a busy machine."""
 
 Reader = asyncio.StreamReader
 Writer = asyncio.StreamWriter
@@ -166,8 +170,14 @@ def descriptors() -> int:
     return len(list(Path("/proc/self/fd").iterdir()))
 
 
-async def eventually(condition: Callable[[], bool], timeout_s: float = 15.0) -> None:
+async def eventually(condition: Callable[[], bool], timeout_s: float = PATIENCE_S) -> None:
     deadline = time.monotonic() + timeout_s
     while not condition():
         assert time.monotonic() < deadline, "it did not happen in time"
         await asyncio.sleep(0.005)
+
+
+def timeout_for(evidence: str) -> float:
+    """Return the timeout in seconds that an expected evidence names, as in "no answer within 400 ms"; else ``PATIENCE_S``."""
+    named = re.search(r"within (\d+) ms", evidence)
+    return int(named[1]) / 1000 if named else PATIENCE_S

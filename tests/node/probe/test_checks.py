@@ -114,12 +114,12 @@ def test_no_timeout_after_block_ends():
 
 
 def test_cancellation_is_not_a_timeout():
-    async def wait():
-        async with Deadline(0.03):
-            await asyncio.sleep(10)
+    async def wait(timeout_s=0.03):
+        async with Deadline(timeout_s):
+            await asyncio.sleep(60)
 
     async def main(delay):
-        task = asyncio.create_task(wait())
+        task = asyncio.create_task(wait(30))
         asyncio.get_running_loop().call_later(delay, task.cancel)
         with pytest.raises((asyncio.CancelledError, TimeoutError)) as caught:
             await task

@@ -11,6 +11,7 @@ from node.health.service import Check
 from node.probe.checks import run
 from node.probe.datagram import open_datagram
 from node.zone.name import from_text
+from tests.node.probe import faulty_servers
 from tests.node.probe.faulty_servers import descriptors
 from tests.support.netns import Lab, why_not
 from tests.support.ports import free_port, needs_ipv6
@@ -40,7 +41,7 @@ async def datagram_server(answers, address="127.0.0.1"):
         transport.close()
 
 
-def probe(kind, answers, timeout_s=0.3, address="127.0.0.1", **options):
+def probe(kind, answers, timeout_s=faulty_servers.PATIENCE_S, address="127.0.0.1", **options):
     async def main():
         async with datagram_server(answers, address) as port:
             return await run(Check(kind, port, **options), FQDN, address, timeout_s)
@@ -86,7 +87,7 @@ UDP = {
 @pytest.mark.parametrize("name", UDP)
 def test_udp(name):
     answers, options, up, evidence = UDP[name]
-    result = probe("udp", answers, **options)
+    result = probe("udp", answers, faulty_servers.timeout_for(evidence), **options)
     assert (up, evidence) == (result.up, result.evidence)
 
 
@@ -167,7 +168,7 @@ DNS = {
 @pytest.mark.parametrize("name", DNS)
 def test_dns(name):
     answers, options, up, evidence = DNS[name]
-    result = probe("dns", answers, **options)
+    result = probe("dns", answers, faulty_servers.timeout_for(evidence), **options)
     assert (up, evidence) == (result.up, result.evidence)
 
 
@@ -192,7 +193,7 @@ def test_invalid_expectation_is_untried():
 
 def test_sockets_are_closed():
     before = descriptors()
-    probe("udp", lambda _: [])
+    probe("udp", lambda _: [], 0.3)
     probe("dns", lambda q: [reply(q)])
     asyncio.run(run(Check("udp", free_port()), FQDN, "127.0.0.1", 0.1))
     assert descriptors() <= before
@@ -270,5 +271,5 @@ def test_lost_query_is_repeated():
         received.append(query)
         return [b"pong"] if len(received) == 2 else []
 
-    assert probe("udp", answer_the_second, timeout_s=1.0, send="ping", expect="pong").up
+    assert probe("udp", answer_the_second, timeout_s=3.0, send="ping", expect="pong").up
     assert [b"ping", b"ping"] == received

@@ -10,6 +10,7 @@ import pytest
 from node.health.service import Check
 from node.probe.checks import ProbeResources, run
 from node.zone.name import from_text
+from tests.node.probe import faulty_servers
 from tests.node.probe.faulty_servers import descriptors, eventually
 
 FQDN = from_text("db.example.test")
@@ -20,7 +21,7 @@ def shell(text):
     return ("/bin/sh", "-c", text, "it", "{}")
 
 
-def probe(argv, timeout_s=3.0):
+def probe(argv, timeout_s=faulty_servers.PATIENCE_S):
     async def main():
         resources = ProbeResources(exec_checks={"it": argv} if argv else {})
         return await run(CHECK, FQDN, "192.0.2.1", timeout_s, resources)

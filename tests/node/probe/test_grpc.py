@@ -56,7 +56,7 @@ def responds_to_call(*pieces, pause_s=0.01):
     return handler
 
 
-def probe(handler, timeout_s=0.4, **options):
+def probe(handler, timeout_s=faulty_servers.PATIENCE_S, **options):
     async def main():
         async with listening(handler) as server:
             return await run(Check("grpc", server.port, **options), FQDN, "127.0.0.1", timeout_s)
@@ -128,7 +128,7 @@ CASES = {
 def test_grpc(name):
     """Only SERVING is up."""
     handler, up, evidence = CASES[name]
-    result = probe(handler)
+    result = probe(handler, faulty_servers.timeout_for(evidence))
     assert (up, evidence, True) == (result.up, result.evidence, result.answered)
 
 

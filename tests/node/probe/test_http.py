@@ -26,7 +26,7 @@ OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 HEAD = b"HTTP/1.1 200 OK\r\n"
 
 
-def probe(handler, timeout_s=0.4, **options):
+def probe(handler, timeout_s=faulty_servers.PATIENCE_S, **options):
     async def main():
         async with listening(handler) as server:
             return await run(Check("http", server.port, **options), FQDN, "127.0.0.1", timeout_s)
@@ -96,7 +96,7 @@ GOOD = {
 @pytest.mark.parametrize("name", GOOD)
 def test_good_endpoints_are_up(name):
     handler, options, evidence = GOOD[name]
-    result = probe(handler, 2.0, **options)
+    result = probe(handler, **options)
     assert (True, evidence, True) == (result.up, result.evidence, result.answered)
 
 
@@ -210,7 +210,7 @@ BAD = {
 @pytest.mark.parametrize("name", BAD)
 def test_bad_endpoints_are_down(name):
     handler, options, evidence = BAD[name]
-    result = probe(handler, **options)
+    result = probe(handler, faulty_servers.timeout_for(evidence), **options)
     assert (False, evidence, True) == (result.up, result.evidence, result.answered)
 
 

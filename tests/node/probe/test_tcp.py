@@ -18,7 +18,7 @@ from tests.support.ports import free_port, needs_ipv6
 FQDN = from_text("db.example.test")
 
 
-def probe(handler, timeout_s=0.4, address="127.0.0.1", **options):
+def probe(handler, timeout_s=faulty_servers.PATIENCE_S, address="127.0.0.1", **options):
     async def main():
         async with listening(handler, address) as server:
             return await run(Check("tcp", server.port, **options), FQDN, address, timeout_s)
@@ -75,7 +75,7 @@ CASES = {
 @pytest.mark.parametrize("name", CASES)
 def test_tcp(name):
     handler, options, up, evidence = CASES[name]
-    result = probe(handler, **options)
+    result = probe(handler, faulty_servers.timeout_for(evidence), **options)
     assert (up, evidence, True) == (result.up, result.evidence, result.answered)
 
 

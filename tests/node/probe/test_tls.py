@@ -19,7 +19,15 @@ FQDN = from_text("www.example.test")
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 
 
-def probe(authority, certificate, timeout_s=2.0, handler=None, trusted=True, address="127.0.0.1", **options):
+def probe(
+    authority,
+    certificate,
+    timeout_s=faulty_servers.PATIENCE_S,
+    handler=None,
+    trusted=True,
+    address="127.0.0.1",
+    **options,
+):
     """Probe a server with this certificate, or one without TLS."""
     context = server_tls(certificate) if certificate else None
 

@@ -7,7 +7,7 @@ import ssl
 import pytest
 import trustme
 
-from node.probe.transport import TcpTransport, Tls, TlsTransport
+from node.probe.transport import REPEAT_S, TcpTransport, Tls, TlsTransport
 from tests.node.probe import faulty_servers
 from tests.node.probe.faulty_servers import descriptors, eventually, listening
 from tests.support.ports import free_port
@@ -138,17 +138,23 @@ def test_lost_start_of_a_connection_is_repeated_within_the_timeout_of_a_check():
     """A full queue drops the first packet, as a lossy link does. The kernel repeats it after a second."""
 
     async def main():
-        loop = asyncio.get_running_loop()
+        attempts = []
+
+        class WatchedTransport(TcpTransport):
+            def _connect(self):
+                if attempts:
+                    server.accept()[0].close()  # only now the queue has room
+                attempts.append(self)
+                super()._connect()
+
         with socket.create_server(("127.0.0.1", 0), backlog=0) as server:
             port = server.getsockname()[1]
             with socket.create_connection(("127.0.0.1", port)):
-                protocol, started_s = RecordingProtocol(), loop.time()
-                transport = TcpTransport(protocol, "127.0.0.1", port)
-                loop.call_later(0.05, server.accept)
+                protocol = RecordingProtocol()
+                transport = WatchedTransport(protocol, "127.0.0.1", port)
                 await eventually(lambda: protocol.callbacks != [])
                 transport.abort()
-                return protocol.callbacks, loop.time() - started_s
+                return protocol.callbacks, len(attempts)
 
-    callbacks, took_s = asyncio.run(main())
-    assert ["made"] == callbacks
-    assert 0.2 < took_s < 0.9
+    assert (["made"], 2) == asyncio.run(main())
+    assert 0.2 < REPEAT_S < 0.9

@@ -97,7 +97,7 @@ class NameServer:
 
     def ttl(self, name: str, type_: str = "A") -> int:
         query = dns.message.make_query(name, type_)
-        return dns.query.udp(query, self.host, port=self.port, timeout=2).answer[0].ttl
+        return dns.query.udp(query, self.host, port=self.port, timeout=30).answer[0].ttl
 
     def _answers(self) -> bool:
         try:

@@ -68,7 +68,7 @@ def test_udp_and_tcp_share_port(listen: str) -> None:
     async def test(server: DnsServer, own: str, port: int) -> None:
         request = dns.message.make_query("www.example.", "A")
         for ask in (dns.asyncquery.udp, dns.asyncquery.tcp):
-            answer = await ask(request, host or own, port=port, timeout=5)
+            answer = await ask(request, host or own, port=port, timeout=30)
             assert "192.0.2.1" == answer.answer[0][0].address
         assert {("udp", "A"): 1, ("tcp", "A"): 1} == dict(server.counters.queries)
         assert {"NOERROR": 2} == dict(server.counters.responses)
@@ -81,7 +81,7 @@ def test_truncated_response_is_complete_over_tcp() -> None:
 
     async def test(_: DnsServer, host: str, port: int) -> None:
         request = dns.message.make_query("big.example.", "TXT")
-        answer, over_tcp = await dns.asyncquery.udp_with_fallback(request, host, port=port, timeout=5)
+        answer, over_tcp = await dns.asyncquery.udp_with_fallback(request, host, port=port, timeout=30)
         assert (True, 100) == (over_tcp, len(answer.answer[0]))
 
     serve(test)
@@ -126,7 +126,7 @@ def test_new_connection_closes_longest_idle_one() -> None:
         idle = [await asyncio.open_connection(host, port) for _ in range(20)]
         await until(lambda: server.counters.connections_opened == 20)
         answer = await dns.asyncquery.tcp(
-            dns.message.make_query("www.example.", "A"), host, port=port, timeout=5
+            dns.message.make_query("www.example.", "A"), host, port=port, timeout=30
         )
         assert dns.rcode.NOERROR == answer.rcode()
         assert server.counters.connections_opened - server.counters.connections_closed <= 3

@@ -5,6 +5,7 @@ import gc
 import itertools
 import random
 from contextlib import suppress
+from itertools import islice
 from pathlib import Path
 
 import dns.asyncquery
@@ -26,9 +27,9 @@ CONNECTIONS_MAX = 5
 
 
 async def is_closed(reader: asyncio.StreamReader) -> bool:
-    """Return whether the server closes the connection. An open one costs a second."""
+    """Return whether the server closes the connection without sending more."""
     try:
-        return await asyncio.wait_for(reader.read(), 1) == b""
+        return await asyncio.wait_for(reader.read(), 60) == b""
     except TimeoutError:
         return False
     except ConnectionError:
@@ -48,13 +49,15 @@ def test_connections_before_tls_handshake_are_limited(tmp_path: Path) -> None:
     async def test(server: DnsServer, *_addresses: object) -> None:
         port = read_address(server.tls_addresses[0]).port
         silent = [await asyncio.open_connection("127.0.0.1", port) for _ in range(30)]
-        ended = await asyncio.gather(*(is_closed(reader) for reader, _writer in silent))
-        assert CONNECTIONS_MAX == ended.count(False)
+        closings = [asyncio.create_task(is_closed(reader)) for reader, _writer in silent]
+        for closing in islice(asyncio.as_completed(closings), len(silent) - CONNECTIONS_MAX):
+            assert await closing
+        assert CONNECTIONS_MAX == sum(not closing.done() for closing in closings)
         answer = await dns.asyncquery.tls(
             dns.message.make_query("www.example.", "A"),
             "127.0.0.1",
             port=port,
-            timeout=5,
+            timeout=30,
             ssl_context=client_context(authority),
             server_hostname="ns.example",
         )
@@ -62,7 +65,7 @@ def test_connections_before_tls_handshake_are_limited(tmp_path: Path) -> None:
         for _, writer_ in silent:
             writer_.close()
 
-    serve(test, tls_settings(tmp_path, authority), lambda: view(ZONES))
+    serve(test, tls_settings(tmp_path, authority, handshake_s=120), lambda: view(ZONES))
 
 
 def test_incomplete_tls_handshake_times_out(tmp_path: Path) -> None:
@@ -77,7 +80,7 @@ def test_incomplete_tls_handshake_times_out(tmp_path: Path) -> None:
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
             writer.write(data)
             with suppress(ConnectionError):
-                async with asyncio.timeout(3):
+                async with asyncio.timeout(30):
                     await reader.read()
             writer.close()
         assert [] == errors

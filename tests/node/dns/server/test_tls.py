@@ -52,7 +52,7 @@ def test_query_over_tls(tmp_path: Path) -> None:
             dns.message.make_query("www.example.", "A"),
             "127.0.0.1",
             port=read_address(server.tls_addresses[0]).port,
-            timeout=5,
+            timeout=30,
             ssl_context=client_context(authority),
             server_hostname="ns.example",
         )

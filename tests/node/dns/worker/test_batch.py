@@ -56,7 +56,7 @@ def listener(request: pytest.FixtureRequest) -> Iterator[socket.socket]:
 
 def connect(listener: socket.socket, host: str = "") -> socket.socket:
     client = socket.socket(listener.family, socket.SOCK_DGRAM)
-    client.settimeout(2)
+    client.settimeout(30)
     address = host or ("::1" if listener.family == socket.AF_INET6 else "127.0.0.1")
     client.connect((address, listener.getsockname()[1]))
     return client

@@ -270,10 +270,18 @@ def test_sample_of_queried_names(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
                 return "www.example" in main.workers.names()
 
             await until(is_sampled)
-            await asyncio.sleep(0.2)
-            known = main.workers.names()
-            await asyncio.sleep(0.2)
-            assert known == main.workers.names()
+
+            async def count_after_sample_of(label: str) -> int:
+                """The worker reports in order, so by then it has reported all earlier queries."""
+
+                async def is_reported() -> bool:
+                    await ask(client, packet(from_text(f"{label}.example."), 1))
+                    return f"{label}.example" in main.workers.names()
+
+                await until(is_reported)
+                return main.workers.names()["www.example"]
+
+            assert await count_after_sample_of("h1") == await count_after_sample_of("h2")
 
     asyncio.run(scenario())
 

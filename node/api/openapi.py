@@ -185,6 +185,8 @@ def _successes(route: Route) -> Schema:
 def _success(route: Route) -> Schema:
     if route.pattern in _TEXT_PATHS:
         content = {"text/html" if route.pattern == "/" else "text/plain": {"schema": {"type": "string"}}}
+        if route.pattern == "/health":
+            content["application/json"] = {"schema": {"type": "object"}}
     elif route.pattern in _BINARY_PATHS:
         content = {"application/octet-stream": {"schema": {"type": "string", "format": "binary"}}}
     elif route.method == "GET" and route.pattern == _FILE_PATH:

@@ -24,7 +24,7 @@ from tests.support.wait import wait_until
 ROOT = Path(__file__).parent.parent.parent.parent
 pytestmark = [
     pytest.mark.live,
-    pytest.mark.timeout(600),
+    pytest.mark.timeout(1800),  # with the fixtures, which build the package and install Debian
     pytest.mark.xdist_group("package"),
     pytest.mark.skipif(shutil.which("dpkg-deb") is None, reason="dpkg-deb is missing: this is no Debian"),
     pytest.mark.skipif(not Path("/usr/bin/python3").exists(), reason="/usr/bin/python3 is missing"),

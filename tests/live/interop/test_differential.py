@@ -14,7 +14,7 @@ from tests.live.interop.quorumdns_server import ServerThread, load_zones
 from tests.live.interop.references import PROGRAMS, ReferenceServer, missing_programs
 from tests.live.interop.signing import signed
 
-pytestmark = [pytest.mark.live, pytest.mark.xdist_group("differential")]
+pytestmark = [pytest.mark.live, pytest.mark.timeout(900), pytest.mark.xdist_group("differential")]
 
 ZONES = Path(__file__).parent / "zones"
 

@@ -7,7 +7,9 @@ import datetime as dt
 import os
 import ssl
 import stat
-from collections.abc import Callable
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Protocol
@@ -70,12 +72,10 @@ class SecretCredentials:
         pair = derive_certificate(secret or b"")
         self.accepting = _new_context(ssl.PROTOCOL_TLS_SERVER)
         self.dialling = _new_context(ssl.PROTOCOL_TLS_CLIENT)
-        # The ssl module reads keys only from paths. This file exists in memory only.
-        with os.fdopen(os.memfd_create("raft-key"), "wb", buffering=0) as file:
-            file.write(pair.certificate + pair.key)
+        with _readable_at_path(pair.certificate + pair.key) as path:
             for context in (self.accepting, self.dialling):
                 context.load_verify_locations(cadata=pair.certificate.decode())
-                context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")
+                context.load_cert_chain(path)
 
     def certified(self, _der: bytes) -> None:
         """The derived certificate names no node, and cannot be revoked."""
@@ -85,6 +85,19 @@ class SecretCredentials:
         if refusal.code in ("unknown-ca", "expired", "not-yet-valid"):  # only another certificate can fail
             return Refusal("secret", "", by_peer=refusal.by_peer)
         return refusal
+
+
+@contextmanager
+def _readable_at_path(data: bytes) -> Iterator[str]:
+    """Yield the path of a private file in memory: the ssl module reads keys only from paths."""
+    if Path("/proc/self/fd").is_dir():
+        with os.fdopen(os.memfd_create("raft-key"), "wb", buffering=0) as file:
+            file.write(data)
+            yield f"/proc/self/fd/{file.fileno()}"
+    else:  # a strict container
+        with tempfile.NamedTemporaryFile(dir="/dev/shm", buffering=0) as named:
+            named.write(data)
+            yield named.name
 
 
 class FileCredentials:

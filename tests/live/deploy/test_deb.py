@@ -24,7 +24,7 @@ from tests.support.wait import wait_until
 ROOT = Path(__file__).parent.parent.parent.parent
 pytestmark = [
     pytest.mark.live,
-    pytest.mark.timeout(600),
+    pytest.mark.timeout(1800),  # with the fixtures, which build the package and install Debian
     pytest.mark.xdist_group("package"),
     pytest.mark.skipif(shutil.which("dpkg-deb") is None, reason="dpkg-deb is missing: this is no Debian"),
     pytest.mark.skipif(not Path("/usr/bin/python3").exists(), reason="/usr/bin/python3 is missing"),
@@ -85,6 +85,7 @@ def test_install_and_remove(package: Path, debian: Path, tmp_path: Path) -> None
     assert not (root / "usr/bin/qdns").is_symlink()
 
 
+@pytest.mark.machines
 @needs_machines("systemd-nspawn")
 def test_cluster_under_systemd(package: Path, debian: Path, tmp_path: Path) -> None:
     """The commands that ``qdns init`` prints start a cluster, which survives a crash and an upgrade."""

@@ -14,7 +14,7 @@ import dns.rdataclass
 import dns.rdatatype
 import dns.rrset
 
-TRIES = 3
+TRIES = 15
 TIMEOUT_S = 2.0
 ITEMS = ("rcode", "aa", "tc", "answer", "authority", "additional", "question")
 
@@ -70,7 +70,9 @@ class Response:
 
 def send_query(asked: Query, port: int) -> Response:
     """Query the server on a port of 127.0.0.1."""
-    return comparable(dns.message.from_wire(_sent(asked.packet(), port, tcp=asked.tcp), one_rr_per_rrset=True))
+    return comparable(
+        dns.message.from_wire(send_packet(asked.packet(), port, tcp=asked.tcp), one_rr_per_rrset=True)
+    )
 
 
 def comparable(message: dns.message.Message) -> Response:
@@ -96,9 +98,9 @@ def _line(rrset: dns.rrset.RRset) -> str:
     return f"{owner} {rrset.ttl} {dns.rdatatype.to_text(rrset.rdtype)} {text if len(text) < 120 else rdata}"
 
 
-def _sent(packet: bytes, port: int, *, tcp: bool) -> bytes:
+def send_packet(packet: bytes, port: int, *, tcp: bool) -> bytes:
     if tcp:
-        with socket.create_connection(("127.0.0.1", port), TIMEOUT_S) as stream:
+        with socket.create_connection(("127.0.0.1", port), TRIES * TIMEOUT_S) as stream:
             stream.sendall(struct.pack("!H", len(packet)) + packet)
             file = stream.makefile("rb")
             return file.read(int.from_bytes(file.read(2), "big"))

@@ -2,6 +2,22 @@
 groups:
   - name: quorumdns
     rules:
+      - alert: QuorumdnsCriticalProblem
+        expr: max by (job, code) (qdns_problems{severity="critical"}) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "the status is critical: {{ $labels.code }}"
+          description: "Run: qdns status"
+
+      - alert: QuorumdnsProblem
+        expr: max by (job, code) (qdns_problems{severity="warning"}) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "the status is degraded: {{ $labels.code }}"
+          description: "Run: qdns status"
+
       - alert: QuorumdnsNoQuorum
         expr: qdns_raft_has_quorum == 0
         for: 30s

@@ -25,6 +25,8 @@ import structlog
 from structlog.processors import CallsiteParameter, CallsiteParameterAdder
 from structlog.typing import EventDict
 
+from node.faults import faults
+
 LogLevel = Literal["debug", "info", "warning", "error"]
 LEVELS: tuple[LogLevel, ...] = get_args(LogLevel)
 _NUMBERS: dict[str, int] = {name: logging.getLevelNamesMapping()[name.upper()] for name in LEVELS}
@@ -50,6 +52,25 @@ def level() -> LogLevel:
 def _drop_below_level(_logger: object, method: str, event: EventDict) -> EventDict:
     if _METHODS.get(method, logging.CRITICAL) < _Threshold.number:
         raise structlog.DropEvent
+    return event
+
+
+_HAVE_OWN_PROBLEM = frozenset(
+    {
+        "entry.failed",
+        "listener.failed",
+        "problem_check.failed",
+        "table.failed",
+        "table.render_failed",
+        "task.failed",
+    }
+)
+
+
+def _report_exception(_logger: object, _method: str, event: EventDict) -> EventDict:
+    """Make a problem of every exception that is logged, so that no ``except`` hides one from the status."""
+    if event.get("exc_info") and event["event"] not in _HAVE_OWN_PROBLEM:
+        faults.note_internal_error(event["event"])
     return event
 
 
@@ -279,6 +300,7 @@ def configure_logging(level: str = "info", log_format: LogFormat = "auto") -> No
     structlog.configure(
         processors=[
             structlog.contextvars.merge_contextvars,
+            _report_exception,
             _drop_below_level,
             structlog.processors.add_log_level,
             add_callsite if chosen == "journal" else _add_callsite_for_component,

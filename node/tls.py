@@ -7,6 +7,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
+from node.faults import Fault, faults
+
 DOT = ("dot",)
 """Of DNS over TLS, for ``alpn``: RFC 7858 section 3.1 and the registry it refers to."""
 HTTP = ("http/1.1",)
@@ -66,10 +68,14 @@ class Certificate:
         import structlog  # noqa: PLC0415 - the TCP worker has only the standard library
 
         logger = structlog.get_logger()
+        purpose = "the API" if self.alpn == HTTP else "DNS over TLS"
         if problem is None:
             logger.info("certificate.loaded", cert=str(self.files.cert))
+            faults.end("certificate_refused", purpose)
         else:
             logger.error("certificate.refused", detail=str(problem))
+            text = f"{purpose} still uses its old certificate: {problem}"
+            faults.begin(Fault("certificate_refused", "warning", text), purpose)
 
     async def watch(self) -> None:
         """Reload when a file changes, until cancelled."""

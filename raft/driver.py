@@ -15,7 +15,7 @@ from raft.identity import LocalIdentity, is_loopback, peer_node
 from raft.journal import WalJournal
 from raft.membership import Membership
 from raft.membership_changes import MembershipChanges
-from raft.pysyncobj_adapter import LEADER, Message, Node, VolatileJournal, now_s
+from raft.pysyncobj_adapter import CANDIDATE, LEADER, Message, Node, VolatileJournal, now_s
 from raft.request_dispatcher import RequestDispatcher
 from raft.settings import RaftSettings
 from raft.snapshot_file import SnapshotDamaged, SnapshotStore
@@ -342,6 +342,17 @@ class Driver:
             len(core.members.connected),
         )
 
+    def _log_election(self) -> None:
+        """Log a change of the role, the leader or the term."""
+        engine = self.core.engine
+        former_leader = self._status_of[1] if self._status_of else None
+        if engine.leader is not None:
+            logger.info("leader.elected", leader=str(engine.leader.id), term=engine.term)
+        elif engine.role == CANDIDATE:
+            logger.info("election.started", term=engine.term)
+        elif former_leader is not None:
+            logger.info("leader.lost", leader=str(former_leader.id), term=engine.term)
+
     def _note_status(self) -> None:
         """Update the status: at once for a new leader, term or halt, else as rarely as it may be."""
         assert self._status_builder is not None
@@ -349,6 +360,8 @@ class Driver:
         age_s = now - self._status_s
         if age_s < (TICK_S if key == self._status_of else STATUS_S) and key[:4] == self._status_of[:4]:
             return
+        if key[:3] != self._status_of[:3]:
+            self._log_election()
         self._status_s, self._status_of = now, key
         for node in core.members.connected:
             self._refusals.pop(str(node.id), None)

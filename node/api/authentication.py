@@ -78,7 +78,10 @@ def identify(context: ApiContext, request: Request, *, has_caught_up: bool = Fal
 
 def _identify_token(context: ApiContext, request: Request, secret: str) -> Identity:
     if context.node_token and hmac.compare_digest(secret.encode(), context.node_token.encode()):
-        is_own_status = request.route.pattern == "/v1/status" and request.query.get("scope") == "local"
+        is_own_status = request.route.pattern == "/v1/status" and request.query.get("scope") in (
+            "local",
+            "monitor",
+        )
         if not is_own_status and request.route.pattern not in _NODE_PATHS:
             raise Problem(
                 "forbidden", "the token of the nodes reads only a node's status and statistics", _HINT

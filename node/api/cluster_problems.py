@@ -1,25 +1,30 @@
 """Problems that need an operator, and notes on overrides and maintenance.
 
 Clients without the scope ``admin`` read these texts, so no text contains the name of a token.
+
+Every node evaluates this list periodically (``node.daemon.problem_monitor``), so keep it cheap. Code and subject identify
+a problem in log lines and notifications: they must stay the same while it lasts. Codes are labels of a metric.
 """
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Literal
 
+from node.api.cancellation import until_cancelled
 from node.api.context import ApiContext, Token
-from node.api.rows import DAY_MS, Row, format_time
+from node.api.replica_rows import read_replica_problems
+from node.api.rows import DAY_MS, Row, format_time, service_row
 from node.api.signed_zones import describe_step
+from node.api.zone_problems import DAY_S, SIGNATURE_DAYS, find_record_faults
 from node.health.combinations import find_idle_settings
 from node.state.command_formats import newest_read, nodes_blocking_upgrade
-from node.state.state import ServiceState, State, ZoneSigning, entry_time_ms, parent_zone
+from node.state.state import ServiceState, State, ZoneSigning, entry_time_ms
 from node.state.token_scopes import Need, allows
 from node.state.tokens import has_administrator, is_administrator
 from node.state.zone_view import ZoneView
 from node.text import DIVERGED_TEXT, describe_halt, pluralize
 from node.times import is_in_future
 from node.zone.name import plain
-from node.zone.rrset import NS
 from node.zone.signer import CLOCK_ERROR_S
 from node.zone.zone import sort_names
 from raft.clocks import OFFSET_S_MAX
@@ -40,9 +45,6 @@ REPAIRED_WARNING_S = 60
 """A repair may take less than a second. It stays a warning for so long, so that monitoring sees it."""
 EXPIRY_DAYS = 30
 """A certificate that expires sooner is a problem. An earlier expiry of the last admin token is a warning, not a note."""
-SIGNATURE_DAYS = 7
-"""Signatures that end sooner are a problem: the leader renews them 10 days before."""
-DAY_S = 86_400
 _SEVERITIES = ("critical", "warning", "note")
 _OVERRIDES = {
     "drain": ("drained", "is drained", "qdns endpoint undrain {}"),
@@ -62,19 +64,36 @@ def _problem(
 ) -> Row:
     """Return a problem with the command to go on with, and what that command is about."""
     next_ = command.split() + ([subject] if subject else [])
-    return {"code": code, "severity": severity, "text": text, "since_at": since_at, "next": next_}
+    return {
+        "code": code,
+        "subject": subject,
+        "severity": severity,
+        "text": text,
+        "since_at": since_at,
+        "next": next_,
+    }
 
 
-def find_problems(context: ApiContext, state: State, replica: RaftStatus, status: Row) -> list[Row]:
-    """Return the problems in the parts of the status document: critical ones, warnings, then notes."""
+def find_problems(
+    context: ApiContext, state: State, replica: RaftStatus, status: Row, *, is_for_people: bool = True
+) -> list[Row]:
+    """Return the problems: critical ones, warnings, then notes.
+
+    ``status`` has the ``nodes`` and ``pushes`` of the status document. With ``is_for_people``, the list includes what
+    replicas have found and notified themselves, and a problem of many replicas appears once.
+    """
     now_ms, nodes = context.now_ms(), status["nodes"]
     own = next(row for row in nodes if row["name"] == context.node)
     of_zones = [
         *_signing_problems(state, now_ms // 1000),
         *(
-            each
-            for row, fqdn in zip(status["services"], sort_names(state.services), strict=True)
-            for each in _service_problems(state, row, state.services[fqdn], now_ms)
+            _problem(fault.code, fault.severity, fault.text, "qdns zone show", fault.subject)
+            for fault in find_record_faults(context.zone_checks, state, now_ms // 1000)
+        ),
+        *(
+            problem
+            for known in _unsettled_services(state)
+            for problem in _service_problems(state, service_row(known), known, now_ms)
         ),
     ]
     if isinstance(state, ZoneView):
@@ -82,10 +101,11 @@ def find_problems(context: ApiContext, state: State, replica: RaftStatus, status
             of_zones.append(_problem("state_diverged", "critical", DIVERGED_TEXT, "qdns status"))
         return sorted([*_quorum_problems(replica, own), *of_zones], key=_rank)
     of_nodes = [
-        (row, problem)
+        (row, problem | {"subject": row["name"]})
         for row in nodes
         for problem in _node_problems(row, is_cut_off=row is not own and replica.has_quorum)
     ]
+    of_replicas = [problem for row, problem in of_nodes if row["member_role"] == "replica"]
     problems = [
         *_digest_problems(nodes),
         *_consistency_problems(nodes),
@@ -93,7 +113,8 @@ def find_problems(context: ApiContext, state: State, replica: RaftStatus, status
         *_replication_problems(nodes),
         *_quorum_problems(replica, own),
         *(problem for row, problem in of_nodes if row["member_role"] != "replica"),
-        *_summarize([problem for row, problem in of_nodes if row["member_role"] == "replica"]),
+        *(_summarize(of_replicas) if is_for_people else of_replicas),
+        *(problem for row in nodes for problem in _fault_problems(row)),
         *_format_problems(state, nodes),
         *find_trust_problems(nodes),
         *find_clock_problems(replica),
@@ -104,6 +125,14 @@ def find_problems(context: ApiContext, state: State, replica: RaftStatus, status
         *_receiver_problems(context),
         *_transfer_problems(state, nodes),
     ]
+    if is_for_people:
+        listed = {(problem["code"], problem["subject"]) for problem in (*problems, *of_replicas)}
+        relayed = (
+            problem for row in nodes if row["role"] == "leader" for problem in read_replica_problems(row)
+        )
+        problems += _summarize(
+            [problem for problem in relayed if (problem["code"], problem["subject"]) not in listed]
+        )
     return sorted(problems, key=_rank)
 
 
@@ -117,7 +146,7 @@ def _summarize(of_replicas: list[Row]) -> Iterator[Row]:
             yield from problems
         else:
             text = f"{len(problems)} replicas have this problem: {problems[0]['text']}"
-            yield problems[0] | {"text": text, "next": ["qdns", "node", "list"]}
+            yield problems[0] | {"subject": "", "text": text, "next": ["qdns", "node", "list"]}
 
 
 def _rank(problem: Row) -> int:
@@ -210,9 +239,8 @@ def _transfer_problems(state: State, nodes: list[Row]) -> Iterator[Row]:
             first = min(found)
             more = f" and {len(found) - 1} more are" if len(found) > 1 else " is"
             text = f"the secondary zone {plain(first)}{more} {what}: {state.secondary_zones[first].problem}"
-            yield _problem(
-                code, "critical" if what == "expired" else "warning", text, "qdns zone show", plain(first)
-            )
+            command = f"qdns zone show {plain(first)}"
+            yield _problem(code, "critical" if what == "expired" else "warning", text, command)
     for row in nodes:
         for text in row["secondary_warnings"]:
             yield _problem("secondary_behind", "warning", f"the secondary {text}", "qdns zone secondaries")
@@ -313,6 +341,14 @@ def _answering_problems(row: Row) -> Iterator[Row]:
     if row.get("worker_problem"):
         text = f"{name} leaves DNS queries unanswered: {row['worker_problem']}"
         yield _problem("worker_failed", "critical", text, *show)
+
+
+def _fault_problems(row: Row) -> Iterator[Row]:
+    """Yield what the components of a node have reported to ``node.faults``."""
+    name = row["name"]
+    for fault in row["faults"]:
+        problem = _problem(fault["code"], fault["severity"], f"{name}: {fault['text']}", "qdns node show", name)
+        yield problem | {"subject": fault["subject"] or name}
 
 
 def _probe_problems(name: str, probes: Mapping[str, Any]) -> Iterator[Row]:
@@ -484,14 +520,19 @@ def _signing_problems(state: State, now_s: int) -> Iterator[Row]:
             yield _problem("ds_missing", "critical", text, "qdns dnssec ds", name)
         elif signing.step in ("replace-ds", "withdraw-ds") and not signing.next_s:
             yield _problem("ds_outdated", "note", f"{name}: {describe_step(signing)}", "qdns dnssec ds", name)
-    for zone in state.zones if state.signing else ():
-        parent = parent_zone(state, zone)
-        if parent is not None and parent.name in state.signing and parent.get(zone, NS) is None:
-            # The parent's NSEC records deny the names, although this cluster answers for both zones.
-            text = (
-                f"resolvers refuse {plain(zone)}: the signed zone {plain(parent.name)} has no NS records for it"
-            )
-            yield _problem("not_delegated", "critical", text, "qdns zone show", plain(zone))
+
+
+def _unsettled_services(state: State) -> Iterator[ServiceState]:
+    """Yield, by name, the services of which there may be something to say; rows for all would take long."""
+    names = [
+        fqdn
+        for fqdn, known in state.services.items()
+        if known.maintenance is not None
+        or known.overrides
+        or known.is_down
+        or any(endpoint.verdict != "up" or endpoint.hold is not None for _, endpoint in known.endpoints)
+    ]
+    return (state.services[fqdn] for fqdn in until_cancelled(sort_names(names)))
 
 
 def _service_problems(state: State, row: Row, known: ServiceState, now_ms: int) -> Iterator[Row]:

@@ -7,7 +7,7 @@ with the same scheme, by name or IPv4 address: a Content-Security-Policy cannot 
 import asyncio
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from typing import get_type_hints
 from urllib.parse import urlencode, urlsplit
 
@@ -35,8 +35,7 @@ from raft.status import CertificateStatus, PeerStatus, RaftStatus
 def local_row(context: ApiContext) -> Row:
     """Return the status of this node; other nodes fetch it, too."""
     replica = context.replica()
-    index, digest = context.digest()
-    applied = max(index, replica.applied_index)  # an entry without a command changes no State
+    applied, digest = context.digest()
     return {
         **_member_row(context.state(), replica, context.node, context.api_url),
         "role": replica.role,
@@ -71,9 +70,37 @@ def local_row(context: ApiContext) -> Row:
         "refusals": dict(replica.refusals),
         "unreadable": [f"{kind} {name}: {why}" for (kind, name), why in sorted(context.unreadable().items())],
         "secondary_warnings": list(context.secondary_warnings()),
+        "faults": [asdict(fault) for fault in context.faults()],
+        "replica_problems": list(context.replica_problems()),
         "clock_ms": context.now_ms() + round(1000 * replica.clock.offsets_s.get(context.node, 0.0)),
         "replicas": report_replicas(replica),
     }
+
+
+def monitor_row(context: ApiContext) -> Row:
+    """Return the status of this node for the periodic requests of the others."""
+    return local_row(_without_digest(context)) | {"alarms": list(context.alarms())}
+
+
+def _without_digest(context: ApiContext) -> ApiContext:
+    """The digest visits every zone and service, which is too much for periodic work."""
+    index = max(context.state().index, context.replica().applied_index)
+    return replace(context, digest=lambda: (index, ""))
+
+
+def find_own_problems(context: ApiContext, answers: Mapping[str, PeerAnswer]) -> list[Row]:
+    """Return the problems of the status without building the document. A replica leaves out those of other nodes.
+
+    It takes a ``thread_context``, and continues the scan of signatures: call it periodically, from one thread at a time.
+    """
+    state, replica = context.state(), context.replica()
+    context.zone_checks.scan_signatures(state)
+    nodes = node_rows(_without_digest(context), answers)
+    if context.node in replica.replica_names:
+        nodes = [row for row in nodes if row["name"] == context.node]
+    return find_problems(
+        context, state, replica, {"nodes": nodes, "pushes": push_rows(context)}, is_for_people=False
+    )
 
 
 def _own_state(context: ApiContext, status: RaftStatus) -> str:
@@ -332,6 +359,8 @@ _EMPTY: Row = {
     "lost_entries": {},
     "unreadable": [],
     "secondary_warnings": [],
+    "faults": [],
+    "replica_problems": [],
     "clock_offset_s": None,
     "round_trip_ms": None,
 }

@@ -13,6 +13,8 @@ from node.api.name_order import NameOrder
 from node.api.query_history import QueryHistory
 from node.api.replication_history import ReplicationHistory
 from node.api.status_page import StatusPage
+from node.api.zone_problems import ZoneChecks
+from node.faults import Fault
 from node.metrics.counters import NodeCounters, ProbeSummary
 from node.state.command import FORMAT, Command
 from node.state.command_types import SealedKind, SealedTable, Target
@@ -176,7 +178,7 @@ class ApiContext:
     subscribe: Callable[[Listener], Callable[[], None]]
     """Calls the listener in the event loop after changes; returns a function that unsubscribes."""
     digest: Callable[[], tuple[int, str]]
-    """The newest State's index and digest."""
+    """The newest State's digest, and the newest applied log index at which the State is this one."""
     now_ms: Callable[[], int]
     node: str
     cluster: str
@@ -234,6 +236,13 @@ class ApiContext:
     )
     """Asks the secondaries about the first of these zones."""
     secondary_warnings: Callable[[], Sequence[str]] = tuple
+    faults: Callable[[], Sequence[Fault]] = tuple
+    alarms: Callable[[], Sequence[Mapping[str, object]]] = tuple
+    """The problems that were notified, for the other nodes."""
+    replica_problems: Callable[[], Sequence[Mapping[str, Any]]] = tuple
+    """What replicas have found themselves: its own problems on a replica, those of all on the leader."""
+    problem_counts: Callable[[], Mapping[tuple[str, str], int]] = dict
+    """Number of problems that this node last found by itself, by code and severity."""
     probes: Callable[[], ProbeSummary] = ProbeSummary
     counters: NodeCounters = field(default_factory=lambda: NodeCounters(""))
     config_hashes: Callable[[], Mapping[str, str]] = dict
@@ -270,6 +279,7 @@ class ApiContext:
     """Concurrent downloads of backups and zone files."""
     login_attempts: LoginAttempts = field(default_factory=LoginAttempts)
     order: NameOrder = field(default_factory=NameOrder)
+    zone_checks: ZoneChecks = field(default_factory=ZoneChecks)
     requests: RequestCounts = field(default_factory=RequestCounts)
     keyring: Keyring = NO_KEYRING
     signing_problem: Callable[..., str] = lambda **_: ""

@@ -111,6 +111,8 @@ def _node_metrics(context: ApiContext) -> Iterator[Metric]:
     yield _gauge("config_info", text, [((config_hash,), 1)], "hash")
     text = "Start time of the process, in seconds since the Unix epoch."
     yield _gauge("start_time_seconds", text, context.started_at_ms / 1000, prefix="process")
+    text = "Problems of the status as this node sees them, at most a few seconds old."
+    yield _gauge("problems", text, sorted(context.problem_counts().items()), "code", "severity")
     yield from _raft_metrics(context)
     probes = context.probes()
     yield _gauge("probe_endpoints", "Endpoints that this node probes.", probes.endpoints)

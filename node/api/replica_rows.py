@@ -11,7 +11,7 @@ import msgspec
 from node.addresses import parse_api_url
 from node.api.context import PeerAnswer
 from node.api.rows import Row, format_time
-from node.api.schemas import ReplicaReport
+from node.api.schemas import ReplicaReport, StatusProblem
 from node.state.node_tags import decode
 from node.text import one_line
 from raft.status import PeerStatus, RaftStatus
@@ -73,6 +73,16 @@ def _read_reports(answer: PeerAnswer) -> dict[str, ReplicaReport]:
         return msgspec.convert((answer.row or {}).get("replicas", {}), dict[str, ReplicaReport])
     except msgspec.ValidationError:
         return {}
+
+
+def read_replica_problems(row: Mapping[str, object]) -> list[Row]:
+    """Return the ``replica_problems`` in the status of a node; one of another version may send something else."""
+    try:
+        return [
+            dict(problem) for problem in msgspec.convert(row.get("replica_problems", []), list[StatusProblem])
+        ]
+    except msgspec.ValidationError:
+        return []
 
 
 def reported_row(reporter: str, report: ReplicaReport, now_ms: int) -> Row:

@@ -806,6 +806,28 @@ class Consistency(TypedDict):
     ]
 
 
+class StatusProblem(TypedDict):
+    """Something that needs attention, or a note on overrides and maintenance."""
+
+    code: Annotated[str, msgspec.Meta(description="one word for programs")]
+    subject: Annotated[
+        str, msgspec.Meta(description="the node, zone, service, push target or receiver, if any")
+    ]
+    severity: Literal["critical", "warning", "note"]
+    text: str
+    since_at: Timestamp
+    next: Annotated[list[str], msgspec.Meta(description="the command to go on with")]
+
+
+class NodeFault(TypedDict):
+    """A problem that only one node knows of, such as a fallback that is in use."""
+
+    code: str
+    severity: Literal["critical", "warning", "note"]
+    text: str
+    subject: Annotated[str, msgspec.Meta(description="a zone or receiver; empty if it is about the node")]
+
+
 class Node(TypedDict):
     """Status of a node; unknown values are null. Of a replica that was not asked, it has what the leader knows."""
 
@@ -873,6 +895,13 @@ class Node(TypedDict):
         list[str],
         msgspec.Meta(description="receivers and TSIG keys of the cluster that it cannot use, and why"),
     ]
+    faults: list[NodeFault]
+    replica_problems: Annotated[
+        list[StatusProblem], msgspec.Meta(description="found by replicas; only on them and on the leader")
+    ]
+    alarms: NotRequired[
+        Annotated[list[dict[str, Any]], msgspec.Meta(description="what was notified; only with scope=monitor")]
+    ]
     clock_offset_s: NotRequired[
         Annotated[float | None, msgspec.Meta(description="how far its clock is ahead of the cluster's time")]
     ]
@@ -922,16 +951,6 @@ class QueryHistory(TypedDict):
         dict[str, int],
         msgspec.Meta(description="the most frequent names in a sample of the latest UDP queries"),
     ]
-
-
-class StatusProblem(TypedDict):
-    """Something that needs attention, or a note on overrides and maintenance."""
-
-    code: Annotated[str, msgspec.Meta(description="one word for programs")]
-    severity: Literal["critical", "warning", "note"]
-    text: str
-    since_at: Timestamp
-    next: Annotated[list[str], msgspec.Meta(description="the command to go on with")]
 
 
 class Format(TypedDict):

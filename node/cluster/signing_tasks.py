@@ -4,7 +4,6 @@ Nodes sign while they apply a log entry, at a time that is in the entry. The lea
 """
 
 import asyncio
-import hashlib
 import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -15,12 +14,14 @@ import structlog
 
 from node.cluster.cluster import Cluster
 from node.cluster.parent_ds import DsUnknown, ParentDs, find_parent_ds
+from node.faults import Fault, faults
 from node.state.command import Command
 from node.state.command_types import KeepSignatures, NoteDs, SignZone
 from node.state.signing import PASS_STEPS, signing_work
 from node.state.state import Accepted, State, ZoneSigning, parent_zone
 from node.timers import next_period
-from node.zone.keys import ALGORITHMS, ZoneKey
+from node.zone.delegation_signer import matches_no_key
+from node.zone.keys import ALGORITHMS, ZoneKey, is_ds_of
 from node.zone.name import Name, plain
 from node.zone.rrset import DS
 from raft.proposal import Committed
@@ -44,7 +45,6 @@ BUSY_S = 2.0
 """How long after another change the entries stay small."""
 DS_QUERIES_MAX = 8
 """Zones whose parents are queried at a time."""
-_DIGESTS = {1: hashlib.sha1, 2: hashlib.sha256, 4: hashlib.sha384}
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,6 +124,7 @@ class SigningTasks:
         now_s, wall_s = self._monotonic_s(), self._wall_s()
         for zone in [zone for zone in self._zones if zone not in signing]:
             del self._zones[zone]
+            faults.end("ds_mismatch", plain(zone))
         due = []
         for zone, present in signing.items():
             progress = self._zones.get(zone)
@@ -208,10 +209,13 @@ class SigningTasks:
             problem = self._cluster.signing_problem()
             if problem:
                 logger.warning("zone.not_signed", zone=plain(zone), detail=problem)
+                _report_unsigned(zone, problem)
                 self._sign_configured_at_s = now_s + RETRY_S
                 return
             key = self._cluster.keyring.new_key(zone, ALGORITHMS[settings.algorithm])
+            faults.end("zone_not_signed", plain(zone))
             if not await self._propose(SignZone(zone, key, self._wall_s(), settings.nsec3), zone):
+                _report_unsigned(zone, 'see "signing_task.refused" in its log')
                 self._sign_configured_at_s = now_s + RETRY_S
 
     async def _propose(self, command: Command, zone: Name) -> bool:
@@ -245,6 +249,7 @@ class SigningTasks:
             except DsUnknown as error:
                 logger.info("ds.unknown", zone=plain(zone), detail=str(error))
                 return
+            self._report_wrong_ds(zone, found)
         tags = tuple(sorted({key.tag for key in signing.keys if _is_named(zone, key, found.rdatas)}))
         if found.rdatas and not tags and signing.step == "withdraw-ds":
             return  # with this DS, perhaps of a former key, resolvers would reject the unsigned zone
@@ -252,6 +257,23 @@ class SigningTasks:
         is_first = signing.ds_s <= signing.since_s  # the step may wait for this
         if is_first or tags != signing.ds_tags or abs(now_s - signing.ds_s) >= DAY_S:
             await self._propose(NoteDs(zone, now_s, tags, found.ttl), zone)
+
+    def _report_wrong_ds(self, zone: Name, ds: ParentDs) -> None:
+        """Report a DS on other servers that matches no key. The log records only those that match."""
+        name, present = plain(zone), self._cluster.state.zones.get(zone)
+        if zone in self._zones and present is not None and matches_no_key(present, ds.rdatas):
+            text = (
+                f"resolvers refuse {name}: no DS in its parent zone matches its keys; see qdns dnssec ds {name}"
+            )
+            faults.begin(Fault("ds_mismatch", "critical", text, name), name)
+        else:
+            faults.end("ds_mismatch", name)
+
+
+def _report_unsigned(zone: Name, reason: str) -> None:
+    """The fault ends by itself: another node may be the leader at the next attempt."""
+    text = f"{plain(zone)} is not signed, although the configuration asks for it: {reason}"
+    faults.begin(Fault("zone_not_signed", "warning", text, plain(zone)), plain(zone), for_s=RETRY_S + 10)
 
 
 def _is_late(signing: ZoneSigning, now_s: int) -> bool:
@@ -288,9 +310,4 @@ def _own_parent_ds(state: State, zone: Name) -> ParentDs | None:
 
 def _is_named(zone: Name, key: ZoneKey, ds: frozenset[bytes]) -> bool:
     """Return whether one of these DS records is for the key (RFC 4034 section 5.1)."""
-    head = key.tag.to_bytes(2, "big") + bytes((key.algorithm,))
-    return any(
-        rdata[:3] == head and rdata[4:] == _DIGESTS[rdata[3]](zone + key.dnskey).digest()
-        for rdata in ds
-        if rdata[3] in _DIGESTS
-    )
+    return any(is_ds_of(zone, key.dnskey, rdata) for rdata in ds)

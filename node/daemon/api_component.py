@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 
 from node.api.context import ApiContext, PushChange, Token
@@ -17,16 +17,19 @@ from node.cluster.lease_ttl import LeaseAwareZones
 from node.daemon.cluster_tables import ClusterTables
 from node.daemon.dns_component import DnsComponent
 from node.daemon.liveness import LivenessChecks
+from node.daemon.problem_monitor import ProblemMonitor
 from node.daemon.settings import ApiComponentSettings, NodeSettings
 from node.daemon.startup import waits_for
 from node.dns.explain import explain, explain_at
+from node.faults import faults
 from node.logs import level, set_level
 from node.metrics.counters import NodeCounters
 from node.notify.notification import NotificationError
-from node.notify.notifier import Notifier
+from node.notify.notifier import Notifier, send
 from node.probe.prober import Prober
 from node.push.errors import PushError
 from node.push.pusher import Pusher
+from node.tasks import start_task
 from node.timers import next_period
 from node.tls import HTTP, BadCertificate, Certificate
 from node.version import version
@@ -38,7 +41,14 @@ class ApiComponent:
     def __init__(self, settings: NodeSettings, components: "Components") -> None:
         self._settings = settings.api
         self._tokens = list(settings.api.tokens)
-        self._context = _context(settings, components, self._tokens, lambda: self._settings)
+        context = _context(settings, components, self._tokens, lambda: self._settings)
+        monitor = self.monitor = ProblemMonitor(context, lambda: components.notifier.settings, send)
+        self._context = replace(
+            context,
+            alarms=monitor.alarms.shared,
+            problem_counts=lambda: monitor.counts,
+            replica_problems=monitor.replica_problems,
+        )
         self._server: ApiServer | None = None
         self._certificate: Certificate | None = None
         self._tasks: list[asyncio.Task[None]] = []
@@ -61,9 +71,9 @@ class ApiComponent:
         settings = ApiSettings(listen=self._settings.listen, tls=tls)
         self._server = ApiServer(settings, self._context, self._settings.inherited)
         await self._server.start()
-        self._tasks.append(asyncio.create_task(self._record_history()))
+        self._tasks.append(start_task(self._record_history(), "records the charts of the dashboard"))
         if self._certificate is not None:
-            self._tasks.append(asyncio.create_task(self._certificate.watch()))
+            self._tasks.append(start_task(self._certificate.watch(), "reloads the certificate of the API"))
 
     async def stop(self) -> None:
         for task in self._tasks:
@@ -150,6 +160,7 @@ def _context(
         test_receiver=partial(_test_receiver, components.notifier, settings.node),
         survey_secondaries=components.dns.monitor.survey,
         secondary_warnings=lambda: components.dns.monitor.warnings,
+        faults=faults.present,
         probes=prober.summary,
         liveness=components.liveness.check,
         has_former_answers=lambda: (

@@ -30,10 +30,12 @@ from node.dns.server.tcp_supervisor import TcpSupervisor
 from node.dns.server.tcp_worker import READER
 from node.dns.sockets import ListenFailed
 from node.dns.worker import stats
-from node.dns.worker.native import load_library
+from node.dns.worker.native import load_library, rejection_reason
 from node.dns.worker.supervisor import SupervisorSettings
-from node.dns.worker.udp_workers import UdpWorkers
+from node.dns.worker.udp_workers import UdpWorkers, is_supported
+from node.faults import Fault, faults
 from node.state.state import Changed, State
+from node.tasks import start_task
 from node.timers import next_period
 from node.tls import BadCertificate, Certificate, client_context
 from node.zone.name import Name
@@ -105,6 +107,7 @@ class DnsComponent:
             self._certificate = None if settings.tls is None else Certificate(settings.tls)
         except BadCertificate as bad:
             raise ListenFailed(str(bad)) from None
+        _report_missing_reader(settings)
         context = None if self._certificate is None else self._certificate.context
         server = DnsSettings(
             settings.listen,
@@ -131,12 +134,12 @@ class DnsComponent:
         self._zones.subscribe(self._publish)
         self._zones.watch(self._extend_leases)
         self.state_changed(None)
-        self._tasks.append(asyncio.create_task(self._follow_cluster()))
-        self._tasks.append(asyncio.create_task(self.freshness.keep_saved()))
-        self._tasks.append(asyncio.create_task(self.monitor.run(self._is_leader)))
-        self._tasks.append(asyncio.create_task(self._refresher.run()))
+        self._tasks.append(start_task(self._follow_cluster(), "watches the quorum for DNS"))
+        self._tasks.append(start_task(self.monitor.run(self._is_leader), "checks the secondaries"))
+        self._tasks.append(start_task(self._refresher.run(), "refreshes secondary zones"))
+        self._tasks.append(start_task(self.freshness.keep_saved(), "saves the time of the last quorum"))
         if self._certificate is not None:
-            self._tasks.append(asyncio.create_task(self._certificate.watch()))
+            self._tasks.append(start_task(self._certificate.watch(), "reloads the certificate of DNS"))
 
     async def _await_readiness(self) -> None:
         """Let connections wait in inherited sockets for a while, rather than answer SERVFAIL."""
@@ -160,7 +163,7 @@ class DnsComponent:
         if not self.server.settings.connections:
             self._tcp = TcpSupervisor(self.server, settings.policy, settings.tls)
             self.udp_workers.on_table = self._tcp.show_table
-            self._tasks.append(asyncio.create_task(self._tcp.run()))
+            self._tasks.append(start_task(self._tcp.run(), "supervises the TCP worker"))
 
     def _publish(self, zones: Zones, changed: Changed | None) -> None:
         """Update the answer table of the UDP workers."""
@@ -229,10 +232,13 @@ class DnsComponent:
             self.server.limit(settings.limiter)
         if settings.forward != self.settings.forward:
             self._forwarder = None if settings.forward is None else Forwarder(settings.forward)
+        faults.end("transfers_refused")
         if self._certificate is not None:
             self._certificate.reload(settings.tls)
             if settings.tls is not None and settings.tls.ca not in (None, self._certificate.files.ca):
-                logger.error("certificate.refused", detail="no transfers until a reload can use transfer_ca")
+                detail = "no transfers until a reload can use transfer_ca"
+                logger.error("certificate.refused", detail=detail)
+                faults.begin(Fault("transfers_refused", "critical", f"secondaries get {detail}"))
                 access = replace(settings.respond.access, transfer_keys=frozenset(), transfer_networks=())
                 settings = replace(settings, respond=replace(settings.respond, access=access))
         self._notifier.settings = settings.notify
@@ -271,6 +277,22 @@ class DnsComponent:
         if is_leader and not was_leader:
             self._notifier.became_leader()
         return is_leader
+
+
+def _report_missing_reader(settings: DnsComponentSettings) -> None:
+    """Report slow answers, unless the configuration asks for them."""
+    if not settings.compiled:
+        return
+    if not is_supported():
+        cause = "UDP workers need Linux on x86-64"
+    elif settings.udp_workers and load_library() is None:
+        cause = (
+            rejection_reason() or "there is no compiled reader; install quorumdns where there is a C compiler"
+        )
+    else:
+        return
+    text = f'DNS answers are slow: {cause}. To accept that, write reader = "python" in [dns]'
+    faults.begin(Fault("no_compiled_reader", "warning", text))
 
 
 class _Cookies:

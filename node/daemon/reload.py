@@ -11,6 +11,7 @@ from node.config.errors import ConfigError, render
 from node.config.model import Config
 from node.config.reader import load
 from node.daemon.settings import Reloaded, StartError, reloaded
+from node.faults import Fault, faults
 from node.logs import set_level
 
 
@@ -107,7 +108,10 @@ class Reloader:
             # Without the lines of the file: they may contain secrets.
             detail = render(error.diagnostics, {}) if isinstance(error, ConfigError) else str(error)
             logger.error("config.invalid", path=str(path), detail=detail)
+            text = f"it runs with its former configuration, because {path} is invalid; see qdns config check"
+            faults.begin(Fault("reload_failed", "warning", text))
             return False
+        faults.end("reload_failed")
         self._log_unapplied(fresh, settings.cluster_secret)
         self._apply(settings)
         if fresh.log.level != self.config.log.level:
@@ -120,7 +124,10 @@ class Reloader:
     def _log_unapplied(self, fresh: Config, secret: bytes | None) -> None:
         difference = compare(self._started, fresh)
         restart = [*difference.restart, *(["cluster.secret"] if secret != self._secret else ())]
+        faults.end("restart_needed")
         if restart:
+            text = f"these changed settings take effect only after a restart: {', '.join(restart)}"
+            faults.begin(Fault("restart_needed", "warning", text))
             logger.warning("config.restart_needed", path=str(fresh.path), keys=restart)
         if difference.apply:
             logger.warning(

@@ -27,6 +27,7 @@ from node.config.secret import Secret, SecretError
 from node.daemon.check_credentials import credential_sources
 from node.daemon.dns_settings import WORKERS_DIRECTORY, DnsComponentSettings, NoReader, dns_settings
 from node.dns.worker.udp_workers import is_supported
+from node.faults import Fault, faults
 from node.metrics.statsd import StatsdSettings
 from node.notify.settings import Chat, Mail, NotifierSettings, Receiver, Script, Subscription, Webhook
 from node.probe.prober import ProberSettings
@@ -98,6 +99,7 @@ def notifier_settings(config: Config, environ: Mapping[str, str]) -> NotifierSet
             receivers[table.name] = receiver_of(table, environ)
         except SecretError as error:
             logger.warning("notification.secret_unreadable", receiver=table.name, detail=str(error))
+            _report_secret(f"the receiver {table.name}", error)
     return NotifierSettings(config.cluster.name, receivers)
 
 
@@ -357,16 +359,22 @@ class Reloaded:
     cluster_secret: bytes | None = field(repr=False)
 
 
+def _report_secret(owner: str, error: SecretError) -> None:
+    faults.begin(Fault("secret_unreadable", "warning", f"it cannot use {owner}: {error}"), owner)
+
+
 @_start_errors()
 def reloaded(config: Config, environ: Mapping[str, str] = os.environ) -> Reloaded:
     """Read all secrets of a configuration. Raises ``StartError``."""
     secret = None if config.cluster.secret is None else config.cluster.secret.read(environ)
+    faults.end_all("secret_unreadable")
     keys = {}
     for key in config.tsig:
         try:
             keys[key.name] = tsig_secret(key, environ)
         except SecretError as error:  # a push target that needs it reports an error
             logger.warning("tsig.unreadable", key=key.name, detail=str(error))
+            _report_secret(f"the TSIG key {key.name}", error)
     tokens = {}
     for target in config.targets:
         try:
@@ -374,6 +382,7 @@ def reloaded(config: Config, environ: Mapping[str, str] = os.environ) -> Reloade
                 tokens[token_key(target)] = config.push_tokens[target.name].read_text(environ)
         except SecretError as error:
             logger.warning("push.token_unreadable", target=target.name, detail=str(error))
+            _report_secret(f"the push target {target.name}", error)
     return Reloaded(
         dns_settings(config, keys, secret, environ),
         _api_settings(config, environ),

@@ -14,6 +14,7 @@ from typing import Literal
 
 import structlog
 
+from node.faults import Fault, faults
 from node.metrics.counters import NodeCounters
 
 logger = structlog.get_logger()
@@ -129,8 +130,11 @@ class Statsd:
         except OSError as error:
             if self._is_known:
                 logger.warning("statsd.unknown_host", host=settings.host, detail=str(error))
+            text = f"StatsD may get no metrics: the name {settings.host} does not resolve"
+            faults.begin(Fault("statsd_unknown", "warning", text))
             self._is_known = False
             return
+        faults.end("statsd_unknown")
         self._is_known = True
         family, _, _, _, address = found[0]
         if self._address is None or self._address[0] != family:

@@ -35,6 +35,9 @@ _PROBLEMS: dict[str, tuple[Severity, str]] = {
     "notification.failed": ("warning", ""),
     "notification.abandoned": ("warning", ""),
     "events.missed": ("warning", ""),
+    "node.down": ("warning", "node.up"),
+    "quorum.lost": ("critical", "quorum.restored"),
+    "problem.started": ("warning", "problem.ended"),
 }
 """Severity, and the event that resolves the problem, which has the same severity."""
 _RESOLVED: dict[str, Severity] = {end: severity for severity, end in _PROBLEMS.values() if end}
@@ -117,6 +120,8 @@ def event_name(event: Event) -> str:
 def event_severity(event: Event) -> Severity:
     """Return the severity of the event; ``info`` for unknown ones."""
     name = event_name(event)
+    if event.data.get("severity") == "critical":  # of a problem of the status
+        return "critical"
     if name in _PROBLEMS:
         return _PROBLEMS[name][0]
     return "warning" if _needs_attention(event) else _RESOLVED.get(name, "info")

@@ -23,6 +23,7 @@ from node.state.command import Command
 from node.state.command_types import NotificationOutcome, ReportNotification
 from node.state.notification_progress import ReceiverStatus
 from node.state.state import Accepted, Event, State
+from node.tasks import start_task
 from raft.proposal import Committed, Outcome
 
 
@@ -79,6 +80,11 @@ class Notifier:
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._running = False
 
+    @property
+    def settings(self) -> NotifierSettings:
+        """The present receivers, from the file and from the cluster."""
+        return self._settings
+
     async def start(self) -> None:
         self._running = True
         for receiver in self._settings.receivers.values():
@@ -87,7 +93,7 @@ class Notifier:
     def _start_receiver(self, receiver: Receiver) -> None:
         wake = self._wakes[receiver.name] = asyncio.Event()
         follow = self._run_receiver(ReceiverSchedule(receiver), wake)
-        self._tasks[receiver.name] = asyncio.create_task(follow, name=f"notify {receiver.name}")
+        self._tasks[receiver.name] = start_task(follow, f"notifies {receiver.name}")
 
     def reload(self, settings: NotifierSettings) -> None:
         """Use the new receivers; unchanged ones are not interrupted."""

@@ -26,6 +26,8 @@ _MUTED = (
 )
 """Events that are not sent while their service is in maintenance."""
 _ABOUT_RECEIVERS = ("notification.failed", "notification.abandoned")
+_SENT_AS_ALARMS = ("node.down", "node.up")
+"""``node.notify.alarms`` sends these events itself."""
 
 
 class MaintenanceHistory:
@@ -98,6 +100,7 @@ def matching_events(
         event = state.events.get(number)
         if (
             event is not None
+            and event.kind not in _SENT_AS_ALARMS
             and is_subscribed(receiver.subscription, event)
             and not _is_muted(state, event, number, maintenances)
         ):

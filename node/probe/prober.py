@@ -25,6 +25,7 @@ from node.probe.result import ProbeResult
 from node.probe.voter import Voter, is_up_for_others, why_stale
 from node.state.command import Command
 from node.state.state import State
+from node.tasks import start_task
 from node.zone.name import Name, to_text
 from raft.proposal import Outcome
 
@@ -123,7 +124,10 @@ class Prober:
 
         for probe in self._probed.references:
             self._schedule_first(probe)
-        self._tasks = [asyncio.create_task(self._schedule_probes()), asyncio.create_task(self._voter.run())]
+        self._tasks = [
+            start_task(self._schedule_probes(), "schedules probes"),
+            start_task(self._voter.run(), "sends health votes"),
+        ]
 
     async def stop(self) -> None:
         tasks = [*self._tasks, *self._running]

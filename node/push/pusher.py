@@ -41,6 +41,7 @@ from node.state.command import Command
 from node.state.command_types import HoldPush, RecordFailure, ReportPush, Target
 from node.state.push_targets import FAILURES_MAX, PushProgress, failure_text
 from node.state.state import Accepted, Delivery, Refused, State
+from node.tasks import start_task
 from node.text import pluralize
 from node.zone.name import Name
 from raft.proposal import Committed, Outcome
@@ -159,7 +160,7 @@ class Pusher:
         found = []
         for name, target in sorted(state.targets.items()):
             since = self._schedules[name].behind_since if name in self._schedules else None
-            goal = latest_change_index(state, target) if zones_of(state, target) else 0
+            goal = desired_index(state, target)
             found.append(PushProgress(name, goal, 0.0 if since is None else _now() - since))
         return tuple(found)
 
@@ -175,9 +176,7 @@ class Pusher:
         first_at = _now() + _FIRST_VERIFY_S * self._random()
         self._schedules[target.name] = TargetSchedule(target, next_verify_at=first_at, next_serial_at=first_at)
         self._wakes[target.name] = asyncio.Event()
-        self._tasks[target.name] = asyncio.create_task(
-            self._run_target(target.name), name=f"push {target.name}"
-        )
+        self._tasks[target.name] = start_task(self._run_target(target.name), f"pushes to {target.name}")
 
     def _remove_target(self, name: str) -> None:
         del self._schedules[name], self._wakes[name]
@@ -403,3 +402,8 @@ def _now() -> float:
 
 def _ms(seconds: float) -> int:
     return round(seconds * 1000)
+
+
+def desired_index(state: State, target: Target) -> int:
+    """Return the log index that a target should have; 0 if it gets no records. Visits all its zones and services."""
+    return latest_change_index(state, target) if zones_of(state, target) else 0

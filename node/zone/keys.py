@@ -50,6 +50,8 @@ _P256_KEY: Final = re.compile(
 
 PrivateKey = ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey
 Sign = Callable[[bytes], bytes]
+DS_DIGESTS = {1: "sha1", 2: "sha256", 4: "sha384"}
+"""Hash functions by the digest type of a DS."""
 
 
 class CannotSign(Exception):
@@ -112,6 +114,13 @@ def key_tag(dnskey: bytes) -> int:
     """Return the tag of a DNSKEY's record data (RFC 4034 appendix B)."""
     total = sum(dnskey[::2]) * 256 + sum(dnskey[1::2])
     return (total + (total >> 16)) & 0xFFFF
+
+
+def is_ds_of(zone: Name, dnskey: bytes, ds: bytes) -> bool:
+    """Return whether the record data of a DS names that of a DNSKEY (RFC 4034 section 5.1)."""
+    if ds[:3] != key_tag(dnskey).to_bytes(2, "big") + dnskey[3:4] or ds[3] not in DS_DIGESTS:
+        return False
+    return ds[4:] == hashlib.new(DS_DIGESTS[ds[3]], zone + dnskey).digest()
 
 
 def key_problem(key: ZoneKey) -> str | None:

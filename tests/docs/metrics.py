@@ -50,6 +50,7 @@ def everything() -> str:
         answers=lambda: dns_metrics(counted(), {"udp": [0] * LINE_WORDS}, 0),
         probes=lambda: ProbeSummary(endpoints=3, overdue=2),
         counters=counters(),
+        problem_counts=lambda: {("no_quorum", "critical"): 1, ("node_unreachable", "warning"): 2},
         receivers=lambda: (ReceiverStatus("ops", "webhook", "hooks.example.net", Receiver(7, 9)),),
     )
     context.requests.count("GET", 200)

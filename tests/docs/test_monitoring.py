@@ -31,6 +31,13 @@ def test_every_alert_is_listed() -> None:
     assert sorted(rules) == sorted(re.findall(r"`(Quorumdns\w+)`", section("Alerts")))
 
 
+def test_every_fault_is_listed() -> None:
+    modules = "".join(path.read_text() for path in (ROOT / "node").rglob("*.py"))
+    codes = set(re.findall(r'\bFault\(\s*"(\w+)"', modules)) - {"receiver_failing"}
+    assert "table_failed" in codes
+    assert set() == codes - set(re.findall(r"^\| `(\w+)` \|", section("Problems"), re.MULTILINE))
+
+
 def event(name: str) -> Event:
     noun, _, verb = name.partition(".")
     if noun == "endpoint" and verb in ("up", "down", "undecided"):
@@ -51,6 +58,9 @@ def test_every_event_is_listed_with_its_severity() -> None:
         "push.released",
         "dnssec.ds_seen",
         "zone.refreshed",
+        "node.up",
+        "quorum.restored",
+        "problem.ended",
     }
     assert ends == {name for name in listed - set(rows) if event_severity(event(name)) != "info"}
 

@@ -5,7 +5,14 @@ from collections.abc import Iterable
 from starlette.responses import PlainTextResponse, Response
 
 from node.api import schemas
-from node.api.cluster_status import compute_with_status, cors_headers, local_row, readable_row, thread_context
+from node.api.cluster_status import (
+    compute_with_status,
+    cors_headers,
+    local_row,
+    monitor_row,
+    readable_row,
+    thread_context,
+)
 from node.api.context import ApiContext
 from node.api.http_types import Compute, Reply, Request, json_response
 from node.api.metrics import CONTENT_TYPE, expose
@@ -27,7 +34,9 @@ def get_metrics(context: ApiContext, _request: Request) -> Compute:
     returns=schemas.Status | schemas.Node,
     query=(
         Parameter(
-            "scope", {"enum": ["cluster", "local", "all"]}, "local: only this node; all: ask every replica, too"
+            "scope",
+            {"enum": ["cluster", "local", "all", "monitor"]},
+            "local: only this node; all: ask every replica, too; monitor: like local, for the other nodes",
         ),
     ),
     answers_early=True,
@@ -36,6 +45,8 @@ async def get_status(context: ApiContext, request: Request) -> Reply:
     """Show nodes, services and problems."""
     if request.query.get("scope") == "local":
         return json_response(readable_row(context.state(), local_row(context)), context.state().index)
+    if request.query.get("scope") == "monitor":
+        return json_response(readable_row(context.state(), monitor_row(context)), context.state().index)
     replicas = context.replica().replica_names if request.query.get("scope") == "all" else ()
     return await compute_with_status(
         context, lambda context, status: json_response(status, context.state().index), replicas=replicas

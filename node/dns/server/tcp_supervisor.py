@@ -23,6 +23,7 @@ from node.dns.table.heap import Heap
 from node.dns.worker import ipc, stats
 from node.dns.worker.policy import Policy, to_row
 from node.dns.worker.process import describe_exit, is_stopped, read_stderr, start_module
+from node.faults import Fault, faults
 from node.timers import next_period
 from node.tls import CertificateFiles
 
@@ -82,6 +83,10 @@ class TcpSupervisor:
                 await self._run_worker()
         except OSError as error:
             logger.error("tcp_worker.failed", detail=str(error), instead="the main process answers")
+            text = (
+                "the TCP worker has failed, so the main process answers over TCP and TLS, slowly; see its log"
+            )
+            faults.begin(Fault("tcp_worker_failed", "warning", text))
             await self._server.accept_connections()
         finally:
             os.close(self._counters_fd)

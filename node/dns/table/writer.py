@@ -33,6 +33,7 @@ from node.dns.table.dependencies import (
 from node.dns.table.heap import Heap, Slots
 from node.dns.table.render import Choices, RenderedNode, Renderer, names_with_lookups, node_flags
 from node.dns.zone_chain import ZoneChain, has_chain
+from node.faults import Fault, faults
 from node.state.state import Changed
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, is_wildcard, is_within, to_text
@@ -115,7 +116,7 @@ class TableWriter:
         """Zones whose SOA changed, while some answers still have the old one: its signature is not shown."""
         self._rows: dict[Name, bytes] = {}
         self._shown_rows = b""
-        self._failures = 0
+        self.render_failures = 0
         self._depends: dict[Key, frozenset[Name]] = {}
         self._dependents: dict[Name, set[Key]] = {}
         self._serials: dict[Key, frozenset[Name]] = {}
@@ -442,8 +443,10 @@ class TableWriter:
             return self._renderer.unprepared_zone(number, zone)
 
     def _log_failure(self, name: Name, error: Exception) -> None:
-        self._failures += 1
-        if self._failures <= _FAILURES_LOGGED_MAX:
+        self.render_failures += 1
+        text = 'some names are answered slowly after an internal error; see "table.render_failed" in its log'
+        faults.begin(Fault("table_incomplete", "warning", text))
+        if self.render_failures <= _FAILURES_LOGGED_MAX:
             logger.error("table.render_failed", name=to_text(name), exc_info=error)
 
     # --- showing ---------------------------------------------------------------------------------

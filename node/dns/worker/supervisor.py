@@ -41,6 +41,8 @@ from node.dns.worker.process import (
     still_running,
     write_state,
 )
+from node.faults import Fault, faults
+from node.tasks import start_task
 from node.timers import next_period
 
 logger = structlog.get_logger()
@@ -118,7 +120,7 @@ class Supervisor:
         finally:
             for bound in (given or {}).values():
                 bound.close()
-        self._supervision = asyncio.create_task(self._supervise())
+        self._supervision = start_task(self._supervise(), "supervises the UDP workers")
         return adopted
 
     async def leave(self) -> None:
@@ -375,6 +377,7 @@ class Supervisor:
         logger.warning("udp_worker.replaced", number=slot.number, pid=slot.pid, detail=ending)
         self._unlink(slot)
         self.on_gone(slot.number)
+        faults.end("reader_rejected", str(slot.number))
         start(slot, self._arguments(slot))
         write_state(self.settings.directory, self.slots)
 
@@ -432,7 +435,11 @@ def _log(slot: WorkerSlot, kind: bytes, text: str) -> None:
         case ipc.FAILED, _:
             slot.last_error = text.strip().rpartition("\n")[2]
             logger.error("udp_worker.failed", number=number, detail=text)
+            faults.note_internal_error("udp_worker.failed")
         case ipc.READER, "":
             logger.info("udp_worker.reader_loaded", number=number, reader="native")
+            faults.end("reader_rejected", str(number))
         case ipc.READER, _:
             logger.warning("udp_worker.reader_rejected", number=number, reason=text, instead="Python")
+            problem = f"UDP worker {number} answers slowly, without the compiled reader: {text}"
+            faults.begin(Fault("reader_rejected", "warning", problem), str(number))

@@ -2,6 +2,7 @@
 
 import itertools
 import os
+import signal
 import subprocess
 import sys
 from collections.abc import Collection, Sequence
@@ -89,6 +90,9 @@ class LocalCluster:
 
     def pid(self, name: str) -> int:
         return self._processes[name].pid
+
+    def reload(self, name: str) -> None:
+        self._processes[name].send_signal(signal.SIGHUP)
 
     def kill(self, name: str) -> None:
         process = self._processes.pop(name)

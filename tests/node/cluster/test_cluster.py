@@ -6,8 +6,10 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 import pytest
+from structlog.testing import capture_logs
 
 from node.cluster.cluster import APPLIED_MAX, Cluster, Machine
+from node.faults import faults
 from node.state import machine, members
 from node.state.command import Entry, Member, PutZone, Seed, encode
 from node.state.command_types import RollKey, SignZone
@@ -22,6 +24,7 @@ from raft.settings import RaftSettings
 from raft.state_machine import BadSnapshot
 from raft.status import RaftStatus
 from tests.node.state.conftest import SETTINGS, WWW, ZONE, service
+from tests.support.wait import wait_until
 
 SEED = Seed((Member("solo"),), (PutZone(ZONE, SETTINGS),), (service("192.0.2.1"),))
 
@@ -181,11 +184,11 @@ def test_state_after_restart(tmp_path: Path) -> None:
 
     async def first(cluster: Cluster) -> None:
         await cluster.propose(SEED)
-        digests.append(cluster.digest())
+        digests.append((cluster.state.index, cluster.digest()[1]))
 
     async def second(cluster: Cluster) -> None:
         assert isinstance(await cluster.read_index(), Committed)
-        digests.append(cluster.digest())
+        digests.append((cluster.state.index, cluster.digest()[1]))
 
     with_cluster(first, tmp_path)
     with_cluster(second, tmp_path)
@@ -320,3 +323,50 @@ def test_cancelled_proposal_is_cancelled() -> None:
         cluster._loop = loop
 
     with_cluster(scenario)
+
+
+def test_digest_belongs_to_its_index_while_the_event_loop_is_behind() -> None:
+    """The Raft thread applies an entry before the event loop gets the new State."""
+
+    async def scenario(cluster: Cluster) -> None:
+        await cluster.propose(SEED)
+        before = cluster.digest()
+        cluster._raft.propose(encode(Entry(PutZone(from_text("example.net"), SETTINGS), 1)), 5.0)
+        wait_until(lambda: cluster.status().applied_index > before[0], "applied")  # blocks the event loop
+        assert before == cluster.digest()
+        assert await cluster.wait_applied(before[0] + 1, 5.0)
+        assert before[1] != cluster.digest()[1]
+
+    with_cluster(scenario)
+
+
+def test_listener_that_failed_is_a_problem_until_it_has_caught_up() -> None:
+    calls: list[Changed | None] = []
+
+    def fail_once(_state: State, changed: Changed | None) -> None:
+        calls.append(changed)
+        if len(calls) == 1:
+            raise ZeroDivisionError
+
+    async def scenario(cluster: Cluster) -> None:
+        faults.end("change_missed")
+        await cluster.propose(SEED)
+        cluster.subscribe(fail_once)
+        await cluster.propose(PutZone(from_text("example.net"), SETTINGS))
+        assert "change_missed" in [fault.code for fault in faults.present()]
+        await cluster.propose(PutZone(from_text("example.com"), SETTINGS))
+        assert calls[1] is None
+        assert "change_missed" not in [fault.code for fault in faults.present()]
+
+    with_cluster(scenario)
+
+
+def test_elections_are_logged() -> None:
+    async def scenario(cluster: Cluster) -> None:
+        await cluster.propose(SEED)
+
+    with capture_logs() as lines:
+        with_cluster(scenario)
+    assert ("info", "solo") in [
+        (line["log_level"], line["leader"]) for line in lines if line["event"] == "leader.elected"
+    ]

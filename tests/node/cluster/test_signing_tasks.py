@@ -8,6 +8,7 @@ import pytest
 
 from node.cluster.parent_ds import DsUnknown, ParentDs
 from node.cluster.signing_tasks import BUSY_NAMES_MAX, DAY_S, SigningSettings, SigningTasks
+from node.faults import faults
 from node.state.command import ChangeZone, Command, Entry, Member, PutZone, Seed
 from node.state.command_types import KeepSignatures, NoteDs, PutRRset, RollKey, SignZone, UnsignZone
 from node.state.machine import apply_entry
@@ -297,3 +298,16 @@ def test_end_of_signatures_is_recorded_right_after_the_last_renewal() -> None:
     for _ in range(15):
         scene.run(DAY_S)
         assert scene.state.signing[ZONE].valid_until_s >= scene.now_s + 10 * DAY_S
+
+
+def test_ds_on_other_servers_that_matches_no_key_is_a_problem() -> None:
+    def reported() -> list[tuple[str, str]]:
+        return [(fault.subject, fault.severity) for fault in faults.present() if fault.code == "ds_mismatch"]
+
+    scene = Scene(ds=frozenset({KEYRING.new_key(ZONE).ds(ZONE)}))
+    key = scene.sign().keys[0]
+    scene.run()
+    assert [("example.org", "critical")] == reported()
+    scene.ds = frozenset({key.ds(ZONE)})
+    scene.run(600)
+    assert [] == reported()

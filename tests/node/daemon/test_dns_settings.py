@@ -7,11 +7,13 @@ from pathlib import Path
 import pytest
 
 from node.config.reader import loads
+from node.daemon import dns_component
 from node.daemon.dns_settings import DnsComponentSettings
 from node.daemon.settings import StartError, node_settings
 from node.dns.access import LOOPBACK
 from node.dns.sockets import ListenAddress
 from node.dns.worker import native
+from node.faults import faults
 from node.zone.name import from_text
 from tests.node.config.helpers import write_certificate
 from tests.support.secrets import CLUSTER_SECRET
@@ -108,6 +110,16 @@ def test_relative_path_of_certificate(tmp_path: Path) -> None:
 @pytest.mark.parametrize(("reader", "compiled"), [("auto", True), ("python", False)])
 def test_reader(reader: str, compiled: bool) -> None:
     assert compiled == settings_of(f'reader = "{reader}"').compiled
+
+
+@pytest.mark.parametrize(("reader", "is_problem"), [("auto", True), ("python", False)])
+def test_slow_answers_are_a_problem_unless_chosen(
+    monkeypatch: pytest.MonkeyPatch, reader: str, is_problem: bool
+) -> None:
+    monkeypatch.setattr(dns_component, "load_library", lambda: None)
+    monkeypatch.setattr(faults, "_faults", {})
+    dns_component._report_missing_reader(settings_of(f'reader = "{reader}"'))
+    assert ["no_compiled_reader"] * is_problem == [fault.code for fault in faults.present()]
 
 
 def test_missing_compiled_reader(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -79,6 +79,7 @@ from node.state.command_types import (
     RecordFailure,
     RecordTokenUses,
     RemoveRdatas,
+    ReportNode,
     ReportNotification,
     ReportPush,
     RevokeToken,
@@ -207,6 +208,7 @@ COMMANDS: tuple[Command, ...] = (
     *_CLASSES,
     DeleteClassMap("regions", 3),
     DeleteClass("office", 2),
+    ReportNode("ns3", False, "ns3 is down"),
 )
 ENTRIES = tuple(
     Entry(command, 1_700_000_000_000 + number, "actor", "reason", RequestId("client", number, b"\x01" * 8, 4))

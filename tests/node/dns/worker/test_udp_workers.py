@@ -15,6 +15,7 @@ from node.dns.worker import udp_workers
 from node.dns.worker.cache import AnswerCache
 from node.dns.worker.supervisor import SupervisorSettings
 from node.dns.worker.udp_workers import UdpWorkers, is_supported
+from node.faults import faults
 from node.state.state import Changed
 from node.zone.name import Name, from_text
 from node.zone.rrset import RRset, make_rrset
@@ -134,7 +135,7 @@ def test_table_in_use_stays_open_when_thread_replaces_it(monkeypatch: pytest.Mon
 
 
 def test_table_that_cannot_be_written_is_closed(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each change tries again."""
+    """Each change tries again, and so does a timer. Meanwhile it is a problem."""
     table = WorkerTable(zones({"small.": ""}))
     made: list[TableWriter] = []
 
@@ -149,6 +150,17 @@ def test_table_that_cannot_be_written_is_closed(monkeypatch: pytest.MonkeyPatch)
             table.run(lambda: None, monkeypatch)
     assert [True] * 3 == [writer.heap.buffer.closed for writer in made]
     assert not table.workers._writer.heap.buffer.closed
+    assert "table_failed" in [fault.code for fault in faults.present()]
+
+    async def retry_without_a_change() -> None:
+        table.workers._retry_at_s = 0.0
+        following = asyncio.create_task(table.workers._retry_after_failures())
+        await asyncio.sleep(0)
+        following.cancel()
+
+    asyncio.run(retry_without_a_change())
+    table.run(lambda: None, monkeypatch)
+    assert "table_failed" not in [fault.code for fault in faults.present()]
 
 
 @given(random_changes(), st.integers(0, 10**6), st.booleans(), st.booleans())

@@ -1,0 +1,170 @@
+"""Looks for the problems of ``qdns status`` without being asked, and passes them to metrics, log and receivers.
+
+A new problem needs no change here: add it to ``node.api.cluster_problems``, or report it to ``node.faults``.
+"""
+
+import asyncio
+import contextlib
+from collections import Counter
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import replace
+from functools import partial
+from itertools import chain
+
+import structlog
+
+from node.api.cluster_status import find_own_problems, peer_tokens, peer_urls, thread_context, urls_to_ask
+from node.api.context import ApiContext, PeerAnswer
+from node.api.peers import Peers
+from node.api.replica_rows import read_replica_problems
+from node.api.rows import Row
+from node.notify.alarms import Alarms, ClusterView, Send
+from node.notify.problems import ROUND_S, ProblemTracker, SeenProblem
+from node.notify.settings import NotifierSettings
+from node.push.pusher import desired_index
+from node.state.command_types import ReportNode
+from node.state.push_targets import PushProgress
+from node.tasks import start_task
+from node.timers import next_period
+from node.zone.name import BadName, from_text
+from raft.proposal import Committed
+
+logger = structlog.get_logger()
+
+PEER_PATH = "/v1/status?scope=monitor"
+REPLICAS_PER_ROUND = 8
+SHARED_PROBLEMS_MAX = 50
+
+
+class ProblemMonitor:
+    """Runs on every node. Voters and learners read each other's status; the leader also asks a few replicas."""
+
+    def __init__(self, context: ApiContext, settings: Callable[[], NotifierSettings], send: Send) -> None:
+        self._context = context
+        self._peers = Peers(partial(urls_to_ask, context), partial(peer_tokens, context), context.api_ca)
+        self._replicas = Peers(partial(_replica_urls, context), partial(peer_tokens, context), context.api_ca)
+        self._tracker = ProblemTracker()
+        self.alarms = Alarms(context.node, self._tracker, settings, send, self._record_node, context.now_ms)
+        self.counts: Mapping[tuple[str, str], int] = {}
+        """Number of problems in the latest round, by code and severity."""
+        self._pushes: list[PushProgress] = []
+        self._pushes_index = 0
+        self._own_problems: list[Row] = []
+        self._of_replicas: dict[str, list[Row]] = {}
+        """What each replica last said of itself; the one that was asked longest ago is first."""
+        self._task: asyncio.Task[None] | None = None
+
+    async def start(self) -> None:
+        self._task = start_task(self._run(), "looks for problems")
+
+    async def stop(self) -> None:
+        self._peers.close()
+        self._replicas.close()
+        if self._task is not None:
+            self._task.cancel()
+            with contextlib.suppress(asyncio.CancelledError):
+                await self._task
+        await self.alarms.stop()
+
+    def replica_problems(self) -> list[Row]:
+        """Return the problems that replicas have found themselves: its own on a replica, all on the leader."""
+        return [*self._own_problems, *chain.from_iterable(self._of_replicas.values())][:SHARED_PROBLEMS_MAX]
+
+    async def _run(self) -> None:
+        while True:
+            await next_period(ROUND_S)
+            await self.check_once()
+            await asyncio.sleep(ROUND_S / 2)  # a timer that fires early must not add a round
+
+    async def check_once(self) -> None:
+        """Run one round."""
+        context = self._context
+        is_replica = context.node in context.replica().replica_names
+        # A replica asks only to learn whether the leader has already reported its problem.
+        has_own = self.alarms.is_raised(context.node) or any(
+            key[1] == context.node for key in self._tracker.tracked
+        )
+        answers = await self._peers.ask(PEER_PATH) if has_own or not is_replica else {}
+        is_complete = True
+        try:
+            rows = await asyncio.to_thread(self._find, thread_context(replace(context, pushes=tuple)), answers)
+        except Exception:
+            logger.exception("problem_check.failed")
+            rows, is_complete = [self._failure_row()], False
+        self.counts = Counter((row["code"], row["severity"]) for row in rows)
+        problems = [
+            SeenProblem(row["code"], row["subject"], row["severity"], row["text"], " ".join(row["next"]))
+            for row in rows
+            if row["severity"] != "note"
+        ]
+        self._tracker.update(problems, is_complete=is_complete)
+        if context.state().seeded:  # the first node of a new cluster may wait long for the second
+            self.alarms.update(self._view(answers, is_replica=is_replica))
+        self._own_problems = [row for row in rows if is_replica and row["subject"] == context.node]
+        await self._ask_replicas()
+
+    async def _ask_replicas(self) -> None:
+        """Fetch the problems of the next replicas for ``qdns status``, which does not ask them. They notify themselves."""
+        raft = self._context.replica()
+        connected = {peer.name for peer in raft.learners if peer.connected} & raft.replica_names
+        if raft.role != "leader":
+            connected = set()
+        known = {name: rows for name, rows in self._of_replicas.items() if name in connected}
+        self._of_replicas = {name: [] for name in sorted(connected) if name not in known} | known
+        names = list(self._of_replicas)[:REPLICAS_PER_ROUND]
+        if not names:
+            return
+        answers = await self._replicas.ask(PEER_PATH, names)
+        for name in names:
+            former, row = self._of_replicas.pop(name), answers.get(name, PeerAnswer()).row
+            self._of_replicas[name] = former if row is None else read_replica_problems(row)
+
+    def _find(self, context: ApiContext, answers: Mapping[str, PeerAnswer]) -> list[Row]:
+        """Called in a thread. The progress of pushes may visit every zone, so it is computed here, once per State."""
+        state = context.state()
+        if self._pushes_index != state.index:
+            self._pushes = [
+                PushProgress(name, desired_index(state, target)) for name, target in state.targets.items()
+            ]
+            self._pushes_index = state.index
+        return find_own_problems(replace(context, pushes=lambda: self._pushes), answers)
+
+    def _failure_row(self) -> Row:
+        node = self._context.node
+        text = f'{node} cannot look for problems after an internal error; see "problem_check.failed" in its log'
+        row: Row = {"code": "check_failed", "subject": node, "severity": "critical", "text": text}
+        return row | {"since_at": None, "next": ["qdns", "bugreport"]}
+
+    def _view(self, answers: Mapping[str, PeerAnswer], *, is_replica: bool) -> ClusterView:
+        node, raft = self._context.node, self._context.replica()
+        peers = {name: answer.row.get("alarms") for name, answer in answers.items() if answer.row is not None}
+        # A node that is cut off from the log may still read in the status of another node that it is the leader.
+        leaders = {
+            raft.leader,
+            *(name for name, answer in answers.items() if (answer.row or {}).get("role") == "leader"),
+        }
+        order = sorted([node, *peers], key=lambda name: (name not in leaders, name))
+        is_leader_silent = raft.has_quorum and raft.leader not in order
+        is_limited = is_replica or is_leader_silent or raft.halt is not None
+        return ClusterView(
+            rank=1 if is_limited else order.index(node),
+            has_quorum=raft.has_quorum,
+            peers=peers,
+            is_limited=is_limited,
+            index=self._context.state().index,
+            services={subject for _, subject in self._tracker.tracked if self._is_service(subject)},
+        )
+
+    def _is_service(self, subject: str) -> bool:
+        try:
+            return from_text(subject) in self._context.state().services
+        except BadName:
+            return False
+
+    async def _record_node(self, name: str, is_up: bool, text: str) -> bool:
+        outcome = await self._context.propose(ReportNode(name, is_up, text), actor=self._context.node)
+        return isinstance(outcome, Committed)
+
+
+def _replica_urls(context: ApiContext, names: Collection[str]) -> dict[str, str]:
+    return {name: url for name, url in peer_urls(context).items() if name in names}

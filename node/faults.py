@@ -1,0 +1,73 @@
+"""Faults of this process that last: a fallback that is in use, a setting that was refused, a task that has died.
+
+Any thread may report one. The status lists them as problems of this node, so they also reach metrics and receivers.
+Clients without the scope ``admin`` read their texts: leave out secrets and the messages of unexpected exceptions.
+"""
+
+import math
+import threading
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Literal
+
+FAULTS_MAX = 50
+"""The status of a node lists so many, critical ones first."""
+INTERNAL_ERROR_S = 300.0
+"""An unexpected exception is a problem for so long after it last happened."""
+
+FaultSeverity = Literal["critical", "warning", "note"]
+_SEVERITIES = ("critical", "warning", "note")
+
+
+@dataclass(frozen=True, slots=True)
+class Fault:
+    """A problem that only this process knows of."""
+
+    code: str
+    severity: FaultSeverity
+    text: str
+    """What is wrong and what follows from it. The status puts the name of the node before it."""
+    subject: str = ""
+    """The zone or receiver that it is about; empty if it is about the node."""
+
+
+class Faults:
+    """The present faults. ``key`` tells apart several with the same code."""
+
+    def __init__(self, clock_s: Callable[[], float] = time.monotonic) -> None:
+        self._clock_s = clock_s
+        self._lock = threading.Lock()
+        self._faults: dict[tuple[str, str], tuple[Fault, float]] = {}
+        """Each fault and the time at which it ends by itself, by code and key."""
+
+    def begin(self, fault: Fault, key: str = "", *, for_s: float = math.inf) -> None:
+        """Report a fault until ``end``, or for ``for_s`` seconds."""
+        with self._lock:
+            self._faults[fault.code, key] = (fault, self._clock_s() + for_s)
+
+    def end(self, code: str, key: str = "") -> None:
+        """End a fault, if it is present."""
+        with self._lock:
+            self._faults.pop((code, key), None)
+
+    def end_all(self, code: str) -> None:
+        """End the faults with this code, whatever their keys."""
+        with self._lock:
+            self._faults = {key: value for key, value in self._faults.items() if key[0] != code}
+
+    def note_internal_error(self, event: str) -> None:
+        """Report an unexpected exception that was logged under this event name."""
+        text = f'an internal error happened in the last {INTERNAL_ERROR_S / 60:g} minutes; see "{event}" in its log'
+        self.begin(Fault("internal_error", "warning", text), event, for_s=INTERNAL_ERROR_S)
+
+    def present(self) -> list[Fault]:
+        """Return at most ``FAULTS_MAX`` faults, critical ones first."""
+        now_s = self._clock_s()
+        with self._lock:
+            self._faults = {key: value for key, value in self._faults.items() if value[1] > now_s}
+            present = [fault for fault, _ in self._faults.values()]
+        return sorted(present, key=lambda fault: _SEVERITIES.index(fault.severity))[:FAULTS_MAX]
+
+
+faults = Faults()

@@ -1,0 +1,343 @@
+"""Notifies receivers when a problem begins and ends, without the log.
+
+The log cannot say who has notified whom: it stops without a quorum. So every node keeps a list of alarms, and reads the
+lists of the others with their status. The leader raises an alarm first. The other nodes wait, one longer than the
+other, and act only if no list shows that it was done. Nodes that cannot reach each other may both notify.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Literal
+
+import msgspec
+import structlog
+from msgspec.structs import replace
+
+from node.faults import Fault, faults
+from node.notify.notification import Notification, NotificationError
+from node.notify.problems import ROUND_S, ProblemKey, ProblemTracker, SeenProblem
+from node.notify.schedule import back_off_s, is_subscribed
+from node.notify.settings import Mail, NotifierSettings, Receiver
+from node.state.state import Event
+from node.tasks import start_task
+from node.text import one_line
+
+logger = structlog.get_logger()
+
+ROUNDS_PER_RANK = 4
+"""Each node waits so much longer than the one before it: time for one attempt, and to learn of it."""
+ENDED_ROUNDS = 720
+"""An ended alarm is shared and sent for an hour. It is kept twice as long, or nodes would pass it back and forth."""
+SHARED_MAX = 200
+TEXT_CHARACTERS_MAX = 400
+_HAVE_EVENTS = frozenset(
+    {"service_down", "endpoint_down", "fail_open", "push_held", "zone_expired", "refresh_failed"}
+)
+"""The log has events for the beginning and the end of these problems, which receivers get at once."""
+_EVENT_NAMES = {"no_quorum": ("quorum.lost", "quorum.restored"), "node_unreachable": ("node.down", "node.up")}
+_OTHER_EVENT_NAMES = ("problem.started", "problem.ended")
+_EVENT_LIST = ""
+"""Stands for ``qdns event list`` among the names of receivers."""
+
+Send = Callable[[Receiver, Sequence[Notification], str], Awaitable[str]]
+RecordNode = Callable[[str, bool, str], Awaitable[bool]]
+"""(node, whether it is up, text) -> whether the log has the event now."""
+
+
+class Alarm(msgspec.Struct, frozen=True):
+    """The latest beginning or end of a problem."""
+
+    code: str
+    subject: str
+    severity: Literal["warning", "critical"]
+    """The highest so far, so that the end reaches all receivers that got the beginning."""
+    text: str
+    command: str
+    node: str
+    """The node that raised or ended it."""
+    version: int
+    """Grows with each change; of two alarms for one problem, the higher one counts."""
+    at_ms: int
+    index: int
+    is_service: bool = False
+    """Whether the subject is a service."""
+    has_ended: bool = False
+    end_receivers: frozenset[str] = frozenset()
+    """The receivers when it ended: later ones do not get the end."""
+    delivered: frozenset[str] = frozenset()
+
+    @property
+    def key(self) -> ProblemKey:
+        return self.code, self.subject
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterView:
+    """What this node knows of the cluster in one round."""
+
+    rank: int
+    """Number of nodes that act before this one."""
+    has_quorum: bool
+    peers: Mapping[str, object]
+    """``Alarms.shared`` of each node that has answered."""
+    is_limited: bool = False
+    """This node speaks only of itself: it is a replica, has halted, or cannot know what the leader has sent."""
+    index: int = 0
+    services: Collection[str] = ()
+    """The subjects that are services."""
+
+
+@dataclass(slots=True)
+class _Delivery:
+    """Sending to one receiver."""
+
+    task: "asyncio.Task[None] | None" = None
+    failures: int = 0
+    next_round: int = 0
+
+
+class Alarms:
+    """Raises, ends and sends the alarms for the problems of a tracker."""
+
+    def __init__(
+        self,
+        node: str,
+        tracker: ProblemTracker,
+        settings: Callable[[], NotifierSettings],
+        send: Send,
+        record_node: RecordNode,
+        wall_ms: Callable[[], int],
+    ) -> None:
+        self._node = node
+        self._tracker = tracker
+        self._settings = settings
+        self._send = send
+        self._record_node = record_node
+        self._wall_ms = wall_ms
+        self._round = 0
+        self._alarms: dict[ProblemKey, Alarm] = {}
+        self._known_since: dict[ProblemKey, int] = {}
+        """The round in which this node learned of the present version of each alarm."""
+        self._deliveries: dict[str, _Delivery] = {}
+
+    def is_raised(self, subject: str) -> bool:
+        """Return whether an alarm about a subject has not ended."""
+        return any(alarm.subject == subject and not alarm.has_ended for alarm in self._alarms.values())
+
+    def shared(self) -> list[dict[str, object]]:
+        """Return the alarms as JSON objects for the other nodes."""
+        alarms = sorted(self._recent(), key=lambda alarm: (alarm.has_ended, -alarm.version))
+        return [msgspec.to_builtins(alarm) for alarm in alarms[:SHARED_MAX]]
+
+    def update(self, view: ClusterView) -> None:
+        """Act on the round that the tracker has just taken. Sending continues in tasks."""
+        self._round += 1
+        for shared in view.peers.values():
+            for alarm in _read_alarms(shared):
+                if not view.is_limited or alarm.subject == self._node:
+                    self._merge(alarm)
+        for tracked in self._tracker.tracked.values():
+            is_due = not tracked.rounds_absent and tracked.rounds_begun > view.rank * ROUNDS_PER_RANK
+            if is_due and self._should_raise(tracked.problem, view):
+                self._raise(tracked.problem, view)
+        for key, alarm in list(self._alarms.items()):
+            if alarm.has_ended and self._age(alarm) > 2 * ENDED_ROUNDS:
+                del self._alarms[key], self._known_since[key]
+            elif self._should_end(alarm, view):
+                self._end(alarm, view)
+        self._start_deliveries(view)
+
+    async def stop(self) -> None:
+        """Cancel the deliveries; another node repeats them."""
+        tasks = [delivery.task for delivery in self._deliveries.values() if delivery.task is not None]
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+    # --- the list ---------------------------------------------------------------------------------
+
+    def _age(self, alarm: Alarm) -> int:
+        return self._round - self._known_since[alarm.key]
+
+    def _recent(self) -> list[Alarm]:
+        return [
+            alarm for alarm in self._alarms.values() if not alarm.has_ended or self._age(alarm) <= ENDED_ROUNDS
+        ]
+
+    def _merge(self, alarm: Alarm) -> None:
+        known = self._alarms.get(alarm.key)
+        if known is None or (alarm.version, alarm.node) > (known.version, known.node):
+            self._alarms[alarm.key], self._known_since[alarm.key] = alarm, self._round
+        elif (alarm.version, alarm.node) == (known.version, known.node):
+            self._alarms[alarm.key] = replace(known, delivered=known.delivered | alarm.delivered)
+
+    def _next_version(self, key: ProblemKey) -> int:
+        """The clock only keeps versions unique after all nodes have forgotten an alarm; a wrong one does no harm."""
+        return max(self._wall_ms(), self._alarms[key].version + 1 if key in self._alarms else 0)
+
+    def _should_raise(self, problem: SeenProblem, view: ClusterView) -> bool:
+        if problem.code in _HAVE_EVENTS or (view.is_limited and problem.subject != self._node):
+            return False
+        if problem.code == "node_unreachable" and not view.has_quorum:
+            return False  # this node may be the one that is cut off
+        alarm = self._alarms.get(problem.key)
+        if alarm is None:
+            return True
+        if alarm.has_ended:  # a node that looked a moment later may have seen the end first
+            return self._age(alarm) > 0
+        return (alarm.severity, problem.severity) == ("warning", "critical")
+
+    def _raise(self, problem: SeenProblem, view: ClusterView) -> None:
+        alarm = Alarm(
+            code=problem.code,
+            subject=problem.subject,
+            severity=problem.severity,
+            text=one_line(problem.text, TEXT_CHARACTERS_MAX),
+            command=problem.command,
+            node=self._node,
+            version=self._next_version(problem.key),
+            at_ms=self._wall_ms(),
+            index=view.index,
+            is_service=problem.subject in view.services,
+        )
+        self._merge(alarm)
+
+    def _should_end(self, alarm: Alarm, view: ClusterView) -> bool:
+        """Nodes see different problems. If any node could end an alarm, the one that sees it would raise it again."""
+        tracker = self._tracker
+        if (
+            alarm.has_ended
+            or tracker.is_starting
+            or alarm.key in tracker.tracked
+            or tracker.is_hidden(alarm.key)
+        ):
+            return False
+        is_successor = view.rank == 0 and view.has_quorum and alarm.node not in view.peers
+        return alarm.node == self._node or is_successor
+
+    def _end(self, alarm: Alarm, view: ClusterView) -> None:
+        end_receivers = frozenset(self._settings().receivers) | (alarm.delivered & {_EVENT_LIST})
+        ended = replace(
+            alarm,
+            node=self._node,
+            version=self._next_version(alarm.key),
+            at_ms=self._wall_ms(),
+            index=view.index,
+            has_ended=True,
+            end_receivers=end_receivers,
+            delivered=frozenset(),
+        )
+        self._merge(ended)
+
+    # --- sending ----------------------------------------------------------------------------------
+
+    def _start_deliveries(self, view: ClusterView) -> None:
+        receivers = self._settings().receivers
+        ready = sorted((alarm for alarm in self._recent() if self._may_send(alarm, view)), key=_urgency)
+        for name in {_EVENT_LIST, *receivers, *self._deliveries}:
+            delivery = self._deliveries.setdefault(name, _Delivery())
+            if delivery.task is not None and not delivery.task.done():
+                continue
+            due = [alarm for alarm in ready if _is_for(alarm, name, receivers.get(name))]
+            if not due:
+                del self._deliveries[name]
+                faults.end("receiver_failing", name)
+            elif self._round >= delivery.next_round:
+                work = (
+                    self._record(due) if name == _EVENT_LIST else self._deliver(receivers[name], due, delivery)
+                )
+                delivery.task = start_task(work, "sends notifications of problems")
+
+    def _may_send(self, alarm: Alarm, view: ClusterView) -> bool:
+        if not alarm.has_ended and alarm.key not in self._tracker.tracked:
+            return False
+        return alarm.node == self._node or self._age(alarm) >= (view.rank + 1) * ROUNDS_PER_RANK
+
+    async def _record(self, alarms: list[Alarm]) -> None:
+        for alarm in alarms:
+            if not await self._record_node(alarm.subject, alarm.has_ended, _describe(alarm)):
+                return
+            self._note_delivered([alarm], _EVENT_LIST)
+
+    async def _deliver(self, receiver: Receiver, alarms: list[Alarm], delivery: _Delivery) -> None:
+        settings = self._settings()
+        size = settings.batch_max if isinstance(receiver.channel, Mail) else 1
+        for start in range(0, len(alarms), size):
+            batch = alarms[start : start + size]
+            notifications = [Notification(settings.cluster, alarm_event(alarm)) for alarm in batch]
+            try:
+                detail = await self._send(receiver, notifications, self._node)
+            except NotificationError as error:
+                self._note_failure(receiver.name, delivery, error)
+                if error.is_permanent:  # it may accept the others
+                    continue
+                return
+            except Exception:
+                logger.exception("notification.crashed", receiver=receiver.name)
+                self._note_failure(receiver.name, delivery, NotificationError("internal error; see the log"))
+                return
+            key = notifications[0].key
+            logger.info("notification.sent", receiver=receiver.name, id=key, count=len(batch), detail=detail)
+            self._note_delivered(batch, receiver.name)
+
+    def _note_delivered(self, alarms: Iterable[Alarm], name: str) -> None:
+        for alarm in alarms:
+            self._merge(replace(alarm, delivered=alarm.delivered | {name}))
+
+    def _note_failure(self, name: str, delivery: _Delivery, error: NotificationError) -> None:
+        delivery.failures += 1
+        delivery.next_round = self._round + int(back_off_s(delivery.failures, self._settings()) / ROUND_S)
+        logger.warning("notification.send_failed", receiver=name, detail=str(error), failures=delivery.failures)
+        faults.begin(Fault("receiver_failing", "warning", f"notifications to {name} fail: {error}", name), name)
+
+
+def _urgency(alarm: Alarm) -> tuple[bool, int]:
+    return alarm.severity != "critical", alarm.version
+
+
+def _is_for(alarm: Alarm, name: str, receiver: Receiver | None) -> bool:
+    """Return whether a receiver, or the event list, still has to get an alarm."""
+    if name in alarm.delivered or (alarm.has_ended and name not in alarm.end_receivers):
+        return False
+    if name == _EVENT_LIST:
+        return alarm.code == "node_unreachable"
+    if receiver is None or alarm.key == ("receiver_failing", name):
+        return False
+    return is_subscribed(receiver.subscription, alarm_event(alarm))
+
+
+def _read_alarms(shared: object) -> list[Alarm]:
+    """Return the alarms of another node; one of another version may send something else."""
+    try:
+        return msgspec.convert(shared, list[Alarm])[:SHARED_MAX]
+    except msgspec.ValidationError:
+        return []
+
+
+def _describe(alarm: Alarm) -> str:
+    if alarm.code == "node_unreachable":
+        return f"{alarm.subject} is back" if alarm.has_ended else f"{alarm.subject} is down: {alarm.text}"
+    if alarm.code == "no_quorum":
+        return (
+            "the quorum is back; writes and failover work"
+            if alarm.has_ended
+            else f"{alarm.text}; failover is frozen"
+        )
+    return f"resolved: {alarm.text}" if alarm.has_ended else alarm.text
+
+
+def alarm_event(alarm: Alarm) -> Event:
+    """Return the event that receivers get; it is the same whichever node sends it."""
+    started, ended = _EVENT_NAMES.get(alarm.code, _OTHER_EVENT_NAMES)
+    subject = (alarm.subject or "cluster") if alarm.code in _EVENT_NAMES else f"{alarm.code} {alarm.subject}"
+    data = {
+        "key": "-".join(filter(None, (alarm.code, alarm.subject, str(alarm.version)))),
+        "code": alarm.code,
+        "severity": alarm.severity,
+        "next": alarm.command,
+    }
+    if alarm.is_service:
+        data["service"] = f"{alarm.subject}."
+    kind = ended if alarm.has_ended else started
+    return Event(alarm.index, -1, alarm.at_ms, kind, subject.strip(), _describe(alarm), alarm.node, data=data)

@@ -1,0 +1,129 @@
+"""Decides when a problem of the status has begun and when it has ended.
+
+A node looks for problems at fixed intervals. All delays count these rounds, not seconds: a process that was suspended,
+or whose clock jumps, has not watched a problem for longer.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, replace
+from typing import Literal
+
+import structlog
+
+logger = structlog.get_logger()
+
+ROUND_S = 5.0
+ROUNDS_TO_BEGIN = {"critical": 3, "warning": 5}
+"""An election or the restart of a node is over sooner."""
+ROUNDS_TO_END = 3
+START_ROUNDS = 6
+"""Nothing begins or ends in the first rounds of a process: the nodes of a cluster start one after the other."""
+SUBJECTS_MAX = 10
+"""Problems with one code that are followed one by one. All further ones are a single problem."""
+OTHERS = "others"
+"""The subject of that problem."""
+_STATUS_UNKNOWN = ("node_unreachable", "node_status_unknown")
+
+ProblemKey = tuple[str, str]
+"""Code and subject."""
+
+
+@dataclass(frozen=True, slots=True)
+class SeenProblem:
+    """A warning or critical problem of the status."""
+
+    code: str
+    subject: str
+    """Name of a node, zone, service, push target or receiver; empty for the cluster."""
+    severity: Literal["warning", "critical"]
+    text: str
+    command: str = ""
+
+    @property
+    def key(self) -> ProblemKey:
+        return self.code, self.subject
+
+
+@dataclass(slots=True)
+class TrackedProblem:
+    """A problem as it was last seen."""
+
+    problem: SeenProblem
+    rounds_seen: int = 0
+    rounds_absent: int = 0
+    """In a row. A problem that comes and goes keeps its ``rounds_seen``, so it begins once and then lasts."""
+    rounds_begun: int = 0
+    """Rounds in which it was seen since it began, or became critical; 0 before it begins."""
+
+
+class ProblemTracker:
+    """Follows the problems that this node sees, and logs their beginning and end."""
+
+    def __init__(self) -> None:
+        self.tracked: dict[ProblemKey, TrackedProblem] = {}
+        self._rounds = 0
+
+    @property
+    def is_starting(self) -> bool:
+        return self._rounds < START_ROUNDS
+
+    def update(self, problems: Iterable[SeenProblem], *, is_complete: bool = True) -> None:
+        """Take the problems of one round. Unless the list ``is_complete``, no problem ends."""
+        self._rounds += 1
+        present = {problem.key: problem for problem in self._limit(_merge(problems))}
+        for key, problem in present.items():
+            self._note_seen(self.tracked.setdefault(key, TrackedProblem(problem)), problem)
+        for key, tracked in list(self.tracked.items()):
+            if key in present or not is_complete or (tracked.rounds_begun and self.is_hidden(key)):
+                continue
+            tracked.rounds_absent += 1
+            if tracked.rounds_absent >= ROUNDS_TO_END:
+                del self.tracked[key]
+                if tracked.rounds_begun:
+                    logger.info("problem.ended", code=key[0], subject=key[1], text=tracked.problem.text)
+
+    def is_hidden(self, key: ProblemKey) -> bool:
+        """Return whether a problem is about a node whose status is unknown: a node that dies has not solved it."""
+        code, subject = key
+        return code not in _STATUS_UNKNOWN and any(
+            (cause, subject) in self.tracked for cause in _STATUS_UNKNOWN
+        )
+
+    def _note_seen(self, tracked: TrackedProblem, problem: SeenProblem) -> None:
+        if (tracked.problem.severity, problem.severity) == ("warning", "critical"):
+            tracked.rounds_begun = 0
+        tracked.problem, tracked.rounds_absent = problem, 0
+        tracked.rounds_seen += 1
+        if tracked.rounds_begun:
+            tracked.rounds_begun += 1
+        elif not self.is_starting and tracked.rounds_seen >= ROUNDS_TO_BEGIN[problem.severity]:
+            tracked.rounds_begun = 1
+            write = logger.error if problem.severity == "critical" else logger.warning
+            write("problem.started", code=problem.code, subject=problem.subject, text=problem.text)
+
+    def _limit(self, problems: list[SeenProblem]) -> Iterator[SeenProblem]:
+        """Yield at most ``SUBJECTS_MAX`` problems of a code, and one for the rest. Tracked ones keep their place."""
+        counts = Counter(code for code, subject in self.tracked if subject != OTHERS)
+        rest = []
+        for problem in problems:
+            if problem.key in self.tracked:
+                yield problem
+            elif counts[problem.code] < SUBJECTS_MAX and (problem.code, OTHERS) not in self.tracked:
+                counts[problem.code] += 1
+                yield problem
+            else:
+                rest.append(replace(problem, subject=OTHERS))
+        yield from _merge(rest)
+
+
+def _merge(problems: Iterable[SeenProblem]) -> list[SeenProblem]:
+    """Return one problem for each key, sorted: the most severe, with the number of the others."""
+    by_key: dict[ProblemKey, list[SeenProblem]] = {}
+    for problem in problems:
+        by_key.setdefault(problem.key, []).append(problem)
+    merged = []
+    for _, alike in sorted(by_key.items()):
+        worst = max(alike, key=lambda problem: problem.severity == "critical")
+        merged.append(replace(worst, text=f"{worst.text} (and {len(alike) - 1} more)") if alike[1:] else worst)
+    return merged

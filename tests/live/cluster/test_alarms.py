@@ -1,0 +1,80 @@
+"""Three nodes report their problems without being asked, also without a quorum."""
+
+import json
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+import requests
+
+from tests.live.cluster.local_cluster import LocalCluster
+from tests.support.wait import wait_until
+
+pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
+NAMES = ("ns1", "ns2", "ns3")
+APPEND = "import sys; open(sys.argv[1], 'a').write(sys.stdin.read() + chr(10))"
+
+
+def script_receiver(inbox: Path) -> str:
+    """Return the table of a receiver that appends each notification to a file."""
+    argv = json.dumps([sys.executable, "-S", "-c", APPEND, str(inbox)])
+    return f'\n[[notify]]\nname = "ops"\ntype = "script"\nargv = {argv}\n'
+
+
+def notifications(inbox: Path, code: str) -> list[dict[str, Any]]:
+    """Return the notifications of the problem with this code."""
+    lines = inbox.read_text().split("\n")[:-1] if inbox.exists() else []
+    return [body for body in map(json.loads, lines) if body["data"].get("code") == code]
+
+
+def wait_for_events(inbox: Path, code: str, *events: str) -> None:
+    wait_until(lambda: len(notifications(inbox, code)) >= len(events), f"{events} arrive", 150, 0.2)
+    assert list(events) == [body["event"] for body in notifications(inbox, code)]
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[LocalCluster]:
+    cluster = LocalCluster(tmp_path)
+    try:
+        for name in NAMES:
+            cluster.configure(name, *NAMES, more=script_receiver(tmp_path / "inbox"))
+            cluster.start(name)
+        cluster.wait_for("ns1", **dict.fromkeys(NAMES, "voter"))
+        yield cluster
+    finally:
+        cluster.stop()
+
+
+def test_node_down_quorum_lost_and_refused_reload(cluster: LocalCluster) -> None:
+    inbox = cluster.folder / "inbox"
+    configuration = cluster.folder / "ns1.toml"
+    valid = configuration.read_text()
+    configuration.write_text("not TOML")
+    cluster.reload("ns1")
+    cluster.terminate("ns3")
+    wait_for_events(inbox, "node_unreachable", "node.down")
+    wait_for_events(inbox, "reload_failed", "problem.started")
+
+    cluster.terminate("ns2")
+    wait_for_events(inbox, "no_quorum", "quorum.lost")
+    metrics = requests.get(f"{cluster.url('ns1')}/metrics", timeout=10).text
+    assert 'qdns_problems{code="no_quorum",severity="critical"} 1.0' in metrics
+
+    configuration.write_text(valid)
+    cluster.reload("ns1")
+    cluster.start("ns2")
+    cluster.start("ns3")
+    wait_for_events(inbox, "no_quorum", "quorum.lost", "quorum.restored")
+    wait_for_events(inbox, "reload_failed", "problem.started", "problem.ended")
+
+    def of_ns3() -> list[str]:
+        return [body["event"] for body in notifications(inbox, "node_unreachable") if body["subject"] == "ns3"]
+
+    wait_until(lambda: of_ns3() == ["node.down", "node.up"], "ns3 is back", 150, 0.2)
+    wait_until(
+        lambda: "ns3 is back" in cluster.qdns("event", "list", "--kind", "node.*", by="ns2"), "the event"
+    )
+    log = (cluster.folder / "ns1.log").read_text()
+    assert all(event in log for event in ("problem.started", "problem.ended", "leader.elected", "leader.lost"))

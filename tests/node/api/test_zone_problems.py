@@ -1,0 +1,86 @@
+"""Records that make resolvers refuse a zone: signatures of other signers that end, and a DS without its key."""
+
+import struct
+
+import msgspec
+import pytest
+
+from node.api import zone_problems
+from node.api.cluster_status import build_status, find_own_problems
+from node.state.command import PutZone
+from node.zone.name import Name, from_text
+from node.zone.rrset import DNSKEY, DS, NS, RRSIG, SOA, A, RRset, make_rrset
+from node.zone.zone import Replacement, with_changes
+from tests.node.api.conftest import KEYRING, NOW_MS, SETTINGS, ZONE, FakeCluster
+from tests.node.api.test_cluster_status import decided, peers
+from tests.node.api.test_dnssec import sign
+
+CHILD = from_text("sub.example.org")
+DAY_S = 86_400
+
+
+def put(cluster: FakeCluster, zone: Name, *rrsets: RRset) -> None:
+    """Write records as an import or a transfer does."""
+    changes = [Replacement(rrset.name, rrset.type, rrset) for rrset in rrsets]
+    zones = cluster.state.zones.set(zone, with_changes(cluster.state.zones[zone], changes, 1))
+    cluster.state = msgspec.structs.replace(cluster.state, zones=zones)
+
+
+def signatures(name: Name, covered: int, *left_s: int) -> RRset:
+    heads = (struct.pack("!HBBIIIH", covered, 13, 2, 300, NOW_MS // 1000 + left, 0, 1) for left in left_s)
+    return make_rrset(name, RRSIG, 300, [head + ZONE + bytes(64) for head in heads])
+
+
+def problems(cluster: FakeCluster) -> list[tuple[str, str, str]]:
+    rows = build_status(cluster.context(), peers(cluster))["problems"]
+    return [(row["code"], row["subject"], row["severity"]) for row in rows]
+
+
+@pytest.mark.parametrize(
+    ("left_s", "severity"),
+    [
+        ((7_200,), "critical"),
+        ((-1,), "critical"),
+        ((5 * DAY_S,), "warning"),
+        ((8 * DAY_S,), ""),
+        ((-1, 8 * DAY_S), ""),
+    ],
+)
+def test_imported_signatures_that_end(cluster: FakeCluster, left_s: tuple[int, ...], severity: str) -> None:
+    put(decided(cluster), ZONE, signatures(ZONE, SOA, *left_s))
+    assert ([("signatures_end", "example.org", severity)] if severity else []) == problems(cluster)
+
+
+def test_scan_finds_a_signature_below_the_apex(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It reads a limited number of names at a time. A new signature ends the problem without another scan."""
+    names = [from_text(f"h{number}.example.org") for number in range(20)]
+    put(decided(cluster), ZONE, *(signatures(name, A, 30 * DAY_S) for name in (ZONE, *names)))
+    put(cluster, ZONE, signatures(names[7], A, 7_200))
+    read: list[Name] = []
+    first_end_s = zone_problems._first_end_s
+    monkeypatch.setattr(
+        zone_problems, "_first_end_s", lambda zone, name: read.append(name) or first_end_s(zone, name)
+    )
+    monkeypatch.setattr(zone_problems, "SCAN_NAMES_MAX", 5)
+    context = cluster.context()
+    for _ in range(6):
+        read.clear()
+        rows = find_own_problems(context, peers(cluster))
+        assert len(read) <= 5 + 2
+    assert ["signatures_end"] == [row["code"] for row in rows]
+    put(cluster, ZONE, signatures(names[7], A, 30 * DAY_S))
+    assert [] == find_own_problems(context, peers(cluster))
+
+
+def test_ds_in_a_parent_zone_of_the_cluster(cluster: FakeCluster) -> None:
+    key, other = KEYRING.new_key(CHILD), KEYRING.new_key(CHILD)
+    decided(cluster).do(PutZone(CHILD, SETTINGS))
+    put(cluster, ZONE, make_rrset(CHILD, NS, 300, [ZONE]), make_rrset(CHILD, DS, 300, [other.ds(CHILD)]))
+    assert [("ds_mismatch", "sub.example.org", "warning")] == problems(cluster)
+    sign(cluster)
+    put(cluster, ZONE, make_rrset(CHILD, DS, 300, [other.ds(CHILD)]))
+    assert [("ds_mismatch", "sub.example.org", "critical")] == problems(cluster)
+    put(cluster, CHILD, make_rrset(CHILD, DNSKEY, 300, [key.dnskey]))
+    assert [("ds_mismatch", "sub.example.org", "critical")] == problems(cluster)
+    put(cluster, ZONE, make_rrset(CHILD, DS, 300, [other.ds(CHILD), key.ds(CHILD)]))
+    assert [] == problems(cluster)

@@ -1,0 +1,183 @@
+"""Problems reach metrics and receivers without a request, whichever component reports them."""
+
+import asyncio
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+import pytest
+import structlog
+
+from node import logs
+from node.api.cluster_status import build_status, local_row, monitor_row
+from node.api.context import PeerAnswer
+from node.daemon import problem_monitor
+from node.daemon.problem_monitor import ProblemMonitor
+from node.faults import INTERNAL_ERROR_S, Fault, Faults, faults
+from node.notify.notification import Notification
+from node.notify.problems import START_ROUNDS
+from node.notify.settings import NotifierSettings, Receiver, Webhook
+from node.state.command_types import DeleteTarget
+from node.tasks import log_loop_error, start_task
+from tests.node.api.conftest import SEED, FakeCluster
+from tests.node.api.test_cluster_status import decided, peers
+from tests.node.api.test_replica_rows import with_replicas
+
+SETTINGS = NotifierSettings("prod", {"ops": Receiver("ops", Webhook("https://hooks.example.net/"))})
+TABLE = Fault("table_failed", "warning", "the answer table has failed")
+
+
+@pytest.fixture(autouse=True)
+def _start_without_faults(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    monkeypatch.setattr(faults, "_faults", {})
+    structlog.configure(processors=[structlog.processors.KeyValueRenderer()])  # the default tracebacks are slow
+    yield
+    structlog.reset_defaults()
+
+
+@pytest.fixture
+def cluster() -> FakeCluster:
+    cluster = FakeCluster()
+    cluster.do(SEED)
+    cluster.do(DeleteTarget("knot"))
+    return decided(cluster)
+
+
+class Watched:
+    """The monitor of one node; ``answers`` are the other nodes."""
+
+    def __init__(self, cluster: FakeCluster, **fields: Any) -> None:
+        self.answers = peers(cluster)
+        self.asked: list[Sequence[str]] = []
+        self.received: list[tuple[str, str]] = []
+        propose = partial(cluster.propose, reason="", timeout_s=5.0, request_id=None)
+        context = cluster.context(propose=propose, digest=self._refuse_digest, faults=faults.present, **fields)
+        self.monitor = ProblemMonitor(context, lambda: SETTINGS, self._send)
+        self.monitor._peers.ask = self.monitor._replicas.ask = self._ask  # type: ignore[method-assign,assignment]
+
+    def _refuse_digest(self) -> tuple[int, str]:
+        raise AssertionError("the digest costs too much for every round")
+
+    async def _ask(self, _path: str, replicas: Sequence[str] = ()) -> dict[str, PeerAnswer]:
+        self.asked.append(replicas)
+        return {name: answer for name, answer in self.answers.items() if name in (replicas or ("ns2", "ns3"))}
+
+    async def _send(self, _receiver: Receiver, notifications: Sequence[Notification], _node: str) -> str:
+        self.received += [(sent.name, sent.event.subject) for sent in notifications]
+        return "HTTP 200"
+
+    def run(self, rounds: int = 2 * START_ROUNDS) -> None:
+        async def run_rounds() -> None:
+            for _ in range(rounds):
+                await self.monitor.check_once()
+                await asyncio.gather(*(asyncio.all_tasks() - {asyncio.current_task()}))
+
+        asyncio.run(run_rounds())
+
+
+def test_fault_becomes_status_metric_and_notification(cluster: FakeCluster) -> None:
+    watched = Watched(cluster)
+    watched.run()
+    assert ({}, []) == (watched.monitor.counts, watched.received)
+    faults.begin(TABLE)
+    watched.run()
+    status = build_status(cluster.context(faults=faults.present), peers(cluster))
+    assert ("degraded", "ns1: the answer table has failed") == (status["health"], status["problems"][0]["text"])
+    assert {("table_failed", "warning"): 1} == watched.monitor.counts
+    faults.end(TABLE.code)
+    watched.run()
+    assert {} == watched.monitor.counts
+    assert [("problem.started", "table_failed ns1"), ("problem.ended", "table_failed ns1")] == watched.received
+
+
+def test_node_that_is_down_is_in_the_event_list(cluster: FakeCluster) -> None:
+    watched = Watched(cluster)
+    second, third = cluster.replica.peers
+    cluster.replica = replace(cluster.replica, peers=(second, replace(third, connected=False)))
+    watched.run()
+    event = cluster.state.events[cluster.state.events_next - 1]
+    assert [("node.down", "ns3")] == [(event.kind, event.subject)] == watched.received
+
+
+def test_failed_check_is_a_problem_and_ends_no_other(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    watched = Watched(cluster)
+    faults.begin(TABLE)
+    watched.run()
+    monkeypatch.setattr(problem_monitor, "find_own_problems", lambda *_: 1 / 0)
+    watched.run()
+    assert [
+        ("problem.started", "table_failed ns1"),
+        ("problem.started", "check_failed ns1"),
+    ] == watched.received
+
+
+def test_problem_of_a_replica_is_sent_by_it_and_shown_by_the_leader(cluster: FakeCluster) -> None:
+    with_replicas(cluster)
+    replica = Watched(cluster, node="r0", replica=lambda: replace(cluster.replica, role="learner"))
+    replica.run()
+    assert ([], []) == (replica.asked, replica.received)
+    faults.begin(TABLE)
+    replica.run()
+    assert [("problem.started", "table_failed r0")] == replica.received
+    row = monitor_row(cluster.context(node="r0", replica_problems=replica.monitor.replica_problems))
+    faults.end(TABLE.code)
+
+    leader = Watched(cluster)
+    leader.answers["r0"] = PeerAnswer(row)
+    leader.run()
+    assert ("problem.started", "table_failed r0") not in leader.received
+    leader_row = local_row(cluster.context(replica_problems=leader.monitor.replica_problems))
+    status = build_status(cluster.context(node="ns2"), peers(cluster) | {"ns1": PeerAnswer(leader_row)})
+    assert "r0: the answer table has failed" in [problem["text"] for problem in status["problems"]]
+
+
+def test_push_target_that_is_behind() -> None:
+    cluster = FakeCluster()
+    cluster.do(SEED)
+    decided(cluster).now_ms += 60_000
+    watched = Watched(cluster)
+    watched.run()
+    assert [("problem.started", "push_behind knot")] == watched.received
+
+
+def test_task_that_dies_is_critical() -> None:
+    async def fail() -> None:
+        raise ZeroDivisionError("a secret")
+
+    async def main() -> None:
+        await start_task(fail(), "renews signatures")
+
+    asyncio.run(main())
+    (fault,) = faults.present()
+    assert ("task_failed", "critical") == (fault.code, fault.severity)
+    assert "the task that renews signatures has stopped" in fault.text
+    assert "a secret" not in fault.text
+
+
+def test_logged_exceptions_are_problems() -> None:
+    async def main() -> None:
+        loop = asyncio.get_running_loop()
+        loop.set_exception_handler(log_loop_error)
+        loop.call_soon(lambda: 1 / 0)
+        await asyncio.sleep(0)
+
+    structlog.configure(processors=[logs._report_exception, structlog.processors.KeyValueRenderer()])
+    structlog.get_logger().error("certificate.refused")
+    assert [] == faults.present()
+    structlog.get_logger().exception("lease.failed")
+    asyncio.run(main())
+    assert ["internal_error"] * 2 == [fault.code for fault in faults.present()]
+    assert '"lease.failed"' in faults.present()[0].text
+
+
+def test_internal_error_ends_by_itself() -> None:
+    now_s = 0.0
+    own = Faults(lambda: now_s)
+    own.note_internal_error("lease.failed")
+    own.begin(TABLE)
+    assert 2 == len(own.present())
+    now_s += INTERNAL_ERROR_S
+    assert [TABLE] == own.present()

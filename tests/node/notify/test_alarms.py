@@ -1,0 +1,224 @@
+"""Notifications of problems by three nodes, round by round."""
+
+import asyncio
+import itertools
+import json
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+import pytest
+from structlog.testing import capture_logs
+
+from node.faults import faults
+from node.notify.alarms import Alarms, ClusterView
+from node.notify.notification import Notification, NotificationError
+from node.notify.problems import START_ROUNDS, SUBJECTS_MAX, ProblemTracker, SeenProblem
+from node.notify.settings import NotifierSettings, Receiver, Subscription, Webhook
+
+HOOK = Webhook("https://hooks.example.net/")
+SLOW = SeenProblem("table_failed", "ns2", "warning", "ns2 is slow")
+NO_QUORUM = SeenProblem("no_quorum", "", "critical", "no quorum")
+LONG = 30
+"""Rounds in which every node has had its turn."""
+
+
+def down(name: str) -> SeenProblem:
+    return SeenProblem("node_unreachable", name, "warning", f"{name} is unreachable")
+
+
+@pytest.fixture(autouse=True)
+def _forget_failing_receivers() -> Iterator[None]:
+    yield
+    faults.end_all("receiver_failing")
+
+
+class Nodes:
+    """Running nodes in the order of their ranks, and what their receivers got."""
+
+    def __init__(self, **subscriptions: Subscription) -> None:
+        subscriptions = subscriptions or {"ops": Subscription()}
+        receivers = {name: Receiver(name, HOOK, wanted) for name, wanted in subscriptions.items()}
+        self.settings = NotifierSettings("prod", receivers)
+        self.running: dict[str, tuple[ProblemTracker, Alarms]] = {}
+        self.has_quorum = True
+        self.cannot_send: set[str] = set()
+        self.received: list[dict[str, Any]] = []
+        self.recorded: list[str] = []
+        self._clock = itertools.count(1_000)
+        for name in ("ns1", "ns2", "ns3"):
+            self.start(name)
+        self.run(START_ROUNDS)
+
+    def start(self, name: str) -> None:
+        tracker = ProblemTracker()
+        alarms = Alarms(name, tracker, lambda: self.settings, self._send, self._record, self._clock.__next__)
+        self.running[name] = tracker, alarms
+
+    async def _send(self, receiver: Receiver, notifications: Sequence[Notification], node: str) -> str:
+        if node in self.cannot_send:
+            raise NotificationError("the receiver cannot be reached")
+        self.received += [sent.body() | {"to": receiver.name, "by": node} for sent in notifications]
+        return "HTTP 200"
+
+    async def _record(self, _name: str, _is_up: bool, text: str) -> bool:
+        self.recorded.append(text)
+        return True
+
+    def run(self, rounds: int, *problems: SeenProblem, seen_by: str = "") -> list[tuple[str, str, str]]:
+        """Let all nodes, or one, see these problems; return sender, event and subject of new notifications."""
+
+        async def run_rounds() -> None:
+            for _ in range(rounds):
+                shared = {name: json.dumps(alarms.shared()) for name, (_, alarms) in self.running.items()}
+                for rank, (name, (tracker, alarms)) in enumerate(self.running.items()):
+                    tracker.update(problems if seen_by in ("", name) else ())
+                    peers = {peer: json.loads(text) for peer, text in shared.items() if peer != name}
+                    alarms.update(ClusterView(rank, self.has_quorum, peers, services={"www.example.org"}))
+                await asyncio.gather(*(asyncio.all_tasks() - {asyncio.current_task()}))
+
+        before = len(self.received)
+        asyncio.run(run_rounds())
+        return [(body["by"], body["event"], body["subject"]) for body in self.received[before:]]
+
+
+def test_one_node_notifies_of_beginning_and_end() -> None:
+    nodes = Nodes()
+    with capture_logs() as lines:
+        assert [("ns1", "problem.started", "table_failed ns2")] == nodes.run(LONG, SLOW)
+        assert [("ns1", "problem.ended", "table_failed ns2")] == nodes.run(LONG)
+    assert [("problem", "warning", "ns2 is slow"), ("resolved", "warning", "resolved: ns2 is slow")] == [
+        (body["phase"], body["severity"], body["text"]) for body in nodes.received
+    ]
+    logged = [line["event"] for line in lines if line.get("code") == "table_failed"]
+    assert ["problem.started"] * 3 + ["problem.ended"] * 3 == logged
+
+
+def test_elections_and_a_rolling_restart_notify_nobody() -> None:
+    nodes = Nodes()
+    for name in ("ns1", "ns2", "ns3"):
+        del nodes.running[name]
+        nodes.run(1, NO_QUORUM, down(name))
+        nodes.run(3, down(name))
+        nodes.start(name)
+    nodes.run(LONG)
+    assert [] == nodes.received
+
+
+def test_nodes_that_start_one_after_the_other_notify_nobody() -> None:
+    nodes = Nodes()
+    nodes.running.clear()
+    nodes.start("ns1")
+    assert [] == nodes.run(START_ROUNDS - 1, NO_QUORUM)
+    assert [("ns1", "quorum.lost", "cluster")] == nodes.run(1, NO_QUORUM)
+
+
+def test_a_problem_that_comes_and_goes_is_one_problem() -> None:
+    nodes = Nodes()
+    for _ in range(LONG):
+        nodes.run(1, SLOW)
+        nodes.run(2)
+    assert ["problem.started"] == [body["event"] for body in nodes.received]
+
+
+def test_the_last_node_notifies_of_the_lost_quorum() -> None:
+    nodes = Nodes()
+    del nodes.running["ns1"], nodes.running["ns2"]
+    nodes.has_quorum = False
+    assert [("ns3", "quorum.lost", "cluster")] == nodes.run(LONG, NO_QUORUM, down("ns1"), down("ns2"))
+    nodes.start("ns1")
+    nodes.has_quorum = True
+    assert [("ns3", "quorum.restored", "cluster"), ("ns3", "node.down", "ns2")] == sorted(
+        nodes.run(LONG, down("ns2")), reverse=True
+    )
+    assert ["critical", "critical"] == [
+        body["severity"] for body in nodes.received if "quorum" in body["event"]
+    ]
+
+
+def test_a_node_that_is_down_or_back_is_an_event() -> None:
+    nodes = Nodes()
+    del nodes.running["ns3"]
+    assert [("ns1", "node.down", "ns3")] == nodes.run(LONG, down("ns3"))
+    nodes.start("ns3")
+    assert [("ns1", "node.up", "ns3")] == nodes.run(LONG)
+    assert ["ns3 is down: ns3 is unreachable", "ns3 is back"] == nodes.recorded
+
+
+def test_the_next_leader_sends_only_the_end() -> None:
+    nodes = Nodes()
+    nodes.run(LONG, SLOW)
+    del nodes.running["ns1"]
+    assert [] == nodes.run(LONG, SLOW)
+    assert [("ns2", "problem.ended", "table_failed ns2")] == nodes.run(LONG)
+
+
+def test_a_restarted_node_learns_what_it_has_sent() -> None:
+    nodes = Nodes()
+    nodes.run(LONG, SLOW)
+    nodes.start("ns1")
+    assert [] == nodes.run(LONG, SLOW)
+    assert [("ns1", "problem.ended", "table_failed ns2")] == nodes.run(LONG)
+
+
+def test_a_problem_that_one_follower_sees_does_not_flap() -> None:
+    nodes = Nodes()
+    assert [("ns3", "problem.started", "table_failed ns2")] == nodes.run(3 * LONG, SLOW, seen_by="ns3")
+    assert [("ns3", "problem.ended", "table_failed ns2")] == nodes.run(LONG)
+
+
+def test_a_node_that_dies_has_not_solved_its_problem() -> None:
+    nodes = Nodes()
+    nodes.run(LONG, SLOW)
+    del nodes.running["ns2"]
+    assert [("ns1", "node.down", "ns2")] == nodes.run(LONG, down("ns2"))
+
+
+def test_another_node_sends_if_the_leader_cannot() -> None:
+    nodes = Nodes()
+    nodes.cannot_send = {"ns1"}
+    assert [("ns2", "problem.started", "table_failed ns2")] == nodes.run(LONG, SLOW)
+
+
+def test_failed_notifications_are_a_problem_and_are_repeated() -> None:
+    nodes = Nodes()
+    del nodes.running["ns2"], nodes.running["ns3"]
+    nodes.cannot_send = {"ns1"}
+    assert [] == nodes.run(LONG, SLOW)
+    assert ("receiver_failing", "ops") in [(fault.code, fault.subject) for fault in faults.present()]
+    nodes.cannot_send = set()
+    assert [("ns1", "problem.started", "table_failed ns2")] == nodes.run(3 * LONG, SLOW)
+    assert "receiver_failing" not in [fault.code for fault in faults.present()]
+
+
+def test_filters_of_receivers() -> None:
+    nodes = Nodes(
+        pager=Subscription(severity="critical"),
+        hosts=Subscription(events=("node.*",)),
+        web=Subscription(services=("*.example.org",)),
+    )
+    nodes.run(LONG, SLOW, down("ns4"), SeenProblem("undecided", "www.example.org", "warning", "no majority"))
+    assert [("hosts", "node_unreachable"), ("web", "undecided")] == sorted(
+        (body["to"], body["data"]["code"]) for body in nodes.received
+    )
+
+
+def test_a_warning_that_becomes_critical_reaches_the_pager_with_its_end() -> None:
+    nodes = Nodes(pager=Subscription(severity="critical"))
+    warning = SeenProblem("signatures_end", "example.org", "warning", "in a week")
+    assert [] == nodes.run(LONG, warning)
+    nodes.run(LONG, SeenProblem("signatures_end", "example.org", "critical", "tomorrow"))
+    nodes.run(LONG, warning)
+    nodes.run(LONG)
+    assert ["problem.started", "problem.ended"] == [body["event"] for body in nodes.received]
+
+
+def test_problems_with_events_in_the_log_are_not_sent_twice() -> None:
+    assert [] == Nodes().run(LONG, SeenProblem("service_down", "www.example.org", "critical", "down"))
+
+
+def test_thousands_of_problems_are_a_few_notifications() -> None:
+    nodes = Nodes()
+    problems = [SeenProblem("signatures_end", f"z{number}.test", "critical", "soon") for number in range(2_000)]
+    assert SUBJECTS_MAX + 1 == len(nodes.run(10, *problems))
+    assert f"soon (and {2_000 - SUBJECTS_MAX - 1} more)" in [body["text"] for body in nodes.received]
+    assert [("ns1", "problem.ended", "signatures_end z0.test")] == nodes.run(10, *problems[1:])

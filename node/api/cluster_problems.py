@@ -523,7 +523,10 @@ def _signing_problems(state: State, now_s: int) -> Iterator[Row]:
 
 
 def _unsettled_services(state: State) -> Iterator[ServiceState]:
-    """Yield, by name, the services of which there may be something to say; rows for all would take long."""
+    """Yield, by name, the services of which there may be something to say; rows for all would take long.
+
+    A new problem of a service whose endpoints are all up needs its condition here, too.
+    """
     names = [
         fqdn
         for fqdn, known in state.services.items()
@@ -531,6 +534,7 @@ def _unsettled_services(state: State) -> Iterator[ServiceState]:
         or known.overrides
         or known.is_down
         or any(endpoint.verdict != "up" or endpoint.hold is not None for _, endpoint in known.endpoints)
+        or any(find_idle_settings(known.service, len(state.members)))
     ]
     return (state.services[fqdn] for fqdn in until_cancelled(sort_names(names)))
 

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 import structlog
+from msgspec import structs
 
 from node import logs
 from node.api.cluster_status import build_status, local_row, monitor_row
@@ -141,6 +142,17 @@ def test_push_target_that_is_behind() -> None:
     watched = Watched(cluster)
     watched.run()
     assert [("problem.started", "push_behind knot")] == watched.received
+
+
+def test_setting_without_effect_in_a_service_that_is_up(cluster: FakeCluster) -> None:
+    ((fqdn, known),) = cluster.state.services.items()
+    endpoints = tuple(structs.replace(endpoint, site="") for endpoint in known.service.endpoints)
+    service = structs.replace(known.service, selection="site", endpoints=endpoints)
+    services = cluster.state.services.set(fqdn, structs.replace(known, service=service))
+    cluster.state = structs.replace(cluster.state, services=services)
+    watched = Watched(cluster)
+    watched.run()
+    assert [("problem.started", "setting_without_effect www.example.org")] == watched.received
 
 
 def test_task_that_dies_is_critical() -> None:

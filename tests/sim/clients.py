@@ -200,7 +200,8 @@ class Clients:
         self._next()
 
     def _watch(self, process: Process, is_over: Callable[[], bool], fail: Callable[[], None]) -> None:
-        """Fail if a result is later than its timeout."""
+        """Fail if a result is later than its timeout. A node that waits for its disk starts and ends requests later."""
+        allowed_s = TIMEOUT_S / process.clock.rate + GRACE_S
 
         def check() -> None:
             machine = self._cluster.machines[process.name]
@@ -208,9 +209,9 @@ class Clients:
                 return
             if machine.process is not process:
                 fail()
-            elif machine.is_paused:
+            elif machine.is_paused or self._cluster.now_s < machine.waited_until_s + allowed_s:
                 self._cluster.after(0.2, check)
             else:
                 raise Violation(f"a client of {process.name} waits longer than it allowed")
 
-        self._cluster.after(TIMEOUT_S / process.clock.rate + GRACE_S, check)
+        self._cluster.after(allowed_s, check)

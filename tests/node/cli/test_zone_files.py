@@ -184,7 +184,8 @@ def test_check_may_take_longer_than_the_timeout(
     request = requests.Session.request
 
     def spy(*arguments: Any, **keywords: Any) -> Any:
-        timeouts.append(keywords["timeout"])
+        if "/check" in str((arguments, keywords)):  # threads of other tests may send requests, too
+            timeouts.append(keywords["timeout"])
         return request(*arguments, **keywords)
 
     monkeypatch.setattr(requests.Session, "request", spy)

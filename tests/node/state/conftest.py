@@ -27,7 +27,6 @@ from node.state.command_types import (
     NotificationOutcome,
     PutRRset,
     PutTarget,
-    ReportNode,
     ReportNotification,
     ReportPush,
     Target,
@@ -109,7 +108,6 @@ COMMANDS: st.SearchStrategy[Command] = st.one_of(
     st.just(DeleteService(WWW)),
     st.builds(lambda n: PutTarget(Target(n, "rfc2136", "192.0.2.53:53")), st.sampled_from(["t1", "t2"])),
     st.builds(
-        ReportNode,
         ReportNotification,
         st.sampled_from(["r1", "r2"]),
         _NODES,

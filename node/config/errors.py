@@ -18,6 +18,10 @@ DIAGNOSTICS_SHOWN_MAX = 200
 _SECRET = re.compile(
     r"""((?:secret|token|password|credentials)["']?\s*[=:][\s\["']*)(?!["']|(?:env|file|credential):)([^"',}\s]+)"""
 )
+_QUOTED_SECRET = re.compile(
+    r"""((?:secret|token|password)["']?\s*[=:][\s\[]*(["'])(?:\2\2)?)(?!(?:env|file|credential):)((?:\\.|(?!\2).)+)"""
+)
+"""A whole string, with the spaces, commas and other quotes that a password can have."""
 
 _TEXT = re.compile(r"""(["'])(?!(?:env|file|credential):)([^"']+)""")
 _SECRET_TABLES = ("api", "checks", "cluster", "notify", "push", "tsig")
@@ -133,7 +137,9 @@ def _masked(line: str, diagnostic: Diagnostic) -> str:
     """Replace what looks like a secret by stars; references to secrets stay readable."""
     is_misspelt = diagnostic.code == "unknown-key" and diagnostic.path[0] in _SECRET_TABLES
     is_webhook = diagnostic.path[:1] == ("notify",) and diagnostic.path[-1] == "url"
-    if is_misspelt or is_webhook or "headers" in line:
+    is_credential = diagnostic.path[:2] == ("checks", "credentials") and diagnostic.path[-1] in ("user", "key")
+    line = _QUOTED_SECRET.sub(lambda match: match[1] + "*" * len(match[3]), line)
+    if is_misspelt or is_webhook or is_credential or "headers" in line:
         return _TEXT.sub(lambda match: match[1] + "*" * len(match[2]), line)
     for pattern in (_CHECK_USER, _USER):
         line = pattern.sub(lambda match: match[1] + "*" * len(match[2]) + "@", line)

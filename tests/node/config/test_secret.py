@@ -128,6 +128,10 @@ def test_excerpts_hide_secrets():
         '[[api.tokens]]\nname = "a"\ntokn = "hunter2"\n',
         '[[api.tokens]]\nname = "a"\ntoken = ["hunter2"]\n',
         '[[push]]\nname = "a"\napi_key = "hunter2"\n',
+        '[checks.credentials.a]\nservices = ["*"]\nuser = "a"\npassword = "my hunter2"\n',
+        '[checks.credentials.a]\nservices = ["*"]\nuser = "a"\npassword = "it\'s,hunter2"\n',
+        '[checks.credentials.a]\nservices = ["*"]\nuser = "a:hunter2"\n',
+        '[checks.credentials.a]\nservices = ["*"]\ncert = "a"\nkey = "hunter2"\n',
         '[[notify]]\nname = "a"\ntype = "webhook"\nurl = "https://hooks.example/a/hunter2?x=1"\n',
     ],
 )

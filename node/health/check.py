@@ -121,11 +121,16 @@ def write_check(check: Check) -> str:
     return f"{scheme}://{{}}:{check.port}{_path(check)}"
 
 
+def is_public_path(path: str) -> bool:
+    """Return whether the path is a usual one, such as ``/health``, and so holds no secret."""
+    return path in _PUBLIC_PATHS
+
+
 def public_check(check: Check) -> Check:
     """Return the check without possible secrets: paths, headers, and texts that are sent or expected."""
     options: dict[str, Any] = {field: getattr(check, field) for field in _PUBLIC}
     options |= {field: HIDDEN for field in ("expect_body", "body", "send", "expect") if getattr(check, field)}
-    options["path"] = check.path if check.path in _PUBLIC_PATHS else f"/{HIDDEN}"
+    options["path"] = check.path if is_public_path(check.path) else f"/{HIDDEN}"
     options["headers"] = tuple((name, HIDDEN) for name, _ in check.headers)
     options["parts"] = tuple(
         msgspec.structs.replace(part, check=public_check(part.check)) for part in check.parts
@@ -306,7 +311,9 @@ class CredentialScope(NamedTuple):
     def problem(self, check: Check, fqdn: Name) -> str | None:
         """Return why this check of a service cannot use the credentials, or None."""
         subject, service = f"the credentials {check.credentials}", plain(fqdn)
-        if not any(fnmatchcase(service, pattern) for pattern in self.services):
+        # A dot within a label is no boundary: a\.shop.example.com is in example.com, not below shop.example.com.
+        comparable = service.replace("\\.", "\\046")
+        if not any(fnmatchcase(comparable, pattern) for pattern in self.services):
             return f"{subject} are not for {service}; add it to their services"
         if not self.has_certificate and check.kind not in ("http", "https"):
             return f"{subject} have no client certificate, and a {check.kind} check sends no password or token"

@@ -54,6 +54,9 @@ _TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 _HOST = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9._*-]+)(:[0-9]{1,5})?|[0-9A-Fa-f:.]+")
 """A name or an address, perhaps with a port."""
 REQUEST_BODY_BYTES_MAX = 16 * 1024
+REQUEST_HEAD_CHARACTERS_MAX = 16 * 1024
+"""Of the method, path, host and headers of a check together."""
+STATUS_RANGES_MAX = 64
 PARTS_MAX = 8
 """Of a composite check."""
 SelectionMode = Literal["all", "weighted", "weighted-one", "sticky", "site", "nearest"]
@@ -255,9 +258,13 @@ def check_problem(check: Check) -> str | None:
             return f"a check of kind {check.kind} has no port"
     elif not 1 <= check.port <= 65_535:
         return "the check's port must be between 1 and 65535"
+    if len(check.expect_status) > STATUS_RANGES_MAX:
+        return f"expect_status can have at most {STATUS_RANGES_MAX} codes or ranges"
     if any(low > high or not 100 <= low <= 599 or high > 599 for low, high in check.expect_status):
         return "expect_status holds codes from 100 to 599, each range from low to high"
     texts = (check.path, check.method, check.host, *(part for pair in check.headers for part in pair))
+    if sum(map(len, texts)) > REQUEST_HEAD_CHARACTERS_MAX:
+        return f"the check's path and headers can have at most {REQUEST_HEAD_CHARACTERS_MAX // 1024} KiB"
     if any(char in text for text in texts for char in "\r\n\x00"):
         return "the check's path, method, host and headers cannot hold line breaks"
     if not check.path.startswith("/") or "#" in check.path:

@@ -11,7 +11,7 @@ from types import TracebackType
 import structlog
 
 from node.health.service import Check, Part
-from node.probe.credentials import ClientCertificate, CredentialSource, CredentialStore
+from node.probe.credentials import REREAD_S, ClientCertificate, CredentialSource, CredentialStore
 from node.probe.datagram import probe_dns, probe_icmp, probe_udp
 from node.probe.exec import probe_exec
 from node.probe.grpc import probe_grpc
@@ -191,6 +191,9 @@ class ProbeResources:
         """TLS sessions for resumption."""
         self._ca_file = ca_file
         self._contexts: dict[tuple[object, ...], tuple[ClientCertificate | None, SSLContext]] = {}
+        self._clock_s = clock_s
+        self._context_errors: dict[tuple[object, ...], tuple[float, str]] = {}
+        """Time of the next attempt, and the error. An attempt loads the trust store, too slow for every probe."""
 
     def tls(
         self,
@@ -203,10 +206,17 @@ class ProbeResources:
         """Return the TLS settings for ``host``. Raises ``OSError`` if a file cannot be read."""
         key = verify, protocols, certificate and (certificate.cert, certificate.key)
         if key not in self._contexts or self._contexts[key][0] != certificate:
+            retry_at_s, message = self._context_errors.get(key, (0.0, ""))
+            if message and self._clock_s() < retry_at_s:
+                raise OSError(message)
             ca_file = self._ca_file if verify else None
-            context = make_context(verify=verify, ca_file=ca_file, protocols=protocols)
-            if certificate is not None:
-                load_client_certificate(context, certificate.cert, certificate.key)
+            try:
+                context = make_context(verify=verify, ca_file=ca_file, protocols=protocols)
+                if certificate is not None:
+                    load_client_certificate(context, certificate.cert, certificate.key)
+            except OSError as error:
+                self._context_errors[key] = self._clock_s() + REREAD_S, str(error)
+                raise
             self._contexts[key] = certificate, context
         return Tls(self._contexts[key][1], host)
 
@@ -322,7 +332,11 @@ async def _probe_http(
 ) -> str:
     host = check.host or host_of(fqdn)
     request = HttpRequest(check, host, resources.credentials.find(check, fqdn).authorization)
-    probe = HttpProbe(address, resources.patterns, progress, lambda name: _tls(check, fqdn, name, resources))
+
+    def tls_for(redirected: HttpRequest) -> Tls:
+        return _tls(redirected.check, fqdn, redirected.host, resources)
+
+    probe = HttpProbe(address, resources.patterns, progress, tls_for)
     if check.kind == "http":
         return await probe.run(request, None)
     tls = _tls(check, fqdn, host, resources, resume_at=address if resume else None)

@@ -18,7 +18,7 @@ from node.text import pluralize
 REDIRECTS_MAX = 10
 _SEARCH_EVERY_S = 0.1
 """How long a body may take to end before its beginning is searched."""
-_NEEDS_END = re.compile(r"(?<!\\)\$|\\Z|\(\?!")
+_NEEDS_END = re.compile(r"(?<!\\)(?:\\\\)*(?:\$|\\[ZbB]|\(\?!)")
 """Patterns that can match the beginning of a body and not the whole: ``^ok$`` matches the "ok" of "ok: no"."""
 
 _encode_cached = lru_cache(maxsize=16_384)(encode_request)
@@ -28,9 +28,9 @@ class HttpProbe:
     """One probe of an endpoint: a request, and those that follow from redirects."""
 
     def __init__(
-        self, address: str, patterns: Patterns, progress: Progress, tls_for: Callable[[str], Tls]
+        self, address: str, patterns: Patterns, progress: Progress, tls_for: Callable[[HttpRequest], Tls]
     ) -> None:
-        """``tls_for`` returns the TLS settings for the host of a redirect."""
+        """``tls_for`` returns the TLS settings for the request that follows from a redirect."""
         self._address = address
         self._patterns = patterns
         self._progress = progress
@@ -51,7 +51,7 @@ class HttpProbe:
             request = self._follow(request, exchange.reader, check)
             self._progress.redirect = _describe(exchange.reader, check)
             self._progress.missing = "no connection"
-            tls = self._tls_for(request.host) if request.check.kind == "https" else None
+            tls = self._tls_for(request) if request.check.kind == "https" else None
             exchange = _HttpExchange(request.check, encode_request(request), self._progress)
         evidence = await self._verify_response(exchange, check)
         return f"{evidence} after {pluralize(redirects, 'redirect')}" if redirects else evidence

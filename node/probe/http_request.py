@@ -2,11 +2,11 @@
 
 import re
 from typing import NamedTuple
-from urllib.parse import SplitResult, quote, urljoin, urlsplit
+from urllib.parse import SplitResult, quote, unquote, urljoin, urlsplit
 
 import msgspec
 
-from node.health.check import public_check
+from node.health.check import HIDDEN, is_public_path
 from node.health.service import Check
 from node.probe.result import ProbeFailed
 
@@ -14,6 +14,8 @@ _PRINTABLE = "".join(chr(code) for code in range(33, 127))
 _PORTS = {"http": 80, "https": 443}
 _WITH_CONTENT = ("POST", "PUT", "PATCH")
 """Methods whose requests have a Content-Length even without content."""
+_SAFE_METHODS = ("GET", "HEAD", "OPTIONS")
+"""Methods that change nothing on the server (RFC 9110 section 9.2.1)."""
 _DEFAULT_FIELDS = (("User-Agent", "quorumdns-probe"), ("Accept", "*/*"), ("Accept-Encoding", "identity"))
 _LOCATION_CHARACTERS_MAX = 80
 
@@ -91,9 +93,15 @@ def follow_redirect(request: HttpRequest, status: int, location: str, address: s
     is_upgrade = origin.scheme != target.scheme
     if check.body and not is_upgrade:
         raise ProbeFailed("the body is not sent to another port")
+    if check.method.upper() not in _SAFE_METHODS and not is_upgrade:
+        raise ProbeFailed(f"{check.method.upper()} is not sent to another port")
     headers = tuple(pair for pair in check.headers if is_upgrade and pair[0].lower() != "host")
     check = msgspec.structs.replace(
-        check, kind="https" if target.scheme == "https" else "http", port=_port_of(target), headers=headers
+        check,
+        kind="https" if target.scheme == "https" else "http",
+        port=_port_of(target),
+        headers=headers,
+        credentials=check.credentials if is_upgrade else "",
     )
     return HttpRequest(check, origin.hostname or address, request.authorization if is_upgrade else "")
 
@@ -110,13 +118,21 @@ def _quote_location(location: str) -> str:
 def describe_location(location: str, check: Check) -> str:
     """Return the target of a redirect for the evidence, which everybody may read.
 
-    Passwords, parameters and queries are left out. So is the check's own path, if it may be a secret.
+    Passwords, parameters and queries are left out. So is each segment that repeats a word of the check's own path, if
+    that may be a secret: a server may redirect ``/ping/s3cret`` to ``s3cret/``.
     """
     text = re.sub(r"//[^/]*@", "//", _quote_location(location), count=1)
     text = re.split(r"[?;#]", text, maxsplit=1)[0]
-    own_path = quote(re.split(r"[?;]", check.path, maxsplit=1)[0], safe=_PRINTABLE).rstrip("/")
-    if own_path:
-        text = text.replace(own_path, public_check(msgspec.structs.replace(check, path=own_path)).path)
+    own_path, _, query = check.path.partition("?")
+    secret_words = _words(query if is_public_path(own_path) else check.path)
+    origin = re.match(r"(?:[A-Za-z]+:)?//[^/]*", text)
+    prefix = origin[0] if origin else ""
+    segments = text.removeprefix(prefix).split("/", _LOCATION_CHARACTERS_MAX)  # the rest is not shown
+    text = prefix + "/".join(HIDDEN if _words(segment) & secret_words else segment for segment in segments)
     if len(text) > _LOCATION_CHARACTERS_MAX:
         return f"{text[: _LOCATION_CHARACTERS_MAX - 3]}..."
     return text or "the same path"
+
+
+def _words(text: str) -> set[str]:
+    return set(re.findall(r"\w+", unquote(text).lower()))

@@ -13,6 +13,9 @@ _ENCODED_BYTES_MAX = 4 * BODY_BYTES_MAX
 """Limit for the body as it is sent: chunk extensions and empty compressed blocks add nothing to the decoded body."""
 _CHUNK_LINE_BYTES_MAX = 1024
 _GZIP_MEMBERS_MAX = 1024
+_CHUNKS_MAX = 8192
+"""Reading ends after so many chunks: a body in chunks of one byte would take a second of the event loop."""
+_HEAD_LINES_MAX = 1000
 _REDIRECTS = (301, 302, 303, 307, 308)
 
 _HEAD_END = re.compile(rb"\r?\n\r?\n")
@@ -122,7 +125,9 @@ class HttpReader:
         if self._inflater is not None:
             data = self._inflater.feed(data, space + 1)  # one byte more shows that the body is too long
         self.body += data[:space]
-        self.is_cut = len(data) > space or (self._encoded_bytes > _ENCODED_BYTES_MAX and not has_ended)
+        has_too_many_chunks = self._chunks is not None and self._chunks.count > _CHUNKS_MAX
+        is_too_costly = self._encoded_bytes > _ENCODED_BYTES_MAX or has_too_many_chunks
+        self.is_cut = len(data) > space or (is_too_costly and not has_ended)
         if has_ended and not self.is_cut and self._inflater is not None:
             self._inflater.finish()
         return has_ended or self.is_cut
@@ -177,6 +182,8 @@ class _Chunks:
         self._buffer = bytearray()
         self._left = 0
         """Missing bytes of the current chunk, including its final line break."""
+        self.count = 0
+        """Chunks that have begun. Above ``_CHUNKS_MAX``, nothing more is decoded."""
 
     def feed(self, data: bytes) -> tuple[bytes, bool]:
         """Return the decoded data, and whether the last chunk was read."""
@@ -197,9 +204,10 @@ class _Chunks:
         if size is None:
             raise ProbeFailed("body has a bad chunk")
         del self._buffer[: end + 1]
-        count = int(size[1], 16)
-        self._left = count + 2 if count else -1
-        return count > 0
+        length = int(size[1], 16)
+        self._left = length + 2 if length else -1
+        self.count += 1
+        return length > 0 and self.count <= _CHUNKS_MAX
 
     def _take(self) -> bytearray:
         """Remove what has come of the current chunk; return it without the final line break."""
@@ -221,6 +229,8 @@ def _read_status(head: bytes) -> int:
 
 def _read_fields(head: bytes) -> dict[bytes, bytes]:
     """Return the header fields by lower-case name; repeated ones are joined (RFC 9110 section 5.2)."""
+    if head.count(b"\n") > _HEAD_LINES_MAX:
+        raise ProbeFailed(f"header has more than {_HEAD_LINES_MAX} lines")
     fields: dict[bytes, bytes] = {}
     # A line that begins with white space continues the previous one (RFC 9112 section 5.2).
     for line in _FOLD.sub(b" ", head).rstrip().split(b"\n")[1:]:

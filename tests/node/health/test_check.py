@@ -114,3 +114,16 @@ def test_messages_hide_passwords() -> None:
     with pytest.raises(BadCheck) as caught:
         read_check("http://admin:hunter2@www.example.com/")
     assert "hunter2" not in f"{caught.value} {caught.value.suggestion}"
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"expect_status": ((100, 599),) * 1000},
+        {"path": "/" + "a" * 20_000},
+        {"headers": (("A", "b"),) * 20_000},
+    ],
+)
+def test_size_of_an_http_check_is_limited(options):
+    with pytest.raises(BadCheck, match="at most"):
+        with_options(Check("http", 80), options)

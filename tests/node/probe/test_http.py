@@ -435,3 +435,28 @@ def test_transfer_encoding_overrides_content_length():
     assert (200, b"ok") == read(
         HEAD + b"Content-Length: 9\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n"
     )
+
+
+def test_tiny_chunks_end_the_reading_early():
+    reader = HttpReader(wants_body=True)
+    assert reader.feed(HEAD + b"Transfer-Encoding: chunked\r\n\r\n" + b"1\r\nA\r\n" * 10_000)
+    assert (True, 8192) == (reader.is_cut, len(reader.body))
+
+
+def test_header_lines_are_limited():
+    with pytest.raises(ProbeFailed, match="more than 1000 lines"):
+        HttpReader(wants_body=False).feed(HEAD + b":\n" * 30_000 + b"\n")
+
+
+@pytest.mark.parametrize(
+    ("pattern", "first"), [(r"replicas: 1\b", b"replicas: 1"), (r"1 \B", b"1 "), (r"C:\\$", b"C:\\")]
+)
+def test_pattern_that_depends_on_the_next_character_waits_for_it(pattern, first):
+    head = HEAD + b"Content-Length: %d\r\n\r\n" % (len(first) + 1)
+
+    async def main():
+        async with listening(responds(head + first, b"0", pause_s=1)) as server:
+            check = Check("http", server.port, expect_body=pattern)
+            return await run(check, from_text("www.test"), "127.0.0.1", 20)
+
+    assert "body does not match" == asyncio.run(main()).evidence

@@ -1,8 +1,10 @@
 """Where redirects lead, and where secrets go."""
 
 import asyncio
+import contextlib
 import os
 import ssl
+from unittest.mock import Mock
 
 import pytest
 import trustme
@@ -11,8 +13,10 @@ from node.config.schema import CredentialsTable
 from node.config.secret import Secret
 from node.daemon.check_credentials import credential_sources
 from node.health.service import Check
+from node.probe import checks
 from node.probe.checks import ProbeResources, run
 from node.probe.credentials import REREAD_S
+from node.probe.http_request import describe_location
 from node.zone.name import from_text
 from tests.node.probe.faulty_servers import listening, read_head, server_tls
 
@@ -91,6 +95,7 @@ def test_another_port_gets_no_secrets(authority, kind):
             {"method": "POST", "body": "a"},
             "the body is not sent to another port",
         ),
+        ("http", "http://www.example.test:{}/", {"method": "POST"}, "POST is not sent to another port"),
         ("http", "ftp://www.example.test:{}/", {}, "not an HTTP URL"),
         ("http", "http://www.example.test:99999/", {}, "not a valid URL"),
         ("http", "/", {}, "more than 10 redirects"),
@@ -148,3 +153,75 @@ def test_renewed_client_certificate_is_used(authority, tmp_path):
         return [(result.tried, result.up) for result in results]
 
     assert [(False, False), (True, False), (True, True)] == asyncio.run(main())
+
+
+def client_certificate(authority, path):
+    path.touch(0o600)
+    authority.issue_cert("probe.test").private_key_and_cert_chain_pem.write_to_path(path)
+    return CredentialsTable(["*"], cert=path, key=Secret(f"file:{path}"))
+
+
+@pytest.mark.parametrize(
+    ("schemes", "is_offered"),
+    [(("http", "https"), True), (("https", "https"), False), (("http", "http", "https"), False)],
+)
+def test_another_port_gets_no_client_certificate(authority, tmp_path, schemes, is_offered):
+    resources = resources_with(authority, client_certificate(authority, tmp_path / "client.pem"))
+    tls = server_tls(authority.issue_cert("www.example.test"))
+    tls.verify_mode = ssl.CERT_OPTIONAL
+    authority.configure_trust(tls)
+    certificates = []
+
+    async def last_server(reader, writer):
+        certificates.append(writer.get_extra_info("peercert"))
+        await recording([], OK)(reader, writer)
+
+    async def main():
+        async with contextlib.AsyncExitStack() as servers:
+            handler = last_server
+            for scheme in reversed(schemes):
+                server = await servers.enter_async_context(
+                    listening(handler, tls=tls if scheme == "https" else None)
+                )
+                handler = recording([], moved(f"{scheme}://www.example.test:{server.port}/admin"))
+            return await run(Check(schemes[0], server.port, **SECRETS), FQDN, "127.0.0.1", 20, resources)
+
+    assert asyncio.run(main()).up
+    assert [is_offered] == [bool(certificate) for certificate in certificates]
+
+
+def test_unusable_client_certificate_does_not_load_the_trust_store_for_each_probe(
+    authority, tmp_path, monkeypatch
+):
+    table = client_certificate(authority, tmp_path / "client.pem")
+    table.cert.write_text("damaged")
+    clock = [0.0]
+    resources = resources_with(authority, table, clock_s=lambda: clock[0])
+    make_context = Mock(wraps=checks.make_context)
+    monkeypatch.setattr(checks, "make_context", make_context)
+    for clock[0], loads in ((0, 1), (1, 1), (REREAD_S, 2)):
+        result = asyncio.run(run(Check("https", 1, credentials="shop"), FQDN, "127.0.0.1", 20, resources))
+        assert (False, loads) == (result.tried, make_context.call_count)
+        assert "cannot be used" in result.evidence
+
+
+def test_dot_within_a_label_does_not_match_the_services_of_credentials():
+    scope = CredentialsTable(["*.shop.example.test"], token=Secret("env:TOKEN")).scope()
+    check = Check("http", 80, credentials="shop")
+    assert scope.problem(check, from_text("a.shop.example.test")) is None
+    assert "are not for" in (scope.problem(check, from_text(r"a\.shop.example.test")) or "")
+
+
+@pytest.mark.parametrize(
+    ("path", "location", "shown"),
+    [
+        ("/ping/t0ken", "t0ken/", "(hidden)/"),
+        ("/t0ken/health", "/t0ken/login", "/(hidden)/login"),
+        ("/t0ken/a", "https://a.test/login/%2Ft0ken%2Fa", "https://a.test/login/(hidden)"),
+        ("/health?key=t0ken", "/health/t0ken", "/health/(hidden)"),
+        ("/api/health", "/api/health/", "/api/health/"),
+        ("/t0ken", "/login", "/login"),
+    ],
+)
+def test_evidence_hides_the_parts_of_a_secret_path(path, location, shown):
+    assert shown == describe_location(location, Check("http", 80, path))

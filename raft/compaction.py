@@ -16,6 +16,7 @@ import structlog
 
 from raft.core import Core
 from raft.errors import EXIT_DISK_FAULT, RaftError, recovery_advice
+from raft.journal_records import Entry
 from raft.membership import decode_membership, encode_membership
 from raft.pysyncobj_adapter import LEADER, NO_OPERATION, now_s
 from raft.snapshot_file import SnapshotDamaged, SnapshotMeta, SnapshotStore
@@ -87,7 +88,7 @@ class Compaction:
         meta, pieces = found
         self._restore(meta, pieces)
         self._check_joins(meta.last_index)
-        self._restore_log(meta)
+        self._restore_log(meta, self._engine.log.reset_at_start)  # the snapshot may have filled the disk
         self._engine.applied_index = meta.last_index
         self._engine.advance_commit(meta.last_index)
 
@@ -112,19 +113,13 @@ class Compaction:
         self.index = self._counted_index = index
         self._applied_bytes = 0
 
-    def _restore_log(self, meta: SnapshotMeta) -> None:
+    def _restore_log(self, meta: SnapshotMeta, reset: Callable[[list[Entry]], None]) -> None:
         """Restore log and members from the snapshot. Later log entries stay if the log matches the snapshot."""
         agrees = self._engine.term_at(meta.last_index) == meta.last_term
         if not agrees:
-            self._reset_log(meta)
+            reset(_log_after(meta))
         membership = decode_membership(meta.membership) if meta.membership else None
         self._members.log.reset(meta.last_index, membership, keep_later=agrees)
-
-    def _reset_log(self, meta: SnapshotMeta) -> None:
-        """Let the log start with the end of the snapshot."""
-        self._engine.log.reset(
-            [(NO_OPERATION, meta.prev_index, meta.prev_term), (NO_OPERATION, meta.last_index, meta.last_term)]
-        )
 
     # --- while running --------------------------------------------------------------------------------
 
@@ -291,7 +286,7 @@ class Compaction:
         store, engine = self._store, self._engine
         assert store is not None
         store.promote()
-        self._restore_log(meta)  # the disk may fail up to here, and the state stays as it is
+        self._restore_log(meta, engine.log.reset)  # the disk may fail up to here, and the state stays as it is
         self._machine.install(prepared)
         self._note_state(meta.last_index)
         engine.applied_index = meta.last_index
@@ -324,6 +319,11 @@ class Compaction:
                 return error
 
         self._start(read, then)
+
+
+def _log_after(meta: SnapshotMeta) -> list[Entry]:
+    """Return a log that starts with the end of the snapshot."""
+    return [(NO_OPERATION, meta.prev_index, meta.prev_term), (NO_OPERATION, meta.last_index, meta.last_term)]
 
 
 def _unusable(what: str, error: BadSnapshot) -> RaftError:

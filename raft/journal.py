@@ -245,6 +245,14 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
         commit = max(self._commit, entries[-1][1]) if entries else self._commit
         self._replace_entries(entries, commit)
 
+    def reset_at_start(self, entries: Sequence[Entry]) -> None:
+        """Like ``reset``, but if the disk fails, only memory changes. The next write raises the error."""
+        try:
+            self.reset(entries)
+        except DiskFault:
+            self._entries = list(entries)
+            self._offsets = array("Q", [self._size] * len(entries))  # until ``recover`` writes them
+
     def recover(self) -> None:
         """Write a new file from memory after a disk error. Raises ``DiskFault`` if the disk still fails."""
         self._broken = None

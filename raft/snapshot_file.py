@@ -223,8 +223,8 @@ class SnapshotStore:
     def _replace(self, source: Path, new: tuple[str, int, int]) -> None:
         with self._lock:
             self._disk.replace(source, self._path)
+            self._current = new  # followers get this file now, even if the sync fails
             self._disk.sync_directory(self._path.parent)
-            self._current = new
 
     def _verified(self, path: Path, size: int) -> tuple[_Header, bytes]:
         """Read the whole file once; return its header and digest. Raises ``SnapshotDamaged``."""
@@ -255,13 +255,16 @@ class SnapshotStore:
         return data
 
     def _pieces(self, path: Path, size: int) -> Iterator[bytes]:
-        _, offset = _decode_header(self._disk.read(path, 0, _START.size + _HEADER_BYTES_MAX + _CRC.size))
-        while True:
-            length, _ = _PIECE.unpack(self._exactly(path, offset, _PIECE.size, size))
-            if length == 0:
-                return
-            yield self._exactly(path, offset + _PIECE.size, length, size)
-            offset += _PIECE.size + length
+        try:
+            _, offset = _decode_header(self._disk.read(path, 0, _START.size + _HEADER_BYTES_MAX + _CRC.size))
+            while True:
+                length, _ = _PIECE.unpack(self._exactly(path, offset, _PIECE.size, size))
+                if length == 0:
+                    return
+                yield self._exactly(path, offset + _PIECE.size, length, size)
+                offset += _PIECE.size + length
+        except OSError as error:
+            raise self._fault("read", error) from error
 
     def _fault(self, what: str, error: OSError) -> DiskFault:
         return DiskFault(f"The snapshot {self._path} could not be {what}", error)

@@ -1,6 +1,8 @@
 """Disks that are slow, full, broken or older than they were."""
 
+import errno
 from copy import deepcopy
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -177,3 +179,83 @@ def test_leader_that_cannot_commit_has_no_quorum_and_names_the_lost_entries() ->
         transport.send = send  # type: ignore[method-assign]
         cluster.wait(lambda: driver.status.has_quorum, 10.0)
         cluster.write(leader)
+
+
+def stop_follower_until_it_needs_a_snapshot(cluster: FaultFreeCluster) -> str:
+    leader, (name, _) = cluster.find_leader(), cluster.followers()
+    cluster.run_until(cluster.now_s + 2.0)
+    cluster.crash(name, power=True)
+    cluster.write(leader, 30)
+    cluster.wait(lambda: cluster.driver(leader).core.engine.base_index > 5)
+    return name
+
+
+def test_node_starts_with_a_disk_that_its_received_snapshot_has_filled(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The snapshot is stored, but the journal that goes with it is not."""
+    with fault_free_cluster(snapshot_entries=20) as cluster:
+        name = stop_follower_until_it_needs_a_snapshot(cluster)
+        disk = cluster.machines[name].disk
+        replace = disk.replace
+
+        def replace_and_fill(source: Path, target: Path) -> None:
+            replace(source, target)
+            disk.is_full = True
+
+        with monkeypatch.context() as patch:
+            patch.setattr(disk, "replace", replace_and_fill)
+            cluster.start(name)
+            wait_for_halt(cluster, name)
+        cluster.crash(name, power=True)
+        cluster.start(name)
+        assert name in cluster.running()
+        wait_for_halt(cluster, name)
+        assert cluster.process(name).machine.state.index >= 20
+        disk.is_full = False
+        wait_until_equal(cluster)
+        cluster.crash(name, power=True)
+        cluster.start(name)
+        wait_until_equal(cluster)
+
+
+def test_read_error_while_a_snapshot_is_decoded_only_halts_the_node(monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(*_arguments: object) -> bytes:
+        raise OSError(errno.EIO, "Input/output error")
+
+    with fault_free_cluster(snapshot_entries=20) as cluster:
+        name = stop_follower_until_it_needs_a_snapshot(cluster)
+        cluster.start(name)
+        machine = cluster.process(name).machine
+        prepare = machine.prepare
+
+        def prepare_with_bad_disk(pieces: Any) -> Any:
+            with monkeypatch.context() as patch:
+                patch.setattr(cluster.machines[name].disk, "read", fail)
+                return prepare(pieces)
+
+        with monkeypatch.context() as patch:
+            patch.setattr(machine, "prepare", prepare_with_bad_disk)
+            assert "could not be read" in wait_for_halt(cluster, name)
+        wait_until_equal(cluster)
+
+
+def test_snapshot_can_be_sent_after_its_name_could_not_be_synced(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The new file has replaced the old one, and has another size."""
+
+    def fail(_path: Path) -> None:
+        raise OSError(errno.EIO, "Input/output error")
+
+    with fault_free_cluster(snapshot_entries=20) as cluster:
+        leader = cluster.find_leader()
+        name = stop_follower_until_it_needs_a_snapshot(cluster)
+        cluster.write(leader, 3)
+        with monkeypatch.context() as patch:
+            patch.setattr(cluster.machines[leader].disk, "sync_directory", fail)
+            cluster.in_node(leader, cluster.driver(leader).compaction.take_snapshot)
+            wait_for_halt(cluster, leader)
+        cluster.wait(lambda: cluster.leader() is not None)
+        if cluster.leader() != leader:
+            cluster.run_until(cluster.now_s + 0.5)
+            cluster.outcome(cluster.change(cluster.find_leader(), Change("lead", leader)))
+            cluster.wait(lambda: cluster.leader() == leader)
+        cluster.start(name)
+        wait_until_equal(cluster)

@@ -240,7 +240,8 @@ class StateComparison:
             by_digest[comparison.digests[name]].append(name)
         sides = tuple(map(tuple, by_digest.values()))
         largest = max(sides, key=len, default=())
-        has_majority = 2 * len(largest) > len(voters)
+        # Nodes that cannot compute a digest may be damaged in different ways: nobody may take their state.
+        has_majority = 2 * len(largest) > len(voters) and comparison.digests[largest[0]] != _NO_DIGEST
         if has_majority:
             self._note_differing(number, comparison, comparison.digests[largest[0]])
         has_own = self._name in comparison.digests
@@ -260,7 +261,8 @@ class StateComparison:
         elif not self._is_opponent_silent(comparison):
             self._sides = ()
         if not self.is_disputed:
-            self._undisputed_index, self._undisputed_s = comparison.index, now_s()
+            # A late or repeated digest, such as a replica's, must not make an old comparison recent.
+            self._undisputed_index, self._undisputed_s = comparison.index, min(now_s(), comparison.wait_until_s)
 
     def _note_differing(self, number: _Number, comparison: _Comparison, right_digest: str) -> None:
         for name, digest in comparison.digests.items():

@@ -249,3 +249,35 @@ def test_entry_that_fails_everywhere_stops_no_node(monkeypatch: pytest.MonkeyPat
         assert all(cluster.process(name).machine.skipped for name in cluster.names)
         assert all_agree(cluster)
         cluster.write(cluster.find_leader())
+
+
+def test_two_nodes_without_a_digest_are_no_majority(monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail() -> str:
+        raise MemoryError
+
+    with cluster_to_damage() as cluster:
+        for name, value in (("n1", "one"), ("n2", "two")):
+            damage(cluster, name, value)
+            monkeypatch.setattr(cluster.process(name).machine, "digest", lambda: fail)
+        cluster.run_until(cluster.now_s + REPAIRED_S)
+        assert not is_damaged(cluster, "n3")
+        assert Divergence(sides=(("n1", "n2"), ("n3",))) == cluster.driver("n3").status.divergence
+
+
+def test_late_digest_of_a_replica_does_not_vouch_for_a_newer_snapshot() -> None:
+    with cluster_to_damage() as cluster:
+        leader = cluster.find_leader()
+        cluster.fresh_machine("n4", "replica")
+        added = Change("add", "n4", cluster.address("n4"), "replica")
+        assert isinstance(cluster.outcome(cluster.change(leader, added)), Committed)
+        cluster.start("n4")
+        sent = cluster.sent_by("n4")
+        cluster.wait(lambda: bool(sent) and sent[-1]["type"] == "state_digest", 2 * FOUND_S)
+        digest = sent[-1]
+        cluster.run_until(cluster.now_s + INTERVAL_S / 2)
+        cluster.write(leader)
+        driver = cluster.driver(leader)
+        (replica,) = driver.core.members.learners
+        with cluster.in_turn(leader):
+            driver.on_request(replica, digest)
+            assert not driver.comparison.may_send_snapshot(driver.core.engine.applied_index)

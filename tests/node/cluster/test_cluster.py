@@ -3,6 +3,7 @@
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -12,14 +13,15 @@ from node.cluster.cluster import APPLIED_MAX, Cluster, Machine
 from node.faults import faults
 from node.state import machine, members
 from node.state.command import Entry, Member, PutZone, Seed, encode
-from node.state.command_types import RollKey, SignZone
+from node.state.command_types import RollKey, SignZone, UnsignZone
 from node.state.state import Accepted, Changed, Refused, State
 from node.zone.keys import Keyring
 from node.zone.name import from_text
+from raft.clocks import ClockStatus
 from raft.errors import RaftError
 from raft.future import RaftFuture
 from raft.membership import Membership
-from raft.proposal import Committed, Unknown
+from raft.proposal import Committed, NotCommitted, Unknown
 from raft.settings import RaftSettings
 from raft.state_machine import BadSnapshot
 from raft.status import RaftStatus
@@ -370,3 +372,20 @@ def test_elections_are_logged() -> None:
     assert ("info", "solo") in [
         (line["log_level"], line["leader"]) for line in lines if line["event"] == "leader.elected"
     ]
+
+
+@pytest.mark.parametrize(("has_quorum", "reason"), [(True, "refused"), (False, "no-quorum")])
+def test_unconfirmed_time_does_not_reach_a_signed_zone(
+    monkeypatch: pytest.MonkeyPatch, has_quorum: bool, reason: str
+) -> None:
+    """A node that has just started has only its own clock, and may find a leader while the command waits."""
+
+    async def scenario(cluster: Cluster) -> None:
+        await cluster.propose(SEED)
+        status = replace(cluster._raft.status(), has_quorum=has_quorum, clock=ClockStatus(is_agreed=False))
+        monkeypatch.setattr(cluster._raft, "status", lambda: status)
+        outcome = await cluster.propose(UnsignZone(ZONE, 4_000_000_000))
+        assert isinstance(outcome, NotCommitted)
+        assert reason == outcome.reason
+
+    with_cluster(scenario)

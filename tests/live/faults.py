@@ -207,12 +207,15 @@ def move_clocks(cluster: LoadedCluster) -> None:
         for node in (*cluster.nodes.numbers,) * ROUNDS:
             for seconds in (HOUR_S, -24 * HOUR_S, 0):
                 cluster.move_clock(node, seconds)
-                assert abs(_clock_offset_s(cluster, node) - seconds) < HOUR_S / 2
+                _wait_for_clock(cluster, node, seconds)
                 cluster.wait_writes(5, *cluster.nodes.numbers)
 
 
-def _clock_offset_s(cluster: LoadedCluster, node: int) -> float:
-    return float((cluster.nodes.status(node) or {}).get("clock_ms", 0)) / 1000 - time.time()
+def _wait_for_clock(cluster: LoadedCluster, node: int, seconds: int) -> None:
+    def offset_s() -> float:
+        return float((cluster.nodes.status(node) or {}).get("clock_ms", 0)) / 1000 - time.time()
+
+    wait_until(lambda: abs(offset_s() - seconds) < HOUR_S / 2, "the node has read its clock")
 
 
 def damage_journal(cluster: LoadedCluster) -> None:

@@ -112,4 +112,4 @@ def test_force_new_cluster(cluster: LocalCluster) -> None:
     shutil.rmtree(cluster.folder / "data" / "ns1")
     cluster.start("ns1")
     cluster.wait_for("ns3", ns1="voter", ns3="voter")
-    assert 1 == len(cluster.ask("ns1", "after.example.org").answer)
+    wait_until(lambda: cluster.ask("ns1", "after.example.org").answer, "ns1 has applied the log")

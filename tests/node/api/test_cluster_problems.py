@@ -2,10 +2,10 @@
 
 import pytest
 
-from node.api.cluster_problems import EXPIRY_DAYS, find_token_problems
 from node.api.cluster_status import build_status
 from node.api.context import Token
 from node.api.rows import DAY_MS
+from node.api.trust_problems import EXPIRY_DAYS, find_token_problems
 from node.state.command_types import ApiToken, PutToken
 from tests.node.api.conftest import NOW_MS, FakeCluster
 

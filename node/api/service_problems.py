@@ -1,0 +1,121 @@
+"""Problems of services, and notes on their overrides and maintenance."""
+
+from collections.abc import Iterator
+
+from node.api.cancellation import until_cancelled
+from node.api.problem_rows import problem_row
+from node.api.rows import Row, format_time
+from node.health.combinations import find_idle_settings
+from node.state.state import ServiceState, State, entry_time_ms
+from node.times import is_in_future
+from node.zone.zone import sort_names
+
+UNDECIDED_INTERVALS = 5
+_OVERRIDES = {
+    "drain": ("drained", "is drained", "qdns endpoint undrain {}"),
+    "up": ("forced", "is forced up", "qdns endpoint force {} auto"),
+    "down": ("forced", "is forced down", "qdns endpoint force {} auto"),
+}
+
+
+def unsettled_services(state: State) -> Iterator[ServiceState]:
+    """Yield, by name, the services of which there may be something to say; rows for all would take long.
+
+    A new problem of a service whose endpoints are all up needs its condition here, too.
+    """
+    names = [
+        fqdn
+        for fqdn, known in state.services.items()
+        if known.maintenance is not None
+        or known.overrides
+        or known.is_down
+        or any(endpoint.verdict != "up" or endpoint.hold is not None for _, endpoint in known.endpoints)
+        or any(find_idle_settings(known.service, len(state.members)))
+    ]
+    return (state.services[fqdn] for fqdn in until_cancelled(sort_names(names)))
+
+
+def find_service_problems(state: State, row: Row, known: ServiceState, now_ms: int) -> Iterator[Row]:
+    fqdn, maintenance = row["fqdn"], row["maintenance"]
+    if maintenance is not None:
+        yield _maintenance_note(row, maintenance)
+    for endpoint in row["endpoints"]:
+        yield from _endpoint_notes(fqdn, endpoint)
+    for conflict in find_idle_settings(known.service, len(state.members)):
+        yield problem_row(
+            "setting_without_effect", "warning", f"{fqdn}: {conflict.message}", "qdns service edit", fqdn
+        )
+    if maintenance is not None and maintenance["active"]:
+        return
+    judged = [each for each in row["endpoints"] if each["override"] is None]
+    down = [each for each in judged if each["verdict"] == "down"]
+    since_at = max((each["since_at"] for each in down if each["since_at"]), default=None)
+    if known.is_down:
+        text = f"{fqdn} is down: all {len(judged)} endpoints are down; {_published_text(row)}"
+        yield problem_row("service_down", "critical", text, "qdns service show", fqdn, since_at=since_at)
+    elif row["fail_open"]:
+        text = f"{fqdn}: {len(down)} of {len(judged)} endpoints are down; all stay published (fail-open)"
+        yield problem_row("fail_open", "warning", text, "qdns service show", fqdn, since_at=since_at)
+    else:
+        for each in down:
+            against = sum(not vote["up"] for vote in each["votes"])
+            voters = len(each["probe_from"]) or len(state.members)
+            text = f"{fqdn} {each['address']} is withdrawn: {against} of {voters} nodes voted down"
+            yield problem_row(
+                "endpoint_down", "warning", text, "qdns service show", fqdn, since_at=each["since_at"]
+            )
+    undecided = [each["address"] for each in judged if each["verdict"] == "undecided"]
+    patience_ms = UNDECIDED_INTERVALS * max(known.service.interval_ms, known.service.timeout_ms)
+    defined_ms = entry_time_ms(state, known.index)
+    if undecided and (now_ms - defined_ms >= patience_ms or is_in_future(defined_ms, now_ms)):
+        text = f"{fqdn}: no majority yet for {', '.join(undecided)}; they stay published until then"
+        since_at = format_time(defined_ms)
+        yield problem_row("undecided", "warning", text, "qdns service show", fqdn, since_at=since_at)
+
+
+def _maintenance_note(row: Row, maintenance: Row) -> Row:
+    fqdn, command = row["fqdn"], f"qdns service maintenance {row['fqdn']} off"
+    if not maintenance["active"]:
+        text = f"{fqdn} will be in maintenance from {maintenance['from_at']}{_author_text(maintenance)}"
+        return problem_row("maintenance_planned", "note", text, command)
+    down = sum(each["verdict"] == "down" for each in row["endpoints"])
+    meanwhile = f"; {down} of {len(row['endpoints'])} endpoints are down" if down else ""
+    text = f"{fqdn} is in maintenance{_author_text(maintenance)}; its records are frozen{meanwhile}"
+    return problem_row("maintenance", "note", text, command, since_at=maintenance["from_at"])
+
+
+def _endpoint_notes(fqdn: str, endpoint: Row) -> Iterator[Row]:
+    """Report the override of an endpoint, else its hold."""
+    place, command_place = f"{fqdn} {endpoint['address']}", f"{fqdn}/{endpoint['address']}"
+    override, hold, is_down = endpoint["override"], endpoint["hold"], endpoint["verdict"] == "down"
+    if override is not None:
+        code, words, command = _OVERRIDES[override["kind"]]
+        against = "; verdict by votes: down" if override["kind"] == "up" and is_down else ""
+        text = f"{place} {words}{_author_text(override)}{against}"
+        yield problem_row(code, "note", text, command.format(command_place), since_at=override["since_at"])
+    elif hold is not None and not is_down:
+        until = f" until {hold['until_at'][:19]}Z" if hold["until_at"] else ""
+        code, text = "held", f"{place} is flapping and on hold{until}"
+        if hold["kind"] != "flapping":
+            code, text = "failback", f"{place} has recovered and is on hold{until or ' until failback'}"
+        command = f"qdns endpoint failback {command_place}"
+        yield problem_row(code, "note", text, command, since_at=hold["since_at"])
+
+
+def _author_text(row: Row) -> str:
+    """Return author, reason and end of an override as text."""
+    by = f" by {row['author']}" if row["author"] else ""
+    why = f" ({row['reason']})" if row["reason"] else ""
+    until = f" until {row['until_at'][:19]}Z" if row["until_at"] else ""
+    return f"{by}{why}{until}"
+
+
+def _published_text(row: Row) -> str:
+    """Return which addresses of a service that is down are published, as text."""
+    addresses = {each["address"] for each in row["endpoints"]}
+    if not row["published"]:
+        return "no address is published"
+    if not addresses.issuperset(row["published"]):
+        return "its fallback addresses are published"
+    whole = len(row["published"]) == len(addresses)
+    return "all stay published" if whole else f"{len(row['published'])} of them stay published"

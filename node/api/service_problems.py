@@ -6,7 +6,9 @@ from node.api.cancellation import until_cancelled
 from node.api.problem_rows import problem_row
 from node.api.rows import Row, format_time
 from node.health.combinations import find_idle_settings
-from node.state.state import ServiceState, State, entry_time_ms
+from node.health.service import Endpoint
+from node.health.verdict import evaluate_votes
+from node.state.state import EndpointState, ServiceState, State, entry_time_ms
 from node.times import is_in_future
 from node.zone.zone import sort_names
 
@@ -29,7 +31,10 @@ def unsettled_services(state: State) -> Iterator[ServiceState]:
         if known.maintenance is not None
         or known.overrides
         or known.is_down
-        or any(endpoint.verdict != "up" or endpoint.hold is not None for _, endpoint in known.endpoints)
+        or any(
+            endpoint.verdict != "up" or endpoint.hold is not None or endpoint.withdrawn_votes
+            for _, endpoint in known.endpoints
+        )
         or any(find_idle_settings(known.service, len(state.members)))
     ]
     return (state.services[fqdn] for fqdn in until_cancelled(sort_names(names)))
@@ -64,6 +69,7 @@ def find_service_problems(state: State, row: Row, known: ServiceState, now_ms: i
             yield problem_row(
                 "endpoint_down", "warning", text, "qdns service show", fqdn, since_at=each["since_at"]
             )
+    yield from _frozen_problems(state, known, fqdn)
     undecided = [each["address"] for each in judged if each["verdict"] == "undecided"]
     patience_ms = UNDECIDED_INTERVALS * max(known.service.interval_ms, known.service.timeout_ms)
     defined_ms = entry_time_ms(state, known.index)
@@ -71,6 +77,42 @@ def find_service_problems(state: State, row: Row, known: ServiceState, now_ms: i
         text = f"{fqdn}: no majority yet for {', '.join(undecided)}; they stay published until then"
         since_at = format_time(defined_ms)
         yield problem_row("undecided", "warning", text, "qdns service show", fqdn, since_at=since_at)
+
+
+def _frozen_problems(state: State, known: ServiceState, fqdn: str) -> Iterator[Row]:
+    """Report endpoints that keep an old verdict, because too few nodes can check them."""
+    if known.service.check.kind == "push":  # nodes that get no heartbeat have no vote, and need none
+        return
+    overridden = dict(known.overrides)
+    frozen = {
+        address: health
+        for endpoint, (address, health) in zip(known.service.endpoints, known.endpoints, strict=True)
+        if address not in overridden and _is_frozen(state, known, endpoint, health)
+    }
+    if not frozen:
+        return
+    address, health = next(iter(frozen.items()))
+    more = f" and {len(frozen) - 1} more" if len(frozen) > 1 else ""
+    node, withdrawal = health.withdrawn_votes[0]
+    text = (
+        f"{fqdn}: failover is frozen: too few nodes can check {address}{more}, so the last verdict stays "
+        f"({node}: {withdrawal.evidence})"
+    )
+    since_at = format_time(max(vote.at_ms for _, vote in health.withdrawn_votes))
+    yield problem_row("failover_frozen", "critical", text, "qdns service show", fqdn, since_at=since_at)
+
+
+def _is_frozen(state: State, known: ServiceState, endpoint: Endpoint, health: EndpointState) -> bool:
+    """Return whether the verdict would stay even if all nodes that still vote voted against it."""
+    if not health.withdrawn_votes or health.verdict == "undecided":
+        return False
+    sites = {
+        member.name: member.site
+        for member in state.members
+        if not endpoint.probe_from or member.name in endpoint.probe_from
+    }
+    against = {node: health.verdict == "down" for node, _ in health.votes}
+    return evaluate_votes(known.service.rule, against, sites, health.verdict) == health.verdict
 
 
 def _maintenance_note(row: Row, maintenance: Row) -> Row:

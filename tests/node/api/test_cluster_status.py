@@ -8,12 +8,12 @@ import pytest
 from node.api.cluster_status import build_status, local_row, peer_tokens
 from node.api.context import PeerAnswer
 from node.metrics.counters import ProbeSummary
-from node.state.command_types import DeleteTarget, ReportPush
+from node.state.command_types import DeleteTarget, ReportPush, WithdrawnVote, WithdrawVotes
 from node.state.node_tags import NodeTags
 from node.state.notification_progress import ReceiverStatus
 from node.state.push_targets import PushProgress
 from node.state.state import Receiver
-from tests.node.api.conftest import NOW_MS, Api, FakeCluster, Peer
+from tests.node.api.conftest import NOW_MS, WWW, Api, FakeCluster, Peer
 
 
 def peers(cluster: FakeCluster, **fields: Any) -> dict[str, PeerAnswer]:
@@ -140,6 +140,23 @@ def test_undecided_endpoints(cluster: FakeCluster) -> None:
     status = build_status(cluster.context(), peers(cluster))
     assert ["undecided", "push_behind"] == codes(status)
     assert "192.0.2.10, 192.0.2.11, 2001:db8::12" in status["problems"][0]["text"]
+
+
+def test_frozen_failover(cluster: FakeCluster) -> None:
+    """A verdict that the remaining votes cannot change is a problem, until enough nodes vote again."""
+
+    def withdraw(node: str) -> dict[str, Any]:
+        cluster.do(WithdrawVotes(node, (WithdrawnVote(WWW, "192.0.2.10", "cannot read the password"),)))
+        return build_status(cluster.context(), peers(cluster))
+
+    decided(cluster)
+    assert [] == codes(withdraw("ns1"))
+    status = withdraw("ns2")
+    assert ("critical", ["failover_frozen"]) == (status["health"], codes(status))
+    assert "192.0.2.10, so the last verdict stays (ns1: cannot read" in status["problems"][0]["text"]
+    assert ["failover_frozen"] == codes(withdraw("ns3"))
+    cluster.vote("192.0.2.10", True, "ns1", "ns2")
+    assert [] == codes(build_status(cluster.context(), peers(cluster)))
 
 
 def test_failing_receivers(cluster: FakeCluster) -> None:

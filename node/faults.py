@@ -15,6 +15,8 @@ FAULTS_MAX = 50
 """The status of a node lists so many, critical ones first."""
 INTERNAL_ERROR_S = 300.0
 """An unexpected exception is a problem for so long after it last happened."""
+WORKER_REPLACED_S = 60.0
+"""A worker is replaced within seconds. That stays a problem for so long, so that monitoring sees it."""
 
 FaultSeverity = Literal["critical", "warning", "note"]
 _SEVERITIES = ("critical", "warning", "note")
@@ -60,6 +62,11 @@ class Faults:
         """Report an unexpected exception that was logged under this event name."""
         text = f'an internal error happened in the last {INTERNAL_ERROR_S / 60:g} minutes; see "{event}" in its log'
         self.begin(Fault("internal_error", "warning", text), event, for_s=INTERNAL_ERROR_S)
+
+    def note_replaced_worker(self, worker: str) -> None:
+        """Report that a worker, such as "UDP worker 0", has hung or ended."""
+        text = f"{worker} hung or ended and was replaced; queries may have been lost; see the log"
+        self.begin(Fault("worker_replaced", "warning", text), worker, for_s=WORKER_REPLACED_S)
 
     def present(self) -> list[Fault]:
         """Return at most ``FAULTS_MAX`` faults, critical ones first."""

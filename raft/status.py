@@ -16,7 +16,7 @@ from raft.state_comparison import Divergence
 from raft.state_repair import RepairStatus
 from raft.tls import CertificateStatus as CertificateStatus  # noqa: PLC0414  # part of the status
 
-LOSS_SHOWN_S = 3600.0
+LOSS_SHOWN_S = 300.0
 
 RaftRole = Literal["leader", "follower", "candidate", "learner"]
 

@@ -57,7 +57,7 @@ def find_consistency_problems(nodes: list[Row]) -> Iterator[Row]:
         if report["repaired_s"] is not None and report["repaired_s"] < DAY_S:
             text = f"{name} had other data than the majority, and has repaired itself; please report this bug"
             severity: Literal["warning", "note"] = "warning" if _is_just_repaired(report) else "note"
-            yield problem_row("state_repaired", severity, text, "qdns bugreport")
+            yield problem_row("state_repaired", severity, text, "qdns bugreport") | {"subject": name}
     for index, names in skipped_by.items():
         text = f"{', '.join(names)} skipped the change at log index {index} because of an internal error; please report this bug"
         yield problem_row("entry_skipped", "warning", text, "qdns bugreport")
@@ -103,9 +103,7 @@ def find_replication_problems(nodes: list[Row]) -> Iterator[Row]:
                 f"its disk; {'it has caught up' if has_caught_up else 'it is catching up'}. Such a node can lose "
                 "confirmed changes of the whole cluster: next time, use qdns node replace"
             )
-            yield problem_row(
-                "entries_lost", "note" if has_caught_up else "warning", text, "qdns node show", name
-            )
+            yield problem_row("entries_lost", "warning", text, "qdns node show", name)
 
 
 def find_quorum_problems(replica: RaftStatus, own: Row) -> Iterator[Row]:

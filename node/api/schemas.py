@@ -884,7 +884,7 @@ class Node(TypedDict):
     stalled_s: Annotated[float | None, msgspec.Meta(description="for how long this leader cannot commit")]
     lost_entries: Annotated[
         dict[str, int],
-        msgspec.Meta(description="by node: acknowledged changes that it lacked in the last hour"),
+        msgspec.Meta(description="by node: acknowledged changes that it lacked in the last 5 minutes"),
     ]
     error: Annotated[str | None, msgspec.Meta(description="why it is not ready, and what to do")]
     worker_problem: NotRequired[

@@ -81,6 +81,7 @@ class TcpSupervisor:
             while True:
                 await _until_readable(*self._sockets)
                 await self._run_worker()
+                faults.note_replaced_worker("the TCP worker")
         except OSError as error:
             logger.error("tcp_worker.failed", detail=str(error), instead="the main process answers")
             text = (

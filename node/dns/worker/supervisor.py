@@ -375,6 +375,7 @@ class Supervisor:
         ending = "ended" if returncode is None else describe_exit(returncode)
         slot.last_error = slot.last_error or ending
         logger.warning("udp_worker.replaced", number=slot.number, pid=slot.pid, detail=ending)
+        faults.note_replaced_worker(f"UDP worker {slot.number}")
         self._unlink(slot)
         self.on_gone(slot.number)
         faults.end("reader_rejected", str(slot.number))

@@ -110,8 +110,10 @@ class LoadedCluster:
 
 
 @contextlib.contextmanager
-def loaded_cluster(folder: Path, raft: str = "", *, has_clocks: bool = False) -> Iterator[LoadedCluster]:
-    """Start three nodes with small disks; ``raft`` are lines of that configuration table."""
+def loaded_cluster(
+    folder: Path, raft: str = "", *, has_clocks: bool = False, more: str = ""
+) -> Iterator[LoadedCluster]:
+    """Start three nodes with small disks; ``raft`` are lines of that configuration table, ``more`` further tables."""
     data = folder / "cluster" / "data"
     clocks = Clocks(folder) if has_clocks else None
     with SmallDisks([data / f"ns{number}" for number in (1, 2, 3)], DISK_BYTES) as disks:
@@ -119,5 +121,5 @@ def loaded_cluster(folder: Path, raft: str = "", *, has_clocks: bool = False) ->
         def around(node: int) -> list[str]:
             return [*disks.command_prefix(), *(clocks.command_prefix(node) if clocks else ())]
 
-        with three_nodes(folder, raft, around) as nodes:
+        with three_nodes(folder, raft, around, more=more) as nodes:
             yield LoadedCluster(nodes, disks, clocks)

@@ -5,7 +5,7 @@ import os
 import signal
 import subprocess
 import sys
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -146,11 +146,11 @@ class Nodes:
         )
         (self.folder / "cluster.toml").write_text(text)
 
-    def start(self, *numbers: int) -> None:
-        """Start some nodes, or all."""
+    def start(self, *numbers: int, program: Sequence[str] = ("-m", "node")) -> None:
+        """Start some nodes, or all; ``program`` are the arguments of Python that run ``qdns``."""
         for number in numbers or self.numbers:
             log = (self.folder / f"ns{number}.log").open("ab")
-            words = [sys.executable, "-m", "node", "run", "-c", str(self.folder / "cluster.toml")]
+            words = [sys.executable, *program, "run", "-c", str(self.folder / "cluster.toml")]
             command = [*self._around(number), *self.lab.command(number, *words, "--node", f"ns{number}")]
             self._processes[number] = subprocess.Popen(
                 command,
@@ -247,6 +247,14 @@ def ask(address: str, port: int, name: str, type_: str = "A") -> set[str] | None
         return None
     wanted = dns.rdatatype.from_text(type_)
     return {rdata.to_text() for rrset in answer.answer if rrset.rdtype == wanted for rdata in rrset}
+
+
+def encryption_table(folder: Path) -> str:
+    """Write a secret into a folder; return the table ``[encryption]`` for it."""
+    secret = folder / "secret"
+    secret.write_text("s" * 40)
+    secret.chmod(0o600)
+    return f'[encryption]\nsecret = "file:{secret}"\n'
 
 
 ENDPOINT = Lab.extra(1)

@@ -1,7 +1,5 @@
 """Three nodes report their problems without being asked, also without a quorum."""
 
-import json
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -10,23 +8,16 @@ import pytest
 import requests
 
 from tests.live.cluster.local_cluster import LocalCluster
+from tests.live.receivers import read_inbox, script_receiver
 from tests.support.wait import wait_until
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 NAMES = ("ns1", "ns2", "ns3")
-APPEND = "import sys; open(sys.argv[1], 'a').write(sys.stdin.read() + chr(10))"
-
-
-def script_receiver(inbox: Path) -> str:
-    """Return the table of a receiver that appends each notification to a file."""
-    argv = json.dumps([sys.executable, "-S", "-c", APPEND, str(inbox)])
-    return f'\n[[notify]]\nname = "ops"\ntype = "script"\nargv = {argv}\n'
 
 
 def notifications(inbox: Path, code: str) -> list[dict[str, Any]]:
     """Return the notifications of the problem with this code."""
-    lines = inbox.read_text().split("\n")[:-1] if inbox.exists() else []
-    return [body for body in map(json.loads, lines) if body["data"].get("code") == code]
+    return [body for body in read_inbox(inbox) if body["data"].get("code") == code]
 
 
 def wait_for_events(inbox: Path, code: str, *events: str) -> None:

@@ -9,36 +9,17 @@ import pytest
 import requests
 
 from tests.live.cluster.local_cluster import LocalCluster
+from tests.live.processes import program_with_bug
 from tests.support.wait import wait_until
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
 
 NAMES = ("ns1", "ns2", "ns3")
 PATIENCE_S = 60
-WITH_BUG = """
-import runpy
-import raft.state_repair
-from node.state import machine
-from pathlib import Path
-
-def apply(state, index, data, *rest, original=machine.apply):
-    if b"poison" in data:
-        raise RuntimeError("a bug")
-    return original(state, index, data, *rest)
-
-def start_repair(self, original=raft.state_repair.StateRepair._start):
-    if not Path("no-repair").exists():
-        original(self)
-
-machine.apply = apply
-raft.state_repair.StateRepair._start = start_repair
-runpy.run_module("node", run_name="__main__")
-"""
 
 
 def start_with_bug(cluster: LocalCluster, name: str) -> None:
-    """Start a node that cannot apply entries with the word poison. The file ``no-repair`` delays its repair."""
-    cluster.start(name, ("-c", WITH_BUG))
+    cluster.start(name, program_with_bug(cluster.folder / "no-repair"))
 
 
 @pytest.fixture(name="cluster")

@@ -1,8 +1,6 @@
 """Nodes that restart without a leader, stopped processes, and damaged data directories."""
 
 import contextlib
-import os
-import signal
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -18,6 +16,7 @@ from node.dns.worker.process import stop_orphans
 from node.dns.worker.udp_workers import is_supported
 from raft.errors import EXIT_DISK_FAULT
 from tests.live.cluster.local_cluster import LocalCluster
+from tests.live.processes import stopped, worker_pid
 from tests.support.wait import wait_until
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(240)]
@@ -77,23 +76,6 @@ def cut_power(cluster: LocalCluster, *names: str) -> None:
         cluster.kill(name)
     for name in names:
         stop_orphans(cluster.folder / "data" / name / "udp_workers")
-
-
-def worker_pid(cluster: LocalCluster, name: str, module: str) -> int:
-    """Return the process ID of a node's ``udp_worker`` or ``tcp_worker``."""
-    pid = cluster.pid(name)
-    children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
-    return next(int(child) for child in children if module in Path(f"/proc/{child}/cmdline").read_text())
-
-
-@contextlib.contextmanager
-def stopped(pid: int) -> Iterator[None]:
-    os.kill(pid, signal.SIGSTOP)
-    try:
-        yield
-    finally:
-        with contextlib.suppress(ProcessLookupError):
-            os.kill(pid, signal.SIGCONT)
 
 
 def damage_journal(cluster: LocalCluster, name: str) -> str:
@@ -165,21 +147,12 @@ def test_workers_enforce_serve_stale_for(cluster: LocalCluster) -> None:
 def test_stopped_worker_is_reported_and_replaced(cluster: LocalCluster, module: str) -> None:
     start(cluster, "ns1")
     wait_for_answer(cluster, "ns1", ADDRESS, tcp=True)
-    with stopped(worker_pid(cluster, "ns1", module)):
+    with stopped(worker_pid(cluster.pid("ns1"), module)):
         wait_until(lambda: "worker_failed" in problems(cluster, "ns1"), "the status names the worker")
         assert 503 == get(cluster, "ns1", "/healthz").status_code
         wait_for_answer(cluster, "ns1", ADDRESS, tcp=module == "tcp_worker")
     wait_until(lambda: get(cluster, "ns1", "/healthz").ok, "the node is healthy again")
     assert f"{module}.hung" in (cluster.folder / "ns1.log").read_text()
-
-
-def test_advice_for_a_damaged_node_works(cluster: LocalCluster) -> None:
-    start(cluster, *NAMES)
-    assert "qdns node replace" in damage_journal(cluster, "ns3")
-    cluster.qdns("node", "replace", "ns3", by="ns1")
-    cluster.start("ns3")
-    cluster.wait_for("ns1", ns1="voter", ns2="voter", ns3="voter")
-    wait_for_answer(cluster, "ns3", ADDRESS)
 
 
 def test_advice_for_a_damaged_single_node_works(cluster: LocalCluster) -> None:

@@ -9,7 +9,7 @@ import pytest
 from tests.live.dnssec.validators import delv, missing, write_anchor
 from tests.live.loaded_cluster import Clocks
 from tests.support.netns import Lab, why_not
-from tests.support.nodes import DNS_PORT, ENDPOINT, Nodes, three_nodes
+from tests.support.nodes import DNS_PORT, ENDPOINT, Nodes, encryption_table, three_nodes
 from tests.support.wait import wait_until
 
 pytestmark = [
@@ -57,13 +57,6 @@ class SignedCluster:
         return {
             row["code"]: row["text"] for row in self.nodes.api("GET", number, "/v1/status").json()["problems"]
         }
-
-
-def encryption_table(folder: Path) -> str:
-    secret = folder / "secret"
-    secret.write_text("s" * 40)
-    secret.chmod(0o600)
-    return f'[encryption]\nsecret = "file:{secret}"\n'
 
 
 @pytest.fixture(name="cluster")

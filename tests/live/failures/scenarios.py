@@ -1,0 +1,387 @@
+"""A scenario for each row of the table of failures: it causes the failure, checks DNS, and confirms the reports."""
+
+import contextlib
+import os
+import shutil
+import signal
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import dns.dnssec
+import dns.name
+import dns.zone
+from cryptography.hazmat.primitives.asymmetric import ec
+
+from raft.errors import EXIT_DISK_FAULT
+from tests.live.cluster.faulty_endpoints import Endpoint
+from tests.live.failures.incident import ADDRESS, Incident, wait_for
+from tests.live.processes import child_pids, program_with_bug, stopped, worker_pid
+from tests.live.receivers import script_receiver
+from tests.support.netns import Lab
+from tests.support.nodes import encryption_table
+
+Scenario = Callable[[Incident], None]
+SCENARIOS: dict[str, Scenario] = {}
+"""By the text of the first column."""
+
+HOUR_S = 3600
+ENDPOINTS = [Lab.extra(number) for number in (2, 3, 4)]
+FALLBACK = "198.51.100.1"
+PORTS = {"one": 8081, "most": 8082, "all": 8083}
+"""The port of the health check of each service."""
+
+
+def scenario(failure: str) -> Callable[[Scenario], Scenario]:
+    """Register the scenario for a row."""
+    return lambda function: SCENARIOS.setdefault(failure, function)
+
+
+def common_tables(folder: Path) -> str:
+    """Return the configuration that every cluster needs: the two receivers of the table."""
+    pager = script_receiver(folder / "pager", 'severity = "critical"')
+    return encryption_table(folder) + script_receiver(folder / "team") + pager
+
+
+def service_tables(folder: Path) -> str:
+    """Return the configuration for the scenarios of endpoints and clocks."""
+    (folder / "exit-code").write_text("0")
+    services = "".join(
+        f'[[services]]\nfqdn = "{label}.example.org"\nhealthcheck = "tcp://{{}}:{port}"\nendpoints = {ENDPOINTS}\n'
+        + (f'fallback = ["{FALLBACK}"]\n' if label == "all" else "")
+        for label, port in PORTS.items()
+    )
+    return f"""{services}
+[[services]]
+fqdn        = "unchecked.example.org"
+healthcheck = {{ exec = "plugin" }}
+endpoints   = ["{ENDPOINTS[0]}"]
+
+[checks.exec.plugin]
+argv = ["/bin/sh", "-c", "read code < {folder}/exit-code; exit $code"]
+
+[[zones]]
+name        = "signed.test"
+nameservers = ["ns1.example.org"]
+"""
+
+
+# --- endpoints ------------------------------------------------------------------------------------
+
+
+def _wait_until_up(incident: Incident, label: str) -> None:
+    def is_up() -> bool:
+        service = incident.nodes.api("GET", 1, f"/v1/services/{label}.example.org", timeout_s=60).json()
+        return {endpoint["verdict"] for endpoint in service["endpoints"]} == {"up"}
+
+    wait_for(is_up, f"all endpoints of {label} are up")
+
+
+@contextlib.contextmanager
+def _failed_endpoints(incident: Incident, label: str, count: int) -> Iterator[None]:
+    """Start the endpoints of a service, and stop the first ones once all are up."""
+    servers = [Endpoint(address, PORTS[label]) for address in ENDPOINTS]
+    try:
+        for server in servers:
+            server.start()
+        _wait_until_up(incident, label)
+        incident.expect_answer(label, " ".join(ENDPOINTS))
+        incident.ignore_earlier_notifications()  # the endpoints were down when the nodes started
+        for server in servers[:count]:
+            server.stop()
+        yield
+    finally:
+        for server in servers:
+            server.stop()
+
+
+@scenario("an endpoint is down")
+def endpoint_down(incident: Incident) -> None:
+    with _failed_endpoints(incident, "one", 1):
+        incident.confirm("one.example.org", by=1)
+        incident.expect_answer("one", " ".join(ENDPOINTS[1:]))
+
+
+@scenario("most endpoints are down")
+def most_endpoints_down(incident: Incident) -> None:
+    with _failed_endpoints(incident, "most", 2):
+        incident.confirm("most.example.org", by=1)
+        incident.expect_answer("most", " ".join(ENDPOINTS))
+
+
+@scenario("all endpoints are down, with a fallback")
+def all_endpoints_down(incident: Incident) -> None:
+    with _failed_endpoints(incident, "all", 3):
+        incident.confirm("all.example.org", by=1)
+        incident.expect_answer("all", FALLBACK)
+
+
+@scenario("too few nodes can check an endpoint")
+def endpoint_unchecked(incident: Incident) -> None:
+    _wait_until_up(incident, "unchecked")
+    (incident.folder / "exit-code").write_text("3")  # "unknown" for a monitoring plugin
+    incident.confirm("unchecked.example.org", by=1)
+    incident.expect_answer("unchecked", ENDPOINTS[0])
+
+
+# --- nodes and the network ------------------------------------------------------------------------
+
+
+def _cut_power(incident: Incident, node: int) -> None:
+    """Kill a node with its workers."""
+    workers = child_pids(incident.nodes.pid(node))
+    incident.nodes.kill(node)
+    for pid in workers:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGKILL)
+    incident.expect_answer("ns1", "", node)
+
+
+@scenario("a node is down")
+def node_down(incident: Incident) -> None:
+    """Leaves ns3 down."""
+    _cut_power(incident, 3)
+    incident.write("without-ns3", 1, 2)
+    incident.confirm("ns3", by=1)
+
+
+@scenario("two of three nodes are down")
+def two_nodes_down(incident: Incident) -> None:
+    """Follows ``node_down``, and leaves only ns1 running."""
+    incident.write("last-write", 1, 2)
+    _cut_power(incident, 2)
+    incident.confirm("", by=1)
+    incident.expect_refused_write(1)
+    incident.expect_answer("last-write", ADDRESS, 1)
+
+
+@scenario("one node returns after a power cut")
+def power_cut(incident: Incident) -> None:
+    """Follows ``two_nodes_down``."""
+    _cut_power(incident, 1)
+    incident.nodes.start(1)
+    incident.expect_answer("last-write", ADDRESS, 1)
+    incident.expect_refused_write(1)
+    incident.confirm("", by=1)
+    incident.confirm("ns1", by=1)
+
+
+@scenario("no leader for longer than `serve_stale_for`")
+def data_expires(incident: Incident) -> None:
+    """Follows ``power_cut``."""
+    path = incident.nodes.folder / "cluster.toml"
+    path.write_text(path.read_text().replace("[dns]\n", '[dns]\nserve_stale_for = "20s"\n'))
+    incident.nodes.signal(1, signal.SIGHUP)
+    incident.expect_answer("last-write", "SERVFAIL", 1)
+    incident.confirm("ns1", by=1)
+    incident.nodes.start(2)
+    incident.expect_answer("last-write", ADDRESS, 1, 2)
+
+
+@scenario("a node is cut off")
+def node_cut_off(incident: Incident) -> None:
+    incident.write("before-cut")
+    incident.nodes.lab.isolate(3)
+    incident.write("during-cut", 1, 2)
+    incident.confirm("", by=3)
+    incident.confirm("ns3", by=1)
+    incident.expect_answer("before-cut", ADDRESS, 3)
+    incident.expect_answer("during-cut", "NXDOMAIN", 3)
+    incident.nodes.lab.rejoin(3)
+    incident.expect_answer("during-cut", ADDRESS, 3)
+
+
+@scenario("a worker is stopped")
+def worker_stopped(incident: Incident) -> None:
+    incident.write("before-worker")
+    with stopped(worker_pid(incident.nodes.pid(3), "udp_worker")):
+        incident.confirm("ns3", by=3)
+        incident.expect_answer("before-worker", ADDRESS, 3)
+
+
+@scenario("the main process is stopped")
+def main_process_stopped(incident: Incident) -> None:
+    incident.write("before-stop")
+    with stopped(incident.nodes.pid(1)):
+        incident.write("during-stop", 2, 3)
+        incident.confirm("ns1", by=2)
+        incident.expect_answer("before-stop", ADDRESS, 1)
+        incident.expect_answer("during-stop", "NXDOMAIN", 1)
+    incident.expect_answer("during-stop", ADDRESS, 1)
+
+
+# --- disks and data -------------------------------------------------------------------------------
+
+
+@scenario("a disk is full")
+def disk_full(incident: Incident) -> None:
+    incident.write("before-full")
+    ballast = incident.cluster.disks.fill(incident.nodes.folder / "data" / "ns2")
+    # The last page of the journal still has room for some entries.
+    for number in range(5):
+        path = f"/v1/zones/example.org/rrsets/filler-{number}.example.org/TXT"
+        incident.put(1, path, {"rdatas": [f'"{letter * 250}"' for letter in "abcd"]})
+    incident.write("while-full", 1, 3)
+    incident.confirm("ns2", by=1)
+    incident.expect_answer("before-full", ADDRESS, 2)
+    incident.expect_answer("while-full", "NXDOMAIN", 2)
+    ballast.unlink()
+    incident.expect_answer("while-full", ADDRESS, 2)
+
+
+@scenario("disks are slow")
+def disks_slow(incident: Incident) -> None:
+    incident.cluster.delay_syncs(500)
+    for number in range(5):
+        incident.write(f"slow-{number}")
+    incident.confirm("ns1", by=1)
+    incident.cluster.delay_syncs(0)
+
+
+@scenario("a node comes back with an older disk")
+def older_disk(incident: Incident) -> None:
+    """Only the leader that got the confirmations can notice, so an election on a busy machine needs a new attempt."""
+    assert any(_roll_back_follower(incident, f"lost-{attempt}") for attempt in range(3))
+
+
+def _roll_back_follower(incident: Incident, label: str) -> bool:
+    nodes = incident.nodes
+    nodes.wait_ready()
+    rows = {
+        number: nodes.api("GET", number, "/v1/status?scope=local", timeout_s=60).json()
+        for number in nodes.numbers
+    }
+    follower, *_, leader = sorted(rows, key=lambda number: rows[number]["role"] == "leader")
+    path = incident.cluster.data(follower) / "journal"
+    journal = path.read_bytes()
+    for number in range(3):
+        incident.write(f"{label}-{number}")
+    incident.terminate(follower)
+    path.write_bytes(journal)
+    nodes.start(follower)
+    incident.expect_answer(f"{label}-2", ADDRESS)
+
+    def is_leader_gone() -> bool:
+        row = nodes.status(leader)
+        return row is not None and (row["role"], row["term"]) != ("leader", rows[leader]["term"])
+
+    return incident.confirm(f"ns{follower}", by=leader, unless=is_leader_gone)
+
+
+def _empty(directory: Path) -> None:
+    """The directory itself is a mount point."""
+    for path in directory.iterdir():
+        if path.is_dir():
+            shutil.rmtree(path)
+        else:
+            path.unlink()
+
+
+@scenario("a data directory is lost")
+def data_lost(incident: Incident) -> None:
+    incident.terminate(3)
+    _empty(incident.cluster.data(3))
+    incident.nodes.start(3)
+    incident.write("after-loss", 1, 2)
+    incident.confirm("ns3", by=1)
+    incident.expect_answer("after-loss", "SERVFAIL", 3)
+    incident.terminate(3)
+    _replace(incident, 3)
+    incident.expect_answer("after-loss", ADDRESS, 3)
+
+
+@scenario("a data directory is damaged")
+def data_damaged(incident: Incident) -> None:
+    incident.terminate(2)
+    path = incident.cluster.data(2) / "journal"
+    journal = bytearray(path.read_bytes())
+    journal[len(journal) // 2] ^= 0xFF
+    path.write_bytes(journal)
+    incident.nodes.start(2)
+    assert EXIT_DISK_FAULT == incident.nodes.wait_ended(2)
+    assert "qdns node replace" in incident.cluster.last_line(2, "node.start_failed")
+    incident.write("after-damage", 1, 3)
+    incident.confirm("ns2", by=1)
+    _replace(incident, 2)
+    incident.expect_answer("after-damage", ADDRESS, 2)
+
+
+def _replace(incident: Incident, node: int) -> None:
+    """Follow the advice of the table for a stopped node, and wait until it votes again."""
+    _empty(incident.cluster.data(node))
+    incident.qdns("node", "replace", f"ns{node}", by=1)
+    incident.nodes.start(node)
+
+    def is_voter() -> bool:
+        rows = incident.nodes.api("GET", 1, "/v1/status", timeout_s=60).json()["nodes"]
+        return [(row["member_role"], row["state"]) for row in rows] == [("voter", "ready")] * 3
+
+    wait_for(is_voter, f"ns{node} votes again")
+
+
+@scenario("the data of one node differs")
+def data_differs(incident: Incident) -> None:
+    hold = incident.folder / "no-repair"
+    hold.touch()
+    incident.terminate(3)
+    incident.nodes.start(3, program=program_with_bug(hold))
+    incident.write("before-bug")
+    incident.write("poison", 1, 2)
+    incident.confirm("ns3", by=1)
+    incident.expect_answer("before-bug", ADDRESS, 3)
+    incident.expect_answer("poison", "NXDOMAIN", 3)
+    hold.unlink()
+    incident.expect_answer("poison", ADDRESS, 3)
+    incident.confirm("ns3", by=1)
+
+
+# --- signatures and other servers -----------------------------------------------------------------
+
+
+def _is_valid(incident: Incident, node: int, zone: str, now_s: float) -> bool:
+    """Return whether a node has a signature for the SOA of a zone that is valid at a Unix time."""
+    soa, keys = incident.query(node, zone, "SOA"), incident.query(node, zone, "DNSKEY")
+    if soa is None or keys is None or len(soa.answer) != 2 or not keys.answer:
+        return False
+    try:
+        dns.dnssec.validate(soa.answer[0], soa.answer[1], {dns.name.from_text(zone): keys.answer[0]}, now=now_s)
+    except dns.dnssec.ValidationFailure:
+        return False
+    return True
+
+
+def _expect_valid(incident: Incident, zone: str) -> None:
+    for node in incident.nodes.numbers:
+        wait_for(lambda n=node: _is_valid(incident, n, zone, time.time()), f"{zone} is valid on ns{node}")
+
+
+@scenario("one clock is wrong")
+def clock_wrong(incident: Incident) -> None:
+    wrong = incident.nodes.leader() or 1
+    incident.cluster.move_clock(wrong, 3 * HOUR_S)
+    incident.confirm(f"ns{wrong}", by=1)
+    incident.put(wrong, "/v1/zones/signed.test/dnssec", {})
+    _expect_valid(incident, "signed.test")
+    incident.cluster.move_clock(wrong, 0)
+
+
+@scenario("imported signatures end within 3 days")
+def signatures_end(incident: Incident) -> None:
+    text = "@ 300 SOA ns1.example.org. admin.example.org. 1 3600 600 86400 300\n@ 300 NS ns1.example.org.\n"
+    zone = dns.zone.from_text(text, "imported.test", relativize=False)
+    key, end_s = ec.generate_private_key(ec.SECP256R1()), int(time.time()) + 24 * HOUR_S
+    dnskey = dns.dnssec.make_dnskey(key.public_key(), "ECDSAP256SHA256", flags=257)
+    dns.dnssec.sign_zone(zone, keys=[(key, dnskey)], inception=end_s - 48 * HOUR_S, expiration=end_s)
+    (incident.folder / "imported.test.zone").write_text(zone.to_text(relativize=False))
+    incident.qdns("import", "imported.test.zone", "--yes", by=1)
+    incident.confirm("imported.test", by=1)
+    _expect_valid(incident, "imported.test")
+    assert not _is_valid(incident, 1, "imported.test", end_s + 1)
+
+
+@scenario("a push target is down")
+def push_target_down(incident: Incident) -> None:
+    target = ("rfc2136", "--server", Lab.extra(9), "--tsig", "push", "--zone", "example.org")
+    incident.qdns("push", "add", "closed-port", *target, by=1)
+    incident.confirm("closed-port", by=1)
+    incident.write("not-pushed")

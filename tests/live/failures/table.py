@@ -1,0 +1,33 @@
+"""The table of failures in docs/operations.md."""
+
+import re
+from dataclasses import dataclass
+
+from tests.docs.commands import ROOT
+
+
+@dataclass(frozen=True)
+class Report:
+    """A problem of the status, and its notification."""
+
+    code: str
+    receiver: str
+    """``team`` or ``pager``."""
+    event: str
+
+
+def read_failures() -> dict[str, list[Report]]:
+    """Return the reports of each row, in their order, by the text of the first column."""
+    section = (ROOT / "docs" / "operations.md").read_text().split("\n## Failures\n")[1].split("\n## ")[0]
+    _head, _rule, *rows = (line for line in section.splitlines() if line.startswith("|"))
+    failures = {}
+    for row in rows:
+        failure, _dns, status, notified, _action = (cell.strip() for cell in row.strip("|").split("|"))
+        codes = re.findall(r"`(\w+)`", status)
+        notifications = re.findall(r"(\w+): `([\w.]+)`", notified)
+        assert codes, f"no problem code for: {failure}"
+        assert failure not in failures, f"two rows for: {failure}"
+        failures[failure] = [
+            Report(code, receiver, event) for code, (receiver, event) in zip(codes, notifications, strict=True)
+        ]
+    return failures

@@ -21,6 +21,8 @@ LEADER_WAIT_S = 3.0
 """A starting node waits this long for a leader,"""
 CATCH_UP_WAIT_S = 10.0
 """and this long if it has found one, but still lacks entries."""
+LIMIT_S_MIN = 1.0
+"""Contact is noted only a few times a second, so a shorter ``serve_stale_for`` would expire on a healthy node."""
 SAVE_INTERVAL_S_MIN, SAVE_INTERVAL_S_MAX = 1.0, 60.0
 SAVES_PER_LIMIT = 20
 """After a crash the saved contact is one interval too old, so answers end up to a twentieth of the limit early."""
@@ -31,11 +33,15 @@ class Freshness:
 
     def __init__(self, cluster: Cluster, limit_s: Callable[[], float | None], path: Path | None) -> None:
         self._cluster = cluster
-        self._limit_s = limit_s
+        self._configured_limit_s = limit_s
         self._contact = LeaderContact(path)
         self._started_s = time.monotonic()
         self._has_data = False
         self._was_expired = False
+
+    def _limit_s(self) -> float | None:
+        limit_s = self._configured_limit_s()
+        return None if limit_s is None else max(limit_s, LIMIT_S_MIN)
 
     def has_data(self) -> bool:
         """Return whether the State is complete enough to answer from; stays true once it is."""
@@ -48,10 +54,10 @@ class Freshness:
         return self._has_data
 
     def _has_waited_enough(self, status: RaftStatus) -> bool:
-        if status.halt is not None:  # it gets no more entries, so there is no leader to wait for
-            return self._cluster.has_applied(status.halt.applied_index)
         if status.stored_commit_index is None:  # a new node would answer from the beginning of the log
             return False
+        if status.halt is not None:  # it gets no more entries, so there is no leader to wait for
+            return self._cluster.has_applied(status.halt.applied_index)
         wait_s = CATCH_UP_WAIT_S if status.has_quorum else LEADER_WAIT_S
         is_late = time.monotonic() - self._started_s >= wait_s
         return is_late and self._cluster.has_applied(status.stored_commit_index)

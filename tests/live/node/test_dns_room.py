@@ -199,11 +199,14 @@ def test_serve_stale_for() -> None:
     cluster = cluster_stub(state, lambda: has_quorum[0])
 
     async def run() -> None:
-        for answers_for_ever, limit_s in ((True, None), (False, 0.05)):
+        for answers_for_ever, limit_s in ((True, None), (False, 1.0)):
             component_ = component(cluster, limit_s)
             await component_.start()
             has_quorum[0] = False
-            await asyncio.sleep(0.6)
+            if answers_for_ever:
+                await asyncio.sleep(1.5)
+            else:
+                await until(lambda r=component_: r.view().is_stale)
             answer = exchange(query("www.example. A", use_edns=0), component_.view())
             assert (dns.rcode.NOERROR if answers_for_ever else dns.rcode.SERVFAIL) == answer.rcode()
             assert answers_for_ever or "serve_stale_for" in answer.options[0].text

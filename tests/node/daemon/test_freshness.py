@@ -79,6 +79,30 @@ def test_start(machine: Machine, cluster: Any, answers: tuple[bool, ...]) -> Non
     assert answers == tuple(seen)
 
 
+def test_new_node_that_halts_while_it_catches_up_does_not_answer(machine: Machine) -> None:
+    """It has only the beginning of the log, and would deny all names that were added later."""
+    halted = replace(ALONE, halt=Halt(5, "The disk is full."), stored_commit_index=None)
+    node = Freshness(cluster_stub(halted, applied_index=5), lambda: None, None)
+    machine.run_for(HOUR_S)
+    assert not node.has_data()
+
+
+@pytest.mark.parametrize("limit_s", [0.0, 0.1])
+def test_short_limit_does_not_expire_on_a_healthy_node(machine: Machine, limit_s: float) -> None:
+    cluster = cluster_stub(LEADER)
+    cluster.blocked_s = lambda: 0.2
+    node = Freshness(cluster, lambda: limit_s, None)
+    node.update()
+    expires_at_s = node.expires_at_s()
+    machine.run_for(0.25)  # until the next update
+    assert expires_at_s is not None
+    assert machine.uptime_s < expires_at_s
+    assert not node.is_expired()
+    cluster.status = lambda: ALONE
+    machine.run_for(2)
+    assert node.is_expired()
+
+
 def test_data_expires_while_the_raft_thread_hangs(machine: Machine) -> None:
     """Its last status still says that there is a quorum."""
     cluster = cluster_stub(LEADER)

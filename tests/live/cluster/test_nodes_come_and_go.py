@@ -24,6 +24,11 @@ def _cluster(tmp_path: Path) -> Iterator[LocalCluster]:
     cluster.stop()
 
 
+def wait_for_answer(cluster: LocalCluster, node: str, name: str) -> None:
+    """A node is a voter once it has the log, and answers once it has applied it."""
+    wait_until(lambda: cluster.ask(node, name).answer, f"{node} answers for {name}")
+
+
 def start_three_nodes(cluster: LocalCluster) -> None:
     """Start one node, write records, and add two nodes."""
     cluster.configure("ns1", "ns1")
@@ -44,7 +49,7 @@ def start_three_nodes(cluster: LocalCluster) -> None:
 
 def test_add_replace_and_remove_nodes(cluster: LocalCluster) -> None:
     start_three_nodes(cluster)
-    assert 1 == len(cluster.ask("ns3", f"w{RECORDS - 1}.example.org").answer)
+    wait_for_answer(cluster, "ns3", f"w{RECORDS - 1}.example.org")
     problems = {each["code"] for each in cluster.status("ns1")["problems"]}
     assert "config_differs" in problems  # ns1's own file knows of itself alone
 
@@ -56,7 +61,7 @@ def test_add_replace_and_remove_nodes(cluster: LocalCluster) -> None:
     assert dns.rcode.NOERROR != cluster.ask("ns3", "w0.example.org").rcode()
     assert "replaced  node ns3" in cluster.qdns("node", "replace", "ns3", by="ns2")
     cluster.wait_for("ns2", ns1="voter", ns2="voter", ns3="voter")
-    assert 1 == len(cluster.ask("ns3", "w0.example.org").answer)
+    wait_for_answer(cluster, "ns3", "w0.example.org")
 
     cluster.qdns(
         "node",
@@ -72,7 +77,7 @@ def test_add_replace_and_remove_nodes(cluster: LocalCluster) -> None:
     cluster.configure("ns4", "ns1", "ns2", "ns3", "ns4", replicas=["ns4"])
     cluster.start("ns4")
     cluster.wait_for("ns2", ns1="voter", ns2="voter", ns3="voter", ns4="replica")
-    assert 1 == len(cluster.ask("ns4", "w0.example.org").answer)
+    wait_for_answer(cluster, "ns4", "w0.example.org")
     refused = cluster.qdns("record", "set", "x.example.org", "A", "192.0.2.99", by="ns4", code=2)
     assert "replica, which is read-only" in refused
 
@@ -99,7 +104,7 @@ def test_force_new_cluster(cluster: LocalCluster) -> None:
     cluster.start("ns3")
     cluster.wait_for("ns3", ns3="voter")
     for number in range(RECORDS):
-        assert 1 == len(cluster.ask("ns3", f"w{number}.example.org").answer)
+        wait_for_answer(cluster, "ns3", f"w{number}.example.org")
     cluster.qdns("record", "set", "after.example.org", "A", "192.0.2.99", by="ns3")
     cluster.qdns("node", "add", "ns1", "--raft", f"{cluster.address('ns1')}:7300", by="ns3")
     cluster.configure("ns1", "ns1", "ns3")
@@ -112,4 +117,4 @@ def test_force_new_cluster(cluster: LocalCluster) -> None:
     shutil.rmtree(cluster.folder / "data" / "ns1")
     cluster.start("ns1")
     cluster.wait_for("ns3", ns1="voter", ns3="voter")
-    wait_until(lambda: cluster.ask("ns1", "after.example.org").answer, "ns1 has applied the log")
+    wait_for_answer(cluster, "ns1", "after.example.org")

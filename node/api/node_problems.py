@@ -31,9 +31,8 @@ def find_node_problems(row: Row, *, is_cut_off: bool) -> Iterator[Row]:
         yield problem_row("node_unreachable", "warning", text, *show, since_at=row.get("since_at"))
         return
     if row["state"] == "halted":
-        yield problem_row(
-            "node_halted", "warning", describe_halt(name, row["applied_index"], row["error"]), *show
-        )
+        halt = describe_halt(name, row["applied_index"], row["error"])
+        yield problem_row("node_halted", "warning", f"{halt} Until then, its DNS answers are outdated.", *show)
         return
     if row["state"] == "unknown":
         yield problem_row(
@@ -96,7 +95,7 @@ def _probe_problems(name: str, probes: Mapping[str, Any]) -> Iterator[Row]:
             are = "is" if late == 1 else "are"
             text = f"{pluralize(late, 'probe')} of {name} {are} overdue, {percent:g} % start late"
         is_full = probes.get("load", 0) >= 1
-        why = "it has too many probes" if is_full else "other processes keep its machine busy"
+        why = "it has too many probes" if is_full else "its machine is busy or was paused"
         text += f", by up to {probes.get('delay_ms', 0)} ms, because {why}: its health votes are delayed"
         yield problem_row("probes_late", "warning", text, "qdns node show", name)
     if probes.get("isolated"):

@@ -117,7 +117,7 @@ def find_quorum_problems(replica: RaftStatus, own: Row) -> Iterator[Row]:
         reached, count = replica.reached_voters, len(replica.voters)
         is_late = 2 * reached > count
         why = "the other nodes reply too late" if is_late else f"this node reaches {reached} of {count} nodes"
-        text = f"no quorum: {why}; {answers}"
+        text = f"no quorum: {why}; {answers}, and failover is frozen"
         yield problem_row("no_quorum", "critical", text, "qdns node list")
     elif replica.leader is None:
         text = f"no leader: election in progress; {answers}"

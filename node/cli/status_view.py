@@ -57,8 +57,8 @@ def _role(row: Json) -> str:
 
 
 def count_running(nodes: Iterable[Json]) -> int:
-    """Count the nodes that are ready, or connected with an unknown status."""
-    return sum(node["state"] in ("ready", "connected") for node in nodes)
+    """Count the nodes that are ready, answer without a leader, or are connected with an unknown status."""
+    return sum(node["state"] in ("ready", "outdated", "connected") for node in nodes)
 
 
 def split_replicas(nodes: Sequence[Json]) -> tuple[list[Json], list[Json]]:

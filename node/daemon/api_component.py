@@ -14,6 +14,7 @@ from node.api.sockets import ApiError, ApiSettings
 from node.api.status_page import StatusPage
 from node.cluster.cluster import Cluster
 from node.cluster.lease_ttl import LeaseAwareZones
+from node.daemon.certificate_expiry import watch_expiry
 from node.daemon.cluster_tables import ClusterTables
 from node.daemon.dns_component import DnsComponent
 from node.daemon.liveness import LivenessChecks
@@ -74,6 +75,8 @@ class ApiComponent:
         self._tasks.append(start_task(self._record_history(), "records the charts of the dashboard"))
         if self._certificate is not None:
             self._tasks.append(start_task(self._certificate.watch(), "reloads the certificate of the API"))
+            expiry = watch_expiry(self._certificate, "the API")
+            self._tasks.append(start_task(expiry, "reports the end of the API's certificate"))
 
     async def stop(self) -> None:
         for task in self._tasks:

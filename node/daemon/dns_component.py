@@ -14,6 +14,7 @@ import structlog
 
 from node.cluster.cluster import Cluster
 from node.cluster.lease_ttl import LeaseAwareZones
+from node.daemon.certificate_expiry import watch_expiry
 from node.daemon.dns_settings import DnsComponentSettings
 from node.daemon.freshness import Freshness
 from node.dns.classes import ClassViews
@@ -140,6 +141,8 @@ class DnsComponent:
         self._tasks.append(start_task(self.freshness.keep_saved(), "saves the time of the last quorum"))
         if self._certificate is not None:
             self._tasks.append(start_task(self._certificate.watch(), "reloads the certificate of DNS"))
+            expiry = watch_expiry(self._certificate, "DNS over TLS")
+            self._tasks.append(start_task(expiry, "reports the end of the certificate of DNS"))
 
     async def _await_readiness(self) -> None:
         """Let connections wait in inherited sockets for a while, rather than answer SERVFAIL."""

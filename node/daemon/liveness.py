@@ -4,7 +4,9 @@ from collections.abc import Callable
 
 from node.cluster.cluster import Cluster
 from node.dns.sockets import SelfCheck
+from node.faults import Fault, faults
 from node.probe.prober import Prober
+from node.timers import next_period
 
 LOG_SILENT_S_MAX = 5.0
 """One log entry may take a second or two."""
@@ -34,6 +36,17 @@ class LivenessChecks:
         """Return why the process should be restarted, or an empty text; overdue probes are no reason."""
         problems = await self.check()
         return "; ".join(filter(None, (problems["raft"], problems["dns"])))
+
+    async def watch_raft(self) -> None:
+        """Report a blocked Raft thread until cancelled. It cannot do so itself, and its last status looks healthy."""
+        while True:
+            problem = self._log_problem()
+            if problem:
+                text = f"{problem}, so this node gets no changes; check its disk"
+                faults.begin(Fault("raft_blocked", "critical", text))
+            else:
+                faults.end("raft_blocked")
+            await next_period(1.0)
 
     def _log_problem(self) -> str:
         blocked_s = self._cluster.blocked_s()

@@ -318,12 +318,8 @@ def _read_alarms(shared: object) -> list[Alarm]:
 def _describe(alarm: Alarm) -> str:
     if alarm.code == "node_unreachable":
         return f"{alarm.subject} is back" if alarm.has_ended else f"{alarm.subject} is down: {alarm.text}"
-    if alarm.code == "no_quorum":
-        return (
-            "the quorum is back; writes and failover work"
-            if alarm.has_ended
-            else f"{alarm.text}; failover is frozen"
-        )
+    if alarm.code == "no_quorum" and alarm.has_ended:
+        return "the quorum is back; writes and failover work"
     return f"resolved: {alarm.text}" if alarm.has_ended else alarm.text
 
 

@@ -9,6 +9,7 @@ import threading
 from collections.abc import AsyncIterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import requests
@@ -18,6 +19,7 @@ from node.daemon.liveness import LivenessChecks
 from node.daemon.systemd import SystemdNotifier
 from node.dns.sockets import SelfCheck
 from node.dns.worker.udp_workers import is_supported
+from node.faults import Faults
 from node.probe.prober import Prober, ProberSettings
 from node.state.command import Member, Seed
 from node.zone.name import from_text
@@ -233,3 +235,19 @@ def test_watchdog_gets_messages_while_node_is_live(tmp_path: Path) -> None:
     other = {"NOTIFY_SOCKET": "/nowhere", "WATCHDOG_USEC": "30000", "WATCHDOG_PID": "1"}
     asyncio.run(asyncio.wait_for(SystemdNotifier(other).watch(None), 20))  # type: ignore[arg-type]
     assert {"NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"}.isdisjoint(other)
+
+
+def test_blocked_raft_thread_is_a_fault(monkeypatch: pytest.MonkeyPatch) -> None:
+    faults, blocked_s = Faults(), [60.0]
+    monkeypatch.setattr("node.daemon.liveness.faults", faults)
+    checks = LivenessChecks(SimpleNamespace(blocked_s=lambda: blocked_s[0]), None, None)
+
+    async def block_and_release() -> None:
+        task = asyncio.create_task(checks.watch_raft())
+        await asyncio.sleep(0)
+        assert ["raft_blocked"] == [fault.code for fault in faults.present()]
+        blocked_s[0] = 0.1
+        await until(lambda: not faults.present(), "the fault ends")
+        task.cancel()
+
+    asyncio.run(block_and_release())

@@ -1,0 +1,33 @@
+"""Certificates of the API and of DNS over TLS that expire."""
+
+import asyncio
+import datetime as dt
+from pathlib import Path
+
+import pytest
+
+from node.daemon import certificate_expiry
+from node.faults import Faults
+from node.tls import Certificate, CertificateFiles
+from raft.certificates import create_ca, issue_server_certificate
+
+
+@pytest.mark.parametrize(("age_days", "severities"), [(60, []), (85, ["warning"]), (91, ["critical"])])
+def test_end_of_a_certificate_is_a_fault(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, age_days: int, severities: list[str]
+) -> None:
+    issued = dt.datetime.now(dt.UTC) - dt.timedelta(days=age_days)
+    pair = issue_server_certificate(create_ca("test"), "ns1", ["ns1.test"], days=90, now=lambda: issued)
+    files = CertificateFiles(tmp_path / "cert.pem", tmp_path / "key.pem")
+    files.cert.write_bytes(pair.certificate)
+    files.key.write_bytes(pair.key)
+    faults = Faults()
+    monkeypatch.setattr(certificate_expiry, "faults", faults)
+
+    async def look_once() -> None:
+        task = asyncio.create_task(certificate_expiry.watch_expiry(Certificate(files), "the API"))
+        await asyncio.sleep(0)
+        task.cancel()
+
+    asyncio.run(look_once())
+    assert severities == [fault.severity for fault in faults.present()]

@@ -5,11 +5,13 @@ import time
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from node.state.signing import PASS_STEPS
 from tests.live.dnssec.validators import Unbound, missing
 from tests.live.loaded_cluster import Clocks
 from tests.support.netns import Lab, why_not
@@ -63,6 +65,18 @@ class World:
         end = datetime.fromtimestamp(time.time() + (self.days + 9) * DAY_S, UTC).isoformat()
         for zone in (PARENT, CHILD):
             wait_until(lambda z=zone: self.status(z)["signatures_end_at"] > end, f"{zone} has new signatures")
+        self.wait_answered()
+
+    def wait_answered(self) -> None:
+        """Wait until all nodes answer with what the first has applied: the resolver may ask any of them."""
+
+        def has_serial_everywhere(zone: str) -> bool:
+            serial = self.nodes.api("GET", 1, f"/v1/zones/{zone}").json()["serial"]
+            answers = [self.nodes.answer(number, zone, "SOA") for number in self.nodes.numbers]
+            return all(answer and int(answer.pop().split()[2]) == serial for answer in answers)
+
+        for zone in (PARENT, CHILD):
+            wait_until(partial(has_serial_everywhere, zone), f"all nodes answer with the serial of {zone}")
 
     def status(self, zone: str) -> dict[str, Any]:
         """Return how a zone is signed."""
@@ -70,7 +84,15 @@ class World:
         return row
 
     def step(self) -> str:
-        """Return the step of the child's key."""
+        """Wait until the leader has taken the steps of the child's key that are due, and return the present one."""
+
+        def is_waiting() -> bool:
+            status = self.status(CHILD)
+            now = datetime.fromtimestamp(time.time() + self.days * DAY_S, UTC).isoformat()
+            is_overdue = bool(status["next_at"]) and status["next_at"] <= now
+            return not is_overdue and status["step"] not in PASS_STEPS
+
+        wait_until(is_waiting, "no step of the key is due")
         return str(self.status(CHILD)["step"])
 
     def replace_leader(self) -> None:
@@ -124,6 +146,7 @@ def test_no_response_is_bogus_for_months(world: World) -> None:
     world.move(1)  # the parent zone gets the DS when resolvers have forgotten unsigned answers
     world.replace_leader()
     wait_until(lambda: world.status(CHILD)["ds_seen"], "the parent zone has the DS")
+    world.wait_answered()
     world.check()
     steps = [world.step()]
     while world.days < DAYS:
@@ -141,7 +164,7 @@ def test_no_response_is_bogus_for_months(world: World) -> None:
         world.check()
         world.replace_leader()
         world.wait_renewed()
-        world.check()
         steps.append(world.step())
+        world.check()
     assert "replace-ds" in steps
-    assert steps[-1] in ("resign", "retire", "signed"), "the new key signs the zone"
+    assert steps[-1] in ("retire", "signed"), "the new key signs the zone"

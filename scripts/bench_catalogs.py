@@ -131,12 +131,15 @@ class Observed:
             self.serials[zone], self.seen_s[zone, each] = each, time.monotonic()
 
     async def poll(self, port: int, written: "Observed") -> None:
-        requester = Requester(ListenAddress(HOST, port))
+        requester = Requester(has_one_server=True)
+        server = ListenAddress(HOST, port)
         while True:
             for zone in [
                 zone for zone, serial in list(written.serials.items()) if serial > self.serials.get(zone, 1)
             ]:
-                response = await requester.ask(struct.pack("!4xH6x", 1) + zone + b"\0\x06\0\x01", None, 1)
+                response = await requester.ask(
+                    server, struct.pack("!4xH6x", 1) + zone + b"\0\x06\0\x01", None, 1
+                )
                 if response and response[7]:
                     self.note(zone, _first_serial(response))
             await asyncio.sleep(POLL_S)

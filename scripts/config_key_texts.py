@@ -103,7 +103,13 @@ TEXTS: dict[str, dict[str, str]] = {
         "exec": "programs for `exec` checks, by name",
         "credentials": "[passwords, tokens and client certificates](health.md#passwords-and-client-certificates) for checks, by name",
     },
+    "EgressTable": {
+        "allow": "networks that [limited clients](security.md#connections-for-limited-clients) may reach, even on loopback or on a node",
+        "deny": "networks that they may not reach; the longest prefix of `allow` and `deny` decides",
+        "probe_share": "share of one processor for the checks that they define in one zone",
+    },
     "CredentialsTable": {
+        "networks": "the only addresses that they are sent to; default: any, but only in checks of administrators",
         "services": "patterns of the services whose checks may use them",
         "user": "user name for HTTP Basic authentication",
         "password": "reference to the user's password",
@@ -111,7 +117,7 @@ TEXTS: dict[str, dict[str, str]] = {
         "cert": "client certificate with its chain, in PEM format",
         "key": "reference to the certificate's key",
     },
-    "ExecTable": {"argv": "program and arguments, run without a shell; the environment has `QDNS_ADDRESS` and `QDNS_NAME`"},
+    "ExecTable": {"argv": "program and arguments, run without a shell; the environment has `QDNS_ADDRESS` and `QDNS_NAME`", "networks": "the only addresses that it checks; default: any, but only in checks of administrators"},
     "ServiceTable": {
         "fqdn": "name of the service",
         "zone": "zone of the name; default: the longest matching zone",

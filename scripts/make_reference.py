@@ -98,7 +98,7 @@ ORDER = (
     ("FlapLimitTable", "Flap limit"), ("ServiceTable", "[[services]]"), ("EndpointTable", "Endpoints of a service"),
     ("CheckTable", "Health check of a service"), ("PartTable", "Parts of a health check"),
     ("TlsCheckTable", "TLS of a health check"), ("ChecksTable", "[checks]"), ("ExecTable", "[checks.exec.NAME]"),
-    ("CredentialsTable", "[checks.credentials.NAME]"), ("ClassTable", "[[classes]]"),
+    ("CredentialsTable", "[checks.credentials.NAME]"), ("EgressTable", "[egress]"), ("ClassTable", "[[classes]]"),
     ("PushTable", "[[push]]"), ("TsigTable", "[[tsig]]"), ("ApiTable", "[api]"), ("ApiTlsTable", "[api] tls"),
     ("TokenTable", "[[api.tokens]]"), ("OidcTable", "[api.oidc]"), ("OidcRoleTable", "[[api.oidc.roles]]"), ("NotifyTable", "[[notify]]"), ("StatsdTable", "[statsd]"),
     ("LogTable", "[log]"),

@@ -15,6 +15,7 @@ from node.api.replication_history import ReplicationHistory
 from node.api.status_page import StatusPage
 from node.api.zone_problems import ZoneChecks
 from node.faults import Fault
+from node.health.service import Check
 from node.metrics.counters import NodeCounters, ProbeSummary
 from node.state.command import FORMAT, Command
 from node.state.command_types import SealedKind, SealedTable, Target
@@ -235,6 +236,8 @@ class ApiContext:
         _no_secondaries
     )
     """Asks the secondaries about the first of these zones."""
+    check_refusal: Callable[[Check, str], str | None] = lambda _check, _address: None
+    """Why a limited client may not check an address, or None. Raises ``ValueError`` if that is no IP address."""
     secondary_warnings: Callable[[], Sequence[str]] = tuple
     faults: Callable[[], Sequence[Fault]] = tuple
     alarms: Callable[[], Sequence[Mapping[str, object]]] = tuple

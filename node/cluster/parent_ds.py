@@ -12,6 +12,7 @@ import dns.rdataclass
 import dns.rdatatype
 
 from node.addresses import host_of, join, port_of
+from node.egress import EgressPolicy
 from node.zone.name import Name, plain
 from node.zone.rrset import dnspython_name
 
@@ -36,15 +37,19 @@ class ParentDs:
     ttl: int = 0
 
 
-async def find_parent_ds(zone: Name, servers: Sequence[str] = ()) -> ParentDs:
+async def find_parent_ds(
+    zone: Name, servers: Sequence[str] = (), egress: EgressPolicy | None = None
+) -> ParentDs:
     """Query ``servers`` (``ip:port``), by default the name servers of the parent zone.
 
+    The owner of the parent zone chooses the addresses of its name servers, so ``egress`` applies to them.
     Servers that disagree are an error: some resolvers still see the old records. Raises ``DsUnknown``.
     """
     try:
         async with asyncio.timeout(LOOKUP_TIMEOUT_S):
             hosts = [[each] for each in servers] or await _parent_servers(zone)
-            answers = await asyncio.gather(*(_ask_host(zone, host) for host in hosts[:SERVERS_MAX]))
+            policy = None if servers else egress or EgressPolicy()
+            answers = await asyncio.gather(*(_ask_host(zone, host, policy) for host in hosts[:SERVERS_MAX]))
     except TimeoutError:
         raise DsUnknown(f"the name servers above {plain(zone)} took too long") from None
     except (dns.exception.DNSException, OSError) as error:
@@ -71,10 +76,13 @@ def _ipv4_first(addresses: Iterable[str]) -> list[str]:
     return sorted(addresses, key=lambda address: ":" in address)[:ADDRESSES_MAX]
 
 
-async def _ask_host(zone: Name, addresses: Sequence[str]) -> ParentDs:
+async def _ask_host(zone: Name, addresses: Sequence[str], egress: EgressPolicy | None) -> ParentDs:
     """Return the answer of the first address that gives one. Raises ``DsUnknown``."""
     reason = "it has no address"
     for address in addresses:
+        if egress is not None and (refusal := egress.refusal(host_of(address), port_of(address))):
+            reason = refusal
+            continue
         try:
             return await _ask(zone, address)
         except (dns.exception.DNSException, OSError, EOFError) as error:

@@ -12,6 +12,7 @@ from node.config.schema import (
     ChecksTable,
     ClusterTable,
     DnsTable,
+    EgressTable,
     EncryptionTable,
     HealthTable,
     LogTable,
@@ -75,6 +76,7 @@ class Config:
     encryption: EncryptionTable
     health: HealthTable
     checks: ChecksTable
+    egress: EgressTable
     api: ApiTable
     tsig: Sequence[TsigTable]
     notify: Sequence[NotifyTable]

@@ -97,6 +97,7 @@ def load_source(
         encryption=root.encryption,
         health=root.health,
         checks=root.checks,
+        egress=root.egress,
         api=root.api,
         tsig=root.tsig,
         notify=root.notify,

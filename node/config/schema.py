@@ -389,6 +389,7 @@ class ExecTable(Table):
     """[checks.exec.NAME]: a command for exec checks; exit code 0 is up, the first line of output is the evidence."""
 
     argv: Annotated[list[Annotated[str, Meta(min_length=1)]], Meta(min_length=1, max_length=64)]
+    networks: Annotated[list[NetworkEntry], Listed] = field(default_factory=list)
 
 
 class CredentialsTable(Table):
@@ -400,6 +401,7 @@ class CredentialsTable(Table):
     token: SecretText | None = None
     cert: FilePath | None = None
     key: KeyFile | None = None
+    networks: Annotated[list[NetworkEntry], Listed] = field(default_factory=list)
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Check the keys that depend on each other."""
@@ -425,6 +427,22 @@ class ChecksTable(Table):
     references: Annotated[list[ServerAddress], Listed, Meta(max_length=16)] = field(default_factory=list)
     exec: dict[Word, ExecTable] = field(default_factory=dict)
     credentials: dict[Word, CredentialsTable] = field(default_factory=dict)
+
+
+class EgressTable(Table):
+    """[egress]: where clients without the scope admin can make this node connect to."""
+
+    allow: Annotated[list[NetworkEntry], Listed] = field(default_factory=list)
+    deny: Annotated[list[NetworkEntry], Listed] = field(default_factory=list)
+    probe_share: Percent = default_text("10%")
+
+    def problems(self) -> Iterator[tuple[str, str]]:
+        """Check the keys that depend on each other."""
+        for network in self.deny:
+            if network in self.allow:
+                yield "deny", f"{network} is also in allow; remove one of them"
+        if not self.probe_share:
+            yield "probe_share", "probe_share must be at least 1%"
 
 
 _PUSH_KEYS = dict.fromkeys(TARGET_TYPES, "token! url") | {
@@ -549,6 +567,7 @@ class Root(Table):
     catalogs: list[CatalogTable] = field(default_factory=list)
     health: HealthTable = default_text({})
     checks: ChecksTable = default_text({})
+    egress: EgressTable = default_text({})
     services: list[ServiceTable] = field(default_factory=list)
     classes: list[ClassTable] = field(default_factory=list)
     push: list[PushTable] = field(default_factory=list)

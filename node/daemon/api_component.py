@@ -162,6 +162,7 @@ def _context(
         unreadable=lambda: components.tables.unreadable,
         test_receiver=partial(_test_receiver, components.notifier, settings.node),
         survey_secondaries=components.dns.monitor.survey,
+        check_refusal=partial(settings.prober.permissions.refusal, is_limited=True),
         secondary_warnings=lambda: components.dns.monitor.warnings,
         faults=faults.present,
         probes=prober.summary,

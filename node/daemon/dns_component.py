@@ -34,6 +34,7 @@ from node.dns.worker import stats
 from node.dns.worker.native import load_library, rejection_reason
 from node.dns.worker.supervisor import SupervisorSettings
 from node.dns.worker.udp_workers import UdpWorkers, is_supported
+from node.egress import EgressPolicy
 from node.faults import Fault, faults
 from node.state.state import Changed, State
 from node.tasks import start_task
@@ -51,7 +52,9 @@ _READY_TIMEOUT_S = 10.0
 class DnsComponent:
     """``zones`` has the zones to answer from; those of the State are transferred."""
 
-    def __init__(self, settings: DnsComponentSettings, cluster: Cluster, zones: LeaseAwareZones) -> None:
+    def __init__(
+        self, settings: DnsComponentSettings, cluster: Cluster, zones: LeaseAwareZones, egress: EgressPolicy
+    ) -> None:
         self.settings = settings
         self._cluster = cluster
         self._zones = zones
@@ -60,8 +63,10 @@ class DnsComponent:
         self._rules = _SelectionRules()
         self._classes = ClassViews(settings.node, cluster.keyring)
         self._forwarder = None if settings.forward is None else Forwarder(settings.forward)
-        self._notifier = Notifier(settings.notify, lambda: cluster.state, self._is_leader)
-        self.monitor = SecondaryMonitor(lambda: cluster.state, lambda: self.settings.notify, cluster.now_ms)
+        self._notifier = Notifier(settings.notify, lambda: cluster.state, self._is_leader, egress)
+        self.monitor = SecondaryMonitor(
+            lambda: cluster.state, lambda: self.settings.notify, cluster.now_ms, egress
+        )
         self._refresher = Refresher(
             lambda: cluster.state,
             cluster.propose,
@@ -279,6 +284,8 @@ class DnsComponent:
         is_leader = self._is_leader()
         if is_leader and not was_leader:
             self._notifier.became_leader()
+        elif was_leader and not is_leader:
+            self._notifier.lost_leadership()
         return is_leader
 
 

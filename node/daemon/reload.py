@@ -52,6 +52,7 @@ def compare(old: Config, new: Config) -> Difference:
             (new.health.interval, new.health.timeout),
         ),
         "checks": (old.checks, new.checks),
+        "egress": (old.egress, new.egress),
         "statsd": (old.statsd, new.statsd),
         "log.format": (old.log.format, new.log.format),
     }

@@ -26,10 +26,13 @@ from node.config.schema import ClusterTlsTable, NotifyTable, OidcTable, TsigTabl
 from node.config.secret import Secret, SecretError
 from node.daemon.check_credentials import credential_sources
 from node.daemon.dns_settings import WORKERS_DIRECTORY, DnsComponentSettings, NoReader, dns_settings
+from node.daemon.node_listeners import configured_listeners
 from node.dns.worker.udp_workers import is_supported
+from node.egress import EgressPolicy
 from node.faults import Fault, faults
 from node.metrics.statsd import StatsdSettings
 from node.notify.settings import Chat, Mail, NotifierSettings, Receiver, Script, Subscription, Webhook
+from node.probe.permissions import CheckPermissions
 from node.probe.prober import ProberSettings
 from node.push.settings import PusherSettings, TsigSecret, token_key
 from node.state.command import Member, Seed
@@ -177,6 +180,8 @@ class NodeSettings:
     push: PusherSettings = field(default_factory=PusherSettings, repr=False)
     notify: NotifierSettings = field(default_factory=lambda: NotifierSettings(""), repr=False)
     prober: ProberSettings = field(default_factory=ProberSettings)
+    listeners: tuple[str, ...] = ()
+    """``host:port`` or URL of all that the nodes of the configuration listen on."""
     statsd: StatsdSettings | None = None
     keyring: Keyring = NO_KEYRING
     signed_zones: Mapping[Name, SigningSettings] = field(default_factory=dict)
@@ -186,6 +191,11 @@ class NodeSettings:
     """Backup to start an empty cluster from, instead of the seed."""
     api_url: str = ""
     """URL at which others reach the API of this node; empty in development mode."""
+
+    @property
+    def egress(self) -> EgressPolicy:
+        """The one policy of all components."""
+        return self.prober.permissions.egress
 
     @property
     def tags(self) -> NodeTags:
@@ -264,8 +274,15 @@ def node_settings(config: Config, environ: Mapping[str, str] = os.environ) -> No
             ca_file=config.checks.ca_file,
             exec_checks={name: tuple(each.argv) for name, each in config.checks.exec.items()},
             credentials=credential_sources(config.checks.credentials, environ),
+            permissions=CheckPermissions(
+                EgressPolicy(config.egress.allow, config.egress.deny),
+                {name: table.networks for name, table in config.checks.credentials.items()},
+                {name: table.networks for name, table in config.checks.exec.items()},
+            ),
+            share_percent=config.egress.probe_share,
             references=tuple(config.checks.references),
         ),
+        listeners=configured_listeners(config),
         statsd=None
         if statsd is None
         else StatsdSettings(host_of(statsd.server), port_of(statsd.server), statsd.prefix, statsd.tags),

@@ -56,6 +56,7 @@ _HOST = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9._*-]+)(:[0-9]{1,5})?|[0-9A-F
 REQUEST_BODY_BYTES_MAX = 16 * 1024
 REQUEST_HEAD_CHARACTERS_MAX = 16 * 1024
 """Of the method, path, host and headers of a check together."""
+TEXT_CHARACTERS_MAX = 64 * 1024
 STATUS_RANGES_MAX = 64
 PARTS_MAX = 8
 """Of a composite check."""
@@ -137,6 +138,11 @@ class Endpoint(msgspec.Struct, frozen=True, omit_defaults=True):
     tags: tuple[str, ...] = ()
     """Labels by which operators select several endpoints."""
 
+    @property
+    def target(self) -> str:
+        """The address that is probed."""
+        return self.probe_address or self.address
+
 
 class Service(msgspec.Struct, frozen=True, omit_defaults=True):
     """A name, the addresses behind it, and the rules for publishing them."""
@@ -195,6 +201,22 @@ def canonical_address(text: str) -> str:
 def find_endpoint(service: Service, address: str) -> Endpoint | None:
     """Return the endpoint with this canonical address, or None."""
     return next((each for each in service.endpoints if each.address == address), None)
+
+
+def redefined_endpoints(old: Service | None, new: Service) -> list[Endpoint]:
+    """Return the endpoints whose probes are new or differ: in what is sent, where to, from where or how often."""
+    if old is None or _probe_settings(old) != _probe_settings(new):
+        return list(new.endpoints)
+    before = {(endpoint.address, endpoint.target, endpoint.probe_from) for endpoint in old.endpoints}
+    return [
+        endpoint
+        for endpoint in new.endpoints
+        if (endpoint.address, endpoint.target, endpoint.probe_from) not in before
+    ]
+
+
+def _probe_settings(service: Service) -> tuple[Check, int, int, int]:
+    return service.check, service.interval_ms, service.timeout_ms, service.recheck_ms
 
 
 def service_problem(service: Service) -> str | None:
@@ -290,6 +312,10 @@ def _kind_problem(check: Check) -> str | None:
             f"the check's body can have at most {REQUEST_BODY_BYTES_MAX // 1024} KiB",
         ),
         (
+            max(len(check.expect_body), len(check.send), len(check.expect)) > TEXT_CHARACTERS_MAX,
+            f"the check's expect_body, send and expect can each have at most {TEXT_CHARACTERS_MAX} characters",
+        ),
+        (
             check.credentials and not _TAG.fullmatch(check.credentials),
             "credentials is the name of a table [checks.credentials.NAME], not the secret itself",
         ),
@@ -327,9 +353,7 @@ def _parts_problem(check: Check) -> str | None:
 
 def _endpoints_problem(endpoints: tuple[Endpoint, ...]) -> str | None:
     for endpoint in endpoints:
-        problem = _address_problem(endpoint.address) or _address_problem(
-            endpoint.probe_address or endpoint.address
-        )
+        problem = _address_problem(endpoint.address) or _address_problem(endpoint.target)
         if problem:
             return problem
         if not 0 <= endpoint.weight < 2**20 or not 1 <= endpoint.priority <= 1000:

@@ -19,7 +19,9 @@ from node.probe.heartbeats import Heartbeats
 from node.probe.http import HttpProbe
 from node.probe.http_request import HttpRequest
 from node.probe.pattern import Patterns
+from node.probe.permissions import CheckPermissions
 from node.probe.result import ProbeFailed, ProbeResult, Progress
+from node.probe.shares import current_share
 from node.probe.tcp import explain_os_error, probe_tcp, probe_tls
 from node.probe.tls import SessionKey, Sessions, load_client_certificate, make_context
 from node.probe.transport import Tls
@@ -179,7 +181,9 @@ class ProbeResources:
         heartbeats: Heartbeats | None = None,
         clock_s: Callable[[], float] = time.monotonic,
         credentials: Mapping[str, CredentialSource] | None = None,
+        permissions: CheckPermissions | None = None,
     ) -> None:
+        self.permissions = permissions or CheckPermissions()
         self.credentials = CredentialStore(credentials or {}, clock_s)
         self.exec_checks = dict(exec_checks or {})
         """Command lines of exec checks by name, from this node's configuration."""
@@ -187,6 +191,8 @@ class ProbeResources:
         """None without a running node."""
         self.lag = LoopLag()
         self.patterns = Patterns()
+        self.limited_patterns = Patterns()
+        """Has its own worker, so that the patterns of limited clients delay no others."""
         self.sessions = Sessions(clock_s)
         """TLS sessions for resumption."""
         self._ca_file = ca_file
@@ -220,8 +226,13 @@ class ProbeResources:
             self._contexts[key] = certificate, context
         return Tls(self._contexts[key][1], host)
 
+    def refusal(self, check: Check, address: str) -> str | None:
+        """Return why the probe of this task may not send a check to an address, or None."""
+        return self.permissions.refusal(check, address, is_limited=current_share.get() is not None)
+
     async def close(self) -> None:
         await self.patterns.close()
+        await self.limited_patterns.close()
 
 
 logger = structlog.get_logger()
@@ -252,6 +263,8 @@ async def run(
 async def _run(
     check: Check, fqdn: Name, address: str, timeout_s: float, resources: ProbeResources, resume: bool
 ) -> ProbeResult:
+    if reason := resources.refusal(check, address):
+        return ProbeResult(False, 0, reason, tried=False)
     if check.kind == "composite":
         return await _run_parts(check, fqdn, address, timeout_s, resources)
     clock_s = asyncio.get_running_loop().time
@@ -336,7 +349,8 @@ async def _probe_http(
     def tls_for(redirected: HttpRequest) -> Tls:
         return _tls(redirected.check, fqdn, redirected.host, resources)
 
-    probe = HttpProbe(address, resources.patterns, progress, tls_for)
+    patterns = resources.patterns if current_share.get() is None else resources.limited_patterns
+    probe = HttpProbe(address, patterns, progress, tls_for, resources.refusal)
     if check.kind == "http":
         return await probe.run(request, None)
     tls = _tls(check, fqdn, host, resources, resume_at=address if resume else None)

@@ -62,6 +62,8 @@ class EndpointProbe:
     config: ProbeConfig
     is_remote: bool = True
     """Whether it is reached by the network; local addresses do not prove that the uplink works."""
+    limited_zone: Name | None = None
+    """The zone whose share pays for it, if a limited client defined it."""
     due_s: float = 0.0
     next_regular_s: float = 0.0
     """Time of the next regular probe; additional probes do not change it."""

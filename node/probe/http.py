@@ -28,9 +28,15 @@ class HttpProbe:
     """One probe of an endpoint: a request, and those that follow from redirects."""
 
     def __init__(
-        self, address: str, patterns: Patterns, progress: Progress, tls_for: Callable[[HttpRequest], Tls]
+        self,
+        address: str,
+        patterns: Patterns,
+        progress: Progress,
+        tls_for: Callable[[HttpRequest], Tls],
+        refusal: Callable[[Check, str], str | None],
     ) -> None:
-        """``tls_for`` returns the TLS settings for the request that follows from a redirect."""
+        """For the request that follows from a redirect, ``tls_for`` returns the TLS settings, ``refusal`` why it is forbidden."""
+        self._refusal = refusal
         self._address = address
         self._patterns = patterns
         self._progress = progress
@@ -58,9 +64,12 @@ class HttpProbe:
 
     def _follow(self, request: HttpRequest, reader: HttpReader, check: Check) -> HttpRequest:
         try:
-            return follow_redirect(request, reader.status, reader.location, self._address)
+            request = follow_redirect(request, reader.status, reader.location, self._address)
         except ProbeFailed as error:
             raise ProbeFailed(f"{_describe(reader, check)}: {error}") from None
+        if reason := self._refusal(request.check, self._address):
+            raise ProbeFailed(f"{_describe(reader, check)}: {reason}")
+        return request
 
     async def _fetch(self, exchange: "_HttpExchange", port: int, tls: Tls | None) -> None:
         """Read the response until it ends, or until an unfinished body has the expected text."""

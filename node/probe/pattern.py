@@ -6,6 +6,7 @@ run here.
 """
 
 import asyncio
+import contextlib
 import os
 import re
 import signal
@@ -14,7 +15,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-from node.probe.pattern_worker import SEARCH_LIMIT_S
+from node.probe.pattern_worker import RESPONSE, SEARCH_LIMIT_S
+from node.probe.shares import EXHAUSTED, current_share
 from node.programs import Program
 
 SLOW_FOR_S = 30.0
@@ -60,8 +62,19 @@ class Patterns:
 
         ``source`` identifies the endpoint: a slow search only delays searches of the same source.
         """
-        if cannot_backtrack(pattern) and len(pattern) * len(text) <= _PLAIN_STEPS_MAX:
-            return _search(pattern, text)
+        is_plain = cannot_backtrack(pattern) and len(pattern) * len(text) <= _PLAIN_STEPS_MAX
+        share = current_share.get()
+        if share is None:
+            return _search(pattern, text) if is_plain else await self._search_in_worker(pattern, text, source)
+        async with contextlib.nullcontext() if is_plain else share.search_lock:
+            if share.is_exhausted:
+                raise NotSearched(EXHAUSTED)
+            if not is_plain:
+                return await self._search_in_worker(pattern, text, source)
+            with share.charging():
+                return _search(pattern, text)
+
+    async def _search_in_worker(self, pattern: str, text: str, source: str) -> bool:
         if self._slow_until_s.get((pattern, source), 0.0) > asyncio.get_running_loop().time():
             raise PatternTooSlow
         async with self._lock:
@@ -85,6 +98,7 @@ class Patterns:
                 return await _exchange(worker, pattern, text)
         except (TimeoutError, OSError, EOFError):
             if await self._kill() == -signal.SIGVTALRM:
+                _charge(SEARCH_LIMIT_S)
                 self._mark_slow(pattern, source)
                 raise PatternTooSlow from None
             raise NotSearched("the process that searches bodies was killed") from None
@@ -131,10 +145,18 @@ def _search(pattern: str, text: str) -> bool:
 
 
 async def _exchange(worker: Program, pattern: str, text: str) -> bool:
-    """Send one request to the worker: two lengths and two texts; the response is one byte."""
+    """Send one request to the worker: two lengths and two texts."""
     parts = pattern.encode("utf-8", "replace"), text.encode("utf-8", "replace")
     await worker.write(struct.pack(">II", len(parts[0]), len(parts[1])) + parts[0] + parts[1])
-    response = await worker.read(1)
-    if not response:
+    response = await worker.read(RESPONSE.size)
+    if len(response) < RESPONSE.size:  # a pipe does not split so short a write
         raise EOFError("it has ended")
-    return response == b"1"
+    is_found, processor_s = RESPONSE.unpack(response)
+    _charge(processor_s)
+    return bool(is_found)
+
+
+def _charge(processor_s: float) -> None:
+    share = current_share.get()
+    if share is not None:
+        share.charge(processor_s)

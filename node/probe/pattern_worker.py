@@ -4,22 +4,26 @@ import re
 import signal
 import struct
 import sys
+import time
 from typing import BinaryIO
 
 SEARCH_LIMIT_S = 0.25
 """Processor time for one search; then the kernel ends the process with SIGVTALRM."""
+RESPONSE = struct.Struct(">?f")
+"""Whether the pattern was found, and the processor seconds of the search."""
 
 
 def main(requests: BinaryIO, responses: BinaryIO) -> None:
-    """Answer each request (two lengths, pattern, text) with one byte: found or not."""
+    """Answer each request (two lengths, pattern, text) with a ``RESPONSE``."""
     while len(head := requests.read(8)) == 8:
+        begun_s = time.process_time()
         pattern_bytes, text_bytes = struct.unpack(">II", head)
         pattern = requests.read(pattern_bytes).decode()
         text = requests.read(text_bytes).decode()
         signal.setitimer(signal.ITIMER_VIRTUAL, SEARCH_LIMIT_S)
         found = _is_found(pattern, text)
         signal.setitimer(signal.ITIMER_VIRTUAL, 0)
-        responses.write(b"1" if found else b"0")
+        responses.write(RESPONSE.pack(found, time.process_time() - begun_s))
         responses.flush()
 
 

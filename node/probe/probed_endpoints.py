@@ -79,8 +79,8 @@ class ProbedEndpoints:
         return changes
 
     def _update_service(self, before: ServiceState | None, now: ServiceState, changes: Changes) -> None:
-        if before is None or before.service != now.service:
-            self._configure_probes(now.service, changes)
+        if before is None or (before.service, before.limited) != (now.service, now.limited):
+            self._configure_probes(now.service, frozenset(now.limited), changes)
         known = dict(before.endpoints) if before else {}
         probes = self._probes[now.service.fqdn]
         for address, endpoint in now.endpoints:
@@ -96,7 +96,7 @@ class ProbedEndpoints:
             probe.contradicted_index = newest
             changes.contradicted.append(probe)
 
-    def _configure_probes(self, service: Service, changes: Changes) -> None:
+    def _configure_probes(self, service: Service, limited: frozenset[str], changes: Changes) -> None:
         config = config_of(service)
         old = self._probes.get(service.fqdn, {})
         new: dict[str, EndpointProbe] = {}
@@ -104,7 +104,7 @@ class ProbedEndpoints:
             if endpoint.probe_from and self._node not in endpoint.probe_from:
                 continue
             probe = old.get(endpoint.address)
-            target = endpoint.probe_address or endpoint.address
+            target = endpoint.target
             if probe is not None and (probe.config.check, probe.target) == (config.check, target):
                 del old[endpoint.address]
                 if probe.config != config:
@@ -115,6 +115,7 @@ class ProbedEndpoints:
                 probe = EndpointProbe(service.fqdn, endpoint.address, target, config, is_remote)
                 self._isolation.watch(probe)
                 changes.new.append(probe)
+            probe.limited_zone = service.zone if endpoint.address in limited else None
             new[endpoint.address] = probe
         self._probes[service.fqdn] = new
         self._remove(old, changes)

@@ -4,6 +4,7 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from hashlib import blake2b
 from pathlib import Path
 from random import random as random_share
@@ -20,8 +21,10 @@ from node.probe.endpoint_probe import EndpointProbe, Schedule
 from node.probe.heartbeats import Heartbeats
 from node.probe.history import BEHIND_PERCENT, History, Meter
 from node.probe.isolation import IsolationDetector
+from node.probe.permissions import CheckPermissions
 from node.probe.probed_endpoints import ProbedEndpoints
 from node.probe.result import ProbeResult
+from node.probe.shares import PERCENT, Share, Shares, current_share
 from node.probe.voter import Voter, is_up_for_others, why_stale
 from node.state.command import Command
 from node.state.state import State
@@ -40,6 +43,9 @@ class ProberSettings:
     """Command lines of exec checks by name; the argument ``{}`` becomes the address."""
     credentials: Mapping[str, CredentialSource] = field(default_factory=dict)
     """Secrets of checks, by name."""
+    permissions: CheckPermissions = field(default_factory=CheckPermissions)
+    share_percent: int = PERCENT
+    """Share of one processor for the checks that limited clients defined in a zone."""
     references: tuple[str, ...] = ()
     """``ip:port`` of targets beyond this node's uplink; if none answers, the node is isolated."""
     probes_max: int = 1_000
@@ -58,6 +64,8 @@ Run = Callable[[Check, Name, str, float, ProbeResources, bool], Awaitable[ProbeR
 _START_SPREAD_MAX_S = 10.0
 _TICK_S = 0.005
 """Probes that are due within one tick start together."""
+_SHARES_S = 0.02
+"""Interval for starting probes that wait for the share of their zone."""
 _REFRESH_S = 0.05
 _RESPONSIVE_MAX = 16
 _REASONS_MAX = 3
@@ -105,8 +113,14 @@ class Prober:
         self._meter = Meter(settings.probes_max)
         self._heartbeats = Heartbeats(node, state, lambda: self._running_s(clock_s()))
         self._resources = ProbeResources(
-            settings.ca_file, settings.exec_checks, self._heartbeats, clock_s, settings.credentials
+            settings.ca_file,
+            settings.exec_checks,
+            self._heartbeats,
+            clock_s,
+            settings.credentials,
+            settings.permissions,
         )
+        self._shares = Shares(settings.share_percent, max(1, settings.probes_max // 2), clock_s)
         self._running: set[asyncio.Task[None]] = set()
         self._wake = asyncio.Event()
         self._changed_services: dict[Name, None] | None = None
@@ -207,19 +221,34 @@ class Prober:
             self._voter.compare(self._probed.endpoints())
         if now_s >= self._stale_checked_s + _STALE_CHECK_S:
             self._withdraw_stale_votes(now_s)
+            self._shares.review()
         if self._meter.turn(now_s, time.thread_time()):
             self._log_lateness()
-        while len(self._running) < self._settings.probes_max:
-            probe = self._schedule.pop_due(now_s)
-            if probe is None:
-                break
-            self._start_probe(probe, now_s)
-        delay_s = min(self._schedule.next_due_s() - now_s, 1.0)
+        self._start_due(now_s)
+        delay_s = min(self._schedule.next_due_s() - now_s, _SHARES_S if self._shares.has_waiting else 1.0)
         if len(self._running) >= self._settings.probes_max:
             delay_s = 1.0  # the next finished probe wakes the task
         if self._changed_services != {}:
             delay_s = min(delay_s, refresh_in_s)
         return max(delay_s, _TICK_S)
+
+    def _start_due(self, now_s: float) -> None:
+        while len(self._running) < self._settings.probes_max:
+            probe = self._schedule.pop_due(now_s)
+            if probe is None:
+                break
+            if probe.limited_zone is None:
+                self._meter.start(now_s - probe.due_s)
+                self._start_probe(probe, None)
+            else:
+                self._shares.put(probe.limited_zone, probe)
+        if len(self._running) >= self._settings.probes_max:
+            return
+        for probe, share in self._shares.iter_ready():
+            self._meter.start(0.0)  # a zone that waits for its share does not show that the node is behind
+            self._start_probe(probe, share)
+            if len(self._running) >= self._settings.probes_max:
+                break
 
     def _refresh(self, now_s: float) -> None:
         """Update the probed endpoints from the State, and compare changed votes."""
@@ -228,6 +257,7 @@ class Prober:
         changes = self._probed.refresh(self._state(), stale)
         for probe in changes.removed:
             self._schedule.remove(probe)
+            self._shares.remove(probe)
             self.history.forget(probe.fqdn, probe.address)
             self._heartbeats.forget(probe.fqdn, probe.address)
             if probe.task is not None:
@@ -285,11 +315,15 @@ class Prober:
         interval_s = probe.config.interval_s
         return (share * interval_s - self._wall_s()) % interval_s
 
-    def _start_probe(self, probe: EndpointProbe, now_s: float) -> None:
-        self._meter.start(now_s - probe.due_s)
-        probe.task = asyncio.get_running_loop().create_task(self._run_probe(probe))
+    def _start_probe(self, probe: EndpointProbe, share: Share | None) -> None:
+        probe.task = asyncio.get_running_loop().create_task(self._run_probe(probe, share))
+        if share is not None:
+            probe.task.add_done_callback(partial(self._release, share, probe.config.check))
         self._running.add(probe.task)
         probe.task.add_done_callback(self._probe_ended)
+
+    def _release(self, share: Share, check: Check, _task: "asyncio.Task[None]") -> None:
+        self._shares.release(share, check)
 
     def _probe_ended(self, task: "asyncio.Task[None]") -> None:
         if len(self._running) >= self._settings.probes_max:
@@ -313,7 +347,8 @@ class Prober:
 
     # --- results -----------------------------------------------------------------------------------
 
-    async def _run_probe(self, probe: EndpointProbe) -> None:
+    async def _run_probe(self, probe: EndpointProbe, share: Share | None) -> None:
+        current_share.set(share)
         started_s = self._clock_s()
         config, resume = probe.config, probe.may_resume(started_s)
         try:

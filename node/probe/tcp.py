@@ -7,6 +7,7 @@ from typing import cast
 
 from node.health.service import Check
 from node.probe.result import ProbeFailed, Progress
+from node.probe.shares import EXHAUSTED
 from node.probe.tls import certificate_evidence, end_of_validity, expiry_warning
 from node.probe.transport import HandshakeProtocol, TcpTransport, Tls, TlsTransport
 
@@ -34,6 +35,7 @@ _LOCAL_ERRORS = {
     errno.ENFILE: "this node has no file descriptor left",
     errno.ENOBUFS: "this node has no buffers left",
     errno.ENOMEM: "this node has no memory left",
+    errno.EDQUOT: EXHAUSTED,
     errno.EAFNOSUPPORT: "this node does not speak this address family",
 }
 

@@ -11,6 +11,7 @@ import socket
 import ssl
 from typing import Any, NamedTuple
 
+from node.probe.shares import Share, current_share
 from node.probe.tls import AcquiredSession
 
 _RECEIVE_BYTES_MAX = 64 * 1024
@@ -32,6 +33,7 @@ class TcpTransport(asyncio.Transport):
         self._writing = False
         self._closed = False
         self._address = address, port
+        self._share = current_share.get()
         self._descriptor = -1
         """The event loop handles descriptors faster than socket objects."""
         self._connecting: list[socket.socket] = []
@@ -104,7 +106,18 @@ class TcpTransport(asyncio.Transport):
         self._protocol.connection_made(self)
         if not self._closed:
             self._reading = True
-            self._loop.add_reader(self._descriptor, self._read)
+            if self._share is None:
+                self._loop.add_reader(self._descriptor, self._read)
+            else:
+                self._loop.add_reader(self._descriptor, self._read_within, self._share)
+
+    def _read_within(self, share: Share) -> None:
+        """Charge TLS, parsing and decompression to the zone: the endpoint decides how much there is."""
+        if share.is_exhausted:
+            self._end(OSError(errno.EDQUOT, os.strerror(errno.EDQUOT)))
+            return
+        with share.charging():
+            self._read()
 
     def _read(self) -> None:
         try:

@@ -98,6 +98,8 @@ class ServiceState(msgspec.Struct, frozen=True, omit_defaults=True):
     """Whether the records may change soon, if the service has a ``ttl_min``."""
     is_down: bool = False
     """Whether all endpoints that count were down at the last evaluation outside maintenance."""
+    limited: tuple[str, ...] = ()
+    """Addresses of the endpoints whose probes a limited client defined or changed: the egress policy applies."""
 
     @property
     def ttl(self) -> int:

@@ -9,6 +9,7 @@ from starlette.responses import Response
 
 from node.api.authorization import require_allowed
 from node.api.cancellation import raise_if_cancelled
+from node.api.check_permissions import require_permitted_checks
 from node.api.context import ApiContext
 from node.api.dashboard.layout import fields_to_repeat, redirect_after, render_page
 from node.api.http_types import Handler, Proposal, Request
@@ -91,6 +92,7 @@ def propose_or_preview(
     if request.form.get("step") == "commit":
         return redirect_after(proposal, next_path)
     require_allowed(request.identity, proposal.command, context.state().whole)
+    require_permitted_checks(context, request.identity, proposal.command, context.state().whole)
     changes, events, can_undo = list[Row](), list[Row](), True
     if not lines:
         after = state_after(context.state(), proposal.command, context)

@@ -18,6 +18,7 @@ from node.api import schemas
 from node.api.authentication import require_scope
 from node.api.authorization import require_allowed
 from node.api.cancellation import raise_if_cancelled, until_cancelled
+from node.api.check_permissions import require_permitted_checks
 from node.api.context import ApiContext
 from node.api.http_types import SAFE_METHODS, Download, Proposal, Reply, Request, encode, json_response
 from node.api.models import BatchBody, Operation
@@ -148,6 +149,7 @@ def try_commands(commands: Iterable[Command], request: Request, context: ApiCont
     state = context.state().whole
     for command in until_cancelled(commands):
         require_allowed(request.identity, command, state)
+        require_permitted_checks(context, request.identity, command, state)
         state = state_after(state, command, context)
 
 

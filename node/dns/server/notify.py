@@ -1,13 +1,15 @@
 """Sends NOTIFY to secondaries (RFC 1996).
 
 The leader sends NOTIFY for each changed zone, and for all zones when it becomes the leader: the old leader may
-have stopped between applying a change and sending. Each secondary has its own schedule:
+have stopped between applying a change and sending. ``name_servers`` notifies the servers in NS
+records. Each secondary that an administrator configured has its own socket and schedule, so no zone can delay it:
 
 - A change is sent at once, for up to ``batch_max`` zones at a time, catalogs first.
 - Further changes of a zone within a second share one NOTIFY at the end of that second.
-- If a secondary does not respond, one zone is retried after 1, 2, 4 and 8 s, then every 10 s without end. When
+- If a secondary does not respond, one zone is retried after 1, 2, 4 and 8 s, then every 10 s. When
 it responds, all others follow at once.
 - If it responds for other zones only, the ignored zone is retried with doubled intervals of up to an hour.
+- The retries of either kind end after about a day. The next change starts them again.
 - Ten seconds after the last response for a zone, NOTIFY is sent once more.
 """
 
@@ -15,7 +17,6 @@ import asyncio
 import contextlib
 import functools
 import heapq
-import socket
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from itertools import islice
@@ -23,20 +24,20 @@ from itertools import islice
 import structlog
 
 from node.dns.message import notify_message
+from node.dns.server.name_servers import NameServerNotifier, NameServers, Timing, find_name_servers
 from node.dns.server.requester import Requester
 from node.dns.sockets import ListenAddress, read_address
-from node.dns.tree_walk import enabled_rrset
 from node.dns.tsig import Key
+from node.egress import EgressPolicy
 from node.state.catalogs import catalog_of
 from node.state.state import State, is_loaded
-from node.zone.name import Name, from_wire, iter_ancestors
-from node.zone.rrset import AAAA, NS, SOA, A
+from node.zone.name import Name, plain
+from node.zone.rrset import SOA
 from node.zone.zone import Zone
 
 logger = structlog.get_logger()
 
 Zones = Mapping[Name, Zone]
-_PORT = 53
 _SILENCES_LOGGED = 5
 """After this number of retries, about half a minute, a warning is logged."""
 
@@ -59,6 +60,12 @@ class NotifySettings:
     """Timeout for a response."""
     retry_first_s: float = 1.0
     retry_max_s: float = 10.0
+    silences_max: int = 8_000
+    """Retries for a configured secondary that does not respond at all."""
+    ignored_max: int = 36
+    """Retries for a zone that a configured secondary ignores."""
+    name_server_retries_s: tuple[float, ...] = (1.0, 4.0, 15.0, 60.0, 240.0)
+    """Pauses before the retries for a server in NS records. RFC 1996 section 3.6 suggests five."""
     ignored_max_s: float = 3_600.0
     """Longest interval for a zone that a secondary ignores while it responds for others."""
     interval_s: float = 1.0
@@ -74,46 +81,27 @@ def _read_addresses(texts: tuple[str, ...]) -> dict[ListenAddress, None]:
     return dict.fromkeys(map(read_address, texts))
 
 
-def targets(state: State, name: Name, settings: NotifySettings) -> dict[ListenAddress, None]:
-    """Return the configured targets, those of the zone's catalog, and its name servers except the primary in the SOA.
-
-    See RFC 1996 section 2.3. A zone that is unknown or not loaded has none.
-    """
-    zones, zone = state.zones, state.zones.get(name)
-    if zone is None or not is_loaded(state, name):
+def configured_targets(state: State, name: Name, settings: NotifySettings) -> dict[ListenAddress, None]:
+    """Return ``also_notify`` and the secondaries of the zone's catalog. A zone that is unknown or not loaded has none."""
+    if name not in state.zones or not is_loaded(state, name):
         return {}
     catalog = state.catalogs[name].catalog if name in state.catalogs else catalog_of(state, name)
-    found = _read_addresses(settings.also) | _read_addresses(catalog.secondaries if catalog else ())
-    servers = enabled_rrset(zone.node(zone.name), NS)
-    soa = enabled_rrset(zone.node(zone.name), SOA)
-    for rdata in servers.rdatas if servers is not None and settings.name_servers else ():
-        if soa is not None and soa.rdatas[0].lower().startswith(rdata.lower()):
-            continue
-        for address in _addresses(zones, from_wire(rdata)):
-            if address not in settings.own_addresses:
-                found[ListenAddress(address, _PORT)] = None
-    return found
+    return _read_addresses(settings.also) | _read_addresses(catalog.secondaries if catalog else ())
 
 
-def _addresses(zones: Zones, name: Name) -> list[str]:
-    """Return the addresses of a name from the closest zone of ours that has them."""
-    for ancestor in iter_ancestors(name):
-        zone = zones.get(ancestor)
-        node = None if zone is None else zone.node(name)
-        rrsets = [enabled_rrset(node, type_) for type_ in (A, AAAA)]
-        found = [rdata for rrset in rrsets if rrset is not None for rdata in rrset.rdatas]
-        if found:
-            return [
-                socket.inet_ntop(socket.AF_INET if len(each) == 4 else socket.AF_INET6, each) for each in found
-            ]
-    return []
+def other_targets(state: State, name: Name, settings: NotifySettings, egress: EgressPolicy) -> NameServers:
+    """Return the zone's name servers that are not configured as targets."""
+    if not settings.name_servers:
+        return NameServers([])
+    configured = configured_targets(state, name, settings)
+    return find_name_servers(state, name, settings.own_addresses, egress, configured)
 
 
 class _Secondary:
     """The pending and scheduled notifications of one secondary."""
 
-    def __init__(self, target: ListenAddress) -> None:
-        self.requester = Requester(target)
+    def __init__(self) -> None:
+        self.requester = Requester(has_one_server=True)
         self.now: dict[Name, int] = {}
         """Pending zones, with the number of times that each was ignored."""
         self._later: dict[Name, tuple[float, int]] = {}
@@ -153,11 +141,17 @@ class Notifier:
     """Sends notifications with the newest serial, on the schedule in the module's docstring."""
 
     def __init__(
-        self, settings: NotifySettings, state: Callable[[], State], is_leader: Callable[[], bool]
+        self,
+        settings: NotifySettings,
+        state: Callable[[], State],
+        is_leader: Callable[[], bool],
+        egress: EgressPolicy,
     ) -> None:
         self.settings = settings
         self.state = state
         self.is_leader = is_leader
+        self._egress = egress
+        self._name_servers = NameServerNotifier(state, is_leader, egress, self._timing)
         self._secondaries: dict[ListenAddress, _Secondary] = {}
         self._recent: dict[Name, bool] = {}
         """Zones that were announced within ``interval_s``, and whether they changed again."""
@@ -166,12 +160,15 @@ class Notifier:
         self._messages_of: tuple[object, object] = None, None
         self._notifying_all: asyncio.Task[None] | None = None
 
+    def _timing(self) -> Timing:
+        return Timing(self.settings.answer_s, self.settings.name_server_retries_s, self.settings.reminder_s)
+
     def zones_changed(self, names: Iterable[Name]) -> None:
         """Notify of these zones if this node is the leader. Call it in the event loop."""
         for name in names if self.is_leader() else ():
             if name in self._recent:
                 self._recent[name] = True
-            elif self._announce(name):
+            elif self._announce(name, is_change=True):
                 self._recent[name] = False
                 asyncio.get_running_loop().call_later(self.settings.interval_s, self._end_interval, name)
 
@@ -179,15 +176,18 @@ class Notifier:
         if self._recent.pop(name, False):
             self.zones_changed([name])
 
-    def _announce(self, name: Name) -> int:
-        """Queue a zone for its secondaries; return their number."""
-        found = targets(self.state(), name, self.settings)
-        for target in found:
+    def _announce(self, name: Name, *, is_change: bool) -> int:
+        """Queue a zone for its secondaries; return their number, in which all of its NS records count as one."""
+        state, settings = self.state(), self.settings
+        configured = configured_targets(state, name, settings)
+        for target in configured:
             if target not in self._secondaries:
-                secondary = self._secondaries[target] = _Secondary(target)
+                secondary = self._secondaries[target] = _Secondary()
                 secondary.task = asyncio.get_running_loop().create_task(self._serve(target, secondary))
             self._secondaries[target].add(name)
-        return len(found)
+        others = other_targets(state, name, settings, self._egress)
+        self._name_servers.announce(name, others, settings.keys, is_change=is_change)
+        return len(configured) + bool(others.targets or others.left_out)
 
     def became_leader(self) -> None:
         """Notify of all zones. Call it in the event loop."""
@@ -195,15 +195,20 @@ class Notifier:
             self._notifying_all.cancel()
         self._notifying_all = asyncio.get_running_loop().create_task(self._notify_all())
 
+    def lost_leadership(self) -> None:
+        """Leave the name servers to the next leader. Call it in the event loop."""
+        self._name_servers.clear()
+
     async def _notify_all(self) -> None:
         state = self.state()
         for name in dict.fromkeys((*state.catalogs, *state.zones)):
             if not self.is_leader():
                 return
-            await asyncio.sleep(self._announce(name) / self.settings.takeover_per_s)
+            await asyncio.sleep(self._announce(name, is_change=False) / self.settings.takeover_per_s)
 
     async def stop(self) -> None:
         self._recent.clear()
+        self._name_servers.clear()
         if self._notifying_all is not None:
             self._notifying_all.cancel()
         tasks = [each.task for each in self._secondaries.values() if each.task is not None]
@@ -230,6 +235,9 @@ class Notifier:
                     silences = 0
                 else:
                     silences += 1
+                    if silences > self.settings.silences_max and not secondary.has_news.is_set():
+                        logger.warning("notify.abandoned", target=str(target), zones=len(secondary.now))
+                        break
                     pause_s = min(
                         self.settings.retry_first_s * 2.0 ** min(silences - 1, 30), self.settings.retry_max_s
                     )
@@ -263,6 +271,8 @@ class Notifier:
             elif is_answered:
                 secondary.reminders.add(name)
                 secondary.plan(name, now_s + self.settings.reminder_s, 0)
+            elif ignored[name] >= self.settings.ignored_max and any(answered):
+                logger.warning("notify.abandoned", zone=plain(name), target=str(target))
             elif any(answered):
                 pause_s = self.settings.retry_first_s * 2.0 ** min(ignored[name], 30)
                 secondary.plan(name, now_s + min(pause_s, self.settings.ignored_max_s), ignored[name] + 1)
@@ -282,11 +292,11 @@ class Notifier:
         if name not in self._messages:
             self._messages[name] = (
                 notify_message(0, name, state.zones[name].get(name, SOA)),
-                targets(state, name, settings),
+                configured_targets(state, name, settings),
             )
         packet, wanted = self._messages[name]
         return (
-            secondary.requester.ask(packet, settings.keys.get(target), settings.answer_s)
+            secondary.requester.ask(target, packet, settings.keys.get(target), settings.answer_s)
             if target in wanted
             else None
         )

@@ -10,9 +10,10 @@ import structlog
 
 from node.dns.message import ANSWER, BadRecord, iter_records
 from node.dns.query import IN, parse
-from node.dns.server.notify import NotifySettings, targets
+from node.dns.server.notify import NotifySettings, configured_targets, other_targets
 from node.dns.server.requester import Requester
 from node.dns.sockets import ListenAddress
+from node.egress import EgressPolicy
 from node.state.secondary_lag import SecondaryLag, Serial, find_lag
 from node.state.state import State, is_served
 from node.zone.name import Name
@@ -34,8 +35,13 @@ class SecondaryMonitor:
     """Surveys on request. The leader also goes through all zones, one survey every ``PERIOD_S``."""
 
     def __init__(
-        self, state: Callable[[], State], settings: Callable[[], NotifySettings], now_ms: Callable[[], int]
+        self,
+        state: Callable[[], State],
+        settings: Callable[[], NotifySettings],
+        now_ms: Callable[[], int],
+        egress: EgressPolicy,
     ) -> None:
+        self._egress = egress
         self._state = state
         self._settings = settings
         self._now_ms = now_ms
@@ -55,31 +61,35 @@ class SecondaryMonitor:
         asked: dict[ListenAddress, list[Name]] = {}
         for name in names[:ZONES_MAX]:
             found[name] = []
-            for target in targets(state, name, settings) if is_served(state, name) else ():
+            if not is_served(state, name):
+                continue
+            others = other_targets(state, name, settings, self._egress)
+            for target in (*configured_targets(state, name, settings), *others.targets):
                 asked.setdefault(target, []).append(name)
+            await asyncio.sleep(0)
             if sum(map(len, asked.values())) >= QUERIES_MAX:
                 break
         async with self._surveys:
-            answers = await asyncio.gather(*(self._ask(*each) for each in asked.items()))
+            with contextlib.closing(Requester()) as requester:
+                answers = await asyncio.gather(*(self._ask(requester, *each) for each in asked.items()))
         state, now_ms = self._state(), self._now_ms()
         for target, serials in zip(asked, answers, strict=True):
             for name in filter(state.zones.__contains__, asked[target]):
                 found[name].append(find_lag(state, name, str(target), serials.get(name, "unreachable"), now_ms))
         return found
 
-    async def _ask(self, target: ListenAddress, names: list[Name]) -> dict[Name, Serial]:
+    async def _ask(self, requester: Requester, target: ListenAddress, names: list[Name]) -> dict[Name, Serial]:
         """Return the answers of one secondary; give up when it is silent twice."""
         serials: dict[Name, Serial] = {}
         key, silences = self._settings().keys.get(target), 0
-        with contextlib.closing(Requester(target)) as requester:
-            while silences < 2 and (some := [name for name in names if name not in serials][:_BURST]):
-                responses = await asyncio.gather(
-                    *(requester.ask(_soa_query(name), key, ANSWER_S) for name in some)
-                )
-                serials |= {
-                    name: _serial_in(each, name) for name, each in zip(some, responses, strict=True) if each
-                }
-                silences += not any(responses)
+        while silences < 2 and (some := [name for name in names if name not in serials][:_BURST]):
+            responses = await asyncio.gather(
+                *(requester.ask(target, _soa_query(name), key, ANSWER_S) for name in some)
+            )
+            serials |= {
+                name: _serial_in(each, name) for name, each in zip(some, responses, strict=True) if each
+            }
+            silences += not any(responses)
         return serials
 
     async def run(self, is_leader: Callable[[], bool]) -> None:

@@ -27,6 +27,7 @@ from immutables import Map
 from node.cluster.lease_ttl import LeaseAwareZones
 from node.daemon.dns_component import DnsComponent
 from node.daemon.dns_settings import DnsComponentSettings
+from node.egress import EgressPolicy
 from node.state.state import State
 from node.tls import CertificateFiles
 from node.zone.name import from_text
@@ -188,7 +189,7 @@ def cluster_stub(state: State, has_quorum: Callable[[], bool]) -> Any:
 
 def component(cluster: Any, serve_stale_for_s: float | None = None) -> DnsComponent:
     settings = DnsComponentSettings((), "ns1", serve_stale_for_s=serve_stale_for_s)
-    return DnsComponent(settings, cluster, LeaseAwareZones(cluster))
+    return DnsComponent(settings, cluster, LeaseAwareZones(cluster), EgressPolicy())
 
 
 def test_serve_stale_for() -> None:

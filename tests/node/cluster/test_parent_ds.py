@@ -1,7 +1,10 @@
 """Queries to the servers of the parent zone."""
 
 import asyncio
+import contextlib
+from ipaddress import ip_network
 from typing import Any
+from unittest.mock import AsyncMock
 
 import dns.flags
 import dns.message
@@ -10,6 +13,7 @@ import dns.rrset
 import pytest
 
 from node.cluster.parent_ds import DsUnknown, ParentDs, find_parent_ds
+from node.egress import EgressPolicy
 from node.zone.name import from_text
 
 ZONE = from_text("example.org")
@@ -47,6 +51,21 @@ def with_servers(*servers: Server) -> ParentDs:
         return await find_parent_ds(ZONE, addresses)
 
     return asyncio.run(query())
+
+
+def test_parent_servers_from_dns_get_no_query_on_loopback(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def query() -> None:
+        loop = asyncio.get_running_loop()
+        transport, _ = await loop.create_datagram_endpoint(Server, local_addr=("127.0.0.1", 0))
+        addresses = [[f"127.0.0.1:{transport.get_extra_info('sockname')[1]}"]]
+        monkeypatch.setattr("node.cluster.parent_ds._parent_servers", AsyncMock(return_value=addresses))
+        zone = from_text("example.org")
+        with contextlib.closing(transport):
+            with pytest.raises(DsUnknown, match="is a loopback address"):
+                await find_parent_ds(zone)
+            assert ParentDs() == await find_parent_ds(zone, egress=EgressPolicy([ip_network("127.0.0.1")]))
+
+    asyncio.run(query())
 
 
 def test_all_servers_have_the_same_ds() -> None:

@@ -84,8 +84,8 @@ class World:
                 prober.services_changed(applied.changed.services)
         return applied.result
 
-    def put(self, definition: Service):
-        return self.do(PutService(definition))
+    def put(self, definition: Service, *, is_limited: bool = False):
+        return self.do(PutService(definition, is_limited=is_limited))
 
     async def propose(self, command: Command) -> Outcome:
         self.proposed.append(command)

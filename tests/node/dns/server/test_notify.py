@@ -9,10 +9,11 @@ import dns.opcode
 import dns.tsig
 from immutables import Map
 
-from node.dns.server.notify import Notifier, NotifySettings, targets
+from node.dns.server.notify import Notifier, NotifySettings, configured_targets, other_targets
 from node.dns.server.secondary_monitor import SecondaryMonitor
 from node.dns.sockets import ListenAddress
 from node.dns.tsig import Key
+from node.egress import EgressPolicy
 from node.state.state import CatalogState, State
 from node.zone.catalog import Catalog
 from node.zone.name import Name, from_text
@@ -26,8 +27,8 @@ from tests.support.ports import free_port
 
 ZONES = zones(
     {
-        "example.": "@ NS ns2\n@ NS ns.other.\n@ NS ns.elsewhere.\nns2 A 192.0.2.2\nns2 AAAA 2001:db8::2\n",
-        "other.": "ns A 192.0.2.3\n",
+        "example.": "@ NS ns2\n@ NS ns.other.\n@ NS ns.elsewhere.\nns2 A 203.0.113.2\nns2 AAAA 2001:db8::2\n",
+        "other.": "ns A 203.0.113.3\n",
     }
 )
 EXAMPLE = from_text("example.")
@@ -35,14 +36,18 @@ EXAMPLE = from_text("example.")
 
 def test_targets_are_name_servers_and_also_notify() -> None:
     """RFC 1996 section 2.3: all NS with known addresses, except the SOA's MNAME and this server."""
-    settings = NotifySettings(also=("203.0.113.53:5353",), own_addresses=frozenset({"192.0.2.3"}))
-    assert {
-        ListenAddress("203.0.113.53", 5353),
-        ListenAddress("192.0.2.2", 53),
-        ListenAddress("2001:db8::2", 53),
-    } == set(targets(State(zones=Map(ZONES)), EXAMPLE, settings))
-    alone = NotifySettings(name_servers=False)
-    assert not targets(State(zones=Map(ZONES)), EXAMPLE, alone)
+    settings = NotifySettings(also=("203.0.113.53:5353",), own_addresses=frozenset({"203.0.113.3"}))
+    state = State(zones=Map(ZONES))
+    assert [ListenAddress("203.0.113.53", 5353)] == list(configured_targets(state, EXAMPLE, settings))
+    servers = [ListenAddress("203.0.113.2", 53), ListenAddress("2001:db8::2", 53)]
+    assert (servers, "") == other_targets(state, EXAMPLE, settings, EgressPolicy())
+    assert (
+        servers[1:]
+        == other_targets(
+            state, EXAMPLE, NotifySettings(("203.0.113.2:53", "203.0.113.3:53")), EgressPolicy()
+        ).targets
+    )
+    assert not other_targets(state, EXAMPLE, NotifySettings(name_servers=False), EgressPolicy()).targets
 
 
 class Secondary(asyncio.DatagramProtocol):
@@ -99,7 +104,10 @@ def run_notifier(
             },  # type: ignore[arg-type]
         )
         notifier = Notifier(
-            chosen, lambda: State(zones=Map(ZONES if zone_map is None else zone_map)), lambda: is_leader
+            chosen,
+            lambda: State(zones=Map(ZONES if zone_map is None else zone_map)),
+            lambda: is_leader,
+            EgressPolicy(),
         )
         try:
             async with asyncio.timeout(30):
@@ -165,6 +173,15 @@ def test_retry_interval_is_limited() -> None:
 
     run_notifier(test, unanswered=10_000, answer_s=0.01, retry_first_s=1.0, retry_max_s=10.0)
     assert [1, 2, 4, 8, 10, 10, 10] == pauses[:7]
+
+
+def test_retries_for_a_silent_secondary_end() -> None:
+    async def test(notifier: Notifier, secondary: Secondary) -> None:
+        notifier.zones_changed([EXAMPLE])
+        await until(lambda: not notifier._secondaries and len(secondary.received) >= 4)
+        assert 4 == len(secondary.received)
+
+    run_notifier(test, unanswered=10_000, silences_max=3)
 
 
 def test_unacknowledged_zone_does_not_delay_others() -> None:
@@ -280,7 +297,7 @@ def test_unreachable_secondary_does_not_delay_others() -> None:
         ]
         also = tuple(f"127.0.0.1:{each.get_extra_info('sockname')[1]}" for each in transports)
         settings = NotifySettings(also, name_servers=False, answer_s=60, batch_max=8)
-        notifier = Notifier(settings, lambda: State(zones=Map(many)), lambda: True)
+        notifier = Notifier(settings, lambda: State(zones=Map(many)), lambda: True, EgressPolicy())
         notifier.became_leader()
         async with asyncio.timeout(30):
             await until(lambda: len(reachable.received) == 40)
@@ -296,7 +313,7 @@ def test_unreachable_secondary_does_not_delay_others() -> None:
 def test_monitor_warns_of_a_secondary_that_is_silent_twice() -> None:
     async def test(notifier: Notifier, secondary: Secondary) -> None:
         answering, silent = notifier.settings, f"127.0.0.1:{free_port()}"
-        monitor = SecondaryMonitor(notifier.state, lambda: notifier.settings, wall_clock_ms)
+        monitor = SecondaryMonitor(notifier.state, lambda: notifier.settings, wall_clock_ms, EgressPolicy())
         both = NotifySettings(also=(*answering.also, silent), name_servers=False)
         for notifier.settings, expected in ((both, []), (both, [f"{silent} does not answer"]), (answering, [])):
             await monitor.check_some()

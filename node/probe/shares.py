@@ -1,0 +1,178 @@
+"""Gives each zone a fair share of the prober for the checks that limited clients defined.
+
+A share has two parts: processor time, and connections that are open at once. Probes beyond it wait in their zone's
+queue, and the zones take turns. All shares together leave half of the prober to the checks of administrators.
+"""
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Callable, Iterator
+from contextvars import ContextVar
+
+from node.faults import Fault, faults
+from node.health.service import Check
+from node.probe.endpoint_probe import EndpointProbe
+from node.zone.name import Name, plain
+
+PERCENT = 10
+"""Default share of one processor for a zone."""
+ALL_PERCENT = 50
+"""For all zones together, unless the share of one is greater."""
+EXHAUSTED = "the checks of this zone need more than [egress] probe_share of this node"
+_SAVED_S = 2.0
+"""A share that is not used adds up for so long."""
+_DEBT_S_MAX = 0.25
+"""With a greater debt of processor time, running probes are ended, too."""
+_START_S = 0.000_25
+"""Processor time that a connection is charged before it reads anything."""
+_OTHER_START_S = {"exec": 0.01, "push": 0.000_05}
+"""The same for kinds of checks without a connection."""
+_FREE_PER_OPEN = 4
+"""A zone opens a connection only while so many are free for each that it has.
+
+Of 500, the first zone that takes all it can gets 100, the second 80, the third 64. So some remain for the next zone.
+"""
+_LATE_S = 1.0
+_PROBLEM_S = 60.0
+
+
+class _Budget:
+    """A token bucket of processor seconds, which may be overdrawn."""
+
+    def __init__(self, percent: int, clock_s: Callable[[], float]) -> None:
+        self._rate = percent / 100
+        self._clock_s = clock_s
+        self._full_at_s = clock_s()
+
+    @property
+    def left_s(self) -> float:
+        return self._rate * (_SAVED_S - max(0.0, self._full_at_s - self._clock_s()))
+
+    @property
+    def is_full(self) -> bool:
+        return self._full_at_s <= self._clock_s()
+
+    def spend(self, seconds: float) -> None:
+        self._full_at_s = max(self._full_at_s, self._clock_s()) + seconds / self._rate
+
+
+class Share:
+    """What one zone uses, and its waiting probes."""
+
+    def __init__(self, budget: _Budget, common: _Budget) -> None:
+        self.budget = budget
+        self._common = common
+        self.connections = 0
+        self.waiting: dict[EndpointProbe, None] = {}
+        self.search_lock = asyncio.Lock()
+        """Lets only one search of the zone queue for the worker that all zones share."""
+
+    @property
+    def is_exhausted(self) -> bool:
+        return self.budget.left_s < -_DEBT_S_MAX
+
+    def charge(self, seconds: float) -> None:
+        """Count processor time."""
+        self.budget.spend(seconds)
+        self._common.spend(seconds)
+
+    @contextlib.contextmanager
+    def charging(self) -> Iterator[None]:
+        """Charge the processor time of a block, which must not await."""
+        begun_s = time.thread_time()
+        try:
+            yield
+        finally:
+            self.charge(time.thread_time() - begun_s)
+
+
+current_share: ContextVar[Share | None] = ContextVar("current_share", default=None)
+"""The share that pays for the probe of this task; None if an administrator defined the check."""
+
+
+class Shares:
+    """The shares of all zones."""
+
+    def __init__(self, percent: int, connections_max: int, clock_s: Callable[[], float]) -> None:
+        self._percent = percent
+        self._free = connections_max
+        self._clock_s = clock_s
+        self._common = _Budget(max(percent, ALL_PERCENT), clock_s)
+        self._shares: dict[Name, Share] = {}
+        self._turns: dict[Name, None] = {}
+        """Zones with waiting probes, the next one first."""
+
+    @property
+    def has_waiting(self) -> bool:
+        return bool(self._turns)
+
+    def put(self, zone: Name, probe: EndpointProbe) -> None:
+        """Queue a probe that is due."""
+        if zone not in self._shares:
+            self._shares[zone] = Share(_Budget(self._percent, self._clock_s), self._common)
+        self._shares[zone].waiting[probe] = None
+        self._turns[zone] = None
+
+    def remove(self, probe: EndpointProbe) -> None:
+        """Remove a probe from its queue, if it waits."""
+        if probe.limited_zone in self._shares:
+            self._shares[probe.limited_zone].waiting.pop(probe, None)
+
+    def iter_ready(self) -> Iterator[tuple[EndpointProbe, Share]]:
+        """Yield the probes that may start now, one of each zone in turn. Call ``release`` when one has ended."""
+        zones = list(self._turns)
+        while zones:
+            served = []
+            for zone in zones:
+                if self._common.left_s <= 0:
+                    return
+                probe = self._take(zone)
+                if probe is not None:
+                    served.append(zone)
+                    yield probe, self._shares[zone]
+            zones = served
+
+    def _take(self, zone: Name) -> EndpointProbe | None:
+        share = self._shares[zone]
+        probe = next(iter(share.waiting), None)
+        if probe is None:
+            del self._turns[zone]
+            return None
+        if share.budget.left_s <= 0 or share.connections * _FREE_PER_OPEN >= self._free:
+            return None
+        del share.waiting[probe]
+        self._turns[zone] = self._turns.pop(zone)
+        parts = _parts(probe.config.check)
+        share.connections += len(parts)
+        self._free -= len(parts)
+        share.charge(sum(_OTHER_START_S.get(part.kind, _START_S) for part in parts))
+        return probe
+
+    def release(self, share: Share, check: Check) -> None:
+        """Give back the connections of a probe."""
+        count = len(_parts(check))
+        share.connections -= count
+        self._free += count
+
+    def review(self) -> None:
+        """Report a zone that is held back, and forget idle ones. Call it about once a second."""
+        late_before_s = self._clock_s() - _LATE_S
+        held = []
+        for zone, share in list(self._shares.items()):
+            first = next(iter(share.waiting), None)
+            if share.is_exhausted or (first is not None and first.due_s < late_before_s):
+                held.append(plain(zone))
+            elif zone not in self._turns and not share.connections and share.budget.is_full:
+                del self._shares[zone]
+        if held:
+            more = f" and {len(held) - 1} more" if len(held) > 1 else ""
+            text = (
+                f"checks of {held[0]}{more} are late, as they need more than their share of this node; "
+                "use longer intervals or shorter timeouts, or raise [egress] probe_share"
+            )
+            faults.begin(Fault("probes_limited", "warning", text, held[0]), for_s=_PROBLEM_S)
+
+
+def _parts(check: Check) -> list[Check]:
+    return [part.check for part in check.parts] or [check]

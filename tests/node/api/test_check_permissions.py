@@ -1,0 +1,77 @@
+"""Health checks that clients without the scope admin write."""
+
+from functools import partial
+
+import pytest
+from msgspec.structs import replace
+
+from node.health.service import Check, Endpoint
+from node.probe.permissions import CheckPermissions
+from node.state.command import DeleteService, PutEndpoint, PutService
+from node.state.command_types import ApiToken, PutToken
+from node.zone.name import from_text
+from tests.node.api.conftest import ZONE, Api, FakeCluster, service
+from tests.node.api.test_tokens import bearer, digest_of
+
+APP = from_text("app", ZONE)
+PATH = "/v1/services/app.example.org"
+TENANT, ADMIN = bearer("qdns_tenant_1"), bearer("qdns_admin_1")
+
+
+@pytest.fixture(name="api")
+def _api(cluster: FakeCluster) -> Api:
+    for name, scope in (("admin", "admin"), ("tenant", "write zone=example.org")):
+        cluster.do(PutToken(ApiToken(name, bytes.fromhex(digest_of(f"qdns_{name}_1")), (scope,))))
+    return Api(cluster, check_refusal=partial(CheckPermissions().refusal, is_limited=True))
+
+
+def body(*endpoints: object, **fields: object) -> dict[str, object]:
+    return {"check": "http://{}:80/health", "endpoints": list(endpoints), **fields}
+
+
+@pytest.mark.parametrize(
+    "endpoint", ["127.0.0.1", {"address": "203.0.113.1", "probe_address": "169.254.169.254"}]
+)
+def test_only_an_administrator_checks_a_forbidden_address(
+    api: Api, cluster: FakeCluster, endpoint: object
+) -> None:
+    refused = api.put(PATH, json=body(endpoint), headers=TENANT)
+    assert 403 == refused.status_code
+    assert "[egress] allow" in refused.json()["detail"]
+    assert APP not in cluster.state.services
+    assert api.put(PATH, json=body(endpoint), headers=ADMIN).is_success
+    assert () == cluster.state.services[APP].limited
+
+
+def test_tenant_cannot_redefine_the_probe_of_an_administrator(api: Api, cluster: FakeCluster) -> None:
+    assert api.put(PATH, json=body("127.0.0.1"), headers=ADMIN).is_success
+    for change in ({"check": "http://{}:7380/health"}, {"check": "http://{}:80/x"}, {"interval_ms": 1500}):
+        assert 403 == api.put(PATH, json=body("127.0.0.1", **change), headers=TENANT).status_code
+    assert 403 == api.put(f"{PATH}/endpoints/127.0.0.2", json={}, headers=TENANT).status_code
+    assert api.put(PATH, json=body("127.0.0.1", ttl=9), headers=TENANT).is_success
+    assert api.put(f"{PATH}/endpoints/203.0.113.1", json={}, headers=TENANT).is_success
+    assert ("203.0.113.1",) == cluster.state.services[APP].limited
+
+
+def test_undo_and_batch_are_checked(api: Api, cluster: FakeCluster) -> None:
+    cluster.do(PutService(service("127.0.0.1", fqdn=APP)))
+    cluster.do(DeleteService(APP), actor="tenant")
+    undo = api.call("POST", f"/v1/audit/{cluster.state.index}/undo", json={}, headers=TENANT)
+    assert (403, True) == (undo.status_code, "loopback" in undo.text)
+
+    def batch(address: str) -> int:
+        operations = [{"method": "PUT", "path": PATH, "body": body(address)}]
+        return api.call("POST", "/v1/batch", json={"operations": operations}, headers=TENANT).status_code
+
+    assert (403, 200) == (batch("127.0.0.1"), batch("203.0.113.1"))
+    assert ("203.0.113.1",) == cluster.state.services[APP].limited
+
+
+def test_endpoint_stays_limited_until_an_administrator_chooses_its_target(cluster: FakeCluster) -> None:
+    written = service("203.0.113.1", fqdn=APP)
+    cluster.do(PutService(written, is_limited=True))
+    cluster.do(PutService(replace(written, check=Check("tcp", 81))))
+    cluster.do(PutEndpoint(APP, Endpoint("203.0.113.2")))
+    assert ("203.0.113.1",) == cluster.state.services[APP].limited
+    cluster.do(PutEndpoint(APP, Endpoint("203.0.113.1", probe_address="127.0.0.1")))
+    assert () == cluster.state.services[APP].limited

@@ -1,0 +1,145 @@
+"""NOTIFY to addresses from NS records, which any client that writes records chooses."""
+
+import asyncio
+from collections import Counter
+from collections.abc import Awaitable, Callable
+from ipaddress import ip_network
+
+import pytest
+from immutables import Map
+
+from node.dns.server import name_servers
+from node.dns.server.name_servers import MESSAGES_PER_S, TARGETS_MAX, TARGETS_MIN
+from node.dns.server.notify import Notifier, NotifySettings
+from node.dns.server.requester import Requester
+from node.dns.server.secondary_monitor import SecondaryMonitor
+from node.dns.sockets import ListenAddress
+from node.egress import EgressPolicy
+from node.faults import faults
+from node.state.state import State
+from node.zone.name import from_text
+from tests.node.dns.server.test_dns_server import until
+from tests.node.dns.server.test_notify import Secondary
+from tests.node.dns.zones import zones
+from tests.node.probe.faulty_servers import descriptors
+from tests.node.probe.virtual_time import run_virtually
+
+GOOD, WIDE = from_text("good."), from_text("wide0.")
+SECONDARY = "203.0.113.9"
+Sent = list[tuple[float, str]]
+
+
+def wide_zone(prefix: str, servers: int, addresses: int) -> str:
+    lines = [f"@ NS n{server}" for server in range(servers)]
+    for server in range(servers):
+        lines += [f"n{server} A {prefix}.{server}.{number + 1}" for number in range(addresses)]
+    return "\n".join(lines) + "\n"
+
+
+def crowded_state(wide_zones: int) -> State:
+    texts = {f"wide{number}.": wide_zone(f"10.{100 + number}", 2, 30) for number in range(wide_zones)}
+    return State(zones=Map(zones(texts | {"good.": f"@ NS n\nn A {SECONDARY}\n"})))
+
+
+def notes() -> list[str]:
+    return [fault.text for fault in faults.present() if fault.code == "notify_limited"]
+
+
+def simulate(
+    monkeypatch: pytest.MonkeyPatch, state: State, script: Callable[[Notifier, Sent], Awaitable[None]]
+) -> Sent:
+    """Run a notifier in virtual time; only ``SECONDARY`` responds. Return the time and address of each message."""
+    sent: Sent = []
+
+    def ask(_self: Requester, server: ListenAddress, packet: bytes, _key: None, timeout_s: float) -> object:
+        loop = asyncio.get_running_loop()
+        sent.append((loop.time(), server.host))
+        response = loop.create_future()
+        if server.host == SECONDARY:
+            response.set_result(packet)
+        else:
+            loop.call_later(timeout_s, response.set_result, None)
+        return response
+
+    async def main() -> None:
+        notifier = Notifier(NotifySettings(), lambda: state, lambda: True, EgressPolicy())
+        try:
+            await script(notifier, sent)
+        finally:
+            await notifier.stop()
+
+    monkeypatch.setattr(Requester, "ask", ask)
+    run_virtually(main)
+    return sent
+
+
+def test_targets_and_retries_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def script(notifier: Notifier, _sent: Sent) -> None:
+        notifier.zones_changed([WIDE, GOOD])
+        await asyncio.sleep(86_400)
+        assert ["some name servers of wide0 get no NOTIFY"] == [text.partition(":")[0] for text in notes()]
+        assert not notifier._name_servers._unfinished
+
+    counts = Counter(host for _, host in simulate(monkeypatch, crowded_state(1), script))
+    assert 2 == counts.pop(SECONDARY)  # with the reminder
+    assert [6] * TARGETS_MAX == list(counts.values())
+    assert not notes()
+
+
+def test_busy_zones_neither_exceed_the_rate_nor_starve_another(monkeypatch: pytest.MonkeyPatch) -> None:
+    state = crowded_state(40)
+
+    async def script(notifier: Notifier, sent: Sent) -> None:
+        for _ in range(5):
+            notifier.zones_changed(name for name in state.zones if name != GOOD)
+            await asyncio.sleep(1.01)
+        before = len(sent)
+        notifier.zones_changed([GOOD])
+        await asyncio.sleep(1)
+        assert SECONDARY in [host for _, host in sent[before : before + 50]]
+
+    sent = simulate(monkeypatch, state, script)
+    assert max(Counter(int(at_s) for at_s, _ in sent).values()) <= MESSAGES_PER_S + 10
+    assert 40 * TARGETS_MAX + 1 == len({host for _, host in sent})
+
+
+def test_a_full_node_still_notifies_some_servers_of_each_zone(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def script(notifier: Notifier, _sent: Sent) -> None:
+        notifier.zones_changed([WIDE, from_text("wide1."), GOOD])
+        await asyncio.sleep(1)
+
+    monkeypatch.setattr(name_servers, "NODE_TARGETS_MAX", TARGETS_MAX)
+    sent = simulate(monkeypatch, crowded_state(2), script)
+    assert TARGETS_MAX + TARGETS_MIN + 1 == len(sent)
+
+
+def test_forbidden_addresses_get_no_notify_and_no_query(monkeypatch: pytest.MonkeyPatch) -> None:
+    text = f"@ NS n\nn A 127.0.0.1\nn A 169.254.169.254\nn A {SECONDARY}\nn AAAA ::ffff:127.0.0.1\n"
+    state = State(zones=Map(zones({"good.": text})))
+
+    async def script(notifier: Notifier, _sent: Sent) -> None:
+        notifier.zones_changed([GOOD])
+        await asyncio.sleep(1)
+        assert "127.0.0.1 is a loopback address" in notes()[0]
+        await SecondaryMonitor(lambda: state, NotifySettings, lambda: 0, EgressPolicy()).survey([GOOD])
+
+    assert [SECONDARY] * 2 == [host for _, host in simulate(monkeypatch, state, script)]
+
+
+def test_all_name_servers_share_one_socket(monkeypatch: pytest.MonkeyPatch) -> None:
+    state = State(zones=Map(zones({"wide0.": wide_zone("127.77", 25, 200)})))
+
+    async def run() -> None:
+        loop = asyncio.get_running_loop()
+        transport, secondary = await loop.create_datagram_endpoint(Secondary, local_addr=("127.77.0.32", 0))
+        monkeypatch.setattr(name_servers, "PORT", transport.get_extra_info("sockname")[1])
+        settings = NotifySettings(answer_s=60, reminder_s=0.01)
+        notifier = Notifier(settings, lambda: state, lambda: True, EgressPolicy([ip_network("127.77.0.0/16")]))
+        before = descriptors()
+        notifier.zones_changed([WIDE])
+        await until(lambda: len(secondary.received) == 2)  # the reminder shows that the response arrived
+        assert descriptors() <= before + 1
+        await notifier.stop()
+        transport.close()
+
+    asyncio.run(run())

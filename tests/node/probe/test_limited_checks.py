@@ -1,0 +1,151 @@
+"""Checks that limited clients defined: where they may go, and their share of the prober."""
+
+import asyncio
+import time
+from ipaddress import ip_network
+
+import msgspec
+import pytest
+
+from node.egress import EgressPolicy
+from node.faults import faults
+from node.health.service import Check, Part
+from node.probe.checks import ProbeResources, run
+from node.probe.permissions import CheckPermissions
+from node.probe.prober import Prober, ProberSettings
+from node.probe.shares import EXHAUSTED, Share, _Budget, current_share
+from node.zone.name import from_text
+from tests.node.probe.faulty_servers import listening
+from tests.node.probe.test_prober import probe_times, run_probers
+from tests.node.probe.test_redirects_and_credentials import FQDN, OK, moved, recording
+from tests.node.probe.virtual_time import SILENT, World, service, until
+
+LOOPBACK = [ip_network("127.0.0.0/8")]
+
+
+@pytest.fixture(autouse=True)
+def _end_faults():
+    yield
+    faults.end("probes_limited")
+
+
+def new_share():
+    """Return a share whose clock stands still, so that it only shrinks."""
+    return Share(_Budget(10, lambda: 0.0), _Budget(50, lambda: 0.0))
+
+
+async def run_limited(check, egress, share=None):
+    current_share.set(share or new_share())
+    resources = ProbeResources(permissions=CheckPermissions(egress))
+    try:
+        result = await run(check, FQDN, "127.0.0.1", 60, resources)
+        assert resources.patterns._worker is None
+        return result
+    finally:
+        await resources.close()
+
+
+def test_forbidden_check_sends_nothing_and_has_its_reason_in_the_state():
+    requests = []
+
+    async def main():
+        async with listening(recording(requests, OK)) as server:
+            world = World(nodes=("ns1",))
+            timing = {"interval_ms": 100, "timeout_ms": 30_000}
+            world.put(service("admin", "127.0.0.1", check=Check("http", server.port, "/admin"), **timing))
+            tenant = service("www", "127.0.0.1", check=Check("http", server.port, "/tenant"), **timing)
+            world.put(tenant, is_limited=True)
+            prober = world.probers["ns1"] = Prober("ns1", lambda: world.state, world.propose, ProberSettings())
+            await prober.start()
+
+            def withdrawn():
+                return world.state.services[tenant.fqdn].endpoints[0][1].withdrawn_votes
+
+            await until(lambda: withdrawn() and world.votes("admin"), limit_s=60)
+            await prober.stop()
+            return withdrawn()[0][1].evidence, world.votes("www")
+
+    evidence, votes = asyncio.run(main())
+    assert "127.0.0.1 is a loopback address" in evidence
+    assert not votes
+    assert {b"/admin"} == {request.split()[1] for request in requests}
+
+
+def test_redirect_and_part_do_not_reach_a_port_of_a_node():
+    requests = []
+
+    async def main():
+        async with listening(recording(requests, OK)) as api:
+            egress = EgressPolicy(LOOPBACK)
+            async with listening(recording([], moved(f"http://127.0.0.1:{api.port}/"))) as server:
+                check = Check("http", server.port, follow_redirects=True)
+                assert (await run_limited(check, egress)).up
+                egress.set_listeners([("127.0.0.1", api.port)])
+                composite = Check("composite", 0, parts=(Part(Check("http", api.port), observe_only=True),))
+                return await run_limited(check, egress), await run_limited(composite, egress)
+
+    for result in asyncio.run(main()):
+        assert not result.up
+        assert "is a port of a node" in result.evidence
+    assert 1 == len(requests)
+
+
+@pytest.mark.parametrize("check", [Check("http", 80, credentials="shop"), Check("exec", 0, command="shop")])
+def test_credentials_and_programs_are_tied_to_networks(check):
+    def refusal(networks, address, is_limited):
+        tables = {"shop": [ip_network(text) for text in networks]}
+        return CheckPermissions(EgressPolicy(), tables, tables).refusal(check, address, is_limited=is_limited)
+
+    assert refusal([], "203.0.113.1", is_limited=False) is None
+    assert "has no networks" in refusal([], "203.0.113.1", is_limited=True)
+    for is_limited in (False, True):
+        assert refusal(["203.0.113.0/24"], "203.0.113.1", is_limited) is None
+        assert "not in the networks" in refusal(["203.0.113.0/24"], "198.51.100.1", is_limited)
+
+
+def test_slow_patterns_use_up_the_share_and_then_nothing_is_read():
+    response = b"HTTP/1.1 200 OK\r\nContent-Length: 61\r\n\r\n" + b"a" * 60 + b"!"
+
+    async def main():
+        share, egress = new_share(), EgressPolicy(LOOPBACK)
+        async with listening(recording([], response)) as server:
+            slow = Check("http", server.port, expect_body="(a+)+$")
+            checks = (slow, slow, Check("http", server.port))
+            return [await run_limited(check, egress, share) for check in checks]
+
+    first, _, last = asyncio.run(main())
+    assert "takes more than" in first.evidence
+    assert (False, EXHAUSTED) == (last.tried, last.evidence)
+
+
+def test_share_is_charged_processor_time():
+    share = new_share()
+    before_s, begun_s = share.budget.left_s, time.thread_time()
+    with share.charging():
+        while time.thread_time() < begun_s + 0.02:
+            pass
+    assert share.budget.left_s <= before_s - 0.01
+
+
+@pytest.mark.parametrize("is_silent", [False, True])
+def test_greedy_zone_delays_neither_administrators_nor_other_zones(is_silent):
+    world = World(service("admin", "192.0.2.1"))
+    other = msgspec.structs.replace(
+        service("www", "192.0.2.2"), fqdn=from_text("a.test"), zone=from_text("a.test")
+    )
+    world.put(other, is_limited=True)
+    for number in range(5):
+        addresses = [f"10.0.{number}.{host}" for host in range(250)]
+        world.put(service(f"s{number}", *addresses, interval_ms=100, timeout_ms=60_000), is_limited=True)
+        if is_silent:
+            world.answers |= dict.fromkeys(addresses, SILENT)
+
+    async def script(_):
+        await asyncio.sleep(10)
+
+    run_probers(world, script)
+    assert 5 <= len(probe_times(world, "192.0.2.1"))
+    assert 5 <= len(probe_times(world, "192.0.2.2"))
+    assert world.running_max <= 102
+    assert (100 if is_silent else 4_000) <= len(world.probed) <= 12 * 400 + 20
+    assert ["example.test"] == [fault.subject for fault in faults.present() if fault.code == "probes_limited"]

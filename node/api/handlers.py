@@ -35,6 +35,7 @@ import node.api.v1.nodes
 import node.api.v1.notify
 import node.api.v1.overrides
 import node.api.v1.push
+import node.api.v1.quotas
 import node.api.v1.records
 import node.api.v1.rrsets
 import node.api.v1.search

@@ -214,6 +214,23 @@ class Zone(ZoneSummary):
     catalog: Annotated[str | None, msgspec.Meta(description="the catalog of this cluster that lists it")]
 
 
+class ZoneDetails(Zone):
+    """A zone with its settings and its quota."""
+
+    quota: dict[str, int]
+    usage: Annotated[dict[str, int], msgspec.Meta(description="how much of each limit of the quota it uses")]
+
+
+class Quota(TypedDict):
+    """The quota of a zone or client; the name * stands for the default."""
+
+    id: str
+    kind: Literal["zone", "client"]
+    name: str
+    limits: Annotated[dict[str, int], msgspec.Meta(description="all limits that apply")]
+    own: Annotated[dict[str, int], msgspec.Meta(description="those that were set for this name")]
+
+
 class DnssecKey(TypedDict):
     """A key of a signed zone."""
 

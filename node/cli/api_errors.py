@@ -79,6 +79,7 @@ EXIT_CODES = {
     "unauthorized": ExitCode.FORBIDDEN,
     "forbidden": ExitCode.FORBIDDEN,
     "too_many": ExitCode.FORBIDDEN,
+    "too_many_writes": ExitCode.FORBIDDEN,
     "not_found": ExitCode.NOT_FOUND,
     "gone": ExitCode.NOT_FOUND,
     "conflict": ExitCode.CONFLICT,

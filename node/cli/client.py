@@ -5,6 +5,8 @@ It tries the nodes in order. Each write has an idempotency key and is sent again
 """
 
 import socket
+import sys
+import time
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, TypeVar
@@ -92,6 +94,11 @@ class Upload:
     def __len__(self) -> int:
         return len(self._content)
 
+    def rewind(self) -> None:
+        """Start again, for another attempt."""
+        self._sent(-self._position)
+        self._position = 0
+
     def read(self, size: int = -1) -> bytes:
         """Return the next bytes."""
         end = len(self._content) if size < 0 else self._position + size
@@ -115,6 +122,8 @@ PAGE_ITEMS = 1000
 CONNECT_TIMEOUT_S = 2.0
 WAIT_ALL_S = 12.0
 """Additional timeout for writes that wait for all nodes; the node answers after 10 s."""
+QUOTA_WAIT_S_MAX = 120
+"""So long in all a write waits for the quota of its client."""
 UPLOAD_TIMEOUT_S = 1_800.0
 """Enough for a million records."""
 CHECK_TIMEOUT_S = 300.0
@@ -345,6 +354,32 @@ class Client:
         stream: bool = False,
         read_timeout_s: float = 0.0,
     ) -> requests.Response:
+        """Send a request; a write that is beyond the client's quota waits and is sent again."""
+        waited_s = 0
+        while True:
+            response = self._send_once(
+                method, url, params, body, headers, stream=stream, read_timeout_s=read_timeout_s
+            )
+            wait_s = _quota_wait_s(response) if method in WRITE_METHODS else 0
+            if not wait_s or waited_s + wait_s > QUOTA_WAIT_S_MAX:
+                return response
+            print(f"the quota of writes is used up; waiting {wait_s} s", file=sys.stderr)
+            time.sleep(wait_s)
+            waited_s += wait_s
+            if isinstance(body, Upload):
+                body.rewind()
+
+    def _send_once(
+        self,
+        method: str,
+        url: str,
+        params: Mapping[str, str] | None,
+        body: Json | bytes | Upload | None = None,
+        headers: Mapping[str, str | bytes] | None = None,
+        *,
+        stream: bool = False,
+        read_timeout_s: float = 0.0,
+    ) -> requests.Response:
         connect_s, read_s = self._timeout
         try:
             return self._session.request(
@@ -363,6 +398,17 @@ class Client:
             if method in WRITE_METHODS and not was_never_sent(error):
                 raise unknown(url, reason) from None
             raise RetryLater(reason) from None
+
+
+def _quota_wait_s(response: requests.Response) -> int:
+    """Return the seconds after which a write fits into the quota again; 0 for any other response.
+
+    A wrong token gets status 429, too, and waiting would not help it.
+    """
+    text = response.headers.get("Retry-After", "")
+    if response.status_code != requests.codes.too_many_requests or not (text.isascii() and text.isdigit()):
+        return 0
+    return int(text) if "quota" in response.text else 0
 
 
 def _require_content_type(response: requests.Response, content_type: str) -> None:

@@ -164,6 +164,7 @@ COMMANDS: CommandModules = {
     "node": (f"{_PACKAGE}.node:node", "Manage the nodes of the cluster."),
     "nodes": (f"{_PACKAGE}.node:list_nodes", ""),
     "token": (f"{_PACKAGE}.token:token", "Manage API tokens."),
+    "quota": (f"{_PACKAGE}.quota:quota", "Manage quotas of zones and clients."),
     "tsig": (f"{_PACKAGE}.tsig:tsig", "Manage TSIG keys."),
     "tokens": (f"{_PACKAGE}.token:list_tokens", ""),
     "user": (f"{_PACKAGE}.user:user", "Manage users who log in with a password."),

@@ -90,6 +90,21 @@ class Draft:
         self._refusal: Refused | None = None
         """Why the entry cannot be, whatever its command comes to."""
 
+    @property
+    def changed_zones(self) -> Collection[Name]:
+        """The zones that were put or deleted so far, in this order."""
+        return self._zones.keys()
+
+    @property
+    def changed_services(self) -> Collection[Name]:
+        """The services that changed so far."""
+        return self._services.keys()
+
+    @property
+    def changed_leases(self) -> Collection[LeaseKey]:
+        """The leases that were granted, renewed or ended so far."""
+        return self._leases.keys()
+
     def update(self, **fields: Any) -> None:
         """Replace fields of the State."""
         self.state = msgspec.structs.replace(self.state, **fields)

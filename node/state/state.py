@@ -17,6 +17,7 @@ from node.health.verdict import HealthVerdict
 from node.state.class_types import ClassMap, ClassRRset, ClassState
 from node.state.command import Member
 from node.state.command_types import ApiToken, RecordFailure, SealedKind, SealedTable, Target
+from node.state.quota_types import Quota, QuotaKind
 from node.state.secondary_types import SecondaryState
 from node.text import Glob
 from node.times import is_in_future
@@ -468,6 +469,7 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
     """Zones that the cluster generates from its list of zones."""
     secondary_zones: "Map[Name, SecondaryState]" = Map()
     """Zones that the cluster transfers from other name servers."""
+    quotas: "Map[tuple[QuotaKind, str], Quota]" = Map()
     node_requests: ResultCache = ResultCache()
     """Results of the nodes' own requests."""
     client_requests: ResultCache = ResultCache()

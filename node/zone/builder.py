@@ -30,6 +30,8 @@ class ZonePart(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_f
     nsec3_nodes: list[NameNode] = []
     """In canonical order, and not in ``nodes``."""
     rrset_count: int = 0
+    record_count: int = 0
+    byte_count: int = 0
 
 
 def iter_parts(zone: Zone, names_max: int) -> Iterator[ZonePart]:
@@ -47,7 +49,7 @@ def iter_parts(zone: Zone, names_max: int) -> Iterator[ZonePart]:
     owners = iter(zone.nsec_owners)
     while names := list(islice(owners, names_max)):
         yield ZonePart(nsec_owners=names)
-    yield ZonePart(rrset_count=zone.rrset_count)
+    yield ZonePart(rrset_count=zone.rrset_count, record_count=zone.record_count, byte_count=zone.byte_count)
 
 
 class ZoneBuilder:
@@ -69,7 +71,7 @@ class ZoneBuilder:
         self._nodes = self._former.mutate()
         self._names: set[Name] = set()
         """Only needed with a former version."""
-        self._count = 0
+        self._count = self._records = self._bytes = 0
         self._nsec_owners: list[Name] = []
         self._nsec3 = NO_NSEC3
 
@@ -82,6 +84,8 @@ class ZoneBuilder:
             added = {name: node for name, node in added.items() if self._former.get(name) != node}
         self._nodes.update(added)
         self._count += part.rrset_count
+        self._records += part.record_count
+        self._bytes += part.byte_count
         self._nsec3 = self._nsec3.with_changes({node.name: node for node in part.nsec3_nodes})
         # A name with both kinds of records is in the second tree.
         self._nsec_owners += [(self._nsec3.get(name) or self._nodes[name]).name for name in part.nsec_owners]
@@ -104,6 +108,8 @@ class ZoneBuilder:
             self._zone,
             nodes=join_trees(self._nodes.finish(), self._nsec3),
             rrset_count=self._count,
+            record_count=self._records,
+            byte_count=self._bytes,
             digest=self._digest,
             nsec_owners=NameSequence(self._nsec_owners),
             nsec3_owners=self._nsec3,

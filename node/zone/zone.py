@@ -18,7 +18,7 @@ from node.zone.lease import LeaseKey
 from node.zone.name import Name, sort_key
 from node.zone.name_sequence import NameSequence
 from node.zone.name_tree import NO_NSEC3, NameNode, Nodes, Nsec3Tree, TreeEditor, split_trees
-from node.zone.rrset import GENERATED_TYPES, NSEC, RRSIG, SOA, RRset
+from node.zone.rrset import CNAME, GENERATED_TYPES, MX, NS, NSEC, RRSIG, SOA, SRV, RRset
 
 T = TypeVar("T")
 
@@ -118,6 +118,10 @@ def free_gradually(things: "dict[Any, Any] | list[Any]", pause: Callable[[], Non
 
 HISTORY_DELTAS_MAX = 1_000
 HISTORY_RRSETS_MAX = 10_000
+REFERENCE_BYTES = 256
+"""Counted for an RRset whose answers repeat the records of other names, as that of a CNAME does."""
+_REFERRING_TYPES = frozenset({CNAME, NS, MX, SRV})
+_RECORD_HEAD_BYTES = 10
 _DIGEST_MODULUS = 2**128
 _type_of = attrgetter("type")
 _SORT_BATCH = 1_000
@@ -156,6 +160,10 @@ class Zone(msgspec.Struct, frozen=True, omit_defaults=True):
     """The names with NSEC records."""
     nsec3_owners: Nsec3Tree = NO_NSEC3
     """The names with NSEC3 records: hashes of other names. This is a part of ``nodes``."""
+    record_count: int = 0
+    """Number of records, also disabled ones, without RRSIG, NSEC and NSEC3."""
+    byte_count: int = 0
+    """Length of all records without compression, with comments and ``REFERENCE_BYTES``."""
 
     @property
     def is_signed(self) -> bool:
@@ -286,6 +294,8 @@ def with_new_rrsets(zone: Zone, rrsets: Collection[RRset], index: int) -> Zone:
 def with_edits(zone: Zone, editor: TreeEditor) -> Zone:
     """Return the zone with the editor's changes, but the same serial and history."""
     removed, added, nodes = editor.removed, editor.added, editor.finish()
+    records_added, bytes_added = _measure(added)
+    records_removed, bytes_removed = _measure(removed)
     return msgspec.structs.replace(
         zone,
         nodes=nodes,
@@ -293,7 +303,25 @@ def with_edits(zone: Zone, editor: TreeEditor) -> Zone:
         digest=(zone.digest + _sum_hashes(added) - _sum_hashes(removed)) % _DIGEST_MODULUS,
         nsec_owners=_change_owners(zone.nsec_owners, removed, added),
         nsec3_owners=split_trees(nodes)[1],
+        record_count=zone.record_count + records_added - records_removed,
+        byte_count=zone.byte_count + bytes_added - bytes_removed,
     )
+
+
+def _measure(rrsets: list[RRset]) -> tuple[int, int]:
+    """Return what RRsets add to ``Zone.record_count`` and ``Zone.byte_count``."""
+    records = size = 0
+    for rrset in rrsets:
+        head = len(rrset.name) + _RECORD_HEAD_BYTES
+        for rdata in rrset.rdatas:
+            size += head + len(rdata)
+        if rrset.comment:
+            size += len(rrset.comment.encode())
+        if rrset.type in _REFERRING_TYPES:
+            size += REFERENCE_BYTES
+        if rrset.type not in GENERATED_TYPES:
+            records += len(rrset.rdatas)
+    return records, size
 
 
 def _change_owners(owners: NameSequence, removed: list[RRset], added: list[RRset]) -> NameSequence:

@@ -41,7 +41,7 @@ from node.zone.zone_file_entries import (
     DISABLED,
     ENTRY_CHARACTERS_MAX,
     iter_entries,
-    iter_generated,
+    read_generate,
     without_comments,
 )
 
@@ -171,14 +171,16 @@ def parse(
     file: str = "",
     include: Include | None = None,
     pause: Pause = lambda: None,
+    before_generate: Callable[[int], None] = lambda _records: None,
 ) -> ZoneFileContents:
     """Parse a file of the zone ``origin``: records, $ORIGIN, $TTL, $GENERATE, $INCLUDE. Raises ``BadZoneFile``.
 
     ``default_ttl`` (seconds) is for texts without $TTL and SOA; if it ``holds``, it replaces a $TTL. ``include`` returns
     the text of a file in $INCLUDE or raises ``OSError``; without it $INCLUDE is refused. ``pause`` is called every
-    thousand lines, so that other threads can run.
+    thousand lines, so that other threads can run. ``before_generate`` gets the number of records of each $GENERATE
+    before they are made, and may raise.
     """
-    parser = _ZoneFileParser(origin, default_ttl, include, pause)
+    parser = _ZoneFileParser(origin, default_ttl, include, pause, before_generate)
     parser.has_ttl_directive = holds
     parser.read(text, file, depth=0)
     contents = parser.contents()
@@ -213,7 +215,15 @@ class _BadEntry(Exception):
 
 
 class _ZoneFileParser:
-    def __init__(self, origin: Name, default_ttl: int, include: Include | None, pause: Pause) -> None:
+    def __init__(
+        self,
+        origin: Name,
+        default_ttl: int,
+        include: Include | None,
+        pause: Pause,
+        before_generate: Callable[[int], None],
+    ) -> None:
+        self.before_generate = before_generate
         self.zone = origin
         self.include = include
         self.pause = pause
@@ -294,7 +304,9 @@ class _ZoneFileParser:
     def _generate(self, entry: str) -> None:
         """Parse the records of a $GENERATE, up to the first invalid one."""
         count, owner = len(self.problems), self.owner
-        for number, line in enumerate(iter_generated(without_comments(entry))):
+        records, lines = read_generate(without_comments(entry))
+        self.before_generate(records)
+        for number, line in enumerate(lines):
             if number % PAUSE_LINES == 0 or len(line) > PAUSE_CHARACTERS:
                 self.pause()
             self.generated += len(line)

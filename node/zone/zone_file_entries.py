@@ -76,8 +76,8 @@ _FORMAT = re.compile(r"([+-]?\d{1,10})(?:,(\d{1,3})(?:,([doxXnN]))?)?")
 _QUOTED = re.compile(r'([^"]*)"((?:[^"\\]|\\.)*)"')
 
 
-def iter_generated(directive: str) -> Iterator[str]:
-    """Yield the lines of ``$GENERATE start-stop[/step] owner [ttl] [class] type data``.
+def read_generate(directive: str) -> tuple[int, Iterator[str]]:
+    """Return the number of lines of ``$GENERATE start-stop[/step] owner [ttl] [class] type data``, and the lines.
 
     Raises ``ValueError``.
     """
@@ -92,8 +92,10 @@ def iter_generated(directive: str) -> Iterator[str]:
         raise ValueError(f"these are more than {GENERATED_MAX} records: split the range")
     quoted = _QUOTED.fullmatch(words[3])  # in BIND the data is one word, which may be quoted
     owner, record = words[2], quoted[1] + quoted[2] if quoted else words[3]
-    for number in range(start, stop + 1, step):
-        yield f"{_fill_template(owner, number)} {_fill_template(record, number)}"
+    numbers = range(start, stop + 1, step)
+    return len(numbers), (
+        f"{_fill_template(owner, number)} {_fill_template(record, number)}" for number in numbers
+    )
 
 
 def _fill_template(template: str, number: int) -> str:

@@ -12,7 +12,14 @@ from node.api.names import named_zone
 from node.api.problem_details import Problem
 from node.api.rows import zone_row
 from node.api.v1.responses import write_response
-from node.api.v1.zone_files import finding_rows, get_file, plan_file, require_any_scope, try_import
+from node.api.v1.zone_files import (
+    GeneratedRecords,
+    finding_rows,
+    get_file,
+    plan_file,
+    require_any_scope,
+    try_import,
+)
 from node.api.v1.zones import delete_zone, put_zone
 from node.state.staging import PART_CHANGES
 from node.text import pluralize, split_list
@@ -85,7 +92,10 @@ def post_zone_edit(context: ApiContext, request: Request) -> Reply:
 def import_file(context: ApiContext, request: Request, apex: Name) -> Proposal | Response:
     """Preview or make the changes of a zone file in the form's field ``file``. Raises ``Problem``."""
     require_any_scope(request.identity, apex)
-    plan = plan_file(context.state(), apex, request.form.get("file", "").encode())
+    state = context.state()
+    plan = plan_file(
+        state, apex, request.form.get("file", "").encode(), GeneratedRecords(state, request.identity)
+    )
     if request.form.get("step") != "commit":
         plan = try_import(plan, request, context)
     row, name = plan.row(), plain(apex)

@@ -89,8 +89,16 @@ def render_etcd_problem(problem: Problem, state: State) -> Response:
     """Return a problem in the error format of etcd."""
     code = problem.etcd_code if isinstance(problem, EtcdProblem) else _CODES.get(problem.code, RAFT)
     status, message = _MESSAGES[code]
-    if problem.code in ("forbidden", "too_many", "busy", "outcome_unknown", "not_ready", "stopped"):
-        status = {"forbidden": 403, "too_many": 429}.get(problem.code, 503)
+    if problem.code in (
+        "forbidden",
+        "too_many",
+        "too_many_writes",
+        "busy",
+        "outcome_unknown",
+        "not_ready",
+        "stopped",
+    ):
+        status = problem.status
     cause = f"{problem.detail} ({problem.hint})" if problem.hint else problem.detail
     body = {"errorCode": code, "message": message, "cause": cause, "index": state.index}
     headers = {"X-Etcd-Index": str(state.index)} | problem.headers

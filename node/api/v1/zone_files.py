@@ -2,8 +2,10 @@
 
 import asyncio
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
+from functools import partial
 from itertools import chain, islice
 from typing import Any
 from uuid import uuid4
@@ -30,10 +32,12 @@ from node.api.rows import Row
 from node.api.v1.bulk import try_commands
 from node.state.command import ChangeZone, Command, CommitImport, PutZone, StageImport, ZoneSettings
 from node.state.command_types import Change, DeleteRRset, PutRRset
+from node.state.quotas import find_excess, limits_of, zone_size
 from node.state.signing import find_own_rrset, is_kept, own_rrsets
 from node.state.staging import PART_BYTES, PART_CHANGES, change_bytes, signed_names, stage_changes
 from node.state.state import Accepted, Refused, State, is_served, is_signed_elsewhere
 from node.state.token_scopes import Need, includes_in_zone
+from node.state.write_rates import client_of
 from node.zone.check import check_zone, iter_signing_findings
 from node.zone.diff import RRsetDifference, iter_diff_lines, zone_differences
 from node.zone.lease import SUBTREE, LeaseKey
@@ -119,13 +123,49 @@ class ImportPlan:
         return CommitImport(id_, self.zone, parts, self.serial)
 
 
-def plan_file(state: State, apex: Name, file: bytes, *, shows_lines: bool = True) -> ImportPlan:
+class GeneratedRecords:
+    """Counts the records that $GENERATE makes in one request, before they are made."""
+
+    def __init__(self, state: State, identity: Identity) -> None:
+        self._state, self._identity = state, identity
+        self._by_zone: Counter[Name] = Counter()
+        self._total = 0
+
+    def add(self, zone: Name, records: int) -> None:
+        """Count one $GENERATE. Raises ``Problem`` beyond the quota of the zone or of the client."""
+        self._by_zone[zone] += records
+        self._total += records
+        _require_quota(self._state, zone, self._by_zone[zone])
+        client = client_of(self._identity.name)
+        allowed = limits_of(self._state, "client", client)["generated_records"]
+        if self._identity.has_quota and self._total > allowed:
+            detail = f"$GENERATE would make {self._total:,} records, but the quota of {client} is {allowed:,}"
+            hint = f"qdns quota set --client {client} --generated-records NUMBER"
+            raise Problem("forbidden", f"{detail}; an administrator can raise it", hint)
+
+
+def _require_quota(state: State, zone: Name, records: int) -> None:
+    """Refuse a file with too many records before any of it goes into the log. Raises ``Problem``."""
+    excess = find_excess(state, zone, zone_size(state.zones.get(zone)), {"records": records})
+    if excess is not None:
+        raise Problem("forbidden", excess.detail, excess.hint)
+
+
+def plan_file(
+    state: State, apex: Name, file: bytes, generated: GeneratedRecords, *, shows_lines: bool = True
+) -> ImportPlan:
     """Read a zone file and compare it with the zone. Raises ``Problem`` with every bad line.
 
     Without ``shows_lines`` the findings do not name lines.
     """
     try:
-        contents = parse(open_text(file), apex, default_ttl(state, apex), pause=_pause)
+        contents = parse(
+            open_text(file),
+            apex,
+            default_ttl(state, apex),
+            pause=_pause,
+            before_generate=partial(generated.add, apex),
+        )
     except BadZoneFile as bad:
         raise invalid_body([(str(each.place), each.text) for each in bad.problems]) from None
     if not contents.rrsets:
@@ -133,6 +173,7 @@ def plan_file(state: State, apex: Name, file: bytes, *, shows_lines: bool = True
     rrsets = contents.rrsets
     if apex in state.signing:
         rrsets = _without_signatures(rrsets)
+    _require_quota(state, apex, sum(len(rrset.rdatas) for rrset in rrsets if rrset.type not in GENERATED_TYPES))
     findings = _findings(contents, rrsets, apex, is_signed_here=apex in state.signing, shows_lines=shows_lines)
     free_gradually(contents.places, _pause)
     return _plan(state, apex, rrsets, findings)
@@ -340,7 +381,9 @@ async def put_file(context: ApiContext, request: Request) -> Response:
             raise Problem("busy", "other zone files are being read", "try again")
         for attempt in range(ATTEMPTS_MAX):
             state = context.state()
-            plan = await asyncio.to_thread(plan_file, state, apex, request.body)
+            plan = await asyncio.to_thread(
+                plan_file, state, apex, request.body, GeneratedRecords(state, request.identity)
+            )
             if if_serial is not None and plan.base_serial != int(if_serial):
                 now = "does not exist" if plan.base_serial is None else f"has serial {plan.base_serial}"
                 raise Problem("precondition", f"{plain(apex)} {now}, not {if_serial}", "look again")

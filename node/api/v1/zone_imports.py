@@ -21,6 +21,7 @@ from node.api.v1.bulk import try_commands
 from node.api.v1.zone_files import (
     FILE_BYTES_MAX,
     TRIED_CHANGES_MAX,
+    GeneratedRecords,
     ImportPlan,
     plan_file,
     release_plan,
@@ -100,6 +101,7 @@ def _plan_all(state: State, request: Request) -> tuple[list[ImportPlan], dict[st
     """Compare all zones with their files; return the reasons for those that cannot be imported. Raises ``Problem``."""
     plans: dict[Name, ImportPlan] = {}
     refused: dict[str, str] = {}
+    generated = GeneratedRecords(state, request.identity)
     for number, line in enumerate(_iter_lines(request.body), 1):
         raise_if_cancelled()
         time.sleep(0)  # lets other threads run
@@ -113,7 +115,7 @@ def _plan_all(state: State, request: Request) -> tuple[list[ImportPlan], dict[st
             why = "is there twice" if apex in plans else f"is more than the limit of {IMPORTS_MAX} zones"
             raise Problem("invalid", f"line {number}: {given.zone} {why}")
         try:
-            plan = plan_file(state, apex, given.file.encode(), shows_lines=False)
+            plan = plan_file(state, apex, given.file.encode(), generated, shows_lines=False)
         except Problem as problem:
             refused[plain(apex)] = problem.detail
             continue

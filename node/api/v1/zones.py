@@ -20,6 +20,7 @@ from node.api.routes import Route, name_parameter
 from node.api.rows import Row, zone_row
 from node.api.v1.responses import live_object_response, propose_write
 from node.state.command import DeleteZone, PutZone, ZoneSettings
+from node.state.quotas import zone_limits, zone_usage
 from node.state.state import State
 from node.state.zone_settings import settings_index, zone_settings
 from node.zone.lease import without_record
@@ -57,12 +58,16 @@ def _page(state: State, request: Request) -> Response:
     return json_response(list_response(request, items, after), state.index)
 
 
-@Route("GET", "/v1/zones/{zone}", "read", returns=schemas.Zone)
+@Route("GET", "/v1/zones/{zone}", "read", returns=schemas.ZoneDetails)
 def get_zone(context: ApiContext, request: Request) -> Response:
     """Show a zone."""
     state = context.state()
     zone = named_zone(state, request.values["zone"])
-    return live_object_response(zone_row(state, zone), settings_index(zone), state.index)
+    row = zone_row(state, zone) | {
+        "quota": zone_limits(state, zone.name),
+        "usage": zone_usage(state, zone.name),
+    }
+    return live_object_response(row, settings_index(zone), state.index)
 
 
 @Route("PUT", "/v1/zones/{zone}", "records:write", ZoneBody)

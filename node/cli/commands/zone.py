@@ -13,6 +13,7 @@ import click
 from node.cli import terminal
 from node.cli.api_address import segment
 from node.cli.atomic_files import is_standard_output, replacing, unwritable
+from node.cli.commands.quota import describe_usage
 from node.cli.commands.secondaries import (
     follow_zone,
     list_secondaries,
@@ -442,7 +443,7 @@ def list_zones(session: Session) -> None:
 @click.argument("name", metavar="ZONE", shell_complete=complete_zones)
 @client_options
 def show_zone(session: Session, name: str) -> None:
-    """Show the settings of a zone.
+    """Show the settings and quota of a zone.
 
     For its records use qdns record list ZONE.
     """
@@ -466,6 +467,7 @@ def _show_settings(row: Json, out: Printer) -> None:
             ("negative ttl", _seconds(row.get("negative_ttl"))),
             ("secondaries", "   ".join(times) or None),
             ("serials", None if row.get("serial_policy", "increment") == "increment" else row["serial_policy"]),
+            ("quota", describe_usage(row.get("usage", {}), row.get("quota", {})) or None),
         )
     )
 

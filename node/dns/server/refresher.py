@@ -2,6 +2,7 @@
 
 Any node accepts a NOTIFY and writes a request into the log. The leader alone asks the primaries, and writes the
 differences into the log. So a version is transferred once, and all nodes serve it from the same entry on.
+Refreshes that find nothing new are collected, and share one entry from time to time.
 """
 
 import asyncio
@@ -16,15 +17,35 @@ from uuid import uuid4
 import structlog
 from msgspec.structs import replace
 
+from node.addresses import host_of
 from node.dns.server.transfer_client import BadResponse, IncomingTransfer, TransferFailed, Unreachable, receive
 from node.dns.tsig import Key
-from node.state.command import Command
+from node.state.command import Command, StageImport
 from node.state.command_types import Change, DeleteRRset
 from node.state.health_evaluation import format_some
-from node.state.secondary_types import FinishRefresh, FollowCatalog, RequestRefresh, SecondaryState
-from node.state.secondary_zones import MEMBERS_PER_ENTRY, followed_members, member_problem
+from node.state.quotas import zone_limits
+from node.state.secondary_types import (
+    Confirmation,
+    FinishRefresh,
+    FollowCatalog,
+    RequestRefresh,
+    SecondaryState,
+    UpdateTimers,
+)
+from node.state.secondary_zones import (
+    MEMBERS_PER_ENTRY,
+    PROBLEM_CHARACTERS_MAX,
+    TIMERS_PER_ENTRY,
+    followed_members,
+    is_news,
+    is_overdue,
+    member_problem,
+    refresh_interval_ms,
+)
 from node.state.staging import stage_changes
 from node.state.state import Refused, State
+from node.state.write_rates import WriteRates, extra_writes
+from node.text import one_line
 from node.times import is_in_future
 from node.zone.catalog import new_owner, read_members
 from node.zone.name import Name, plain
@@ -44,6 +65,10 @@ UNREACHABLE_S = 10.0
 """So long no further zone waits for a primary that timed out."""
 DELETIONS_ALLOWED = 5
 """A catalog may lose more members at once only if at least half of them stay (RFC 9432 section 6)."""
+CONFIRMATIONS_S = 60.0
+"""So long refreshes without news wait for the log. If the leader fails, a zone can expire that much too early."""
+GRACE_S = 5.0
+"""So long a zone whose time is up waits for a running refresh: its timers may be equal, or the cluster was stopped."""
 _SCAN_PAUSE_S = 0.02
 _RETRY_S = 1.0
 
@@ -77,6 +102,11 @@ class Refresher:
         self._running: dict[Name, tuple[str, asyncio.Task[None]]] = {}
         """First primary and task by zone."""
         self._unreachable: dict[str, float] = {}
+        self._confirmed: dict[Name, tuple[Confirmation, int]] = {}
+        """Refreshes that the log does not have yet, and when the next one is due."""
+        self._confirmations_written_s = time.monotonic()
+        self._overdue_since_s: dict[Name, float] = {}
+        self._rates = WriteRates()
 
     def notified(self, zone: Name) -> None:
         """Request a refresh, as soon as the log takes it."""
@@ -92,6 +122,7 @@ class Refresher:
         """Work until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._write_requests())
+            tasks.create_task(self._keep_timers())
             while True:
                 self._has_work.clear()
                 self._seen = self._state().secondary_zones
@@ -116,9 +147,62 @@ class Refresher:
                 self._has_notified.clear()
             await asyncio.sleep(REQUEST_PAUSE_S)
 
+    async def _keep_timers(self) -> None:
+        while True:
+            await asyncio.sleep(_RETRY_S)
+            if not self._is_leader():
+                self._overdue_since_s.clear()
+                self._confirmed.clear()
+                continue
+            with contextlib.suppress(_NotCommitted, TransferFailed):
+                await self.write_timers(time.monotonic())
+
+    async def write_timers(self, now_s: float) -> None:
+        """Write the collected refreshes if it is time, and expire zones: a slow transfer must not delay that.
+
+        ``now_s`` is by the monotonic clock.
+        """
+        if now_s >= self._confirmations_written_s + CONFIRMATIONS_S:
+            await self._write_confirmations(list(self._confirmed))
+            self._confirmations_written_s = now_s
+        state, now_ms = self._state(), self._now_ms()
+        self._overdue_since_s = {
+            name: self._overdue_since_s.get(name, now_s)
+            for name, secondary in state.secondary_zones.items()
+            if self._due_ms(secondary) <= now_ms
+            and is_overdue(state, self._with_confirmation(secondary), now_ms)
+        }
+        overdue = [name for name, since_s in self._overdue_since_s.items() if now_s >= since_s + GRACE_S]
+        if overdue:
+            await self._write(UpdateTimers(overdue=tuple(overdue[:TIMERS_PER_ENTRY])))
+
+    async def _write_confirmations(self, names: list[Name]) -> None:
+        waiting = [self._confirmed[name] for name in names if name in self._confirmed]
+        for first in range(0, len(waiting), TIMERS_PER_ENTRY):
+            some = [confirmation for confirmation, _ in waiting[first : first + TIMERS_PER_ENTRY]]
+            await self._write(UpdateTimers(tuple(some)))
+        for confirmation, due_ms in waiting:
+            if self._confirmed.get(confirmation.zone) == (confirmation, due_ms):  # else there is a newer one
+                del self._confirmed[confirmation.zone]
+
+    def _with_confirmation(self, secondary: SecondaryState) -> SecondaryState:
+        """Return a zone with the timers that it will have when the log has its last refresh."""
+        confirmation, due_ms = self._confirmed.get(secondary.source.name, (None, 0))
+        if confirmation is None or not is_news(self._state(), confirmation):
+            return secondary
+        return replace(secondary, refreshed_ms=confirmation.at_ms, checked_ms=confirmation.at_ms, due_ms=due_ms)
+
+    def _due_ms(self, secondary: SecondaryState) -> int:
+        return self._confirmed.get(secondary.source.name, (None, secondary.due_ms))[1]
+
     def _start_due(self, tasks: asyncio.TaskGroup) -> None:
         """Start the zones that were checked longest ago. A check in the future is from a wrong clock."""
         state, now_ms = self._state(), self._now_ms()
+        self._confirmed = {  # one from the future is from a wrong clock, and would stop all refreshes
+            name: waiting
+            for name, waiting in self._confirmed.items()
+            if not is_in_future(waiting[0].at_ms, now_ms)
+        }
         self._running = {name: each for name, each in self._running.items() if not each[1].done()}
         self._unreachable = {
             each: end_s for each, end_s in self._unreachable.items() if end_s > time.monotonic()
@@ -126,15 +210,16 @@ class Refresher:
         due = [
             known
             for known in state.secondary_zones.values()
-            if known.requested or known.due_ms <= now_ms or is_in_future(known.checked_ms, now_ms)
+            if known.requested or self._due_ms(known) <= now_ms or is_in_future(known.checked_ms, now_ms)
         ]
         counts = Counter(primary for primary, _ in self._running.values())
-        for known in sorted(due, key=lambda each: each.checked_ms):
+        for known in sorted(map(self._with_confirmation, due), key=lambda each: each.checked_ms):
             name, primary = known.source.name, known.source.primaries[0]
             if (
                 counts[primary] < TRANSFERS_PER_PRIMARY_MAX
                 and len(self._running) < TRANSFERS_MAX
                 and name not in self._running
+                and not self._rates.wait_s(state, _client_of(known), time.monotonic())
             ):
                 counts[primary] += 1
                 self._running[name] = primary, tasks.create_task(self._refresh_and_wake(state, name))
@@ -145,7 +230,7 @@ class Refresher:
         self._has_work.set()
 
     async def refresh(self, state: State, name: Name) -> bool:
-        """Ask the primaries of a zone; return whether the log has the result, which may be a failure."""
+        """Ask the primaries of a zone; return whether the result, which may be a failure, was stored."""
         result = FinishRefresh(name, state.index, state.zones[name].serial)
         import_id = uuid4().hex
         try:
@@ -156,6 +241,7 @@ class Refresher:
             if not isinstance(error, TransferFailed):
                 logger.exception("transfer.failed", zone=plain(name))
             try:
+                await self._write_confirmations([name])  # the zone expires counted from there
                 await self._write(replace(result, staged=import_id, problem=str(error) or type(error).__name__))
             except (TransferFailed, _NotCommitted):
                 return False
@@ -164,7 +250,7 @@ class Refresher:
     async def _update(self, state: State, result: FinishRefresh, import_id: str) -> None:
         name, known = result.zone, state.secondary_zones[result.zone]
         transfer = await self._ask_primaries(state, known)
-        changes = transfer.iter_changes()
+        changes, has_news = transfer.iter_changes(), transfer.has_version
         if known.source.is_catalog:  # members first: a new leader repeats the transfer and finds the rest
             listed = await asyncio.to_thread(list, changes)
             members, problem = await asyncio.to_thread(_plan_members, state, known, listed)
@@ -172,6 +258,13 @@ class Refresher:
                 names, labels = zip(*members[first : first + MEMBERS_PER_ENTRY], strict=True)
                 await self._write(FollowCatalog(name, result.since, result.if_serial, names, labels))
             changes, result = iter(listed), replace(result, problem=problem)
+            has_news = has_news or bool(members)
+        is_same = not has_news and one_line(result.problem, PROBLEM_CHARACTERS_MAX) == known.problem
+        confirmation = Confirmation(name, result.since, result.if_serial, self._now_ms())
+        if is_same and not known.requested and not known.failures and is_news(self._state(), confirmation):
+            self._confirmed[name] = confirmation, confirmation.at_ms + refresh_interval_ms(transfer.zone)
+            self._rates.count(state, _client_of(known), 1, time.monotonic())
+            return
         parts = stage_changes(import_id, name, changes, result.if_serial, None, is_hashed=False)
         some = await asyncio.to_thread(list, islice(parts, 2))
         if len(some) == 1:
@@ -182,8 +275,14 @@ class Refresher:
             result = replace(result, staged=import_id)
             some = await asyncio.to_thread(list, islice(parts, 2))
         await self._write(replace(result, serial=transfer.serial))
+        self._confirmed.pop(name, None)
 
     async def _write(self, command: Command) -> None:
+        if isinstance(command, FinishRefresh | FollowCatalog | StageImport):
+            state = self._state()
+            secondary = state.secondary_zones.get(command.zone)
+            if secondary is not None:
+                self._rates.count(state, _client_of(secondary), 1 + extra_writes(command), time.monotonic())
         outcome = await self._propose(command, actor="transfer")
         if not isinstance(outcome, Committed):
             if getattr(outcome, "reason", "") == "too-large":
@@ -226,11 +325,19 @@ class Refresher:
             raise TransferFailed("timed out")
         tls = await asyncio.to_thread(self._tls) if source.tls else None
         is_forced = bool(known.forced) or known.status == "expired"  # its serial no longer counts
+        limits = zone_limits(state, zone.name)
         if not is_forced:
             with contextlib.suppress(BadResponse):
-                return await receive(IncomingTransfer(zone, key, is_whole=False), primary, tls, source.tls)
-        whole = IncomingTransfer(zone, key, is_whole=True, is_forced=is_forced)
+                return await receive(
+                    IncomingTransfer(zone, key, is_whole=False, limits=limits), primary, tls, source.tls
+                )
+        whole = IncomingTransfer(zone, key, is_whole=True, is_forced=is_forced, limits=limits)
         return await receive(whole, primary, tls, source.tls)
+
+
+def _client_of(secondary: SecondaryState) -> str:
+    """Return the name under which the transfers of a zone have their quota of writes."""
+    return f"primary:{host_of(secondary.source.primaries[0])}"
 
 
 def _force_hint(known: SecondaryState) -> str:

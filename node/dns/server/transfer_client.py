@@ -3,15 +3,18 @@
 import asyncio
 import os
 import ssl
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 from node.addresses import host_of, port_of
 from node.dns.query import IN
 from node.dns.tsig import Key
 from node.state.command_types import Change, DeleteRRset, PutRRset
+from node.state.quota_types import DEFAULTS
+from node.state.quotas import Excess, zone_size
 from node.state.zone_import import IMPORT_RRSETS_MAX
 from node.zone.name import Name, is_within, plain
 from node.zone.rrset import (
+    GENERATED_TYPES,
     RRSIG,
     SOA,
     TTL_MAX,
@@ -27,8 +30,7 @@ from node.zone.zone import Zone, serial_of
 CONNECT_S = 5.0
 MESSAGE_S = 30.0
 TRANSFER_S = 1_800.0
-BYTES_MAX = 256 * 1024 * 1024
-"""Of all names and record data, without compression."""
+"""For a whole transfer, like ``max-transfer-time-in`` of BIND."""
 UNSIGNED_MESSAGES_MAX = 99
 _SHORT_BYTES = 1024
 """Longer messages are read in a thread."""
@@ -47,9 +49,20 @@ class BadResponse(TransferFailed):
 
 
 class IncomingTransfer:
-    """The records of one transfer so far. Unless ``is_forced``, it ends at once if the serial is not newer."""
+    """The records of one transfer so far. Unless ``is_forced``, it ends at once if the serial is not newer.
 
-    def __init__(self, zone: Zone, key: Key | None, *, is_whole: bool, is_forced: bool = False) -> None:
+    ``limits`` is the zone's quota: the transfer ends as soon as it is too large for that.
+    """
+
+    def __init__(
+        self,
+        zone: Zone,
+        key: Key | None,
+        *,
+        is_whole: bool,
+        is_forced: bool = False,
+        limits: Mapping[str, int] = DEFAULTS["zone"],
+    ) -> None:
         import dns.message  # noqa: PLC0415 - few nodes need its memory
         import dns.rrset  # noqa: PLC0415
         import dns.tsig  # noqa: PLC0415
@@ -62,7 +75,9 @@ class IncomingTransfer:
         self._is_deleting = False
         self._reached = zone.serial
         """The serial that the differences have led to."""
-        self._records = self._bytes = self._unsigned = 0
+        self._records = self._unsigned = 0
+        self._limits, self._present = limits, zone_size(zone)
+        self._received = {"records": 0, "bytes": 0}
         self._rrsets: dict[tuple[Name, int], tuple[int, dict[bytes, bytes]]] = {}
         """TTL and records of each RRset that the transfer touched; the keys of records ignore case."""
         self._previous: dns.message.Message | None = None
@@ -111,9 +126,8 @@ class IncomingTransfer:
 
     def _add(self, record: RRset) -> None:
         self._records += 1
-        self._bytes += len(record.name) + len(record.rdatas[0])
-        if self._records > IMPORT_RRSETS_MAX or self._bytes > BYTES_MAX:
-            raise TransferFailed(f"the zone has more than {IMPORT_RRSETS_MAX} records or {BYTES_MAX >> 20} MiB")
+        if self._records > IMPORT_RRSETS_MAX:
+            raise TransferFailed(f"the zone has more than {IMPORT_RRSETS_MAX} records")
         is_soa = (record.name, record.type) == (self.zone.name, SOA)
         if self._records == 1:
             if not is_soa:
@@ -127,7 +141,18 @@ class IncomingTransfer:
         else:
             self._is_whole = self._is_whole or self._records == 2  # RFC 1995 section 4
             if is_within(record.name, self.zone.name):
+                self._count(record)
                 self._change(record)
+
+    def _count(self, record: RRset) -> None:
+        self._received["records"] += record.type not in GENERATED_TYPES
+        self._received["bytes"] += len(record.name) + len(record.rdatas[0])
+        for limit, amount in self._received.items():
+            if amount > self._limits[limit] and amount > self._present[limit]:
+                error = (
+                    TransferFailed if self._is_whole else BadResponse
+                )  # the zone may be smaller than its differences
+                raise error(Excess(self.zone.name, limit, amount, self._limits[limit]).detail)
 
     def _turn(self, serial: int) -> None:
         """An SOA ends the transfer, or starts the deleted or the added records of a difference."""

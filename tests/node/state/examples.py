@@ -95,13 +95,16 @@ from node.state.command_types import (
     WithdrawVotes,
 )
 from node.state.machine import apply
+from node.state.quota_types import PutQuota, Quota
 from node.state.secondary_types import (
+    Confirmation,
     FinishRefresh,
     FollowCatalog,
     PromoteZone,
     PutSecondary,
     RequestRefresh,
     SecondaryZone,
+    UpdateTimers,
 )
 from node.state.state import State
 from node.zone.catalog import Catalog
@@ -209,6 +212,8 @@ COMMANDS: tuple[Command, ...] = (
     DeleteClassMap("regions", 3),
     DeleteClass("office", 2),
     ReportNode("ns3", False, "ns3 is down"),
+    UpdateTimers((Confirmation(ZONE, 9, 1, 5_000),), (ZONE,)),
+    PutQuota(Quota("zone", "example.org", (("records", 10),))),
 )
 ENTRIES = tuple(
     Entry(command, 1_700_000_000_000 + number, "actor", "reason", RequestId("client", number, b"\x01" * 8, 4))
@@ -254,6 +259,7 @@ HISTORY: tuple[Command, ...] = (
     *_CLASSES,
     PutCatalog(Catalog(from_text("catalog.invalid"), ("*",))),
     PutSecondary(SecondaryZone(from_text("example.net"), ("192.0.2.53:53",))),
+    PutQuota(Quota("client", "ci", (("writes_per_s", 10),))),
 )
 """A log that leads to a State with something of everything."""
 

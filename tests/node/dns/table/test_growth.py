@@ -3,6 +3,7 @@
 import pytest
 
 from node.dns.table import heap, layout
+from node.dns.table.render import REPEATED_BYTES_MAX
 from node.state.state import Changed
 from node.zone.name import from_text
 from node.zone.rrset import A
@@ -24,3 +25,26 @@ def test_zones_that_come_and_go_one_by_one_need_little_memory(monkeypatch: pytes
             assert table.is_expected(asked, table.answer(asked) or b"")
     at_once = AnswerTable(wanted).writer.heap.end - layout.HEAP_OFFSET
     assert table.writer.heap.end - layout.HEAP_OFFSET < 10 * at_once
+
+
+@pytest.mark.usefixtures("reader")
+@pytest.mark.parametrize("types", [8, 98])
+def test_aliases_repeat_little_of_their_target(types: int) -> None:
+    target = "".join(f"big TYPE{1000 + number} \\# 1100 {'00' * 1100}\n" for number in range(types))
+    text = f"{target}big A 192.0.2.1\n"
+    aliases = "".join(f"c{number} CNAME big\n" for number in range(50))
+    without, table = AnswerTable(zones({"z.": text})), AnswerTable(zones({"z.": text + aliases}))
+    assert table.writer.heap.end - without.writer.heap.end < 50 * 1.25 * REPEATED_BYTES_MAX
+    assert table.answer(packet(from_text("c1.z."), A)) is not None
+    for type_ in (A, 28, 1000, 1007, 2000):
+        asked = packet(from_text("c1.z."), type_)
+        answer = table.answer(asked)
+        assert answer is None or table.is_expected(asked, answer)
+
+
+@pytest.mark.usefixtures("reader")
+def test_delegations_repeat_little_of_their_servers() -> None:
+    servers = "".join(f"sub NS n{number}.sub\nn{number}.sub A 192.0.2.1\n" for number in range(30))
+    table = AnswerTable(zones({"z.": servers}))
+    assert table.writer.heap.end - layout.HEAP_OFFSET < 5 * REPEATED_BYTES_MAX
+    assert table.answer(packet(from_text("www.sub.z."), A)) is not None

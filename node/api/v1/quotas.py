@@ -1,0 +1,105 @@
+"""/v1/quotas."""
+
+from typing import Annotated
+
+from msgspec import Meta
+from msgspec.structs import asdict
+from starlette.responses import Response
+
+from node.api import schemas
+from node.api.context import ApiContext
+from node.api.http_types import Proposal, Request, json_response
+from node.api.names import read_name
+from node.api.problem_details import Problem
+from node.api.query_params import list_page
+from node.api.request_body import Body, read_model
+from node.api.routes import Route
+from node.api.rows import Row
+from node.api.v1.responses import write_response
+from node.state.quota_types import ALL, LIMIT_MAX, PutQuota, Quota, QuotaKind
+from node.state.quotas import limits_of
+from node.state.state import State
+from node.state.write_rates import client_of
+from node.zone.name import plain
+
+_Limit = Annotated[int, Meta(ge=0, le=LIMIT_MAX)]
+
+
+class ZoneQuotaBody(Body):
+    """The limits of a zone; the default applies to those that are omitted."""
+
+    records: _Limit | None = None
+    bytes: _Limit | None = None
+    services: _Limit | None = None
+    endpoints: _Limit | None = None
+    leases: _Limit | None = None
+    class_records: _Limit | None = None
+
+
+class ClientQuotaBody(Body):
+    """The limits of a client; the default applies to those that are omitted."""
+
+    writes_per_s: Annotated[int, Meta(ge=1, le=LIMIT_MAX)] | None = None
+    generated_records: Annotated[_Limit | None, Meta(description="records from $GENERATE in one request")] = (
+        None
+    )
+
+
+@Route("GET", "/v1/quotas", "cluster:admin", returns=list[schemas.Quota])
+def list_quotas(context: ApiContext, request: Request) -> Response:
+    """List the defaults, and the quotas of single zones and clients."""
+    state = context.state()
+    keys: set[tuple[QuotaKind, str]] = {("zone", ALL), ("client", ALL), *state.quotas}
+    return json_response(list_page(request, [_row(state, *key) for key in sorted(keys)], "id"), state.index)
+
+
+@Route("GET", "/v1/quotas/zones/{zone}", "cluster:admin", returns=schemas.Quota)
+def get_zone_quota(context: ApiContext, request: Request) -> Response:
+    """Show the quota of a zone, or with * the default."""
+    state = context.state()
+    return json_response(_row(state, "zone", _zone_name(request)), state.index)
+
+
+@Route("PUT", "/v1/quotas/zones/{zone}", "cluster:admin", ZoneQuotaBody)
+def put_zone_quota(_context: ApiContext, request: Request) -> Proposal:
+    """Replace the quota of a zone, or with * the default."""
+    return _propose("zone", _zone_name(request), read_model(ZoneQuotaBody, request))
+
+
+@Route("GET", "/v1/quotas/clients/{name}", "cluster:admin", returns=schemas.Quota)
+def get_client_quota(context: ApiContext, request: Request) -> Response:
+    """Show the quota of a client, or with * the default."""
+    state = context.state()
+    return json_response(_row(state, "client", _client_name(request)), state.index)
+
+
+@Route("PUT", "/v1/quotas/clients/{name}", "cluster:admin", ClientQuotaBody)
+def put_client_quota(_context: ApiContext, request: Request) -> Proposal:
+    """Replace the quota of a client, or with * the default.
+
+    A client is a token, a user, tsig:NAME for a TSIG key, or primary:ADDRESS.
+    """
+    return _propose("client", _client_name(request), read_model(ClientQuotaBody, request))
+
+
+def _zone_name(request: Request) -> str:
+    text = request.values["zone"]
+    return ALL if text == ALL else plain(read_name(text))
+
+
+def _client_name(request: Request) -> str:
+    name = request.values["name"]
+    if client_of(name) != name:
+        raise Problem("invalid", "the tokens of a user share the quota of the user", "name the user")
+    return name
+
+
+def _propose(kind: QuotaKind, name: str, body: Body) -> Proposal:
+    limits = sorted((limit, value) for limit, value in asdict(body).items() if value is not None)
+    return Proposal(PutQuota(Quota(kind, name, tuple(limits))), write_response)
+
+
+def _row(state: State, kind: QuotaKind, name: str) -> Row:
+    own = state.quotas.get((kind, name), Quota(kind, name))
+    limits = limits_of(state, kind, name)
+    return {"id": f"{kind}s/{name}", "kind": kind, "name": name, "limits": limits, "own": dict(own.limits)}

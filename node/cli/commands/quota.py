@@ -1,0 +1,134 @@
+"""The command ``qdns quota``."""
+
+import re
+from typing import Any
+
+import click
+
+from node.cli.api_address import segment
+from node.cli.errors import usage
+from node.cli.main import Group
+from node.cli.options import client_options, complete_tokens, complete_zones, reason_option
+from node.cli.output import Column, Json, report, size
+from node.cli.session import Session
+
+_UNITS = {"": 1, "B": 1, "KiB": 2**10, "MiB": 2**20, "GiB": 2**30}
+_COUNT = click.IntRange(min=0)
+_SET = """\
+qdns quota set --zone example.org --records 3000000 --bytes 1GiB
+qdns quota set --zone '*' --records 50000
+qdns quota set --client tsig:dhcp --writes-per-s 1000"""
+
+
+class Size(click.ParamType[int]):
+    """A number of bytes, written ``4096``, ``64MiB``, ``1GiB``."""
+
+    name = "size"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        """Read the text."""
+        match = re.fullmatch(r"([0-9]{1,16}) ?(|B|KiB|MiB|GiB)", str(value))
+        if match is None:
+            self.fail(f'"{value}" is not a size such as 4096, 64MiB or 1GiB', param, ctx)
+        return int(match[1]) * _UNITS[match[2]]
+
+
+def _amount(limit: str, value: int) -> str:
+    return size(value) if limit == "bytes" else f"{value:,} {limit.replace('_per_', '/').replace('_', ' ')}"
+
+
+def describe_usage(usage_row: Json, limits: Json) -> str:
+    """Return how much of its quota a zone uses; limits of which it uses nothing are left out."""
+    parts = []
+    for limit, used in usage_row.items():
+        if used:
+            mark = " (exceeded)" if used > limits[limit] else ""
+            parts.append(
+                f"{size(used) if limit == 'bytes' else f'{used:,}'} of {_amount(limit, limits[limit])}{mark}"
+            )
+    return "   ".join(parts)
+
+
+def _describe_limits(row: Json) -> str:
+    limits = row["limits"] if row["name"] == "*" else row["own"]
+    return "; ".join(_amount(limit, value) for limit, value in limits.items())
+
+
+COLUMNS = (Column("KIND", "kind"), Column("NAME", "name"), Column("LIMITS", _describe_limits))
+
+zone_option = click.option(
+    "--zone", metavar="ZONE", shell_complete=complete_zones, help="Zone, or * for the default."
+)
+client_option = click.option(
+    "--client",
+    metavar="NAME",
+    shell_complete=complete_tokens,
+    help="Token, user, tsig:NAME for a TSIG key, primary:ADDRESS, or * for the default.",
+)
+
+
+@click.group(cls=Group, example="qdns quota list")
+def quota() -> None:
+    """Manage quotas of zones and clients."""
+
+
+@quota.command("list", example="qdns quota list")
+@client_options
+def list_quotas(session: Session) -> None:
+    """List the defaults and all other quotas.
+
+    qdns zone show ZONE shows how much a zone uses.
+    """
+    session.show_list("/v1/quotas", COLUMNS, "id")
+
+
+@quota.command("set", example=_SET)
+@zone_option
+@client_option
+@click.option("--records", type=_COUNT, metavar="N", help="Records of a zone, without those of DNSSEC.")
+@click.option("--bytes", type=Size(), metavar="SIZE", help="Size of a zone, with signatures and comments.")
+@click.option("--services", type=_COUNT, metavar="N", help="Services of a zone.")
+@click.option("--endpoints", type=_COUNT, metavar="N", help="Endpoints of all services of a zone.")
+@click.option("--leases", type=_COUNT, metavar="N", help="Leases of a zone.")
+@click.option("--class-records", type=_COUNT, metavar="N", help="Records of a zone for client classes.")
+@click.option(
+    "--writes-per-s", type=click.IntRange(min=1), metavar="N", help="Writes of a client to each node."
+)
+@click.option(
+    "--generated-records", type=_COUNT, metavar="N", help="Records from $GENERATE in a client's import."
+)
+@reason_option
+@client_options
+def set_quota(session: Session, zone: str | None, client: str | None, reason: str, **given: int | None) -> None:
+    """Raise or lower limits of a zone or client.
+
+    The limits that you do not give stay. The zone or client need not exist yet. Administrators have no quota of writes.
+    """
+    path, what = _subject(zone, client)
+    limits = {limit: value for limit, value in given.items() if value is not None}
+    if not limits:
+        raise usage("give at least one limit", _SET.splitlines()[0])
+    present = session.client.get(path)
+    for limit in limits.keys() - present["limits"].keys():
+        raise usage(f"a {present['kind']} has no limit --{limit.replace('_', '-')}", "qdns quota set --help")
+    report(session.out, "set", what, session.client.write("PUT", path, present["own"] | limits, reason=reason))
+
+
+@quota.command("reset", example="qdns quota reset --zone example.org")
+@zone_option
+@client_option
+@reason_option
+@client_options
+def reset_quota(session: Session, zone: str | None, client: str | None, reason: str) -> None:
+    """Give a zone or client the default quota."""
+    path, what = _subject(zone, client)
+    report(session.out, "reset", what, session.client.write("PUT", path, {}, reason=reason))
+
+
+def _subject(zone: str | None, client: str | None) -> tuple[str, str]:
+    """Return the path of a quota, and its name for people. Raises ``Failure``."""
+    if zone and not client:
+        return f"/v1/quotas/zones/{segment(zone)}", f"quota of zone {zone}"
+    if client and not zone:
+        return f"/v1/quotas/clients/{segment(client)}", f"quota of client {client}"
+    raise usage("give either --zone or --client", "qdns quota list")

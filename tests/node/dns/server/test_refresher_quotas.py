@@ -1,0 +1,127 @@
+"""A primary can neither fill the cluster or its log, nor keep a zone from expiring."""
+
+import asyncio
+import ssl
+import time
+from collections.abc import Awaitable, Callable
+
+from node.dns.server.dns_server import DnsServer, DnsSettings
+from node.dns.server.refresher import CONFIRMATIONS_S, GRACE_S, Refresher
+from node.state.command import ChangeZone, Command
+from node.state.command_types import DeleteRRset, PutCatalog
+from node.state.quotas import zone_usage
+from node.state.secondary_types import RequestRefresh
+from node.zone.catalog import Catalog
+from node.zone.name import plain
+from node.zone.rrset import TXT
+from raft.proposal import Committed
+from tests.node.dns.log import KEYS
+from tests.node.dns.server.test_refresher import Pair, _pair, put, view_of  # noqa: F401 - a fixture
+from tests.node.state.conftest import SETTINGS
+from tests.node.state.test_catalogs import ONE, SHOP, accept
+from tests.node.state.test_quotas import quota
+
+
+class Leader:
+    """One refresher for several refreshes, with a clock that the test sets."""
+
+    def __init__(self, pair: Pair) -> None:
+        self.pair, self.now_s = pair, 1
+        self.server = DnsServer(DnsSettings((pair.address,)), lambda: view_of(pair.primary))
+        self.refresher = Refresher(
+            lambda: pair.ours.state,
+            self._propose,
+            lambda: True,
+            lambda: KEYS,
+            ssl.create_default_context,
+            lambda: 1000 * self.now_s,
+        )
+
+    async def _propose(self, command: Command, actor: str) -> Committed:
+        result = self.pair.ours.do(command, 1000 * self.now_s).result
+        return Committed(result.index, result)
+
+    async def refresh(self, now_s: int) -> None:
+        self.now_s = now_s
+        assert await self.refresher.refresh(self.pair.ours.state, SHOP)
+
+    def run(self, work: Callable[[], Awaitable[None]]) -> None:
+        async def run() -> None:
+            await self.server.start()
+            await work()
+            await self.server.stop()
+
+        asyncio.run(run())
+
+
+def test_refreshes_without_news_share_an_entry(pair: Pair) -> None:
+    leader, index = Leader(pair), pair.ours.state.index
+
+    async def work() -> None:
+        for now_s in range(2, 10):
+            await leader.refresh(now_s)
+        assert index == pair.ours.state.index
+        await leader.refresher.write_timers(time.monotonic() + CONFIRMATIONS_S)
+        assert (index + 1, 9_000) == (pair.ours.state.index, pair.ours.state.secondary_zones[SHOP].refreshed_ms)
+        accept(pair.ours, RequestRefresh((SHOP,)))
+        await leader.refresh(10)
+        assert not pair.ours.state.secondary_zones[SHOP].requested
+
+    leader.run(work)
+
+
+def test_zone_expires_counted_from_a_refresh_that_the_log_lacks(pair: Pair) -> None:
+    leader = Leader(pair)
+    leader.run(lambda: leader.refresh(100))
+    asyncio.run(leader.refresh(99 + SETTINGS.expire_s))
+    secondary = pair.ours.state.secondary_zones[SHOP]
+    assert ("loaded", 1, 100_000) == (secondary.status, secondary.failures, secondary.refreshed_ms)
+
+
+def test_zone_expires_while_its_transfer_runs(pair: Pair) -> None:
+    leader, started = Leader(pair), pair.ours.state
+
+    async def work() -> None:
+        statuses = []
+        for now_s, monotonic_s in ((0, 0), (0, GRACE_S), (1, 2 * GRACE_S), (1, 3 * GRACE_S)):
+            leader.now_s = SETTINGS.expire_s + now_s
+            await leader.refresher.write_timers(monotonic_s)
+            statuses.append(pair.ours.state.secondary_zones[SHOP].status)
+        assert ["loaded", "loaded", "loaded", "expired"] == statuses
+        assert await leader.refresher.refresh(started, SHOP)
+        assert "loaded" == pair.ours.state.secondary_zones[SHOP].status
+
+    leader.run(work)
+
+
+def test_zone_cannot_grow_step_by_step_but_can_shrink(pair: Pair) -> None:
+    accept(pair.ours, quota(plain(SHOP), records=23))
+    problems = []
+    for name in ("a", "b"):
+        accept(pair.primary, ChangeZone(SHOP, (put(name),)))
+        problems.append(pair.refresh().problem)
+    assert [
+        "",
+        "shop.example would have 24 records, but its quota is 23; an administrator can raise it",
+    ] == problems
+    accept(pair.ours, quota(plain(SHOP), records=5), RequestRefresh((SHOP,), force=True))
+    accept(pair.primary, ChangeZone(SHOP, tuple(DeleteRRset(put(name).rrset.name, TXT) for name in "ab")))
+    assert ("", True) == (pair.refresh().problem, pair.is_equal())
+
+
+def test_large_transfer_ends_before_the_log_gets_any_of_it(pair: Pair) -> None:
+    accept(pair.ours, quota(plain(SHOP), records=100))
+    accept(pair.primary, ChangeZone(SHOP, tuple(put(f"m{number}") for number in range(1_100))))
+    index = pair.ours.state.index
+    assert "would have 101 records" in pair.refresh().problem
+    assert index + 1 == pair.ours.state.index
+
+
+def test_members_share_the_quota_of_their_catalog() -> None:
+    pair = Pair()
+    accept(pair.primary, PutCatalog(Catalog(ONE, ("*",))))
+    pair.follow(ONE)
+    accept(pair.ours, quota(plain(ONE), records=zone_usage(pair.ours.state, ONE)["records"] + 19))
+    assert f"{plain(ONE)} would have" in pair.refresh().problem
+    accept(pair.ours, quota(plain(ONE)))
+    assert "loaded" == pair.refresh().status

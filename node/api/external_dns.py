@@ -18,7 +18,7 @@ from node.api.http_types import Proposal, Reply, Request, compute_if_large, enco
 from node.api.names import closest_zone, default_ttl, read_name, read_rdatas, read_type
 from node.api.powerdns.handlers import no_content
 from node.api.powerdns.rows import Row, record_content
-from node.api.problem_details import Problem
+from node.api.problem_details import Problem, problem_response
 from node.api.request_body import Body, read_model
 from node.api.routes import Route
 from node.state.command import ENTRY_BYTES_MAX, BatchCommand, ChangeZone
@@ -58,7 +58,22 @@ class WebhookChanges(Body, rename="camel"):
 
 def _route(method: str, path: str) -> Route:
     bytes_max = ENTRY_BYTES_MAX if method == "POST" else None
-    return Route(method, f"/external-dns{path}", _WRITE, documented=False, body_bytes_max=bytes_max)
+    return Route(
+        method,
+        f"/external-dns{path}",
+        _WRITE,
+        documented=False,
+        body_bytes_max=bytes_max,
+        render_problem=_render_problem,
+    )
+
+
+def _render_problem(problem: Problem, _state: State) -> Response:
+    """Answer with status 503 in place of 429, after which external-dns would exit."""
+    if problem.code == "too_many_writes":
+        logger.warning("external_dns.refused", detail=problem.detail)
+        problem = Problem("busy", problem.detail, problem.hint)
+    return problem_response(problem)
 
 
 @_route("GET", "")

@@ -15,7 +15,7 @@ LIMIT_MAX = 2**53
 DEFAULTS: Mapping[QuotaKind, Mapping[str, int]] = {
     "zone": {
         "records": 1_500_000,
-        "bytes": 512 * 2**20,
+        "bytes": 600_000_000,
         "services": 10_000,
         "endpoints": 20_000,
         "leases": 5_000,

@@ -118,6 +118,7 @@ def free_gradually(things: "dict[Any, Any] | list[Any]", pause: Callable[[], Non
 
 HISTORY_DELTAS_MAX = 1_000
 HISTORY_RRSETS_MAX = 10_000
+_HISTORY_BYTES_PER_RRSET = 2_000
 REFERENCE_BYTES = 256
 """Counted for an RRset whose answers repeat the records of other names, as that of a CNAME does."""
 _REFERRING_TYPES = frozenset({CNAME, NS, MX, SRV})
@@ -155,7 +156,7 @@ class Zone(msgspec.Struct, frozen=True, omit_defaults=True):
     """Sum of the RRsets' hashes modulo 2^128: equal for equal contents, in any order."""
     history: SharedHistory[Delta] = NO_HISTORY
     history_rrsets: int = 0
-    """Number of RRsets in the history."""
+    """Size of the history; see ``delta_size``."""
     nsec_owners: NameSequence = NO_NAMES
     """The names with NSEC records."""
     nsec3_owners: Nsec3Tree = NO_NSEC3
@@ -279,7 +280,7 @@ def with_serial(zone: Zone, serial: int, history: tuple[Delta, ...]) -> Zone:
         with_edits(zone, editor),
         serial=serial,
         history=SharedHistory(history),
-        history_rrsets=sum(map(_delta_size, history)),
+        history_rrsets=sum(map(delta_size, history)),
     )
 
 
@@ -370,10 +371,10 @@ def next_version(
     """
     delta = Delta(zone.serial, serial, index, tuple(editor.removed), tuple(editor.added), expired)
     history, count = zone.history, len(zone.history)
-    size = zone.history_rrsets + _delta_size(delta)
+    size = zone.history_rrsets + delta_size(delta)
     gone = 0
     while gone < count and (size > HISTORY_RRSETS_MAX or count - gone >= HISTORY_DELTAS_MAX):
-        size -= _delta_size(history[gone])
+        size -= delta_size(history[gone])
         gone += 1
     is_kept = size <= HISTORY_RRSETS_MAX
     return msgspec.structs.replace(
@@ -384,8 +385,14 @@ def next_version(
     )
 
 
-def _delta_size(delta: Delta) -> int:
-    return len(delta.removed) + len(delta.added)
+def delta_size(delta: Delta) -> int:
+    """Return what a change counts for ``HISTORY_RRSETS_MAX``: its RRsets, and more if they are long."""
+    rrsets = delta.removed + delta.added
+    size = 0
+    for rrset in rrsets:
+        for rdata in rrset.rdatas:
+            size += len(rdata)
+    return len(rrsets) + size // _HISTORY_BYTES_PER_RRSET
 
 
 def _sum_hashes(rrsets: Iterable[RRset]) -> int:

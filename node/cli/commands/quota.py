@@ -12,24 +12,24 @@ from node.cli.options import client_options, complete_tokens, complete_zones, re
 from node.cli.output import Column, Json, report, size
 from node.cli.session import Session
 
-_UNITS = {"": 1, "B": 1, "KiB": 2**10, "MiB": 2**20, "GiB": 2**30}
+_UNITS = {"": 1, "B": 1, "kB": 10**3, "MB": 10**6, "GB": 10**9, "KiB": 2**10, "MiB": 2**20, "GiB": 2**30}
 _COUNT = click.IntRange(min=0)
 _SET = """\
-qdns quota set --zone example.org --records 3000000 --bytes 1GiB
+qdns quota set --zone example.org --records 3000000 --bytes 1GB
 qdns quota set --zone '*' --records 50000
 qdns quota set --client tsig:dhcp --writes-per-s 1000"""
 
 
 class Size(click.ParamType[int]):
-    """A number of bytes, written ``4096``, ``64MiB``, ``1GiB``."""
+    """A number of bytes, written ``4096``, ``64MB``, ``1GiB``."""
 
     name = "size"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
         """Read the text."""
-        match = re.fullmatch(r"([0-9]{1,16}) ?(|B|KiB|MiB|GiB)", str(value))
+        match = re.fullmatch(r"([0-9]{1,16}) ?(|B|kB|MB|GB|KiB|MiB|GiB)", str(value))
         if match is None:
-            self.fail(f'"{value}" is not a size such as 4096, 64MiB or 1GiB', param, ctx)
+            self.fail(f'"{value}" is not a size such as 4096, 64MB or 1GiB', param, ctx)
         return int(match[1]) * _UNITS[match[2]]
 
 

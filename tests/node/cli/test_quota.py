@@ -15,7 +15,7 @@ from tests.node.cli.conftest import RunCommands
 def test_set_show_and_reset(run_commands: RunCommands) -> None:
     results = run_commands(
         "quota set --zone example.org --records 2",
-        "quota set --zone example.org --bytes 1MiB",
+        "quota set --zone example.org --bytes 1MB",
         "zone show example.org",
         "quota list",
         "record add a.example.org A 192.0.2.1",
@@ -24,8 +24,8 @@ def test_set_show_and_reset(run_commands: RunCommands) -> None:
         "record add a.example.org A 192.0.2.1",
     )
     assert [True] * 4 + [False] * 2 + [True] * 2 == [result.code == 0 for result in results]
-    assert "2 of 2 records" in results[2].out
-    assert "1.0 MiB; 2 records" in results[3].out
+    assert "5 of 2 records (exceeded)" in results[2].out
+    assert "1.0 MB; 2 records" in results[3].out
     assert "qdns quota set --zone example.org --records NUMBER" in results[4].err
 
 

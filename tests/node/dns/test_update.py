@@ -6,6 +6,7 @@ import struct
 import time
 from collections.abc import Callable
 from dataclasses import replace
+from types import SimpleNamespace
 
 import dns.asyncquery
 import dns.edns
@@ -17,6 +18,7 @@ import dns.rdataset
 import dns.rdatatype
 import dns.tsig
 import dns.update
+import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -31,6 +33,7 @@ from node.dns.tsig import Key
 from node.dns.update import BadUpdate, read_update
 from node.state.command import ChangeZone, PutZone
 from node.state.command_types import KeepSignatures, PutRRset, SignZone
+from node.state.quota_types import PutQuota, Quota
 from node.state.zone_settings import zone_settings
 from node.zone.grant import grant_from_text
 from node.zone.keys import NO_KEYRING, Keyring
@@ -554,3 +557,35 @@ def test_update_is_applied_after_client_disconnects() -> None:
 def test_repr_of_key_has_no_secret() -> None:
     shown = repr(Key(from_text("k"), from_text("hmac-sha256"), b"hidden-secret"))
     assert "hidden" not in shown
+
+
+def test_update_beyond_the_quota_of_the_zone() -> None:
+    log = new_log()
+    log.apply(PutQuota(Quota("zone", "example", (("records", 1),))))
+    rcode, text = send_update(log, lambda u: u.add("new", 60, "A", "192.0.2.9"))
+    assert (dns.rcode.REFUSED, True) == (rcode, "its quota is 1; an administrator can raise it" in text)
+
+
+def test_updates_beyond_the_quota_of_the_key(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(
+        "node.dns.server.dns_server.time", SimpleNamespace(time=time.time, monotonic=lambda: 0.0)
+    )
+    log = new_log()
+    log.apply(PutQuota(Quota("client", "tsig:all", (("writes_per_s", 1),))))
+
+    async def run() -> list[int]:
+        view = msgspec.structs.replace(log.view(), state=log.state)
+        server = DnsServer(DnsSettings(("127.0.0.1:0",)), lambda: view, log.propose)
+        await server.start()
+        rcodes = []
+        for number in range(11):
+            update = dns.update.UpdateMessage("example.")
+            update.add(f"n{number}", 60, "A", "192.0.2.9")
+            update.use_tsig(dnspython_key(KEYS[from_text("all")]))
+            port = int(server.addresses[0].rpartition(":")[2])
+            rcodes.append((await dns.asyncquery.tcp(update, "127.0.0.1", 60, port)).rcode())
+        await server.stop()
+        return rcodes
+
+    assert [dns.rcode.NOERROR] * 9 + [dns.rcode.REFUSED] * 2 == asyncio.run(run())
+    assert 9 == len(log.proposals)

@@ -122,11 +122,8 @@ def test_comments_and_empty_names_count(cluster: Cluster) -> None:
 def test_usage_and_quotas_survive_snapshots_and_backups(cluster: Cluster) -> None:
     cluster.keyring = KEYRING
     accept(cluster, ChangeZone(ZONE, puts("a", 5)), quota(records=50))
-    copies = [restored(cluster)]
-    usage = zone_usage(cluster.state, ZONE)
-    assert [(usage, cluster.state.quotas)] == [
-        (zone_usage(copy.state, ZONE), copy.state.quotas) for copy in copies
-    ]
+    copy = restored(cluster.state)
+    assert (zone_usage(cluster.state, ZONE), cluster.state.quotas) == (zone_usage(copy, ZONE), copy.quotas)
     accept(cluster, SignZone(ZONE, _ZONE_KEY, 1_700_000_000), ChangeZone(ZONE, puts("b", 5)))
     for is_sorted in (True, False):
         state = snapshot.load(snapshot.dump(cluster.state, is_sorted=is_sorted))
@@ -165,3 +162,9 @@ def test_rate_has_a_burst_and_a_debt() -> None:
     assert 0 == rates.wait_s(state, "other", 0.0)
     rates.count(state, "ci", 2_199, 1_000.0)  # a long pause saves up no more than the burst
     assert 1 == rates.wait_s(state, "ci", 1_000.0)
+
+
+def test_history_of_long_records_is_short(cluster: Cluster) -> None:
+    for number in range(200):
+        accept(cluster, ChangeZone(ZONE, (PutRRset(RRset(HOST, 65_300, 5, (bytes([number]) * 60_000,))),)))
+    assert 100 < len(cluster.state.zones[ZONE].history) < 20_000_000 / 120_000

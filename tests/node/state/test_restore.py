@@ -338,7 +338,7 @@ def test_all_fields_of_state_are_handled() -> None:
     not_restored |= {"receivers", "evaluate_from"}
     of_cluster = {"seeded", "members", "restoring", "restored"}
     restored = {"zones", "serial_policies", "catalogs", "secondary_zones", "services"}
-    restored |= {"classes", "class_maps", "class_rrsets"}
+    restored |= {"classes", "class_maps", "class_rrsets", "quotas"}
     restored |= {
         "targets",
         "target_indexes",

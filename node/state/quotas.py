@@ -26,16 +26,18 @@ NAME_BYTES = 64
 SIGNED_RRSET_BYTES = 300
 """About what signing adds for an RRset: its signature, and an NSEC or NSEC3 record with its own."""
 
-_CHECKED = (
-    BatchCommand,
-    ChangeClassRRset,
-    ChangeZone,
-    CommitImport,
-    FinishRefresh,
-    PutEndpoint,
-    PutService,
-    PutZone,
-    SignZone,
+_CHECKED = frozenset(
+    {
+        BatchCommand,
+        ChangeClassRRset,
+        ChangeZone,
+        CommitImport,
+        FinishRefresh,
+        PutEndpoint,
+        PutService,
+        PutZone,
+        SignZone,
+    }
 )
 """Other commands are never refused for a quota: failover, new signatures and restores must work in a full zone."""
 
@@ -167,7 +169,7 @@ def _count_class_records(state: State, zones: Collection[Name]) -> Usage:
 
 def refuse_excess(draft: Draft) -> Refused | None:
     """Refuse an entry that lets a zone grow beyond its quota."""
-    if not isinstance(draft.entry.command, _CHECKED):
+    if type(draft.entry.command) not in _CHECKED:
         return None
     for zone, before, after in _iter_growth(draft):
         excess = find_excess(draft.state, zone, before, after)
@@ -204,9 +206,11 @@ def _iter_growth(draft: Draft) -> Iterator[Growth]:
     """Yield what may have grown. Amounts that have to be counted are left out unless the entry added to them."""
     before, after = draft.base, draft.state
     for zone in draft.changed_zones:
-        old, new = zone_size(before.zones.get(zone)), zone_size(after.zones.get(zone))
+        version, secondary = after.zones.get(zone), after.secondary_zones.get(zone)
+        if version is None or (secondary is None and _surely_fits(version, zone_limits(after, zone))):
+            continue
+        old, new = zone_size(before.zones.get(zone)), zone_size(version)
         yield zone, old, new
-        secondary = after.secondary_zones.get(zone)
         if secondary is not None and secondary.catalog is not None and new != old:
             total = _catalog_size(after, secondary.catalog)
             yield secondary.catalog, {limit: total[limit] - new[limit] + old[limit] for limit in total}, total
@@ -218,6 +222,14 @@ def _iter_growth(draft: Draft) -> Iterator[Growth]:
         yield from _iter_counted(draft, _count_leases, zones)
     if after.class_rrsets is not before.class_rrsets or after.signing is not before.signing:
         yield from _iter_growth_by_steps(draft)
+
+
+def _surely_fits(zone: Zone, limits: Mapping[str, int]) -> bool:
+    """Return True for most zones, faster than ``zone_size`` would: this runs for every write."""
+    return (
+        zone.record_count <= limits["records"]
+        and zone.byte_count + NAME_BYTES * len(zone.nodes) <= limits["bytes"]
+    )
 
 
 def _iter_counted(

@@ -386,13 +386,13 @@ def next_version(
 
 
 def delta_size(delta: Delta) -> int:
-    """Return what a change counts for ``HISTORY_RRSETS_MAX``: its RRsets, and more if they are long."""
+    """Return what a change counts for ``HISTORY_RRSETS_MAX``: its RRsets, or more if they are long."""
     rrsets = delta.removed + delta.added
     size = 0
     for rrset in rrsets:
         for rdata in rrset.rdatas:
             size += len(rdata)
-    return len(rrsets) + size // _HISTORY_BYTES_PER_RRSET
+    return max(len(rrsets), size // _HISTORY_BYTES_PER_RRSET)
 
 
 def _sum_hashes(rrsets: Iterable[RRset]) -> int:

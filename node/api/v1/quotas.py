@@ -66,14 +66,14 @@ def put_zone_quota(_context: ApiContext, request: Request) -> Proposal:
     return _propose("zone", _zone_name(request), read_model(ZoneQuotaBody, request))
 
 
-@Route("GET", "/v1/quotas/clients/{name}", "cluster:admin", returns=schemas.Quota)
+@Route("GET", "/v1/quotas/clients/{client}", "cluster:admin", returns=schemas.Quota)
 def get_client_quota(context: ApiContext, request: Request) -> Response:
     """Show the quota of a client, or with * the default."""
     state = context.state()
     return json_response(_row(state, "client", _client_name(request)), state.index)
 
 
-@Route("PUT", "/v1/quotas/clients/{name}", "cluster:admin", ClientQuotaBody)
+@Route("PUT", "/v1/quotas/clients/{client}", "cluster:admin", ClientQuotaBody)
 def put_client_quota(_context: ApiContext, request: Request) -> Proposal:
     """Replace the quota of a client, or with * the default.
 
@@ -88,7 +88,7 @@ def _zone_name(request: Request) -> str:
 
 
 def _client_name(request: Request) -> str:
-    name = request.values["name"]
+    name = request.values["client"]
     if client_of(name) != name:
         raise Problem("invalid", "the tokens of a user share the quota of the user", "name the user")
     return name

@@ -51,7 +51,7 @@ from tests.support.wait import wait_until
 
 NOW_MS = 1_700_000_000_000
 VALUES = {"zone": "example.org", "type": "A", "fqdn": "www.example.org", "address": "192.0.2.10", "index": "1"}
-VALUES |= {"class": "office", "map": "regions"}
+VALUES |= {"class": "office", "map": "regions", "client": "ci"}
 NAMES = {
     "nodes": "ns1",
     "zones": "a.example.org",
@@ -209,6 +209,8 @@ WRITES: tuple[tuple[str, str, Mapping[str, Any]], ...] = (
     ("POST", "/v1/records/plan", {"json": {"data": "192.0.2.1", "new_ttl": 30}}),
     ("POST", "/v1/records/apply", {"json": {"data": "192.0.2.1", "new_ttl": 30}}),
     ("POST", "/v1/records/apply", {"json": {"data": "192.0.2.1", "new_ttl": 30}}),
+    ("PUT", "/v1/quotas/zones/{zone}", {"json": {"records": 1000}}),
+    ("PUT", "/v1/quotas/clients/{client}", {"json": {"writes_per_s": 1000}}),
     ("PUT", "/v1/log", {"json": {"level": "info"}}),
     ("POST", "/v1/acme/present", {"json": {"fqdn": "_acme-challenge.example.org.", "value": "x"}}),
     ("POST", "/v1/acme/cleanup", {"json": {"fqdn": "_acme-challenge.example.org.", "value": "x"}}),

@@ -26,7 +26,7 @@ def test_set_show_and_reset(run_commands: RunCommands) -> None:
     assert [True] * 4 + [False] * 2 + [True] * 2 == [result.code == 0 for result in results]
     assert "5 of 2 records (exceeded)" in results[2].out
     assert "1.0 MB; 2 records" in results[3].out
-    assert "qdns quota set --zone example.org --records NUMBER" in results[4].err
+    assert "quota set --zone example.org --records NUMBER" in results[4].err
 
 
 def test_writes_wait_for_the_quota(

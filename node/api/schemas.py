@@ -498,7 +498,20 @@ class AuditEntry(TypedDict):
     events: Annotated[list[AuditEvent], msgspec.Meta(description="the first 20")]
     changes: list[PlanChange]
     can_undo: bool
-    hash: Annotated[str, msgspec.Meta(description="covers this entry and all earlier ones")]
+    hash: Annotated[
+        str, msgspec.Meta(description="covers this entry and the earlier ones, back to a dropped one")
+    ]
+
+
+class AuditSummary(TypedDict):
+    """Entries of one actor and day that were dropped before they were 30 days old."""
+
+    actor: str
+    entries: int
+    first: Timestamp
+    last: Timestamp
+    kinds: list[str]
+    zones: Annotated[list[str], msgspec.Meta(description="the first 16")]
 
 
 class AuditVerification(TypedDict):
@@ -508,6 +521,10 @@ class AuditVerification(TypedDict):
     oldest: Annotated[int, msgspec.Meta(description="number of the oldest entry")]
     hash: Annotated[str, msgspec.Meta(description="hash of the newest entry")]
     problem: Annotated[str, msgspec.Meta(description="what was changed; empty if nothing was")]
+    chained: Annotated[int, msgspec.Meta(description="entries that the given hash covers, or else the newest")]
+    dropped: Annotated[int, msgspec.Meta(description="entries that are no longer kept")]
+    without_undo: Annotated[int, msgspec.Meta(description="entries whose former values are no longer kept")]
+    dropped_early: list[AuditSummary]
 
 
 class PlanCounts(TypedDict):

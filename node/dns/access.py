@@ -1,14 +1,14 @@
 """Permissions for updates and zone transfers."""
 
 import ipaddress
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from dataclasses import dataclass, field
 
 from node.addresses import Network, is_in
 from node.dns.tsig import key_text
 from node.zone.grant import Grant
-from node.zone.name import Name, to_text
-from node.zone.rrset import ANY, KEY_TYPES, type_to_text
+from node.zone.name import Name, iter_ancestors, iter_labels, to_text
+from node.zone.rrset import ANY, DS, KEY_TYPES, NS, type_to_text
 
 LOOPBACK: tuple[Network, ...] = (ipaddress.IPv4Network("127.0.0.0/8"), ipaddress.IPv6Network("::1/128"))
 
@@ -45,6 +45,20 @@ class Access:
         if self.update_keys is not None and key not in self.update_keys:
             return f"allow_update does not list the key {key_text(key)}"
         return None if self.updates.get(key) else f"the key {key_text(key)} has no grant"
+
+    def in_zone(self, key: Name, zone: Name, zones: Container[Name]) -> "Access":
+        """Return what a key may change in one of the cluster's ``zones``.
+
+        A grant for names of a zone below, such as ``**.team.example.com``, covers only its NS and DS in ``example.com``.
+        """
+        grants = []
+        for grant in self.updates.get(key, ()):
+            home = next((name for name in iter_ancestors(grant.domain) if name in zones), zone)
+            if len(home) <= len(zone):
+                grants.append(grant)
+            elif types := frozenset(type_ for type_ in (NS, DS) if grant.covers(home, type_)):
+                grants.append(Grant(tuple(iter_labels(home)), types))
+        return Access({key: tuple(grants)})
 
     def update_problem(self, key: Name, name: Name, type_: int) -> str | None:
         """Return why a key may not change this RRset, or None."""

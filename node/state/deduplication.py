@@ -3,7 +3,7 @@
 The State caches the results of request IDs, refusals too: one cache for the nodes' own requests, one for the keys
 that API clients choose, so that neither pushes out the other.
 
-Each cache is bounded, and a new row removes the oldest one. No clock is involved. An entry without a row is refused
+Each cache is bounded, and a new row removes the oldest one; a client removes only its own, or those of a larger share. No clock is involved. An entry without a row is refused
 as stale if its proposer began before the newest removed row: it may be a retry. Rows are per request and not per
 client, so requests of one node may overtake each other.
 """
@@ -15,11 +15,14 @@ import msgspec
 from immutables import Map
 
 from node.state.command import Entry, RequestId
+from node.state.shares import make_shares, owner_of
 from node.state.state import Applied, CachedResult, Changed, Refused, Result, ResultCache, State, with_index
 
 NODE_REQUESTS_MAX = 8_192
 """Enough for the seconds in which a node retries."""
 CLIENT_REQUESTS_MAX = 10_000
+ALL_CLIENT_REQUESTS_MAX = 20_000
+"""Limits for one client, and for all together."""
 _encode = msgspec.msgpack.Encoder().encode
 
 
@@ -73,14 +76,47 @@ def add_result(cache: ResultCache, row: CachedResult, rows_max: int) -> ResultCa
     return ResultCache(rows.finish(), numbers.finish(), cache.next + 1, forgotten_index, digest)
 
 
+def _add_client_result(cache: ResultCache, row: CachedResult) -> ResultCache:
+    """Return the cache with a new row, and without the oldest row of a client that has too many."""
+    owner, index = owner_of(row.client), row.result.index
+    rows, numbers = cache.rows.set(index, row), cache.numbers.set((row.client, row.key), index)
+    shares, digest = cache.shares.with_item(owner, index, 1), cache.digest ^ _digest(index, row)
+    if shares.by_owner[owner].count <= CLIENT_REQUESTS_MAX:
+        if len(rows) <= ALL_CLIENT_REQUESTS_MAX:
+            return ResultCache(rows, numbers, cache.next + 1, cache.forgotten_index, digest, shares)
+        owner = shares.find_oversized(owner)
+    oldest = shares.by_owner[owner].oldest
+    gone = rows[oldest]
+    return ResultCache(
+        rows.delete(oldest),
+        numbers.delete((gone.client, gone.key)),
+        cache.next + 1,
+        max(cache.forgotten_index, oldest),
+        digest ^ _digest(oldest, gone),
+        shares.without_oldest(owner, [1]),
+    )
+
+
 def iter_results(cache: ResultCache) -> Iterator[CachedResult]:
     """Yield the rows, the oldest first."""
-    return (cache.rows[number] for number in range(cache.next - len(cache.rows), cache.next))
+    return (cache.rows[number] for number in sorted(cache.rows))
 
 
 def make_cache(rows: list[CachedResult], following: int, forgotten_index: int) -> ResultCache:
     """Return a cache with these rows; ``following`` is the number of the next one."""
-    numbered = list(enumerate(rows, following - len(rows)))
+    return _numbered_cache(list(enumerate(rows, following - len(rows))), following, forgotten_index)
+
+
+def make_client_cache(rows: list[CachedResult], following: int, forgotten_index: int) -> ResultCache:
+    """Return the cache of the clients' keys with these rows."""
+    cache = _numbered_cache([(row.result.index, row) for row in rows], following, forgotten_index)
+    shares = make_shares((owner_of(row.client), row.result.index, 1) for row in rows)
+    return msgspec.structs.replace(cache, shares=shares)
+
+
+def _numbered_cache(
+    numbered: list[tuple[int, CachedResult]], following: int, forgotten_index: int
+) -> ResultCache:
     digest = 0
     for number, each in numbered:
         digest ^= _digest(number, each)
@@ -100,9 +136,7 @@ def _with_result(state: State, row: CachedResult) -> State:
         return msgspec.structs.replace(
             state, node_requests=add_result(state.node_requests, row, NODE_REQUESTS_MAX)
         )
-    return msgspec.structs.replace(
-        state, client_requests=add_result(state.client_requests, row, CLIENT_REQUESTS_MAX)
-    )
+    return msgspec.structs.replace(state, client_requests=_add_client_result(state.client_requests, row))
 
 
 def _cache_for(state: State, request_id: RequestId) -> ResultCache:

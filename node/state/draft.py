@@ -3,14 +3,17 @@
 Each entry has its own ``Draft``, which is dropped if the command is refused. So no change stays half done.
 """
 
+from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
 from itertools import islice
 from math import inf
+from operator import itemgetter
 from typing import Any
 
 import msgspec
 
-from node.state.audit import is_audited, make_entry, with_entry
+from node.state.audit import is_audited, make_entry
+from node.state.audit_log import with_entry
 from node.state.class_types import ClassRRset
 from node.state.command import BatchCommand, ChangeZone, CommitImport, DeleteZone, Entry, PutZone, StageImport
 from node.state.command_types import SignZone
@@ -54,6 +57,10 @@ CHANGED_NAMES_MAX = 500
 _LIMITED = (BatchCommand, ChangeZone, CommitImport, DeleteZone, PutZone, SignZone, StageImport)
 """Other commands are never refused for that: they change services and leases, or are small."""
 
+REPEATED_EVENTS_MAX = 100
+_RECORD_EVENTS = frozenset({"zone.changed", "lease.granted", "lease.expired", "class.records_changed"})
+"""One request can cause thousands of these, which would push out all other events before they are notified."""
+
 KEY_TTL = 3600
 """TTL of DNSKEY, CDS and CDNSKEY in zones that the cluster signs."""
 
@@ -79,9 +86,10 @@ class Draft:
         """Signed zones in which somebody may have removed NS records."""
         self.writable: set[Name] = set()
         """Zones that only the cluster writes, while it does so."""
+        self.changed_zones: dict[Name, set[Name] | None] = {}
+        """For each zone the names at which its RRsets may differ; None for any."""
         self._events: list[Event] = []
         self._names: dict[tuple[Name, Name], None] = {}
-        self._zones: dict[Name, None] = {}
         self._digests: list[tuple[Name, int]] = []
         self._services: dict[Name, None] = {}
         self._leases: dict[LeaseKey, None] = {}
@@ -137,7 +145,11 @@ class Draft:
         if is_automatic(self.state, zone.name) and zone.name not in self.writable:
             self._refusal = self.refuse_read_only(zone.name)
         before = self.state.zones.get(zone.name)
-        self._zones[zone.name] = None
+        names = self.changed_zones.setdefault(zone.name, set())
+        if names is None or touched is None:
+            self.changed_zones[zone.name] = None
+        else:
+            names.update(touched)
         self.update(zones=self.state.zones.set(zone.name, zone))
         if before is None:
             self.created.add(zone.name)
@@ -154,6 +166,8 @@ class Draft:
             self.remember_removed(self.index, zone.name, removed, only_all=True)
             if before.get(zone.name, NS) != zone.get(zone.name, NS):
                 self.delegate(zone, before)
+                if zone.name in self.state.signing:
+                    self.signal_ds(zone, before)
 
     def delegate(self, zone: Zone, before: Zone | None = None) -> None:
         """Add missing NS records to the parent zone if the cluster signs it: its NSEC would deny the whole zone.
@@ -170,26 +184,27 @@ class Draft:
             marked = msgspec.structs.replace(servers, comment=DELEGATED)
             self.change_zone(parent, [Replacement(zone.name, CNAME, None), Replacement(zone.name, NS, marked)])
 
-    def signal_ds(self, zone: Zone) -> None:
+    def signal_ds(self, zone: Zone, before: Zone | None = None) -> None:
         """Repeat the zone's CDS and CDNSKEY below its name servers until the parent zone has the DS (RFC 9615).
 
-        This needs name servers outside the zone, in a zone that the cluster signs.
+        Anybody can name any host in NS records. So the owner of a host must agree, by creating and signing the zone
+        ``_signal.HOST``. Name servers that only the version ``before`` has lose their signals.
         """
         signing = self.state.signing.get(zone.name)
         is_wanted = signing is not None and signing.wants_ds and not signing.ds_tags
         is_wanted = is_wanted and parent_zone(self.state, zone.name) is None  # else it has the DS at once
-        servers = zone.get(zone.name, NS)
-        for rdata in () if servers is None else servers.rdatas:
-            host = Name(rdata.lower())
-            name = Name(b"\x07_dsboot" + zone.name[:-1] + b"\x07_signal" + host)
-            home = parent_zone(self.state, name)
-            if home is None or is_read_only(self.state, home):
+        hosts = _name_servers(zone)
+        for host in sorted(hosts if before is None else hosts | _name_servers(before)):
+            home = self.state.zones.get(Name(b"\x07_signal" + host))
+            if home is None or home.name == zone.name or is_read_only(self.state, home):
                 continue
+            name = signal_name(zone.name, home.name)
             if len(name) > NAME_BYTES_MAX or is_within(host, zone.name):
                 continue
+            has_signal = is_wanted and host in hosts and home.name in self.state.signing
             changes = []
             for type_ in (CDS, CDNSKEY):
-                own = zone.get(zone.name, type_) if is_wanted and home.name in self.state.signing else None
+                own = zone.get(zone.name, type_) if has_signal else None
                 rrset = None if own is None else make_rrset(name, type_, own.ttl, own.rdatas)
                 changes.append(Replacement(name, type_, rrset))
             self.change_zone(home, changes)
@@ -198,7 +213,7 @@ class Draft:
         """Delete a zone."""
         before = self.state.zones[name]
         self.deleted.add(name)
-        self._zones[name] = None
+        self.changed_zones[name] = None
         self.update(zones=self.state.zones.delete(name))
         for owner, rrsets in self.state.class_rrsets.items():
             if owner.endswith(name):
@@ -370,12 +385,14 @@ class Draft:
             result = self._refusal
         if isinstance(result, Refused):
             return Applied(with_index(self.base, self.index), result, Changed())
+        if len(self._events) > REPEATED_EVENTS_MAX:
+            self._events = _without_repetitions(self._events)
         undo = make_undo(self.base, self.state, self._services) if self._events else b""
         if undo:
             self._events[-1] = msgspec.structs.replace(self._events[-1], undo=undo)
         changed = Changed(
             names=tuple(self._names),
-            zones=tuple(self._zones),
+            zones=tuple(self.changed_zones),
             services=tuple(self._services),
             events=tuple(self._events),
             leases=tuple(self._leases),
@@ -423,6 +440,16 @@ class Draft:
         return {"events": events.finish(), "events_next": number}
 
 
+def signal_name(zone: Name, home: Name) -> Name:
+    """Return the name of a zone's signal in the zone ``_signal.HOST`` of a name server (RFC 9615 section 3.2)."""
+    return Name(b"\x07_dsboot" + zone[:-1] + home)
+
+
+def _name_servers(zone: Zone) -> set[Name]:
+    servers = zone.get(zone.name, NS)
+    return set() if servers is None else {Name(rdata.lower()) for rdata in servers.rdatas}
+
+
 def _loses_ns(before: Zone, after: Zone, name: Name) -> bool:
     return before.get(name, NS) is not None and ((servers := after.get(name, NS)) is None or servers.disabled)
 
@@ -464,6 +491,33 @@ def _add_removed_records(delivery: Delivery, more: Collection[RemovedRecord], *,
     is_full = len(removed) > REMOVED_RECORDS_MAX
     return msgspec.structs.replace(
         delivery,
-        removed_records=tuple(removed)[-REMOVED_RECORDS_MAX // 2 if is_full else 0 :],
+        removed_records=_halve_fairly(removed) if is_full else tuple(removed),
         forgotten=delivery.forgotten or is_over or is_full,
     )
+
+
+def _halve_fairly(removed: Collection[RemovedRecord]) -> tuple[RemovedRecord, ...]:
+    """Keep half of the limit: the latest records of each zone in turn, so that a busy zone loses only its own."""
+    later: Counter[Name] = Counter()
+    ranked = []
+    for age, record in enumerate(reversed(list(removed))):
+        ranked.append((later[record.zone], age, record))
+        later[record.zone] += 1
+    kept = sorted(ranked)[: REMOVED_RECORDS_MAX // 2]
+    return tuple(record for _, _, record in sorted(kept, key=itemgetter(1), reverse=True))
+
+
+def _without_repetitions(events: list[Event]) -> list[Event]:
+    """Keep the last ``REPEATED_EVENTS_MAX`` events about records of each kind and zone; the first of them counts the others."""
+    totals = Counter((event.kind, event.zone) for event in events if event.kind in _RECORD_EVENTS)
+    left = totals.copy()
+    kept = []
+    for event in events:
+        key = event.kind, event.zone
+        omitted = totals[key] - REPEATED_EVENTS_MAX
+        if omitted > 0 and left[key] == REPEATED_EVENTS_MAX:
+            kept.append(msgspec.structs.replace(event, text=f"{event.text}, after {omitted} more such events"))
+        elif left[key] <= REPEATED_EVENTS_MAX:
+            kept.append(event)
+        left[key] -= 1
+    return [msgspec.structs.replace(event, number=number) for number, event in enumerate(kept)]

@@ -18,6 +18,7 @@ from node.state.class_types import ClassMap, ClassRRset, ClassState
 from node.state.command import Member
 from node.state.command_types import ApiToken, RecordFailure, SealedKind, SealedTable, Target
 from node.state.secondary_types import SecondaryState
+from node.state.shares import Shares
 from node.text import Glob
 from node.times import is_in_future
 from node.zone.catalog import Catalog
@@ -353,25 +354,52 @@ class AuditEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     """Encoded ``node.state.audit.AuditedChanges``. It may hold secrets of health checks and is never shown as it is."""
     zones: tuple[str, ...] = ()
     """The zones that it changed; empty if it also changed something else, or more zones than a client can name."""
+    rrsets: tuple[tuple[Name, int], ...] = ()
+    """Name and type of the first changed RRsets. They stay when ``changes`` is dropped."""
+    changes_hash: bytes = b""
+    """Hash of ``changes``, also after they were dropped; empty if there were none."""
+    hash: bytes = b""
+
+    @property
+    def lost_changes(self) -> bool:
+        """Whether its undo data was dropped."""
+        return bool(self.changes_hash) and not self.changes
+
+
+class AuditSummary(msgspec.Struct, frozen=True):
+    """The entries of one actor and day that were dropped early."""
+
+    actor: str
+    first_ms: int
+    last_ms: int
+    count: int
+    kinds: tuple[str, ...]
+    zones: tuple[str, ...]
+    """The first ones."""
 
 
 class AuditLog(msgspec.Struct, frozen=True):
-    """The newest audit entries by number; see ``node.state.audit``."""
+    """The newest audit entries of each actor by number; see ``node.state.audit_log``."""
 
     entries: "Map[int, AuditEntry]" = Map()
     next: int = 1
     """Number of the next entry."""
     hash: bytes = b""
     """Hash of the newest entry."""
-    size: int = 0
-    """Bytes of all entries."""
+    dropped: int = 0
+    """Number of entries that were dropped."""
     first_own: int = 1
     """Entries with lower numbers came with a backup: their log indexes are those of another cluster."""
+    summaries: "Map[tuple[int, str], AuditSummary]" = Map()
+    """By day since 1970 and actor."""
+    shares: Shares = Shares()
+    undo_shares: Shares = Shares()
+    """Bytes of each actor's entries without their undo data, and of the undo data."""
 
     @property
     def oldest(self) -> int:
         """Number of the oldest entry."""
-        return self.next - len(self.entries)
+        return min(self.entries, default=self.next)
 
 
 class Accepted(msgspec.Struct, frozen=True, gc=False):
@@ -418,7 +446,7 @@ class ResultCache(msgspec.Struct, frozen=True, omit_defaults=True):
     """The results of the newest request IDs; see ``node.state.deduplication``."""
 
     rows: "Map[int, CachedResult]" = Map()
-    """By row number, without gaps."""
+    """By row number. Keys of clients are numbered by their log index, the nodes' own requests without gaps."""
     numbers: "Map[tuple[str, int | str], int]" = Map()
     """Row numbers by client and key."""
     next: int = 0
@@ -426,6 +454,8 @@ class ResultCache(msgspec.Struct, frozen=True, omit_defaults=True):
     """Log index of the newest removed row; 0 if none was removed."""
     digest: int = 0
     """XOR of the digests of the rows."""
+    shares: Shares = Shares()
+    """The rows of each client; empty for the nodes' own requests."""
 
 
 class RestoreProgress(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -594,6 +624,13 @@ def parent_zone(state: State, name: Name) -> Zone | None:
         if above != name:
             between.append(above)
     return None
+
+
+def zone_above(state: State, name: Name) -> Zone | None:
+    """Return the closest zone of this cluster above a name, also if it delegates the name to other servers."""
+    return next(
+        (state.zones[above] for above in iter_ancestors(name) if above != name and above in state.zones), None
+    )
 
 
 def with_index(state: State, index: int) -> State:

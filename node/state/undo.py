@@ -49,7 +49,7 @@ from node.state.signing import is_kept
 from node.state.state import AuditEntry, State
 from node.text import pluralize
 from node.zone.name import Name, plain, sort_key
-from node.zone.rrset import AAAA, GENERATED_TYPES, SOA, A, RRset, make_rrset
+from node.zone.rrset import AAAA, GENERATED_TYPES, SOA, A, RRset, make_rrset, type_to_text
 from node.zone.serial import add
 from node.zone.zone import Zone, serial_of, soa_with_serial
 
@@ -200,6 +200,10 @@ def _keep_missing(builder: _ChangeBuilder, entry: AuditEntry, changes: AuditedCh
         )
     if changes.missing:
         builder.keep("record", entry.events[0][1], f"the former records are unknown: {changes.missing}")
+    for owner, type_ in entry.rrsets if entry.lost_changes else ():
+        builder.keep(
+            "record", f"{plain(owner)} {type_to_text(type_)}", "was changed; the values are no longer kept"
+        )
 
 
 def _by_zone(changes: AuditedChanges) -> dict[Name, list[Pair]]:

@@ -9,15 +9,15 @@ from typing import TypeVar
 from immutables import Map
 from msgspec.structs import replace
 
+from node.state.audit_log import find_entry
 from node.state.state import AuditEntry, AuditLog, Event, State
 from node.zone.name import Name, to_text
 
 T = TypeVar("T")
-Logged = TypeVar("Logged", Event, AuditEntry)
 
 
 class ZoneView(State, frozen=True):
-    """Some zones with their services, leases, events and audit entries. The last two are numbered without gaps."""
+    """Some zones with their services, leases and events. The events are numbered without gaps."""
 
     source: State = State()
     readable: frozenset[Name] = frozenset()
@@ -29,7 +29,7 @@ class ZoneView(State, frozen=True):
 
 
 def update_view(view: ZoneView, state: State) -> ZoneView:
-    """Return the view of another State. Of events and audit entries it reads only those that are new."""
+    """Return the view of another State. Of the events it reads only those that are new."""
     if view.source is state:
         return view
     if state.index < view.index or state.restored != view.source.restored:
@@ -61,13 +61,6 @@ def update_view(view: ZoneView, state: State) -> ZoneView:
         old.events_next,
         lambda event: event.zone in texts,
     )
-    entries, entries_next = _follow(
-        (view.audit.entries, view.audit.next),
-        state.audit.entries,
-        range(max(state.audit.oldest, state.audit.first_own), state.audit.next),
-        old.audit.next,
-        lambda entry: bool(entry.zones) and texts.issuperset(entry.zones),
-    )
     return ZoneView(
         source=state,
         readable=zones,
@@ -86,8 +79,29 @@ def update_view(view: ZoneView, state: State) -> ZoneView:
         class_rrsets=class_rrsets,
         events=events,
         events_next=events_next,
-        audit=AuditLog(entries, entries_next),
     )
+
+
+def readable_audit(state: State) -> AuditLog:
+    """Return the audit log; for a view only the entries about its zones. This reads the whole log."""
+    log = state.whole.audit
+    if not isinstance(state, ZoneView):
+        return log
+    texts = {to_text(zone) for zone in state.readable}
+    own = ((number, entry) for number, entry in log.entries.items() if number >= log.first_own)
+    return AuditLog(Map({number: entry for number, entry in own if _is_within(entry, texts)}), log.next)
+
+
+def find_readable_entry(state: State, index: int) -> AuditEntry | None:
+    """Return the audit entry for a log index; for a view only if it is about its zones."""
+    entry = find_entry(state.whole.audit, index)
+    if entry is None or not isinstance(state, ZoneView):
+        return entry
+    return entry if _is_within(entry, {to_text(zone) for zone in state.readable}) else None
+
+
+def _is_within(entry: AuditEntry, zones: set[str]) -> bool:
+    return bool(entry.zones) and zones.issuperset(entry.zones)
 
 
 def _select(by_zone: "Map[Name, T]", zones: frozenset[Name]) -> "Map[Name, T]":
@@ -95,12 +109,12 @@ def _select(by_zone: "Map[Name, T]", zones: frozenset[Name]) -> "Map[Name, T]":
 
 
 def _follow(
-    shown: "tuple[Map[int, Logged], int]",
-    source: "Map[int, Logged]",
+    shown: "tuple[Map[int, Event], int]",
+    source: "Map[int, Event]",
     kept: range,
     first_new: int,
-    is_readable: Callable[[Logged], bool],
-) -> "tuple[Map[int, Logged], int]":
+    is_readable: Callable[[Event], bool],
+) -> "tuple[Map[int, Event], int]":
     """Update the shown items and their next number: add new ones of the source, drop those before ``kept``."""
     items, end = shown[0].mutate(), shown[1]
     while kept and len(items) and items[end - len(items)].index < source[kept.start].index:

@@ -119,8 +119,9 @@ def _conflict_candidates(zone: Zone, overlay: Overlay, services: "Map[Name, Serv
 
 
 def _managed_problem(draft: Draft, zone: Zone, name: Name, changes: dict[int, RRset | None]) -> Refused | None:
-    if name not in draft.state.services:
-        return None
+    service_state = draft.state.services.get(name)
+    if service_state is None or service_state.service.zone != zone.name:
+        return None  # a service of the zone below has no say about glue
     for type_, rrset in changes.items():
         if type_ in (*_MANAGED, CNAME) and rrset != zone.get(name, type_):
             text = to_text(name)

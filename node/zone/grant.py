@@ -1,12 +1,14 @@
 """Patterns of names and types that a TSIG key or an API token may change."""
 
 from dataclasses import dataclass
+from functools import cached_property
+from itertools import takewhile
 
 from node.zone.name import Name, from_labels, from_text, iter_labels, plain
 from node.zone.rrset import type_from_text, type_to_text
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Grant:
     """Names and types that may be changed.
 
@@ -20,6 +22,12 @@ class Grant:
     def __str__(self) -> str:
         """Return the text that ``grant_from_text`` reads."""
         return " ".join((plain(from_labels([*self.pattern])), *map(type_to_text, sorted(self.types))))
+
+    @cached_property
+    def domain(self) -> Name:
+        """The name at or below which all covered names are: the labels after the last ``*`` or ``**``."""
+        fixed = takewhile(lambda label: label not in (b"*", b"**"), reversed(self.pattern))
+        return from_labels([*fixed][::-1])
 
     def covers(self, name: Name, type_: int) -> bool:
         """Return whether this RRset may be changed; type 255 means all types at the name."""

@@ -62,7 +62,9 @@ ACTOR = "tenant"
 _DAY_S = 86_400
 _TOKEN = "qdns_tenant_1"
 _TSIG_KEY = from_text("tenant-key")
-_ACCESS = Access({_TSIG_KEY: tuple(grant_from_text(f"**.{zone}") for zone in OWN_ZONES[:2])})
+_GRANTS = ("**.team.corp.test", "tenant.test", "www.tenant.test", "ns.tenant.test")
+"""Not ``**.tenant.test``, with which an administrator would also give away inner.tenant.test."""
+_ACCESS = Access({_TSIG_KEY: tuple(map(grant_from_text, _GRANTS))})
 _SETTINGS = ZoneSettings((from_text("ns1.victim.test"),), from_text("hostmaster.victim.test"))
 _POWERDNS = "/api/v1/servers/localhost/zones"
 
@@ -171,8 +173,9 @@ class TenantCluster(FakeCluster):
             getattr(message, request.action)(f"{records.name}.", *ttl, records.type, records.values[0])
             for value in records.values[1:] if ttl else ():
                 message.add(f"{records.name}.", 60, records.type, value)
+        access = _ACCESS.in_zone(_TSIG_KEY, zone.name, self.state.zones)
         try:
-            update = read_update(message.to_wire(max_size=65_535), zone, _ACCESS, _TSIG_KEY)
+            update = read_update(message.to_wire(max_size=65_535), zone, access, _TSIG_KEY)
         except (BadUpdate, dns.exception.TooBig):
             return False
         return isinstance(self.do(update.command, f"tsig:{plain(_TSIG_KEY)}"), Accepted)
@@ -456,7 +459,8 @@ def _acme(draw: st.DrawFn, _size: int) -> HttpRequest:
 @st.composite
 def _updates(draw: st.DrawFn, size: int) -> Update:
     zone = draw(_zones)
-    return Update(zone, draw(st.sampled_from(("add", "replace", "delete"))), draw(_rrsets(zone, size)))
+    addressed = draw(st.sampled_from((zone, zone, zone, "corp.test")))
+    return Update(addressed, draw(st.sampled_from(("add", "replace", "delete"))), draw(_rrsets(zone, size)))
 
 
 @st.composite

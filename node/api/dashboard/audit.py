@@ -12,6 +12,7 @@ from node.api.rows import Row
 from node.api.v1.audit import audit_page, plan_entry_undo, propose_undo, verify_hashes
 from node.api.v1.bulk import plan_row
 from node.state.state import AuditLog
+from node.state.zone_view import readable_audit
 
 ENTRIES_SHOWN = 50
 CHANGES_SHOWN = 200
@@ -34,7 +35,7 @@ def _read_filters(request: Request) -> tuple[dict[str, str], dict[str, str]]:
 
 def _audit_page(context: ApiContext, request: Request, verified: Row | None = None) -> Response:
     values, query = _read_filters(request)
-    entries, older = audit_page(context.state().audit, replace(request, query=query))
+    entries, older = audit_page(readable_audit(context.state()), replace(request, query=query))
     return render_page(
         "audit.html.j2", context, request, part="events", command=f"qdns event {'verify' if verified else 'audit'}",
         entries=entries, values=values, older=older, verified=verified,
@@ -56,9 +57,10 @@ def get_export(context: ApiContext, request: Request) -> Download:
     )  # a wrong filter is refused before the download begins
 
     def lines() -> Iterator[bytes]:
-        after: str | None = str(state.audit.next)
+        log = readable_audit(state)
+        after: str | None = str(log.next)
         while after is not None:
-            entries, after = audit_page(state.audit, replace(request, query=query | {"after": after}))
+            entries, after = audit_page(log, replace(request, query=query | {"after": after}))
             yield from map(encode, entries)
 
     return Download(lines, "application/jsonl", "audit.jsonl", state.index, request.identity.name)

@@ -24,9 +24,8 @@ from node.api.http_types import LOCAL, Proposal, Request, index_headers
 from node.api.problem_details import Problem
 from node.api.routes import Route
 from node.api.rows import Row, event_row
-from node.state.audit import find_entry
 from node.state.state import State, iter_events_after
-from node.state.zone_view import ZoneView
+from node.state.zone_view import ZoneView, find_readable_entry
 from node.zone.keys import CannotDecrypt, Keyring
 
 if TYPE_CHECKING:
@@ -306,5 +305,5 @@ def _action_result(context: ApiContext, request: Request) -> dict[str, Any] | No
         if event.index != int(text) or len(rows) == _DONE_EVENTS_MAX:
             break
         rows.append(event_row(event))
-    audited = find_entry(context.state().audit, int(text))
+    audited = find_readable_entry(context.state(), int(text))
     return {"index": int(text), "events": rows, "can_undo": audited is not None and audited.changes != b""}

@@ -31,9 +31,9 @@ from node.api.v1.nodes import (
     read_steps,
 )
 from node.api.v1.search import find_rows
-from node.state.audit import find_entry
 from node.state.state import Event, State, event_matches, newest_events
 from node.state.target_types import TARGET_TYPES
+from node.state.zone_view import find_readable_entry
 from node.text import Glob
 
 LEADER_TERMS_SHOWN = 20
@@ -147,7 +147,7 @@ def _events_page(context: ApiContext, state: State, request: Request, patterns: 
 
 def _entry_page(context: ApiContext, request: Request, index: int) -> Response:
     state = context.state()
-    audited = find_entry(state.audit, index)
+    audited = find_readable_entry(state, index)
     return render_page(
         "event.html.j2", context, request, part="events", command=f"qdns event show {index}",
         entry=entry_row(context, state, index), can_undo=audited is not None and bool(audited.changes),

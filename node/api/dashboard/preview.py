@@ -16,7 +16,8 @@ from node.api.http_types import Handler, Proposal, Request
 from node.api.request_body import invalid_body
 from node.api.rows import Row, event_row
 from node.api.v1.bulk import change_row, state_after
-from node.state.audit import find_entry, read_changes
+from node.state.audit import read_changes
+from node.state.audit_log import find_entry
 from node.state.state import iter_events_after
 from node.state.undo import find_differences
 

@@ -17,10 +17,12 @@ from node.api.routes import Parameter, Route
 from node.api.rows import Row, format_time, parse_time
 from node.api.v1.bulk import change_row, plan_row, propose_plan, try_plan
 from node.api.v1.events import read_patterns
-from node.state.audit import entry_hash, find_entry, first_changed, is_about, iter_newest
+from node.state.audit import is_about
+from node.state.audit_log import chain_start, first_changed, iter_newest, recorded_hash
 from node.state.plan import Plan, TooManyDifferences
-from node.state.state import AuditEntry, AuditLog, State
+from node.state.state import AuditEntry, AuditLog, AuditSummary, State
 from node.state.undo import find_differences, plan_undo
+from node.state.zone_view import find_readable_entry, readable_audit
 
 PAGE_CHANGES_MAX = 2_000
 """A page ends after so many changes, whatever its limit is."""
@@ -45,7 +47,7 @@ def list_audit(context: ApiContext, request: Request) -> Compute:
     """List who changed what, when and why, newest first."""
     state = context.state()
     return Compute(
-        lambda: json_response(list_response(request, *audit_page(state.audit, request)), state.index)
+        lambda: json_response(list_response(request, *audit_page(readable_audit(state), request)), state.index)
     )
 
 
@@ -90,7 +92,7 @@ def _entry_row(log: AuditLog, number: int, entry: AuditEntry) -> Row:
         "events": [{"kind": kind, "subject": subject, "text": text} for kind, subject, text in entry.events],
         "changes": [change_row(each) for each in find_differences(entry, raise_if_cancelled)],
         "can_undo": number >= log.first_own and bool(entry.changes),
-        "hash": f"{number}:{entry_hash(entry).hex()}",
+        "hash": f"{number}:{entry.hash.hex()}",
     }
 
 
@@ -111,25 +113,49 @@ def verify_hashes(log: AuditLog, noted: str) -> Row:
     """Verify the chain of hashes, and a hash that was noted earlier unless it is empty. Raises ``Problem``."""
     changed = first_changed(log, raise_if_cancelled)
     problem = "" if changed is None else f"entry {changed} was changed after it was made"
+    made = log.next - 1
+    if not problem and made != len(log.entries) + log.dropped:
+        problem = f"{made} entries were made and {log.dropped} dropped, but the log has {len(log.entries)}"
+    number, digest = _read_noted(noted) if noted else (made, log.hash.hex())
+    first = chain_start(log, number) if number in log.entries else number + 1
     return {
         "entries": len(log.entries),
         "oldest": log.oldest,
-        "hash": f"{log.next - 1}:{log.hash.hex()}",
-        "problem": problem or (_compare_noted(log, noted) if noted else ""),
+        "hash": f"{made}:{log.hash.hex()}",
+        "problem": problem or _compare_noted(log, number, digest),
+        "chained": number + 1 - first,
+        "dropped": log.dropped,
+        "without_undo": sum(entry.lost_changes for entry in log.entries.values()),
+        "dropped_early": [_summary_row(log.summaries[key]) for key in sorted(log.summaries)],
     }
 
 
-def _compare_noted(log: AuditLog, noted: str) -> str:
-    """Return how the log differs from a hash that was noted earlier. Raises ``Problem``."""
+def _summary_row(summary: AuditSummary) -> Row:
+    return {
+        "actor": summary.actor,
+        "entries": summary.count,
+        "first": format_time(summary.first_ms),
+        "last": format_time(summary.last_ms),
+        "kinds": list(summary.kinds),
+        "zones": list(summary.zones),
+    }
+
+
+def _read_noted(noted: str) -> tuple[int, str]:
+    """Return the number and the digits of a hash that was noted earlier. Raises ``Problem``."""
     match = _HASH.fullmatch(noted)
     if match is None:
         raise Problem("bad_request", f"{noted} is not the hash of an entry, such as 812:{'0' * 40}")
-    number, digest = int(match[1]), match[2]
-    if number < log.oldest - 1:
-        raise Problem("gone", f"entry {number} is no longer kept: the oldest is {log.oldest}")
+    return int(match[1]), match[2]
+
+
+def _compare_noted(log: AuditLog, number: int, digest: str) -> str:
+    """Return how the log differs from the hash of an entry. Raises ``Problem``."""
     if number >= log.next:
         return f"the log ends at entry {log.next - 1}: entry {number} is missing"
-    present = log.hash if number == log.next - 1 else log.entries[number + 1].previous
+    present = recorded_hash(log, number)
+    if present is None:
+        raise Problem("gone", f"entry {number} is no longer kept", "qdns event verify, without --hash")
     return "" if present.hex() == digest else f"entry {number} or an earlier one was changed since"
 
 
@@ -169,10 +195,12 @@ def plan_entry_undo(context: ApiContext, request: Request) -> tuple[Plan, State]
     state = context.state()
     text = request.values["index"]
     index = int(text) if text.isascii() and text.isdigit() and len(text) <= 18 else -1
-    entry = find_entry(state.audit, index)
+    entry = find_readable_entry(state, index)
     if entry is None:
         since = " since the restore" if state.audit.first_own > state.audit.oldest else ""
         raise Problem("not_found", f"the audit log has no change at index {text}{since}", "qdns event audit")
+    if entry.lost_changes:
+        raise Problem("gone", f"the former values of index {index} are no longer kept", "qdns event verify")
     if not entry.changes:
         raise Problem("conflict", f"{entry.events[0][0]} cannot be undone")
     try:

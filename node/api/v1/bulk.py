@@ -40,8 +40,9 @@ from node.state.plan import Definition, Plan, PlanDifference, TooManyDifferences
 from node.state.secondary_types import PutSecondary, SecondaryZone
 from node.state.staging import split_steps
 from node.state.state import Accepted, Refused, State
+from node.state.token_scopes import whole_zones
 from node.zone.catalog import Catalog
-from node.zone.name import plain
+from node.zone.name import Name, plain
 from node.zone.rrset import RRset, rdata_to_text
 
 DESIRED_BYTES_MAX = 32 * 1024 * 1024
@@ -127,9 +128,13 @@ def _step(context: ApiContext, request: Request, operation: Operation) -> Step:
     return cast("Step", reply.command)
 
 
-def state_after(state: State, command: Command, context: ApiContext) -> State:
+def state_after(
+    state: State, command: Command, context: ApiContext, own_zones: tuple[Name, ...] | None = None
+) -> State:
     """Return the State after a command. Raises ``Problem`` if it would be refused."""
-    applied = apply_entry(state, state.index + 1, Entry(command, context.now_ms()), context.keyring)
+    applied = apply_entry(
+        state, state.index + 1, Entry(command, context.now_ms(), own_zones=own_zones), context.keyring
+    )
     if isinstance(applied.result, Refused):
         raise refusal_problem(applied.result)
     return applied.state
@@ -150,7 +155,7 @@ def try_commands(commands: Iterable[Command], request: Request, context: ApiCont
     for command in until_cancelled(commands):
         require_allowed(request.identity, command, state)
         require_permitted_checks(context, request.identity, command, state)
-        state = state_after(state, command, context)
+        state = state_after(state, command, context, whole_zones(request.identity.scopes))
 
 
 def _unconditional(step: Step, base: State) -> Step:

@@ -212,8 +212,25 @@ def verify_audit(session: Session, noted: str | None) -> int:
     """
     found = session.client.get("/v1/audit/verify", **_params(hash=noted))
     text = f"{pluralize(found['entries'], 'entry', 'entries')} verified. Newest hash: {found['hash']}"
-    session.out.result(found, found["problem"] or text)
+    session.out.result(found, "\n".join((found["problem"] or text, *_describe_dropped(found))))
     return ExitCode.DIFFERENT if found["problem"] else ExitCode.DONE
+
+
+def _describe_dropped(verified: Json) -> list[str]:
+    """Return lines about what the audit log no longer has."""
+    lines = []
+    if verified["without_undo"]:
+        lines.append(f"Entries without their former values, which undo needs: {verified['without_undo']}")
+    if verified["dropped"]:
+        lines.append(f"Dropped entries: {verified['dropped']}")
+        lines.append(f"Entries that the hash covers, back to a dropped one: {verified['chained']}")
+    for summary in verified["dropped_early"]:
+        what = ", ".join((*summary["kinds"], *summary["zones"]))
+        count = pluralize(summary["entries"], "entry", "entries")
+        lines.append(
+            f"Dropped early: {count} of {summary['actor']}, {summary['first']} to {summary['last']}: {what}"
+        )
+    return lines
 
 
 def _params(**params: str | int | None) -> dict[str, str]:

@@ -22,7 +22,7 @@ from node.state.command import Command
 from node.state.command_types import Change, DeleteRRset
 from node.state.health_evaluation import format_some
 from node.state.secondary_types import FinishRefresh, FollowCatalog, RequestRefresh, SecondaryState
-from node.state.secondary_zones import MEMBERS_PER_ENTRY, followed_members, member_problem
+from node.state.secondary_zones import MEMBERS_PER_ENTRY, enclosing_names, followed_members, member_problem
 from node.state.staging import stage_changes
 from node.state.state import Refused, State
 from node.times import is_in_future
@@ -260,8 +260,9 @@ def _plan_members(
             f"the catalog deletes {len(members)} of {len(present)} zones; {_force_hint(known)}"
         )
     left_out = []
+    enclosing = enclosing_names(state, zone.name) if wanted != present else {}
     for name, label in sorted(wanted.items() - present.items()):
-        problem = member_problem(state, known.source, name)
+        problem = member_problem(state, known.source, name, enclosing)
         if problem is None:
             members.append((name, label))
         elif new_owner(zone, label) is None:

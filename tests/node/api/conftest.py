@@ -96,10 +96,15 @@ class FakeCluster:
     """Done right before the next proposal is applied: another writer, faster."""
 
     def do(
-        self, command: Command, actor: str = "", reason: str = "", request_id: RequestId | None = None
+        self,
+        command: Command,
+        actor: str = "",
+        reason: str = "",
+        request_id: RequestId | None = None,
+        own_zones: tuple[Name, ...] | None = None,
     ) -> Any:
         """Apply a command as the next entry and return its result."""
-        entry = Entry(command, self.now_ms, actor, reason, request_id)
+        entry = Entry(command, self.now_ms, actor, reason, request_id, own_zones)
         self.entries.append(entry)
         applied = apply(self.state, self.state.index + 1, encode(entry), keyring=KEYRING)
         self.state = applied.state
@@ -109,7 +114,14 @@ class FakeCluster:
         return applied.result
 
     async def propose(
-        self, command: Command, *, actor: str, reason: str, timeout_s: float, request_id: RequestId | None
+        self,
+        command: Command,
+        *,
+        actor: str,
+        reason: str,
+        timeout_s: float,
+        request_id: RequestId | None,
+        own_zones: tuple[Name, ...] | None = None,
     ) -> Outcome:
         """Apply at once, or fail as told."""
         if self.refusal is not None:
@@ -117,7 +129,7 @@ class FakeCluster:
         if self.before is not None:
             first, self.before = self.before, None
             first()
-        return Committed(self.state.index + 1, self.do(command, actor, reason, request_id))
+        return Committed(self.state.index + 1, self.do(command, actor, reason, request_id, own_zones))
 
     async def read_index(self, timeout_s: float) -> Outcome:
         """Everything is applied already."""

@@ -27,7 +27,7 @@ from node.api.server import ApiServer
 from node.api.sockets import ApiSettings
 from node.api.v1.zone_files import FILE_BYTES_MAX
 from node.daemon.run import tune_interpreter
-from node.state.command import BatchCommand, Command, PutService, PutZone, RequestId
+from node.state.command import BatchCommand, Command, PutService, PutZone
 from node.state.plan import DesiredState, encode
 from node.text import Glob
 from node.zone.name import from_text
@@ -56,11 +56,11 @@ class Cluster(FakeCluster):
     """One that applies in a thread, as the log does."""
 
     async def propose(
-        self, command: Command, *, actor: str, reason: str, timeout_s: float, request_id: RequestId | None
+        self, command: Command, *, actor: str, reason: str, timeout_s: float, **more: Any
     ) -> Outcome:
         """Apply it."""
         listeners, self.listeners = self.listeners, []  # they belong to the event loop
-        result = await asyncio.to_thread(self.do, command, actor, reason, request_id)
+        result = await asyncio.to_thread(self.do, command, actor, reason, **more)
         self.listeners = listeners
         for listener in listeners:
             listener(self.state, None)

@@ -3,6 +3,8 @@
 import csv
 import io
 
+import pytest
+
 from tests.node.api.conftest import FakeCluster
 from tests.node.cli.conftest import RunCommands
 
@@ -35,6 +37,15 @@ def test_later_changes_prevent_undo(run_commands: RunCommands, cluster: FakeClus
         f"undo {index + 1} --yes",
     )
     assert (7, True) == (refused.code, "! record mail.example.org A   it was changed since" in refused.err)
+
+
+def test_verification_shows_dropped_entries(run_commands: RunCommands, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.state.audit_log.ACTOR_ENTRIES_MAX", 1)
+    *_, verified = run_commands(
+        *(f"record set a.example.org A 192.0.2.{last}" for last in (1, 2)), "event verify"
+    )
+    assert "Dropped entries: " in verified.out
+    assert "Dropped early: " in verified.out
 
 
 def test_export_and_verification(run_commands: RunCommands) -> None:

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from node.push.desired_rrsets import zones_of
 from node.state import backup, snapshot
-from node.state.audit import find_entry
+from node.state.audit_log import find_entry
 from node.state.catalogs import members_of
 from node.state.command import (
     BatchCommand,

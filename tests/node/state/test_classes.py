@@ -7,7 +7,7 @@ import pytest
 
 from node.health.service import Check, Endpoint, Service
 from node.state import snapshot
-from node.state.audit import find_entry
+from node.state.audit_log import find_entry
 from node.state.class_types import ChangeClassRRset, ClassMap, ClientClass, DeleteClass, PutClass, PutClassMap
 from node.state.classes import iter_class_rrsets, match_client
 from node.state.command import (

@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from node.health.service import Check, Endpoint, Service
 from node.push.desired_rrsets import desired_rrsets
 from node.state import snapshot
-from node.state.audit import find_entry
+from node.state.audit_log import find_entry
 from node.state.command import (
     BatchCommand,
     CastVotes,
@@ -737,27 +737,37 @@ def test_history_knows_the_zone_before_a_renewal() -> None:
 
 
 def test_name_servers_signal_the_ds_until_the_parent_zone_has_it() -> None:
-    """RFC 9615: below each name server that is in another signed zone of the cluster."""
-    child = from_text("example.net")
-    name = from_text("_dsboot.example.net._signal.ns1.example.org")
+    """RFC 9615: below each name server that has a signed zone for signals in the cluster."""
+    child, home = from_text("example.net"), from_text("_signal.ns1.example.org")
+    name = from_text("_dsboot.example.net", home)
     cluster = signed()
+    cluster.do(PutZone(home, SETTINGS))
+    cluster.do(SignZone(home, KEYRING.new_key(home), TIME_S))
     cluster.do(PutZone(child, SETTINGS))  # its name server is ns1.example.org
+
+    def has_signal() -> bool:
+        return name in cluster.state.zones[home].nodes
+
     key = KEYRING.new_key(child)
     cluster.do(SignZone(child, key, TIME_S))
-    assert cluster.zone.get(name, CDS) is None  # resolvers may have unsigned answers
+    assert not has_signal()  # resolvers may have unsigned answers
     cluster.keep(TIME_S + DAY_S, child)
     for type_ in (CDS, CDNSKEY):
-        own, found = cluster.state.zones[child].get(child, type_), cluster.zone.get(name, type_)
+        own, found = cluster.state.zones[child].get(child, type_), cluster.state.zones[home].get(name, type_)
         assert own is not None
         assert found is not None
         assert found.rdatas == own.rdatas
-    assert findings(cluster.zone) == []
+    assert findings(cluster.state.zones[home]) == []
     cluster.do(NoteDs(child, TIME_S + DAY_S, (key.tag,), 60))
-    assert name not in cluster.zone.nodes
+    assert not has_signal()
     cluster.do(NoteDs(child, TIME_S + DAY_S, (), 60))
-    assert name in cluster.zone.nodes
+    assert has_signal()
+    cluster.do(PutZone(child, msgspec.structs.replace(SETTINGS, nameservers=(from_text("ns.other.test"),))))
+    assert not has_signal()
+    cluster.do(PutZone(child, SETTINGS))
+    assert has_signal()
     cluster.do(DeleteZone(child))
-    assert name not in cluster.zone.nodes
+    assert not has_signal()
 
 
 def test_ds_needs_a_delegation() -> None:

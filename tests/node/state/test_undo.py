@@ -6,7 +6,8 @@ import msgspec
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
-from node.state.audit import find_entry, zone_definition
+from node.state.audit import zone_definition
+from node.state.audit_log import find_entry
 from node.state.command import (
     BatchCommand,
     CastVotes,

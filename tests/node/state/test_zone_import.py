@@ -172,6 +172,7 @@ def test_import_ends_leases_of_deleted_records(cluster: Cluster) -> None:
 
 def test_number_of_imports_is_limited(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(zone_import, "IMPORTS_MAX", 4)
+    monkeypatch.setattr(zone_import, "ZONE_IMPORTS_MAX", 5)
     for number in range(4):
         cluster.do(stage(0, id_=str(number)))
     assert "which is the limit" in refusal(cluster.do(stage(0, id_="more")).result)[1]

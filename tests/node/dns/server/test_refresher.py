@@ -242,7 +242,7 @@ def test_catalog_adds_and_deletes_only_its_own_members() -> None:
         PutCatalog(Catalog(ONE, ("*",))),
     )
     assert (
-        "left out: mail.example.org (example.org does not delegate it), example.org (it exists already)"
+        "left out: mail.example.org (it is inside example.org), example.org (it exists already)"
         == pair.follow(ONE).problem
     )
     assert sorted([*many, SHOP]) == followed_members(pair.ours.state, ONE)

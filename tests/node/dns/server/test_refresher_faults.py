@@ -86,8 +86,8 @@ def test_notify_does_not_fill_the_audit_log(pair: Pair) -> None:
 def test_disabled_delegation_gives_no_names_to_a_catalog(pair: Pair) -> None:
     cut = replace(rrset("mail.example.org.", "NS", "elsewhere."), disabled=True)
     accept(pair.ours, ChangeZone(ZONE, (PutRRset(cut),)))
-    problem = member_problem(pair.ours.state, replace(pair.source, name=ONE), cut.name)
-    assert "example.org does not delegate it" == problem
+    problem = member_problem(pair.ours.state, replace(pair.source, name=ONE), cut.name, {})
+    assert "it is inside example.org" == problem
 
 
 def test_catalog_cannot_block_plans_by_listing_a_configured_zone(pair: Pair) -> None:

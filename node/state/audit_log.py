@@ -1,0 +1,227 @@
+"""Keeps the entries of the audit log within limits, and verifies their hashes.
+
+Each actor has a share of the log, and an actor that writes too much loses only its own data, oldest first:
+
+1. The former and new values of its entries go, which undo needs. Who changed what and when stays.
+2. Its entries go. Until they are ``KEPT_DAYS`` old, a summary for each day says how many there were, of which kinds, and in which zones.
+
+Each entry holds the hash of the one before it. A changed entry does not fit the later ones. If these are computed again, they
+do not fit a hash that was written down elsewhere. A dropped entry interrupts this chain.
+"""
+
+import hashlib
+from collections.abc import Callable, Iterator
+from itertools import groupby
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from node.state.shares import Share, make_shares, owner_of
+from node.state.state import AuditEntry, AuditLog, AuditSummary
+
+KEPT_DAYS: Final = 30
+ACTOR_ENTRIES_MAX: Final = 10_000
+ACTOR_BYTES_MAX: Final = 8 * 1024 * 1024
+BYTES_MAX: Final = 32 * 1024 * 1024
+"""Limits for entries without their undo data: for one actor, and for all."""
+ACTOR_UNDO_BYTES_MAX: Final = 16 * 1024 * 1024
+UNDO_BYTES_MAX: Final = 32 * 1024 * 1024
+SUMMARIES_MAX: Final = 5_000
+SUMMARY_ZONES_MAX: Final = 16
+_DAY_MS = 86_400_000
+_ENTRY_BYTES = 500
+"""Memory of an entry without its texts."""
+
+_encode = msgspec.msgpack.Encoder().encode
+
+
+def hash_bytes(data: bytes) -> bytes:
+    """Return the hash that the audit log uses."""
+    return hashlib.blake2b(data, digest_size=20).digest()
+
+
+def entry_hash(entry: AuditEntry) -> bytes:
+    """Compute the hash of an entry. It stays the same without the undo data, and in a later version with more fields."""
+    return hash_bytes(_encode(replace(entry, changes=b"", hash=b"")))
+
+
+def entry_size(entry: AuditEntry) -> int:
+    """Return about how many bytes an entry takes without its undo data."""
+    size = _ENTRY_BYTES + len(entry.actor) + len(entry.reason) + sum(map(len, entry.zones))
+    for kind, subject, text in entry.events:
+        size += len(kind) + len(subject) + len(text)
+    for name, _ in entry.rrsets:
+        size += len(name)
+    return size
+
+
+def with_entry(log: AuditLog, entry: AuditEntry) -> AuditLog:
+    """Add an entry, and drop what exceeds the limits."""
+    changes, owner = entry.changes, owner_of(entry.actor)
+    bare = replace(entry, previous=log.hash, changes=b"", changes_hash=changes and hash_bytes(changes))
+    entry = replace(bare, changes=changes, hash=hash_bytes(_encode(bare)))
+    log = replace(
+        log,
+        entries=log.entries.set(log.next, entry),
+        next=log.next + 1,
+        hash=entry.hash,
+        shares=log.shares.with_item(owner, log.next, entry_size(entry)),
+        undo_shares=log.undo_shares.with_item(owner, log.next, len(changes)) if changes else log.undo_shares,
+    )
+    while changes and log.undo_shares.by_owner[owner].size > max(ACTOR_UNDO_BYTES_MAX, len(changes)):
+        log = _without_undo_data(log, owner)
+    while log.undo_shares.size > UNDO_BYTES_MAX:
+        log = _without_undo_data(log, log.undo_shares.find_oversized(owner))
+    while _is_too_large(log.shares.by_owner[owner]):
+        count = max(1, log.shares.by_owner[owner].count // 100)  # one for each write would cost more
+        log = _without_entries(log, owner, count, entry.at_ms)
+    while log.shares.size > BYTES_MAX:
+        log = _without_entries(log, _owner_to_shorten(log, owner, entry.at_ms), 1, entry.at_ms)
+    return log
+
+
+def _is_too_large(share: Share) -> bool:
+    return share.count > ACTOR_ENTRIES_MAX or (share.size > ACTOR_BYTES_MAX and share.count > 1)
+
+
+def _owner_to_shorten(log: AuditLog, writer: str, now_ms: int) -> str:
+    """Return whose oldest entry goes from a full log."""
+    number, owner = min((share.oldest, owner) for owner, share in log.shares.by_owner.items())
+    return owner if _is_old(log.entries[number].at_ms, now_ms) else log.shares.find_oversized(writer)
+
+
+def _is_old(at_ms: int, now_ms: int) -> bool:
+    return now_ms - at_ms > KEPT_DAYS * _DAY_MS
+
+
+def _without_undo_data(log: AuditLog, owner: str) -> AuditLog:
+    """Drop the oldest undo data of an owner."""
+    number = log.undo_shares.by_owner[owner].oldest
+    entry = log.entries[number]
+    return replace(
+        log,
+        entries=log.entries.set(number, replace(entry, changes=b"")),
+        undo_shares=log.undo_shares.without_oldest(owner, [len(entry.changes)]),
+    )
+
+
+def _without_entries(log: AuditLog, owner: str, count: int, now_ms: int) -> AuditLog:
+    """Drop the oldest entries of an owner."""
+    entries = log.entries.mutate()
+    dropped = [entries.pop(number) for number in log.shares.list_oldest(owner, count)]
+    undo_sizes = [len(entry.changes) for entry in dropped if entry.changes]
+    log = replace(
+        log,
+        entries=entries.finish(),
+        dropped=log.dropped + count,
+        shares=log.shares.without_oldest(owner, [entry_size(entry) for entry in dropped]),
+        undo_shares=log.undo_shares.without_oldest(owner, undo_sizes),
+    )
+    recent = (entry for entry in dropped if not _is_old(entry.at_ms, now_ms))
+    for day, of_day in groupby(recent, lambda entry: entry.at_ms // _DAY_MS):
+        if (day, owner) not in log.summaries:
+            log = _without_old_summaries(log, now_ms)
+        summary = _summarize(owner, list(of_day), log.summaries.get((day, owner)))
+        log = replace(log, summaries=log.summaries.set((day, owner), summary))
+    return log
+
+
+def _summarize(owner: str, entries: list[AuditEntry], old: AuditSummary | None) -> AuditSummary:
+    """Add dropped entries of one day to their summary."""
+    old = old or AuditSummary(owner, entries[0].at_ms, entries[0].at_ms, 0, (), ())
+    times, kinds, zones = [old.first_ms, old.last_ms], set(old.kinds), list(old.zones)
+    for entry in entries:
+        times.append(entry.at_ms)
+        zones += entry.zones
+        for kind, _, _ in entry.events:
+            kinds.add(kind)
+    first_zones = tuple(dict.fromkeys(zones))[:SUMMARY_ZONES_MAX]
+    return AuditSummary(
+        owner, min(times), max(times), old.count + len(entries), tuple(sorted(kinds)), first_zones
+    )
+
+
+def _without_old_summaries(log: AuditLog, now_ms: int) -> AuditLog:
+    """Drop the summaries that are old enough, and the oldest one if no further one would fit."""
+    summaries = log.summaries
+    for key in sorted(summaries):
+        if len(summaries) < SUMMARIES_MAX and not _is_old(summaries[key].last_ms, now_ms):
+            break
+        summaries = summaries.delete(key)
+    return replace(log, summaries=summaries)
+
+
+def with_rows(log: AuditLog, rows: list[tuple[int, AuditEntry]]) -> AuditLog:
+    """Add entries of a snapshot with their numbers, oldest first."""
+    sizes = ((owner_of(entry.actor), number, entry_size(entry)) for number, entry in rows)
+    undo_sizes = (
+        (owner_of(entry.actor), number, len(entry.changes)) for number, entry in rows if entry.changes
+    )
+    return replace(
+        log,
+        entries=log.entries.update(rows),
+        shares=make_shares(sizes, log.shares),
+        undo_shares=make_shares(undo_sizes, log.undo_shares),
+    )
+
+
+def with_summaries(log: AuditLog, summaries: list[AuditSummary]) -> AuditLog:
+    """Add summaries of a snapshot."""
+    by_key = {(summary.first_ms // _DAY_MS, summary.actor): summary for summary in summaries}
+    return replace(log, summaries=log.summaries.update(by_key))
+
+
+def with_restored(log: AuditLog, rows: list[tuple[int, AuditEntry]]) -> AuditLog:
+    """Add entries of a backup as they are. Later entries continue the chain. Raises ``ValueError``."""
+    numbers = [log.next - 1, *(number for number, _ in rows)]
+    if numbers != sorted(set(numbers)):
+        raise ValueError("the entries of the audit log are not in their order")
+    if not rows:
+        return log
+    log, (number, newest) = with_rows(log, rows), rows[-1]
+    return replace(
+        log, next=number + 1, hash=newest.hash, dropped=number - len(log.entries), first_own=number + 1
+    )
+
+
+def iter_newest(log: AuditLog, before: int | None = None) -> Iterator[tuple[int, AuditEntry]]:
+    """Yield the entries before a number, or all, with their numbers; newest first."""
+    for number in sorted(log.entries, reverse=True):
+        if before is None or number < before:
+            yield number, log.entries[number]
+
+
+def find_entry(log: AuditLog, index: int) -> AuditEntry | None:
+    """Return the entry for a log index of this cluster."""
+    newest = log.entries.get(log.next - 1)
+    if newest is not None and newest.index == index and log.next > log.first_own:
+        return newest
+    own = (entry for number, entry in log.entries.items() if entry.index == index and number >= log.first_own)
+    return next(own, None)
+
+
+def first_changed(log: AuditLog, pause: Callable[[], None]) -> int | None:
+    """Return the number of the newest entry that does not have the hash that was computed for it, None if all have it."""
+    for number, entry in iter_newest(log):
+        pause()
+        has_other_values = bool(entry.changes) and hash_bytes(entry.changes) != entry.changes_hash
+        if has_other_values or not entry_hash(entry) == entry.hash == recorded_hash(log, number):
+            return number
+    return None
+
+
+def recorded_hash(log: AuditLog, number: int) -> bytes | None:
+    """Return the hash of an entry as the next one has it, else as it has it itself; None if both were dropped."""
+    if number == log.next - 1:
+        return log.hash
+    if number + 1 in log.entries:
+        return log.entries[number + 1].previous
+    return log.entries[number].hash if number in log.entries else None
+
+
+def chain_start(log: AuditLog, number: int) -> int:
+    """Return the oldest entry that the hash of an entry covers: the chain ends at a dropped one."""
+    while number - 1 in log.entries:
+        number -= 1
+    return number

@@ -1,0 +1,86 @@
+"""Stores that all clients share, divided so that one client cannot push out or lock out the others."""
+
+from collections.abc import Iterable
+
+import msgspec
+from immutables import Map
+
+RESERVE_DIVISOR = 20
+"""A client has at most 16 zones, so their reserves never add up to the limit."""
+
+
+def fits_share(total: int, own: int, limit: int) -> bool:
+    """Return whether a store may have ``total`` items, of which ``own`` belong to the owner that adds one.
+
+    Up to the limit, anybody may add items. Then each owner still has a reserve of 5 % of it, until the store is twice as large.
+    """
+    return total <= limit or (own <= limit // RESERVE_DIVISOR and total <= 2 * limit)
+
+
+def owner_of(actor: str) -> str:
+    """Return whose share an actor uses: the tokens of a user are named ``user/token``, and users can make new ones."""
+    return actor.partition("/")[0]
+
+
+class Share(msgspec.Struct, frozen=True, gc=False):
+    """One owner's items in a queue: the numbers of the oldest and the newest, their count, and their size."""
+
+    oldest: int
+    newest: int
+    count: int
+    size: int
+
+
+class Shares(msgspec.Struct, frozen=True):
+    """Says whose numbered items are in a store, and which are the oldest of each owner.
+
+    It follows from the items, so snapshots do not have it.
+    """
+
+    by_owner: "Map[str, Share]" = Map()
+    following: "Map[int, int]" = Map()
+    """For each item the next one of the same owner."""
+    size: int = 0
+
+    def with_item(self, owner: str, number: int, size: int) -> "Shares":
+        """Add an item that is newer than all others."""
+        old = self.by_owner.get(owner)
+        if old is None:
+            share, following = Share(number, number, 1, size), self.following
+        else:
+            share = Share(old.oldest, number, old.count + 1, old.size + size)
+            following = self.following.set(old.newest, number)
+        return Shares(self.by_owner.set(owner, share), following, self.size + size)
+
+    def list_oldest(self, owner: str, count: int) -> list[int]:
+        """Return the numbers of an owner's oldest items; it must have so many."""
+        numbers = [self.by_owner[owner].oldest]
+        while len(numbers) < count:
+            numbers.append(self.following[numbers[-1]])
+        return numbers
+
+    def without_oldest(self, owner: str, sizes: list[int]) -> "Shares":
+        """Remove the oldest items of an owner, which have these sizes."""
+        if not sizes:
+            return self
+        old, following, size = self.by_owner[owner], self.following.mutate(), sum(sizes)
+        oldest = old.oldest
+        for _ in sizes:
+            oldest = following.pop(oldest, 0)
+        share = Share(oldest, old.newest, old.count - len(sizes), old.size - size)
+        by_owner = self.by_owner.set(owner, share) if share.count else self.by_owner.delete(owner)
+        return Shares(by_owner, following.finish(), self.size - size)
+
+    def find_oversized(self, writer: str) -> str:
+        """Return the owner who gives way in a full store: the writer if its share is above the average, else the largest."""
+        own = self.by_owner.get(writer)
+        if own is not None and own.count > 1 and own.size * len(self.by_owner) >= self.size:
+            return writer
+        return max((share.size, owner) for owner, share in self.by_owner.items())[1]
+
+
+def make_shares(items: Iterable[tuple[str, int, int]], shares: Shares = Shares()) -> Shares:  # noqa: B008 - immutable
+    """Add items, oldest first; each has its owner, number and size."""
+    for item in items:
+        shares = shares.with_item(*item)
+    return shares

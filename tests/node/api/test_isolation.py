@@ -1,0 +1,309 @@
+"""Whatever a tenant sends, the zones of others keep their records and answers, and shared stores keep their data."""
+
+from collections.abc import Iterator
+from typing import Any
+
+import msgspec
+import pytest
+from hypothesis import Phase, example, find, given, settings
+from hypothesis import strategies as st
+
+from node.dns.lookup import lookup, zone_for
+from node.state import audit_log, classes, deduplication, draft, leases, secondary_zones
+from node.state.class_types import ChangeClassRRset
+from node.state.command import ChangeZone, Command, PutZone, RequestId, StageImport
+from node.state.command_types import LeaseRequest, PutRRset, PutTarget, Target
+from node.state.draft import Draft
+from node.state.secondary_types import PutSecondary, SecondaryZone
+from node.state.secondary_zones import followed_members
+from node.state.state import Accepted, Refused, State
+from node.zone.lease import LeaseKey
+from node.zone.name import Name, from_text, plain
+from node.zone.rrset import DS, GENERATED_TYPES, NS, SOA, TXT, A, RRset
+from node.zone.zone import Replacement, Zone
+from tests.node.api.conftest import SETTINGS, Api, FakeCluster
+from tests.support.tenant_requests import (
+    FOLLOWED_CATALOG,
+    OTHER_ZONES,
+    SECONDARY_ZONE,
+    WAYS,
+    HttpRequest,
+    Records,
+    TenantCluster,
+    TenantRequest,
+    Update,
+    catalog_transfer,
+    requests,
+)
+
+DELEGATIONS = frozenset(map(from_text, ("team.corp.test", "new.corp.test", SECONDARY_ZONE)))
+"""The tenant's zones below zones of others."""
+INNER = from_text("inner.tenant.test")
+VICTIM, CORP, TENANT = map(from_text, ("victim.test", "corp.test", "tenant.test"))
+SIGN = HttpRequest("PUT", "/v1/zones/tenant.test/dnssec", {})
+
+
+def put_zone(zone: str, host: str = "ns.example.") -> HttpRequest:
+    return HttpRequest("PUT", f"/v1/zones/{zone}", {"nameservers": [host]})
+
+
+def put_records(zone: str, name: str, type_: str, value: str) -> ChangeZone:
+    return ChangeZone(from_text(zone), (PutRRset(Records(name, type_, (value,)).as_rrset()),))
+
+
+def accept(cluster: FakeCluster, *commands: Command) -> None:
+    for command in commands:
+        result = cluster.do(command, "admin")
+        assert isinstance(result, Accepted), result
+
+
+def records_of(zone: Zone) -> set[RRset]:
+    """Return the RRsets without serial, signatures, and the tenant's delegations."""
+    rrsets = (rrset for rrset in zone.iter_rrsets() if rrset.type not in (SOA, *GENERATED_TYPES))
+    return {rrset for rrset in rrsets if rrset.name not in DELEGATIONS or rrset.type not in (NS, DS)}
+
+
+def iter_questions(state: State) -> Iterator[tuple[Name, int]]:
+    """Yield questions for the names of others, and for some that do not exist."""
+    for zone in OTHER_ZONES:
+        names = {rrset.name for rrset in records_of(state.zones[from_text(zone)])}
+        names |= {from_text(f"{label}.{zone}") for label in ("shop", "www", "below._acme-challenge")}
+        for name in names:
+            yield from ((name, type_) for type_ in (A, NS, DS, TXT) if (name, type_) != (INNER, DS))
+
+
+def seen_by_others(state: State) -> dict[object, object]:
+    """Return the records, services and answers of the zones of others. The tenant, as its parent, decides the DS of one."""
+    others = [from_text(zone) for zone in OTHER_ZONES]
+    seen: dict[object, object] = {zone: records_of(state.zones[zone]) for zone in others}
+    seen["services"] = [fqdn for fqdn, value in state.services.items() if value.service.zone in others]
+    seen["leases"] = [key for key in state.leases if key.zone in others]
+    seen["classes"] = [rrset for rrset in classes.iter_class_rrsets(state) if rrset.zone in others]
+    for name, type_ in iter_questions(TenantCluster().state):
+        answer, zone = lookup(state.zones, name, type_), zone_for(state.zones, name, type_)
+        referral = [rrset for rrset in answer.authority if rrset.type != SOA]
+        seen[name, type_] = zone and zone.name, answer.kind, answer.answer, referral, answer.glue
+    return seen
+
+
+@settings(max_examples=2 * settings().max_examples)
+@given(st.lists(requests(), min_size=3, max_size=10))
+@example([put_zone("tenant.test", "www.victim.test."), SIGN])
+@example([put_zone("www.victim.test")])
+@example([catalog_transfer("_acme-challenge.victim.test")])
+@example([catalog_transfer("below._acme-challenge.victim.test")])
+@example([catalog_transfer("test")])
+@example([Update("corp.test", "add", (Records("www.team.corp.test", "A", ("192.0.2.1",)),))])
+def test_zones_of_others_stay_unchanged(sent: list[TenantRequest]) -> None:
+    cluster = TenantCluster()
+    before = seen_by_others(cluster.state)
+    for request in sent:
+        cluster.send(request)
+        assert before == seen_by_others(cluster.state), request
+    for _ in range(2):
+        cluster.pass_time()
+        assert before == seen_by_others(cluster.state)
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_each_way_changes_the_tenants_zones(way: str) -> None:
+    """Else the test above would pass because all requests are refused."""
+    first = TenantCluster()
+    assert first.send(HttpRequest("PUT", "/v1/zones/-/rrsets/old.tenant.test./A", {"rdatas": ["192.0.2.9"]}))
+
+    def has_effect(request: TenantRequest) -> bool:
+        cluster = TenantCluster(first.state)
+        return cluster.send(request) and cluster.state.zones is not first.state.zones
+
+    find(
+        WAYS[way](2), has_effect, settings=settings(max_examples=500, phases=[Phase.generate], derandomize=True)
+    )
+
+
+# --- effects ----------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("zone", "name", "type_", "value"),
+    [
+        ("victim.test", "new.victim.test", "A", "192.0.2.1"),
+        ("corp.test", "team.corp.test", "TXT", "beside-the-delegation"),
+        ("corp.test", "partner.corp.test", "NS", "ns.example."),
+        ("victim.test", "_dsboot.team.corp.test._signal.victim.test", "CDS", f"1 13 2 {'ab' * 32}"),
+    ],
+)
+def test_any_other_effect_refuses_the_entry(
+    monkeypatch: pytest.MonkeyPatch, zone: str, name: str, type_: str, value: str
+) -> None:
+    """A fault in some later feature is simulated."""
+    cluster, rrset = TenantCluster(), Records(name, type_, (value,)).as_rrset()
+
+    def write_elsewhere(self: Draft, *_: object) -> None:
+        self.change_zone(self.state.zones[from_text(zone)], [Replacement(rrset.name, rrset.type, rrset)])
+
+    monkeypatch.setattr(Draft, "delegate", write_elsewhere)
+    before = cluster.state.zones
+    result = cluster.do(put_records("team.corp.test", "team.corp.test", "NS", "ns.example."))
+    assert isinstance(result, Refused)
+    assert ("forbidden", f"this would also change {name} {type_} in the zone {zone}") == (
+        result.code,
+        result.detail,
+    )
+    assert before is cluster.state.zones
+
+
+def test_a_tenant_keeps_its_delegation_up_to_date() -> None:
+    cluster, name = TenantCluster(), from_text("new.corp.test")
+    assert cluster.send(put_zone("new.corp.test"))
+    assert cluster.send(HttpRequest("PUT", "/v1/zones/new.corp.test/dnssec", {}))
+    cluster.pass_time()
+    assert all(cluster.state.zones[CORP].get(name, type_) for type_ in (NS, DS))
+    assert cluster.send(HttpRequest("DELETE", "/v1/zones/new.corp.test"))
+    assert name not in cluster.state.zones[CORP].nodes
+
+
+@pytest.mark.parametrize(
+    ("name", "type_", "value", "is_free"),
+    [
+        ("new.corp.test", "TXT", "used", False),
+        ("deep.below.new.corp.test", "A", "192.0.2.1", False),
+        ("*.corp.test", "A", "192.0.2.1", False),
+        ("new.corp.test", "NS", "ns.elsewhere.example.", False),
+        ("new.corp.test", "NS", "ns1.victim.test.", True),
+    ],
+)
+def test_a_new_zone_takes_only_unused_names(name: str, type_: str, value: str, *, is_free: bool) -> None:
+    """The last case delegates the name to the cluster's own name server."""
+    cluster = TenantCluster()
+    accept(cluster, put_records("corp.test", name, type_, value))
+    assert is_free == cluster.send(put_zone("new.corp.test"))
+    accept(cluster, PutZone(from_text("new.corp.test"), SETTINGS))
+    assert cluster.send(put_zone("new.corp.test"))
+
+
+def test_a_service_does_not_block_glue_in_the_zone_above() -> None:
+    cluster = TenantCluster()
+    body = {"check": "tcp://{}:80", "endpoints": ["192.0.2.1"]}
+    assert cluster.send(HttpRequest("PUT", "/v1/services/ns.team.corp.test", body))
+    accept(cluster, put_records("corp.test", "ns.team.corp.test", "A", "192.0.2.7"))
+
+
+def test_an_administrator_allows_a_member_inside_another_zone() -> None:
+    cluster, catalog = TenantCluster(), from_text(FOLLOWED_CATALOG)
+    accept(cluster, PutTarget(Target("knot", "rfc2136", "192.0.2.54:53", (from_text("pushed.example"),))))
+    members = ("partner.corp.test", "pushed.example", "test")
+    assert cluster.send(catalog_transfer(*members))
+    assert [] == followed_members(cluster.state, catalog)
+    problem = cluster.state.secondary_zones[catalog].problem
+    assert all(why in problem for why in ("it is inside corp.test", "a push target has it", "it contains"))
+    primaries = cluster.state.secondary_zones[catalog].source.primaries
+    accept(cluster, PutSecondary(SecondaryZone(from_text(members[0]), primaries)))
+    assert cluster.send(catalog_transfer(*members))
+    assert [members[0]] == [plain(name) for name in followed_members(cluster.state, catalog)]
+
+
+# --- shared stores ----------------------------------------------------------------------------------
+
+
+def test_verification_reports_what_the_audit_log_dropped(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(audit_log, "ACTOR_ENTRIES_MAX", 6)
+    monkeypatch.setattr(audit_log, "ACTOR_UNDO_BYTES_MAX", 1)
+    accept(api.cluster, put_records("example.org", "a.example.org", "A", "192.0.2.1"))
+    index, noted = api.cluster.state.index, api.get("/v1/audit/verify").json()["hash"]
+    for number in range(10):
+        api.cluster.do(put_records("example.org", "_acme-challenge.example.org", "TXT", f"t{number}"), "acme")
+    verified = api.get("/v1/audit/verify").json()
+    counts = {key: verified[key] for key in ("problem", "entries", "chained", "dropped", "without_undo")}
+    assert {"problem": "", "entries": 8, "chained": 6, "dropped": 4, "without_undo": 5} == counts
+    assert [("acme", 4)] == [(row["actor"], row["entries"]) for row in verified["dropped_early"]]
+    assert "" == api.get(f"/v1/audit/verify?hash={noted}").json()["problem"]
+    assert 410 == api.get(f"/v1/audit/verify?hash=4:{'0' * 40}").status_code
+    oldest = api.get("/v1/audit?actor=acme").json()["items"][-1]
+    assert ["_acme-challenge.example.org TXT"] == [change["name"] for change in oldest["changes"]]
+    assert "_acme-challenge.example.org TXT was changed" in api.get("/audit").text
+    assert 410 == api.get(f"/v1/audit/{oldest['index']}/undo").status_code
+    assert 200 == api.call("POST", f"/v1/audit/{index}/undo", json={}).status_code
+    log = api.cluster.state.audit
+    shortened = msgspec.structs.replace(log, entries=log.entries.delete(2))
+    api.cluster.state = msgspec.structs.replace(api.cluster.state, audit=shortened)
+    assert "but the log has" in api.get("/v1/audit/verify").json()["problem"]
+
+
+@pytest.mark.parametrize("limit", ["CLIENT_REQUESTS_MAX", "ALL_CLIENT_REQUESTS_MAX"])
+def test_a_client_drops_only_its_own_idempotency_keys(monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
+    monkeypatch.setattr(deduplication, limit, 5)
+    cluster, command = TenantCluster(), put_records("corp.test", "a.corp.test", "A", "192.0.2.1")
+
+    def write(client: str, key: str) -> Any:
+        return cluster.do(command, client, "", RequestId(client, key, b"", cluster.state.index))
+
+    first = write("alice", "key")
+    for number in range(20):
+        write("mallory", f"key {number}")
+    assert first == write("alice", "key")
+    assert len(cluster.state.client_requests.rows) <= 6
+
+
+def lease(zone: str, count: int) -> ChangeZone:
+    rrsets = [Records(f"n{number}.{zone}", "A", ("192.0.2.1",)).as_rrset() for number in range(count)]
+    wanted = tuple(LeaseRequest(LeaseKey(from_text(zone), rrset.name, A), 60) for rrset in rrsets)
+    return ChangeZone(from_text(zone), tuple(map(PutRRset, rrsets)), leases=wanted)
+
+
+def test_other_zones_have_a_reserve_of_leases(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(leases, "LEASES_MAX", 40)
+    cluster = TenantCluster()
+    accept(cluster, lease("tenant.test", 40), lease("corp.test", 2))
+    assert isinstance(cluster.do(lease("tenant.test", 41)), Refused)
+    assert isinstance(cluster.do(lease("corp.test", 3)), Refused)
+    accept(cluster, lease("tenant.test", 40))
+
+
+def test_other_zones_have_a_reserve_of_class_records(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(classes, "NAMES_MAX", 20)
+    cluster = TenantCluster()
+
+    def put(zone: str, number: int) -> ChangeClassRRset:
+        rrset = Records(f"n{number}.{zone}", "A", ("192.0.2.1",)).as_rrset()
+        return ChangeClassRRset((from_text(zone), rrset.name, A, "office"), (PutRRset(rrset),))
+
+    accept(cluster, *(put("tenant.test", number) for number in range(20)))
+    assert isinstance(cluster.do(put("tenant.test", 20)), Refused)
+    accept(cluster, put("inner.tenant.test", 0))
+
+
+def test_a_catalog_leaves_room_for_other_secondary_zones(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(secondary_zones, "ZONES_MAX", 60)
+    cluster, members = TenantCluster(), [f"z{number}.example" for number in range(59)]
+    assert cluster.send(catalog_transfer(*members[:58]))
+    assert not cluster.send(catalog_transfer(*members))
+    accept(cluster, PutSecondary(SecondaryZone(from_text("other.example"), ("192.0.2.54:53",))))
+
+
+def test_abandoned_imports_of_a_zone_replace_each_other() -> None:
+    cluster = TenantCluster()
+    accept(cluster, StageImport("other", CORP, 0, ()))
+    accept(cluster, *(StageImport(f"own{number}", TENANT, 0, ()) for number in range(5)))
+    assert ["other", "own3", "own4"] == sorted(cluster.state.imports)
+
+
+def test_one_entry_has_few_events_about_records() -> None:
+    cluster = TenantCluster()
+    first = cluster.state.events_next
+    accept(cluster, lease("tenant.test", 300))
+    events = [cluster.state.events[number] for number in range(first, cluster.state.events_next)]
+    granted = [event for event in events if event.kind == "lease.granted"]
+    assert draft.REPEATED_EVENTS_MAX == len(granted) == len(events) - 1
+    assert granted[0].text.endswith("after 200 more such events")
+
+
+def test_a_busy_zone_leaves_the_removed_records_of_others(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A push target would keep such a record for ever."""
+    monkeypatch.setattr(draft, "REMOVED_RECORDS_MAX", 10)
+    cluster = TenantCluster()
+    accept(cluster, PutTarget(Target("knot", "rfc2136", "192.0.2.54:53", (CORP, TENANT), records="all")))
+    accept(cluster, put_records("corp.test", "mail.corp.test", "A", "192.0.2.1"))
+    accept(cluster, *(put_records("tenant.test", "a.tenant.test", "TXT", f"t{number}") for number in range(30)))
+    removed = cluster.state.deliveries["knot"].removed_records
+    assert len(removed) <= 10
+    assert CORP == removed[0].zone

@@ -36,6 +36,7 @@ from node.state.secondary_zones import (
     MEMBERS_PER_ENTRY,
     PROBLEM_CHARACTERS_MAX,
     TIMERS_PER_ENTRY,
+    enclosing_names,
     followed_members,
     is_news,
     is_overdue,
@@ -367,8 +368,9 @@ def _plan_members(
             f"the catalog deletes {len(members)} of {len(present)} zones; {_force_hint(known)}"
         )
     left_out = []
+    enclosing = enclosing_names(state, zone.name) if wanted != present else {}
     for name, label in sorted(wanted.items() - present.items()):
-        problem = member_problem(state, known.source, name)
+        problem = member_problem(state, known.source, name, enclosing)
         if problem is None:
             members.append((name, label))
         elif new_owner(zone, label) is None:

@@ -24,7 +24,7 @@ from node.state.quota_types import ALL, PutQuota, Quota
 from node.state.quotas import NAME_BYTES, zone_limits, zone_usage
 from node.state.state import Refused, State
 from node.state.write_rates import WriteRates
-from node.state.zone_import import COPIES_MAX
+from node.state.zone_import import ZONE_IMPORTS_MAX
 from node.zone.lease import LeaseKey
 from node.zone.name import from_text, plain
 from node.zone.rrset import TXT, RRset
@@ -137,7 +137,7 @@ def test_imports_cannot_pile_up(cluster: Cluster) -> None:
     accept(cluster, quota(records=20), StageImport("id", ZONE, 0, puts("a", 15)))
     refuse(cluster, StageImport("id", ZONE, 1, puts("b", 15)))
     accept(cluster, *(StageImport(f"id{number}", ZONE, 0, puts("a", 15)) for number in range(10)))
-    assert COPIES_MAX == len(cluster.state.imports)
+    assert ZONE_IMPORTS_MAX == len(cluster.state.imports)
     accept(cluster, CommitImport("id9", ZONE, 1))
 
 

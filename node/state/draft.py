@@ -99,11 +99,6 @@ class Draft:
         """Why the entry cannot be, whatever its command comes to."""
 
     @property
-    def changed_zones(self) -> Collection[Name]:
-        """The zones that were put or deleted so far, in this order."""
-        return self._zones.keys()
-
-    @property
     def changed_services(self) -> Collection[Name]:
         """The services that changed so far."""
         return self._services.keys()

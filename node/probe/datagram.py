@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 
 from node.health.service import Check
 from node.probe.result import ProbeFailed, Progress
+from node.probe.shares import within_share
 from node.probe.tcp import explain_connect_error
 from node.probe.transport import REPEAT_S
 from node.text import pluralize
@@ -16,6 +17,9 @@ from node.zone.name import ROOT, Name
 from node.zone.rrset import BadRdata, comparable_rdatas, lowercase_names, rdata_from_input, rdata_from_wire
 
 _DATAGRAM_BYTES_MAX = 65_535
+_DNS_BYTES_MAX = 1232
+"""Of a response whose records are read. Without EDNS, 512 are permitted (RFC 1035 section 4.2.1). With compression,
+64 KiB hold thousands of long names, which take seconds."""
 
 
 async def exchange(
@@ -32,7 +36,9 @@ async def exchange(
         progress.missing = "no answer"
         await loop.sock_sendall(sock, query)
         while True:
-            evidence = parse(await loop.sock_recv(sock, _DATAGRAM_BYTES_MAX))
+            datagram = await loop.sock_recv(sock, _DATAGRAM_BYTES_MAX)
+            with within_share():
+                evidence = parse(datagram)
             if evidence is not None:
                 return evidence
     finally:
@@ -155,6 +161,8 @@ def check_response(check: Check, query_id: int, query: bytes, datagram: bytes) -
 
 
 def _require_rdata(check: Check, datagram: bytes, position: int, answers: int, flags: int) -> None:
+    if len(datagram) > _DNS_BYTES_MAX:
+        raise ProbeFailed(f"answer has {len(datagram)} bytes; at most {_DNS_BYTES_MAX} are read")
     try:
         expected = rdata_from_input(check.query_type, check.expect, ROOT)
     except ValueError as error:

@@ -10,6 +10,7 @@ from node.probe.http_request import HttpRequest, describe_location, encode_reque
 from node.probe.http_response import HttpReader
 from node.probe.pattern import NotSearched, Patterns
 from node.probe.result import ProbeFailed, Progress
+from node.probe.shares import within_share
 from node.probe.tcp import Exchange, run_exchange
 from node.probe.tls import expiry_warning
 from node.probe.transport import Tls
@@ -51,24 +52,26 @@ class HttpProbe:
             await self._fetch(exchange, request.check.port, tls)
             if not exchange.must_follow():
                 break
-            if redirects == REDIRECTS_MAX:
-                raise ProbeFailed(f"{_describe(exchange.reader, check)}: more than {REDIRECTS_MAX} redirects")
+            with within_share():
+                redirect = _describe(exchange.reader, check)
+                if redirects == REDIRECTS_MAX:
+                    raise ProbeFailed(f"{redirect}: more than {REDIRECTS_MAX} redirects")
+                request = self._follow(request, exchange.reader, redirect)
             redirects += 1
-            request = self._follow(request, exchange.reader, check)
-            self._progress.redirect = _describe(exchange.reader, check)
+            self._progress.redirect = redirect
             self._progress.missing = "no connection"
             tls = self._tls_for(request) if request.check.kind == "https" else None
             exchange = _HttpExchange(request.check, encode_request(request), self._progress)
         evidence = await self._verify_response(exchange, check)
         return f"{evidence} after {pluralize(redirects, 'redirect')}" if redirects else evidence
 
-    def _follow(self, request: HttpRequest, reader: HttpReader, check: Check) -> HttpRequest:
+    def _follow(self, request: HttpRequest, reader: HttpReader, redirect: str) -> HttpRequest:
         try:
             request = follow_redirect(request, reader.status, reader.location, self._address)
         except ProbeFailed as error:
-            raise ProbeFailed(f"{_describe(reader, check)}: {error}") from None
+            raise ProbeFailed(f"{redirect}: {error}") from None
         if reason := self._refusal(request.check, self._address):
-            raise ProbeFailed(f"{_describe(reader, check)}: {reason}")
+            raise ProbeFailed(f"{redirect}: {reason}")
         return request
 
     async def _fetch(self, exchange: "_HttpExchange", port: int, tls: Tls | None) -> None:
@@ -91,7 +94,7 @@ class HttpProbe:
             exchange.has_more_body.clear()
             try:
                 exchange.has_matched = await self._search(exchange)
-            except ProbeFailed as error:
+            except (ProbeFailed, OSError) as error:
                 if not exchange.finished.done():
                     exchange.finished.set_exception(error)
                 return
@@ -100,7 +103,8 @@ class HttpProbe:
 
     async def _verify_response(self, exchange: "_HttpExchange", check: Check) -> str:
         reader = exchange.reader
-        evidence = _describe(reader, check)
+        with within_share():
+            evidence = _describe(reader, check)
         if not exchange.has_expected_status():
             raise ProbeFailed(evidence)
         if not check.expect_body or exchange.has_matched or await self._search(exchange):
@@ -111,7 +115,9 @@ class HttpProbe:
         raise ProbeFailed(mismatch if reader.status == 200 else f"{evidence}: {mismatch}")
 
     async def _search(self, exchange: "_HttpExchange") -> bool:
-        check, text = exchange.check, exchange.reader.body.decode("utf-8", "replace")
+        check = exchange.check
+        with within_share():
+            text = exchange.reader.body.decode("utf-8", "replace")
         self._progress.wait_for_node("expect_body not searched")
         try:
             return await self._patterns.search(check.expect_body, text, f"{self._address}:{check.port}")

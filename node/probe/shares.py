@@ -6,6 +6,7 @@ queue, and the zones take turns. All shares together leave half of the prober to
 
 import asyncio
 import contextlib
+import errno
 import time
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
@@ -26,6 +27,8 @@ _DEBT_S_MAX = 0.25
 """With a greater debt of processor time, running probes are ended, too."""
 _START_S = 0.000_25
 """Processor time that a connection is charged before it reads anything."""
+_CHARACTERS_PER_START = 1024
+"""A request is charged one more start for so many characters, or a check could flood somebody's server."""
 _OTHER_START_S = {"exec": 0.01, "push": 0.000_05}
 """The same for kinds of checks without a connection."""
 _FREE_PER_OPEN = 4
@@ -91,6 +94,19 @@ current_share: ContextVar[Share | None] = ContextVar("current_share", default=No
 """The share that pays for the probe of this task; None if an administrator defined the check."""
 
 
+@contextlib.contextmanager
+def within_share() -> Iterator[None]:
+    """Charge a block whose cost the endpoint decides; it must not await. Raises ``OSError`` if the share is used up."""
+    share = current_share.get()
+    if share is None:
+        yield
+        return
+    if share.is_exhausted:
+        raise OSError(errno.EDQUOT, EXHAUSTED)
+    with share.charging():
+        yield
+
+
 class Shares:
     """The shares of all zones."""
 
@@ -146,7 +162,7 @@ class Shares:
         parts = _parts(probe.config.check)
         share.connections += len(parts)
         self._free -= len(parts)
-        share.charge(sum(_OTHER_START_S.get(part.kind, _START_S) for part in parts))
+        share.charge(sum(map(_start_cost_s, parts)))
         return probe
 
     def release(self, share: Share, check: Check) -> None:
@@ -172,6 +188,12 @@ class Shares:
                 "use longer intervals or shorter timeouts, or raise [egress] probe_share"
             )
             faults.begin(Fault("probes_limited", "warning", text, held[0]), for_s=_PROBLEM_S)
+
+
+def _start_cost_s(check: Check) -> float:
+    characters = len(check.send) + len(check.path) + len(check.body)
+    characters += sum(len(name) + len(value) for name, value in check.headers)
+    return _OTHER_START_S.get(check.kind, _START_S) + _START_S * (characters // _CHARACTERS_PER_START)
 
 
 def _parts(check: Check) -> list[Check]:

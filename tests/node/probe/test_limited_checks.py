@@ -1,6 +1,8 @@
 """Checks that limited clients defined: where they may go, and their share of the prober."""
 
 import asyncio
+import itertools
+import struct
 import time
 from ipaddress import ip_network
 
@@ -16,6 +18,7 @@ from node.probe.prober import Prober, ProberSettings
 from node.probe.shares import EXHAUSTED, Share, _Budget, current_share
 from node.zone.name import from_text
 from tests.node.probe.faulty_servers import listening
+from tests.node.probe.test_datagram import datagram_server
 from tests.node.probe.test_prober import probe_times, run_probers
 from tests.node.probe.test_redirects_and_credentials import FQDN, OK, moved, recording
 from tests.node.probe.virtual_time import SILENT, World, service, until
@@ -149,3 +152,56 @@ def test_greedy_zone_delays_neither_administrators_nor_other_zones(is_silent):
     assert world.running_max <= 102
     assert (100 if is_silent else 4_000) <= len(world.probed) <= 12 * 400 + 20
     assert ["example.test"] == [fault.subject for fault in faults.present() if fault.code == "probes_limited"]
+
+
+def test_large_requests_are_sent_less_often():
+    check = Check("udp", 53, send="x" * 60 * 1024)
+    world = World()
+    addresses = [f"10.0.0.{host}" for host in range(250)]
+    world.put(service("flood", *addresses, check=check, interval_ms=100), is_limited=True)
+
+    async def script(_):
+        await asyncio.sleep(10)
+
+    run_probers(world, script)
+    assert 10 <= len(world.probed) <= 12 * 400 // 60 + 2
+
+
+def test_dns_check_does_not_read_thousands_of_records():
+    def answers(query):
+        record = b"\xc0\x0c" + struct.pack(">HHIH", 2, 1, 1, 2) + b"\xc0\x0c"
+        return [query[:2] + struct.pack(">5H", 0x8000, 1, 4000, 0, 0) + query[12:] + record * 4000]
+
+    async def main():
+        async with datagram_server(answers) as port:
+            return await run_limited(Check("dns", port, query_type=2, expect="a."), EgressPolicy(LOOPBACK))
+
+    assert "at most 1232 are read" in asyncio.run(main()).evidence
+
+
+def test_stray_datagrams_use_up_the_share(monkeypatch):
+    monkeypatch.setattr(time, "thread_time", itertools.count().__next__)  # each charged block takes a second
+
+    async def main():
+        async with datagram_server(lambda query: [b"stray", query[:2] + b"\x80" + query[3:]]) as port:
+            return await run_limited(Check("dns", port), EgressPolicy(LOOPBACK))
+
+    assert EXHAUSTED == asyncio.run(main()).evidence
+
+
+def test_redirects_use_up_the_share(monkeypatch):
+    requests, followed = [], []
+    monkeypatch.setattr(time, "thread_time", lambda: len(followed))  # only a redirect takes time: a second
+
+    def follow(request, *_):
+        followed.append(request)
+        return request
+
+    monkeypatch.setattr("node.probe.http.follow_redirect", follow)
+
+    async def main():
+        async with listening(recording(requests, moved("/again"))) as server:
+            return await run_limited(Check("http", server.port, follow_redirects=True), EgressPolicy(LOOPBACK))
+
+    assert EXHAUSTED in asyncio.run(main()).evidence
+    assert 1 == len(followed)

@@ -102,6 +102,8 @@ class ServiceState(msgspec.Struct, frozen=True, omit_defaults=True):
     """Whether all endpoints that count were down at the last evaluation outside maintenance."""
     limited: tuple[str, ...] = ()
     """Addresses of the endpoints whose probes a limited client defined or changed: the egress policy applies."""
+    has_limited_check: bool = False
+    """Whether a limited client wrote the check. Then all endpoints are limited, whoever adds them."""
 
     @property
     def ttl(self) -> int:

@@ -335,12 +335,17 @@ def _undone_endpoints(old: Endpoints, new: Endpoints, present: Endpoints) -> End
 def _undo_services(builder: _ChangeBuilder, changes: AuditedChanges) -> dict[Name, Service]:
     """Undo the changes of services; return all services as they will be."""
     services = {fqdn: known.service for fqdn, known in builder.state.services.items()}
+    marks = {fqdn: (has_limited_check, limited) for fqdn, has_limited_check, limited in changes.limited}
     for fqdn, old, new in changes.services:
         change = partial(builder.change_service, fqdn)
         if _undo(builder, "service", plain(fqdn), old, new, services.get(fqdn), change):
             step = builder.steps[-1]
             services.pop(fqdn, None)
-            services |= {fqdn: step.service} if isinstance(step, PutService) else {}
+            if isinstance(step, PutService):
+                services[fqdn] = step.service
+                # What a limited client defined comes back limited, also if an administrator undoes.
+                has_limited_check, limited = marks.get(fqdn, (False, ()))
+                builder.steps[-1] = replace(step, is_limited=has_limited_check, limited=limited)
     for fqdn, address, was, became in changes.overrides:
         if fqdn in services and find_endpoint(services[fqdn], address):
             known = builder.state.services.get(fqdn)

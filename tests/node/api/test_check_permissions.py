@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from node.health.service import Check, Endpoint
 from node.probe.permissions import CheckPermissions
-from node.state.command import DeleteService, PutEndpoint, PutService
+from node.state.command import Command, DeleteEndpoint, DeleteService, PutEndpoint, PutService
 from node.state.command_types import ApiToken, PutToken
 from node.zone.name import from_text
 from tests.node.api.conftest import ZONE, Api, FakeCluster, service
@@ -75,3 +75,44 @@ def test_endpoint_stays_limited_until_an_administrator_chooses_its_target(cluste
     assert ("203.0.113.1",) == cluster.state.services[APP].limited
     cluster.do(PutEndpoint(APP, Endpoint("203.0.113.1", probe_address="127.0.0.1")))
     assert () == cluster.state.services[APP].limited
+
+
+def undo_as_administrator(api: Api, index: int) -> None:
+    response = api.call("POST", f"/v1/audit/{index}/undo", json={}, headers=ADMIN)
+    assert response.is_success, response.text
+
+
+@pytest.mark.parametrize(
+    "removal",
+    [
+        DeleteService(APP),
+        DeleteEndpoint(APP, "203.0.113.1"),
+        PutEndpoint(APP, Endpoint("203.0.113.1", probe_address="203.0.113.2")),
+    ],
+)
+def test_undo_brings_each_endpoint_back_as_limited_as_it_was(
+    api: Api, cluster: FakeCluster, removal: Command
+) -> None:
+    cluster.do(PutService(service("127.0.0.1", fqdn=APP)))
+    cluster.do(PutEndpoint(APP, Endpoint("203.0.113.1"), is_limited=True))
+    before = cluster.state.services[APP].service
+    cluster.do(removal)
+    undo_as_administrator(api, cluster.state.index)
+    after = cluster.state.services[APP]
+    assert (before, ("203.0.113.1",)) == (after.service, after.limited)
+
+
+def test_administrator_does_not_add_an_unlimited_endpoint_to_the_check_of_a_tenant(
+    api: Api, cluster: FakeCluster
+) -> None:
+    cluster.do(PutService(service("127.0.0.1", "203.0.113.1", fqdn=APP)))
+    cluster.do(DeleteEndpoint(APP, "127.0.0.1"), actor="tenant")
+    removed_at = cluster.state.index
+    assert api.put(PATH, json=body("203.0.113.1", check="http://{}:7380/v1/backup"), headers=TENANT).is_success
+    undo_as_administrator(api, removed_at)
+    assert "127.0.0.1" in cluster.state.services[APP].limited
+
+    cluster.do(DeleteService(APP), actor="tenant")
+    undo_as_administrator(api, cluster.state.index)
+    assert api.put(f"{PATH}/endpoints/127.0.0.2", json={}, headers=ADMIN).is_success
+    assert {"127.0.0.1", "127.0.0.2", "203.0.113.1"} == set(cluster.state.services[APP].limited)

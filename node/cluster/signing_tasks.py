@@ -5,6 +5,7 @@ Nodes sign while they apply a log entry, at a time that is in the entry. The lea
 
 import asyncio
 import time
+from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Literal
@@ -22,7 +23,7 @@ from node.state.state import Accepted, State, ZoneSigning, parent_zone
 from node.timers import next_period
 from node.zone.delegation_signer import matches_no_key
 from node.zone.keys import ALGORITHMS, ZoneKey, is_ds_of
-from node.zone.name import Name, plain
+from node.zone.name import Name, parent, plain
 from node.zone.rrset import DS
 from raft.proposal import Committed
 
@@ -45,6 +46,8 @@ BUSY_S = 2.0
 """How long after another change the entries stay small."""
 DS_QUERIES_MAX = 8
 """Zones whose parents are queried at a time."""
+DS_QUERIES_PER_PARENT_MAX = 4
+"""Of these, zones directly below the same name, so that one slow parent does not take all."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,12 +96,17 @@ class SigningTasks:
         self._find_ds = find_ds
         self._monotonic_s = monotonic_s
         self._zones: dict[Name, _Progress] = {}
+        self._ds_checks: dict[Name, asyncio.Task[None]] = {}
         self._sign_configured_at_s = 0.0
         self._events_next = 0
         self._busy_until_s = 0.0
 
     async def run(self) -> None:
-        await asyncio.gather(self._repeat(self.sign_once), self._repeat(self.check_ds_once))
+        try:
+            await asyncio.gather(self._repeat(self.sign_once), self._repeat(self.check_ds_once))
+        finally:
+            for check in self._ds_checks.values():
+                check.cancel()
 
     async def _repeat(self, work: Callable[[], Awaitable[bool]]) -> None:
         while True:
@@ -230,10 +238,31 @@ class SigningTasks:
     # --- DS records -------------------------------------------------------------------------------
 
     async def check_ds_once(self) -> bool:
-        """Look for the DS records of some zones; return whether more zones wait."""
+        """Look for the DS records of some zones; return whether more can follow at once.
+
+        Slow checks go on while later rounds serve other zones.
+        """
         due = self._due(lambda progress: progress.ds_at_s)
-        await asyncio.gather(*(self._check_ds(*each) for each in due[:DS_QUERIES_MAX]))
-        return len(due) > DS_QUERIES_MAX
+        by_parent = Counter(map(parent, self._ds_checks))
+        started = []
+        for zone, progress in due:
+            if len(self._ds_checks) == DS_QUERIES_MAX:
+                break
+            if zone not in self._ds_checks and by_parent[parent(zone)] < DS_QUERIES_PER_PARENT_MAX:
+                by_parent[parent(zone)] += 1
+                self._ds_checks[zone] = asyncio.create_task(self._run_ds_check(zone, progress))
+                started.append(self._ds_checks[zone])
+        if started:
+            await asyncio.wait(started, timeout=PERIOD_S)
+        return 0 < len(started) < len(due)
+
+    async def _run_ds_check(self, zone: Name, progress: _Progress) -> None:
+        try:
+            await self._check_ds(zone, progress)
+        except Exception:
+            logger.exception("signing_task.failed")
+        finally:
+            del self._ds_checks[zone]
 
     async def _check_ds(self, zone: Name, progress: _Progress) -> None:
         signing = self._cluster.state.signing.get(zone)
@@ -301,10 +330,10 @@ def _split(command: KeepSignatures, names_max: int) -> tuple[KeepSignatures, Kee
 
 def _own_parent_ds(state: State, zone: Name) -> ParentDs | None:
     """Return the DS records of a parent zone in this cluster, None if there is no such zone."""
-    parent = parent_zone(state, zone)
-    if parent is None:
+    above = parent_zone(state, zone)
+    if above is None:
         return None
-    ds = parent.get(zone, DS)
+    ds = above.get(zone, DS)
     return ParentDs() if ds is None else ParentDs(frozenset(ds.rdatas), ds.ttl)
 
 

@@ -7,7 +7,13 @@ from dataclasses import dataclass, field, replace
 import pytest
 
 from node.cluster.parent_ds import DsUnknown, ParentDs
-from node.cluster.signing_tasks import BUSY_NAMES_MAX, DAY_S, SigningSettings, SigningTasks
+from node.cluster.signing_tasks import (
+    BUSY_NAMES_MAX,
+    DAY_S,
+    DS_QUERIES_PER_PARENT_MAX,
+    SigningSettings,
+    SigningTasks,
+)
 from node.faults import faults
 from node.state.command import ChangeZone, Command, Entry, Member, PutZone, Seed
 from node.state.command_types import KeepSignatures, NoteDs, PutRRset, RollKey, SignZone, UnsignZone
@@ -21,6 +27,7 @@ from raft.clocks import ClockStatus
 from raft.proposal import Committed, Outcome
 from raft.status import RaftStatus
 from tests.node.cluster.test_leader_tasks import LEADER
+from tests.node.probe.virtual_time import run_virtually
 from tests.node.state.conftest import SETTINGS, ZONE
 from tests.node.state.test_signing import findings
 
@@ -311,3 +318,28 @@ def test_ds_on_other_servers_that_matches_no_key_is_a_problem() -> None:
     scene.ds = frozenset({key.ds(ZONE)})
     scene.run(600)
     assert [] == reported()
+
+
+def test_slow_parent_does_not_delay_the_ds_of_other_zones() -> None:
+    scene = Scene()
+    slow = [from_text(f"z{number}.slow") for number in range(20)]
+    quick = [from_text(f"z{number}.quick") for number in range(20)]
+    for zone in (*slow, *quick):
+        scene.do(PutZone(zone, SETTINGS))
+        assert isinstance(scene.do(SignZone(zone, KEYRING.new_key(zone), NOW_S)), Accepted)
+    asked = []
+
+    async def find_ds(zone: Name, _servers: Sequence[str]) -> ParentDs:
+        asked.append(zone)
+        await asyncio.sleep(30 if zone in slow else 0.1)
+        raise DsUnknown("no answer")
+
+    async def main() -> None:
+        tasks = SigningTasks(scene, {}, find_ds, lambda: 0.0)  # type: ignore[arg-type]
+        async with asyncio.timeout(10):
+            while await tasks.check_ds_once():
+                pass
+
+    run_virtually(main)
+    assert sorted(quick) == sorted(zone for zone in asked if zone in quick)
+    assert len(quick) + DS_QUERIES_PER_PARENT_MAX == len(asked)

@@ -39,6 +39,11 @@ class EgressPolicy:
             rules |= dict.fromkeys(map(ip_network, networks.split()), kind)
         rules |= dict.fromkeys(deny, "in [egress] deny")
         rules |= dict.fromkeys(allow, "")
+        self._allowed_hosts = {
+            network.network_address
+            for network, kind in rules.items()
+            if not kind and network.num_addresses == 1
+        }
         self._rules = sorted(rules.items(), key=lambda rule: -rule[0].prefixlen)
         self._find_rule = lru_cache(_CACHED_ADDRESSES_MAX)(self._search_rules)
         self._listeners: frozenset[tuple[Address, int]] = frozenset()
@@ -51,29 +56,30 @@ class EgressPolicy:
         self._node_addresses = frozenset(address for address, _ in self._listeners)
         self._wildcard_ports = frozenset(port for address, port in self._listeners if address.is_unspecified)
 
-    def is_node(self, host: str) -> bool:
-        """Return whether a node is known to listen on this IP address."""
-        return read_plain(host) in self._node_addresses
+    def is_node(self, host: str, port: int) -> bool:
+        """Return whether a node is known to have this IP address, or gets what is sent to this port of it."""
+        address = read_plain(host)
+        return address in self._node_addresses or (port in self._wildcard_ports and _is_local(address))
 
     def refusal(self, host: str, port: int) -> str | None:
         """Return why a limited client may not reach an IP address and port (0 for none), or None if it may."""
         for address in _destinations(host):
             if address.is_unspecified:  # the kernel takes it for loopback
                 return f"{host} is not the address of a server"
-            rule = self._find_rule(address)
-            if rule:
+            if rule := self._find_rule(address):
                 return f"{host} is {rule}; {_HINT}"
             if address not in self._node_addresses and not _is_local(address):
                 continue
             if (address, port) in self._listeners or port in self._wildcard_ports:
                 return f"{join(host, port)} is a port of a node"
-            if rule is None:
-                return f"{host} is an address of a node; {_HINT}"
+            # The network of the endpoints often has the nodes, too. To allow it must not open their other ports.
+            if not address.is_loopback and address not in self._allowed_hosts:
+                return f"{host} is an address of a node; an administrator can list it in [egress] allow"
         return None
 
-    def _search_rules(self, address: Address) -> str | None:
-        """Return what a forbidden address is, an empty text for one in ``allow``, and None if no rule has it."""
-        return next((kind for network, kind in self._rules if address in network), None)
+    def _search_rules(self, address: Address) -> str:
+        """Return what a forbidden address is, else an empty text."""
+        return next((kind for network, kind in self._rules if address in network), "")
 
 
 @lru_cache(_CACHED_ADDRESSES_MAX)

@@ -104,7 +104,7 @@ TEXTS: dict[str, dict[str, str]] = {
         "credentials": "[passwords, tokens and client certificates](health.md#passwords-and-client-certificates) for checks, by name",
     },
     "EgressTable": {
-        "allow": "networks that [limited clients](security.md#connections-for-limited-clients) may reach, even on loopback or on a node",
+        "allow": "networks that [limited clients](security.md#connections-for-limited-clients) may reach, even loopback; list the address of a node by itself",
         "deny": "networks that they may not reach; the longest prefix of `allow` and `deny` decides",
         "probe_share": "share of one processor for the checks that they define in one zone",
     },

@@ -42,7 +42,7 @@ def test_longest_prefix_decides() -> None:
 
 
 def test_ports_of_nodes_cannot_be_allowed() -> None:
-    closed, opened = policy(), policy("198.51.100.0/24 127.0.0.0/8")
+    closed, opened = policy(), policy("198.51.100.1 127.0.0.0/8")
     for egress in (closed, opened):
         egress.set_listeners([("198.51.100.1", 7300), ("0.0.0.0", 7380)])
     assert "an address of a node" in (closed.refusal("198.51.100.1", 80) or "")
@@ -50,6 +50,13 @@ def test_ports_of_nodes_cannot_be_allowed() -> None:
         assert f"{host}:{port} is a port of a node" == opened.refusal(host, port)
     for host, port in (("198.51.100.1", 80), ("198.51.100.2", 7380), ("127.0.0.9", 7300)):
         assert opened.refusal(host, port) is None
+
+
+def test_allowed_network_does_not_open_the_nodes_in_it() -> None:
+    egress = policy("10.20.0.0/16", "10.0.0.0/8")
+    egress.set_listeners([("10.20.0.1", 7300)])
+    assert "an address of a node" in (egress.refusal("10.20.0.1", 22) or "")
+    assert egress.refusal("10.20.0.2", 22) is None
 
 
 def test_listeners_follow_members_and_their_names() -> None:

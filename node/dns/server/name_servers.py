@@ -64,7 +64,7 @@ def find_name_servers(
     for number, address in enumerate(_iter_records(state.zones, state.zones[name])):
         if number == EXAMINED_MAX:
             return NameServers(list(targets), _TOO_MANY)
-        if address is None or address in own_addresses or egress.is_node(address):
+        if address is None or address in own_addresses or egress.is_node(address, PORT):
             continue
         target = ListenAddress(address, PORT)
         if target in configured or target in targets:

@@ -45,7 +45,7 @@ class Requester:
             if self._has_one_server:
                 self._open(family, server).send(packet)
             else:
-                self._open(family, server).sendto(packet, (server.host, server.port))
+                self._send_shared(family, server, packet)
         except OSError:
             self._finish(request, None)
             self._handle_error()
@@ -53,12 +53,24 @@ class Requester:
 
     def close(self) -> None:
         """End all requests; the next one opens a new socket."""
-        while self._sockets:
-            _, opened = self._sockets.popitem()
-            asyncio.get_running_loop().remove_reader(opened)
-            opened.close()
+        for family in list(self._sockets):
+            self._close_socket(family)
         for request in list(self._pending):
             self._finish(request, None)
+
+    def _send_shared(self, family: int, server: ListenAddress, packet: bytes) -> None:
+        try:
+            self._open(family, server).sendto(packet, (server.host, server.port))
+        except BlockingIOError:
+            # Messages to unused addresses of the local network fill the buffer for seconds, while ARP gets no reply.
+            # They must not block other servers. Requests whose responses go to the old socket time out.
+            self._close_socket(family)
+            self._open(family, server).sendto(packet, (server.host, server.port))
+
+    def _close_socket(self, family: int) -> None:
+        opened = self._sockets.pop(family)
+        asyncio.get_running_loop().remove_reader(opened)
+        opened.close()
 
     def _handle_error(self) -> None:
         if self._has_one_server:  # else the error is about one of many

@@ -1,6 +1,7 @@
 """NOTIFY to addresses from NS records, which any client that writes records chooses."""
 
 import asyncio
+import socket
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from ipaddress import ip_network
@@ -8,6 +9,7 @@ from ipaddress import ip_network
 import pytest
 from immutables import Map
 
+from node.dns.message import notify_message
 from node.dns.server import name_servers
 from node.dns.server.name_servers import MESSAGES_PER_S, TARGETS_MAX, TARGETS_MIN
 from node.dns.server.notify import Notifier, NotifySettings
@@ -140,6 +142,31 @@ def test_all_name_servers_share_one_socket(monkeypatch: pytest.MonkeyPatch) -> N
         await until(lambda: len(secondary.received) == 2)  # the reminder shows that the response arrived
         assert descriptors() <= before + 1
         await notifier.stop()
+        transport.close()
+
+    asyncio.run(run())
+
+
+def test_node_that_listens_on_all_addresses_is_not_reported_as_left_out() -> None:
+    state, egress = State(zones=Map(zones({"good.": "@ NS n\nn A 127.0.0.53\n"}))), EgressPolicy()
+    egress.set_listeners([("0.0.0.0", name_servers.PORT)])
+    assert ([], "") == name_servers.find_name_servers(state, GOOD, (), egress, ())
+
+
+def test_full_send_buffer_does_not_block_other_servers() -> None:
+    class FullSocket(socket.socket):
+        def sendto(self, *_: object) -> int:
+            raise BlockingIOError
+
+    async def run() -> None:
+        loop = asyncio.get_running_loop()
+        transport, _ = await loop.create_datagram_endpoint(Secondary, local_addr=("127.0.0.1", 0))
+        requester, full = Requester(), FullSocket(type=socket.SOCK_DGRAM)
+        requester._sockets[socket.AF_INET] = full
+        server = ListenAddress(*transport.get_extra_info("sockname"))
+        assert await requester.ask(server, notify_message(0, GOOD, None), None, 60)
+        assert -1 == full.fileno()
+        requester.close()
         transport.close()
 
     asyncio.run(run())

@@ -103,7 +103,7 @@ class ServiceState(msgspec.Struct, frozen=True, omit_defaults=True):
     limited: tuple[str, ...] = ()
     """Addresses of the endpoints whose probes a limited client defined or changed: the egress policy applies."""
     has_limited_check: bool = False
-    """Whether a limited client wrote the check. Then all endpoints are limited, whoever adds them."""
+    """Whether a limited client wrote the check. Then all endpoints are limited, also those that administrators add."""
 
     @property
     def ttl(self) -> int:

@@ -60,7 +60,7 @@ run:  ## one node, no configuration, with a demo
 	$(PYTHON) -m node dev --with-demo
 
 wheel:
-	$(PYTHON) -m pip wheel --no-deps --wheel-dir dist .
+	QDNS_REQUIRE_READER=1 $(PYTHON) -m pip wheel --no-deps --wheel-dir dist .
 
 clean:
 	rm -rf build dist .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache

@@ -1,6 +1,11 @@
-"""A wheel made where there is a C compiler holds the compiled reader of answers; any other one does without."""
+"""Puts the compiled reader of answers into the wheel.
+
+An installation from source does without it if there is no C compiler. Builds for others set ``QDNS_REQUIRE_READER=1``:
+they fail without it on the machines that it is for.
+"""
 
 import importlib.util
+import os
 import sysconfig
 from pathlib import Path
 from typing import Any
@@ -16,11 +21,13 @@ class CompiledReader(BuildHookInterface):  # type: ignore[type-arg]
         del version
         path = Path(self.root) / "scripts" / "build_native.py"
         spec = importlib.util.spec_from_file_location("build_native", path)
-        if spec is None or spec.loader is None or not path.exists():
-            return
+        if spec is None or spec.loader is None:
+            raise FileNotFoundError(path)
         native = importlib.util.module_from_spec(spec)
         spec.loader.exec_module(native)
         if not native.build():
+            if os.environ.get("QDNS_REQUIRE_READER") and native.is_supported():
+                raise RuntimeError("the compiled reader was not built: install a C compiler, or name one in CC")
             return
         build_data["artifacts"].append(f"/{native.LIBRARY.relative_to(native.ROOT)}")
         build_data["pure_python"] = False

@@ -55,7 +55,7 @@ def run(arguments: argparse.Namespace) -> int:
         servers = []
         for number, name in enumerate(arguments.servers.split("|")):
             (folder := Path(home) / str(number)).mkdir()
-            start = ours if name in dns_servers.OURS_NAMES else other
+            start = ours if name == "ours" else other
             servers.append(stack.enter_context(start(name, folder, database)))
         answers = {server.name: ask_all(server.port, "g", clients) for server in servers}
         for _ in range(arguments.rounds):
@@ -124,10 +124,7 @@ def write_zone(folder: Path, data: str) -> Path:
 @contextmanager
 def ours(name: str, folder: Path, database: Path) -> Iterator[dns_servers.Server]:
     """Run a whole node, and load the map as operators do."""
-    reader = "native" if name == dns_servers.OURS_NAMES[0] else "python"
-    config = (
-        f'[dns]\nlisten = "127.0.0.1:{{port}}"\nclient_subnet = true\nudp_workers = 1\nreader = "{reader}"\n'
-    )
+    config = '[dns]\nlisten = "127.0.0.1:{port}"\nclient_subnet = true\nudp_workers = 1\n'
     config += f'rate_limit = false\n[[zones]]\nname = "{ZONE}"\nfile = "{write_zone(folder, "A " + ADDRESSES["rest"])}"'
     with Process(folder, config) as node:
         api, server = (

@@ -65,7 +65,19 @@ def build(work: Path, output: Path, python: str) -> Path:
 def install(home: Path, work: Path, python: str) -> None:
     """Make the environment, and let its program find it where it will be."""
     run(python, "-m", "venv", "--without-pip", "--symlinks", str(home))
-    run(sys.executable, "-m", "pip", "wheel", "-q", "--no-deps", "-w", str(work), str(ROOT))
+    run(
+        "env",
+        "QDNS_REQUIRE_READER=1",
+        sys.executable,
+        "-m",
+        "pip",
+        "wheel",
+        "-q",
+        "--no-deps",
+        "-w",
+        str(work),
+        str(ROOT),
+    )
     (wheel,) = work.glob("quorumdns-*.whl")
     pip = (sys.executable, "-m", "pip", "--python", str(home / "bin" / "python3"))
     run(*pip, "install", "-q", "--no-compile", str(wheel))

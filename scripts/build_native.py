@@ -57,9 +57,14 @@ def checksum() -> str:
     return hashlib.sha256(b"".join(source.read_bytes() for source in SOURCES)).hexdigest()
 
 
+def is_supported() -> bool:
+    """Say whether the library is for this machine."""
+    return sys.platform == "linux" and platform.machine() in ("x86_64", "AMD64")
+
+
 def build(library: Path = LIBRARY, more: tuple[str, ...] = _HARDENED, *, only_if_changed: bool = False) -> bool:
     """Build the library and say whether it is there. One that is there already and the same stays as it is."""
-    if sys.platform != "linux" or platform.machine() not in ("x86_64", "AMD64") or not compiler():
+    if not is_supported() or not compiler():
         return False
     if only_if_changed and library.exists() and checksum().encode() in library.read_bytes():
         return True
@@ -90,7 +95,7 @@ def main() -> int:
     )
     chosen = options.parse_args()
     is_there = build(chosen.sanitize.resolve(), SANITIZED) if chosen.sanitize else build()
-    print("built" if is_there else "not built: answers are read by Python")
+    print("built" if is_there else "not built: the main process answers all queries, slowly")
     return 0
 
 

@@ -41,7 +41,6 @@ TEXTS: dict[str, dict[str, str]] = {
         "also_notify": "secondaries to notify of changes: `ADDRESS` or `ADDRESS key:NAME`",
         "serve_stale_for": "time a node without a majority continues to answer; default: no limit",
         "udp_workers": "number of worker processes for queries over UDP; `0`: the main process answers",
-        "reader": "answer lookup of the workers: compiled (`native`) or Python; `auto`: compiled if available",
         "forward": "resolvers for names outside the cluster's zones; default: such queries are refused",
         "forward_for": "networks whose queries are forwarded",
     },

@@ -35,7 +35,7 @@ from node.zone.name import from_text
 from node.zone.zone import new_zone
 from node.tls import Certificate, CertificateFiles
 
-async def main(directory, zone_file, port, tls_port, udp_workers, compiled):
+async def main(directory, zone_file, port, tls_port, udp_workers):
     name = from_text("bench.example.")
     zones = {name: new_zone(name, parse(Path(zone_file).read_text(), name, 300).rrsets, 1)}
     view = View(zones, True, "bench")
@@ -44,7 +44,7 @@ async def main(directory, zone_file, port, tls_port, udp_workers, compiled):
             return None
         outcome = respond(packet, Client(address, "udp"), view)
         return outcome.packet if isinstance(outcome, Send) else None
-    settings = SupervisorSettings(Path(directory), int(udp_workers), orphan_life_s=5.0, compiled=bool(int(compiled)))
+    settings = SupervisorSettings(Path(directory), int(udp_workers), orphan_life_s=5.0)
     fast = UdpWorkers(settings, lambda: view, answer)
     ended = asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, ended.set)
@@ -52,14 +52,14 @@ async def main(directory, zone_file, port, tls_port, udp_workers, compiled):
     certificate = Certificate(CertificateFiles(home / "cert.pem", home / "key.pem"))
     settings = DnsSettings(
         (f"127.0.0.1:{port}",), (f"127.0.0.1:{tls_port}",), certificate.context, datagrams=False,
-        connections=not int(compiled),
+        connections=False,
     )
     server = DnsServer(settings, lambda: view)
     await server.start()
     await fast.start((f"127.0.0.1:{port}",))
     tcp = TcpSupervisor(server, Policy(), certificate.files)
     fast.on_table = tcp.show_table
-    serving = asyncio.create_task(tcp.run() if int(compiled) else ended.wait())
+    serving = asyncio.create_task(tcp.run())
     await ended.wait()
     serving.cancel()
     await asyncio.wait([serving])
@@ -123,8 +123,6 @@ GDNSD = """options => {{
 _TABLE = "memfd:quorumdns-table"
 _DROP_CAPABILITY, _SYS_NICE = 24, 23
 """Of prctl(2) and capabilities(7)."""
-OURS_NAMES = ("ours", "ours, Python")
-"""With the compiled reader, where it was built, and without."""
 
 
 @dataclass
@@ -150,7 +148,7 @@ class Server:
 
         Of ours that is the table, wherever it is mapped, and the UDP workers; the control process is left out.
         """
-        if self.name not in OURS_NAMES:
+        if self.name != "ours":
             return sum(_mapped_kib(pid, "Pss") for pid in process_tree(self.process.pid)) / 1024
         control, *udp_workers = process_tree(self.process.pid)
         rest = sum(_mapped_kib(pid, "Pss") - _mapped_kib(pid, "Pss", _TABLE) for pid in udp_workers)
@@ -187,7 +185,7 @@ def stay_on(cores: set[int]) -> None:
 def installed() -> list[str]:
     """Return the names of servers that can be measured here."""
     programs = {"bind": "named", "knot": "knotd", "nsd": "nsd", "gdnsd": "gdnsd"}
-    ours = OURS_NAMES if build() else OURS_NAMES[1:]
+    ours = ("ours",) if build() else ()
     return [*ours, *(name for name, program in programs.items() if _program(program))]
 
 
@@ -206,8 +204,7 @@ def start(name: str, zone_file: Path, home: Path, workers: int, cores: set[int],
         "secret": UPDATE_SECRET,
     }
     config = home / "config"
-    if name in OURS_NAMES:
-        compiled = str(int(name == OURS_NAMES[0]))
+    if name == "ours":
         words = [
             sys.executable,
             "-c",
@@ -217,7 +214,6 @@ def start(name: str, zone_file: Path, home: Path, workers: int, cores: set[int],
             str(port),
             str(tls_port),
             str(workers),
-            compiled,
         ]
     elif name == "bind":
         config.write_text(BIND.format(**values))

@@ -4,7 +4,7 @@ The invariant: whatever octets arrive, they are answered as ``tests/node/dns/inv
 reason, in bounded time and memory. What breaks it is written to ``tests/corpus/dns/`` under the name of its
 octets' hash, where the ordinary tests replay it. The same seed gives the same packets.
 
-``--reader FILE`` gives them to the compiled reader of answers and to the Python one, which must say the same;
+``--reader FILE`` gives them to the compiled reader of answers and to ``respond``, which must say the same;
 ``python scripts/build_native.py --sanitize FILE`` builds one that checks every access meanwhile.
 """
 
@@ -146,9 +146,7 @@ def main() -> int:
     options.add_argument("--count", type=int, default=100_000)
     options.add_argument("--seed", type=int, default=1)
     options.add_argument("--server", action="store_true", help="throw the packets at a real server on loopback")
-    options.add_argument(
-        "--reader", type=Path, help="give the packets to this compiled reader and to the Python one"
-    )
+    options.add_argument("--reader", type=Path, help="give the packets to this compiled reader and to respond")
     chosen = options.parse_args()
     if chosen.reader is not None and not fuzz_reader.is_sanitized():
         words = [__file__, "--count", str(chosen.count), "--seed", str(chosen.seed)]

@@ -1,10 +1,11 @@
-"""Fuzzing the compiled reader: hostile packets to both readers, over tables that change meanwhile.
+"""Fuzzing the compiled reader: hostile packets to it and to ``respond``, over tables that change meanwhile.
 
 A library that checks itself (``build_native.py --sanitize``) needs the sanitizer's own library in the process
 from its start, so ``run`` starts Python again with it.
 """
 
 import ctypes
+import ipaddress
 import mmap
 import os
 import random
@@ -16,19 +17,20 @@ from pathlib import Path
 from unittest.mock import patch
 
 from node.dns.message import opt_record
+from node.dns.query_types import Client, RespondSettings, Send
 from node.dns.rate_limit import ACCOUNTS_BYTES, Limiter, LimiterSettings
-from node.dns.worker import stats
+from node.dns.respond import respond
 from node.dns.worker.native import NativeReader, StreamReader, load_library
 from node.dns.worker.policy import Policy
-from node.dns.worker.slow_path import Clients, SlowPath
 from node.zone.name import from_text, to_text
 from node.zone.rrset import make_rrset
 from node.zone.zone import Replacement, with_changes
 from tests.node.dns.signed_zones import Elsewhere
 from tests.node.dns.tables import AnswerTable, packet
-from tests.node.dns.zones import zones
+from tests.node.dns.zones import view, zones
 
 _MARK = "QDNS_FUZZ_SANITIZED"
+_NOW_S = 1_900_000_000
 _TURNS_MAX = 12
 _CHANGE_EVERY, _ANEW_EVERY = 50, 2_000
 _ZONES = {
@@ -67,11 +69,11 @@ def is_sanitized() -> bool:
     return _MARK in os.environ
 
 
-@patch("time.time", lambda: 1_900_000_000)  # cookies contain the time
+@patch("time.time", lambda: _NOW_S)  # cookies contain the time
 def fuzz_readers(
     library: Path, seeds: list[bytes], count: int, chance: random.Random, mutated: Callable[..., bytes]
 ) -> int:
-    """Give packets to both readers; return how often they differed."""
+    """Give packets to the compiled reader and to ``respond``; return how often they differed."""
     found = load_library(library)
     if found is None:
         raise SystemExit(f"{library} is no compiled reader of this version")
@@ -121,15 +123,15 @@ def fuzz_readers(
             both.change(chance)
         query = mutated(seeds, chance)[:4095]
         address = bytes(chance.choices((192, 0, 2, 7), k=chance.choice((4, 16))))
-        for said in (both.native_says(query, address), both.ready_says(query, address)):
-            if not both.is_expected(query, address, said):
-                broken += 1
-                print(f"{query.hex()}: {said!r} is not what the Python reader says")
+        response = both.answer(query, address)
+        if response is not None and not both.is_expected(query, address, response):
+            broken += 1
+            print(f"{query.hex()}: {response!r} is not the response of respond")
     return broken
 
 
 class _Both:
-    """The two readers over one table, limited by accounts of their own."""
+    """The compiled reader and ``respond``, with the same zones."""
 
     def __init__(self, library: ctypes.PyDLL) -> None:
         signed = zones(dict.fromkeys(_SIGNED_ZONES, _ZONES["example."]))
@@ -137,19 +139,14 @@ class _Both:
         self.twin = AnswerTable(zones(_ZONES) | signed)
         limits = LimiterSettings(responses_per_s=10**9)
         self.policy = Policy(limits, (bytes(16),), client_subnet=True)
-        self.memory = mmap.mmap(-1, ACCOUNTS_BYTES), mmap.mmap(-1, ACCOUNTS_BYTES)
-        self.slow_paths = [self._slow_path(memory, limits) for memory in self.memory]
+        self.settings = RespondSettings(cookie_secrets=self.policy.cookie_secrets, client_subnet=True)
         self.native = NativeReader(library)
-        self.native.use(self.slow_paths[0])
+        self.native.set_policy(self.policy)
+        self.native.use_limiter(Limiter(mmap.mmap(-1, ACCOUNTS_BYTES), 2, 1, limits, b"0123456789abcdef"))
+        self.native.use_table(self.twin.writer.heap.buffer)
         self.stream = StreamReader(library)
         self.stream.set_policy(self.policy)
         self.stream.use_table(self.twin.writer.heap.buffer)
-
-    def _slow_path(self, memory: mmap.mmap, limits: LimiterSettings) -> SlowPath:
-        line = memoryview(bytearray(stats.LINE_WORDS * 8)).cast("Q")
-        cache = type(self.twin.cache)(self.twin.cache.reader, line)
-        limiter = Limiter(memory, 2, 1, limits, b"0123456789abcdef")
-        return SlowPath(cache, Clients(self.policy, limiter), self.policy)
 
     def change(self, chance: random.Random) -> None:
         """Change a record, so that blocks move and notices are told."""
@@ -162,24 +159,14 @@ class _Both:
         zone = with_changes(self.twin.zones[apex], [Replacement(name, 1, rrset)], 2)
         self.twin.zones[apex] = zone
         self.twin.writer.publish(self.twin.zones, None)
-        for slow_path in self.slow_paths:
-            slow_path.cache.catch_up()
 
-    def native_says(self, query: bytes, address: bytes) -> bytes | None:
+    def answer(self, query: bytes, address: bytes) -> bytes | None:
         """Return what the compiled reader says. It also reads the query over TLS, for the sanitizer to check padding."""
         self.stream.answer_stream(bytearray(len(query).to_bytes(2) + query), address, "tls")
         return self.native.answer(query, address)
 
-    def ready_says(self, query: bytes, address: bytes) -> bytes | None:
-        """Return what the Python reader says of a packet like one that it knows, else what it says of any."""
-        said = self.slow_paths[1].cache.ready(query[2:])
-        return self.python_says(query, address) if said is None else query[:2] + said
-
-    def python_says(self, query: bytes, address: bytes) -> bytes | None:
-        """Return what the Python reader says of any packet."""
-        answer = self.slow_paths[1].answer(query, address)
-        return query[:2] + answer if answer else answer
-
-    def is_expected(self, query: bytes, address: bytes, said: bytes | None) -> bool:
-        """Say whether the Python reader says the same, in some turn of addresses."""
-        return any(said == self.python_says(query, address) for _ in range(_TURNS_MAX))
+    def is_expected(self, query: bytes, address: bytes, response: bytes) -> bool:
+        """Say whether ``respond`` gives this response, in some turn of addresses; an empty one means a dropped query."""
+        client, seen = Client(str(ipaddress.ip_address(address)), "udp"), view(self.twin.zones, self.settings)
+        outcomes = (respond(query, client, seen, turn, _NOW_S) for turn in range(_TURNS_MAX))
+        return any(response == (outcome.packet if isinstance(outcome, Send) else b"") for outcome in outcomes)

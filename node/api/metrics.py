@@ -41,8 +41,6 @@ _DNS_COUNTERS = (
     ("worker_forwarded", "Queries that UDP workers passed to the main process."),
     ("worker_refused", "Queries that UDP workers refused while the main process was not running."),
     ("native_responses", "Responses found by the compiled reader."),
-    ("cache_hits", "Responses from the caches of the UDP workers."),
-    ("cache_misses", "Responses that UDP workers had to look up."),
 )
 Samples = Iterable[tuple[Sequence[str], float]]
 """Label values, and the number there."""

@@ -245,7 +245,6 @@ class DnsTable(Table):
     also_notify: Annotated[list[SecondaryEntry], Listed, Meta(max_length=256)] = field(default_factory=list)
     serve_stale_for: DurationMs | None = None
     udp_workers: Annotated[int, Meta(ge=0, le=64)] | Literal["auto"] = "auto"
-    reader: Literal["auto", "python", "native"] = "auto"
     forward: Annotated[list[ServerAddress], Listed, Meta(max_length=8)] = field(default_factory=list)
     forward_for: Annotated[list[ClientNetwork], Listed] = default_text(_PRIVATE)
 

@@ -31,9 +31,8 @@ from node.dns.server.tcp_supervisor import TcpSupervisor
 from node.dns.server.tcp_worker import READER
 from node.dns.sockets import ListenFailed
 from node.dns.worker import stats
-from node.dns.worker.native import load_library, rejection_reason
 from node.dns.worker.supervisor import SupervisorSettings
-from node.dns.worker.udp_workers import UdpWorkers, is_supported
+from node.dns.worker.udp_workers import UdpWorkers
 from node.egress import EgressPolicy
 from node.faults import Fault, faults
 from node.state.state import Changed, State
@@ -120,7 +119,7 @@ class DnsComponent:
             settings.tls_listen,
             context,
             datagrams=not settings.udp_workers,
-            connections=not (0 < settings.udp_workers <= READER and settings.compiled and load_library()),
+            connections=not 0 < settings.udp_workers <= READER,
             limiter=settings.limiter,
         )
         self.server = DnsServer(server, self.view, self._cluster.propose, self._ask, self._refresher.notified)
@@ -161,7 +160,7 @@ class DnsComponent:
         if folder is None:
             self._home = tempfile.TemporaryDirectory(prefix="quorumdns-")
             folder = Path(self._home.name)
-        supervisor = SupervisorSettings(folder, settings.udp_workers, settings.orphan_life_s, settings.compiled)
+        supervisor = SupervisorSettings(folder, settings.udp_workers, settings.orphan_life_s)
         self.udp_workers = UdpWorkers(
             supervisor, self.view, self.server.answer_datagram, settings.policy, self._zones
         )
@@ -291,17 +290,10 @@ class DnsComponent:
 
 def _report_missing_reader(settings: DnsComponentSettings) -> None:
     """Report slow answers, unless the configuration asks for them."""
-    if not settings.compiled:
+    if not settings.no_workers_reason:
         return
-    if not is_supported():
-        cause = "UDP workers need Linux on x86-64"
-    elif settings.udp_workers and load_library() is None:
-        cause = (
-            rejection_reason() or "there is no compiled reader; install quorumdns where there is a C compiler"
-        )
-    else:
-        return
-    text = f'DNS answers are slow: {cause}. To accept that, write reader = "python" in [dns]'
+    logger.warning("dns.slow", reason=settings.no_workers_reason, instead="the main process answers")
+    text = f"DNS answers are slow: {settings.no_workers_reason}. To accept that, write udp_workers = 0 in [dns]"
     faults.begin(Fault("no_compiled_reader", "warning", text))
 
 

@@ -22,9 +22,8 @@ from node.dns.server.notify import NotifySettings
 from node.dns.sockets import read_address
 from node.dns.table import layout
 from node.dns.tsig import Key
-from node.dns.worker import native
 from node.dns.worker.policy import Policy
-from node.dns.worker.udp_workers import is_supported
+from node.dns.worker.udp_workers import why_no_workers
 from node.push.settings import TsigSecret
 from node.tls import CertificateFiles
 from node.zone.name import Name, from_text
@@ -35,10 +34,6 @@ WORKERS_DIRECTORY = "udp_workers"
 ORPHAN_LIFE_S = 86_400.0
 """UDP workers keep answering this long after the main process has died, unless ``serve_stale_for`` is shorter."""
 DEFAULT_LIMITER = LimiterSettings(responses_per_s=50, exempt=LOOPBACK)
-
-
-class NoReader(Exception):
-    """The configured compiled reader was not built; the message says what to do."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,8 +57,8 @@ class DnsComponentSettings:
     """File with the time of the last contact with a leader; None: it is not kept across restarts."""
     udp_workers: int = 0
     """Number of worker processes; 0: the main process answers UDP."""
-    compiled: bool = True
-    """Use the compiled reader if it was built."""
+    no_workers_reason: str = ""
+    """Why there are no workers, although the configuration asks for them."""
     directory: Path | None = None
     """Directory of the workers' sockets; None: a temporary one, and workers end with the main process."""
     orphan_life_s: float = ORPHAN_LIFE_S
@@ -92,11 +87,12 @@ def dns_settings(
 ) -> DnsComponentSettings:
     """Return the DNS settings; ``keys`` are the readable TSIG keys.
 
-    Raises ``SecretError`` and ``NoReader``.
+    Raises ``SecretError``.
     """
     dns, node = config.dns, config.node
     limit = dns.rate_limit
     stale_s = None if dns.serve_stale_for is None else dns.serve_stale_for / 1000
+    no_workers_reason = "" if dns.udp_workers == 0 else why_no_workers()
     settings = DnsComponentSettings(
         listen=node.dns,
         identity=dns.nsid or node.name,
@@ -126,8 +122,8 @@ def dns_settings(
         ),
         notify=_notify(config, keys),
         forward=ForwardSettings(tuple(dns.forward)) if dns.forward else None,
-        udp_workers=_udp_workers(dns.udp_workers),
-        compiled=_is_compiled(dns.reader),
+        udp_workers=0 if no_workers_reason else _udp_workers(dns.udp_workers),
+        no_workers_reason=no_workers_reason,
         directory=config.data_dir / WORKERS_DIRECTORY,
         serve_stale_for_s=stale_s,
         contact_file=config.data_dir / leader_contact.FILE_NAME,
@@ -159,20 +155,7 @@ def _key(name: str, secret: TsigSecret) -> Key:
 
 
 def _udp_workers(wanted: int | Literal["auto"]) -> int:
-    if not is_supported():
-        return 0
     return min(len(os.sched_getaffinity(0)), layout.READERS_MAX - 1) if wanted == "auto" else wanted
-
-
-def _is_compiled(reader: str) -> bool:
-    """Return whether to use the compiled reader. Raises ``NoReader`` if it is required but missing."""
-    if reader == "native" and native.load_library() is None:
-        reason = native.rejection_reason() or f"there is no compiled reader at {native.LIBRARY}"
-        raise NoReader(
-            f'[dns] reader is "native", but {reason}: '
-            'install quorumdns where there is a C compiler, or write reader = "auto"'
-        )
-    return reader != "python"
 
 
 def _access(config: Config) -> Access:

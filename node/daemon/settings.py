@@ -25,7 +25,7 @@ from node.config.nodes import is_own_address
 from node.config.schema import ClusterTlsTable, NotifyTable, OidcTable, TsigTable
 from node.config.secret import Secret, SecretError
 from node.daemon.check_credentials import credential_sources
-from node.daemon.dns_settings import WORKERS_DIRECTORY, DnsComponentSettings, NoReader, dns_settings
+from node.daemon.dns_settings import WORKERS_DIRECTORY, DnsComponentSettings, dns_settings
 from node.daemon.node_listeners import configured_listeners
 from node.dns.worker.udp_workers import is_supported
 from node.egress import EgressPolicy
@@ -227,7 +227,7 @@ def _start_errors() -> Iterator[None]:
     """Raise ``StartError`` for an unreadable secret."""
     try:
         yield
-    except (SecretError, NoReader) as error:
+    except SecretError as error:
         raise StartError(str(error)) from None
 
 

@@ -1,4 +1,4 @@
-"""Hashed names of NSEC3 records (RFC 5155 section 5). UDP workers use it, too."""
+"""Hashed names of NSEC3 records (RFC 5155 section 5)."""
 
 from hashlib import sha1
 
@@ -8,8 +8,6 @@ _SPLITS = tuple(
     for half in (80, 40, 20, 10, 5)
 )
 """Each step moves the upper halves of all groups of bits, until every byte has 5 bits. ``base64`` takes three times as long."""
-_PAIRS = [first << 8 | second for first in _LETTERS[:32] for second in _LETTERS[:32]]
-"""The two letters of 10 bits, as a number."""
 
 
 def _hash(name: bytes, iterations: int, salt: bytes) -> bytes:
@@ -17,13 +15,6 @@ def _hash(name: bytes, iterations: int, salt: bytes) -> bytes:
         name = sha1(name + salt, usedforsecurity=False).digest()
         iterations -= 1
     return name
-
-
-def hash_prefix(name: bytes, iterations: int, salt: bytes) -> int:
-    """Return the first 8 letters of ``hash_label`` as a big-endian number."""
-    bits = int.from_bytes(_hash(name, iterations, salt)[:5], "big")
-    high = _PAIRS[bits >> 30] << 16 | _PAIRS[bits >> 20 & 1023]
-    return high << 32 | _PAIRS[bits >> 10 & 1023] << 16 | _PAIRS[bits & 1023]
 
 
 def hash_label(name: bytes, iterations: int, salt: bytes) -> bytes:

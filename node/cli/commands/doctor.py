@@ -89,6 +89,15 @@ def check_machine(config: "Config | None") -> Iterator[CheckResult]:
         )
         return
     yield _data_directory(config)
+    yield from _check_workers(config)
+
+
+def _check_workers(config: "Config") -> Iterator[CheckResult]:
+    from node.dns.worker.udp_workers import why_no_workers
+
+    if config.dns.udp_workers != 0 and (reason := why_no_workers()):
+        text = f"DNS answers are slow on this machine: {reason}"
+        yield CheckResult("workers", "warning", text, "to accept that, write udp_workers = 0 in [dns]")
 
 
 def _data_directory(config: "Config") -> CheckResult:

@@ -91,7 +91,6 @@ def dns_metrics(counters: Counters, lines: Mapping[str, Sequence[int]], processe
     events = stats.events(sums)
     dropped = Counter(counters.dropped)
     dropped.update({reason: events[reason] for reason in _DROPS if events[reason]})
-    plain = sum(count for _, _, count in stats.answers(sums))
     return {
         "udp_workers": processes,
         "queries": dict(sorted(queries.items())),
@@ -103,7 +102,5 @@ def dns_metrics(counters: Counters, lines: Mapping[str, Sequence[int]], processe
         "worker_forwarded": events["handed_up"],
         "worker_refused": events["away"],
         "native_responses": events["native"],
-        "cache_hits": max(0, plain - events["misses"] - events["native"]),
-        "cache_misses": events["misses"],
         "batches_us": [[1 << bucket, count] for bucket, count in enumerate(stats.times(sums)) if count],
     }

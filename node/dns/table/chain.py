@@ -9,22 +9,13 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
-from node.dns.denial import Chain
 from node.dns.table import layout
 from node.dns.table.heap import Heap
-from node.dns.table.packed_records import unpack_records
-from node.zone.name_hash import hash_label, hash_prefix
 
 _OFFSET = struct.Struct("<I")
 _ENTRIES = layout.BLOCK_HEAD.size + layout.ENTRIES_HEAD.size
 _PROOF = layout.BLOCK_HEAD.size
 _KEY = _PROOF + layout.PROOF_HEAD.size
-_HASHED_LABEL_BYTES = 33
-_NAME_BYTES_MAX = 255
-_HEADER_BYTES = 12
-_TTL_AT = 4
-"""In a record without its owner."""
-_BYTES = [bytes((byte,)) for byte in range(256)]
 
 
 def chain_key(name: bytes, apex: bytes) -> bytes:
@@ -35,30 +26,6 @@ def chain_key(name: bytes, apex: bytes) -> bytes:
         key = name[position + 1 : after].replace(b"\1", b"\1\2").replace(b"\0", b"\1\1") + b"\0" + key
         position = after
     return key
-
-
-def _split_owner(key: bytes, apex: bytes, name: bytes) -> tuple[bytes, bytes]:
-    """Return the owner that has this key in two parts: the labels that ``name`` lacks, and the suffix of both names."""
-    labels, suffix = b"", apex
-    for label in key[:-1].split(b"\0") if key else ():
-        if b"\1" in label:
-            label = label.replace(b"\1\1", b"\0").replace(b"\1\2", b"\1")  # noqa: PLW2901
-        longer = _BYTES[len(label)] + label + suffix
-        if labels or not name.endswith(longer) or not ends_with(name, longer):
-            labels = longer[: -len(suffix)] + labels
-        else:
-            suffix = longer
-    return labels, suffix
-
-
-def ends_with(name: bytes, suffix: bytes) -> bool:
-    """Say whether a wire name is ``suffix`` or below it."""
-    if not name.endswith(suffix):
-        return False
-    position, start = 0, len(name) - len(suffix)
-    while position < start:
-        position += 1 + name[position]
-    return position == start
 
 
 def _prefix(key: bytes) -> int:
@@ -90,89 +57,6 @@ def _entry(buffer: mmap.mmap, block: int, count: int, number: int) -> int:
 def _first_key(buffer: mmap.mmap, leaf: int) -> bytes:
     (count,) = layout.ENTRIES_HEAD.unpack_from(buffer, leaf + layout.BLOCK_HEAD.size)
     return _proof_key(buffer, _entry(buffer, leaf, count, 0))
-
-
-_LEVELS = (_first_key, _proof_key)
-"""They return the key of an entry of the root, and of a leaf."""
-
-
-class TableChain(Chain[int]):
-    """Finds the offsets of records. The caller sets ``root``, which is not 0."""
-
-    def __init__(
-        self,
-        buffer: mmap.mmap,
-        words: memoryview,
-        word: int,
-        apex: bytes,
-        parameters: tuple[int, bytes] | None,
-    ) -> None:
-        """``word`` is the index of the word with the root. ``parameters`` are iterations and salt of NSEC3."""
-        super().__init__(apex, is_hashed=parameters is not None)
-        self._buffer = buffer
-        self._words = words
-        self._word = word
-        self._parameters = parameters
-        self.root = 0
-
-    def newest_root(self) -> int:
-        """Return the offset of the root now, or 0 while names of the zone change."""
-        return self._words[self._word]
-
-    def find(self, name: bytes, *, is_exact: bool = False) -> list[int]:
-        """See ``Chain.find``."""
-        if self.is_hashed and len(self.apex) + _HASHED_LABEL_BYTES > _NAME_BYTES_MAX:
-            return []
-        proof = self.at_or_before(name, self.root)
-        return [] if is_exact and _proof_key(self._buffer, proof) != self._key(name) else [proof]
-
-    def at_or_before(self, name: bytes, root: int) -> int:
-        """Return the last record up to the name's, or the last of all. A flood of random names calls it for each."""
-        words, block = self._words, root
-        if self._parameters is None:
-            prefix = _prefix(chain_key(name, self.apex))
-        else:
-            iterations, salt = self._parameters
-            prefix = hash_prefix(name, iterations, salt)
-        for key_of in _LEVELS:
-            start = (block + _ENTRIES) >> 3
-            end = start + (words[start - 1] >> 32)  # the other half is the size of the block
-            after = bisect_right(words, prefix, start, end)
-            if words[after - 1] == prefix:
-                after = start + self._count_up_to(self._key(name), block, after - start, key_of)
-            (units,) = _OFFSET.unpack_from(words, 8 * end + 4 * ((after - start or end - start) - 1))
-            block = units * layout.UNIT_BYTES
-        return block
-
-    def _key(self, name: bytes) -> bytes:
-        if self._parameters is None:
-            return chain_key(name, self.apex)
-        return hash_label(name, *self._parameters) + b"\0"
-
-    def owner(self, proof: int) -> bytes:
-        """Return the owner of a proof's records."""
-        return b"".join(_split_owner(_proof_key(self._buffer, proof), self.apex, b""))
-
-    def records(self, proof: int, name: bytes, start: int, present: bytes) -> tuple[bytes, int]:
-        """Return a proof's records for a response to a query for ``name``, and their number.
-
-        ``start`` is their offset in the response. There are none if the ``present`` records contain them.
-        """
-        key = _proof_key(self._buffer, proof)
-        records = unpack_records(self._buffer, proof + _KEY + len(key), self.apex)
-        if records[0][_TTL_AT:] in present:
-            return b"", 0
-        labels, suffix = _split_owner(key, self.apex, name)
-        pointer = (0xC000 | _HEADER_BYTES + len(name) - len(suffix)).to_bytes(2, "big")
-        again = (0xC000 | start).to_bytes(2, "big") if labels else pointer
-        return labels + pointer + again.join(records), len(records)
-
-    def _count_up_to(self, key: bytes, block: int, end: int, key_of: Callable[[mmap.mmap, int], bytes]) -> int:
-        """Return how many of the first entries of a block have this key or a smaller one."""
-        buffer, start = self._buffer, (block + _ENTRIES) >> 3
-        (count,) = layout.ENTRIES_HEAD.unpack_from(buffer, block + layout.BLOCK_HEAD.size)
-        prefixes = self._words[start : start + end]
-        return _end_up_to(key, prefixes, 0, end, lambda at: key_of(buffer, _entry(buffer, block, count, at)))
 
 
 class _Entries:

@@ -60,13 +60,13 @@ class Heap:
         """
         self.words[word] = value
 
-    def add_notice(self, kind: int, data: bytes = b"") -> None:
-        """Add a change notice for the readers."""
-        _add_notice(self.buffer, self.words, kind, data)
+    def add_notice(self) -> None:
+        """Let readers read the list of zones and the constants again."""
+        self.words[layout.WORD_NOTICES] += 1
 
     def withdraw(self) -> None:
         """Let readers forward every query."""
-        _withdraw(self.buffer, self.words)
+        _withdraw(self.words)
 
     def retire(self, offset: int, size: int | None = None) -> None:
         """Free a block that no word points to; it is reused when no reader can still use it."""
@@ -120,20 +120,12 @@ class Heap:
 def withdraw(fd: int) -> None:
     """Let the readers of a table from another process forward every query."""
     with mmap.mmap(fd, layout.HEAP_OFFSET) as buffer, memoryview(buffer).cast("Q") as words:
-        _withdraw(buffer, words)
+        _withdraw(words)
 
 
-def _withdraw(buffer: mmap.mmap, words: memoryview) -> None:
+def _withdraw(words: memoryview) -> None:
     words[layout.WORD_CONSTANTS] = 0
-    _add_notice(buffer, words, layout.NOTICE_ALL, b"")
-
-
-def _add_notice(buffer: mmap.mmap, words: memoryview, kind: int, data: bytes) -> None:
-    count = words[layout.WORD_NOTICES]
-    place = layout.NOTICES_OFFSET + count % layout.NOTICES * layout.NOTICE_BYTES
-    notice = layout.NOTICE_HEAD.pack(kind, len(data)) + data
-    buffer[place : place + len(notice)] = notice
-    words[layout.WORD_NOTICES] = count + 1
+    words[layout.WORD_NOTICES] += 1
 
 
 class Slots:

@@ -1,14 +1,41 @@
-"""Binary layout of the answer table; ``native.c`` has the same.
+"""Binary layout of the answer table. ``writer.py`` writes it, and the C files in ``node/dns/worker`` read it.
 
-The table is one buffer of little-endian words: a page of header words, a cache line per reader, a ring of
-change notices, and the heap of blocks. A published block never changes: a change writes a new block and stores
-its offset in one aligned word.
+The table is one buffer of little-endian words: a page of header words, a cache line per reader, and the heap of
+blocks. A published block never changes: a change writes a new block and stores its offset in one aligned word.
+
+``lookup`` and ``message`` render all answers when they are written. A reader only adjusts compression pointers to
+the length of the question, inserts the zone's current serial, rotates addresses, and adds NSEC or NSEC3 records.
+
+Example: zone number 1 is ``example.``, and has ``www 300 A 192.0.2.1``. A query for this name takes three steps.
+
+1. The list at ``WORD_ZONES`` has the longest apex that the name ends with, and its number.
+2. The hash of that number and the name selects a slot of the array at ``WORD_SLOTS``. That slot, or one of the next
+   before an empty one, has the offset of this block::
+
+    50000000                     BLOCK_HEAD: 80 bytes, with the padding at the end
+    01000000 0d                  NODE_KEY_HEAD: zone 1, a name of 13 bytes
+    03777777 076578616d706c65 00 www.example.
+    00 00 01 00                  NODE_HEAD: no flags, entry 0 answers ANY, 1 entry, no referral
+    0100 2f00                    ANSWER: type A, 47 bytes in all
+    1000 1000 1000               body, all records and the required ones have 16 bytes
+    0084 0100 0000 0000          flags QR and AA; 1 answer, no authority, no additional record
+    00000000 0000                no serial to insert
+    0000 00 00                   nothing to rotate
+    00 00 00                     no pointers to adjust, no options, no labels to avoid
+    c00c 0001 0001 0000012c      the body, as it is sent: owner, type, class, TTL,
+    0004 c0000201                and rdata
+
+3. The response is the query's header and question with these flags and counts, and the body.
+
+If there is no such block, the reader looks for the names above, then for the wildcard of the closest one. Without
+that, the response comes from a template in the zone's row: the negative answer that shares the longest suffix with
+the question. Referrals have such templates, too. ``respond`` answers whatever is not prepared.
 """
 
 import struct
 
 MAGIC = int.from_bytes(b"qdnstabl", "little")
-FORMAT = 7
+FORMAT = 8
 """Increase it with every change of this file: a worker with another format is replaced, not adopted."""
 
 # --- header words (indexes into the buffer seen as 64-bit words) ----------------------------------
@@ -21,7 +48,7 @@ WORD_CONSTANTS = 4
 """Offset of the constants for all answers; 0 while workers must not answer from the table."""
 WORD_EPOCH = 5
 WORD_NOTICES = 6
-"""Number of change notices written so far."""
+"""Counts the changes of the list of zones and of the constants. Readers then read these again."""
 WORD_LEASES = 7
 """Until when leased answers are valid, in milliseconds of the monotonic clock."""
 WORD_CLASSES = 8
@@ -38,23 +65,10 @@ READER_WORD = PAGE_BYTES // 8
 IDLE = 2**64 - 1
 """Epoch of a reader that uses no part of the table."""
 
-NOTICES = 1024
-NOTICE_BYTES = 272
-NOTICES_OFFSET = PAGE_BYTES + READERS_MAX * READER_WORDS * 8
-HEAP_OFFSET = -(-(NOTICES_OFFSET + NOTICES * NOTICE_BYTES) // PAGE_BYTES) * PAGE_BYTES
+HEAP_OFFSET = PAGE_BYTES + READERS_MAX * READER_WORDS * 8
 
 MAPPED_BYTES = 16 * 2**30
 """Reserved address space; memory is allocated as the heap grows."""
-
-# --- change notices: kind, bytes, data -----------------------------------------------------------
-NOTICE_NAME = 1
-"""The answers of exactly one name changed."""
-NOTICE_SHAPE = 2
-"""A name was added or removed, or a wildcard changed: answers for other names may change, too."""
-NOTICE_SERIAL = 3
-"""A zone's serial changed; the data is the index of its word."""
-NOTICE_ALL = 4
-NOTICE_HEAD = struct.Struct("<BB")
 
 # --- slots: 32 bits of hash, 32 bits of offset in units -------------------------------------------
 UNIT_BYTES = 16
@@ -84,11 +98,19 @@ The first class is 0. It stands for all that are not listed.
 TURNED_MAX = 255
 """Maximum number of rotated addresses, as their count is one byte."""
 ANSWER = struct.Struct("<HHHHHHHHHIHHBBBB")
-"""One prepared answer: see ``reader.Prepared`` for the fields.
+"""One prepared answer. Its fields, with sizes in bytes and offsets from the start of the body:
 
-type, record size, body size, total size, required size, flags, three counts, serial word, offset of the serial,
-offset of the first rotated rdata, distance between rotated rdatas, their number, pointers, options. Then follow
-the pointers (16 bits each), the labels to avoid (size, bytes), a zero, and the body.
+- the type, and the size of this record with all that follows
+- the size of the body, which is 0 if it fits into no datagram
+- the size of all DNS records, and of those that must fit or else the response is truncated (0: not prepared)
+- the flags of the response, and the numbers of its answer, authority and additional records
+- the index of the word with the serial (0: none), and the offset of the serial
+- the offset of the first rotated rdata, the distance to the next, and their number
+- the number of pointers, and the options below
+
+Then follow the offsets of the compression pointers that move with the length of the question (16 bits each), the
+labels to avoid (size, bytes), a zero, and the body. A wildcard's answer does not fit a question with such a label
+below the wildcard's parent, because compression would use it.
 """
 POINTER = struct.Struct("<H")
 ANSWER_HAS_SIGNED = 1

@@ -1,6 +1,5 @@
 """Packs DNSSEC records for the answer table, so that their size does not depend on the zone's name."""
 
-import mmap
 import struct
 
 from node.dns.table.layout import PACKED_HEAD, PACKED_RECORD, SIGNER_AT
@@ -9,7 +8,7 @@ _FIXED = struct.Struct("!HHIH")
 _RECORD_BYTES = 2 + _FIXED.size
 _RECORDS_MAX, _BYTES_MAX = 255, 65_535
 """More than fit into a datagram."""
-_IN, _RRSIG = 1, 46
+_RRSIG = 46
 
 
 def pack_records(
@@ -30,19 +29,3 @@ def pack_records(
             )
             size, count = size + _RECORD_BYTES + len(rdata), count + 1
     return PACKED_HEAD.pack(min(size, _BYTES_MAX), count) + packed if count else b""
-
-
-def unpack_records(buffer: mmap.mmap, position: int, apex: bytes) -> list[bytes]:
-    """Return the records in wire format, without their owner."""
-    _, count = PACKED_HEAD.unpack_from(buffer, position)
-    position += PACKED_HEAD.size
-    records = []
-    for _ in range(count):
-        type_, omitted, ttl, size = PACKED_RECORD.unpack_from(buffer, position)
-        start = position + PACKED_RECORD.size
-        position = start + size - omitted
-        rdata = buffer[start:position]
-        if omitted:
-            rdata = rdata[:SIGNER_AT] + apex + rdata[SIGNER_AT:]
-        records.append(_FIXED.pack(type_, _IN, ttl, size) + rdata)
-    return records

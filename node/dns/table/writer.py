@@ -1,8 +1,7 @@
 """Keeps the answer table equal to the zones.
 
 A change at a name affects the answers of that name, of names that depend on it, and of names above and below
-that appear or disappear. Each new block is published with a single store and a notice that lets readers drop
-cached answers. Then the old block is freed.
+that appear or disappear. Each new block is published with a single store. Then the old block is freed.
 """
 
 import itertools
@@ -36,7 +35,7 @@ from node.dns.zone_chain import ZoneChain, has_chain
 from node.faults import Fault, faults
 from node.state.state import Changed
 from node.zone.lease import LeaseKey
-from node.zone.name import Name, is_wildcard, is_within, to_text
+from node.zone.name import Name, is_within, to_text
 from node.zone.name_tree import NameNode
 from node.zone.zone import Zone
 
@@ -185,7 +184,7 @@ class TableWriter:
                 self._show_serial(self._zones[apex])
         if not self.heap.words[layout.WORD_CONSTANTS] and not self._is_withdrawn:
             self.heap.publish(layout.WORD_CONSTANTS, self.heap.put(self._constants))
-            self.heap.add_notice(layout.NOTICE_ALL)
+            self.heap.add_notice()
         self.heap.advance()
 
     def can_write_between(self, zones: Zones, changed: Changed | None, names_max: int) -> bool:
@@ -267,8 +266,7 @@ class TableWriter:
         has_new_soa = apex in affected and not is_same_soa(before, after)
         if has_new_soa:
             self._unsettled.add(apex)
-        if self._show_serial(after) or is_hidden:
-            self.heap.add_notice(layout.NOTICE_SERIAL, self._cells[apex].to_bytes(8, "little"))
+        self._show_serial(after)
         if has_new_soa:
             self._rows[apex] = self._render_row(self._numbers[apex], after)
             self._show_zones()
@@ -297,8 +295,8 @@ class TableWriter:
             yield chain_key(name, zone.name), self._renderer.proof(chain, node)
             pause()
 
-    def _show_serial(self, zone: Zone) -> bool:
-        """Publish a zone's serial with its signature; return whether one of them changed."""
+    def _show_serial(self, zone: Zone) -> None:
+        """Publish a zone's serial with its signature."""
         cell, signatures = self._cells[zone.name], soa_signatures(zone)
         data = b""
         if len(signatures) == 1 and zone.name not in self._unsettled:
@@ -308,12 +306,11 @@ class TableWriter:
         start = block + layout.BLOCK_HEAD.size
         shown = self.heap.buffer[start : start + len(data)] if block else b""
         if (old & 0xFFFF_FFFF, shown) == (zone.serial, data):
-            return False
+            return
         offset = self.heap.put(data) if data else 0
         self.heap.publish(cell, offset // layout.UNIT_BYTES << 32 | zone.serial)
         if block:
             self.heap.retire(block)
-        return True
 
     def _collect_leased(self, key: LeaseKey, stale: dict[Key, None]) -> None:
         """Collect newly leased names. A mark that is no longer needed may stay."""
@@ -339,7 +336,6 @@ class TableWriter:
         if before.stack != classes.stack:
             old = self.heap.words[layout.WORD_CLASSES]
             self.heap.publish(layout.WORD_CLASSES, self.heap.put(classes.stack))
-            self.heap.add_notice(layout.NOTICE_ALL)
             self.heap.retire(old)
         for key in sorted(classes.changed_since(before)):
             stale[key] = None
@@ -463,38 +459,25 @@ class TableWriter:
         if rendered is None:
             self._marked.discard((apex, name))
             self._class_names.get(number, set()).discard(name)
-            if old:
-                self._remove(place, old, name)
+            self._delete(number, name)
             return
         block = self._mark((apex, name), rendered)
         if old and self.heap.buffer[old + 4 : old + 4 + len(block)] == block:
             return
         offset = self.heap.put(block)
         if old:
-            flags = self._flags(old, name)
             self.heap.publish(place, layout.slot_word(hash_, offset))
-            self._add_change_notice(name, flags, rendered.flags, is_new=False)
             self.heap.retire(old)
         else:
             self.slots.insert(place, hash_, offset)
-            self._add_change_notice(name, 0, rendered.flags, is_new=True)
-
-    def _remove(self, place: int, old: int, name: Name) -> None:
-        flags = self._flags(old, name)
-        self.slots.delete(place)
-        self._add_change_notice(name, flags, 0, is_new=True)
-        self.heap.retire(old)
 
     def _delete(self, number: int, name: Name) -> None:
-        """Remove a name of a zone that readers no longer use."""
+        """Remove a name's block, if it has one."""
         key = _node_key(number, name)
         place, old = self.slots.find(key, crc32(key))
         if old:
             self.slots.delete(place)
             self.heap.retire(old)
-
-    def _flags(self, offset: int, name: Name) -> int:
-        return self.heap.buffer[offset + 9 + len(name)] & ~layout.NODE_LEASED
 
     def _show_zones(self) -> None:
         old = self.heap.words[layout.WORD_ZONES]
@@ -505,21 +488,12 @@ class TableWriter:
         if old and begin + len(rows) <= old + size and rows.startswith(before):  # no copy for each new zone
             self.heap.buffer[begin + len(before) : begin + len(rows)] = rows[len(before) :]
             self.heap.publish(old >> 3, len(self._rows) << 32 | size)
-            self.heap.add_notice(layout.NOTICE_ALL)
+            self.heap.add_notice()
             return
         self.heap.publish(layout.WORD_ZONES, self.heap.put(layout.ZONES_HEAD.pack(len(self._rows)) + rows))
-        self.heap.add_notice(layout.NOTICE_ALL)
+        self.heap.add_notice()
         if old:
             self.heap.retire(old)
-
-    def _add_change_notice(self, name: Name, before: int, after: int, *, is_new: bool) -> None:
-        """Tell readers which cached answers to drop."""
-        if before != after:
-            self.heap.add_notice(layout.NOTICE_ALL)
-        elif is_new or after or is_wildcard(name):
-            self.heap.add_notice(layout.NOTICE_SHAPE, name)
-        else:
-            self.heap.add_notice(layout.NOTICE_NAME, name)
 
     # --- who looked at what ----------------------------------------------------------------------
 

@@ -187,7 +187,7 @@ static const struct proof *find(const struct search *s, const uint8_t *name, int
 
 static size_t rdata_bytes(const struct packed_record *record) { return (size_t)(record->size[0] << 8 | record->size[1]); }
 
-/* Add a record unless it is there; return false if Python must answer. */
+/* Add a record unless it is there; return false if the main process must answer. */
 static bool add(const struct search *s, const struct proof *proof)
 {
     struct proofs *proofs = s->proofs;

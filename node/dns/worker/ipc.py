@@ -16,7 +16,7 @@ from zlib import crc32
 from node.dns.table import layout
 from node.dns.worker.batch import Sender
 
-FORMAT = 5
+FORMAT = 6
 """Version of these messages; increase it with every change."""
 SOCKET_NAME = "workers.sock"
 MESSAGE_BYTES_MAX = 65_535 + 256

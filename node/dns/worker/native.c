@@ -1,13 +1,13 @@
 /*
  * The compiled reader of the answer table.
  *
- * It answers usual queries and leaves all others to the Python reader in the same process, which is the reference:
- * table/layout.py, table/reader.py, cache.py, slow_path.py and rate_limit.py describe formats and rules.
+ * It answers usual queries and leaves all others to the main process. dns/respond.py is the reference for responses,
+ * table/layout.py for the format, and dns/rate_limit.py for the rate limit.
  *
  * Another process writes the table meanwhile. Words that may change are loaded with acquire, so the data that a word
  * points to is complete. Blocks never change, and are not reused before this process has entered a later epoch, which
  * udp_worker.py does between two calls. No pointer into a block outlives a call, except for the list of zones, which
- * native.py reads again when the epoch changes, and the constants, which are never freed.
+ * is read again after a notice, and the constants, which are never freed.
  *
  * SOURCE is the checksum of the C files here. native.py uses it to check that the library was built from them.
  */
@@ -20,11 +20,11 @@
 
 #include "native.h"
 
-enum { TABLE_FORMAT = 7, WORD_SLOTS = 2, WORD_ZONES = 3, WORD_NOTICES = 6, WORD_LEASES = 7, WORD_CLASSES = 8 };
-enum { WORD_CONSTANTS = 4, NOTICE_ALL = 4, NOTICES = 1024, NOTICE_BYTES = 272, NOTICES_OFFSET = 8192 };
+enum { TABLE_FORMAT = 8, WORD_SLOTS = 2, WORD_ZONES = 3, WORD_NOTICES = 6, WORD_LEASES = 7, WORD_CLASSES = 8 };
+enum { WORD_CONSTANTS = 4 };
 enum { HAS_SIGNED = 1, SOA_SIGNED = 2, HAS_SIGNATURES = 4, SIGNATURE_AFTER_SERIAL = 32 };
 enum { COUNT_SHORT = 128, COUNT_ANSWER, COUNT_OVERSIZED, COUNT_UNSENT };
-enum { COUNT_BATCHES = 137, COUNT_LIMITED = 139, COUNT_CUT, COUNT_NATIVE, TIMES, TIME_BUCKETS = 24 };
+enum { COUNT_BATCHES = 135, COUNT_LIMITED, COUNT_CUT, COUNT_NATIVE, TIMES, TIME_BUCKETS = 24 };
 enum { BATCH = 64, PACKET_BYTES_MAX = 4096, OPT_FLAGS_BYTE = 7 };
 enum { TYPE_OPT = 41, TYPE_DS = 43, TYPE_RRSIG = 46, TYPE_NSEC = 47, TYPE_NSEC3 = 50, TYPE_ANY = 255, TYPES = 258, TURNS = 4096 };
 enum { FORWARD = -1, DROP = 0 };
@@ -58,9 +58,8 @@ struct network {
 struct batch {
     struct mmsghdr *received;
     const struct mmsghdr *replies;
-    uint64_t began_ns;
     int32_t fd, forgets_interface, left_count;
-    uint8_t left[BATCH]; /* numbers of the messages that Python must answer */
+    uint8_t left[BATCH]; /* numbers of the messages that the main process must answer */
 };
 
 /* The table, the policy and the counters, set by native.py. */
@@ -325,7 +324,7 @@ static bool expand(const struct reader *r, const struct question *q, const struc
     return take(r, q, zone, node, encloser, now_ms, answer);
 }
 
-/* Find the node of the name and the topmost cut above it; return false if Python must answer. */
+/* Find the node of the name and the topmost cut above it; return false if the main process must answer. */
 static bool search(const struct reader *r, const struct question *q, const struct zone *zone, uint64_t now_ms,
                    struct answer *answer)
 {
@@ -419,7 +418,7 @@ static bool read_serial(const struct reader *r, struct answer *answer)
     return word >> 32 && read16(answer->soa_signature) == (size[0] << 8 | size[1]);
 }
 
-/* Find the answer; return false if Python must answer. */
+/* Find the answer; return false if the main process must answer. */
 static bool resolve(const struct reader *r, const struct question *q, uint64_t now_ms, struct answer *answer)
 {
     /* types that are not prepared */
@@ -516,12 +515,13 @@ static uint64_t now_ns(void)
 
 /* --- sockets -------------------------------------------------------------------------------------------------- */
 
-/*
- * Answer a batch of waiting datagrams; return how many were read.
- *
- * Python answers all of them if the table changed after `noticed`: a query after a change must get the new answer.
- */
-static int serve(struct reader *r, struct batch *batch, uint64_t noticed)
+uint32_t native_refresh(struct reader *r);
+
+/* Return whether the list of zones or the constants changed since `native_refresh`. */
+static bool is_outdated(const struct reader *r) { return word_of(r, WORD_NOTICES) != r->noticed; }
+
+/* Answer a batch of waiting datagrams; return how many were read. */
+static int serve(struct reader *r, struct batch *batch)
 {
     struct mmsghdr sent[BATCH], *received = batch->received;
     const struct mmsghdr *replies = batch->replies;
@@ -534,16 +534,15 @@ static int serve(struct reader *r, struct batch *batch, uint64_t noticed)
     }
     int messages = recvmmsg(batch->fd, received, BATCH, MSG_DONTWAIT, NULL);
     if (messages <= 0) return 0;
-    uint64_t began = batch->began_ns = now_ns();
-    bool is_current = word_of(r, WORD_NOTICES) == noticed;
+    uint64_t began = now_ns();
+    if (is_outdated(r)) native_refresh(r); /* after receiving: a query that follows a change must get the new answer */
     for (int i = 0; i < messages; i++) {
         const struct msghdr *reply = &replies[i].msg_hdr;
         const struct sockaddr_in *ipv4 = reply->msg_name;
         const struct sockaddr_in6 *ipv6 = reply->msg_name;
         const uint8_t *address = ipv4->sin_family == AF_INET ? (const uint8_t *)&ipv4->sin_addr : ipv6->sin6_addr.s6_addr;
-        int bytes = !is_current ? FORWARD
-                                 : respond(r, reply->msg_iov->iov_base, (int)received[i].msg_len, address,
-                                           ipv4->sin_family == AF_INET ? 4 : 16, began / 1000000, reply->msg_iov->iov_base);
+        int bytes = respond(r, reply->msg_iov->iov_base, (int)received[i].msg_len, address,
+                            ipv4->sin_family == AF_INET ? 4 : 16, began / 1000000, reply->msg_iov->iov_base);
         if (bytes == FORWARD) batch->left[batch->left_count++] = (uint8_t)i;
         if (bytes <= 0) continue;
         if (batch->forgets_interface) ((struct in_pktinfo *)CMSG_DATA((struct cmsghdr *)reply->msg_control))->ipi_ifindex = 0;
@@ -556,7 +555,6 @@ static int serve(struct reader *r, struct batch *batch, uint64_t noticed)
         if (taken <= 0) count(r, COUNT_UNSENT, 1), taken = 1; /* drop a response that the kernel rejects */
         done += taken;
     }
-    if (batch->left_count) return messages; /* Python records the duration */
     count(r, COUNT_BATCHES, 1);
     uint64_t microseconds = (now_ns() - began) / 1000;
     int bucket = microseconds ? 64 - __builtin_clzll(microseconds) : 0;
@@ -574,6 +572,7 @@ const char *native_source(void) { return SOURCE; }
 
 /*
  * Read the constants and the list of zones again. Return 0, or the number of places that `zones` needs, a power of two.
+ * Until it has them, all queries are left to the main process.
  */
 uint32_t native_refresh(struct reader *r)
 {
@@ -606,35 +605,25 @@ uint32_t native_refresh(struct reader *r)
     return 0;
 }
 
-/* Answer one packet without a socket. Return the size of the answer, DROP or FORWARD. */
+/* Answer one packet without a socket. Return the size of the answer, DROP or FORWARD. The caller refreshes. */
 int native_answer(struct reader *r, const uint8_t *packet, int bytes, const uint8_t *address, int address_bytes, uint8_t *out)
 {
     return respond(r, packet, bytes, address, address_bytes, now_ns() / 1000000, out);
 }
 
 /*
- * Answer batches while full ones wait, nothing is left to Python, and there are no new notices: a turn in Python costs
- * more than the answers of a batch. Return how many datagrams were read.
+ * Answer batches while full ones wait and nothing is left to the main process: a turn in Python costs more
+ * than the answers of a batch. Return how many datagrams were read.
  */
-int native_serve(struct reader *r, struct batch *batch, int batches, uint64_t noticed)
+int native_serve(struct reader *r, struct batch *batch, int batches)
 {
     int messages, total = 0;
     __atomic_thread_fence(__ATOMIC_SEQ_CST); /* the writer must see our epoch before we read the table */
     do {
-        messages = serve(r, batch, noticed);
+        messages = serve(r, batch);
         total += messages;
-    } while (messages == BATCH && !batch->left_count && --batches > 0 && word_of(r, WORD_NOTICES) == noticed);
+    } while (messages == BATCH && !batch->left_count && --batches > 0);
     return total;
-}
-
-/* Return whether the list of zones or the constants changed since `native_refresh`. */
-static bool is_outdated(struct reader *r)
-{
-    uint64_t notices = word_of(r, WORD_NOTICES), first = r->noticed;
-    if (notices - first >= NOTICES) return true;
-    for (; r->noticed < notices; r->noticed++)
-        if (r->table[NOTICES_OFFSET + r->noticed % NOTICES * NOTICE_BYTES] == NOTICE_ALL) return true;
-    return word_of(r, WORD_NOTICES) - first >= NOTICES; /* they were overwritten meanwhile */
 }
 
 /*

@@ -1,13 +1,11 @@
-"""The optional compiled reader.
+"""Loads the compiled reader of the answer table, and fills its C structures.
 
-It answers plain queries and leaves the others to Python, so it affects nothing but speed.
-``NativeReader`` fills its C structures when the policy or the zones change.
+It answers usual queries and leaves the others to ``respond`` in the main process, so it affects nothing but speed.
 """
 
 import ctypes
 import hashlib
 import mmap
-import socket
 import struct
 import time
 from collections.abc import Sequence
@@ -15,21 +13,25 @@ from functools import cache
 from pathlib import Path
 
 from node.addresses import Network
+from node.dns.rate_limit import Limiter
 from node.dns.table import layout
 from node.dns.worker import stats
-from node.dns.worker.batch import BATCH, PACKET_BYTES_MAX, ForwardPacket, SystemBatch
-from node.dns.worker.cache import AnswerCache
 from node.dns.worker.policy import Policy
-from node.dns.worker.slow_path import SlowPath
 
 SOURCES = tuple(sorted(Path(__file__).parent.glob("*.[ch]")))
 LIBRARY = Path(__file__).with_name("libnative.so")
+PACKET_BYTES_MAX = 4096
+"""Longer datagrams are dropped: no normal query is that long."""
+BATCH = 64
+"""Maximum number of datagrams per system call."""
 BATCHES = 4
 """Maximum number of batches per call before other sockets are served."""
 _STREAM_BYTES = 12 * 1024
 """Maximum size of the responses of one call, which takes about as long as one response of ``respond``."""
 _NAME_BYTES_MAX = 255
 _TYPES = 258
+_ZONE_PLACES = 256
+"""Initial size of the hash table of zones."""
 _TRANSPORTS = {"tcp": 1, "tls": 2}
 """``enum transport``."""
 _ELF_64, _ELF_HEADER_BYTES = b"\x7fELF\x02", 64
@@ -85,13 +87,12 @@ class _Reader(ctypes.Structure):
     )
 
 
-class _BatchHeader(ctypes.Structure):
+class BatchHeader(ctypes.Structure):
     """``struct batch``: the data for ``native_serve`` about one socket."""
 
     _fields_ = (
         ("received", ctypes.c_void_p),
         ("replies", ctypes.c_void_p),
-        ("began_ns", ctypes.c_uint64),
         ("fd", ctypes.c_int32),
         ("forgets_interface", ctypes.c_int32),
         ("left_count", ctypes.c_int32),
@@ -121,11 +122,11 @@ def load_library(path: Path = LIBRARY) -> ctypes.PyDLL | None:
 
 
 def rejection_reason(path: Path = LIBRARY) -> str:
-    """Return why an existing library is not used; empty if it is used or does not exist."""
+    """Return why there is no library that fits this program; empty if there is one."""
     try:
         open_library(path)
     except Unusable as error:
-        return str(error) if path.exists() else ""
+        return str(error)
     return ""
 
 
@@ -143,7 +144,7 @@ def _is_whole(data: bytes) -> bool:
 def open_library(path: Path) -> ctypes.PyDLL:
     """Load a library; it stays loaded if the file is replaced. Raises ``Unusable``."""
     if not path.exists():
-        raise Unusable(f"there is no compiled reader at {path}")
+        raise Unusable(f"there is no compiled reader at {path}: install quorumdns with a C compiler")
     try:
         source, data = checksum().encode(), path.read_bytes()
         # Check before loading: the linker caches libraries by name, and a truncated file ends the process.
@@ -165,7 +166,7 @@ def open_library(path: Path) -> ctypes.PyDLL:
     at, number = ctypes.c_void_p, ctypes.c_int
     library.native_answer.argtypes = [at, ctypes.c_char_p, number, ctypes.c_char_p, number, at]
     library.native_answer_stream.argtypes = [at, at, number, ctypes.c_char_p, number, at, number, at]
-    library.native_serve.argtypes = [at, at, number, ctypes.c_uint64]
+    library.native_serve.argtypes = [at, at, number]
     library.native_refresh.argtypes = [at]
     return library
 
@@ -185,20 +186,23 @@ class NativeReader:
         self._reader.type_places[:] = _type_places()
         self._options = self._reader.options
         self.set_policy(Policy())
-        self._cache: AnswerCache | None = None
-        self._refreshed = -1
+        self._reader.zones, self._reader.zones_mask = (ctypes.c_uint32 * _ZONE_PLACES)(), _ZONE_PLACES - 1
+        self.use_counters(memoryview(bytearray(stats.LINE_WORDS * 8)).cast("Q"))
         self._answer = ctypes.create_string_buffer(PACKET_BYTES_MAX)
         self._answer_at = ctypes.addressof(self._answer)
 
-    def use(self, slow_path: SlowPath) -> None:
-        """Use the table, the policy and the counters of this slow path."""
-        self._cache, self._refreshed = slow_path.cache, -1
-        reader = self._reader
-        reader.table, reader.line = (
-            _address_of(slow_path.cache.reader.buffer),
-            _address_of(slow_path.cache.line),
-        )
-        limiter = slow_path.clients.limiter
+    def use_table(self, table: mmap.mmap) -> None:
+        """Use another table. The caller keeps it open, and sets its epoch before this call and each that answers."""
+        self._reader.table = _address_of(table)
+        self.refresh()
+
+    def use_counters(self, line: memoryview) -> None:
+        """Count in this line of ``stats``."""
+        self.line, self._reader.line = line, _address_of(line)
+
+    def use_limiter(self, limiter: Limiter | None) -> None:
+        """Limit the rate of responses with the accounts of this limiter; None removes the limit."""
+        self._limiter, reader = limiter, self._reader  # keeps its memory
         exempt: Sequence[Network] = ()
         reader.accounts = None
         if limiter is not None:
@@ -210,8 +214,6 @@ class NativeReader:
             reader.ipv4_prefix, reader.ipv6_prefix = settings.ipv4_prefix, settings.ipv6_prefix
             exempt = settings.exempt
         reader.exempt, reader.exempt_count = _networks(exempt), len(exempt)
-        self.set_policy(slow_path.policy)
-        self.follow()
 
     def set_policy(self, policy: Policy) -> None:
         """Set the networks whose responses have RA, and the rules for cookies and client subnets."""
@@ -230,34 +232,30 @@ class NativeReader:
             self._options.secrets, self._options.secret_count = b"".join(secrets), len(secrets)
             self._options.now_s = self._now_s = now_s
 
-    def follow(self) -> None:
-        """Read the zones again if the cache has. Call it after notices were processed."""
-        assert self._cache is not None
-        self._follow_clock()
-        if self._cache.refreshes == self._refreshed:
-            return
-        self._refreshed = self._cache.refreshes
-        self.refresh()
-
     def refresh(self) -> None:
         """Read zones and constants again."""
         while places := self._refresh_by(self._at):
             self._reader.zones, self._reader.zones_mask = (ctypes.c_uint32 * places)(), places - 1
 
     def answer(self, packet: bytes, address: bytes) -> bytes | None:
-        """Return the response to a packet, None to forward it, or empty to drop it."""
-        self.follow()
+        """Return the response to a packet, None to forward it, or empty to drop it.
+
+        Tests and benchmarks use it. It reads the list of zones each time.
+        """
+        self._follow_clock()
+        self.refresh()
         length: int = self._answer_by(self._at, packet, len(packet), address, len(address), self._answer_at)
         return None if length < 0 else self._answer.raw[:length]
 
-    def serve(self, batch: int) -> int:
+    def serve(self, batch: BatchHeader) -> int:
         """Answer up to ``BATCHES`` batches; return how many datagrams were read.
 
-        The Python reader must answer those in ``left``.
+        The caller forwards those in ``batch.left`` to the main process.
         """
-        self.follow()
-        assert self._cache is not None
-        count: int = self._serve_by(self._at, batch, BATCHES, self._cache.noticed)
+        self._follow_clock()
+        count: int = self._serve_by(self._at, ctypes.addressof(batch), BATCHES)
+        if batch.left_count and not self._reader.constants:
+            self.refresh()  # new zones may need a larger hash table, which the library cannot allocate
         return count
 
 
@@ -278,12 +276,6 @@ class StreamReader(NativeReader):
     def set_idle_timeout(self, idle_s: float) -> None:
         """Set the timeout that clients can ask for (RFC 7828)."""
         self._options.idle_tenths = min(int(idle_s * 10), 65_535)
-
-    def use_table(self, table: mmap.mmap | None) -> None:
-        """Use another table. The caller keeps it until the next call."""
-        self._reader.table, self._reader.constants = None if table is None else _address_of(table), None
-        if table is not None:
-            self.refresh()
 
     def answer_stream(self, data: bytearray, address: bytes, transport: str) -> tuple[int, bytes]:
         """Answer the first messages of ``data``; return their size with prefixes, and the responses.
@@ -336,53 +328,3 @@ def _crc_table() -> "ctypes.Array[ctypes.Array[ctypes.c_uint32]]":
             if bit % 8 == 7:
                 rows[bit // 8][byte] = crc
     return rows
-
-
-class NativeBatch(SystemBatch):
-    """Serves a socket with the compiled reader, and the remaining queries as ``SystemBatch`` does."""
-
-    turn = BATCH * BATCHES
-
-    def __init__(
-        self,
-        number: int,
-        bound: socket.socket,
-        slow_path: SlowPath,
-        forward: ForwardPacket,
-        native: NativeReader | None = None,
-    ) -> None:
-        super().__init__(number, bound, slow_path, forward)
-        self._native = native or NativeReader()
-        self._native.use(slow_path)
-        self._header = _BatchHeader(self._received_at, self._replies_at, 0, self._fd, self._zeroes_interface)
-        self._header_at = ctypes.addressof(self._header)
-
-    def use(self, slow_path: SlowPath) -> None:
-        super().use(slow_path)
-        self._native.use(slow_path)
-
-    def serve(self) -> int:
-        count = self._native.serve(self._header_at)
-        if self._header.left_count:
-            self._slow_path.cache.check_notices()
-            self._answer_left()
-            self._note_time(self._header.began_ns, count % BATCH or BATCH)
-        return count
-
-    def _answer_left(self) -> None:
-        """Answer what the compiled reader left; consecutive responses are sent with one call."""
-        first = last = 0
-        left, idle = self._header.left[: self._header.left_count], self._slow_path.clients.is_idle
-        clients = None if idle else self._slow_path.clients.of_batch([self._key(number) for number in left])
-        for place, number in enumerate(left):
-            if not self._answer_one(number, None if clients is None else clients[place]):
-                continue
-            if number != last:
-                self._send_some(first, last)
-                first = number
-            last = number + 1
-        self._send_some(first, last)
-
-    def _send_some(self, first: int, end: int) -> None:
-        if end > first:
-            self._send(first, end)

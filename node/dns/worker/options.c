@@ -100,7 +100,7 @@ static bool use_subnet(const uint8_t *subnet, int bytes, struct question *q)
     return true;
 }
 
-/* Read the options of a query, and make those of the response; return false if Python must answer. */
+/* Read the options of a query, and make those of the response; return false if the main process must answer. */
 bool read_options(const struct option_policy *policy, const uint8_t *at, int bytes, struct question *q)
 {
     const uint8_t *cookie = NULL, *subnet = NULL;

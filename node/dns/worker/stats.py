@@ -34,20 +34,16 @@ EVENTS = (
     "handed_up",
     "shed",
     "away",
-    "question_hits",
-    "misses",
     "batches",
-    "forgotten",
     "limited",
     "cut",
     "native",
 )
 """Dropped packets (short, answer, oversized); responses that the kernel rejected; packets forwarded to the main
-process; packets dropped because its queue was full; packets refused because it was not connected; cache hits by
-question; cache misses; batches; cached answers removed after changes; responses dropped or truncated by the
-rate limit; responses of the compiled reader."""
+process; packets dropped because its queue was full; packets refused because it was not connected; batches;
+responses dropped or truncated by the rate limit; responses of the compiled reader."""
 SHORT, ANSWER, OVERSIZED, UNSENT, FORWARDED, SHED, UNCONNECTED = range(_ANSWERS, _ANSWERS + 7)
-QUESTION_HITS, MISSES, BATCHES, FORGOTTEN, LIMITED, CUT, NATIVE = range(_ANSWERS + 7, _ANSWERS + len(EVENTS))
+BATCHES, LIMITED, CUT, NATIVE = range(_ANSWERS + 7, _ANSWERS + len(EVENTS))
 TIMES = _ANSWERS + len(EVENTS)
 TIME_BUCKETS = 24
 """Responses by the duration of their batch; bucket n has durations below 2**n microseconds."""

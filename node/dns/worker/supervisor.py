@@ -20,7 +20,7 @@ import structlog
 from node.dns.rate_limit import Limiter
 from node.dns.sockets import ListenAddress, read_address, shared_datagram
 from node.dns.worker import ipc
-from node.dns.worker.batch import BATCH
+from node.dns.worker.native import BATCH
 from node.dns.worker.policy import Policy
 from node.dns.worker.process import (
     Answer,
@@ -73,8 +73,6 @@ class SupervisorSettings:
     udp_workers: int = field(default_factory=lambda: len(os.sched_getaffinity(0)))
     orphan_life_s: float | None = None
     """None: until a main process connects or the directory is deleted."""
-    compiled: bool = True
-    """Use the compiled reader if it was built."""
 
 
 class Supervisor:
@@ -85,7 +83,7 @@ class Supervisor:
         self.node = node
         self._replies = Replies(answer)
         self.slots: list[WorkerSlot] = []
-        self.resources = WorkerResources(policy, settings.udp_workers, compiled=settings.compiled)
+        self.resources = WorkerResources(policy, settings.udp_workers)
         self.on_gone: Callable[[int], None] = lambda _: None
         """Called with the number of a worker that has ended."""
         self._identity = ""
@@ -438,9 +436,11 @@ def _log(slot: WorkerSlot, kind: bytes, text: str) -> None:
             logger.error("udp_worker.failed", number=number, detail=text)
             faults.note_internal_error("udp_worker.failed")
         case ipc.READER, "":
-            logger.info("udp_worker.reader_loaded", number=number, reader="native")
+            logger.info("udp_worker.reader_loaded", number=number)
             faults.end("reader_rejected", str(number))
         case ipc.READER, _:
-            logger.warning("udp_worker.reader_rejected", number=number, reason=text, instead="Python")
-            problem = f"UDP worker {number} answers slowly, without the compiled reader: {text}"
+            logger.warning(
+                "udp_worker.reader_rejected", number=number, reason=text, instead="the main process answers"
+            )
+            problem = f"UDP worker {number} passes all queries to the main process, which is slow: {text}"
             faults.begin(Fault("reader_rejected", "warning", problem), str(number))

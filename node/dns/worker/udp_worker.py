@@ -21,13 +21,10 @@ from typing import Any
 
 from node.dns.rate_limit import ACCOUNTS_BYTES, Limiter
 from node.dns.table import layout
-from node.dns.table.reader import BadTable, Reader
 from node.dns.worker import expiry, ipc, stats
-from node.dns.worker.batch import BATCH, Sender, SystemBatch, send_one
-from node.dns.worker.cache import AnswerCache
-from node.dns.worker.native import NativeBatch, NativeReader, checksum, load_library, rejection_reason
+from node.dns.worker.batch import Sender, SocketBatch, send_one
+from node.dns.worker.native import BATCH, BATCHES, NativeReader, checksum, rejection_reason
 from node.dns.worker.policy import Policy, from_row
-from node.dns.worker.slow_path import Clients, SlowPath
 
 _CONNECT_INTERVAL_S = 0.05
 _LOOK_UP_MS = 1000
@@ -40,6 +37,10 @@ _PRIORITY = -10
 _TEXT_BYTES_MAX = 4000
 _NAMES_MAX = 200
 """Names of recent queries in a reply to the main process."""
+
+
+class BadTable(Exception):
+    """The shared memory is not a table in this program's format; the message says why."""
 
 
 class UdpWorker:
@@ -64,16 +65,17 @@ class UdpWorker:
         self._is_ending = False
         self._fds: list[int] = []
         """Counters, table and sockets, for the next main process."""
-        self._sockets: dict[int, tuple[socket.socket, SystemBatch]] = {}
-        self._cache: AnswerCache | None = None
+        self._sockets: dict[int, tuple[socket.socket, SocketBatch]] = {}
+        self._table: mmap.mmap | None = None
+        self._words: memoryview | None = None
+        """The table as words."""
         self._policy = Policy()
         self._accounts: mmap.mmap | None = None
-        self._clients = Clients(self._policy, None)
-        self._native: NativeReader | None = None
-        self._is_compiled = False
-        """Use the compiled reader if it fits."""
+        self._limiter: Limiter | None = None
+        self._reader: NativeReader | None = None
+        """None while the library does not fit this program: then all queries are forwarded."""
         self._refusal = ""
-        """Why it is not used, as last reported to the main process."""
+        """Why it does not fit, as last reported to the main process."""
         self._line = memoryview(bytearray(stats.LINE_WORDS * 8)).cast("Q")
 
     def end(self) -> None:
@@ -86,9 +88,7 @@ class UdpWorker:
                 self._connect()
             self._set_epoch(layout.IDLE)
             ready = self._poll.poll(_LOOK_UP_MS if self._link is not None else _CONNECT_INTERVAL_S * 1000)
-            if self._cache is not None:
-                self._set_epoch(self._cache.reader.words[layout.WORD_EPOCH])
-                self._cache.catch_up()
+            self._renew()
             for fd, _ in ready:
                 served = self._sockets.get(fd)
                 if served is None:
@@ -97,17 +97,17 @@ class UdpWorker:
                 self._serve(served[1])
         self._set_epoch(0)
 
-    def _serve(self, batch: SystemBatch) -> None:
-        if self._has_expired():
+    def _serve(self, batch: SocketBatch) -> None:
+        if self._reader is None or self._has_expired():
             batch.forward_batch()
             return
         for _ in range(_ROUNDS):
-            if batch.serve() < batch.turn:
+            if batch.serve(self._reader) < BATCH * BATCHES:
                 break
             self._renew()
 
     def _has_expired(self) -> bool:
-        return self._cache is not None and expiry.has_expired(self._cache.reader.words)
+        return self._words is not None and expiry.has_expired(self._words)
 
     def fail(self, text: str) -> None:
         """Say why this worker ends. The connection is the better way: an adopted worker's stderr has no reader."""
@@ -118,14 +118,13 @@ class UdpWorker:
     # --- epochs ----------------------------------------------------------------------------------
 
     def _set_epoch(self, epoch: int) -> None:
-        if self._cache is not None:
-            self._cache.reader.words[layout.READER_WORD + self._number * layout.READER_WORDS] = epoch
+        if self._words is not None:
+            self._words[layout.READER_WORD + self._number * layout.READER_WORDS] = epoch
 
     def _renew(self) -> None:
         """Enter the current epoch between two batches, when no part of the table is in use."""
-        assert self._cache is not None
-        self._set_epoch(self._cache.reader.words[layout.WORD_EPOCH])
-        self._cache.catch_up()
+        if self._words is not None:
+            self._set_epoch(self._words[layout.WORD_EPOCH])
 
     # --- the main process ---------------------------------------------------------------------
 
@@ -146,7 +145,7 @@ class UdpWorker:
                 "version": ipc.version(),
                 "number": self._number,
                 "identity": self._identity,
-                "ready": self._cache is not None,
+                "ready": self._table is not None,
             }
             ipc.send_json(link, ipc.HELLO, hello, self._fds)
         except OSError:
@@ -200,7 +199,7 @@ class UdpWorker:
             case ipc.PING:
                 names = (name for _, batch in self._sockets.values() for name in batch.take_names())
                 self._send(ipc.PONG + b"".join(islice(names, _NAMES_MAX)))
-                self._choose_reader()
+                self._load_reader()
 
     def _bound(self, number: int) -> socket.socket | None:
         return next((bound for bound, batch in self._sockets.values() if batch.number == number), None)
@@ -211,42 +210,39 @@ class UdpWorker:
         self._fds = fds
         self._line = stats.Stats(mmap.mmap(counters, stats.BYTES)).line(self._number)
         self._accounts = mmap.mmap(counters, ACCOUNTS_BYTES, offset=stats.BYTES)
-        self._cache = AnswerCache(self._opened(table), self._line)
+        self._map_table(table)
         self._apply_policy(rules)
+        self._load_reader()
         for number, fd in enumerate(sockets):
             bound = socket.socket(fileno=os.dup(fd))
-            self._sockets[bound.fileno()] = bound, self._batch(number, bound)
+            self._sockets[bound.fileno()] = bound, SocketBatch(number, bound, self._forward)
             self._poll.register(bound.fileno(), select.POLLIN)
         gc.collect()
         gc.freeze()
         gc.disable()
 
     def _apply_policy(self, rules: dict[str, Any]) -> None:
-        self._clients.close()
         self._policy = from_row(rules["policy"])
-        limits, limiter = self._policy.limiter, None
-        if limits is not None and self._accounts is not None:
+        self._limiter = None
+        if self._policy.limiter is not None and self._accounts is not None:
             key = bytes.fromhex(rules["key"])
-            limiter = Limiter(self._accounts, rules["rows"], self._number, limits, key)
-        self._clients = Clients(self._policy, limiter)
-        if self._cache is not None:
-            self._cache.forget_all()
-            self._use_slow_path()
-        self._is_compiled, self._refusal = rules["compiled"], ""
-        self._choose_reader()
+            self._limiter = Limiter(self._accounts, rules["rows"], self._number, self._policy.limiter, key)
+        if self._reader is not None:
+            self._reader.set_policy(self._policy)
+            self._reader.use_limiter(self._limiter)
 
-    def _choose_reader(self) -> None:
-        """Use the compiled reader if it fits, else only the Python reader.
-
-        During an upgrade the library may not fit for a moment.
-        """
-        library = load_library() if self._is_compiled else None
-        self._report_reader(rejection_reason() if self._is_compiled and library is None else "")
-        if (library is None) == (self._native is None):
+    def _load_reader(self) -> None:
+        """Load the compiled reader unless it is in use. During an upgrade the library may not fit for a moment."""
+        if self._reader is not None or self._table is None:
             return
-        self._native = None if library is None else NativeReader(library)
-        for fd, (bound, batch) in self._sockets.items():
-            self._sockets[fd] = bound, self._batch(batch.number, bound)
+        self._report_reader(rejection_reason())
+        if self._refusal:
+            return
+        self._reader = NativeReader()
+        self._reader.use_counters(self._line)
+        self._reader.set_policy(self._policy)
+        self._reader.use_limiter(self._limiter)
+        self._reader.use_table(self._table)
 
     def _report_reader(self, refusal: str) -> None:
         """Report a changed reason to the main process, which logs it."""
@@ -259,35 +255,26 @@ class UdpWorker:
             with contextlib.suppress(OSError):
                 self._link.send(message, socket.MSG_DONTWAIT)
 
-    def _batch(self, number: int, bound: socket.socket) -> SystemBatch:
-        arguments = number, bound, self._new_slow_path(), self._forward
-        return SystemBatch(*arguments) if self._native is None else NativeBatch(*arguments, self._native)
-
-    def _new_slow_path(self) -> SlowPath:
-        assert self._cache is not None
-        return SlowPath(self._cache, self._clients, self._policy)
-
-    def _use_slow_path(self) -> None:
-        slow_path = self._new_slow_path()
-        for _, batch in self._sockets.values():
-            batch.use(slow_path)
-
     def _switch(self, table: int) -> None:
-        """Answer from another table with an empty cache."""
-        old, self._cache = self._cache, AnswerCache(self._opened(table), self._line)
-        self._use_slow_path()
+        """Answer from another table."""
+        self._map_table(table)
         os.close(self._fds[1])
         self._fds[1] = table
-        if old is not None:
-            old.forget_all()
-            old.reader.close()
 
-    def _opened(self, table: int) -> Reader:
-        """Map a table and set our epoch before reading it, so that the writer does not reuse blocks."""
-        reader = Reader(mmap.mmap(table, layout.MAPPED_BYTES))
-        line = layout.READER_WORD + self._number * layout.READER_WORDS
-        reader.words[line] = reader.words[layout.WORD_EPOCH]
-        return reader
+    def _map_table(self, fd: int) -> None:
+        """Map a table, and set our epoch before reading it, so that the writer does not reuse blocks."""
+        table = mmap.mmap(fd, layout.MAPPED_BYTES)
+        words = memoryview(table).cast("Q")
+        if words[layout.WORD_MAGIC] != layout.MAGIC:
+            raise BadTable("the shared memory holds no answer table")
+        if words[layout.WORD_FORMAT] != layout.FORMAT:
+            raise BadTable(
+                f"the answer table has format {words[layout.WORD_FORMAT]}, this program reads {layout.FORMAT}"
+            )
+        self._table, self._words = table, words
+        self._renew()
+        if self._reader is not None:
+            self._reader.use_table(table)
 
     def _forward(self, number: int, packet: bytes, sender: Sender) -> None:
         """Forward a packet to the main process; drop it if the queue is full."""

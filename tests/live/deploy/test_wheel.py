@@ -54,3 +54,15 @@ def test_builds_from_checkout_and_image_sources_are_equal(tmp_path: Path) -> Non
     assert is_compiled != wheels[0].name.endswith("-py3-none-any.whl")
     others = {name.split("/")[0] for name in names} - {"node", "raft"}
     assert [] == [name for name in others if not re.fullmatch(r"quorumdns-[\d.]+\.dist-info", name)]
+
+
+def test_wheel_for_others_needs_the_compiled_reader(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """An installation from source does not."""
+    monkeypatch.setenv("CC", "/bin/false")
+    assert build_wheel(ROOT, tmp_path).name.endswith("-py3-none-any.whl")
+    if is_supported():
+        words = ["make", "wheel", f"PYTHON={sys.executable}"]
+        environ = os.environ | {"PIP_NO_BUILD_ISOLATION": "0"}  # pip reads 0 as "no isolation"
+        done = subprocess.run(words, cwd=ROOT, check=False, capture_output=True, text=True, env=environ)
+        assert done.returncode
+        assert "the compiled reader was not built" in done.stderr

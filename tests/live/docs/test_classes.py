@@ -50,15 +50,13 @@ def ask(port: int, client: str, *, tcp: bool = False) -> tuple[str, bool]:
 
 
 @pytest.mark.skipif(shutil.which("unbound") is None, reason="unbound is not installed")
-@pytest.mark.parametrize("reader", ["auto", "python"])
-def test_unbound_validates_and_caches_by_scope(tmp_path: Path, reader: str) -> None:
+@pytest.mark.parametrize("udp_workers", [1, 0])
+def test_unbound_validates_and_caches_by_scope(tmp_path: Path, udp_workers: int) -> None:
     config = (
         titled(PAGE, "cluster.toml").replace("10.0.0.0/8", "127.1.0.0/16")
         + '[encryption]\nsecret = "file:secret"'
     )
-    config = config.replace(
-        "[dns]", f'[dns]\nlisten = "127.0.0.1:{{port}}"\nreader = "{reader}"\nudp_workers = 1'
-    )
+    config = config.replace("[dns]", f'[dns]\nlisten = "127.0.0.1:{{port}}"\nudp_workers = {udp_workers}')
     with Process(tmp_path, config, {"secret": "0123456789abcdef" * 4}) as node:
 
         def qdns(words: str) -> str:
@@ -67,7 +65,7 @@ def test_unbound_validates_and_caches_by_scope(tmp_path: Path, reader: str) -> N
         qdns("dnssec sign example.org")
         qdns("record set ns1.example.org A 10.0.0.5 --for office")
         assert "scope /16" in qdns("query ns1.example.org --from 127.1.2.3")
-        for tcp in (False, False, False, True):  # repeated queries come from caches
+        for tcp in (False, True):
             assert CLIENTS == {each: ask(node.port, each, tcp=tcp)[0] for each in CLIENTS}
         ds = qdns("dnssec ds example.org").partition(" IN DS ")[2].splitlines()[0]
         resolver = SubnetResolver(

@@ -97,7 +97,7 @@ def is_one_answered(node: Process) -> bool:
 
 def _has_table_answers(node: Process) -> bool:
     found = response_counters(node)
-    return bool(found["native_responses"] + found["cache_misses"])
+    return bool(found["native_responses"])
 
 
 def response_counters(node: Process) -> dict[str, Any]:

@@ -7,10 +7,9 @@ from pathlib import Path
 import pytest
 
 from node.dns.worker.udp_workers import is_supported
-from scripts.build_native import compiler
 
 BENCH = Path(__file__).resolve().parent.parent.parent.parent / "scripts" / "bench.py"
-OURS = "ours" if compiler() else "ours, Python"
+OURS = "ours"
 
 pytestmark = [
     pytest.mark.live,

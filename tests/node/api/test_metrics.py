@@ -142,7 +142,7 @@ def test_dns_metrics_equal_status(busy: Api) -> None:
     ):
         assert row[key]
         assert row[key] == {dict(labels)[label]: v for (n, labels), v in found.items() if n == f"qdns_{name}"}
-    assert (1, 0) == (at(found, "dns_internal_errors_total"), at(found, "dns_cache_hits_total"))
+    assert (1, 0) == (at(found, "dns_internal_errors_total"), at(found, "dns_native_responses_total"))
 
 
 def test_requests_are_counted(busy: Api) -> None:

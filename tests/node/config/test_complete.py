@@ -192,7 +192,6 @@ def test_dns_access_lists(complete):
         len(dns.rate_limit.exempt),
     )
     assert 3 == dns.udp_workers
-    assert "python" == dns.reader
     assert [b"\x0a" * 16, b"\x0b" * 16] == [each.read_cookie_secret(environ) for each in dns.cookie_secret]
     assert key.grant[0].covers(from_text("_acme-challenge.www.example.com"), TXT)
     assert not key.grant[0].covers(from_text("_acme-challenge.www.example.com"), A)
@@ -202,7 +201,7 @@ def test_dns_access_lists(complete):
 def test_dns_defaults_are_restrictive():
     """Rate limit on; no zone transfers, no forwarding, no version."""
     dns = accepted("").dns
-    assert ("auto", "auto") == (dns.udp_workers, dns.reader)
+    assert "auto" == dns.udp_workers
     assert (50, 2, 24, 56) == (
         dns.rate_limit.responses_per_second,
         dns.rate_limit.slip,

@@ -5,14 +5,16 @@ from collections.abc import Mapping
 from pathlib import Path
 
 import pytest
+import structlog.testing
 
+from node.cli.commands import doctor
 from node.config.reader import loads
 from node.daemon import dns_component
 from node.daemon.dns_settings import DnsComponentSettings
 from node.daemon.settings import StartError, node_settings
 from node.dns.access import LOOPBACK
 from node.dns.sockets import ListenAddress
-from node.dns.worker import native
+from node.dns.worker import udp_workers
 from node.faults import faults
 from node.zone.name import from_text
 from tests.node.config.helpers import write_certificate
@@ -107,23 +109,20 @@ def test_relative_path_of_certificate(tmp_path: Path) -> None:
     assert (tmp_path / "cert.pem", tmp_path / "key.pem") == (settings.tls.cert, settings.tls.key)
 
 
-@pytest.mark.parametrize(("reader", "compiled"), [("auto", True), ("python", False)])
-def test_reader(reader: str, compiled: bool) -> None:
-    assert compiled == settings_of(f'reader = "{reader}"').compiled
-
-
-@pytest.mark.parametrize(("reader", "is_problem"), [("auto", True), ("python", False)])
-def test_slow_answers_are_a_problem_unless_chosen(
-    monkeypatch: pytest.MonkeyPatch, reader: str, is_problem: bool
+@pytest.mark.parametrize(
+    ("line", "is_problem"), [("", True), ("udp_workers = 2", True), ("udp_workers = 0", False)]
+)
+def test_no_workers_start_without_the_compiled_reader(
+    monkeypatch: pytest.MonkeyPatch, line: str, is_problem: bool
 ) -> None:
-    monkeypatch.setattr(dns_component, "load_library", lambda: None)
+    """Slow answers are a problem unless they were chosen."""
+    monkeypatch.setattr(udp_workers, "rejection_reason", lambda: "there is no compiled reader")
     monkeypatch.setattr(faults, "_faults", {})
-    dns_component._report_missing_reader(settings_of(f'reader = "{reader}"'))
+    settings = settings_of(line)
+    assert 0 == settings.udp_workers
+    with structlog.testing.capture_logs() as lines:
+        dns_component._report_missing_reader(settings)
     assert ["no_compiled_reader"] * is_problem == [fault.code for fault in faults.present()]
-
-
-def test_missing_compiled_reader(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(native, "load_library", lambda: None)
-    assert settings_of("").compiled
-    with pytest.raises(StartError, match=r"no compiled reader at .*libnative\.so: install .* C compiler"):
-        settings_of('reader = "native"')
+    assert ["dns.slow"] * is_problem == [entry["event"] for entry in lines]
+    results = doctor._check_workers(loads(f"[dns]\n{line}", {}))
+    assert ["warning"] * is_problem == [result.verdict for result in results]

@@ -18,9 +18,7 @@ def test_zones_that_come_and_go_one_by_one_need_little_memory(monkeypatch: pytes
     names, table = list(wanted), AnswerTable({})
     for count in (*range(1, 201), *range(199, 100, -1)):
         (apex,) = set(names[:count]) ^ table.zones.keys()
-        known = table.cache.reader.zones.get(names[0])
         table.change({name: wanted[name] for name in names[:count]}, Changed(zones=(apex,)))
-        assert known in (None, table.cache.reader.zones[names[0]])  # other zones are not read again
         for asked in (packet(from_text(label, apex), A) for label in ("www", "no")):
             assert table.is_expected(asked, table.answer(asked) or b"")
     at_once = AnswerTable(wanted).writer.heap.end - layout.HEAP_OFFSET

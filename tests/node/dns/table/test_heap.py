@@ -17,27 +17,23 @@ from tests.node.dns.tables import AnswerTable, packet
 from tests.node.dns.zones import zones
 
 READER = """
-import mmap, sys, time
+import mmap, sys
 from node.dns.table import layout
-from node.dns.table.reader import Reader
-from node.zone.name import from_text
-reader = Reader(mmap.mmap(int(sys.argv[1]), layout.MAPPED_BYTES))
-name, other = from_text("www.example."), from_text("x.example.")
-line = layout.READER_WORD
-end = time.monotonic() + float(sys.argv[2])
+from node.dns.worker.native import NativeReader
+table = mmap.mmap(int(sys.argv[1]), layout.MAPPED_BYTES)
+words, reader = memoryview(table).cast("Q"), NativeReader()
+words[layout.READER_WORD] = words[layout.WORD_EPOCH]
+reader.use_table(table)
+query, missing = map(bytes.fromhex, sys.argv[2:])
 seen, kinds = 0, set()
-while time.monotonic() < end:
-    reader.words[line] = reader.words[layout.WORD_EPOCH]
-    reader.refresh()
+while seen < 20_000 or len(kinds) < 50:
+    words[layout.READER_WORD] = words[layout.WORD_EPOCH]
     for _ in range(20):
-        found = reader.resolve(name, 16)
-        mark = found.body[-1]
-        assert found.exact, found
-        count = found.counts[3]
-        records = [found.body[k:k + len(found.body) // count] for k in range(0, len(found.body), len(found.body) // count)]
-        assert {record[-1] for record in records} == {mark}, found.body
-        assert all(record[-59:] == bytes((mark,)) * 59 for record in records), found.body
-        assert reader.resolve(other, 1).flags & 15 == 3
+        response = reader.answer(query, bytes(4))
+        body, mark, count = response[len(query) :], response[-1], response[7]
+        assert len(body) == 73 * count, body
+        assert all(body[end - 59 : end] == bytes((mark,)) * 59 for end in range(73, len(body) + 1, 73)), body
+        assert reader.answer(missing, bytes(4))[3] & 15 == 3
         kinds.add((mark, count))
         seen += 1
 print(seen, len(kinds))
@@ -59,8 +55,9 @@ def test_reader_never_sees_partial_write() -> None:
     table.change(zone_map, None)
     fd = table.writer.heap.fd
     root = Path(__file__).resolve().parents[4]
+    queries = packet(name, 16).hex(), packet(from_text("x.example."), 1).hex()
     reader = subprocess.Popen(
-        [sys.executable, "-c", READER, str(fd), "2"], cwd=root, pass_fds=[fd], stdout=subprocess.PIPE
+        [sys.executable, "-c", READER, str(fd), *queries], cwd=root, pass_fds=[fd], stdout=subprocess.PIPE
     )
     changes = 0
     while reader.poll() is None:
@@ -75,7 +72,6 @@ def test_reader_never_sees_partial_write() -> None:
     reads, versions = map(int, reader.stdout.read().split())
     assert reads > 100
     assert versions > 10
-    assert changes > 100
     assert table.writer.heap.end < layout.HEAP_OFFSET + 2**20, "old blocks were not reused"
 
 

@@ -5,9 +5,7 @@ import time
 import pytest
 
 from node.dns.table import layout
-from node.dns.table.reader import Reader
 from node.dns.table.writer import TableWriter
-from node.dns.worker.cache import AnswerCache
 from node.state.state import Changed
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
@@ -45,9 +43,8 @@ class LeasedTable(AnswerTable):
     def __init__(self) -> None:
         super().__init__(zones({"example.": "www A 192.0.2.1\nal CNAME www\nother A 192.0.2.3\n"}))
         self.leases = Leases()
-        self.writer = TableWriter(1232, refusal, self.leases)
+        self.use_writer(TableWriter(1232, refusal, self.leases))
         self.writer.publish(self.zones, None)
-        self.cache = AnswerCache(Reader(self.writer.heap.buffer), self.cache.line)
 
     def hold(self, seconds: float) -> None:
         """Set for how long responses with leased records stay valid."""
@@ -56,7 +53,6 @@ class LeasedTable(AnswerTable):
 
     def is_answered(self, name: Name) -> bool:
         """Return whether the table answers for a name, on repeated queries too."""
-        self.cache.catch_up()
         results = {self.answer(packet(name, 1)) is not None for _ in range(4)}
         assert 1 == len(results)
         return results.pop()
@@ -83,9 +79,8 @@ def test_leased_names_need_current_expiry_check(table: LeasedTable, changed: Cha
 
 def test_new_table_has_existing_leases(table: LeasedTable) -> None:
     table.leases.names.add(WWW)
-    table.writer = TableWriter(1232, refusal, table.leases)
+    table.use_writer(TableWriter(1232, refusal, table.leases))
     table.writer.publish(table.zones, None)
-    table.cache = AnswerCache(Reader(table.writer.heap.buffer), table.cache.line)
     assert [False, False, True] == [table.is_answered(name) for name in (WWW, ALIAS, OTHER)]
     table.hold(60)
     assert table.is_answered(WWW)
@@ -95,10 +90,10 @@ def test_new_table_has_existing_leases(table: LeasedTable) -> None:
 def test_lease_renewal_changes_no_answer(table: LeasedTable) -> None:
     table.leases.names.add(WWW)
     table.change(table.zones, Changed(leases=(KEY,)))
-    before = table.writer.heap.words[layout.WORD_NOTICES]
+    before = table.writer.heap.end
     for _ in range(10):
         table.change(table.zones, Changed(leases=(KEY,)))
-    assert before == table.writer.heap.words[layout.WORD_NOTICES]
+    assert before == table.writer.heap.end
 
 
 def test_name_is_normal_after_lease_ended(table: LeasedTable) -> None:

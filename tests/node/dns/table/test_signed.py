@@ -84,12 +84,12 @@ def random_names(zone: Zone, rng: random.Random) -> Iterator[Name]:
 
 
 def compare(table: AnswerTable, seed: int, count: int) -> None:
-    """Compare the table with ``respond``, and ask again, as answers are cached and shared by names of the same length."""
+    """Compare the table with ``respond``, also for other names of the same length."""
     rng = random.Random(seed)
     for _, name in zip(range(count), random_names(table.zones[APEX], rng), strict=False):
         type_, edns = rng.choice(TYPES), rng.choice((512, 1232, 1232, 4096))
         sibling = name[:1] + rng.randbytes(name[0]) + name[1 + name[0] :]
-        for asked in (name, name, name, sibling):
+        for asked in (name, sibling):
             query = packet(asked, type_, edns=edns, dnssec=True)
             answer = table.answer(query)
             assert answer is None or table.is_expected(query, answer), (query, answer, table.expected(query))
@@ -139,7 +139,6 @@ def test_large_zone_is_signed_in_place(rrsets: list[RRset], is_hashed: bool, see
     for part in ([APEX], names[:8], names[8:]):
         zone = table.zones[APEX] = signed_by.with_changes(zone, [parameters] * is_hashed, 2, renewed=part)
         table.writer.publish(dict(table.zones), None, pause)
-        table.cache.catch_up()
         compare(table, seed, 8)
 
 
@@ -163,7 +162,7 @@ def test_owner_of_an_nsec3_record_may_have_other_records() -> None:
         assert table.answer(query) in (None, *table.expected(query))
 
 
-def test_name_in_its_own_span_shares_no_answer() -> None:
+def test_name_in_its_own_span() -> None:
     """Compression would use the hash in the queried name as owner of the NSEC3 record, which other names lack."""
     names = [from_text(f"n{number}.example") for number in range(36)]  # one hash is in its own span
     zone = new_zone(APEX, [soa(APEX), *(make_rrset(name, A, 60, [b"1234"]) for name in names)], 1)
@@ -197,7 +196,7 @@ HIDING = (("x.b", A), ("b", NS), ("b", NS), ("b", DNAME), ("b", DNAME))
 def test_change_is_never_visible_in_part(
     steps: list[tuple[str, int]], asked: list[tuple[str, int]], is_hashed: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A validator accepts every answer after every store of the writer, also of a reader that saw no notice yet."""
+    """A validator accepts every answer after every store of the writer."""
     zone, signed_by = signing.zone_and_signer(is_hashed=is_hashed)
     origin = dns.name.from_text("example.com")
     text = rdata_to_text(DNSKEY, signing.KEY.dnskey)
@@ -217,9 +216,6 @@ def test_change_is_never_visible_in_part(
     def publish(heap: Heap, word: int, value: int) -> None:
         heap.words[word] = value
         ask_all()
-        if word % 2:
-            table.cache.check_notices()
-            ask_all()
 
     monkeypatch.setattr(Heap, "publish", publish)
     for number, (text, type_) in enumerate(steps):

@@ -1,10 +1,10 @@
 """The answer table gives the same bytes as ``respond``, for any zones and changes."""
 
 import random
+import re
 import struct
 from collections.abc import Iterable
-from itertools import combinations
-from zlib import crc32
+from unittest.mock import patch
 
 import pytest
 from hypothesis import given
@@ -13,7 +13,6 @@ from hypothesis import strategies as st
 from node.dns.table import layout
 from node.dns.table.render import RenderedNode, Renderer, Zones
 from node.dns.table.writer import TableWriter
-from node.dns.worker import stats
 from node.state.state import Changed
 from node.zone.name import Name, from_text
 from node.zone.rrset import RRset, make_rrset, type_from_text
@@ -170,9 +169,7 @@ def compare(table: AnswerTable, seed: int, count: int = 60) -> int:
         response = table.answer(query)
         if response is not None:
             answered += 1
-            again = table.answer(query) or b""
-            for each in {response, again, table.answer(query) or b""}:
-                assert table.is_expected(query, each), (query, each, table.expected(query))
+            assert table.is_expected(query, response), (query, response, table.expected(query))
     return answered
 
 
@@ -351,26 +348,30 @@ def test_common_queries_are_answered_from_table(edns: int | None) -> None:
     for question in PLAIN_QUESTIONS:
         name, type_ = question.split()
         query = packet(from_text(name), type_from_text(type_), edns=edns, dnssec=edns == 4096)
-        before = table.cache.line[stats.NATIVE]
         assert table.answer(query) in table.expected(query), question
-        assert table.native is None or table.cache.line[stats.NATIVE] - before == 1, question
 
 
 def test_query_during_rebuild_of_zone() -> None:
     """The reader still has the zone's old number: it must not answer NXDOMAIN."""
     table = AnswerTable(zones({"example.": "www A 192.0.2.1\nother A 192.0.2.2\n"}))
-    assert table.answer(packet(from_text("www.example."), A)) is not None
     query, apex = packet(from_text("other.example."), A), from_text("example.")
-    before = table.expected(query)
+    assert table.answer(query) in table.expected(query)
     words = table.writer.heap.words
     words[layout.READER_WORD] = words[layout.WORD_EPOCH]
     signature = b"\0\1\x0d\2\0\0\0\x3c\x7f\xff\xff\xff\0\0\0\0\0\1" + apex + b"signature"
     signed = Replacement(apex, RRSIG, make_rrset(apex, RRSIG, 60, [signature]))
-    table.zones = {apex: with_changes(table.zones[apex], [signed], 2)}
-    table.writer.publish(table.zones, None)
-    assert table.answer(query) in (None, *before)
-    table.cache.catch_up()
+    table.change({apex: with_changes(table.zones[apex], [signed], 2)}, None)
+    with patch.object(table.native, "refresh"):
+        assert table.answer(query) is None
     assert table.answer(query) in (None, *table.expected(query))
+
+
+def test_example_of_the_layout_is_a_real_block() -> None:
+    rows = re.findall(r"^    ((?:[0-9a-f]{2,} )+)", layout.__doc__ or "", re.MULTILINE)
+    table = AnswerTable(zones({"example.": "www A 192.0.2.1\n"}))
+    block = bytes.fromhex("".join(rows))
+    assert 73 == len(block)
+    assert block in table.writer.heap.buffer[: table.writer.heap.end]
 
 
 @pytest.mark.parametrize("broken", ["www", "sub", "*.wild", "b", ""])
@@ -470,43 +471,3 @@ def test_table_rotates_addresses() -> None:
     first = expected.index(response[1] or b"")
     assert [expected[(first + number) % 3] for number in range(6)] == response[1:]
     assert 3 == len(set(response[1:]))
-
-
-def names_with_equal_hash(prefix: bytes, suffix: bytes, count: int) -> list[bytes]:
-    """Return names of one length and one CRC-32. Flipped bits add up in a CRC, so elimination finds sets that cancel out."""
-    letters = 60
-
-    def name_with(flips: int) -> bytes:
-        return bytes((letters,)) + bytes(98 if flips >> bit & 1 else 97 for bit in range(letters)) + suffix
-
-    plain = crc32(prefix + name_with(0))
-    rows = [(crc32(prefix + name_with(1 << bit)) ^ plain, 1 << bit) for bit in range(letters)]
-    cancelling = []
-    while rows:
-        sum_, flips = rows.pop()
-        if not sum_:
-            cancelling.append(flips)
-            continue
-        high = 1 << sum_.bit_length() - 1
-        rows = [(other ^ sum_, bits ^ flips) if other & high else (other, bits) for other, bits in rows]
-    chosen = [first ^ second for first, second in combinations(cancelling, 2)]
-    return [name_with(flips) for flips in chosen[:count]]
-
-
-def test_names_with_equal_hash_cost_one_walk() -> None:
-    """An attacker could fill a zone with such names."""
-    apex = from_text("example.")
-    names = names_with_equal_hash(b"\0" * 5, bytes(apex), 40)
-    assert 1 == len({crc32(b"\0" * 5 + name) for name in names})
-    zone = new_zone(apex, [soa(apex), *(make_rrset(Name(name), A, 60, [bytes(4)]) for name in names[1:])], 1)
-    reader = AnswerTable({apex: zone}).cache.reader
-    reader.refresh()
-    reader.refresh_slots()
-    walks: list[bytes] = []
-    real = reader._find
-    reader._find = lambda key, name: (walks.append(name), real(key, name))[1]  # type: ignore[method-assign]
-    key = reader.zones[bytes(apex)].key
-    for name, is_missing in ((names[0], True), (names[1], False)):
-        walks.clear()
-        assert is_missing == reader.lacks(key, name, crc32(key + bytes((len(name),)) + name))
-        assert [name] == walks

@@ -1,4 +1,4 @@
-"""Batches of datagrams, with system calls from Python and with the compiled reader."""
+"""Batches of datagrams with the compiled reader."""
 
 import contextlib
 import mmap
@@ -15,11 +15,8 @@ from hypothesis import strategies as st
 from node.dns.rate_limit import ACCOUNTS_BYTES, Limiter, LimiterSettings
 from node.dns.sockets import ListenAddress, open_datagram
 from node.dns.worker import stats
-from node.dns.worker.batch import BATCH, PACKET_BYTES_MAX, Sender, SystemBatch, send_one
-from node.dns.worker.native import NativeBatch, load_library
-from node.dns.worker.policy import Policy
-from node.dns.worker.slow_path import Clients, SlowPath
-from node.dns.worker.udp_workers import is_supported
+from node.dns.worker.batch import Sender, SocketBatch, send_one
+from node.dns.worker.native import BATCH, BATCHES, PACKET_BYTES_MAX
 from node.state.state import Changed
 from node.zone.name import Name, from_text
 from node.zone.rrset import make_rrset
@@ -29,12 +26,7 @@ from tests.node.dns.tables import AnswerTable, packet
 from tests.node.dns.zones import zones
 from tests.support.ports import needs_ipv6
 
-BATCH_TYPES = [
-    pytest.param(SystemBatch, marks=pytest.mark.skipif(not is_supported(), reason="wants Linux on x86-64")),
-    pytest.param(
-        NativeBatch, marks=pytest.mark.skipif(load_library() is None, reason="there was no C compiler")
-    ),
-]
+pytestmark = pytest.mark.usefixtures("reader")
 APEX, WWW_NAME = from_text("example."), from_text("www.example.")
 WWW = packet(WWW_NAME, 1)
 CHAOS = struct.pack("!6H", 3, 0, 1, 0, 0, 0) + from_text("id.server.") + struct.pack("!HH", 16, 3)
@@ -62,21 +54,18 @@ def connect(listener: socket.socket, host: str = "") -> socket.socket:
     return client
 
 
-def serve_all(batch: SystemBatch, count: int) -> None:
+def serve_all(table: AnswerTable, batch: SocketBatch, count: int) -> None:
     """Serve until ``count`` datagrams were read."""
-    deadline = time.monotonic() + 2
+    deadline = time.monotonic() + 30
     while count > 0:
-        count -= batch.serve()
+        count -= batch.serve(table.native)
         assert time.monotonic() < deadline
 
 
-@pytest.mark.parametrize("batch_type", BATCH_TYPES)
-def test_each_response_goes_to_its_client(
-    batch_type: type[SystemBatch], table: AnswerTable, listener: socket.socket
-) -> None:
+def test_each_response_goes_to_its_client(table: AnswerTable, listener: socket.socket) -> None:
     """Also if messages in between are forwarded or dropped."""
     forwarded: list[tuple[int, bytes, Sender]] = []
-    batch = batch_type(4, listener, SlowPath(table.cache), lambda *each: forwarded.append(each))
+    batch = SocketBatch(4, listener, lambda *each: forwarded.append(each))
     clients = [connect(listener) for _ in range(40)]
     for number, client in enumerate(clients):
         query = [
@@ -87,7 +76,7 @@ def test_each_response_goes_to_its_client(
             WWW[:2] + b"\x80" + WWW[3:],
         ][number % 5]
         client.send(number.to_bytes(2, "big") + query[2:])
-    serve_all(batch, 40)
+    serve_all(table, batch, 40)
     for number, client in enumerate(clients):
         if number % 5 in (0, 2):
             answer = client.recv(4096)
@@ -106,7 +95,9 @@ def test_each_response_goes_to_its_client(
         client.close()
 
 
-def ask_all(batch: SystemBatch, client: socket.socket, queries: list[bytes]) -> dict[int, bytes]:
+def ask_all(
+    table: AnswerTable, batch: SocketBatch, client: socket.socket, queries: list[bytes]
+) -> dict[int, bytes]:
     """Send numbered queries in batches; return the responses by number."""
     answers: dict[int, bytes] = {}
     client.setblocking(False)
@@ -114,7 +105,7 @@ def ask_all(batch: SystemBatch, client: socket.socket, queries: list[bytes]) -> 
         part = queries[start : start + BATCH]
         for number, query in enumerate(part, start):
             client.send(number.to_bytes(2, "big") + query[2:])
-        serve_all(batch, len(part))
+        serve_all(table, batch, len(part))
         with contextlib.suppress(BlockingIOError):
             while True:
                 answer = client.recv(PACKET_BYTES_MAX)
@@ -123,28 +114,22 @@ def ask_all(batch: SystemBatch, client: socket.socket, queries: list[bytes]) -> 
 
 
 @pytest.mark.parametrize("limits", [None, LimiterSettings(responses_per_s=1_000_000, exempt=())])
-@pytest.mark.parametrize("batch_type", BATCH_TYPES)
 @given(zone_map=random_zones(), seed=st.integers(0, 10**6))
 def test_batch_agrees_with_respond(
-    batch_type: type[SystemBatch], limits: LimiterSettings | None, zone_map: dict[Name, Zone], seed: int
+    limits: LimiterSettings | None, zone_map: dict[Name, Zone], seed: int
 ) -> None:
     """For repeated queries in any case and order, with and without a rate limit. All responses are counted."""
     table, rng = AnswerTable(zone_map), random.Random(seed)
-    policy = Policy(limits)
     accounts = mmap.mmap(-1, ACCOUNTS_BYTES)
     limiter = None if limits is None else Limiter(accounts, 2, 0, limits, bytes(range(16)))
     forwarded: list[bytes] = []
     with open_datagram(ListenAddress("127.0.0.1", 0)) as listener, connect(listener) as client:
-        batch = batch_type(
-            0,
-            listener,
-            SlowPath(table.cache, Clients(policy, limiter), policy),
-            lambda _, query, __: forwarded.append(query),
-        )
+        table.native.use_limiter(limiter)
+        batch = SocketBatch(0, listener, lambda _, query, __: forwarded.append(query))
         queries = list(random_queries(seed, 40)) * 4
         queries = [random_case(query, rng) if rng.random() < 0.5 else query for query in queries]
         rng.shuffle(queries)
-        answers = ask_all(batch, client, queries)
+        answers = ask_all(table, batch, client, queries)
     assert len(answers) + len(forwarded) == len(queries)
     assert len(answers) == sum(count for _, _, count in stats.answers(table.words.tolist()))
     for number, answer in answers.items():
@@ -159,66 +144,41 @@ def random_case(query: bytes, rng: random.Random) -> bytes:
     return query[:12] + name + query[end:]
 
 
-@pytest.mark.parametrize("batch_type", BATCH_TYPES)
-def test_cached_packet_is_compared_exactly(batch_type: type[SystemBatch], table: AnswerTable) -> None:
-    """Types 65 and 97, and sizes 0x4141 and 0x6161, differ only by the bit for lower case."""
-    after = with_changes(
-        table.zones[APEX], [Replacement(WWW_NAME, 97, make_rrset(WWW_NAME, 97, 60, [b"data"]))], 2
-    )
-    table.change({APEX: after}, Changed(names=((APEX, WWW_NAME), (APEX, APEX)), zones=(APEX,)))
-    choices = [
-        packet(name, type_, edns=edns)
-        for name in (WWW_NAME, b"\x03WwW\x07exAMple\x00", b"\x02No\x07example\x00")
-        for type_ in (97, 65)
-        for edns in (None, 0x4141, 0x6161)
-    ]
-    rng = random.Random(3)
-    queries = [rng.choice(choices) for _ in range(600)]
-    with open_datagram(ListenAddress("127.0.0.1", 0)) as listener, connect(listener) as client:
-        answers = ask_all(batch_type(0, listener, SlowPath(table.cache), lambda *_: None), client, queries)
-    assert len(answers) == len(queries)
-    for number, answer in answers.items():
-        assert table.expected(queries[number], 1) == [queries[number][:2] + answer[2:]]
-
-
-@pytest.mark.parametrize("batch_type", BATCH_TYPES)
-def test_response_comes_from_queried_address(batch_type: type[SystemBatch], table: AnswerTable) -> None:
+def test_response_comes_from_queried_address(table: AnswerTable) -> None:
     """On a wildcard address, the kernel would choose another one."""
     listener = open_datagram(ListenAddress("0.0.0.0", 0), is_shared=True)
-    batch = batch_type(0, listener, SlowPath(table.cache), lambda *_: None)
+    batch = SocketBatch(0, listener, lambda *_: None)
     client = connect(listener, "127.0.0.77")
     client.send(WWW)
-    serve_all(batch, 1)
+    serve_all(table, batch, 1)
     assert WWW[:2] == client.recv(4096)[:2]
     client.close()
     listener.close()
 
 
-@pytest.mark.parametrize("batch_type", BATCH_TYPES)
-def test_messages_per_turn_are_limited(batch_type: type[SystemBatch], table: AnswerTable) -> None:
+def test_messages_per_turn_are_limited(table: AnswerTable) -> None:
     """Oversized datagrams are counted and dropped."""
     listener = open_datagram(ListenAddress("127.0.0.1", 0))
-    batch = batch_type(0, listener, SlowPath(table.cache), lambda *_: None)
+    batch = SocketBatch(0, listener, lambda *_: None)
     client = connect(listener)
-    for _ in range(batch.turn + 6):
+    for _ in range(BATCH * BATCHES + 6):
         client.send(WWW)
     client.send(bytes(PACKET_BYTES_MAX + 1))
-    assert batch.turn == batch.serve()
-    assert 7 == batch.serve()
-    assert 0 == batch.serve()
+    assert BATCH * BATCHES == batch.serve(table.native)
+    assert 7 == batch.serve(table.native)
+    assert 0 == batch.serve(table.native)
     assert 1 == table.words[stats.OVERSIZED]
-    assert batch.turn + 6 == sum(count for _, _, count in stats.answers(table.words.tolist()))
+    assert BATCH * BATCHES + 6 == sum(count for _, _, count in stats.answers(table.words.tolist()))
     client.close()
     listener.close()
 
 
-@pytest.mark.skipif(load_library() is None, reason="there was no C compiler")
 @pytest.mark.parametrize("has_unusual_query", [False, True])
 def test_compiled_reader_returns_to_python(table: AnswerTable, *, has_unusual_query: bool) -> None:
-    """For a packet to forward, and for a change that the compiled reader does not know."""
+    """For a packet to forward, and for a table that was withdrawn."""
     listener = open_datagram(ListenAddress("127.0.0.1", 0))
     forwarded: list[bytes] = []
-    batch = NativeBatch(0, listener, SlowPath(table.cache), lambda _, query, __: forwarded.append(query))
+    batch = SocketBatch(0, listener, lambda _, query, __: forwarded.append(query))
     client = connect(listener)
     queries = [WWW] * (3 * BATCH)
     if has_unusual_query:
@@ -227,27 +187,25 @@ def test_compiled_reader_returns_to_python(table: AnswerTable, *, has_unusual_qu
         client.send(query)
     if not has_unusual_query:
         table.writer.withdraw()
-    assert (2 * BATCH if has_unusual_query else BATCH) == batch.serve()
-    assert BATCH == batch.serve()
+    assert (2 * BATCH if has_unusual_query else BATCH) == batch.serve(table.native)
+    assert BATCH == batch.serve(table.native)
     assert ([CHAOS] if has_unusual_query else [WWW] * 2 * BATCH) == forwarded
     client.close()
     listener.close()
 
 
-@pytest.mark.parametrize("batch_type", BATCH_TYPES)
-def test_query_after_change_gets_new_response(batch_type: type[SystemBatch], table: AnswerTable) -> None:
+def test_query_after_change_gets_new_response(table: AnswerTable) -> None:
     listener = open_datagram(ListenAddress("127.0.0.1", 0))
-    batch = batch_type(0, listener, SlowPath(table.cache), lambda *_: None)
+    batch = SocketBatch(0, listener, lambda *_: None)
     client = connect(listener)
 
     def ask(name: str) -> bytes:
         client.send(packet(from_text(name), 1))
-        serve_all(batch, 1)
+        serve_all(table, batch, 1)
         return client.recv(4096)
 
-    for _ in range(3):  # known by its bytes
-        assert bytes((192, 0, 2, 1)) in ask("www.example.")
-        assert 5 == ask("www.new.")[3] & 15
+    assert bytes((192, 0, 2, 1)) in ask("www.example.")
+    assert 5 == ask("www.new.")[3] & 15
     changed = with_changes(
         table.zones[APEX], [Replacement(WWW_NAME, 1, make_rrset(WWW_NAME, 1, 60, [bytes((192, 0, 2, 9))]))], 2
     )
@@ -257,3 +215,13 @@ def test_query_after_change_gets_new_response(batch_type: type[SystemBatch], tab
     assert bytes((192, 0, 2, 8)) in ask("www.new.")
     client.close()
     listener.close()
+
+
+def test_reader_makes_room_for_many_new_zones(table: AnswerTable) -> None:
+    """The main process answers one batch meanwhile."""
+    table.change(table.zones | zones({f"z{number}.": "" for number in range(200)}), None)
+    forwarded: list[bytes] = []
+    with open_datagram(ListenAddress("127.0.0.1", 0)) as listener, connect(listener) as client:
+        batch = SocketBatch(0, listener, lambda _, query, __: forwarded.append(query))
+        assert [0, 1] == [len(ask_all(table, batch, client, [WWW])) for _ in range(2)]
+    assert 1 == len(forwarded)

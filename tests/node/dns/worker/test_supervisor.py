@@ -30,7 +30,7 @@ from node.state.state import Changed
 from node.zone.name import Name, from_text
 from node.zone.rrset import RRset, make_rrset
 from node.zone.zone import Replacement, Zone, with_changes
-from tests.node.dns.tables import is_native, packet
+from tests.node.dns.tables import packet
 from tests.node.dns.zones import UDP, view, zones
 from tests.support.ports import free_port
 
@@ -51,7 +51,7 @@ class MainProcess:
         self.ready = ready
         self.forwarded: list[bytes] = []
         self.workers = UdpWorkers(
-            SupervisorSettings(directory, udp_workers, orphan_life_s=30, compiled=is_native()),
+            SupervisorSettings(directory, udp_workers, orphan_life_s=30),
             lambda: view(self.zones, ready=self.ready),
             self.answer,
         )
@@ -128,7 +128,7 @@ def test_common_queries_are_not_forwarded(tmp_path: Path) -> None:
             answered = {(type_, rcode): count for type_, rcode, count in stats.answers(main.workers.counts())}
             assert 1 == answered["AAAA", "NOERROR"]
             assert 1 == answered["A", "NXDOMAIN"]
-            assert is_native() == (stats.events(main.workers.counts())["native"] > 0)
+            assert stats.events(main.workers.counts())["native"] > 0
 
     asyncio.run(scenario())
 
@@ -286,7 +286,6 @@ def test_sample_of_queried_names(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     asyncio.run(scenario())
 
 
-@pytest.mark.parametrize("reader", ["native"], indirect=True)
 def test_matching_library_is_loaded_later(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """An upgrade writes files one by one, so a worker may start with a library that does not match yet."""
     package = Path(process.__file__).parents[2]
@@ -426,10 +425,8 @@ ROOT = Path(__file__).resolve().parents[4]
 PROGRAM = """
 import asyncio, sys
 from pathlib import Path
-from tests.node.dns.tables import use_reader
 from tests.node.dns.worker.test_supervisor import MainProcess
 async def run():
-    use_reader(sys.argv[4])
     main = MainProcess(Path(sys.argv[1]), udp_workers=2)
     await main.workers.start((sys.argv[2],))
     while not main.workers.is_shown:
@@ -445,9 +442,8 @@ def start_main_process(
     directory: Path, address: str, life_s: float, code: Path = ROOT
 ) -> "subprocess.Popen[bytes]":
     """Start a main process with this code or another version, and wait until it is ready."""
-    reader = "native" if is_native() else "python"
     process = subprocess.Popen(
-        [sys.executable, "-c", PROGRAM, str(directory), address, str(life_s), reader],
+        [sys.executable, "-c", PROGRAM, str(directory), address, str(life_s)],
         cwd=code,
         stdout=subprocess.PIPE,
         env={**os.environ, "PYTHONPATH": f"{code}:{ROOT}"},
@@ -596,7 +592,7 @@ def test_tcp_server_shares_address_with_workers(tmp_path: Path) -> None:
         server = DnsServer(DnsSettings(("127.0.0.1:0",), datagrams=False), lambda: view(zone_map))
         await server.start()
         fast = UdpWorkers(
-            SupervisorSettings(tmp_path, 1, orphan_life_s=30, compiled=is_native()),
+            SupervisorSettings(tmp_path, 1, orphan_life_s=30),
             lambda: view(zone_map),
             server.answer_datagram,
         )

@@ -1,7 +1,6 @@
 """Updates of the answer table, and waiting for them."""
 
 import asyncio
-import mmap
 from collections.abc import Callable
 from pathlib import Path
 
@@ -9,10 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.dns.table.reader import Reader
 from node.dns.table.writer import TableWriter
 from node.dns.worker import udp_workers
-from node.dns.worker.cache import AnswerCache
 from node.dns.worker.supervisor import SupervisorSettings
 from node.dns.worker.udp_workers import UdpWorkers, is_supported
 from node.faults import faults
@@ -64,10 +61,7 @@ class WorkerTable:
 
     def reader_table(self) -> AnswerTable:
         reader_table = AnswerTable(self.zones)
-        reader_table.writer = self.workers._writer
-        reader_table.cache = AnswerCache(
-            Reader(mmap.mmap(reader_table.writer.heap.fd, 2**28)), reader_table.cache.line
-        )
+        reader_table.use_writer(self.workers._writer)
         return reader_table
 
 

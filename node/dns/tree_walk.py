@@ -3,8 +3,10 @@
 Additional records come from the same zone only.
 """
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import Enum
+from itertools import islice
 
 import msgspec
 
@@ -128,7 +130,7 @@ ADDITIONAL_TARGETS_MAX = 32
 def addresses_for(zone: Zone, rrset: RRset, *, dnssec: bool) -> list[RRset]:
     """Return the addresses that the zone has for the targets of an RRset."""
     found: list[RRset] = []
-    for target in targets_of(rrset)[:ADDITIONAL_TARGETS_MAX]:
+    for target in islice(targets_of(rrset), ADDITIONAL_TARGETS_MAX):
         if not is_within(target, zone.name):
             continue
         location = locate(zone, target, A)
@@ -158,10 +160,11 @@ def glue_for(zone: Zone, servers: RRset) -> tuple[tuple[RRset, ...], list[RRset]
     """Return the required glue of a delegation, and optional addresses (RFC 9471)."""
     needed: list[RRset] = []
     optional: list[RRset] = []
-    for target in targets_of(servers):
-        if is_within(target, zone.name):
-            section = needed if is_within(target, servers.name) else optional
-            section += _glue(zone, target)
+    for number, target in enumerate(targets_of(servers)):
+        if is_within(target, servers.name):
+            needed += _glue(zone, target)
+        elif number < ADDITIONAL_TARGETS_MAX and is_within(target, zone.name):
+            optional += _glue(zone, target)
     return tuple(needed), optional
 
 
@@ -172,12 +175,12 @@ def _glue(zone: Zone, target: Name) -> list[RRset]:
     return [rrset for type_ in (A, AAAA) if (rrset := enabled_rrset(node, type_)) is not None]
 
 
-def targets_of(rrset: RRset) -> list[Name]:
-    """Return the unique target names in an RRset."""
+def targets_of(rrset: RRset) -> Iterator[Name]:
+    """Yield the unique target names in an RRset."""
     start = NAME_STARTS.get(rrset.type)
     if start is None:
-        return []
-    targets: dict[Name, None] = {}
+        return
+    targets: set[Name] = set()
     for rdata in rrset.rdatas:
         try:
             name = from_wire(_name_at(rdata, start))
@@ -188,8 +191,9 @@ def targets_of(rrset: RRset) -> list[Name]:
             if rdata[:2] == b"\x00\x00":
                 continue
             name = rrset.name
-        targets[name] = None
-    return list(targets)
+        if name not in targets:
+            targets.add(name)
+            yield name
 
 
 def _name_at(rdata: bytes, start: int) -> bytes:

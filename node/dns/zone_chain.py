@@ -1,8 +1,10 @@
-"""The NSEC or NSEC3 records of a signed zone. An unsigned zone gives no proofs."""
+"""Which NSEC or NSEC3 records prove that a name or type does not exist (RFC 4035 section 3.1.3, RFC 5155 section 7.2).
 
-from node.dns.denial import Chain
+An unsigned zone gives no proofs. A proof takes at most 11 hashed names. ``worker/denial.c`` has the same rules.
+"""
+
 from node.dns.tree_walk import enabled_rrset, signatures
-from node.zone.name import Name
+from node.zone.name import NAME_BYTES_MAX, Name, iter_ancestors, parent
 from node.zone.rrset import NSEC, NSEC3, NSEC3PARAM, RRset
 from node.zone.signer import hashed_owner, read_parameters
 from node.zone.zone import Zone
@@ -17,22 +19,26 @@ def has_chain(zone: Zone) -> bool:
     return enabled_rrset(apex, NSEC) is not None or read_parameters(enabled_rrset(apex, NSEC3PARAM)) is not None
 
 
-class ZoneChain(Chain[Proof]):
-    """Finds the records in the zone."""
+class ZoneChain:
+    """The NSEC or NSEC3 records of a zone in canonical order.
+
+    A proof may name a record twice. The record that denies the name itself comes last.
+    """
 
     def __init__(self, zone: Zone) -> None:
         self.zone = zone
         self.parameters = read_parameters(enabled_rrset(zone.node(zone.name), NSEC3PARAM))
         """Iterations and salt of NSEC3."""
-        super().__init__(zone.name, is_hashed=self.parameters is not None)
+        self.apex = zone.name
+        self.is_hashed = self.parameters is not None
         self.type = NSEC3 if self.is_hashed else NSEC
         self.owners = zone.nsec3_owners if self.is_hashed else zone.nsec_owners
 
-    def find(self, name: bytes, *, is_exact: bool = False) -> list[Proof]:
-        """See ``Chain.find``."""
-        owner: Name | None = Name(name)
+    def find(self, name: Name, *, is_exact: bool = False) -> list[Proof]:
+        """Return the name's record, or else the one whose span contains the name, unless ``is_exact``."""
+        owner: Name | None = name
         if self.parameters is not None:
-            owner = hashed_owner(Name(name), self.zone.name, *self.parameters)
+            owner = hashed_owner(name, self.zone.name, *self.parameters)
         if owner is None or not self.owners:
             return []
         proof = self.proof(owner if is_exact else self.owners.at_or_before(owner))
@@ -42,3 +48,46 @@ class ZoneChain(Chain[Proof]):
         """Return the record of an owner with its signatures; empty if there is none."""
         rrset, node = self.zone.get(owner, self.type), self.zone.node(owner)
         return () if node is None or rrset is None or rrset.disabled else (rrset, *signatures(node, rrset))
+
+    def prove_nxdomain(self, name: Name, encloser: Name) -> list[Proof]:
+        """Prove that neither the name nor a wildcard for it exists."""
+        encloser, exists, denied = self._deny(name, encloser)
+        wildcard = Name(b"\x01*" + encloser)
+        return exists + (self.find(wildcard) if len(wildcard) <= NAME_BYTES_MAX else []) + denied
+
+    def prove_expansion(self, name: Name, encloser: Name) -> list[Proof]:
+        """Prove that the name does not exist, so that a wildcard answers for it."""
+        return self._deny(name, encloser)[2]
+
+    def prove_wildcard_nodata(self, name: Name, encloser: Name) -> list[Proof]:
+        """Prove that the wildcard that answers for the name does not have the type."""
+        _, exists, denied = self._deny(name, encloser)
+        return exists + self.find(Name(b"\x01*" + encloser), is_exact=self.is_hashed) + denied
+
+    def prove_nodata(self, name: Name) -> list[Proof]:
+        """Prove that a name does not have the type. Empty non-terminals have no NSEC, opt-out delegations no NSEC3."""
+        found = self.find(name, is_exact=self.is_hashed)
+        if found or name == self.apex:
+            return found
+        _, exists, denied = self._deny(name, parent(name))
+        return exists + denied
+
+    def _deny(self, name: Name, encloser: Name) -> tuple[Name, list[Proof], list[Proof]]:
+        """Return the closest provable encloser, the proof that it exists, and the proof that the name does not."""
+        if not self.is_hashed:
+            return encloser, [], self.find(name)
+        names = list(iter_ancestors(name))
+        absent = names.index(encloser)
+        if exists := self.find(encloser, is_exact=True):
+            return encloser, exists, self.find(names[absent - 1])
+        # With opt-out, the lower names may have no record. Bisect: to try each of 127 labels would take as many hashes.
+        present = apex = names.index(self.apex)
+        if absent == apex:
+            return encloser, [], self.find(names[absent - 1])
+        while present - absent > 1:
+            middle = (absent + present) // 2
+            if self.find(names[middle], is_exact=True):
+                present = middle
+            else:
+                absent = middle
+        return names[present], self.find(names[present], is_exact=True), self.find(names[absent])

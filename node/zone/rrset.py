@@ -36,6 +36,10 @@ DEFAULT_TTL = 3600
 RDATA_BYTES_MAX = 65_535
 RDATAS_MAX = 1_000
 STRING_BYTES_MAX = 255
+NSEC3_ITERATIONS_MAX = 50
+"""As in BIND 9.20. Each negative response repeats them, and many resolvers do not verify more (RFC 9276 section 3.2)."""
+NSEC3_SALT_BYTES_MAX = 32
+"""With this salt an iteration still hashes a single block of SHA-1."""
 _TEXT_TYPES = frozenset({TXT, 56, 99, 258, 261, 262})
 """TXT, NINFO, SPF, AVC, RESINFO, WALLET: only strings."""
 _NAME_ONLY_TYPES = {7: 1, 8: 1, 9: 1, 14: 2}
@@ -200,10 +204,23 @@ def _ttl_problem(ttl: int) -> str | None:
     return f"the ttl {ttl} is not between 0 and {TTL_MAX} (RFC 2181 section 8)"
 
 
+def hashing_problem(parameters: bytes) -> str | None:
+    """Return why hashing with the rdata of an NSEC3PARAM would make queries too expensive, or None."""
+    iterations, salt = int.from_bytes(parameters[2:4], "big"), parameters[5:]
+    advice = "sign the zone with 0 iterations and no salt (RFC 9276)"
+    if iterations > NSEC3_ITERATIONS_MAX:
+        return f"NSEC3 can have at most {NSEC3_ITERATIONS_MAX} iterations, not {iterations}; {advice}"
+    if len(salt) > NSEC3_SALT_BYTES_MAX:
+        return f"the salt of NSEC3 can have at most {NSEC3_SALT_BYTES_MAX} bytes, not {len(salt)}; {advice}"
+    return None
+
+
 def rdata_problem(type_: int, rdata: bytes) -> str | None:
     """Return why the bytes are not valid data of the type, or None."""
     if len(rdata) > RDATA_BYTES_MAX:
         return f"a record has {len(rdata)} bytes, {RDATA_BYTES_MAX} are allowed"
+    if type_ == NSEC3PARAM and (problem := hashing_problem(rdata)):
+        return problem
     length = _FIXED_SIZES.get(type_)
     if length is not None and len(rdata) != length:
         return f"a record of type {type_to_text(type_)} has {length} bytes, not {len(rdata)}"

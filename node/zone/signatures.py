@@ -33,8 +33,6 @@ from node.zone.zone import sort_names
 Names = Mapping[Name, Mapping[int, RRset]]
 
 SOON_S = 3 * 86_400
-VALIDATED_ITERATIONS_MAX = 50
-"""BIND and others treat zones with more NSEC3 iterations as unsigned (RFC 9276 section 3.2)."""
 _OPT_OUT = 1
 _NO_DENIAL = "there is none, so resolvers reject answers that deny something here"
 _KEYS_OF_TAG_MAX = 4
@@ -94,9 +92,6 @@ class SignatureCheck:
         yield from self._signatures(signed, pause)
         yield from self._times()
         parameters = read_parameters(apex.get(NSEC3PARAM))
-        if parameters is not None and parameters[0] > VALIDATED_ITERATIONS_MAX:
-            text = f"{parameters[0]} iterations; with more than {VALIDATED_ITERATIONS_MAX}, many resolvers do not verify the zone"
-            yield Finding("warning", self._origin, NSEC3PARAM, text)
         if parameters is not None:
             yield from self._hashed_chain(signed, parameters, pause)
         elif NSEC in apex:

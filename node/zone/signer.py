@@ -36,6 +36,7 @@ from node.zone.rrset import (
     SOA,
     RRset,
     canonical_rdatas,
+    hashing_problem,
 )
 from node.zone.serial import add
 from node.zone.zone import (
@@ -83,16 +84,15 @@ SIGNATURES_PER_NAME: Final = 4
 _SEARCHED_PER_NAME: Final = 5_000
 """To search so many names takes as long as to sign one."""
 
-ITERATIONS_MAX = 500
-"""Zones with more (RFC 9276 recommends 0) are served without NSEC3 proofs, which would cost too much."""
+_PARAMETERS_READ_MAX = 8
+"""Queries read so many NSEC3PARAM records of a zone. It has two while its salt changes."""
 
 
 def read_parameters(parameters: RRset | None) -> tuple[int, bytes] | None:
     """Return iterations and salt of an NSEC3PARAM (section 4.2); algorithm 1 is the only one."""
-    for rdata in () if parameters is None else parameters.rdatas:
-        iterations = int.from_bytes(rdata[2:4], "big")
-        if rdata[0] == 1 and len(rdata) == 5 + rdata[4] and iterations <= ITERATIONS_MAX:
-            return iterations, rdata[5:]
+    for rdata in () if parameters is None else parameters.rdatas[:_PARAMETERS_READ_MAX]:
+        if len(rdata) >= 5 and rdata[0] == 1 and len(rdata) == 5 + rdata[4] and not hashing_problem(rdata):
+            return int.from_bytes(rdata[2:4], "big"), rdata[5:]
     return None
 
 

@@ -2,6 +2,7 @@
 
 import mmap
 import os
+import secrets
 import time
 from collections import deque
 
@@ -128,6 +129,14 @@ def _withdraw(words: memoryview) -> None:
     words[layout.WORD_NOTICES] += 1
 
 
+def _random_prime() -> int:
+    """Return a number of 56 bits that passes Fermat's test. The compiled reader's sums have room for no more bits."""
+    while True:
+        candidate = secrets.randbits(55) | 1 << 55 | 1
+        if pow(2, candidate - 1, candidate) == 1:
+            return candidate
+
+
 class Slots:
     """Hash table from a node's key to its block."""
 
@@ -140,7 +149,19 @@ class Slots:
         self.used = 0
         """Number of words that are not empty, including deleted ones."""
         self.live = 0
+        self._modulus, self._multiplier = _random_prime(), secrets.randbits(64) | 1
+        heap.publish(layout.WORD_HASH_MODULUS, self._modulus)
+        heap.publish(layout.WORD_HASH_MULTIPLIER, self._multiplier)
         self._switch(self._BITS_MIN)
+
+    def hash(self, number: int, name: bytes) -> int:
+        """Return 32 bits for a name in the zone with this number.
+
+        They depend on a secret prime, as in Karp and Rabin's fingerprints. With a public function such as CRC-32, a
+        zone could have thousands of names with one hash, and queries would compare them all.
+        """
+        rest = (int.from_bytes(name, "little") << 64 | number) % self._modulus
+        return (rest ^ rest >> 29) * self._multiplier >> 32 & 0xFFFF_FFFF
 
     def reserve(self, more: int) -> None:
         """Grow for this number of new nodes; readers switch to the larger array with a single store."""

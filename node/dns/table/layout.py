@@ -56,6 +56,8 @@ WORD_CLASSES = 8
 WORD_EXPIRY = 9
 """When workers stop answering from the table, in milliseconds of the monotonic clock; or ``NEVER``."""
 NEVER = 0
+WORD_HASH_MODULUS, WORD_HASH_MULTIPLIER = 10, 11
+"""The secret numbers of ``Slots.hash``."""
 
 PAGE_BYTES = 4096
 READERS_MAX = 64

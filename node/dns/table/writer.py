@@ -8,7 +8,6 @@ import itertools
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from types import MappingProxyType
 from typing import Protocol
-from zlib import crc32
 
 import structlog
 
@@ -406,7 +405,7 @@ class TableWriter:
             if rendered is not None:
                 self.slots.reserve(1)  # most owners of NSEC3 records have no other records
                 key = _node_key(number, name)
-                hash_ = crc32(key)
+                hash_ = self.slots.hash(number, name)
                 place, known = self.slots.find(key, hash_)
                 if not known:
                     self.slots.insert(place, hash_, self.heap.put(self._mark((zone.name, name), rendered)))
@@ -454,7 +453,7 @@ class TableWriter:
         self._register((apex, name), rendered)
         self.slots.reserve(1)
         key = _node_key(number, name)
-        hash_ = crc32(key)
+        hash_ = self.slots.hash(number, name)
         place, old = self.slots.find(key, hash_)
         if rendered is None:
             self._marked.discard((apex, name))
@@ -474,7 +473,7 @@ class TableWriter:
     def _delete(self, number: int, name: Name) -> None:
         """Remove a name's block, if it has one."""
         key = _node_key(number, name)
-        place, old = self.slots.find(key, crc32(key))
+        place, old = self.slots.find(key, self.slots.hash(number, name))
         if old:
             self.slots.delete(place)
             self.heap.retire(old)

@@ -3,7 +3,7 @@
 
 #include "native.h"
 
-__extension__ typedef unsigned __int128 address_t;
+typedef uint128_t address_t;
 
 static uint32_t read32(const uint8_t *at)
 {

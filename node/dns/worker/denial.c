@@ -1,5 +1,5 @@
 /*
- * Denial of existence with the NSEC or NSEC3 records of the answer table; node/dns/denial.py has the rules.
+ * Denial of existence with the NSEC or NSEC3 records of the answer table; node/dns/zone_chain.py has the rules.
  */
 #define _GNU_SOURCE
 #include <stddef.h>
@@ -217,6 +217,27 @@ static const struct proof *find_label(const struct search *s, int label, bool *i
 }
 
 /*
+ * Move `label` from the closest encloser up to the closest name that has an NSEC3 record; return that record, or NULL.
+ *
+ * With opt-out, the lower names may have none. Bisect: to try each of 127 labels would take as many hashes.
+ */
+static const struct proof *find_provable(const struct search *s, int *label)
+{
+    bool is_match;
+    const struct proof *proof = find_label(s, *label, &is_match);
+    if (is_match) return proof;
+    int absent = *label, present = s->apex;
+    while (present - absent > 1) {
+        int middle = (absent + present) / 2;
+        find_label(s, middle, &is_match);
+        if (is_match) present = middle;
+        else absent = middle;
+    }
+    proof = find_label(s, *label = present, &is_match);
+    return is_match ? proof : NULL;
+}
+
+/*
  * Find the records that prove a negative answer, or the expansion of a wildcard. Return false if the chain has none.
  *
  * `encloser` is the label at which the closest encloser starts; 0 if the name exists.
@@ -233,9 +254,8 @@ bool prove(const uint8_t *table, uint64_t root, const struct question *q, const 
     while (q->bytes - q->starts[s.apex] > zone->apex_bytes) s.apex++;
     make_key(zone, q->name, q->bytes, &s.asked);
     if (zone->is_hashed) {
-        const struct proof *proof;
-        while (proof = find_label(&s, provable, &is_match), !is_match) /* names with opt-out have no record */
-            if (++provable > s.apex) return false;
+        const struct proof *proof = find_provable(&s, &provable);
+        if (!proof) return false;
         if (denied != EXPANSION && !add(&s, proof)) return false;
         absent = provable - 1; /* -1: the name has a record */
     }

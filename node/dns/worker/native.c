@@ -21,13 +21,14 @@
 #include "native.h"
 
 enum { TABLE_FORMAT = 8, WORD_SLOTS = 2, WORD_ZONES = 3, WORD_NOTICES = 6, WORD_LEASES = 7, WORD_CLASSES = 8 };
-enum { WORD_CONSTANTS = 4 };
+enum { WORD_CONSTANTS = 4, WORD_HASH_MODULUS = 10, WORD_HASH_MULTIPLIER = 11 };
 enum { HAS_SIGNED = 1, SOA_SIGNED = 2, HAS_SIGNATURES = 4, SIGNATURE_AFTER_SERIAL = 32 };
 enum { COUNT_SHORT = 128, COUNT_ANSWER, COUNT_OVERSIZED, COUNT_UNSENT };
 enum { COUNT_BATCHES = 135, COUNT_LIMITED, COUNT_CUT, COUNT_NATIVE, TIMES, TIME_BUCKETS = 24 };
 enum { BATCH = 64, PACKET_BYTES_MAX = 4096, OPT_FLAGS_BYTE = 7 };
 enum { TYPE_OPT = 41, TYPE_DS = 43, TYPE_RRSIG = 46, TYPE_NSEC = 47, TYPE_NSEC3 = 50, TYPE_ANY = 255, TYPES = 258, TURNS = 4096 };
 enum { FORWARD = -1, DROP = 0 };
+enum verdict { VERDICT_SEND, VERDICT_CUT, VERDICT_DROP };
 
 /* One prepared answer (layout.ANSWER); pointers, labels to avoid and the body follow. */
 struct __attribute__((packed)) record {
@@ -78,7 +79,8 @@ struct reader {
     uint8_t is_apex_length[NAME_BYTES_MAX + 1];
     uint8_t type_places[TYPES]; /* the first is for types without a counter */
     uint16_t turns[TURNS];
-    uint32_t crc_table[4][256]; /* CRC of a byte followed by so many others */
+    uint64_t hash_modulus, hash_multiplier;
+    uint64_t hash_powers[32]; /* 2**64, 2**128 and so on, modulo `hash_modulus` */
 };
 
 struct answer {
@@ -93,6 +95,9 @@ struct answer {
     const struct packed_records *signatures; /* of a record with one RRset; they follow its body */
     bool is_signed;
     uint64_t chain; /* offset of the root of the zone's NSEC or NSEC3 records */
+    bool needs_proof; /* of `denied`, with the closest encloser at this label */
+    enum denied denied;
+    int encloser;
     struct proofs proofs;
     struct client client;
 };
@@ -107,17 +112,19 @@ static void count(struct reader *r, int place, uint64_t more)
     __atomic_store_n(r->line + place, r->line[place] + more, __ATOMIC_RELAXED);
 }
 
-static uint32_t crc32_of(const struct reader *r, uint32_t crc, const uint8_t *data, int bytes)
+/* `Slots.hash` of table/heap.py. The list of zones uses it with the number 0. */
+static inline uint32_t hash_of(const struct reader *r, uint32_t number, const uint8_t *name, int bytes)
 {
-    const uint32_t (*table)[256] = r->crc_table;
-    for (; bytes >= 4; bytes -= 4, data += 4) {
-        uint32_t word;
-        memcpy(&word, data, 4);
-        crc ^= word;
-        crc = table[3][crc & 255] ^ table[2][crc >> 8 & 255] ^ table[1][crc >> 16 & 255] ^ table[0][crc >> 24];
+    const uint64_t *power = r->hash_powers;
+    uint128_t sum = number;
+    uint64_t word, last = 0;
+    for (; bytes > 8; bytes -= 8, name += 8) {
+        memcpy(&word, name, 8);
+        sum += (uint128_t)word * *power++;
     }
-    while (bytes--) crc = table[0][(crc ^ *data++) & 255] ^ crc >> 8;
-    return crc;
+    while (bytes--) last = last << 8 | name[bytes];
+    uint64_t rest = (uint64_t)((sum + (uint128_t)last * *power) % r->hash_modulus);
+    return (uint32_t)((rest ^ rest >> 29) * r->hash_multiplier >> 32);
 }
 
 /* --- names ---------------------------------------------------------------------------------------------------- */
@@ -168,10 +175,8 @@ static bool read_question(const struct reader *r, const uint8_t *packet, int byt
 
 static const struct node *find(const struct reader *r, const struct zone *zone, const uint8_t *name, int bytes)
 {
-    uint8_t head[5], length = (uint8_t)bytes;
-    memcpy(head, &zone->number, 4);
-    head[4] = length;
-    uint32_t hash = ~crc32_of(r, crc32_of(r, ~0u, head, 5), name, bytes);
+    uint8_t length = (uint8_t)bytes;
+    uint32_t hash = hash_of(r, zone->number, name, bytes);
     uint64_t slots = word_of(r, WORD_SLOTS), word;
     uint64_t mask = (1ull << (slots >> 56)) - 1, base = (slots & 0xFFFFFFFFFFFFFFull) >> 3;
     for (uint64_t at = hash & mask; (word = word_of(r, base + at)); at = (at + 1) & mask) {
@@ -200,7 +205,7 @@ static const struct zone *zone_of(const struct reader *r, const struct question 
         int bytes = q->bytes - q->starts[label];
         const uint8_t *name = q->name + q->starts[label];
         if (!r->is_apex_length[bytes]) continue;
-        for (uint32_t at = ~crc32_of(r, ~0u, name, bytes) & r->zones_mask; r->zones[at]; at = (at + 1) & r->zones_mask) {
+        for (uint32_t at = hash_of(r, 0, name, bytes) & r->zones_mask; r->zones[at]; at = (at + 1) & r->zones_mask) {
             const struct zone *zone = (const struct zone *)(list + r->zones[at]);
             if (zone->apex_bytes == bytes && !memcmp(zone->apex, name, (size_t)bytes)) return zone;
         }
@@ -253,14 +258,14 @@ static bool from_template(const struct question *q, const uint8_t *at, int templ
 }
 
 /* Answer that the name or its type does not exist; `encloser` is the label of the closest encloser. */
-static bool deny(const struct reader *r, const struct question *q, const struct zone *zone, int encloser,
-                 enum denied denied, struct answer *answer)
+static bool deny(const struct question *q, const struct zone *zone, int encloser, enum denied denied, struct answer *answer)
 {
     if (!from_template(q, zone->apex + zone->apex_bytes + zone->salt_bytes, zone->templates, answer)) return false;
     answer->flags = zone->flags[denied];
     answer->source = zone->apex;
     answer->source_bytes = zone->apex_bytes;
-    return !answer->is_signed || prove(r->table, answer->chain, q, zone, encloser, denied, &answer->proofs);
+    answer->needs_proof = answer->is_signed, answer->denied = denied, answer->encloser = encloser;
+    return true;
 }
 
 /* Return whether compression would change the answer for the label below the encloser. */
@@ -284,7 +289,7 @@ static bool take(const struct reader *r, const struct question *q, const struct 
         at += each->bytes;
     }
     if (!record && q->type == TYPE_ANY && head[2]) return false;
-    if (!record && !other) return deny(r, q, zone, encloser, NODATA, answer);
+    if (!record && !other) return deny(q, zone, encloser, NODATA, answer);
     if (!record && q->type == TYPE_DS) return false; /* of an alias: another zone may have it */
     use(q, record ? record : other, answer);
     if (encloser && is_avoided(answer->record, q->name + q->starts[encloser - 1])) return false;
@@ -295,7 +300,8 @@ static bool take(const struct reader *r, const struct question *q, const struct 
     if (!encloser || !answer->is_signed) return true;
     if (answer->record->counts[1]) /* perhaps the same proof */
         answer->proofs.present = body_of(answer->record), answer->proofs.present_bytes = answer->record->body_bytes;
-    return prove(r->table, answer->chain, q, zone, encloser, EXPANSION, &answer->proofs);
+    answer->needs_proof = true, answer->denied = EXPANSION, answer->encloser = encloser;
+    return true;
 }
 
 static bool refer(const struct question *q, const struct node *cut, struct answer *answer)
@@ -316,10 +322,10 @@ static bool expand(const struct reader *r, const struct question *q, const struc
     uint8_t wildcard[NAME_BYTES_MAX + 2] = {1, '*'};
     int bytes = q->bytes - q->starts[encloser];
     if (q->type == TYPE_DS && zone_of(r, q, 0) != zone) return false; /* a zone of ours without a delegation */
-    if (bytes + 2 > NAME_BYTES_MAX) return deny(r, q, zone, encloser, NXDOMAIN, answer);
+    if (bytes + 2 > NAME_BYTES_MAX) return deny(q, zone, encloser, NXDOMAIN, answer);
     memcpy(wildcard + 2, q->name + q->starts[encloser], (size_t)bytes);
     const struct node *node = for_client(r, q, find(r, zone, wildcard, bytes + 2), q->type, answer);
-    if (!node) return deny(r, q, zone, encloser, NXDOMAIN, answer);
+    if (!node) return deny(q, zone, encloser, NXDOMAIN, answer);
     if (node->name[node->name_bytes]) return false;
     return take(r, q, zone, node, encloser, now_ms, answer);
 }
@@ -358,27 +364,39 @@ static bool is_within(const uint8_t *address, int bytes, const struct network *n
     return false;
 }
 
-/* Count a response; return 1 to send it, 0 to drop it, 2 to truncate it. */
-static int check_rate(struct reader *r, const uint8_t *address, int bytes, const struct answer *answer, uint64_t second)
+/* Return the counters of a response's account, one for each process; NULL if the client has no rate limit. */
+static uint64_t *find_account(const struct reader *r, const uint8_t *address, int bytes, const struct answer *answer)
 {
-    if (!r->accounts || is_within(address, bytes, r->exempt, r->exempt_count)) return 1;
+    if (!r->accounts || is_within(address, bytes, r->exempt, r->exempt_count)) return NULL;
     int prefix = bytes == 4 ? r->ipv4_prefix : r->ipv6_prefix;
-    uint64_t hash = 0, total = 0; /* the bytes as one number, modulo a secret one; the highest bits select the slot */
+    uint64_t hash = 0; /* the bytes as one number, modulo a secret one; the highest bits select the slot */
     for (int i = 0; i < bytes; i++)
         hash = (hash << 8 | (i < prefix / 8 ? address[i] : i > prefix / 8 ? 0 : address[i] & 0xFF00 >> prefix % 8 & 255)) % r->modulus;
     hash = (hash << 8 | (answer->flags & 15)) % r->modulus;
     for (int i = 0; i < answer->source_bytes; i++) hash = (hash << 8 | answer->source[i]) % r->modulus;
     if (answer->client.matters) hash = (hash << 8 | answer->client.number) % r->modulus;
-    uint64_t *places = r->accounts + (hash * r->multiplier >> 48) * r->rows;
-    uint64_t own = __atomic_load_n(places + r->row, __ATOMIC_RELAXED);
-    uint64_t mine = own >> 32 == second ? (uint32_t)own + (uint64_t)((uint32_t)own < UINT32_MAX) : 1;
-    __atomic_store_n(places + r->row, second << 32 | mine, __ATOMIC_RELAXED);
+    return r->accounts + (hash * r->multiplier >> 48) * r->rows;
+}
+
+/* Return whether one more response in this second is above the rate. */
+static bool is_exhausted(const struct reader *r, const uint64_t *account, uint64_t second)
+{
+    uint64_t total = 0;
     for (uint32_t row = 0; row < r->rows; row++) {
-        uint64_t each = __atomic_load_n(places + row, __ATOMIC_RELAXED);
-        if (each >> 32 == second) total += (uint32_t)each;
+        uint64_t word = __atomic_load_n(account + row, __ATOMIC_RELAXED);
+        if (word >> 32 == second) total += (uint32_t)word;
     }
-    if (total <= r->limit) return 1;
-    return r->slip && mine % r->slip == 0 ? 2 : 0;
+    return total >= r->limit;
+}
+
+/* Count a response; return what happens to it. */
+static enum verdict charge(const struct reader *r, uint64_t *account, uint64_t second, bool is_limited)
+{
+    uint64_t own = __atomic_load_n(account + r->row, __ATOMIC_RELAXED);
+    uint64_t mine = own >> 32 == second ? (uint32_t)own + (uint64_t)((uint32_t)own < UINT32_MAX) : 1;
+    __atomic_store_n(account + r->row, second << 32 | mine, __ATOMIC_RELAXED);
+    if (!is_limited) return VERDICT_SEND;
+    return r->slip && mine % r->slip == 0 ? VERDICT_CUT : VERDICT_DROP;
 }
 
 /* --- answering ------------------------------------------------------------------------------------------------ */
@@ -457,6 +475,12 @@ static int respond(struct reader *r, const uint8_t *packet, int bytes, const uin
     q.address = address, q.width = address_bytes;
     if (packet[2] & 0x78 || !r->constants || !read_question(r, packet, bytes, &q)) return FORWARD;
     if (!resolve(r, &q, now_ms, &answer)) return FORWARD;
+    /* A response above the rate has no records, so it needs neither hashes for proofs nor the main process. */
+    uint64_t *account = q.options.is_trusted ? NULL : find_account(r, address, address_bytes, &answer);
+    bool is_limited = account && is_exhausted(r, account, now_ms / 1000);
+    if (answer.needs_proof && !is_limited &&
+        !prove(r->table, answer.chain, &q, answer.zone, answer.encloser, answer.denied, &answer.proofs))
+        return FORWARD;
     bool is_stream = r->options.transport != UDP;
     if (is_stream) q.limit_bytes = PACKET_BYTES_MAX;
     const struct record *record = answer.record;
@@ -467,14 +491,16 @@ static int respond(struct reader *r, const uint8_t *packet, int bytes, const uin
     int room = q.limit_bytes - opt_bytes - options_bytes_max(&q.options) - q.end - answer.proofs.bytes - signature_bytes;
     bool is_cut = record && record->required_bytes && record->required_bytes > room; /* 0: not prepared */
     if (is_cut && is_stream) return FORWARD;
-    if (record && !is_cut && (record->total_bytes > room || record->body_bytes != record->total_bytes)) return FORWARD;
+    bool is_whole = !record || (record->total_bytes <= room && record->body_bytes == record->total_bytes);
+    bool is_prepared = !record || record->required_bytes; /* else its account is not known */
+    if (!is_cut && !is_whole && !(is_limited && is_prepared)) return FORWARD;
     int rcode = answer.flags & 15;
     count(r, r->type_places[q.type < TYPES ? q.type : 0] * 8 + (rcode < 7 ? rcode : 7), 1);
     count(r, COUNT_NATIVE, 1);
-    int verdict = q.options.is_trusted ? 1 : check_rate(r, address, address_bytes, &answer, now_ms / 1000);
-    if (verdict == 0) return count(r, COUNT_LIMITED, 1), DROP;
+    enum verdict verdict = account ? charge(r, account, now_ms / 1000, is_limited) : VERDICT_SEND;
+    if (verdict == VERDICT_DROP) return count(r, COUNT_LIMITED, 1), DROP;
     uint32_t flags = answer.flags | (is_cut ? 0x0200u : 0);
-    if (verdict == 2) {
+    if (verdict == VERDICT_CUT) {
         count(r, COUNT_CUT, 1);
         is_cut = true;
         flags = 0x8200;
@@ -586,11 +612,14 @@ uint32_t native_refresh(struct reader *r)
     memcpy(&zones, list + 4, 4);
     while (places <= 2 * zones) places *= 2;
     if (r->zones_mask + 1 < places) return places;
+    r->hash_modulus = word_of(r, WORD_HASH_MODULUS), r->hash_multiplier = word_of(r, WORD_HASH_MULTIPLIER);
+    for (uint64_t i = 0, power = 1; i < sizeof r->hash_powers / sizeof *r->hash_powers; i++)
+        r->hash_powers[i] = power = (uint64_t)(((uint128_t)power << 64) % r->hash_modulus);
     memset(r->zones, 0, ((size_t)r->zones_mask + 1) * sizeof *r->zones);
     memset(r->is_apex_length, 0, sizeof r->is_apex_length);
     for (; zones; zones--) {
         const struct zone *zone = (const struct zone *)at;
-        uint32_t place = ~crc32_of(r, ~0u, zone->apex, zone->apex_bytes) & r->zones_mask;
+        uint32_t place = hash_of(r, 0, zone->apex, zone->apex_bytes) & r->zones_mask;
         while (r->zones[place]) place = (place + 1) & r->zones_mask;
         r->zones[place] = (uint32_t)(at - list);
         r->is_apex_length[zone->apex_bytes] = 1;

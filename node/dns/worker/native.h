@@ -9,6 +9,8 @@
 #error "the words of the table are little-endian"
 #endif
 
+__extension__ typedef unsigned __int128 uint128_t;
+
 enum { HEADER_BYTES = 12, NAME_BYTES_MAX = 255, OPT_BYTES = 11, PROOFS_MAX = 3 };
 enum { NODE_CUT = 1, NODE_DNAME = 2, NODE_LEASED = 4, NODE_CLASSES = 8 };
 

@@ -83,7 +83,9 @@ class _Reader(ctypes.Structure):
         ("is_apex_length", ctypes.c_uint8 * (_NAME_BYTES_MAX + 1)),
         ("type_places", ctypes.c_uint8 * _TYPES),
         ("turns", ctypes.c_uint16 * 4096),
-        ("crc_table", ctypes.c_uint32 * 256 * 4),
+        ("hash_modulus", ctypes.c_uint64),
+        ("hash_multiplier", ctypes.c_uint64),
+        ("hash_powers", ctypes.c_uint64 * 32),
     )
 
 
@@ -182,7 +184,6 @@ class NativeReader:
         self._answer_stream_by, self._refresh_by = found.native_answer_stream, found.native_refresh
         self._reader = _Reader()
         self._at = ctypes.addressof(self._reader)
-        self._reader.crc_table = _crc_table()
         self._reader.type_places[:] = _type_places()
         self._options = self._reader.options
         self.set_policy(Policy())
@@ -316,15 +317,3 @@ def _networks(networks: Sequence[Network]) -> "ctypes.Array[_Network]":
 def _type_places() -> list[int]:
     """Return the row of counters for each type; index 0 is for types without a row."""
     return [stats.answer_place(number, 0) // len(stats.RCODES) for number in range(_TYPES)]
-
-
-def _crc_table() -> "ctypes.Array[ctypes.Array[ctypes.c_uint32]]":
-    """Return the CRC-32 of each byte followed by 0, 1, 2 or 3 others."""
-    rows = (ctypes.c_uint32 * 256 * 4)()
-    for byte in range(256):
-        crc = byte
-        for bit in range(32):
-            crc = crc >> 1 ^ (0xEDB88320 if crc & 1 else 0)
-            if bit % 8 == 7:
-                rows[bit // 8][byte] = crc
-    return rows

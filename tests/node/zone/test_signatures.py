@@ -9,7 +9,7 @@ from cryptography.hazmat.primitives.asymmetric.ec import SECP256R1, generate_pri
 
 from node.zone.check import check_zone
 from node.zone.name import from_text
-from node.zone.rrset import DNSKEY, NSEC, NSEC3PARAM, RRSIG, A, RRset, make_rrset
+from node.zone.rrset import DNSKEY, NSEC, RRSIG, A, RRset, make_rrset
 from node.zone.zone_file import parse
 from tests.node.zone.test_check import GOOD, ORIGIN
 
@@ -74,12 +74,6 @@ def test_times_of_signatures(signed: list[RRset]) -> None:
     ended = found(signed, NOW_S + 31 * DAY_S)
     assert (1, True) == (len(ended), "its signature ended on 2027-02-14 08:00 UTC, and those of" in ended[0])
     assert "is not valid before" in found(signed, NOW_S - 2 * DAY_S)[0]
-
-
-def test_many_iterations_are_reported(signed: list[RRset]) -> None:
-    """Resolvers would silently treat the zone as unsigned."""
-    parameters = make_rrset(ORIGIN, NSEC3PARAM, 0, [b"\x01\x00\x00\x64\x00"])
-    assert any("NSEC3PARAM: 100 iterations" in each for each in found([*signed, parameters]))
 
 
 def test_the_work_is_bounded(signed: list[RRset]) -> None:

@@ -50,6 +50,11 @@ class Heap:
         self.buffer[offset : offset + 4 + len(data)] = layout.BLOCK_HEAD.pack(size) + data
         return offset
 
+    @property
+    def room_bytes(self) -> int:
+        """Size of the address space that is unused, or free again."""
+        return layout.MAPPED_BYTES - self.end + self.free_bytes
+
     def allocate_zeroed(self, size: int) -> int:
         """Allocate new memory filled with zeros."""
         return self._extend(layout.padded_size(size))

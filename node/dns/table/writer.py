@@ -2,6 +2,8 @@
 
 A change at a name affects the answers of that name, of names that depend on it, and of names above and below
 that appear or disappear. Each new block is published with a single store. Then the old block is freed.
+
+A zone that cannot be written fails alone: the main process answers for it, and its next change writes it again.
 """
 
 import itertools
@@ -28,13 +30,20 @@ from node.dns.table.dependencies import (
     node_exists,
     soa_signatures,
 )
-from node.dns.table.heap import Heap, Slots
-from node.dns.table.render import Choices, RenderedNode, Renderer, names_with_lookups, node_flags
+from node.dns.table.heap import Heap, Slots, TableFull
+from node.dns.table.render import (
+    Choices,
+    RenderedNode,
+    Renderer,
+    names_with_lookups,
+    node_flags,
+    unprepared_zone,
+)
 from node.dns.zone_chain import ZoneChain, has_chain
 from node.faults import Fault, faults
 from node.state.state import Changed
 from node.zone.lease import LeaseKey
-from node.zone.name import Name, is_within, to_text
+from node.zone.name import Name, is_within, plain, to_text
 from node.zone.name_tree import NameNode
 from node.zone.zone import Zone
 
@@ -42,6 +51,7 @@ logger = structlog.get_logger()
 
 _FAILURES_LOGGED_MAX = 10
 """Maximum number of log lines on names that cannot be rendered."""
+_ZONE_FAILED = "table_lacks_zone"
 
 Key = tuple[Name, Name]
 """Zone and name."""
@@ -107,6 +117,8 @@ class TableWriter:
         self._zones: dict[Name, Zone] = {}
         self._numbers: dict[Name, int] = {}
         self._next_number = 1
+        self._failed: dict[Name, tuple[Zone, Fault]] = {}
+        """Zones that could not be written. They have a row and a serial, but no names."""
         self._cells: dict[Name, int] = {}
         """Index of each zone's serial word; the word with the root of its chain follows."""
         self._chains: dict[Name, ChainWriter] = {}
@@ -115,6 +127,8 @@ class TableWriter:
         self._rows: dict[Name, bytes] = {}
         self._shown_rows = b""
         self.render_failures = 0
+        """Names that the main process answers for after an internal error."""
+        self._logged_failures = 0
         self._depends: dict[Key, frozenset[Name]] = {}
         self._dependents: dict[Name, set[Key]] = {}
         self._serials: dict[Key, frozenset[Name]] = {}
@@ -155,24 +169,24 @@ class TableWriter:
         """New delegations and DNAMEs of signed zones: they hide the names below before these lose their signatures."""
         for apex in self._candidates(zones, changed):
             before, after = self._zones.get(apex), zones.get(apex)
-            if before is after:
+            if after is (self._failed[apex][0] if apex in self._failed else before):
                 continue
             if after is None:
                 vanished.append(apex)
-            elif before is not None and begins_signing(before, after):
-                self._add_chain(before, after, changed, stale)
-                hidden.append(apex)
-            elif before is None or not has_same_traits(before, after):
+            elif before is None or not self._change_in_place(before, after, changed, stale, cuts, hidden):
                 rebuilt.append(apex)
-            elif self._change(before, after, changed, stale, cuts):
-                hidden.append(apex)
         for key in self._leases.keys() if changed is None else changed.leases:
             self._collect_leased(key, stale)
         if vanished or rebuilt:
             self._restructure(vanished, rebuilt, stale, pause)
         for apex, name in itertools.chain(cuts, stale):
             if apex in self._zones:
-                self._refresh(apex, name)
+                try:
+                    self._refresh(apex, name)
+                except TableFull:
+                    raise  # any zone may have filled it; a new table shows which one does not fit
+                except Exception as error:
+                    self._fail_zone(self._zones[apex], error, pause)
                 pause()
         for apex in (*hidden, *rebuilt):
             if apex in self._chains:
@@ -195,8 +209,12 @@ class TableWriter:
 
     def is_small(self, zones: Zones, changed: Changed | None, names_max: int) -> bool:
         """Say whether a change renders only a few names, without comparing whole zones."""
-        if self._cost(zones, changed) > names_max:
-            return False
+        try:
+            return self._cost(zones, changed) <= names_max and self._lists_all_changes(zones, changed)
+        except Exception:
+            return False  # ``publish`` meets the same error, and reports it for its zone
+
+    def _lists_all_changes(self, zones: Zones, changed: Changed | None) -> bool:
         pairs = ((self._zones.get(apex), zones.get(apex)) for apex in (changed.zones if changed else ()))
         return changed is None or all(
             before is None or after is None or lists_all_changes(changed, before, after)
@@ -226,6 +244,12 @@ class TableWriter:
         self._is_withdrawn = True
         self.heap.withdraw()
 
+    def report_failed_zones(self) -> None:
+        """Replace the problems that an earlier table has reported with those of this one."""
+        faults.end_all(_ZONE_FAILED)
+        for _, fault in self._failed.values():
+            faults.begin(fault, fault.subject)
+
     def is_wasteful(self, bytes_min: int) -> bool:
         """Say whether most of the memory is free blocks."""
         return self.heap.free_bytes > max(bytes_min, (self.heap.end - layout.HEAP_OFFSET) // 2)
@@ -234,8 +258,34 @@ class TableWriter:
 
     def _candidates(self, zones: Zones, changed: Changed | None) -> Iterable[Name]:
         if changed is None:
-            return dict.fromkeys((*self._zones, *zones))
+            return dict.fromkeys((*self._zones, *self._failed, *zones))
         return changed.zones
+
+    def _change_in_place(
+        self,
+        before: Zone,
+        after: Zone,
+        changed: Changed | None,
+        stale: dict[Key, None],
+        cuts: list[Key],
+        hidden: list[Name],
+    ) -> bool:
+        """Add a zone's change to the work of ``publish``; return False if the whole zone must be written again."""
+        try:
+            if begins_signing(before, after):
+                self._add_chain(before, after, changed, stale)
+                hidden.append(after.name)
+            elif not has_same_traits(before, after):
+                return False
+            elif self._change(before, after, changed, stale, cuts):
+                hidden.append(after.name)
+        except TableFull:
+            raise
+        except Exception as error:
+            self._log_failure(after.name, error)
+            self._zones[after.name] = before  # the table still has these names
+            return False
+        return True
 
     def _change(
         self, before: Zone, after: Zone, changed: Changed | None, stale: dict[Key, None], cuts: list[Key]
@@ -267,7 +317,7 @@ class TableWriter:
             self._unsettled.add(apex)
         self._show_serial(after)
         if has_new_soa:
-            self._rows[apex] = self._render_row(self._numbers[apex], after)
+            self._rows[apex] = self._renderer.zone(self._numbers[apex], after)
             self._show_zones()
             stale.update(dict.fromkeys(self._serial_users.get(apex, ())))
         return is_hidden
@@ -277,7 +327,7 @@ class TableWriter:
         apex = after.name
         self._chains[apex] = ChainWriter(self.heap, self._cells[apex] + 1)
         self._change(before, after, changed, stale, [])
-        self._rows[apex] = self._render_row(self._numbers[apex], after)
+        self._rows[apex] = self._renderer.zone(self._numbers[apex], after)
         self._show_zones()
         names = itertools.chain(names_with_lookups(after), self._class_names.get(self._numbers[apex], ()))
         stale.update(dict.fromkeys((apex, name) for name in names))
@@ -296,10 +346,15 @@ class TableWriter:
 
     def _show_serial(self, zone: Zone) -> None:
         """Publish a zone's serial with its signature."""
-        cell, signatures = self._cells[zone.name], soa_signatures(zone)
+        signatures = soa_signatures(zone)
         data = b""
         if len(signatures) == 1 and zone.name not in self._unsettled:
             data = layout.SIGNATURE_HEAD.pack(len(signatures[0])) + signatures[0]
+        self._publish_serial(zone, data)
+
+    def _publish_serial(self, zone: Zone, data: bytes) -> None:
+        """``data`` is the block with the signature, or empty."""
+        cell = self._cells[zone.name]
         old = self.heap.words[cell]
         block = (old >> 32) * layout.UNIT_BYTES
         start = block + layout.BLOCK_HEAD.size
@@ -364,9 +419,16 @@ class TableWriter:
         for chain in chains:
             chain.hide()
         for apex in vanished:
-            del self._zones[apex], self._numbers[apex], self._rows[apex]
+            self._zones.pop(apex, None)
+            self._numbers.pop(apex, None)
+            del self._rows[apex]
+            self._end_failure(apex)
         for zone in [self._source[apex] for apex in rebuilt]:
-            self._build(zone, pause)
+            try:
+                self._build(zone, pause)
+                self._end_failure(zone.name)
+            except Exception as error:
+                self._fail_zone(zone, error, pause)
         self._show_zones()
         self._building.difference_update(vanished, rebuilt)
         for name in [
@@ -375,26 +437,63 @@ class TableWriter:
             stale.update(dict.fromkeys(self._dependents.get(name, ())))
             pause()
         for zone, number in gone:
-            for name in itertools.chain(zone.nodes, self._class_names.pop(number, ())):
-                if zone.name not in self._zones:
-                    self._marked.discard((zone.name, name))
-                self._delete(number, name)
-                pause()
+            self._delete_names(zone, number, pause)
         for chain in chains:
-            for block in chain.blocks():
-                self.heap.retire(block)
-                pause()
+            self._free_chain(chain, pause)
+
+    def _delete_names(self, zone: Zone, number: int, pause: Pause) -> None:
+        """Remove the names of a zone whose number readers no longer use."""
+        for name in itertools.chain(zone.nodes, self._class_names.pop(number, ())):
+            if zone.name not in self._zones:
+                self._marked.discard((zone.name, name))
+            self._delete(number, name)
+            pause()
+
+    def _free_chain(self, chain: ChainWriter, pause: Pause) -> None:
+        for block in chain.blocks():
+            self.heap.retire(block)
+            pause()
+
+    def _fail_zone(self, zone: Zone, error: Exception, pause: Pause) -> None:
+        """Leave a zone to the main process, report that, and free its memory. It reads none of the zone's records."""
+        apex, text = zone.name, plain(zone.name)
+        self._log_failure(apex, error)
+        cause = "it does not fit into the answer table"
+        if not isinstance(error, TableFull):
+            cause = 'an internal error happened; see "table.render_failed" in its log'
+        fault = Fault(_ZONE_FAILED, "warning", f"the zone {text} is answered slowly: {cause}", text)
+        faults.begin(fault, text)
+        self._failed[apex] = zone, fault
+        self._zones.pop(apex, None)
+        number, chain = self._numbers.pop(apex, None), self._chains.pop(apex, None)
+        if apex in self._cells:  # aliases in other zones may lead to this one's SOA
+            self._publish_serial(zone, b"")
+        self._rows[apex] = unprepared_zone(apex)
+        self._show_zones()
+        if chain is not None:
+            chain.hide()
+            self._free_chain(chain, pause)
+        if number is not None:
+            self._delete_names(zone, number, pause)
+
+    def _end_failure(self, apex: Name) -> None:
+        if self._failed.pop(apex, None) is not None:
+            faults.end(_ZONE_FAILED, plain(apex))
 
     def _build(self, zone: Zone, pause: Pause) -> None:
-        """Write all names of a zone under a new number, which no reader knows yet."""
+        """Write all names of a zone under a new number, which no reader knows yet.
+
+        Raises ``TableFull`` if they need more than half of the room, so that one zone leaves some for the others.
+        """
+        room_bytes = self.heap.room_bytes // 2
         number = self._next_number
         self._next_number += 1
+        self._zones[zone.name] = zone
+        self._numbers[zone.name] = number
         cell = self._cells.get(zone.name)
         if cell is None:
             cell = self._cells[zone.name] = self.heap.allocate_zeroed(layout.UNIT_BYTES) >> 3
         self._show_serial(zone)
-        self._zones[zone.name] = zone
-        self._numbers[zone.name] = number
         self.slots.reserve(len(zone.nodes) - len(zone.nsec3_owners))
         of_classes = self.classes.below if (zone.name, zone.name) in self.classes else {}
         for name in itertools.chain(
@@ -403,6 +502,9 @@ class TableWriter:
             rendered = self._render(number, zone, name)
             self._register((zone.name, name), rendered)
             if rendered is not None:
+                room_bytes -= len(rendered.block)
+                if room_bytes < 0:
+                    raise TableFull(f"{plain(zone.name)} needs more than half of the room in the answer table")
                 self.slots.reserve(1)  # most owners of NSEC3 records have no other records
                 key = _node_key(number, name)
                 hash_ = self.slots.hash(number, name)
@@ -414,7 +516,7 @@ class TableWriter:
             chain = self._chains[zone.name] = ChainWriter(self.heap, cell + 1)
             owners = ((name, zone.nodes[name]) for name in ZoneChain(zone).owners)
             chain.update(self._proofs(zone, owners, pause))
-        self._rows[zone.name] = self._render_row(number, zone)
+        self._rows[zone.name] = self._renderer.zone(number, zone)
 
     def _render(self, number: int, zone: Zone, name: Name) -> RenderedNode | None:
         """Return a name's block; on an internal error ``respond`` answers for the name."""
@@ -424,24 +526,20 @@ class TableWriter:
             rendered = render_classes(self._renderer, self.classes, self._source, number, zone, name)
         except Exception as error:
             self._log_failure(name, error)
-            return self._renderer.unprepared_node(number, zone, name)
+            unprepared = self._renderer.unprepared_node(number, zone, name)
+            self.render_failures += 1
+            text = (
+                'some names are answered slowly after an internal error; see "table.render_failed" in its log'
+            )
+            faults.begin(Fault("table_incomplete", "warning", text))
+            return unprepared
         if rendered is not None and rendered.variants:
             self._class_names.setdefault(number, set()).add(name)
         return rendered
 
-    def _render_row(self, number: int, zone: Zone) -> bytes:
-        """Return a zone's row; on an internal error ``respond`` answers for the zone."""
-        try:
-            return self._renderer.zone(number, zone)
-        except Exception as error:
-            self._log_failure(zone.name, error)
-            return self._renderer.unprepared_zone(number, zone)
-
     def _log_failure(self, name: Name, error: Exception) -> None:
-        self.render_failures += 1
-        text = 'some names are answered slowly after an internal error; see "table.render_failed" in its log'
-        faults.begin(Fault("table_incomplete", "warning", text))
-        if self.render_failures <= _FAILURES_LOGGED_MAX:
+        self._logged_failures += 1
+        if self._logged_failures <= _FAILURES_LOGGED_MAX:
             logger.error("table.render_failed", name=to_text(name), exc_info=error)
 
     # --- showing ---------------------------------------------------------------------------------

@@ -11,11 +11,10 @@ from itertools import islice
 import msgspec
 
 from node.zone.name import (
+    LABEL_BYTES_MAX,
     NAME_BYTES_MAX,
     ROOT,
-    BadName,
     Name,
-    from_wire,
     is_within,
     iter_ancestors,
     wildcard_of,
@@ -182,9 +181,8 @@ def targets_of(rrset: RRset) -> Iterator[Name]:
         return
     targets: set[Name] = set()
     for rdata in rrset.rdatas:
-        try:
-            name = from_wire(_name_at(rdata, start))
-        except BadName:
+        name = _name_at(rdata, start)
+        if name is None:
             continue
         # RFC 9460 section 2.5.2: a SVCB record's "." means the owner, unless the record is an alias (priority 0).
         if name == ROOT and rrset.type in (SVCB, HTTPS):
@@ -196,12 +194,14 @@ def targets_of(rrset: RRset) -> Iterator[Name]:
             yield name
 
 
-def _name_at(rdata: bytes, start: int) -> bytes:
-    """Return the uncompressed name at an offset in an rdata."""
-    position = start
-    while position < len(rdata) and rdata[position]:
-        position += 1 + rdata[position]
-    return rdata[start : position + 1]
+def _name_at(rdata: bytes, start: int) -> Name | None:
+    """Return the uncompressed name at an offset in an rdata, in lower case; None if there is no valid one."""
+    position, end = start, min(len(rdata), start + NAME_BYTES_MAX)
+    while position < end and 0 < (length := rdata[position]) <= LABEL_BYTES_MAX:
+        position += 1 + length
+    if position >= end or rdata[position]:
+        return None
+    return Name(rdata[start : position + 1].lower())
 
 
 NAME_STARTS = {NS: 0, MX: 2, SRV: 6, SVCB: 2, HTTPS: 2}

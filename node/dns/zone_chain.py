@@ -3,6 +3,8 @@
 An unsigned zone gives no proofs. A proof takes at most 11 hashed names. ``worker/denial.c`` has the same rules.
 """
 
+from functools import lru_cache
+
 from node.dns.tree_walk import enabled_rrset, signatures
 from node.zone.name import NAME_BYTES_MAX, Name, iter_ancestors, parent
 from node.zone.rrset import NSEC, NSEC3, NSEC3PARAM, RRset
@@ -11,6 +13,9 @@ from node.zone.zone import Zone
 
 Proof = tuple[RRset, ...]
 """An NSEC or NSEC3 record with its signatures."""
+
+cached_owner = lru_cache(maxsize=256)(hashed_owner)
+"""The answers of one name in the table repeat the same proofs for each type."""
 
 
 def has_chain(zone: Zone) -> bool:
@@ -38,7 +43,7 @@ class ZoneChain:
         """Return the name's record, or else the one whose span contains the name, unless ``is_exact``."""
         owner: Name | None = name
         if self.parameters is not None:
-            owner = hashed_owner(name, self.zone.name, *self.parameters)
+            owner = cached_owner(name, self.zone.name, *self.parameters)
         if owner is None or not self.owners:
             return []
         proof = self.proof(owner if is_exact else self.owners.at_or_before(owner))

@@ -23,6 +23,19 @@ from node.zone.zone import Zone, rrset_hash, soa_with_serial
 NodeChange = tuple[Name, NameNode, NameNode]
 """A name with its old and new node; ``NO_NODE`` where it has none."""
 
+NAME_STEPS_MAX = 10_000
+"""Maximum work for the answers of one name, in names looked up and records rendered. A usual name takes under 100."""
+
+
+class TooMuchWork(Exception):
+    """The answers of a name take more than ``NAME_STEPS_MAX``."""
+
+
+def count_records(answer: Answer) -> int:
+    """Return the number of records in all sections."""
+    rrsets = (*answer.answer, *answer.authority, *answer.glue, *answer.additional)
+    return sum(len(rrset.rdatas) for rrset in rrsets)
+
 
 def exists(zone: Zone, name: Name) -> bool:
     """Say whether the name exists, regardless of delegations and DNAMEs above it."""
@@ -35,11 +48,12 @@ def node_exists(node: NameNode) -> bool:
 
 
 class DependencyTracker(Mapping[Name, Zone]):
-    """All zones as seen from one name, without delegations and DNAMEs above it."""
+    """All zones as seen from one name, without delegations and DNAMEs above it. Lookups raise ``TooMuchWork``."""
 
     def __init__(self, zones: Mapping[Name, Zone], home: Zone, name: Name) -> None:
         self._zones = zones
         self._name = name
+        self._steps = 0
         self._above = frozenset(iter_ancestors(name)) - {name}
         self._home = home.name
         self._seen: set[Name] = set()
@@ -57,6 +71,7 @@ class DependencyTracker(Mapping[Name, Zone]):
 
     def note(self, answer: Answer) -> None:
         """Record the targets in an answer."""
+        self._charge(count_records(answer))
         for rrset in (*answer.answer, *answer.authority):
             self._targets.update(targets_of(rrset))
             if rrset.type == SOA:
@@ -80,6 +95,7 @@ class DependencyTracker(Mapping[Name, Zone]):
     def record_visit(self, name: Name, node: NameNode | None) -> NameNode | None:
         """Record the lookup of a name; return its node."""
         self._seen.add(name)
+        self._charge(1)
         if node is not None and name in self._apexes and name != self._home and node.get(DNAME) is not None:
             self._targets.add(name)  # its DNAME affects all names below
         if node is not None and node.get(RRSIG) is not None:
@@ -98,6 +114,11 @@ class DependencyTracker(Mapping[Name, Zone]):
             return node
         shown = tuple(rrset for rrset in node.rrsets if rrset.type not in hidden)
         return msgspec.structs.replace(node, plain=shown, packed=b"")
+
+    def _charge(self, steps: int) -> None:
+        self._steps += steps
+        if self._steps > NAME_STEPS_MAX:
+            raise TooMuchWork
 
     def _watch(self, zone: Zone) -> "_WatchedZone":
         watched = self._watched.get(zone.name)

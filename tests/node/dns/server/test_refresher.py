@@ -42,7 +42,8 @@ from node.state.secondary_zones import followed_members
 from node.zone.catalog import Catalog
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
-from node.zone.rrset import SOA, TXT
+from node.zone.rrset import NSEC3PARAM, SOA, TXT, RRset
+from node.zone.zone import Replacement, with_changes
 from raft.proposal import Committed
 from tests.node.dns.log import KEYS
 from tests.node.dns.test_tsig import dnspython_key
@@ -135,6 +136,15 @@ def test_differences_that_do_not_fit_cause_axfr_and_older_serials_need_force(pai
     assert "serial 1 is older" in pair.refresh().problem
     accept(pair.ours, RequestRefresh((SHOP,), force=True))
     assert ("", True) == (pair.refresh().problem, pair.is_equal())
+
+
+def test_expensive_nsec3_parameters_are_a_problem(pair: Pair) -> None:
+    """The secondary keeps its version. Our own primaries refuse such a record, so it is put past the log."""
+    state, parameters = pair.primary.state, RRset(SHOP, NSEC3PARAM, 0, (b"\1\0\1\xf4\0",))
+    zone = with_changes(state.zones[SHOP], [Replacement(SHOP, NSEC3PARAM, parameters)], state.index)
+    pair.primary.state = replace(state, zones=state.zones.set(SHOP, zone))
+    assert "at most 50 iterations, not 500" in pair.refresh().problem
+    assert pair.ours.state.zones[SHOP].get(SHOP, NSEC3PARAM) is None
 
 
 def test_timers(pair: Pair) -> None:

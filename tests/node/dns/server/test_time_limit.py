@@ -1,0 +1,78 @@
+"""A flood of expensive queries gets a fixed share of the main process, and harms no other zone."""
+
+from typing import Any
+
+import dns.message
+import pytest
+
+from node.dns.message import SERVFAIL, opt_record
+from node.dns.query_types import Outcome
+from node.dns.respond import respond
+from node.dns.server import dns_server, time_limit
+from node.dns.server.dns_server import DnsServer, DnsSettings
+from node.faults import faults
+from node.zone.name import from_text
+from node.zone.rrset import A
+from tests.node.dns.tables import packet
+from tests.node.dns.zones import view, zones
+
+ZONES = zones({f"z{number}.": "* A 192.0.2.1\n" for number in range(10)})
+EXPENSIVE_S = 0.03
+
+
+class Server:
+    """A server with simulated clocks, on which queries that contain "slow" are expensive."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.now_s = self.busy_s = 0.0
+        monkeypatch.setattr(faults, "_faults", {})
+        monkeypatch.setattr(dns_server.time, "thread_time", lambda: self.busy_s)
+        monkeypatch.setattr(dns_server, "respond", self._respond)
+        self.server = DnsServer(DnsSettings(()), lambda: view(ZONES))
+        self.server._time_limit = time_limit.TimeLimit(lambda: self.now_s)
+
+    def _respond(self, query: bytes, *arguments: Any) -> Outcome:
+        self.busy_s += EXPENSIVE_S if b"slow" in query else 0
+        return respond(query, *arguments)
+
+    def rcode(self, name: str, type_: int = A, option: bytes = b"") -> int:
+        self.now_s += 0.01
+        opt = opt_record(((65_001, option),), 0, 1232, dnssec_ok=False)
+        response = self.server.answer_datagram(
+            packet(from_text(name), type_, edns=1232)[:-11] + opt, "192.0.2.9"
+        )
+        assert isinstance(response, bytes)
+        return dns.message.from_wire(response).rcode()
+
+
+@pytest.mark.parametrize("zone_count", [1, 9])
+def test_flood_gets_a_fixed_share(monkeypatch: pytest.MonkeyPatch, zone_count: int) -> None:
+    server = Server(monkeypatch)
+    rcodes = {server.rcode(f"slow{number}.z{number % zone_count}.") for number in range(2_000)}
+    assert {0, SERVFAIL} == rcodes
+    assert time_limit.SHARE * server.now_s < server.busy_s < time_limit.SHARE * server.now_s + 1.5
+    assert 0 == server.rcode("www.z9.")
+    assert {f"z{number}" for number in range(zone_count)} == {fault.subject for fault in faults.present()}
+    server.now_s += 10
+    assert 0 == server.rcode("slow.z0.")
+
+
+def flood(server: Server, name: str, option: bytes = b"") -> None:
+    """Send expensive queries until one is refused. Then the clock goes back, so that the debt stays."""
+    assert any(server.rcode(name, option=option) == SERVFAIL for _ in range(100))
+    server.now_s -= 1
+
+
+def test_cheap_queries_and_transfers_go_on(monkeypatch: pytest.MonkeyPatch) -> None:
+    server = Server(monkeypatch)
+    assert [0, 0] == [server.rcode("slow.z0."), server.rcode("www.z0.")]
+    flood(server, "slow.z0.")
+    assert [0, SERVFAIL] == [server.rcode("www.z0."), server.rcode("new.z0.")]
+    assert SERVFAIL != server.rcode("z0.", 251)
+
+
+def test_long_queries_do_not_put_a_zone_into_debt(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Anybody can make such a query expensive, for any zone."""
+    server = Server(monkeypatch)
+    flood(server, "www.z0.", b"slow" * 500)
+    assert 0 == server.rcode("www.z0.")

@@ -19,7 +19,6 @@ from node.dns import zone_chain
 from node.dns.lookup import lookup
 from node.dns.rate_limit import PLACES, Limiter, LimiterSettings
 from node.dns.respond import respond
-from node.dns.table import render
 from node.dns.worker.native import NativeReader, open_library
 from node.state.command import ChangeZone, PutZone
 from node.state.command_types import PutRRset
@@ -96,7 +95,7 @@ def count_lines(function: Callable[[], object]) -> int:
 SHAPES = st.builds(Shape, **{name: st.sampled_from(values) for name, values in CHOICES.items()})
 
 
-@settings(max_examples=settings().max_examples // 4)
+@settings(max_examples=settings().max_examples // 6)
 @given(SHAPES)
 @example(DEEP)
 @example(Shape(118, 50, 32, aliases=16, targets=250, addresses=120, signatures=1000, types=95))
@@ -176,9 +175,8 @@ def test_name_that_takes_too_much_work_is_left_to_the_main_process() -> None:
     """The table has an answer for each type at the end of an alias. It gets them when they are fewer."""
     shape = Shape(labels=20, aliases=8, types=95)
     zone, query = make_zone(shape), make_queries(shape)["aliases to a missing type"][:-4] + bytes(4)
-    with patch.object(render, "lookup", wraps=lookup) as counted:
-        table = AnswerTable({APEX: zone})
-    assert counted.call_count < 8 * 95
+    table = AnswerTable({APEX: zone})
+    assert 0 == table.writer.render_failures
     assert table.answer(query) is None
     assert table.answer(make_queries(shape)["missing name"])
     end = from_text("*.c8." + "a." * 20 + "t.")

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+import structlog.testing
 
 from node.dns.table import layout, writer
 from node.dns.table.render import Renderer
@@ -23,8 +24,10 @@ TEXTS = {"bad.good.": "www A 192.0.2.1\n", "good.": "www A 192.0.2.2\nalias CNAM
 
 
 @pytest.fixture(autouse=True)
-def _own_faults(monkeypatch: pytest.MonkeyPatch) -> None:
+def _own_faults(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     monkeypatch.setattr(faults, "_faults", {})
+    with structlog.testing.capture_logs():
+        yield
 
 
 def failed_zones() -> list[str]:

@@ -27,7 +27,7 @@ from node.config.secret import Secret, SecretError
 from node.daemon.check_credentials import credential_sources
 from node.daemon.dns_settings import WORKERS_DIRECTORY, DnsComponentSettings, dns_settings
 from node.daemon.node_listeners import configured_listeners
-from node.dns.worker.udp_workers import is_supported
+from node.dns.worker.udp_workers import why_no_workers
 from node.egress import EgressPolicy
 from node.faults import Fault, faults
 from node.metrics.statsd import StatsdSettings
@@ -350,10 +350,12 @@ def _dev_secret(data_dir: Path | None) -> bytes:
 def _dev_dns(settings: DevSettings, node: str, *, has_ipv6: bool) -> DnsComponentSettings:
     folder = settings.data_dir
     listen = (f"{LOOPBACK}:{settings.dns_port}", f"[{LOOPBACK6}]:{settings.dns_port}")
+    no_workers_reason = why_no_workers()
     return DnsComponentSettings(
         listen if has_ipv6 else listen[:1],
         node,
-        udp_workers=int(is_supported()),
+        udp_workers=0 if no_workers_reason else 1,
+        no_workers_reason=no_workers_reason,
         directory=None if folder is None else folder / WORKERS_DIRECTORY,
         orphan_life_s=DEV_ORPHAN_LIFE_S,
         cookie_master=secrets.token_bytes(32),

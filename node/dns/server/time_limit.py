@@ -1,6 +1,6 @@
 """Limits the processor time that expensive queries take from the main process.
 
-A zone can have responses of 64 KiB that take a hundred times as long as a plain one. Without a limit, a few such
+A zone can have responses of 64 KiB that take hundreds of times as long as a plain one. Without a limit, a few such
 queries a second would delay the API, the probes and the queries for other zones.
 
 An expensive query puts its zone into debt, which passes with time. While the debt is too high, the zone's queries are
@@ -26,8 +26,8 @@ EXPENSIVE_S = 0.002
 SHARE = 0.2
 """The part of one processor that the expensive queries of all zones get together."""
 DEBT_S_MAX = 2.5
-_CHARGE_S_MAX = 0.1
-"""No query takes longer, but a garbage collection during one may."""
+_CHARGE_S_MAX = 0.25
+"""Three times the most expensive query known. A long garbage collection during one must not block its zone."""
 _USUAL_BYTES_MAX = 160
 """Longer queries have an account of their own: their sender can make them expensive, whatever the zone holds."""
 _READ_BYTES = HEADER_BYTES + NAME_BYTES_MAX + 128

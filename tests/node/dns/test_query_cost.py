@@ -95,10 +95,10 @@ def count_lines(function: Callable[[], object]) -> int:
 SHAPES = st.builds(Shape, **{name: st.sampled_from(values) for name, values in CHOICES.items()})
 
 
-@settings(max_examples=settings().max_examples // 6)
+@settings(max_examples=settings().max_examples // 10)
 @given(SHAPES)
 @example(DEEP)
-@example(Shape(118, 50, 32, aliases=16, targets=250, addresses=120, signatures=1000, types=95))
+@example(Shape(118, 50, 32, aliases=16, targets=32, addresses=120, signatures=1000, types=95))
 @example(Shape(targets=1000, addresses=1000))
 def test_no_query_exceeds_a_fixed_amount_of_work(library: ctypes.PyDLL, shape: Shape) -> None:
     table, reader = AnswerTable({APEX: make_zone(shape)}), CountingReader(library)

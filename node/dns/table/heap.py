@@ -51,7 +51,7 @@ class Heap:
         return offset
 
     @property
-    def room_bytes(self) -> int:
+    def available_bytes(self) -> int:
         """Size of the address space that is unused, or free again."""
         return layout.MAPPED_BYTES - self.end + self.free_bytes
 

@@ -483,9 +483,9 @@ class TableWriter:
     def _build(self, zone: Zone, pause: Pause) -> None:
         """Write all names of a zone under a new number, which no reader knows yet.
 
-        Raises ``TableFull`` if they need more than half of the room, so that one zone leaves some for the others.
+        Raises ``TableFull`` if they need more than half of the free space, so that one zone leaves some for the others.
         """
-        room_bytes = self.heap.room_bytes // 2
+        available_bytes = self.heap.available_bytes // 2
         number = self._next_number
         self._next_number += 1
         self._zones[zone.name] = zone
@@ -502,9 +502,11 @@ class TableWriter:
             rendered = self._render(number, zone, name)
             self._register((zone.name, name), rendered)
             if rendered is not None:
-                room_bytes -= len(rendered.block)
-                if room_bytes < 0:
-                    raise TableFull(f"{plain(zone.name)} needs more than half of the room in the answer table")
+                available_bytes -= len(rendered.block)
+                if available_bytes < 0:
+                    raise TableFull(
+                        f"{plain(zone.name)} needs more than half of the free space in the answer table"
+                    )
                 self.slots.reserve(1)  # most owners of NSEC3 records have no other records
                 key = _node_key(number, name)
                 hash_ = self.slots.hash(number, name)

@@ -135,7 +135,7 @@ def _withdraw(words: memoryview) -> None:
 
 
 def _random_prime() -> int:
-    """Return a number of 56 bits that passes Fermat's test. The compiled reader's sums have room for no more bits."""
+    """Return a number of 56 bits that passes Fermat's test. More would overflow the compiled reader's sums."""
     while True:
         candidate = secrets.randbits(55) | 1 << 55 | 1
         if pow(2, candidate - 1, candidate) == 1:

@@ -16,6 +16,7 @@ import ipaddress
 import random
 import secrets
 import time
+from dataclasses import replace
 from functools import lru_cache
 from urllib.parse import urlsplit
 
@@ -24,6 +25,7 @@ from node.api.http_types import LOCAL, Identity, Request
 from node.api.problem_details import Problem, outcome_problem
 from node.api.rows import DAY_MS
 from node.api.sockets import UNIX
+from node.api.token_sessions import hash_secret
 from node.api.zone_access import identity_on
 from node.state.command_types import ApiToken, RecordTokenUses
 from node.state.state import Accepted
@@ -35,7 +37,7 @@ from raft.proposal import Committed
 LOCAL_READER = Identity("local", ("read",), is_from_log=True)
 """The same before this node has caught up: the log may contain a token that it has not read yet."""
 COOKIE = "qdns_token"
-"""Cookie with the token of a dashboard user; it permits reading and the dashboard's forms."""
+"""Cookie with the session of a dashboard user; it permits reading and the dashboard's forms."""
 LEADER_CONTACT_S_MAX = 0.25
 """A node with more recent contact to the leader is not behind."""
 READ_INDEX_TIMEOUT_S = 4.0
@@ -203,7 +205,15 @@ def find_identity(context: ApiContext, secret: str) -> Identity | None:
 
     All hashes are compared, each in constant time, so the time does not depend on the token.
     """
-    digest = hashlib.sha256(secret.encode()).digest()
+    user_name = token_name(secret).partition("/")[0]
+    token_sha256 = context.token_sessions.find_token(secret, context.now_ms())
+    if token_sha256 is None:
+        return _find_by_hash(context, hash_secret(secret), user_name)
+    identity = _find_by_hash(context, token_sha256, user_name)
+    return None if identity is None else replace(identity, is_session=True)
+
+
+def _find_by_hash(context: ApiContext, digest: bytes, user_name: str) -> Identity | None:
     found, now_ms = None, context.now_ms()
     for token in context.tokens:
         if hmac.compare_digest(digest.hex(), token.sha256.lower()):
@@ -212,19 +222,18 @@ def find_identity(context: ApiContext, secret: str) -> Identity | None:
         each = known.token
         if hmac.compare_digest(digest, each.sha256) and (not each.expires_ms or now_ms < each.expires_ms):
             found = Identity(each.name, each.scopes, is_from_log=True)
-    return found or _find_user_identity(context, secret, digest)
+    return found or _find_user_identity(context, user_name, digest)
 
 
-def _find_user_identity(context: ApiContext, secret: str, digest: bytes) -> Identity | None:
-    user_name, _, name = token_name(secret).partition("/")
+def _find_user_identity(context: ApiContext, user_name: str, digest: bytes) -> Identity | None:
     user = context.state().whole.users.get(user_name)
     for token in (each.token for each in user.tokens) if user is not None else ():
         is_current = not token.expires_ms or context.now_ms() < token.expires_ms
         if user is None or not is_current or not hmac.compare_digest(digest, token.sha256):
             continue
         if not token.scopes:
-            return Identity(user.name, user.scopes, is_from_log=True, user=user.name)
-        return Identity(f"{user.name}/{name}", token_rights(user, token), is_from_log=True)
+            return Identity(user.name, user.scopes, is_from_log=True, user=user.name, is_session=True)
+        return Identity(f"{user.name}/{token.name}", token_rights(user, token), is_from_log=True)
     return None
 
 

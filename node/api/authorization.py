@@ -64,9 +64,14 @@ def require_allowed(identity: Identity, command: Command, state: State) -> None:
         raise Problem("forbidden", f"only {command.user} can log in or create tokens as {command.user}")
     if identity.user and _is_own(identity.user, command):
         return
-    for need in dict.fromkeys((*required_scopes(command, state), *_key_scopes(command, state.signing))):
+    for need in needed_scopes(command, state):
         if not allows(identity.scopes, need):
             raise Problem("forbidden", f"the token {identity.name} lacks the scope {need}")
+
+
+def needed_scopes(command: Command, state: State) -> Iterable[Need]:
+    """Return each scope that a command needs, with those for the DNSSEC keys in it."""
+    return dict.fromkeys((*required_scopes(command, state), *_key_scopes(command, state.signing)))
 
 
 def _is_own(user: str, command: Command) -> bool:

@@ -13,6 +13,7 @@ from node.api.name_order import NameOrder
 from node.api.query_history import QueryHistory
 from node.api.replication_history import ReplicationHistory
 from node.api.status_page import StatusPage
+from node.api.token_sessions import TokenSessions
 from node.api.zone_problems import ZoneChecks
 from node.faults import Fault
 from node.health.service import Check
@@ -281,6 +282,7 @@ class ApiContext:
     downloads: RequestSlots = field(default_factory=lambda: RequestSlots(4))
     """Concurrent downloads of backups and zone files."""
     login_attempts: LoginAttempts = field(default_factory=LoginAttempts)
+    token_sessions: TokenSessions = field(default_factory=TokenSessions)
     order: NameOrder = field(default_factory=NameOrder)
     zone_checks: ZoneChecks = field(default_factory=ZoneChecks)
     requests: RequestCounts = field(default_factory=RequestCounts)

@@ -72,6 +72,8 @@ def _change_password(context: ApiContext, request: Request) -> Proposal:
     user = find_user_by_password(context, request, request.identity.user, request.form.get("current", ""))
     if user is None:
         raise invalid_body([("/current", "this is not your password")])
+    count_attempt(context, f"to log in as {user.name}")
+    request.is_confirmed = True
     return _propose(PutUser(user.name, password=_read_password(request), if_index=user.index))
 
 

@@ -123,6 +123,7 @@ def read_form(context: ApiContext, request: Request) -> None:
             )
         except (CannotDecrypt, ValueError):
             raise Problem("bad_request", "this is not a preview of the dashboard") from None
+    request.confirmation = sent.pop("confirmation", "")
     request.form = sent
     if sent.get("step") == "back":  # from a preview: the form is shown like a refused one, without an error
         raise Problem("invalid", "")

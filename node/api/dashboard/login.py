@@ -24,12 +24,12 @@ from node.api.dashboard.layout import render_problem_page, static_file
 from node.api.http_types import Compute, Identity, Proposal, Reply, Request
 from node.api.problem_details import Problem
 from node.api.routes import Route
+from node.api.token_sessions import SESSION_MS
 from node.passwords import is_password
 from node.state.command_types import AddUserToken, PutUser, RevokeUserTokens
 from node.state.state import UserState
 
 logger = structlog.get_logger()
-SESSION_MS = 12 * 3_600_000
 _COOKIE_FLAGS = "Path=/; HttpOnly; SameSite=Strict"
 OWN_PAGE = re.compile(r"/(?![/\\])[\x21-\x7e]{0,2000}")
 """A path of this site: two slashes would name another one."""
@@ -46,7 +46,7 @@ def get_static(_context: ApiContext, request: Request) -> Response:
 
 @Route("POST", "/login", None, render_problem=render_problem_page, documented=False)
 def log_in(context: ApiContext, request: Request) -> Reply:
-    """Start a session of a user, or store a valid token; only the dashboard uses the cookie."""
+    """Start a session of a user or of a token; only the dashboard uses the cookie."""
     try:
         fields = parse_qs(request.body.decode("utf-8", "replace"), max_num_fields=10)
     except ValueError:
@@ -54,15 +54,17 @@ def log_in(context: ApiContext, request: Request) -> Reply:
     user, password, secret = (fields.get(key, [""])[0].strip() for key in ("user", "password", "token"))
     if user:
         return Compute(partial(_log_in_user, context, request, user, password), kind="passwords")
-    if find_identity(context, secret) is None:
+    identity = find_identity(context, secret)
+    if identity is None or identity.is_session:  # else a stolen session could confirm its own requests
         raise BadToken("unauthorized", "Unknown or expired token.")
-    return _enter(request, secret)
+    return _enter(request, context.token_sessions.start(secret, identity.name, context.now_ms()))
 
 
 def _log_in_user(context: ApiContext, request: Request, name: str, password: str) -> Proposal:
     user = find_user_by_password(context, request, name, password)
     if user is None:
         raise BadToken("unauthorized", "Wrong name or password.")
+    count_attempt(context, f"to log in as {name}")
     return start_session(context, request, user, partial(_enter, request))
 
 
@@ -98,7 +100,6 @@ def find_user_by_password(context: ApiContext, request: Request, name: str, pass
         raise too_many_logins(f"from {request.network}", wait_s)
     user = context.state().users.get(name)
     if is_password(password, user.password if user is not None else ""):
-        count_attempt(context, f"to log in as {name}")
         return user
     attempts.add(anywhere, now_s)
     attempts.add(here, now_s)
@@ -123,7 +124,7 @@ def _enter(request: Request, secret: str) -> Response:
 
 
 def login_cookie(secret: str, *, is_https: bool) -> str:
-    """Return the cookie that logs in with a token or session."""
+    """Return the cookie that holds a session."""
     return f"{COOKIE}={secret}; {_COOKIE_FLAGS}{'; Secure' if is_https else ''}"
 
 
@@ -148,6 +149,7 @@ def asked_page(request: Request) -> str:
 async def log_out(context: ApiContext, request: Request) -> Response:
     """End the session and delete the cookie; without a quorum only the cookie."""
     secret = cookie_secret(request) or ""
+    context.token_sessions.end(secret)
     identity = find_identity(context, secret)
     if identity is not None and identity.user:
         request.identity = identity

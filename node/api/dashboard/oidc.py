@@ -11,9 +11,10 @@ from typing import Any
 from urllib.parse import parse_qsl, urlencode
 
 import structlog
-from starlette.responses import RedirectResponse, Response
+from starlette.responses import PlainTextResponse, RedirectResponse, Response
 
 from node.api.authentication import read_cookie
+from node.api.confirmation import COOKIE_S, confirmation_cookie
 from node.api.context import ApiContext, OidcSettings
 from node.api.dashboard.layout import render_problem_page
 from node.api.dashboard.login import OWN_PAGE, asked_page, count_attempt, is_https, login_cookie, start_session
@@ -58,8 +59,12 @@ def begin_login(context: ApiContext, request: Request) -> Compute:
 def _begin(settings: OidcSettings, request: Request) -> Response:
     host = request.headers.get("host", "")
     redirect_uri = f"{'https' if is_https(request) else 'http'}://{host}{PATH}/callback"
-    begun = _ask_provider(lambda: _client(settings).create_authorization_url(redirect_uri))
+    # With max_age, the provider must tell when the user has logged in (OpenID Connect Core section 3.1.2.1).
+    options = {"prompt": "login", "max_age": CLOCK_SKEW_S} if "confirm" in request.query else {}
+    begun = _ask_provider(lambda: _client(settings).create_authorization_url(redirect_uri, **options))
     kept = {key: begun[key] for key in ("state", "nonce", "code_verifier")}
+    if options:
+        kept["confirm"] = "yes"
     cookie = urlencode(kept | {"redirect_uri": redirect_uri, "page": asked_page(request)})
     flags = f"{_COOKIE_FLAGS}; Max-Age=600" + ("; Secure" if is_https(request) else "")
     return RedirectResponse(begun["url"], 303, {"Set-Cookie": f"{COOKIE}={cookie}; {flags}"})
@@ -71,7 +76,7 @@ def finish_login(context: ApiContext, request: Request) -> Compute:
     return Compute(partial(_finish, context, _admit(context, request), request), kind="oidc")
 
 
-def _finish(context: ApiContext, settings: OidcSettings, request: Request) -> Proposal:
+def _finish(context: ApiContext, settings: OidcSettings, request: Request) -> Proposal | Response:
     kept = dict(parse_qsl(read_cookie(request, COOKIE) or ""))
     if not kept.get("state") or request.query.get("state") != kept["state"]:
         raise Problem("forbidden", "this log-in was begun elsewhere or has taken too long", "log in again")
@@ -88,6 +93,12 @@ def _finish(context: ApiContext, settings: OidcSettings, request: Request) -> Pr
     user = context.state().users.get(name) or UserState(name, scopes)
 
     is_tls = request.is_tls or kept.get("redirect_uri", "").startswith("https:")
+    if "confirm" in kept:
+        _require_fresh_login(context, user, subject, claims)
+        text = f"Confirmed for {COOKIE_S // 60} minutes. Close this tab, and continue in the other one."
+        return PlainTextResponse(
+            text, headers={"Set-Cookie": confirmation_cookie(context, user, is_https=is_tls)}
+        )
 
     def respond(secret: str) -> Response:
         # A redirect would still belong to the provider's site, and the browser would not send the new cookie.
@@ -100,6 +111,16 @@ def _finish(context: ApiContext, settings: OidcSettings, request: Request) -> Pr
         return response
 
     return start_session(context, request, user, respond, account)
+
+
+def _require_fresh_login(context: ApiContext, user: UserState, subject: str, claims: dict[str, Any]) -> None:
+    """Refuse a confirmation by somebody else, or by an earlier log-in at the provider. Raises ``Problem``."""
+    if user.subject != subject:
+        raise Problem("forbidden", f"you are not logged in here as {user.name[:100]}", "log in first")
+    logged_in_s = claims.get("auth_time")
+    if not isinstance(logged_in_s, int | float) or context.now_ms() / 1000 - logged_in_s > 2 * CLOCK_SKEW_S:
+        detail = "the identity provider did not ask you to log in again"
+        raise Problem("forbidden", detail, "it must support prompt=login and max_age; or use a token")
 
 
 def read_user(settings: OidcSettings, claims: dict[str, Any]) -> tuple[str, tuple[str, ...]]:

@@ -20,6 +20,7 @@ from node.api.query_params import read_count, read_limit
 from node.api.replication_history import STEP_S, STEPS, Lags, merge_lags, step_number
 from node.api.rows import Row, event_row, push_rows
 from node.api.v1 import push
+from node.api.v1.bulk import get_backup
 from node.api.v1.events import compute_explanation, entry_row, explanation_row, read_patterns
 from node.api.v1.nodes import (
     QUERY_HISTORY_PATH,
@@ -113,6 +114,12 @@ async def post_transfer_leader(context: ApiContext, request: Request) -> Respons
     """Transfer leadership to the node in the form."""
     request.values = {"name": request.form.get("node", "")}
     return RedirectResponse(f"/cluster?done={await change_nodes(context, request, 'lead')}", 303)
+
+
+@form("/backup", "cluster:admin", is_heavy=True)
+def post_backup(context: ApiContext, request: Request) -> Reply:
+    """Download a backup. It is a form, so that it can carry a confirmation."""
+    return get_backup(context, request)
 
 
 @page("/events")

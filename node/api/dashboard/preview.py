@@ -10,6 +10,7 @@ from starlette.responses import Response
 from node.api.authorization import require_allowed
 from node.api.cancellation import raise_if_cancelled
 from node.api.check_permissions import require_permitted_checks
+from node.api.confirmation import Unconfirmed, gives_access, missing_confirmation
 from node.api.context import ApiContext
 from node.api.dashboard.layout import fields_to_repeat, redirect_after, render_page
 from node.api.http_types import Handler, Proposal, Request
@@ -102,8 +103,22 @@ def propose_or_preview(
         if entry is not None:
             changes = [change_row(each) for each in find_differences(entry, raise_if_cancelled)]
         events = [event_row(each) for each in iter_events_after(after, after.index - 1)]
+    confirmation = missing_confirmation(context, request)
+    if confirmation is not None and not gives_access(proposal.command, context.state().whole):
+        confirmation = None
     return render_page(
         "preview.html.j2", context, request, part=part, command=command, title=title, path=request.path,
         changes=changes, events=events, lines=lines or details, notes=notes,
-        can_undo=can_undo, no_undo=no_undo, sent=fields_to_repeat(context, request),
+        can_undo=can_undo, no_undo=no_undo, sent=fields_to_repeat(context, request), confirmation=confirmation,
     )  # fmt: skip
+
+
+def ask_for_confirmation(context: ApiContext, request: Request, problem: Unconfirmed) -> Response:
+    """Show a form that sends the refused one again, with a confirmation."""
+    response = render_page(
+        "confirm.html.j2", context, request, part="account", command="qdns token list", path=request.path,
+        method=problem.method, error=problem.detail if problem.is_wrong else "", reason=request.reason,
+        step=request.form.get("step"), sent=fields_to_repeat(context, request),
+    )  # fmt: skip
+    response.status_code = problem.status
+    return response

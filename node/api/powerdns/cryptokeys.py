@@ -6,6 +6,7 @@ from msgspec import Meta
 from starlette.responses import Response
 
 from node.api.authentication import require_scope
+from node.api.confirmation import require_confirmation
 from node.api.context import ApiContext
 from node.api.http_types import Proposal, Request, json_response
 from node.api.powerdns.handlers import find_zone, no_content, powerdns_route
@@ -56,6 +57,7 @@ def list_cryptokeys(context: ApiContext, request: Request) -> Response:
 @powerdns_route("GET", _KEY, "cluster:admin")
 def get_cryptokey(context: ApiContext, request: Request) -> Response:
     """PowerDNS: Show a key with its private part."""
+    require_confirmation(context, request)
     state = context.state()
     zone = find_zone(state, request).name
     key = _key(state, zone, request)

@@ -19,6 +19,7 @@ from node.api.authentication import require_scope
 from node.api.authorization import require_allowed
 from node.api.cancellation import raise_if_cancelled, until_cancelled
 from node.api.check_permissions import require_permitted_checks
+from node.api.confirmation import require_confirmation
 from node.api.context import ApiContext
 from node.api.http_types import SAFE_METHODS, Download, Proposal, Reply, Request, encode, json_response
 from node.api.models import BatchBody, Operation
@@ -55,6 +56,7 @@ def get_backup(context: ApiContext, request: Request) -> Download:
 
     Raises ``Problem`` while there is none.
     """
+    require_confirmation(context, request)
     state, at_ms = context.state(), context.now_ms()
     if not state.seeded:
         raise Problem("not_ready", "this cluster has no data yet", "qdns status")

@@ -7,6 +7,7 @@ from starlette.responses import Response
 
 from node.api import schemas
 from node.api.authentication import require_scope
+from node.api.confirmation import require_confirmation
 from node.api.context import ApiContext
 from node.api.http_types import Proposal, Request, json_response
 from node.api.names import named_zone
@@ -142,6 +143,7 @@ def post_ds_seen(context: ApiContext, request: Request) -> Proposal:
 @Route("GET", f"{_DNSSEC}/keys", "cluster:admin", returns=schemas.PrivateKeys)
 def get_keys(context: ApiContext, request: Request) -> Response:
     """Show the keys with their private parts, in the format of BIND."""
+    require_confirmation(context, request)
     state = context.state()
     zone, signing = _signed_zone(state, request)
     items = []

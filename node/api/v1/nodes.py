@@ -13,6 +13,7 @@ from node.addresses import parse_node_address
 from node.api import schemas
 from node.api.authentication import authenticate_again
 from node.api.cluster_status import node_rows
+from node.api.confirmation import require_confirmation
 from node.api.context import ApiContext, PeerAnswer
 from node.api.http_types import Request, json_response
 from node.api.models import LogBody, NodeBody, ReplaceBody
@@ -223,6 +224,8 @@ async def change_nodes(
     """Change the member that the path names; return the log index. Raises ``Problem``."""
     name = _known(context.state(), request).name
     await authenticate_again(context, request)
+    if kind in ("add", "replace"):  # a member gets all data
+        require_confirmation(context, request)
     outcome = await context.change_nodes(
         kind, name, raft=raft, role=role, member=member, actor=request.identity.name, reason=request.reason
     )

@@ -69,6 +69,11 @@ def test_log_in() -> None:
                 page.locator("[type=submit]").click()
                 page.locator("[type=submit]").click()  # consent
                 page.get_by_text(text).first.wait_for()
+            page.goto("/login/oidc?confirm")  # the provider still knows alice, but must ask again
+            page.locator("[name=login]").fill("alice")
+            page.locator("[name=password]").fill("any")
+            page.locator("[type=submit]").click()
+            page.get_by_text("Confirmed for 5 minutes").wait_for()
 
     try:
         assert provider.stdout is not None

@@ -82,9 +82,11 @@ def _api(cluster: FakeCluster, provider: Provider) -> Api:
     return Api(cluster, oidc=lambda: settings)
 
 
-def log_in(api: Api, provider: Provider, state: str | None = None, **claims: Any) -> httpx.Response:
+def log_in(
+    api: Api, provider: Provider, state: str | None = None, path: str = "/login/oidc", **claims: Any
+) -> httpx.Response:
     """Begin a log-in, let the provider send these claims, and come back."""
-    begun = api.get("/login/oidc", headers={"Referer": "http://localhost:7380/zones"})
+    begun = api.get(path, headers={"Referer": "http://localhost:7380/zones"})
     sent = {key: values[0] for key, values in parse_qs(urlsplit(begun.headers["location"]).query).items()}
     assert ("S256", "code") == (sent["code_challenge_method"], sent["response_type"])
     now_s = int(time.time())
@@ -177,3 +179,28 @@ def test_requests_are_limited_by_address(api: Api) -> None:
     assert 429 == api.get("/login/oidc").status_code
     api.client_address = "192.0.2.1"
     assert 303 == api.get("/login/oidc").status_code
+
+
+def test_confirmation_needs_a_fresh_login(api: Api, provider: Provider) -> None:
+    session = log_in(api, provider).headers.get_list("set-cookie")[0].partition(";")[0]
+    log_in(api, provider, preferred_username="bob", sub="2")
+    api.cluster.do(PutUser("alice", ("admin",)))
+    path, now_s = "/login/oidc?confirm", api.cluster.now_ms // 1000
+
+    def backup_status(confirmed: httpx.Response) -> int:
+        cookie = confirmed.headers.get("set-cookie", "").partition(";")[0]
+        return api.get("/v1/backup", headers={"Cookie": f"{session}; {cookie}"}).status_code
+
+    assert "prompt=login" in api.get(path).headers["location"]
+    assert 403 == api.get("/v1/backup", headers={"Cookie": session}).status_code
+    for claims in (
+        {},
+        {"auth_time": now_s - 3600},
+        {"auth_time": now_s, "sub": "2"},
+        {"auth_time": now_s, "sub": "2", "preferred_username": "bob"},
+    ):
+        assert 403 == backup_status(log_in(api, provider, None, path, **claims))
+    confirmed = log_in(api, provider, None, path, auth_time=now_s)
+    assert 200 == backup_status(confirmed)
+    api.cluster.now_ms += 300_000
+    assert 403 == backup_status(confirmed)

@@ -51,7 +51,8 @@ def send(api: Api, secret: str, path: str = "/account", **fields: str) -> httpx.
     shown = api.get("/account", headers=headers)
     found = re.search(r'name="form_token" value="(\w+)"', shown.text)
     assert found, shown.text
-    return api.call("POST", path, data={"form_token": found[1], "step": "commit", **fields}, headers=headers)
+    usual = {"form_token": found[1], "step": "commit", "confirmation": PASSWORD}
+    return api.call("POST", path, data=usual | fields, headers=headers)
 
 
 def test_sessions_act_as_their_user(users: Api) -> None:

@@ -1,0 +1,138 @@
+"""A session alone cannot give access that outlives it: the person must confirm such a request.
+
+The confirmation is what the session began with: the password or the token. It comes with the request and counts only
+for that one, so there is no time in which a stolen session has more rights. Users of an identity provider log in there
+again. Their browser then gets a second cookie for a few minutes, which is useless without the session.
+"""
+
+import hashlib
+import hmac
+import time
+from typing import Literal
+
+import structlog
+
+from node.api.authentication import read_cookie, request_secret, too_many_logins
+from node.api.authorization import needed_scopes
+from node.api.context import ApiContext
+from node.api.dashboard.login import find_user_by_password
+from node.api.http_types import Request
+from node.api.problem_details import Problem
+from node.api.token_sessions import hash_secret
+from node.state.class_types import ClassCommand
+from node.state.command import BatchCommand, Command
+from node.state.command_types import (
+    AddUserToken,
+    DeleteSealed,
+    DeleteTarget,
+    DeleteUser,
+    RevokeToken,
+    RevokeUserTokens,
+    RollKey,
+    SignZone,
+)
+from node.state.secondary_types import RequestRefresh
+from node.state.state import State, UserState
+
+HEADER = "qdns-confirmation"
+COOKIE = "qdns_confirmed"
+COOKIE_S = 300
+_GivesNoAccess = (
+    RevokeToken | RevokeUserTokens | DeleteUser | DeleteSealed | DeleteTarget | RequestRefresh | ClassCommand
+)
+"""All other commands of administrators need a confirmation, so a new one cannot be forgotten."""
+logger = structlog.get_logger()
+
+Method = Literal["password", "token", "oidc"]
+
+
+class Unconfirmed(Problem):
+    """The request of a session needs a confirmation, and has none or a wrong one."""
+
+    def __init__(self, method: Method, *, is_wrong: bool = False) -> None:
+        hint = f"send the {method} in the header Qdns-Confirmation, or use a token in place of the session"
+        if method == "oidc":
+            detail = "a session alone cannot do this; log in at the identity provider again"
+            hint = "open /login/oidc?confirm, or use a token in place of the session"
+        elif is_wrong:
+            detail = f"this is not the {method} with which you logged in"
+        else:
+            detail = f"a session alone cannot do this; enter your {method} again"
+        super().__init__("forbidden", detail, hint)
+        self.method = method
+        self.is_wrong = is_wrong
+
+
+def gives_access(command: Command, state: State) -> bool:
+    """Return whether a command can let somebody read or change data after the session has ended."""
+    if isinstance(command, BatchCommand):
+        return any(gives_access(step, state) for step in command.steps)
+    if isinstance(command, AddUserToken | SignZone | RollKey):  # the sender may know the key
+        return True
+    if isinstance(command, _GivesNoAccess):
+        return False
+    return any(need.word == "cluster:admin" for need in needed_scopes(command, state))
+
+
+def missing_confirmation(context: ApiContext, request: Request) -> Method | None:
+    """Return how the client would have to confirm the request; None if it has, or has no session."""
+    if not request.identity.is_session or request.is_confirmed:
+        return None
+    user = context.state().whole.users.get(request.identity.user)
+    if user is None:
+        return "token"
+    if not user.subject:
+        return "password"
+    return None if _has_logged_in_again(context, request, user) else "oidc"
+
+
+def require_confirmation(context: ApiContext, request: Request, command: Command | None = None) -> None:
+    """Refuse a session without a confirmation, unless the command gives no access. Raises ``Unconfirmed``."""
+    method = missing_confirmation(context, request)
+    if method is not None and (command is None or gives_access(command, context.state().whole)):
+        raise Unconfirmed(method)
+
+
+def confirm(context: ApiContext, request: Request, secret: str) -> None:
+    """Check the password or token that came with a request, with the limits of a log-in. Raises ``Problem``.
+
+    Call it in the thread for passwords.
+    """
+    method = missing_confirmation(context, request)
+    if method is None:
+        return
+    if method == "oidc":
+        raise Unconfirmed(method)
+    attempts, now_s = context.login_attempts, time.monotonic()
+    wait_s = attempts.wait_s(request.network, now_s)
+    if wait_s:
+        raise too_many_logins(f"from {request.network}", wait_s)
+    if method == "password":
+        is_right = find_user_by_password(context, request, request.identity.user, secret) is not None
+    else:
+        token_sha256 = context.token_sessions.find_token(request_secret(request) or "", context.now_ms())
+        is_right = hmac.compare_digest(hash_secret(secret), token_sha256 or b"")
+    if not is_right:
+        attempts.add(request.network, now_s)
+        logger.warning("login.failed", client=request.client, path=request.path)
+        raise Unconfirmed(method, is_wrong=True)
+    request.is_confirmed = True
+
+
+def confirmation_cookie(context: ApiContext, user: UserState, *, is_https: bool) -> str:
+    """Return the cookie of a user who has just logged in at the identity provider again."""
+    expires_ms = str(context.now_ms() + COOKIE_S * 1000)
+    flags = f"Path=/; HttpOnly; SameSite=Strict; Max-Age={COOKIE_S}{'; Secure' if is_https else ''}"
+    return f"{COOKIE}={expires_ms}.{_sign(context, user, expires_ms)}; {flags}"
+
+
+def _has_logged_in_again(context: ApiContext, request: Request, user: UserState) -> bool:
+    expires_ms, _, signature = (read_cookie(request, COOKIE) or "").partition(".")
+    is_ours = hmac.compare_digest(signature.encode(), _sign(context, user, expires_ms).encode())
+    return is_ours and context.now_ms() < int(expires_ms)
+
+
+def _sign(context: ApiContext, user: UserState, expires_ms: str) -> str:
+    """The first field is empty, so that no CSRF token, which has the same key, is such a signature."""
+    fields = ("", user.name, user.subject, expires_ms)
+    return hmac.new(context.form_key, "\0".join(fields).encode(), hashlib.sha256).hexdigest()

@@ -12,7 +12,7 @@ kind: Namespace
 metadata:
   name: quorumdns
   labels:
-    pod-security.kubernetes.io/enforce: baseline
+    pod-security.kubernetes.io/enforce: restricted
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -23,7 +23,7 @@ data:
   cluster.toml: |
     [cluster]
     name   = "kubernetes"
-    secret = "file:/etc/quorumdns/secrets/raft-secret"
+    secret = "credential:raft-secret"
 
     [[nodes]]
     name = "ns-0"
@@ -38,17 +38,17 @@ data:
     raft = "ns-2.nodes:7300"
 
     [raft]
-    data_dir = "/var/lib/quorumdns"
+    data_dir = "/var/lib/quorumdns/data" # the volume itself belongs to root
 
     [dns]
     listen = ["{address}:53"]
 
     [encryption]
-    secret = "file:/etc/quorumdns/secrets/encryption-secret"
+    secret = "credential:encryption-secret"
 
     [[api.tokens]]
     name  = "operator"
-    token = "file:/etc/quorumdns/secrets/api-token"
+    token = "credential:api-token"
 ---
 # Gives each pod its name. The pods must find each other before they can be ready.
 apiVersion: v1
@@ -89,6 +89,14 @@ spec:
               labelSelector:
                 matchLabels: { app: quorumdns }
       automountServiceAccountToken: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
+        sysctls: [{ name: net.ipv4.ip_unprivileged_port_start, value: "0" }] # port 53 without a capability
       terminationGracePeriodSeconds: 20
       containers:
         - name: quorumdns
@@ -96,6 +104,8 @@ spec:
           image: localhost/quorumdns:latest
           imagePullPolicy: IfNotPresent
           args: [run, -c, /etc/quorumdns/cluster.toml]
+          # The files of a Secret belong to root and to fsGroup. With "file:", nodes refuse what a group can read.
+          env: [{ name: CREDENTIALS_DIRECTORY, value: /etc/quorumdns/secrets }]
           ports:
             - { name: dns-udp, containerPort: 53, protocol: UDP }
             - { name: dns-tcp, containerPort: 53, protocol: TCP }
@@ -113,13 +123,9 @@ spec:
             requests: { cpu: 250m, memory: 256Mi }
             limits: { memory: 1Gi }
           securityContext:
-            # The files of a Secret belong to root, and nodes refuse secrets that a group can read.
-            runAsUser: 0
-            runAsGroup: 0
             readOnlyRootFilesystem: true
             allowPrivilegeEscalation: false
-            capabilities: { drop: [ALL], add: [NET_BIND_SERVICE] }
-            seccompProfile: { type: RuntimeDefault }
+            capabilities: { drop: [ALL] }
           volumeMounts:
             - { name: data, mountPath: /var/lib/quorumdns }
             - { name: configuration, mountPath: /etc/quorumdns/cluster.toml, subPath: cluster.toml }
@@ -130,7 +136,7 @@ spec:
         - name: configuration
           configMap: { name: quorumdns }
         - name: secrets
-          secret: { secretName: quorumdns, defaultMode: 0400 }
+          secret: { secretName: quorumdns, defaultMode: 0440 }
         - { name: tmp, emptyDir: { medium: Memory, sizeLimit: 64Mi } }
         - { name: run, emptyDir: { medium: Memory, sizeLimit: 64Mi } }
   volumeClaimTemplates:

@@ -103,10 +103,10 @@ def test_kubernetes_objects_are_complete() -> None:
     assert spec["selector"]["matchLabels"] == spec["template"]["metadata"]["labels"]
     text = (DEPLOY / "kubernetes.yaml").read_text()
     made = set(re.findall(r"--from-file=([\w-]+)", text))
-    assert made == set(re.findall(r"/etc/quorumdns/secrets/([\w-]+)", text))
+    assert made == set(re.findall(r"credential:([\w-]+)", text))
     (secret,) = (each["secret"] for each in spec["template"]["spec"]["volumes"] if "secret" in each)
     assert f"create secret generic {secret['secretName']} " in text
-    assert 0o400 == secret["defaultMode"]
+    assert 0o440 == secret["defaultMode"]
 
 
 def test_compose(tmp_path: Path) -> None:
@@ -139,7 +139,7 @@ def test_kubernetes(tmp_path: Path) -> None:
     (claim,) = by_kind["StatefulSet"]["spec"]["volumeClaimTemplates"]
     assert is_command(container["args"])
     mounts = {each["mountPath"]: each["name"] for each in container["volumeMounts"]}
-    assert {container["args"][-1], str(config.data_dir), "/etc/quorumdns/secrets"} <= set(mounts)
+    assert {container["args"][-1], str(config.data_dir.parent), "/etc/quorumdns/secrets"} <= set(mounts)
     assert set(mounts.values()) == {claim["metadata"]["name"], *(each["name"] for each in pod["volumes"])}
     ports = {each["name"]: each["containerPort"] for each in container["ports"]}
     assert {"dns-udp": 53, "dns-tcp": 53, "raft": 7300, "api": 7380} == ports
@@ -148,7 +148,10 @@ def test_kubernetes(tmp_path: Path) -> None:
         route, _ = find_route("GET", asked["path"].partition("?")[0])
         assert (None, True) == (route.scope, asked["port"] in ports)
     security = container["securityContext"]
-    assert {"drop": ["ALL"], "add": ["NET_BIND_SERVICE"]} == security["capabilities"]
+    assert ({"drop": ["ALL"]}, False) == (security["capabilities"], security["allowPrivilegeEscalation"])
+    assert pod["securityContext"]["runAsNonRoot"]
+    assert f"USER {pod['securityContext']['runAsUser']}:" in (DEPLOY / "Containerfile").read_text()
+    assert [{"name": "CREDENTIALS_DIRECTORY", "value": "/etc/quorumdns/secrets"}] == container["env"]
     assert security["readOnlyRootFilesystem"]
     labels = by_kind["StatefulSet"]["spec"]["template"]["metadata"]["labels"]
     assert labels == by_kind["PodDisruptionBudget"]["spec"]["selector"]["matchLabels"]

@@ -139,16 +139,21 @@ def test_pods_of_the_stateful_set_form_a_cluster(podman: list[str], lab: Lab, tm
             )
             if not path.exists():
                 path.mkdir()
+            run("chown", "-R", f"0:{spec['securityContext']['fsGroup']}", path)  # as the kubelet does
+            run("chmod", "-R", "g+rX" if name in ("secrets", "configuration") else "g+rwX", path)
             volumes.append({"name": name, "hostPath": {"path": str(path)}})
         mounts = [each | {"subPath": ""} for each in container["volumeMounts"]]
         own: dict[str, Any] = {
             "volumes": volumes,
             "containers": [container | {"volumeMounts": mounts, "ports": []}],
         }
-        own |= {"hostNetwork": True}  # the network of the lab's machine
+        # The pod has the network of the lab's machine, so its sysctls must be set there.
+        own |= {"hostNetwork": True, "securityContext": spec["securityContext"] | {"sysctls": []}}
         pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": f"pod{number}"}, "spec": spec | own}
         (tmp_path / "pod.json").write_text(json.dumps(pod))
         with lab.entered(lab.namespace(number)):
+            for sysctl in spec["securityContext"]["sysctls"]:
+                Path("/proc/sys", *sysctl["name"].split(".")).write_text(sysctl["value"])
             run(*podman, "kube", "play", tmp_path / "pod.json")
     paths = [container[each]["httpGet"]["path"] for each in ("readinessProbe", "livenessProbe")]
     wait_until(lambda: all(map(all_succeed, paths)), "the probes succeed", 120)

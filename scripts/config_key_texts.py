@@ -229,7 +229,7 @@ TEXTS: dict[str, dict[str, str]] = {
     },
     "OidcRoleTable": {"value": "value of the claim, with the wildcards `*` and `?`", "scopes": "permissions; see [HTTP API](api.md)", "claim": "name of the claim, for example `groups` or `email`"},
     "ApiTlsTable": {"cert": "certificate chain", "key": "reference to the certificate's key", "ca": "CA certificate that signed the nodes' API certificates"},
-    "TokenTable": {"name": "name of the user, shown in events", "token": "reference to the token", "scopes": "permissions; see [HTTP API](api.md)"},
+    "TokenTable": {"name": "name of the user, shown in events", "token": "reference to the token", "sha256": "SHA-256 of the token in hexadecimal, in place of `token`: then the node does not have the token", "scopes": "permissions; see [HTTP API](api.md)"},
     "NotifyTable": {
         "name": "unique name",
         "type": "kind of notification",

@@ -488,8 +488,14 @@ class TokenTable(Table):
     """[[api.tokens]]: a token for the HTTP API."""
 
     name: Word
-    token: SecretText
+    token: SecretText | None = None
+    sha256: Annotated[str, Meta(pattern=r"^[0-9a-fA-F]{64}$")] | None = None
     scopes: Annotated[list[ScopeText], Listed, Meta(min_length=1)] = default_text(["admin"])
+
+    def problems(self) -> Iterator[tuple[str, str]]:
+        """Check the keys that depend on each other."""
+        if (self.token is None) == (self.sha256 is None):
+            yield "", "set either token or sha256"
 
 
 class OidcRoleTable(Table):

@@ -22,7 +22,7 @@ from node.cluster.restore import BackupFile
 from node.cluster.signing_tasks import SigningSettings
 from node.config.model import Config
 from node.config.nodes import is_own_address
-from node.config.schema import ClusterTlsTable, NotifyTable, OidcTable, TsigTable
+from node.config.schema import ClusterTlsTable, NotifyTable, OidcTable, TokenTable, TsigTable
 from node.config.secret import Secret, SecretError
 from node.daemon.check_credentials import credential_sources
 from node.daemon.dns_settings import WORKERS_DIRECTORY, DnsComponentSettings, dns_settings
@@ -73,10 +73,7 @@ _MAIL_PORTS = {"starttls": 587, "implicit": 465, "none": 25}
 def _api_settings(config: Config, environ: Mapping[str, str]) -> ApiComponentSettings:
     """Raises ``SecretError``."""
     api, tls = config.api, config.api.tls
-    tokens = (
-        Token(each.name, hashlib.sha256(each.token.read(environ)).hexdigest(), tuple(each.scopes))
-        for each in api.tokens
-    )
+    tokens = (Token(table.name, _token_sha256(table, environ), tuple(table.scopes)) for table in api.tokens)
     return ApiComponentSettings(
         listen=(config.node.api_listen, *(() if api.socket is None else (f"unix:{api.socket}",))),
         tokens=tuple(tokens),
@@ -86,6 +83,13 @@ def _api_settings(config: Config, environ: Mapping[str, str]) -> ApiComponentSet
         status_page=api.status_page,
         config_hashes=config.shared_hashes,
     )
+
+
+def _token_sha256(table: TokenTable, environ: Mapping[str, str]) -> str:
+    if table.token is not None:
+        return hashlib.sha256(table.token.read(environ)).hexdigest()
+    assert table.sha256 is not None  # validated
+    return table.sha256
 
 
 def _oidc_settings(table: OidcTable, environ: Mapping[str, str]) -> OidcSettings:

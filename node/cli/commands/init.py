@@ -1,5 +1,6 @@
 """The command ``qdns init``."""
 
+import hashlib
 import secrets
 import shlex
 import sys
@@ -27,6 +28,8 @@ if TYPE_CHECKING:
     from node.config.model import Config
 
 LOOPBACK_DNS_PORT = 9000
+ADMIN_TOKEN = "admin-token"  # noqa: S105 - a file name
+"""Not in ``secrets``, which every node gets."""
 API_FOLDER = "tls/api"
 """Not in ``tls``, where a node's name could collide."""
 _NODES_MAX = 99
@@ -129,13 +132,14 @@ def _duplicate(key: str, value: str, first: str, second: str) -> Exception:
     )
 
 
-def cluster_toml(wanted: NewCluster) -> str:
+def cluster_toml(wanted: NewCluster, admin_token: str) -> str:
     """Return the text of cluster.toml, with examples as comments."""
     parts = [_head(wanted), _cluster(wanted), *map(_node, wanted.nodes), _listeners(wanted)]
     parts += [_zone(wanted, zone) for zone in wanted.zones] or [_ZONE_EXAMPLE]
     parts.append(_SERVICE_EXAMPLE.replace("example.com", wanted.zones[0] if wanted.zones else "example.com"))
     if not wanted.is_local:
-        parts.append(_API_SECTION)
+        digest = hashlib.sha256(admin_token.encode()).hexdigest()
+        parts.append(f"{_API_SECTION}sha256 = {toml_value(digest)}\n")
     return "\n".join(parts)
 
 
@@ -212,9 +216,9 @@ _API_SECTION = f"""# The HTTP API of each node uses port 7380 and HTTPS, with ce
 [api]
 tls = {{ cert = "{API_FOLDER}/{{node}}.pem", key = "file:{API_FOLDER}/{{node}}.key", ca = "tls/ca.pem" }}
 
+# Nodes need only the hash of the token. The token itself is in the file {ADMIN_TOKEN} that qdns init created.
 [[api.tokens]]
-name  = "admin"
-token = "file:secrets/admin-token"
+name   = "admin"
 """
 
 CONFIG_NAME = "cluster.toml"
@@ -342,7 +346,8 @@ def _create_cluster(session: Session, wanted: NewCluster, out: Path) -> None:
     from raft.certificates import create_ca, issue, issue_server_certificate
     from raft.identity import NodeIdentity
 
-    text = cluster_toml(wanted)
+    admin_token = f"qdns_{secrets.token_hex(32)}"
+    text = cluster_toml(wanted, admin_token)
     _check(text, out)
     ca = create_ca(wanted.cluster)
     files = {
@@ -362,7 +367,7 @@ def _create_cluster(session: Session, wanted: NewCluster, out: Path) -> None:
     files[out / "secrets/nodes"] = NewFile(f"{secrets.token_hex(32)}\n".encode(), PRIVATE)
     files[out / "secrets/encryption"] = NewFile(f"{secrets.token_hex(32)}\n".encode(), PRIVATE)
     if not wanted.is_local:
-        files[out / "secrets/admin-token"] = NewFile(f"qdns_{secrets.token_hex(32)}\n".encode(), PRIVATE)
+        files[out / ADMIN_TOKEN] = NewFile(f"{admin_token}\n".encode(), PRIVATE)
     write_new(files)
     _show_created(session, wanted, out, list(files))
 
@@ -412,8 +417,9 @@ def _show_next_remote(session: Session, wanted: NewCluster, out: Path) -> None:
     say(f"  chown -R quorumdns: {HOME} && systemctl enable --now quorumdns")
     say(f"Or start it by hand, as root or as the owner of {HOME}:")
     say("  qdns config check && qdns run")
-    say("Show the state from any node:")
-    say(f"  QDNS_TOKEN_FILE={HOME}/secrets/admin-token qdns status")
+    say(f"Keep {out / ADMIN_TOKEN} on this machine: the nodes have only its hash. Show the state from here:")
+    options = f"--api https://{wanted.nodes[0].api_authority} --ca {shlex.quote(str(out / 'tls/ca.pem'))}"
+    say(f"  QDNS_TOKEN_FILE={shlex.quote(str(out / ADMIN_TOKEN))} qdns status {options}")
     say(
         f"Or open the dashboard after importing {out / 'tls/ca.pem'} into your browser: https://{wanted.nodes[0].api_authority}/"
     )

@@ -113,9 +113,10 @@ def test_printed_commands_create_a_healthy_cluster(machines: Machines) -> None:
     assert not any((machines.home(number) / "offline").exists() for number in machines.lab_numbers)
     machines.start()
     seen: list[str] = []
+    token = str(machines.folder / "made/admin-token")
 
     def is_healthy(number: int) -> bool:
-        output = machines.run(number, "status", "--json", QDNS_TOKEN_FILE="secrets/admin-token")
+        output = machines.run(number, "status", "--json", QDNS_TOKEN_FILE=token)
         seen[:] = [output]
         return output.startswith("{") and json.loads(output)["health"] == "healthy"
 
@@ -124,7 +125,7 @@ def test_printed_commands_create_a_healthy_cluster(machines: Machines) -> None:
     elsewhere = ("record", "set", "a.example.org", "A", "192.0.2.1", "--api", f"https://{Lab.address(2)}:7380")
     assert "unknown CA" in machines.run(1, *elsewhere)
     assert "a token is required" in machines.run(1, *elsewhere, "--ca", "tls/ca.pem")
-    machines.run(1, "record", "set", "a.example.org", "A", "192.0.2.1", QDNS_TOKEN_FILE="secrets/admin-token")
+    machines.run(1, "record", "set", "a.example.org", "A", "192.0.2.1", QDNS_TOKEN_FILE=token)
     with machines.lab.entered():
         for number in machines.lab_numbers:
             wait_until(

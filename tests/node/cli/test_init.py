@@ -1,6 +1,7 @@
 """``qdns init``: new clusters and certificates."""
 
 import datetime as dt
+import hashlib
 import os
 import stat
 import subprocess
@@ -29,7 +30,7 @@ SECRETS = {
     "tls/api/ns3.key",
     "secrets/nodes",
     "secrets/encryption",
-    "secrets/admin-token",
+    "admin-token",
     "offline/ca.key",
 }
 
@@ -98,6 +99,10 @@ def test_commands_for_distribution(cluster: Qdns, tmp_path: Path) -> None:
             f"{packing} | tar -t", shell=True, check=True, capture_output=True, text=True
         ).stdout
         assert f"tls/ns{number}.key" in packed.splitlines()
+        contents = subprocess.run(packing, shell=True, check=True, capture_output=True).stdout
+        token = Path("other/new folder/admin-token").read_bytes().strip()
+        assert token not in contents
+        assert hashlib.sha256(token).hexdigest().encode() in contents
     assert "Store other/new folder/offline/ca.key offline" in result.out
 
 

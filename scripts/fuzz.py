@@ -6,6 +6,8 @@ octets' hash, where the ordinary tests replay it. The same seed gives the same p
 
 ``--reader FILE`` gives them to the compiled reader of answers and to ``respond``, which must say the same;
 ``python scripts/build_native.py --sanitize FILE`` builds one that checks every access meanwhile.
+
+``--minutes 30`` runs the compiled reader under libFuzzer instead, and prints the coverage: see ``fuzz_guided.py``.
 """
 
 import argparse
@@ -147,7 +149,14 @@ def main() -> int:
     options.add_argument("--seed", type=int, default=1)
     options.add_argument("--server", action="store_true", help="throw the packets at a real server on loopback")
     options.add_argument("--reader", type=Path, help="give the packets to this compiled reader and to respond")
+    options.add_argument("--minutes", type=float, help="run the compiled reader under libFuzzer for so long")
     chosen = options.parse_args()
+    if chosen.minutes is not None:
+        if chosen.server or chosen.reader or chosen.count != options.get_default("count"):
+            options.error("--minutes cannot be combined with --count, --server or --reader")
+        from scripts import fuzz_guided  # noqa: PLC0415 - it imports tests that import this module
+
+        return fuzz_guided.fuzz(chosen.minutes, chosen.seed)
     if chosen.reader is not None and not fuzz_reader.is_sanitized():
         words = [__file__, "--count", str(chosen.count), "--seed", str(chosen.seed)]
         return fuzz_reader.run(chosen.reader, words)

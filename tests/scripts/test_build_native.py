@@ -9,7 +9,7 @@ import pytest
 
 from node.dns.worker.native import load_library
 from node.dns.worker.udp_workers import is_supported
-from scripts import build_native
+from scripts import build_native, fuzz_guided
 from scripts.build_native import SANITIZED, build, compiler
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -59,3 +59,25 @@ def test_random_packets_with_sanitizers(library: Path) -> None:
     assert 0 == done.returncode, done.stdout + done.stderr
     assert "4000 packets" in done.stdout
     assert "0 broken" in done.stdout
+
+
+def test_seeds_of_the_guided_fuzzer_are_answered(library: Path, tmp_path: Path) -> None:
+    """The target still fits the reader and its tables. Here it runs without libFuzzer, which needs clang."""
+    sources = (*fuzz_guided.TARGET, *fuzz_guided.OTHER_SOURCES)
+    subprocess.run([*build_native.compiler(), "-shared", "-fPIC", *sources, "-o", library], check=True)
+    seeds = list(fuzz_guided.make_seeds(fuzz_guided.write_tables(tmp_path / "tables")))
+    program = """
+import ctypes, sys
+target = ctypes.CDLL(sys.argv[1])
+target.LLVMFuzzerInitialize(None, None)
+for seed in map(bytes.fromhex, sys.stdin):
+    target.LLVMFuzzerTestOneInput(seed, ctypes.c_size_t(len(seed)))
+print(ctypes.c_int.in_dll(target, "fuzz_responses").value)
+"""
+    responses = subprocess.check_output(
+        [sys.executable, "-c", program, library],
+        input="\n".join(seed.hex() for seed in seeds),
+        text=True,
+        env={**os.environ, "QDNS_FUZZ_TABLES": str(tmp_path / "tables")},
+    )
+    assert int(responses) > len(seeds) / 2

@@ -114,3 +114,8 @@ async def read_output(program: Program) -> str:
     while data := await program.read(_PIPE_BYTES):
         output = (output + data)[:_OUTPUT_BYTES_MAX]
     return output.decode("utf-8", "replace")
+
+
+def python_environment() -> dict[str, str]:
+    """Return the environment for a worker of our own: only what Python may need to start, and so no secrets."""
+    return {name: os.environ[name] for name in ("LD_LIBRARY_PATH",) if name in os.environ}

@@ -7,7 +7,6 @@ run here.
 
 import asyncio
 import contextlib
-import os
 import re
 import signal
 import struct
@@ -17,7 +16,7 @@ from pathlib import Path
 
 from node.probe.pattern_worker import RESPONSE, SEARCH_LIMIT_S
 from node.probe.shares import EXHAUSTED, current_share
-from node.programs import Program
+from node.programs import Program, python_environment
 
 SLOW_FOR_S = 30.0
 """Time before a search that took too long is repeated, as others wait for the same worker."""
@@ -113,7 +112,7 @@ class Patterns:
             self._worker.close()
         try:
             argv = [sys.executable, "-IS", str(_WORKER)]
-            worker = self._worker = Program(argv, os.environ, stdin=subprocess.PIPE, stderr=None)
+            worker = self._worker = Program(argv, python_environment(), stdin=subprocess.PIPE, stderr=None)
             async with asyncio.timeout(_START_LIMIT_S):
                 await _exchange(worker, "a", "a")
         except (TimeoutError, OSError, EOFError) as error:

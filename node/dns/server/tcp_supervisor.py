@@ -9,20 +9,22 @@ import mmap
 import os
 import socket
 import subprocess
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import asdict, astuple, replace
-from itertools import islice
+from itertools import count, islice
 from typing import Any
 
 import structlog
 
+from node.addresses import read_plain
 from node.dns.server.dns_server import DnsServer
 from node.dns.server.tcp import StreamConnection, StreamListeners
 from node.dns.server.tcp_worker import READER, TRANSPORTS
 from node.dns.table.heap import Heap
+from node.dns.table.shared_memory import create_memory
 from node.dns.worker import ipc, stats
 from node.dns.worker.policy import Policy, to_row
-from node.dns.worker.process import describe_exit, is_stopped, read_stderr, start_module
+from node.dns.worker.process import describe_exit, is_stopped, log_sandbox, read_stderr, start_module
 from node.faults import Fault, faults
 from node.timers import next_period
 from node.tls import CertificateFiles
@@ -34,6 +36,7 @@ _UNANSWERED_PINGS_LATE, _UNANSWERED_PINGS_MAX = 4, 6
 """With so many, the worker is reported, and then replaced."""
 _STARTING_PINGS = 24
 """So many more may stay unanswered at first: starting takes long on a busy machine."""
+_PINGS_PER_CERTIFICATE_CHECK = 10
 _QUEUE_BYTES = 512 * 1024
 _RELAYS_PER_TURN = 100
 """As many as asyncio accepts at once. One at a time, clients would wait for seconds while turns are long."""
@@ -48,27 +51,47 @@ class TcpSupervisor:
         # The worker has the limits and timeouts. This one counts only while relays of closed connections wait here.
         limits = replace(server.settings.stream, connections_max=2 * server.settings.stream.connections_max)
         self._relayed = StreamListeners(limits, server.streams.answer, lambda _: None)
-        self._counters_fd = os.memfd_create("quorumdns-counters", os.MFD_CLOEXEC)
-        os.ftruncate(self._counters_fd, stats.BYTES)
+        self._counters_fd = create_memory("counters", stats.BYTES)
         lines = stats.Stats(mmap.mmap(self._counters_fd, stats.BYTES))
         self.counters = {over: lines.line(number) for number, over in enumerate(TRANSPORTS)}
         self.process: subprocess.Popen[bytes] | None = None
         self._link: socket.socket | None = None
         self._table: Heap | None = None
         self._unanswered = 0
+        self._certificate: list[bytes] = []
+        """The contents of its files."""
         self.apply_policy(policy, tls)
 
     def apply_policy(self, policy: Policy, tls: CertificateFiles | None) -> None:
         """Use another policy, and load the certificate again."""
-        paths = [str(each.absolute()) for each in (astuple(tls) if tls else ()) if each]
-        self._rules = {"policy": to_row(policy), "tls": paths}
+        self._rules = {"policy": to_row(policy)}
         self._send(ipc.POLICY, self._rules)
+        self._certificate_paths = [path for path in (astuple(tls) if tls else ()) if path]
+        self._follow_certificate()
+
+    def _follow_certificate(self) -> None:
+        """Send the certificate if it has changed. The server of this process reports files that it cannot read."""
+        with suppress(OSError):
+            contents = [path.read_bytes() for path in self._certificate_paths]
+            if contents != self._certificate:
+                self._certificate = contents
+                self._send_certificate()
+
+    def _send_certificate(self) -> None:
+        with ExitStack() as closing:
+            fds = []
+            for content in self._certificate:
+                fds.append(create_memory("certificate", len(content)))
+                closing.callback(os.close, fds[-1])
+                os.write(fds[-1], content)
+            if fds:
+                self._send(ipc.CERTIFICATE, {}, *fds)
 
     def show_table(self, table: Heap) -> None:
         """Answer from this table; it stays open until the next call, or the end of ``run``."""
         if table is not self._table:
             self._table = table
-            self._send(ipc.TABLE, {}, table.fd)
+            self._send(ipc.TABLE, {}, *table.reader_fds)
 
     def is_hanging(self) -> bool:
         """Return whether there is a worker that does not respond."""
@@ -98,13 +121,15 @@ class TcpSupervisor:
         link, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         with link:
             with theirs:
+                self._follow_certificate()
                 theirs.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _QUEUE_BYTES)
                 process = start_module("node.dns.server.tcp_worker", [ipc.version()], theirs.fileno())
             link.setblocking(False)
             self.process, self._link, self._unanswered = process, link, -_STARTING_PINGS
             self._send(ipc.POLICY, self._rules)
+            self._send_certificate()
             if self._table is not None:
-                self._send(ipc.TABLE, {}, self._table.fd)
+                self._send(ipc.TABLE, {}, *self._table.reader_fds)
             setup = {"settings": asdict(self._server.settings.stream), "transports": [*self._sockets.values()]}
             self._send(ipc.SETUP, setup, self._counters_fd, *(each.fileno() for each in self._sockets))
             pinging = asyncio.create_task(self._ping(process))
@@ -133,13 +158,23 @@ class TcpSupervisor:
             with ExitStack() as closing:
                 for message, fds in islice(iter(lambda: ipc.receive(link), None), _RELAYS_PER_TURN):
                     if message[:1] == ipc.FAILED or not (message or has_worked):
-                        raise ChildProcessError(message[1:].decode().strip() or "it ended at its start")
+                        raise ChildProcessError(ipc.read_text(message).strip() or "it ended at its start")
                     if not message:
                         return
-                    has_worked, self._unanswered = True, 0
-                    relays += [(closing.enter_context(socket.socket(fileno=fd)), message) for fd in fds]
+                    try:
+                        if message[:1] == ipc.SANDBOX:
+                            log_sandbox("TCP", message)
+                        else:
+                            has_worked, self._unanswered = True, 0
+                        if fds:
+                            client = _read_client(message, fds)
+                            relays.append((closing.enter_context(socket.socket(fileno=fds.pop())), client))
+                    except ValueError as error:
+                        for fd in fds:
+                            os.close(fd)
+                        raise ChildProcessError(f"it sent an invalid message: {error}") from None
                 closing.pop_all()
-            await asyncio.gather(*(self._adopt(relay, ipc.read_fields(message)) for relay, message in relays))
+            await asyncio.gather(*(self._adopt(relay, client) for relay, client in relays))
 
     async def _adopt(self, relay: socket.socket, client: dict[str, Any]) -> None:
         connection = StreamConnection(self._relayed, client["over"])
@@ -148,7 +183,10 @@ class TcpSupervisor:
 
     async def _ping(self, process: "subprocess.Popen[bytes]") -> None:
         """Kill a worker that hangs. Pings count, not seconds: it may be this process that did not run."""
+        pings = count(1)
         while self._unanswered < _UNANSWERED_PINGS_MAX:
+            if next(pings) % _PINGS_PER_CERTIFICATE_CHECK == 0:
+                self._follow_certificate()
             self._unanswered += 1
             self._send(ipc.PING, {})
             await next_period(_PING_INTERVAL_S)
@@ -163,6 +201,18 @@ class TcpSupervisor:
                 ipc.send_json(self._link, kind, fields, list(fds))
             except OSError:
                 self.process.kill()
+
+
+def _read_client(message: bytes, fds: list[int]) -> dict[str, Any]:
+    """Return the address and the transport of a relayed client. Raises ``ValueError``."""
+    client = ipc.read_fields(message)
+    if len(fds) != 1 or not ipc.is_socket(fds[0], socket.SOCK_STREAM):
+        raise ValueError("a client needs one stream")
+    if client.get("over") not in TRANSPORTS or not isinstance(client.get("address"), str):
+        raise ValueError("a client needs an address and a transport")
+    if client["address"]:  # empty if the client has already disconnected
+        read_plain(client["address"])
+    return client
 
 
 def _log_stderr(process: "subprocess.Popen[bytes]") -> None:

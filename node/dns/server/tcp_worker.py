@@ -11,12 +11,12 @@ import socket
 import time
 import traceback
 from collections.abc import Callable
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from node.dns.server.tcp import StreamConnection, StreamListeners, StreamSettings
 from node.dns.table import layout
-from node.dns.worker import expiry, ipc, stats
+from node.dns.table.shared_memory import MappedTable
+from node.dns.worker import expiry, ipc, sandbox, stats
 from node.dns.worker.native import StreamReader
 from node.dns.worker.policy import from_row
 from node.tls import BadCertificate, Certificate, CertificateFiles
@@ -28,7 +28,6 @@ READER = layout.READERS_MAX - 1
 """Its number among the readers of the table."""
 TRANSPORTS = ("tcp", "tls")
 """In the order of their lines of counters."""
-_EPOCH_WORD = layout.READER_WORD + READER * layout.READER_WORDS
 
 
 class _Relay(asyncio.Protocol):
@@ -160,11 +159,10 @@ class _TcpWorker:
     def __init__(self, link: socket.socket) -> None:
         self._link = link
         self._reader = StreamReader()
-        self._words: memoryview | None = None
+        self._table: MappedTable | None = None
         self._heard_at = time.monotonic()
         """When the last message of the main process came."""
         self._certificate: Certificate | None = None
-        self._watching: asyncio.Task[None] | None = None
 
     async def run(self) -> None:
         """Handle messages until the main process ends."""
@@ -177,9 +175,11 @@ class _TcpWorker:
                 self._heard_at = time.monotonic()
                 match message[:1]:
                     case ipc.POLICY:
-                        self._apply_policy(ipc.read_fields(message))
+                        self._reader.set_policy(from_row(ipc.read_fields(message)["policy"]))
                     case ipc.TABLE:
-                        self._use_table(fds[0])
+                        self._use_table(*fds)
+                    case ipc.CERTIFICATE:
+                        self._use_certificate(fds)
                     case ipc.SETUP:
                         await self._listen(ipc.read_fields(message), *fds)
                     case ipc.PING:
@@ -188,38 +188,36 @@ class _TcpWorker:
                     case _:
                         return
 
-    def _apply_policy(self, fields: dict[str, Any]) -> None:
-        self._reader.set_policy(from_row(fields["policy"]))
-        if not fields["tls"]:
-            return
-        files = CertificateFiles(*map(Path, fields["tls"]))
+    def _use_certificate(self, fds: list[int]) -> None:
+        """Load copies of the files: the sandbox keeps this process from the files themselves."""
+        files = CertificateFiles(*(ipc.PROC / f"self/fd/{fd}" for fd in fds))
         if self._certificate is None:
             self._certificate = _QuietCertificate(files)
-            self._watching = asyncio.create_task(self._certificate.watch())
         else:
             self._certificate.reload(files)
+        for fd in fds:
+            os.close(fd)
 
-    def _use_table(self, fd: int) -> None:
-        table = mmap.mmap(fd, layout.MAPPED_BYTES)
-        os.close(fd)
-        words = self._words = memoryview(table).cast("Q")
-        words[_EPOCH_WORD] = words[layout.WORD_EPOCH]
-        self._reader.use_table(table)
-        words[_EPOCH_WORD] = layout.IDLE
+    def _use_table(self, table: int, epochs: int) -> None:
+        self._table = MappedTable(table, epochs, READER)
+        os.close(table)
+        os.close(epochs)
+        self._reader.use_table(self._table.buffer)
+        self._table.leave_epoch()
 
     def _answer_prepared(self, data: bytearray, address: bytes, over: "Transport") -> tuple[int, bytes]:
         """Answer within an epoch, so that the writer reuses no block that is being read."""
-        words = self._words
-        if words is None or not data or expiry.has_expired(words):
+        table = self._table
+        if table is None or not data or expiry.has_expired(table.words):
             return 0, b""
-        words[_EPOCH_WORD] = words[layout.WORD_EPOCH]
+        table.enter_epoch()
         answered = self._reader.answer_stream(data, address, over)
-        words[_EPOCH_WORD] = layout.IDLE
+        table.leave_epoch()
         return answered
 
     def _must_fail(self) -> bool:
         is_main_silent = time.monotonic() - self._heard_at > expiry.MAIN_SILENT_S
-        return is_main_silent and self._words is not None and expiry.has_expired(self._words)
+        return is_main_silent and self._table is not None and expiry.has_expired(self._table.words)
 
     async def _listen(self, fields: dict[str, Any], counters: int, *sockets: int) -> None:
         lines = stats.Stats(mmap.mmap(counters, stats.BYTES))
@@ -229,6 +227,8 @@ class _TcpWorker:
         listeners.answer_prepared = self._answer_prepared
         listeners.new_connection = lambda over: _Client(listeners, over, self._link, self._must_fail)
         contexts = {"tcp": None} | ({} if self._certificate is None else {"tls": self._certificate.context})
+        missing = sandbox.enter(None, needs_open=self._certificate is not None)
+        ipc.send_json(self._link, ipc.SANDBOX, missing, [])
         for over, fd in zip(fields["transports"], sockets, strict=True):
             await listeners.listen(socket.socket(fileno=fd), contexts[over])
 

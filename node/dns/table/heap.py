@@ -7,6 +7,7 @@ import time
 from collections import deque
 
 from node.dns.table import layout
+from node.dns.table.shared_memory import create_memory, reopen
 
 _GRACE_S = 0.05
 """Delay before a block is reused, for stores that a processor has not made visible yet."""
@@ -19,11 +20,13 @@ class TableFull(Exception):
 
 
 class Heap:
-    """Memory of one table. One process writes; readers write only their own cache line."""
+    """Memory of one table. One process writes; readers write only their epoch, in other memory."""
 
     def __init__(self) -> None:
-        self.fd = os.memfd_create("quorumdns-table", os.MFD_CLOEXEC)
-        os.ftruncate(self.fd, layout.MAPPED_BYTES)
+        self.fd = create_memory("table", layout.MAPPED_BYTES)
+        self.reader_fds = reopen(self.fd, os.O_RDONLY), create_memory("epochs", layout.EPOCHS_BYTES)
+        """What a worker gets: the table, which it cannot map for writing, and the epochs."""
+        self.epochs = memoryview(mmap.mmap(self.reader_fds[1], layout.EPOCHS_BYTES)).cast("Q")
         self.buffer = mmap.mmap(self.fd, layout.MAPPED_BYTES)
         self.words = memoryview(self.buffer).cast("Q")
         self.end = layout.HEAP_OFFSET
@@ -38,7 +41,9 @@ class Heap:
         """Release the memory; readers keep it while they map it."""
         self.words.release()
         self.buffer.close()
-        os.close(self.fd)
+        self.epochs.release()
+        for fd in (self.fd, *self.reader_fds):
+            os.close(fd)
 
     def put(self, data: bytes) -> int:
         """Write a block and return its offset. Readers see it when a word points to it."""
@@ -97,13 +102,11 @@ class Heap:
 
     def clear_reader(self, reader: int) -> None:
         """Remove the epoch of a worker that has ended."""
-        self.words[layout.READER_WORD + reader * layout.READER_WORDS] = 0
+        self.epochs[reader * layout.READER_WORDS] = 0
 
     def _passed(self) -> int:
         """Return the oldest epoch that a reader may still use."""
-        line = layout.READER_WORD
-        step = layout.READER_WORDS
-        seen = self.words[line : line + layout.READERS_MAX * step : step].tolist()
+        seen = self.epochs[:: layout.READER_WORDS].tolist()
         return min(filter(None, seen), default=layout.IDLE)
 
     def _take(self, size: int) -> int:
@@ -125,8 +128,12 @@ class Heap:
 
 def withdraw(fd: int) -> None:
     """Let the readers of a table from another process forward every query."""
-    with mmap.mmap(fd, layout.HEAP_OFFSET) as buffer, memoryview(buffer).cast("Q") as words:
-        _withdraw(words)
+    writable = reopen(fd, os.O_RDWR)
+    try:
+        with mmap.mmap(writable, layout.HEAP_OFFSET) as buffer, memoryview(buffer).cast("Q") as words:
+            _withdraw(words)
+    finally:
+        os.close(writable)
 
 
 def _withdraw(words: memoryview) -> None:

@@ -1,7 +1,7 @@
 """Binary layout of the answer table. ``writer.py`` writes it, and the C files in ``node/dns/worker`` read it.
 
-The table is one buffer of little-endian words: a page of header words, a cache line per reader, and the heap of
-blocks. A published block never changes: a change writes a new block and stores its offset in one aligned word.
+The table is one buffer of little-endian words: a page of header words, and the heap of blocks. Readers cannot
+write it. A published block never changes: a change writes a new block and stores its offset in one aligned word.
 
 ``lookup`` and ``message`` render all answers when they are written. A reader only adjusts compression pointers to
 the length of the question, inserts the zone's current serial, rotates addresses, and adds NSEC or NSEC3 records.
@@ -62,12 +62,12 @@ WORD_HASH_MODULUS, WORD_HASH_MULTIPLIER = 10, 11
 PAGE_BYTES = 4096
 READERS_MAX = 64
 READER_WORDS = 8
-READER_WORD = PAGE_BYTES // 8
-"""First word of the first reader's line: the epoch that it uses."""
+EPOCHS_BYTES = READERS_MAX * READER_WORDS * 8
+"""Size of a second buffer, with a cache line per reader. Its first word is the epoch that the reader uses."""
 IDLE = 2**64 - 1
 """Epoch of a reader that uses no part of the table."""
 
-HEAP_OFFSET = PAGE_BYTES + READERS_MAX * READER_WORDS * 8
+HEAP_OFFSET = PAGE_BYTES
 
 MAPPED_BYTES = 16 * 2**30
 """Reserved address space; memory is allocated as the heap grows."""

@@ -1,12 +1,14 @@
 """Messages between the UDP workers and the main process.
 
 They use SOCK_SEQPACKET; the first byte is the kind. Sockets and tables are sent as file descriptors. Both
-processes must run as the same user, which the kernel reports.
+processes must run as the same user, which the kernel reports. The main process trusts nothing that a worker sends.
 """
 
+import contextlib
 import json
 import os
 import socket
+import stat
 import struct
 from functools import cache
 from pathlib import Path
@@ -16,7 +18,7 @@ from zlib import crc32
 from node.dns.table import layout
 from node.dns.worker.batch import Sender
 
-FORMAT = 6
+FORMAT = 7
 """Version of these messages; increase it with every change."""
 SOCKET_NAME = "workers.sock"
 MESSAGE_BYTES_MAX = 65_535 + 256
@@ -26,6 +28,11 @@ PROC = Path("/proc")
 HELLO, QUESTION, PONG, READER, FAILED = b"H", b"Q", b"P", b"R", b"E"
 """From a worker: its number and version; a packet that it cannot answer; a reply to PING, with names of recent queries; why it does not use
 the compiled reader, or empty if it does; why it ends."""
+SANDBOX = b"B"
+"""From a worker, before it reads a packet: the protections that it lacks, with the reasons."""
+CERTIFICATE = b"K"
+"""To the TCP worker: copies of the certificate, its key and perhaps a CA."""
+TEXT_BYTES_MAX = 4000
 SETUP, TABLE, POLICY, ANSWER, STOP, PING = b"C", b"T", b"L", b"A", b"S", b"I"
 """To a worker: sockets and tables; another table; another policy; the response to a packet; end; a liveness check."""
 
@@ -48,6 +55,9 @@ def pack_packet(kind: bytes, number: int, sender: Sender, packet: bytes) -> byte
 
 
 def unpack_packet(message: bytes) -> tuple[int, Sender, bytes]:
+    """Return the socket's number, the sender and the packet. Raises ``ValueError``."""
+    if len(message) <= _ENVELOPE.size:
+        raise ValueError("the message is cut off")
     number, name, control = _ENVELOPE.unpack_from(message, 1)
     start = 1 + _ENVELOPE.size
     sender = Sender(message[start : start + name], message[start + name : start + name + control])
@@ -72,11 +82,16 @@ def receive(link: socket.socket) -> tuple[bytes, list[int]] | None:
 
 def read_fields(message: bytes) -> dict[str, Any]:
     """Parse the named fields of a message. Raises ``ValueError``."""
-    match json.loads(message[1:]):
-        case dict() as found:
-            return found
-        case _:
-            raise ValueError("the message is not a map")
+    with contextlib.suppress(RecursionError):
+        fields = json.loads(message[1:])
+        if isinstance(fields, dict):
+            return fields
+    raise ValueError("the message is not a map")
+
+
+def read_text(message: bytes) -> str:
+    """Return the text of a message, or its start."""
+    return message[1 : 1 + TEXT_BYTES_MAX].decode("utf-8", "replace")
 
 
 class Directory:
@@ -97,6 +112,8 @@ class Directory:
         """Say whether the directory still exists at its path."""
         try:
             return _identity(self.path.stat()) == self._identity
+        except PermissionError:  # root without capabilities, below the directory of another user
+            return os.fstat(self._fd).st_nlink > 0
         except OSError:
             return False
 
@@ -110,5 +127,13 @@ def peer_credentials(link: socket.socket) -> tuple[int, int]:
     return pid, uid
 
 
-def _identity(stat: os.stat_result) -> tuple[int, int]:
-    return stat.st_dev, stat.st_ino
+def is_socket(fd: int, kind: socket.SocketKind) -> bool:
+    """Return whether a received descriptor is a socket of this kind."""
+    if not stat.S_ISSOCK(os.fstat(fd).st_mode):
+        return False
+    with socket.socket(fileno=os.dup(fd)) as duplicate:
+        return duplicate.type == kind
+
+
+def _identity(status: os.stat_result) -> tuple[int, int]:
+    return status.st_dev, status.st_ino

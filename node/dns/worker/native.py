@@ -34,6 +34,8 @@ _ZONE_PLACES = 256
 """Initial size of the hash table of zones."""
 _TRANSPORTS = {"tcp": 1, "tls": 2}
 """``enum transport``."""
+_PY_BUFFER_WORDS = 10
+"""Size of ``Py_buffer`` in the stable ABI. Its first field is the address."""
 _ELF_64, _ELF_HEADER_BYTES = b"\x7fELF\x02", 64
 
 
@@ -194,7 +196,7 @@ class NativeReader:
 
     def use_table(self, table: mmap.mmap) -> None:
         """Use another table. The caller keeps it open, and sets its epoch before this call and each that answers."""
-        self._reader.table = _address_of(table)
+        self._reader.table = _address_of_read_only(table)
         self.refresh()
 
     def use_counters(self, line: memoryview) -> None:
@@ -303,6 +305,15 @@ class StreamReader(NativeReader):
 def _address_of(buffer: object) -> int:
     """Return the address of a writable buffer; the caller keeps the buffer alive."""
     return ctypes.addressof(ctypes.c_char.from_buffer(buffer))  # type: ignore[arg-type]
+
+
+def _address_of_read_only(buffer: mmap.mmap) -> int:
+    """Return the address of a mapping that ``from_buffer`` refuses."""
+    view = (ctypes.c_size_t * _PY_BUFFER_WORDS)()
+    ctypes.pythonapi.PyObject_GetBuffer(ctypes.py_object(buffer), view, 0)
+    address: int = view[0]
+    ctypes.pythonapi.PyBuffer_Release(view)
+    return address
 
 
 def _networks(networks: Sequence[Network]) -> "ctypes.Array[_Network]":

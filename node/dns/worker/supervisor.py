@@ -34,6 +34,7 @@ from node.dns.worker.process import (
     is_running,
     is_stopped,
     kill,
+    log_sandbox,
     read_state,
     read_stderr,
     send_signal,
@@ -56,6 +57,7 @@ _PING_INTERVAL_S = 0.4
 _LATE_S, _HUNG_S = 2.0, 3.0
 """A worker that is silent for so long is reported, and then replaced."""
 _NAMES_MAX = 10_000
+_NAME_BYTES_MAX = 255
 _SILENT_S = 10.0
 """A process that does not connect within this time is replaced; starting takes long on a busy machine."""
 _PAUSED_S = 1.0
@@ -87,6 +89,7 @@ class Supervisor:
         self.on_gone: Callable[[int], None] = lambda _: None
         """Called with the number of a worker that has ended."""
         self._identity = ""
+        self._address_count = 0
         self._registration: WorkerRegistration | None = None
         self._expected: dict[int, str] = {}
         self._supervision: asyncio.Task[None] | None = None
@@ -97,7 +100,10 @@ class Supervisor:
         """Wire names of some of the latest queries."""
 
     async def start(
-        self, addresses: tuple[str, ...], table: int, given: Mapping[str, socket.socket] | None = None
+        self,
+        addresses: tuple[str, ...],
+        table: tuple[int, int],
+        given: Mapping[str, socket.socket] | None = None,
     ) -> bool:
         """Adopt or start workers; return whether adopted ones have a table. Raises ``ListenFailed``.
 
@@ -106,6 +112,7 @@ class Supervisor:
         try:
             self._registration = WorkerRegistration(self.settings.directory, self._register)
             self._identity = f"{self.node}|{'|'.join(addresses)}"
+            self._address_count = len(addresses)
             self._expected = still_running(read_state(self.settings.directory))
             self._registration.open()
             wanted = [read_address(each) for each in addresses]
@@ -172,10 +179,10 @@ class Supervisor:
                 bound.close()
         self._close()
 
-    def show_table(self, table: int) -> None:
+    def show_table(self, table: tuple[int, int]) -> None:
         self.resources.show_table(table)
         for slot in self.slots:
-            self._send_important(slot, lambda link: socket.send_fds(link, [ipc.TABLE], [table]))
+            self._send_important(slot, lambda link: socket.send_fds(link, [ipc.TABLE], table))
 
     def _send_important(self, slot: WorkerSlot, send: Callable[[socket.socket], object]) -> None:
         """Send a message that must not be lost; a worker with a full queue must reconnect and gets it then."""
@@ -217,28 +224,37 @@ class Supervisor:
             self._end_predecessor(slot)
             slot.speaks_our_format = True
             if not hello["ready"]:
-                fds = [*self.resources.fds, *(each.fileno() for each in slot.sockets)]
-                ipc.send_json(link, ipc.SETUP, self.resources.rules(), fds)
+                memory = [self.resources.counters, *self.resources.table]
+                sockets = [bound.fileno() for bound in slot.sockets]
+                ipc.send_json(link, ipc.SETUP, self.resources.rules(), memory + sockets)
             else:
-                socket.send_fds(link, [ipc.TABLE], [self.resources.fds[1]])
+                socket.send_fds(link, [ipc.TABLE], self.resources.table)
                 ipc.send_json(link, ipc.POLICY, self.resources.rules(), [])
-                for fd in fds:
-                    os.close(fd)
+            for fd in fds:
+                os.close(fd)
             return slot
-        if slot is None and hello["ready"] and self._expected.get(pid) and number < self.settings.udp_workers:
+        is_expected = pid in self._expected and all(other.pid != pid for other in self.slots)
+        if slot is None and hello["ready"] and is_expected and 0 <= number < self.settings.udp_workers:
             if not is_current:
                 slot = self._adopt_sockets(number, pid, fds)
-                slot.speaks_our_format = str(hello["version"]).partition(".")[0] == str(ipc.FORMAT)
+                slot.speaks_our_format = version.partition(".")[0] == str(ipc.FORMAT)
                 return slot
             ipc.send_json(link, ipc.POLICY, self.resources.rules(), [])
             return self._adopt(number, pid, fds)
         return None
 
+    def _split_fds(self, fds: list[int]) -> tuple[list[int], list[int]]:
+        """Return the memory and the sockets that a worker has sent. Raises ``ValueError``."""
+        sockets = [fd for fd in fds if ipc.is_socket(fd, socket.SOCK_DGRAM)]
+        if len(sockets) != self._address_count:
+            raise ValueError("a worker has one socket for each address")
+        return [fd for fd in fds if fd not in sockets], sockets
+
     def _adopt_sockets(self, number: int, pid: int, fds: list[int]) -> WorkerSlot:
         """Let a worker of another version continue until a successor can take its sockets."""
-        counters, table, *sockets = fds
-        os.close(counters)
-        os.close(table)
+        memory, sockets = self._split_fds(fds)
+        for fd in memory:
+            os.close(fd)
         slot = WorkerSlot(number, [socket.socket(fileno=fd) for fd in sockets], pid, self._expected[pid])
         slot.started_at = time.monotonic()
         slot.is_old_version = True
@@ -275,8 +291,8 @@ class Supervisor:
         return self.resources.limiter()
 
     def _adopt(self, number: int, pid: int, fds: list[int]) -> WorkerSlot:
-        counters, table, *sockets = fds
-        self.resources.take(counters, table)
+        memory, sockets = self._split_fds(fds)
+        self.resources.take(memory)
         slot = WorkerSlot(number, [socket.socket(fileno=fd) for fd in sockets], pid, self._expected[pid])
         slot.started_at = time.monotonic()
         self.slots.append(slot)
@@ -413,13 +429,28 @@ class Supervisor:
             slot.last_message_at = time.monotonic()
             if not slot.speaks_our_format:
                 continue
-            if message[:1] == ipc.QUESTION:
+            try:
+                self._handle(slot, link, message)
+            except ValueError as error:
+                _log(slot, ipc.FAILED, f"it sent an invalid message: {error}")
+                self._end_predecessor(slot)
+                kill(slot)
+                self._unlink(slot)
+                return
+
+    def _handle(self, slot: WorkerSlot, link: socket.socket, message: bytes) -> None:
+        """Raises ``ValueError`` for a message that no sound worker sends."""
+        match message[:1]:
+            case ipc.QUESTION:
                 self._replies.ask(link, *ipc.unpack_packet(message))
-            elif message[:1] == ipc.PONG:
+            case ipc.PONG:
                 slot.last_error = ""
-                self.names.extend(name + b"\0" for name in message[1:].lower().split(b"\0")[:-1])
-            else:
-                _log(slot, message[:1], message[1:].decode("utf-8", "replace"))
+                names = message[1:].lower().split(b"\0")[:-1]
+                self.names.extend(name[:_NAME_BYTES_MAX] + b"\0" for name in names)
+            case ipc.SANDBOX:
+                log_sandbox(f"UDP {slot.number}", message)
+            case kind:
+                _log(slot, kind, ipc.read_text(message))
 
 
 def _log_stderr(slot: WorkerSlot) -> None:

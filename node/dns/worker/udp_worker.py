@@ -7,6 +7,7 @@ stays small.
 
 import contextlib
 import gc
+import json
 import mmap
 import os
 import select
@@ -20,8 +21,8 @@ from pathlib import Path
 from typing import Any
 
 from node.dns.rate_limit import ACCOUNTS_BYTES, Limiter
-from node.dns.table import layout
-from node.dns.worker import expiry, ipc, stats
+from node.dns.table.shared_memory import BadTable, MappedTable
+from node.dns.worker import expiry, ipc, sandbox, stats
 from node.dns.worker.batch import Sender, SocketBatch, send_one
 from node.dns.worker.native import BATCH, BATCHES, NativeReader, checksum, rejection_reason
 from node.dns.worker.policy import Policy, from_row
@@ -34,13 +35,8 @@ _ROUNDS = 4
 """Calls of ``serve`` for one socket before the others are served."""
 _QUEUE_BYTES = 512 * 1024
 _PRIORITY = -10
-_TEXT_BYTES_MAX = 4000
 _NAMES_MAX = 200
 """Names of recent queries in a reply to the main process."""
-
-
-class BadTable(Exception):
-    """The shared memory is not a table in this program's format; the message says why."""
 
 
 class UdpWorker:
@@ -64,11 +60,9 @@ class UdpWorker:
         signal.set_wakeup_fd(self._alarm)
         self._is_ending = False
         self._fds: list[int] = []
-        """Counters, table and sockets, for the next main process."""
+        """Counters, table, epochs and sockets, for the next main process."""
         self._sockets: dict[int, tuple[socket.socket, SocketBatch]] = {}
-        self._table: mmap.mmap | None = None
-        self._words: memoryview | None = None
-        """The table as words."""
+        self._table: MappedTable | None = None
         self._policy = Policy()
         self._accounts: mmap.mmap | None = None
         self._limiter: Limiter | None = None
@@ -86,7 +80,7 @@ class UdpWorker:
         while not self._is_ending:
             if self._link is None:
                 self._connect()
-            self._set_epoch(layout.IDLE)
+            self._leave_epoch()
             ready = self._poll.poll(_LOOK_UP_MS if self._link is not None else _CONNECT_INTERVAL_S * 1000)
             self._renew()
             for fd, _ in ready:
@@ -95,7 +89,7 @@ class UdpWorker:
                     self._read_messages()
                     continue
                 self._serve(served[1])
-        self._set_epoch(0)
+        self._leave_epoch()
 
     def _serve(self, batch: SocketBatch) -> None:
         if self._reader is None or self._has_expired():
@@ -107,24 +101,22 @@ class UdpWorker:
             self._renew()
 
     def _has_expired(self) -> bool:
-        return self._words is not None and expiry.has_expired(self._words)
+        return self._table is not None and expiry.has_expired(self._table.words)
 
     def fail(self, text: str) -> None:
         """Say why this worker ends. The connection is the better way: an adopted worker's stderr has no reader."""
         if self._link is None:
             print(text, file=sys.stderr)  # noqa: T201 - the main process logs it
-        self._send(ipc.FAILED + text.encode()[-_TEXT_BYTES_MAX:])
-
-    # --- epochs ----------------------------------------------------------------------------------
-
-    def _set_epoch(self, epoch: int) -> None:
-        if self._words is not None:
-            self._words[layout.READER_WORD + self._number * layout.READER_WORDS] = epoch
+        self._send(ipc.FAILED + text.encode()[-ipc.TEXT_BYTES_MAX :])
 
     def _renew(self) -> None:
         """Enter the current epoch between two batches, when no part of the table is in use."""
-        if self._words is not None:
-            self._set_epoch(self._words[layout.WORD_EPOCH])
+        if self._table is not None:
+            self._table.enter_epoch()
+
+    def _leave_epoch(self) -> None:
+        if self._table is not None:
+            self._table.leave_epoch()
 
     # --- the main process ---------------------------------------------------------------------
 
@@ -191,7 +183,7 @@ class UdpWorker:
             case ipc.SETUP:
                 self._set_up(fds, ipc.read_fields(message))
             case ipc.TABLE:
-                self._switch(fds[0])
+                self._switch(*fds)
             case ipc.POLICY:
                 self._apply_policy(ipc.read_fields(message))
             case ipc.STOP:
@@ -206,17 +198,19 @@ class UdpWorker:
 
     def _set_up(self, fds: list[int], rules: dict[str, Any]) -> None:
         """Start answering with these counters, table and sockets."""
-        counters, table, *sockets = fds
+        counters, table, epochs, *sockets = fds
         self._fds = fds
         self._line = stats.Stats(mmap.mmap(counters, stats.BYTES)).line(self._number)
         self._accounts = mmap.mmap(counters, ACCOUNTS_BYTES, offset=stats.BYTES)
-        self._map_table(table)
+        self._table = MappedTable(table, epochs, self._number)
         self._apply_policy(rules)
         self._load_reader()
         for number, fd in enumerate(sockets):
             bound = socket.socket(fileno=os.dup(fd))
             self._sockets[bound.fileno()] = bound, SocketBatch(number, bound, self._forward)
             self._poll.register(bound.fileno(), select.POLLIN)
+        missing = sandbox.enter(self._directory.path, needs_open=self._reader is None)
+        self._send(ipc.SANDBOX + json.dumps(missing).encode())
         gc.collect()
         gc.freeze()
         gc.disable()
@@ -242,39 +236,27 @@ class UdpWorker:
         self._reader.use_counters(self._line)
         self._reader.set_policy(self._policy)
         self._reader.use_limiter(self._limiter)
-        self._reader.use_table(self._table)
+        self._reader.use_table(self._table.buffer)
 
     def _report_reader(self, refusal: str) -> None:
         """Report a changed reason to the main process, which logs it."""
         if refusal != self._refusal:
             self._refusal = refusal
-            self._send(ipc.READER + refusal.encode()[-_TEXT_BYTES_MAX:])
+            self._send(ipc.READER + refusal.encode()[-ipc.TEXT_BYTES_MAX :])
 
     def _send(self, message: bytes) -> None:
         if self._link is not None:
             with contextlib.suppress(OSError):
                 self._link.send(message, socket.MSG_DONTWAIT)
 
-    def _switch(self, table: int) -> None:
+    def _switch(self, table: int, epochs: int) -> None:
         """Answer from another table."""
-        self._map_table(table)
-        os.close(self._fds[1])
-        self._fds[1] = table
-
-    def _map_table(self, fd: int) -> None:
-        """Map a table, and set our epoch before reading it, so that the writer does not reuse blocks."""
-        table = mmap.mmap(fd, layout.MAPPED_BYTES)
-        words = memoryview(table).cast("Q")
-        if words[layout.WORD_MAGIC] != layout.MAGIC:
-            raise BadTable("the shared memory holds no answer table")
-        if words[layout.WORD_FORMAT] != layout.FORMAT:
-            raise BadTable(
-                f"the answer table has format {words[layout.WORD_FORMAT]}, this program reads {layout.FORMAT}"
-            )
-        self._table, self._words = table, words
-        self._renew()
+        self._table = MappedTable(table, epochs, self._number)
         if self._reader is not None:
-            self._reader.use_table(table)
+            self._reader.use_table(self._table.buffer)
+        for fd in self._fds[1:3]:
+            os.close(fd)
+        self._fds[1:3] = table, epochs
 
     def _forward(self, number: int, packet: bytes, sender: Sender) -> None:
         """Forward a packet to the main process; drop it if the queue is full."""

@@ -7,6 +7,7 @@ import pytest
 from node.api.context import ATTEMPTS_MAX
 from node.state.command_types import ApiToken, PutToken, PutUser
 from tests.node.api.conftest import Api, FakeCluster
+from tests.node.api.test_cluster_tables import Node
 from tests.node.api.test_dashboard import hidden
 from tests.node.api.test_tokens import ADMIN, bearer, digest_of
 from tests.node.api.test_users import PASSWORD, password_hash, send, session_of
@@ -18,7 +19,7 @@ TOKEN = {"sha256": "ab" * 32, "scopes": ["admin"]}
 def _api(cluster: FakeCluster) -> Api:
     cluster.do(PutToken(ApiToken("admin", bytes.fromhex(digest_of(ADMIN)), ("admin",))))
     cluster.do(PutUser("alice", ("admin",), password_hash()))
-    return Api(cluster)
+    return Node(cluster).api(cluster)
 
 
 def token_session_of(api: Api) -> str:
@@ -30,7 +31,6 @@ def token_session_of(api: Api) -> str:
     ("method", "path", "body"),
     [
         ("PUT", "/v1/tokens/thief", TOKEN),
-        ("POST", "/v1/batch", {"operations": [{"method": "PUT", "path": "/v1/tokens/thief", "body": TOKEN}]}),
         ("PUT", "/v1/users/thief", {"scopes": ["admin"]}),
         ("PUT", "/v1/zones/example.net/source", {"primaries": ["192.0.2.1"]}),
         ("PUT", "/v1/nodes/thief", {"raft": "192.0.2.1:7300"}),

@@ -17,17 +17,15 @@ from tests.node.dns.tables import AnswerTable, packet
 from tests.node.dns.zones import zones
 
 READER = """
-import mmap, sys
-from node.dns.table import layout
+import sys
+from node.dns.table.shared_memory import MappedTable
 from node.dns.worker.native import NativeReader
-table = mmap.mmap(int(sys.argv[1]), layout.MAPPED_BYTES)
-words, reader = memoryview(table).cast("Q"), NativeReader()
-words[layout.READER_WORD] = words[layout.WORD_EPOCH]
-reader.use_table(table)
-query, missing = map(bytes.fromhex, sys.argv[2:])
+table, reader = MappedTable(int(sys.argv[1]), int(sys.argv[2]), 0), NativeReader()
+reader.use_table(table.buffer)
+query, missing = map(bytes.fromhex, sys.argv[3:])
 seen, kinds = 0, set()
 while seen < 20_000 or len(kinds) < 50:
-    words[layout.READER_WORD] = words[layout.WORD_EPOCH]
+    table.enter_epoch()
     for _ in range(20):
         response = reader.answer(query, bytes(4))
         body, mark, count = response[len(query) :], response[-1], response[7]
@@ -53,11 +51,11 @@ def test_reader_never_sees_partial_write() -> None:
         apex: with_changes(table.zones[apex], [Replacement(name, 16, make_rrset(name, 16, 60, texts(0)))], 1)
     }
     table.change(zone_map, None)
-    fd = table.writer.heap.fd
+    fds = table.writer.heap.reader_fds
     root = Path(__file__).resolve().parents[4]
     queries = packet(name, 16).hex(), packet(from_text("x.example."), 1).hex()
     reader = subprocess.Popen(
-        [sys.executable, "-c", READER, str(fd), *queries], cwd=root, pass_fds=[fd], stdout=subprocess.PIPE
+        [sys.executable, "-c", READER, *map(str, fds), *queries], cwd=root, pass_fds=fds, stdout=subprocess.PIPE
     )
     changes = 0
     while reader.poll() is None:
@@ -77,15 +75,15 @@ def test_reader_never_sees_partial_write() -> None:
 
 def test_block_is_reused_after_last_reader() -> None:
     heap = Heap()
-    slow = layout.READER_WORD + 5 * layout.READER_WORDS
-    heap.words[slow] = heap.words[layout.WORD_EPOCH]
+    slow = 5 * layout.READER_WORDS
+    heap.epochs[slow] = heap.words[layout.WORD_EPOCH]
     offset = heap.put(b"a" * 50)
     heap.retire(offset)
     deadline = time.monotonic() + 0.2
     while time.monotonic() < deadline:
         heap.advance()
     assert heap.put(b"b" * 50) != offset
-    heap.words[slow] = heap.words[layout.WORD_EPOCH]
+    heap.epochs[slow] = heap.words[layout.WORD_EPOCH]
     heap.advance()
     assert heap.put(b"c" * 50) == offset
     heap.close()
@@ -105,9 +103,9 @@ def test_address_space_of_large_blocks_is_reused() -> None:
 
 def test_ended_reader_does_not_block_reuse() -> None:
     heap = Heap()
-    line = layout.READER_WORD + 2 * layout.READER_WORDS
-    heap.words[line] = 1
-    heap.words[line + layout.READER_WORDS] = layout.IDLE
+    line = 2 * layout.READER_WORDS
+    heap.epochs[line] = 1
+    heap.epochs[line + layout.READER_WORDS] = layout.IDLE
     offset = heap.put(b"a" * 10)
     heap.retire(offset)
     heap.clear_reader(2)

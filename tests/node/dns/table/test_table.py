@@ -356,8 +356,8 @@ def test_query_during_rebuild_of_zone() -> None:
     table = AnswerTable(zones({"example.": "www A 192.0.2.1\nother A 192.0.2.2\n"}))
     query, apex = packet(from_text("other.example."), A), from_text("example.")
     assert table.answer(query) in table.expected(query)
-    words = table.writer.heap.words
-    words[layout.READER_WORD] = words[layout.WORD_EPOCH]
+    heap = table.writer.heap
+    heap.epochs[0] = heap.words[layout.WORD_EPOCH]
     signature = b"\0\1\x0d\2\0\0\0\x3c\x7f\xff\xff\xff\0\0\0\0\0\1" + apex + b"signature"
     signed = Replacement(apex, RRSIG, make_rrset(apex, RRSIG, 60, [signature]))
     table.change({apex: with_changes(table.zones[apex], [signed], 2)}, None)

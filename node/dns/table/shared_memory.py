@@ -1,0 +1,63 @@
+"""Memory that the main process shares with its workers, which it does not trust."""
+
+import fcntl
+import mmap
+import os
+
+from node.dns.table import layout
+
+_SEALS = fcntl.F_SEAL_SHRINK | fcntl.F_SEAL_GROW | fcntl.F_SEAL_SEAL
+"""Access to memory that another process has cut off would end this one."""
+
+
+class BadTable(Exception):
+    """The shared memory is not a table in this program's format; the message says why."""
+
+
+def create_memory(purpose: str, size: int) -> int:
+    """Return the descriptor of new memory whose size nobody can change."""
+    fd = os.memfd_create(f"quorumdns-{purpose}", os.MFD_CLOEXEC | os.MFD_ALLOW_SEALING)
+    os.ftruncate(fd, size)
+    fcntl.fcntl(fd, fcntl.F_ADD_SEALS, _SEALS)
+    return fd
+
+
+def is_memory(fd: int, size: int) -> bool:
+    """Return whether a descriptor is from ``create_memory`` with this size, and not that of some file."""
+    try:
+        seals: int = fcntl.fcntl(fd, fcntl.F_GET_SEALS)
+    except OSError:
+        return False
+    return seals & _SEALS == _SEALS and os.fstat(fd).st_size == size
+
+
+def reopen(fd: int, mode: int) -> int:
+    """Return another descriptor of the same memory, with ``os.O_RDONLY`` or ``os.O_RDWR``."""
+    return os.open(f"/proc/self/fd/{fd}", mode | os.O_CLOEXEC)
+
+
+class MappedTable:
+    """The answer table in a worker, from ``Heap.reader_fds``. Raises ``BadTable``.
+
+    It begins in the current epoch.
+    """
+
+    def __init__(self, table: int, epochs: int, reader: int) -> None:
+        self.buffer = mmap.mmap(table, layout.MAPPED_BYTES, access=mmap.ACCESS_READ)
+        self.words = memoryview(self.buffer).cast("Q")
+        if self.words[layout.WORD_MAGIC] != layout.MAGIC:
+            raise BadTable("the shared memory holds no answer table")
+        format_ = self.words[layout.WORD_FORMAT]
+        if format_ != layout.FORMAT:
+            raise BadTable(f"the answer table has format {format_}, this program reads {layout.FORMAT}")
+        self._epochs = memoryview(mmap.mmap(epochs, layout.EPOCHS_BYTES)).cast("Q")
+        self._place = reader * layout.READER_WORDS
+        self.enter_epoch()
+
+    def enter_epoch(self) -> None:
+        """Keep the writer from reusing the blocks that are in the table now. Call it before reading."""
+        self._epochs[self._place] = self.words[layout.WORD_EPOCH]
+
+    def leave_epoch(self) -> None:
+        """Tell the writer that no block is in use."""
+        self._epochs[self._place] = layout.IDLE

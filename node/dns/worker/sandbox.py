@@ -1,0 +1,147 @@
+"""Takes from a DNS worker all rights that it does not need, before it reads the first packet.
+
+Workers parse packets from the internet in C. Somebody who takes one over must not get the node's secrets or data
+directory, and must not change the answer table. ``docs/security.md`` says what each protection prevents.
+"""
+
+import ctypes
+import fcntl
+import os
+import socket
+import struct
+import sys
+import termios
+from collections.abc import Callable
+from pathlib import Path
+
+from node.dns.worker.seccomp import INSTRUCTION, MACHINES, Rule, build_filter
+
+PROTECTIONS = ("no_new_privs", "no_capabilities", "landlock", "seccomp")
+
+_PR_SET_SECCOMP, _PR_SET_NO_NEW_PRIVS, _SECCOMP_MODE_FILTER = 22, 38, 2
+_CAPABILITY_VERSION_3 = 0x2008_0522
+
+_CREATE_RULESET, _ADD_RULE, _RESTRICT_SELF = 444, 445, 446
+"""The system calls of landlock(7), on all machines."""
+_ASK_VERSION, _PATH_BENEATH = 1, 1
+_READ_FILE, _READ_DIRECTORY, _CONNECT_UNIX = 1 << 2, 1 << 3, 1 << 16
+_FILE_RIGHTS = {1: (1 << 13) - 1, 2: 1 << 13, 3: 1 << 14, 5: 1 << 15, 9: _CONNECT_UNIX}
+"""By the version of Landlock that added them."""
+_TCP_VERSION, _BIND_AND_CONNECT = 4, 0b11
+_SCOPE_VERSION, _ABSTRACT_SOCKETS_AND_SIGNALS = 6, 0b11
+
+_ALWAYS_PERMITTED = (
+    *("recvmmsg", "recvmsg", "recvfrom", "getsockname", "getpeername", "getsockopt"),
+    *("poll", "ppoll", "epoll_wait", "epoll_pwait", "epoll_ctl"),
+    *("read", "pread64", "write", "writev", "close", "lseek", "dup"),
+    *("fstat", "newfstatat", "stat", "statx", "getdents64", "getcwd"),
+    *("mmap", "munmap", "mremap", "mprotect", "madvise", "brk", "futex", "getrandom"),
+    *("clock_gettime", "gettimeofday", "time", "clock_nanosleep", "sched_yield", "restart_syscall"),
+    *(
+        "rt_sigaction",
+        "rt_sigprocmask",
+        "rt_sigreturn",
+        "sigaltstack",
+        "getpid",
+        "gettid",
+        "exit",
+        "exit_group",
+    ),
+)
+_SOCKET_TYPE_BITS = 0xF
+
+
+def enter(directory: Path | None, *, needs_open: bool) -> dict[str, str]:
+    """Restrict this process, which has one thread, for good. Return the protections that failed, with the reasons.
+
+    ``directory`` has the socket to which a UDP worker connects; None is for the TCP worker. ``needs_open`` says that
+    the worker cannot do without open(2). Else it may call it only if Landlock limits the files.
+    """
+    missing: dict[str, str] = {}
+
+    def apply(name: str, restrict: Callable[[], object]) -> None:
+        try:
+            restrict()
+        except OSError as error:
+            missing[name] = error.strerror or str(error)
+
+    apply("no_new_privs", lambda: _call("prctl", _PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0))
+    apply("no_capabilities", _drop_capabilities)
+    apply("landlock", lambda: _restrict_files(directory))
+    rules = _permitted_calls(is_udp=directory is not None, may_open=needs_open or "landlock" not in missing)
+    apply("seccomp", lambda: _restrict_calls(rules))
+    return missing
+
+
+def _call(function: str, *arguments: int | bytes) -> int:
+    """Call a function of the C library; bytes are passed by address. Raises ``OSError``."""
+    words = [ctypes.c_long(value) if isinstance(value, int) else value for value in arguments]
+    result: int = getattr(ctypes.CDLL(None, use_errno=True), function)(*words)
+    if result < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return result
+
+
+def _drop_capabilities() -> None:
+    """Empty the effective, permitted and inheritable sets, and with them the ambient set."""
+    _call("capset", struct.pack("=Ii", _CAPABILITY_VERSION_3, 0), bytes(24))
+
+
+def _restrict_files(directory: Path | None) -> None:
+    """Permit only reading the program's code, which Python needs for late imports and tracebacks."""
+    version = _call("syscall", _CREATE_RULESET, 0, 0, _ASK_VERSION)
+    file_rights = sum(rights for since, rights in _FILE_RIGHTS.items() if since <= version)
+    tcp_rights = _BIND_AND_CONNECT if version >= _TCP_VERSION else 0
+    scopes = _ABSTRACT_SOCKETS_AND_SIGNALS if version >= _SCOPE_VERSION else 0
+    restricted = struct.pack("=3Q", file_rights, tcp_rights, scopes)
+    ruleset = _call("syscall", _CREATE_RULESET, restricted, len(restricted), 0)
+    try:
+        for code in (Path(os.__file__).parent, Path(__file__).parents[2]):
+            _permit(ruleset, code, _READ_FILE | _READ_DIRECTORY)
+        if directory is not None and file_rights & _CONNECT_UNIX:
+            _permit(ruleset, directory, _CONNECT_UNIX)
+        _call("syscall", _RESTRICT_SELF, ruleset, 0)
+    finally:
+        os.close(ruleset)
+
+
+def _permit(ruleset: int, directory: Path, rights: int) -> None:
+    fd = os.open(directory, os.O_PATH | os.O_CLOEXEC)
+    try:
+        _call("syscall", _ADD_RULE, ruleset, _PATH_BENEATH, struct.pack("=Qi", rights, fd), 0)
+    finally:
+        os.close(fd)
+
+
+def _permitted_calls(*, is_udp: bool, may_open: bool) -> list[Rule]:
+    # With MSG_FASTOPEN, sending opens a TCP connection.
+    flags_by_call = {"sendmmsg": 3, "sendto": 3, "sendmsg": 2}
+    rules = [Rule(name, flags, (0,), socket.MSG_FASTOPEN) for name, flags in flags_by_call.items()]
+    rules += map(Rule, _ALWAYS_PERMITTED)
+    rules += [
+        # Not F_SETOWN, which sends signals to other processes.
+        Rule("fcntl", 1, (fcntl.F_GETFD, fcntl.F_SETFD, fcntl.F_GETFL, fcntl.F_SETFL, fcntl.F_DUPFD_CLOEXEC)),
+        Rule("ioctl", 1, (termios.FIONBIO, termios.FIOCLEX)),
+        Rule("setsockopt", 2, (socket.SO_SNDBUF, socket.TCP_NODELAY)),
+        Rule("tgkill", 0, (os.getpid(),)),  # for abort(3)
+    ]
+    if may_open:  # not for writing: Landlock does not cover the table, which /proc/self/fd names
+        writing = os.O_ACCMODE | os.O_CREAT | os.O_TRUNC
+        rules += [Rule("open", 1, (os.O_RDONLY,), writing), Rule("openat", 2, (os.O_RDONLY,), writing)]
+    if is_udp:  # no stream socket: on that of the API, each client is an administrator
+        rules += [Rule("socket", 0, (socket.AF_UNIX,)), Rule("connect")]
+        rules.append(Rule("socket", 1, (socket.SOCK_SEQPACKET,), _SOCKET_TYPE_BITS))
+    else:
+        rules += [Rule("socketpair", 0, (socket.AF_UNIX,)), Rule("listen"), Rule("accept4"), Rule("shutdown")]
+        rules.append(Rule("socketpair", 1, (socket.SOCK_STREAM,), _SOCKET_TYPE_BITS))
+    return rules
+
+
+def _restrict_calls(rules: list[Rule]) -> None:
+    machine = os.uname().machine
+    if machine not in MACHINES or sys.maxsize < 2**32:
+        raise OSError(f"there is no filter for this Python on {machine}")
+    program = build_filter(rules, machine)
+    memory = ctypes.create_string_buffer(program)
+    header = struct.pack("HP", len(program) // INSTRUCTION.size, ctypes.addressof(memory))
+    _call("prctl", _PR_SET_SECCOMP, _SECCOMP_MODE_FILTER, header, 0, 0)

@@ -1,0 +1,121 @@
+"""Builds filters for system calls, as seccomp(2) describes them."""
+
+import errno
+import struct
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+MACHINES = {"x86_64": 0xC000_003E, "aarch64": 0xC000_00B7}
+"""With their AUDIT_ARCH."""
+NUMBERS: dict[str, tuple[int, int | None]] = {
+    "accept4": (288, 242),
+    "brk": (12, 214),
+    "clock_gettime": (228, 113),
+    "clock_nanosleep": (230, 115),
+    "close": (3, 57),
+    "connect": (42, 203),
+    "dup": (32, 23),
+    "epoll_ctl": (233, 21),
+    "epoll_pwait": (281, 22),
+    "epoll_wait": (232, None),
+    "exit": (60, 93),
+    "exit_group": (231, 94),
+    "fcntl": (72, 25),
+    "fstat": (5, 80),
+    "futex": (202, 98),
+    "getcwd": (79, 17),
+    "getdents64": (217, 61),
+    "getpeername": (52, 205),
+    "getpid": (39, 172),
+    "getrandom": (318, 278),
+    "getsockname": (51, 204),
+    "getsockopt": (55, 209),
+    "gettid": (186, 178),
+    "gettimeofday": (96, 169),
+    "ioctl": (16, 29),
+    "listen": (50, 201),
+    "lseek": (8, 62),
+    "madvise": (28, 233),
+    "mmap": (9, 222),
+    "mprotect": (10, 226),
+    "mremap": (25, 216),
+    "munmap": (11, 215),
+    "newfstatat": (262, 79),
+    "open": (2, None),
+    "openat": (257, 56),
+    "poll": (7, None),
+    "ppoll": (271, 73),
+    "pread64": (17, 67),
+    "read": (0, 63),
+    "recvfrom": (45, 207),
+    "recvmmsg": (299, 243),
+    "recvmsg": (47, 212),
+    "restart_syscall": (219, 128),
+    "rt_sigaction": (13, 134),
+    "rt_sigprocmask": (14, 135),
+    "rt_sigreturn": (15, 139),
+    "sched_yield": (24, 124),
+    "sendmmsg": (307, 269),
+    "sendmsg": (46, 211),
+    "sendto": (44, 206),
+    "setsockopt": (54, 208),
+    "shutdown": (48, 210),
+    "sigaltstack": (131, 132),
+    "socket": (41, 198),
+    "socketpair": (53, 199),
+    "stat": (4, None),
+    "statx": (332, 291),
+    "tgkill": (234, 131),
+    "time": (201, None),
+    "write": (1, 64),
+    "writev": (20, 66),
+}
+"""In the order of ``MACHINES``; None if a machine has no such call."""
+INSTRUCTION = struct.Struct("=HBBI")
+"""Operation, instructions to skip if true and if false, operand."""
+
+_LOAD, _AND, _JUMP_IF_EQUAL, _RETURN = 0x20, 0x54, 0x15, 0x06
+_NUMBER_AT, _MACHINE_AT, _ARGUMENTS_AT = 0, 4, 16
+_ALLOW, _DENY, _KILL = 0x7FFF_0000, 0x0005_0000 | errno.EPERM, 0x8000_0000
+
+_Instruction = tuple[int, int, int, int]
+
+
+@dataclass(frozen=True, slots=True)
+class Rule:
+    """Permits a system call; with ``values``, only if these bits of one 32-bit argument have one of them."""
+
+    name: str
+    argument: int = 0
+    values: tuple[int, ...] = ()
+    mask: int = 0xFFFF_FFFF
+
+
+def build_filter(rules: Sequence[Rule], machine: str) -> bytes:
+    """Return a program that lets all other calls fail with EPERM. Several rules for one call must all hold."""
+    program: list[_Instruction] = [
+        (_LOAD, 0, 0, _MACHINE_AT),
+        (_JUMP_IF_EQUAL, 1, 0, MACHINES[machine]),
+        (_RETURN, 0, 0, _KILL),  # the 32-bit calls of the same processor have other numbers
+        (_LOAD, 0, 0, _NUMBER_AT),
+    ]
+    checks: dict[str, list[_Instruction]] = {}
+    for rule in rules:
+        checks.setdefault(rule.name, []).extend(_check_argument(rule))
+    for name, instructions in checks.items():
+        number = NUMBERS[name][list(MACHINES).index(machine)]
+        if number is not None:
+            program.append((_JUMP_IF_EQUAL, 0, len(instructions) + 1, number))
+            program += [*instructions, (_RETURN, 0, 0, _ALLOW)]
+    program.append((_RETURN, 0, 0, _DENY))
+    return b"".join(INSTRUCTION.pack(*instruction) for instruction in program)
+
+
+def _check_argument(rule: Rule) -> list[_Instruction]:
+    """Return instructions that deny the call, or continue after their end."""
+    if not rule.values:
+        return []
+    instructions = [(_LOAD, 0, 0, _ARGUMENTS_AT + 8 * rule.argument), (_AND, 0, 0, rule.mask)]
+    for place, value in enumerate(rule.values):
+        instructions.append((_JUMP_IF_EQUAL, len(rule.values) - place, 0, value))
+    return [*instructions, (_RETURN, 0, 0, _DENY)]

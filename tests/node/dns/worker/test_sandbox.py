@@ -1,0 +1,177 @@
+"""A worker that was taken over gets no secrets, changes no table, and cannot harm the main process."""
+
+import asyncio
+import json
+import os
+import re
+import socket
+import subprocess
+import sys
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import pytest
+import structlog.testing
+
+from node.dns.rate_limit import ACCOUNTS_BYTES
+from node.dns.server.tcp_supervisor import _read_client
+from node.dns.table import layout
+from node.dns.table.heap import Heap
+from node.dns.table.shared_memory import create_memory
+from node.dns.worker import ipc, sandbox, seccomp, stats
+from node.dns.worker.policy import Policy
+from node.dns.worker.process import WorkerResources
+from tests.node.dns.server.test_tcp_worker import Served, serve
+from tests.node.dns.server.test_tls import certificate_name, server_context
+from tests.node.dns.tables import packet
+from tests.node.dns.worker.test_supervisor import (
+    ROOT,
+    WWW,
+    MainProcess,
+    expected,
+    free_address,
+    running,
+    until,
+    until_answers,
+)
+
+pytestmark = pytest.mark.usefixtures("reader")
+
+
+def try_actions(folder: Path, *arguments: str) -> tuple[dict[str, Any], str]:
+    command = [sys.executable, "-m", "tests.node.dns.worker.forbidden_actions", str(folder), *arguments]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert 0 == done.returncode, done.stderr
+    report, last = done.stdout.splitlines()
+    return json.loads(report), last
+
+
+def test_actions_succeed_without_the_sandbox(tmp_path: Path) -> None:
+    """Except those that the read-only descriptor prevents."""
+    report, last = try_actions(tmp_path, "none")
+    assert (["map the table writable", "mprotect the table", "punch a hole"], "executed") == (
+        report["refused"],
+        last,
+    )
+
+
+@pytest.mark.parametrize("kind", ["udp", "tcp"])
+@pytest.mark.parametrize("options", [(), ("without-landlock",)])
+def test_actions_fail_in_the_sandbox(tmp_path: Path, kind: str, options: tuple[str, ...]) -> None:
+    report, last = try_actions(tmp_path, kind, *options)
+    assert ([], "not executed") == (report["succeeded"], last)
+    if options:
+        assert {"landlock": "too old"} == report["missing"]
+
+
+def check_process(pid: int) -> None:
+    process = Path(f"/proc/{pid}")
+    assert {b"", b"LD_LIBRARY_PATH"} >= {
+        line.partition(b"=")[0] for line in (process / "environ").read_bytes().split(b"\0")
+    }
+    status = dict(re.findall(r"(\w+):\s*(.*)\n", (process / "status").read_text()))
+    assert ("1", "2") == (status["NoNewPrivs"], status["Seccomp"])
+    assert [0] * 4 == [int(status[key], 16) for key in ("CapInh", "CapPrm", "CapEff", "CapAmb")]
+    assert {"r--s"} == set(re.findall(r" (\S{4}) .*quorumdns-table", (process / "maps").read_text()))
+
+
+def test_real_workers_are_restricted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("QDNS_SECRET", "secret")
+
+    async def check_udp() -> None:
+        main = MainProcess(tmp_path / "run")
+        async with running(main, free_address()) as client:
+            await until_answers(client, packet(WWW, 1), expected(main, packet(WWW, 1)))
+            await until(is_logged)
+            check_process(main.workers.slots[0].pid)
+
+    async def check_tcp(served: Served) -> None:
+        await served.address()
+        await until(is_logged)
+        assert served.tcp.process is not None
+        check_process(served.tcp.process.pid)
+
+    async def is_logged() -> bool:
+        return any("seccomp" in line.get("active", ()) for line in lines)
+
+    with structlog.testing.capture_logs() as lines:
+        asyncio.run(check_udp())
+        lines.clear()
+        serve(tmp_path, check_tcp)
+
+
+def test_tcp_worker_gets_a_renewed_certificate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It cannot watch the files itself."""
+    monkeypatch.setattr("node.dns.server.tcp_supervisor._PINGS_PER_CERTIFICATE_CHECK", 1)
+
+    async def test(served: Served) -> None:
+        await served.address()
+        server_context(tmp_path, served.authority, "new.example")
+
+        async def is_renewed() -> bool:
+            with suppress(OSError):
+                return "new.example" == await certificate_name(served.tls_port, served.authority, "new.example")
+            return False
+
+        await until(is_renewed)
+
+    serve(tmp_path, test)
+
+
+@pytest.mark.parametrize("message", [b"Q", b"Q\0\1\0x", b"B[", b"B" + b"[" * 50_000], ids=range(4))
+def test_worker_with_invalid_message_is_replaced(tmp_path: Path, message: bytes) -> None:
+    async def scenario() -> None:
+        main = MainProcess(tmp_path)
+        async with running(main, free_address()) as client:
+            await until_answers(client, packet(WWW, 1), expected(main, packet(WWW, 1)))
+            slot = main.workers.slots[0]
+            pid = slot.pid
+            ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+            with ours, theirs:
+                theirs.send(message)
+                main.workers._supervisor._read(slot, ours)
+            assert "invalid message" in slot.last_error
+            await until_answers(client, packet(WWW, 1), expected(main, packet(WWW, 1)))
+            assert pid != slot.pid
+
+    asyncio.run(scenario())
+
+
+def test_file_is_not_adopted_as_a_table(tmp_path: Path) -> None:
+    """The main process would write to it."""
+    heap, resources = Heap(), WorkerResources(Policy(), 1)
+    counters = create_memory("counters", stats.BYTES + ACCOUNTS_BYTES)
+    with (tmp_path / "file").open("wb") as file:
+        file.truncate(layout.MAPPED_BYTES)
+        with pytest.raises(ValueError, match="not the shared memory"):
+            resources.take([counters, file.fileno(), heap.reader_fds[1]])
+    with pytest.raises(PermissionError):
+        os.ftruncate(counters, 0)
+    resources.take([counters, *map(os.dup, heap.reader_fds)])
+    resources.close()
+    heap.close()
+
+
+@pytest.mark.parametrize(
+    ("fields", "kind"),
+    [
+        ({"over": "udp", "address": "192.0.2.1"}, socket.SOCK_STREAM),
+        ({"over": "tcp", "address": "a name"}, socket.SOCK_STREAM),
+        ({"over": "tcp", "address": 1}, socket.SOCK_STREAM),
+        ({"over": "tcp", "address": "192.0.2.1"}, socket.SOCK_DGRAM),
+    ],
+)
+def test_invalid_relay_is_refused(fields: dict[str, object], kind: socket.SocketKind) -> None:
+    with socket.socket(type=kind) as relay, pytest.raises(ValueError, match=r"client needs|address"):
+        _read_client(ipc.QUESTION + json.dumps(fields).encode(), [relay.fileno()])
+
+
+def test_numbers_for_aarch64() -> None:
+    """That machine has the generic numbers of the kernel's headers."""
+    header = Path("/usr/include/asm-generic/unistd.h").read_text()
+    numbers = dict(re.findall(r"#define __NR(?:3264)?_(\w+)\s+(\d+)", header))
+    for name, (_, number) in seccomp.NUMBERS.items():
+        assert str(number) == numbers.get(name.removeprefix("new"), "None"), name
+    for is_udp in (True, False):
+        assert seccomp.build_filter(sandbox._permitted_calls(is_udp=is_udp, may_open=True), "aarch64")

@@ -14,7 +14,7 @@ from node.api.context import ApiContext, PeerAnswer
 from node.api.dashboard.charts import chart
 from node.api.dashboard.layout import form, page, redirect_after, render_page
 from node.api.dashboard.receivers import edit_target
-from node.api.http_types import Compute, Reply, Request, compute_if_large
+from node.api.http_types import Compute, Download, Reply, Request, compute_if_large
 from node.api.problem_details import Problem
 from node.api.query_params import read_count, read_limit
 from node.api.replication_history import STEP_S, STEPS, Lags, merge_lags, step_number
@@ -110,16 +110,12 @@ def _sum_counts(reports: Iterable[object]) -> list[tuple[str, int, float]]:
 
 
 @form("/cluster", "cluster:admin")
-async def post_transfer_leader(context: ApiContext, request: Request) -> Response:
-    """Transfer leadership to the node in the form."""
+async def post_cluster(context: ApiContext, request: Request) -> Response | Download:
+    """Transfer leadership to the node in the form, or download a backup: a link could not carry a confirmation."""
+    if request.form.get("action") == "backup":
+        return get_backup(context, request)
     request.values = {"name": request.form.get("node", "")}
     return RedirectResponse(f"/cluster?done={await change_nodes(context, request, 'lead')}", 303)
-
-
-@form("/backup", "cluster:admin", is_heavy=True)
-def post_backup(context: ApiContext, request: Request) -> Reply:
-    """Download a backup. It is a form, so that it can carry a confirmation."""
-    return get_backup(context, request)
 
 
 @page("/events")

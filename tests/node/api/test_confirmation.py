@@ -85,17 +85,19 @@ def test_forms_ask_again(api: Api, fields: dict[str, str]) -> None:
 
 def test_backup_form(api: Api) -> None:
     session = session_of(api)
-    assert 403 == send(api, session, "/backup", confirmation="").status_code
-    assert "attachment" in send(api, session, "/backup").headers["content-disposition"]
+    assert 403 == send(api, session, "/cluster", action="backup", confirmation="").status_code
+    assert "attachment" in send(api, session, "/cluster", action="backup").headers["content-disposition"]
 
 
 def test_guesses_count_as_wrong_logins(api: Api) -> None:
-    headers = bearer(session_of(api))
+    session = session_of(api)
+    headers = bearer(session)
     statuses = [
         api.get("/v1/backup", headers=headers | {"Qdns-Confirmation": guess}).status_code
         for guess in ["wrong"] * ATTEMPTS_MAX + [PASSWORD]
     ]
     assert [403] * ATTEMPTS_MAX + [429] == statuses
+    assert "too many attempts" in send(api, session, "/cluster", action="backup").text
     assert 429 == api.call("POST", "/login", data={"user": "alice", "password": PASSWORD}).status_code
 
 

@@ -97,13 +97,6 @@ static void load_table(struct reader *r, FILE *file)
     r->modulus = (1ull << 55) - 55;
     r->multiplier = 0x9E3779B97F4A7C15u;
     r->exempt = r->forward = networks;
-    for (uint32_t byte = 0; byte < 256; byte++) {
-        uint32_t crc = byte;
-        for (int bit = 0; bit < 32; bit++) {
-            crc = crc >> 1 ^ (crc & 1 ? 0xEDB88320u : 0);
-            r->crc_table[bit / 8][byte] = crc;
-        }
-    }
     for (uint32_t places; (places = native_refresh(r)); r->zones_mask = places - 1) r->zones = calloc(places, 4);
     require(r->constants, "a table is not ready");
 }

@@ -46,6 +46,7 @@ ns.sub A 192.0.2.9
 secure NS ns.example.net.
 secure DS 1 13 2 {"ab" * 32}
 child NS ns.example.net.
+a.b.c.insecure NS ns.example.net.
 *.wild A 192.0.2.7
 *.wild MX 1 mx.wild
 *.to CNAME www
@@ -86,7 +87,13 @@ _LABELS = (
 )
 _TYPES = (1, 2, 6, 15, 16, 28, 43, 48, 255)
 _ADDRESSES = ("10.1.2.3", "198.51.100.7", "203.0.113.9", "2001:db8::9", "::ffff:192.0.2.1")
-_OPTIONS = ((8, b"\0\1\x18\0\xc6\x33\x64"), (8, b"\0\2\x20\0\x20\x01\x0d\xb8"), (11, b""), (12, bytes(9)))
+_OPTIONS = (
+    (8, b"\0\1\x18\0\xc6\x33\x64"),
+    (8, b"\0\2\x20\0\x20\x01\x0d\xb8"),
+    (8, b"\0\1\x10\0\xc0\xa8"),
+    (11, b""),
+    (12, bytes(9)),
+)
 _COOKIE = 10
 _IPV6, _FIRST_STREAM = 1, 2
 
@@ -98,7 +105,8 @@ def _make_tables() -> Iterator[AnswerTable]:
     for signer, text in (
         (Elsewhere(), _ZONE + many),
         (Elsewhere(iterations=0), _ZONE + many),
-        (Elsewhere(keys=2, iterations=2, salt=bytes(255), has_opt_out=True), _ZONE),
+        (Elsewhere(iterations=0, salt=bytes(255)), _ZONE),
+        (Elsewhere(keys=2, iterations=1, salt=b"salt", has_opt_out=True), _ZONE),
     ):
         yield AnswerTable({apex: signer.sign(zone) for apex, zone in zones({"example.org.": text}).items()})
     classes = (by_site("nearest"), put("alias", "CNAME", "mail"))

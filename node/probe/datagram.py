@@ -168,7 +168,7 @@ def _require_rdata(check: Check, datagram: bytes, position: int, answers: int, f
     except ValueError as error:
         raise ProbeFailed(f"expected rdata cannot be read: {error}", tried=False) from None
     try:
-        rdatas = _iter_rdatas(datagram, position, answers, check.query_type)
+        rdatas = list(_iter_rdatas(datagram, position, answers, check.query_type))
         found = lowercase_names(check.query_type, expected) in comparable_rdatas(check.query_type, rdatas)
     except (struct.error, IndexError, BadRdata):
         raise ProbeFailed("answer cannot be read") from None

@@ -40,6 +40,7 @@ from node.state.state import (
     with_index,
 )
 from node.zone import serial as serials
+from node.zone.budget import can_afford, charge, scan
 from node.zone.keys import Keyring
 from node.zone.lease import LeaseKey
 from node.zone.name import NAME_BYTES_MAX, Name, from_text, is_within, plain, to_text
@@ -60,6 +61,11 @@ _LIMITED = (BatchCommand, ChangeZone, CommitImport, DeleteZone, PutZone, SignZon
 REPEATED_EVENTS_MAX = 100
 _RECORD_EVENTS = frozenset({"zone.changed", "lease.granted", "lease.expired", "class.records_changed"})
 """One request can cause thousands of these, which would push out all other events before they are notified."""
+
+_ZONE_VERSION_STEPS = 60
+_SIGNER_STEPS = 200
+_COMPARISON_STEPS = 3
+"""For each RRset of a zone that an import replaces."""
 
 KEY_TTL = 3600
 """TTL of DNSKEY, CDS and CDNSKEY in zones that the cluster signs."""
@@ -115,6 +121,7 @@ class Draft:
     def add_event(self, kind: str, subject: str, text: str, **data: str) -> None:
         """Add an event; it is dropped if the command is refused. Data without a text is left out."""
         entry = self.entry
+        charge(10 + (len(subject) + len(text)) // 4)
         self._events.append(
             Event(
                 index=self.index,
@@ -144,8 +151,9 @@ class Draft:
 
         Refuses the entry if the zone is read-only and has a service, whose addresses could not change.
         """
-        tenants = (fqdn for fqdn, each in self.state.services.items() if each.service.zone == zone.name)
-        service_name = min(tenants, default=None) if is_read_only(self.state, zone) else None
+        charge(_ZONE_VERSION_STEPS)
+        is_frozen = is_read_only(self.state, zone)
+        service_name = min(services_in(self.state, zone.name), default=None) if is_frozen else None
         if service_name is not None:
             why = f"the service {to_text(service_name)} changes its records"
             detail = (
@@ -166,7 +174,7 @@ class Draft:
             self._restore_removed_records(zone.name)
             self.delegate(zone)
         else:
-            is_compared = touched is not None or before.rrset_count <= COMPARED_RRSETS_MAX
+            is_compared = touched is not None or _is_comparable(before)
             removed = _removed_records(before, zone if is_compared else None, touched)
             if zone.name in self.state.signing:
                 removed = (each for each in removed if each[1] not in SIGNING_TYPES)
@@ -184,6 +192,7 @@ class Draft:
 
         They follow the NS records of the zone, unless somebody changed them; ``before`` is its former version.
         """
+        charge(5 + len(zone.name) // 2)
         parent = parent_zone(self.state, zone.name)
         servers = zone.get(zone.name, NS)
         if parent is None or servers is None or is_read_only(self.state, parent):
@@ -225,8 +234,9 @@ class Draft:
         self.deleted.add(name)
         self.changed_zones[name] = None
         self.update(zones=self.state.zones.delete(name))
-        for owner, rrsets in self.state.class_rrsets.items():
+        for owner, rrsets in scan(self.state.class_rrsets).items():
             if owner.endswith(name):
+                charge(5 + len(rrsets))
                 self.put_class_rrsets(owner, (each for each in rrsets if each.zone != name))
         self.remember_removed(0, name, _removed_records(before, None, None), only_all=True)
 
@@ -238,9 +248,11 @@ class Draft:
         ``only_all``: only for targets that get every record of a zone.
         """
         targets = self.state.targets
+        if not targets:
+            return
         followers = [
             name
-            for name, target in targets.items()
+            for name, target in scan(targets, 1).items()
             if target.covers(zone) and (target.records == "all" or not only_all)
         ]
         if not followers or is_catalog(self.state, zone):
@@ -249,6 +261,7 @@ class Draft:
         is_over = len(removed_records) > REMOVED_RECORDS_MAX
         removed = [] if is_over else [RemovedRecord(index, zone, *record) for record in removed_records]
         deliveries = self.state.deliveries
+        charge(len(removed_records) + len(removed) * (1 + len(followers)) // 2)
         for name in followers:
             pushed = [
                 record for record in removed if not targets[name].leaves_out(zone, record.name, record.type)
@@ -262,7 +275,7 @@ class Draft:
         """The zone exists again: let push targets remove records that it had before and may no longer have."""
         deliveries = self.state.deliveries
         for name, delivery in self.state.deliveries.items():
-            if any(each.zone == zone and not each.index for each in delivery.removed_records):
+            if any(each.zone == zone and not each.index for each in scan(delivery.removed_records)):
                 removed = tuple(
                     msgspec.structs.replace(each, index=each.index or self.index) if each.zone == zone else each
                     for each in delivery.removed_records
@@ -277,8 +290,10 @@ class Draft:
 
     def put_lease(self, key: LeaseKey, lease: Lease | None) -> None:
         """Set a lease, or end it."""
+        charge(2)
         if self.state.leases.get(key) == lease:
             return
+        charge(4)
         self._leases[key] = None
         leases = self.state.leases
         self.update(leases=leases.delete(key) if lease is None else leases.set(key, lease))
@@ -372,7 +387,10 @@ class Draft:
     def signer(self, zone: Name) -> Signer | None:
         """Return the signer of a zone, or None if the cluster does not sign it. Raises ``CannotSign``."""
         signing = self.state.signing.get(zone)
-        return None if signing is None else signing.signer(zone, self.keyring)
+        if signing is None:
+            return None
+        charge(_SIGNER_STEPS)
+        return signing.signer(zone, self.keyring)
 
     def with_serial(self, zone: Zone, serial: int, history: tuple[Delta, ...]) -> Zone:
         """Return the zone with another serial and history, signed if the cluster signs it."""
@@ -457,7 +475,20 @@ def signal_name(zone: Name, home: Name) -> Name:
 
 def _name_servers(zone: Zone) -> set[Name]:
     servers = zone.get(zone.name, NS)
-    return set() if servers is None else {Name(rdata.lower()) for rdata in servers.rdatas}
+    return set() if servers is None else {Name(rdata.lower()) for rdata in scan(servers.rdatas, 2)}
+
+
+def services_in(state: State, zone: Name) -> list[Name]:
+    """Return the names of the services in a zone, in any order."""
+    return [fqdn for fqdn, known in scan(state.services).items() if known.service.zone == zone]
+
+
+def _is_comparable(zone: Zone) -> bool:
+    """Return whether an entry has the time to find the records that an import removed."""
+    if zone.rrset_count <= 2 * REMOVED_RECORDS_MAX:
+        return True
+    steps = _COMPARISON_STEPS * (zone.rrset_count + REMOVED_RECORDS_MAX)  # the removed ones are then stored
+    return zone.rrset_count <= COMPARED_RRSETS_MAX and can_afford(steps)
 
 
 def _loses_ns(before: Zone, after: Zone, name: Name) -> bool:
@@ -483,19 +514,27 @@ def _removed_records(
     before: Zone, after: Zone | None, touched: Collection[Name] | None
 ) -> Iterator[tuple[Name, int, bytes]]:
     """Yield the records that the later version lacks, except for the SOA, which no target gets."""
+    if touched is not None:
+        charge(2 * len(touched))
+    elif after is not None:
+        charge(_COMPARISON_STEPS * before.rrset_count)
     for name in before.nodes if touched is None else touched:
         old, new = before.nodes.get(name), None if after is None else after.nodes.get(name)
-        for rrset in old.rrsets if old is not None and old is not new else ():
-            kept = None if new is None else new.get(rrset.type)
-            if name != before.name or rrset.type != SOA:
-                rdatas = frozenset() if kept is None else frozenset(kept.rdatas)
+        if old is None or old is new:
+            continue
+        kept = {} if new is None else {rrset.type: rrset.rdatas for rrset in new.rrsets}
+        for rrset in old.rrsets:
+            if rrset.rdatas != kept.get(rrset.type) and (name != before.name or rrset.type != SOA):
+                rdatas = frozenset(kept.get(rrset.type, ()))
                 yield from ((name, rrset.type, rdata) for rdata in rrset.rdatas if rdata not in rdatas)
 
 
 def _add_removed_records(delivery: Delivery, more: Collection[RemovedRecord], *, is_over: bool) -> Delivery:
     """Add removed records; beyond the limit only the latest half is kept."""
     removed: Collection[RemovedRecord] = (*delivery.removed_records, *more)
+    charge(len(removed) // 50)
     if len(removed) > REMOVED_RECORDS_MAX:
+        charge(len(removed) // 2)
         keys = ((not each.index, each.zone, each.name, each.type, each.rdata) for each in removed)
         removed = dict(zip(keys, removed, strict=True)).values()
     is_full = len(removed) > REMOVED_RECORDS_MAX
@@ -508,6 +547,7 @@ def _add_removed_records(delivery: Delivery, more: Collection[RemovedRecord], *,
 
 def _halve_fairly(removed: Collection[RemovedRecord]) -> tuple[RemovedRecord, ...]:
     """Keep half of the limit: the latest records of each zone in turn, so that a busy zone loses only its own."""
+    charge(len(removed))
     later: Counter[Name] = Counter()
     ranked = []
     for age, record in enumerate(reversed(list(removed))):

@@ -17,6 +17,7 @@ from node.health.service import Check, Endpoint, Service
 from node.health.verdict import Rule, evaluate_votes, write_rule
 from node.state.draft import Draft
 from node.state.state import EndpointState, ServiceState, State
+from node.zone.budget import charge
 from node.zone.name import Name, plain, to_text
 from node.zone.rrset import AAAA, A
 from node.zone.zone import Replacement
@@ -157,6 +158,7 @@ def endpoint_voters(draft: Draft, endpoint: Endpoint) -> tuple[str, ...]:
 def evaluate_service(draft: Draft, fqdn: Name) -> None:
     """Update the verdicts of all endpoints, then the published records."""
     service_state = draft.state.services[fqdn]
+    charge(40 + len(service_state.endpoints) * (10 + len(draft.state.members)))
     sites = {member.name: member.site for member in draft.state.members}
     endpoints = tuple(
         (address, _update_verdict(draft, service_state, endpoint, state, sites))
@@ -326,6 +328,7 @@ def _report_service(draft: Draft, before: ServiceState, after: ServiceState) -> 
 
 def write_rrsets(draft: Draft, service_state: ServiceState) -> None:
     """Update the service's RRsets in our zone at the end of the command; a zone that is not ours is only pushed to."""
+    charge(15 + 5 * len(service_state.published))
     wanted = {
         rrset.type: rrset
         for rrset in address_rrsets(service_state.service, service_state.published, service_state.ttl)

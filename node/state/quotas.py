@@ -16,6 +16,7 @@ from node.state.draft import Draft
 from node.state.quota_types import ALL, DEFAULTS, LIMIT_MAX, PutQuota, Quota, QuotaKind
 from node.state.secondary_types import FinishRefresh
 from node.state.state import Refused, Result, State, is_catalog
+from node.zone.budget import charge, scan
 from node.zone.name import Name, plain
 from node.zone.zone import Zone
 
@@ -134,8 +135,9 @@ def zone_usage(state: State, zone: Name) -> dict[str, int]:
 def _catalog_size(state: State, catalog: Name) -> dict[str, int]:
     """Return the size of a followed catalog with its members: its primary could add thousands of full zones."""
     total = zone_size(state.zones.get(catalog))
-    for name, secondary in state.secondary_zones.items():
+    for name, secondary in scan(state.secondary_zones).items():
         if secondary.catalog == catalog:
+            charge(2)
             size = zone_size(state.zones[name])
             total["records"] += size["records"]
             total["bytes"] += size["bytes"]
@@ -144,7 +146,7 @@ def _catalog_size(state: State, catalog: Name) -> dict[str, int]:
 
 def _count_services(state: State, zones: Collection[Name]) -> Usage:
     usage = {zone: {"services": 0, "endpoints": 0} for zone in zones}
-    for service_state in state.services.values():
+    for service_state in scan(state.services).values():
         amounts = usage.get(service_state.service.zone)
         if amounts is not None:
             amounts["services"] += 1
@@ -153,7 +155,7 @@ def _count_services(state: State, zones: Collection[Name]) -> Usage:
 
 
 def _count_leases(state: State, zones: Collection[Name]) -> Usage:
-    counts = Counter(key.zone for key in state.leases)
+    counts = Counter(key.zone for key in scan(state.leases))
     return {zone: {"leases": counts[zone]} for zone in zones}
 
 

@@ -17,14 +17,16 @@ from node.state.command import (
 )
 from node.state.command_types import Change, DeleteRRset, PutRRset
 from node.state.state import State
-from node.zone.name import Name, iter_ancestors, sort_key
-from node.zone.rrset import AAAA, CNAME, DNAME, DS, NS, SOA, A, RRset
+from node.zone.name import Name, iter_ancestors
+from node.zone.rrset import AAAA, CNAME, DNAME, DS, NS, SOA, A, RRset, comparison_steps
+from node.zone.signer import signed_names
 from node.zone.zone import serial_of
 
 ENTRY_RRSETS_MAX = 1_000
 """RRsets that one entry changes: up to 0.2 s if each is in another zone. No heartbeats are sent meanwhile."""
 PART_CHANGES = 500
 PART_BYTES = 512 * 1024
+_STEPS_PER_CHANGE = 200
 
 
 def change_bytes(change: Change) -> int:
@@ -35,11 +37,18 @@ def change_bytes(change: Change) -> int:
     return len(rrset.name) + 4 * len(rrset.comment) + 40 + sum(len(rdata) + 5 for rdata in rrset.rdatas)
 
 
-def signed_names(change: Change, zone: Name, *, is_hashed: bool) -> int:
-    """Return how many names the change may sign: with NSEC3 also those above, as in ip6.arpa."""
-    if not is_hashed:
-        return 1
-    return max(1, len(sort_key(_target(change).name)) - len(sort_key(zone)))
+def change_weight(change: Change, zone: Name, *, is_signed: bool = False, is_hashed: bool = False) -> int:
+    """Return as how many plain changes one counts, so that a part stays within the budget of any client.
+
+    Many records count as more, and so do long names. In a signed zone the name before it is signed again, and with
+    NSEC3 the names above.
+    """
+    target = _target(change)
+    steps = 4 * len(target.name)
+    if isinstance(target, RRset):
+        steps += 3 * comparison_steps(target.type, target.rdatas) + len(target.rdatas)
+    names = signed_names(target.name, zone, is_hashed=is_hashed)
+    return (2 * names if is_signed else names) + steps // _STEPS_PER_CHANGE
 
 
 def _target(change: Change) -> DeleteRRset | RRset:
@@ -66,32 +75,45 @@ def stage_changes(
     create: ZoneSettings | None,
     *,
     is_hashed: bool,
+    is_signed: bool = False,
 ) -> Iterator[StageImport]:
     """Yield the commands that stage the changes of a zone, at least one."""
     part: list[Change] = []
-    number = part_bytes = part_names = 0
+    number = part_bytes = part_weight = 0
     for change in _order_ds(changes):
-        size, names = change_bytes(change), signed_names(change, zone, is_hashed=is_hashed)
-        if part and (part_names + names > PART_CHANGES or part_bytes + size > PART_BYTES):
+        size, weight = (
+            change_bytes(change),
+            change_weight(change, zone, is_signed=is_signed, is_hashed=is_hashed),
+        )
+        if part and (part_weight + weight > PART_CHANGES or part_bytes + size > PART_BYTES):
             yield StageImport(id_, zone, number, tuple(part), if_serial, create)
-            part, number, part_bytes, part_names = [], number + 1, 0, 0
+            part, number, part_bytes, part_weight = [], number + 1, 0, 0
         part.append(change)
         part_bytes += size
-        part_names += names
+        part_weight += weight
     yield StageImport(id_, zone, number, tuple(part), if_serial, create)
 
 
-def batch_parts(parts: Iterable[StageImport]) -> Iterator[BatchCommand]:
+def _weight_in(state: State, zone: Name, changes: Iterable[Change]) -> int:
+    signing = state.signing.get(zone)
+    is_hashed = signing is not None and signing.nsec3
+    return sum(
+        change_weight(change, zone, is_signed=signing is not None, is_hashed=is_hashed) for change in changes
+    )
+
+
+def batch_parts(state: State, parts: Iterable[StageImport]) -> Iterator[BatchCommand]:
     """Yield the parts of several zones in entries of limited size."""
     batch: list[StageImport] = []
     changes = size = 0
     for part in parts:
         part_bytes = len(msgspec.msgpack.encode(part))
-        if batch and (changes + len(part.changes) > PART_CHANGES or size + part_bytes > PART_BYTES):
+        weight = 1 + _weight_in(state, part.zone, part.changes)
+        if batch and (changes + weight > PART_CHANGES or size + part_bytes > PART_BYTES):
             yield BatchCommand(tuple(batch))
             batch, changes, size = [], 0, 0
         batch.append(part)
-        changes += len(part.changes)
+        changes += weight
         size += part_bytes
     yield BatchCommand(tuple(batch))
 
@@ -125,7 +147,11 @@ def split_steps(
         is_hashed = signing is not None and signing.nsec3
         changes, later = _changes(step), tuple(filter(taken, _changes(step)))
         ordered = sorted(filterfalse(taken, changes), key=_alias_order)
-        staged = list(stage_changes(zone_id, step.zone, ordered, serial, create, is_hashed=is_hashed))
+        staged = list(
+            stage_changes(
+                zone_id, step.zone, ordered, serial, create, is_hashed=is_hashed, is_signed=signing is not None
+            )
+        )
         parts += staged
         # A copy was made of the zone as it is now, so it comes before all other steps.
         (rest if present is None else first).append(
@@ -135,7 +161,7 @@ def split_steps(
             rest.append(ChangeZone(step.zone, later))
         if isinstance(step, PutZone) and step.serial_policy is not None:
             rest.append(PutZone(step.zone, step.settings, serial_policy=step.serial_policy))
-    return tuple(batch_parts(parts)), BatchCommand((*first, *rest))
+    return tuple(batch_parts(state, parts)), BatchCommand((*first, *rest))
 
 
 def _alias_order(change: Change) -> int:
@@ -159,9 +185,14 @@ def _taken_by(services: set[Name]) -> Callable[[Change], bool]:
 
 
 def _fits_entry(state: State, steps: list[ChangeZone | PutZone]) -> bool:
-    changes = [change for step in steps for change in _changes(step)]
-    is_signable = sum(len(_changes(step)) for step in steps if step.zone in state.signing) <= PART_CHANGES
-    return is_signable and len(changes) <= ENTRY_RRSETS_MAX and sum(map(change_bytes, changes)) <= PART_BYTES
+    weight = signed_weight = size = 0
+    for step in steps:
+        changes = _changes(step)
+        step_weight = _weight_in(state, step.zone, changes)
+        weight += step_weight
+        signed_weight += step_weight if step.zone in state.signing else 0
+        size += sum(map(change_bytes, changes))
+    return signed_weight <= PART_CHANGES and weight <= ENTRY_RRSETS_MAX and size <= PART_BYTES
 
 
 def _changes(step: ChangeZone | PutZone) -> tuple[Change, ...]:

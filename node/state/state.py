@@ -574,6 +574,8 @@ class Applied(msgspec.Struct, frozen=True, omit_defaults=True):
     state: State
     result: Result
     changed: Changed
+    steps: int = 0
+    """The work that it took; see ``node.zone.budget``."""
 
 
 def is_signed_elsewhere(state: State, zone: Zone) -> bool:

@@ -1,7 +1,8 @@
 """Apply changes of zones and RRsets."""
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
+from itertools import islice
 
 import msgspec
 from immutables import Map
@@ -9,12 +10,14 @@ from immutables import Map
 from node.state import leases
 from node.state.command import ChangeZone, DeleteZone, PutZone, ZoneSettings
 from node.state.command_types import AddRdatas, Change, DeleteRRset, Prerequisite, PutRRset
-from node.state.draft import Draft, is_own_delegation
+from node.state.draft import Draft, is_own_delegation, services_in
+from node.state.rrset_edits import RRsetEdit
 from node.state.state import Refused, Result, ServiceState, is_read_only, parent_zone
 from node.state.zone_settings import apex_rrsets, settings_index
+from node.zone.budget import charge, scan
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, is_wildcard, is_within, iter_ancestors, plain, to_text
-from node.zone.name_tree import NO_NODE
+from node.zone.name_tree import NO_NODE, node_steps
 from node.zone.rrset import (
     AAAA,
     ANY,
@@ -33,9 +36,8 @@ from node.zone.rrset import (
     RRset,
     comparable_rdatas,
     is_same,
-    lowercase_names,
-    make_rrset,
     rrset_problem,
+    size_problem,
     type_to_text,
     unique_rdatas,
 )
@@ -46,9 +48,13 @@ _BESIDE_CNAME = frozenset({CNAME, 46, 47, 50, 25})
 """RRSIG, NSEC, NSEC3 and KEY are allowed beside a CNAME (RFC 4034 section 2.5, RFC 2181 section 10.1)."""
 _MANAGED = (A, AAAA)
 _HIDING_TYPES = (NS, DNAME)
+_STRUCTURAL_TYPES = frozenset({*_HIDING_TYPES, DS, NSEC3})
+"""Most changes have none of them, and need fewer checks."""
 
 TYPES_MAX = 100
 """Types of records at one name, as in BIND. In a signed zone each needs its own signature."""
+
+NSEC3_OWNER_BYTES_MAX = 8192
 
 _SIGNING_TYPES = frozenset({RRSIG, NSEC, NSEC3, NSEC3PARAM})
 
@@ -61,11 +67,36 @@ def names_problem(draft: Draft, zone: Zone, overlay: Overlay) -> Refused | None:
     """Refuse a CNAME beside other data, and changes of a service's RRsets."""
     services = draft.state.services
     for name, changes in _conflict_candidates(zone, overlay, services).items():
+        node = zone.node(name) or NO_NODE
+        if len(changes) == 1 and name not in services and all(rrset.type in changes for rrset in node.plain):
+            continue  # one RRset, alone at its name
+        charge(4 + 2 * node_steps(node))
         error = _managed_problem(draft, zone, name, changes) or _cname_problem(draft, zone, name, changes)
         error = error or _types_problem(draft, zone, name, changes)
         if error:
             return error
-    return _ds_problem(draft, zone, overlay) or _hiding_problem(draft, zone, overlay)
+    if not zone.nsec3_owners and _STRUCTURAL_TYPES.isdisjoint([type_ for _, type_ in overlay]):
+        return None
+    error = _ds_problem(draft, zone, overlay) or _hiding_problem(draft, zone, overlay)
+    return error or _nsec3_owner_problem(draft, zone, overlay)
+
+
+def _nsec3_owner_problem(draft: Draft, zone: Zone, overlay: Overlay) -> Refused | None:
+    """Refuse large records beside an NSEC3: such names share blocks, and each look-up decodes a whole block."""
+    owners: Changes = {name: {} for name, type_ in overlay if type_ == NSEC3}
+    if zone.nsec3_owners:
+        owners |= {name: {} for name, _ in overlay if zone.get(name, NSEC3) is not None}
+    for (name, type_), rrset in overlay.items() if owners else ():
+        if name in owners:
+            owners[name][type_] = rrset
+    for name, changes in owners.items():
+        charge(20)
+        rrsets = {rrset.type: rrset for rrset in (zone.node(name) or NO_NODE).rrsets} | changes
+        size = len(msgspec.msgpack.encode(list(rrsets.values())))
+        if size > NSEC3_OWNER_BYTES_MAX and rrsets.get(NSEC3) is not None and any(changes.values()):
+            limit = f"a name with an NSEC3 can have {NSEC3_OWNER_BYTES_MAX} bytes of records, not {size}"
+            return draft.refused("invalid", f"{to_text(name)}: {limit}")
+    return None
 
 
 def _ds_problem(draft: Draft, zone: Zone, overlay: Overlay) -> Refused | None:
@@ -136,9 +167,9 @@ def _managed_problem(draft: Draft, zone: Zone, name: Name, changes: dict[int, RR
 def signing_problem(draft: Draft, zone: Name, changes: tuple[Change, ...]) -> Refused | None:
     """Refuse single records that only signing makes: they could break the zone's responses."""
     for change in changes:
-        if not isinstance(change, PutRRset | AddRdatas):
+        if isinstance(change, DeleteRRset):
             continue
-        if change.rrset.type in _SIGNING_TYPES:
+        if change.rrset.type in _SIGNING_TYPES and isinstance(change, PutRRset | AddRdatas):
             what = f"{to_text(change.rrset.name)} {type_to_text(change.rrset.type)}"
             if zone in draft.state.signing:
                 return draft.refused("invalid", f"{what}: the cluster makes such records itself")
@@ -187,8 +218,9 @@ def _hiding_problem(draft: Draft, zone: Zone, overlay: Overlay) -> Refused | Non
             new.setdefault(rrset.name, []).append(rrset)
     if not new:
         return None
-    tenants = (fqdn for fqdn, each in draft.state.services.items() if each.service.zone == zone.name)
-    hidden = [fqdn for fqdn in tenants if _find_hider(new, fqdn) is not None]
+    fqdns = services_in(draft.state, zone.name)
+    charge(sum(map(len, fqdns)) // 4)
+    hidden = [fqdn for fqdn in fqdns if _find_hider(new, fqdn) is not None]
     if not hidden:
         return None
     hider = _find_hider(new, min(hidden))
@@ -217,6 +249,7 @@ def find_hiding_rrset(zone: Zone, name: Name) -> RRset | None:
     """Return the RRset of the zone that hides a name, or None."""
     for ancestor in iter_ancestors(name):
         node = zone.node(ancestor)
+        charge(1 if node is None else 1 + node_steps(node))
         for rrset in node.rrsets if node is not None else ():
             if hides(zone, rrset) and is_hidden_by(name, rrset):
                 return rrset
@@ -226,6 +259,7 @@ def find_hiding_rrset(zone: Zone, name: Name) -> RRset | None:
 
 
 CHANGES_MAX = 10_000
+_CHANGE_STEPS = 6
 
 
 def put_zone(draft: Draft, command: PutZone) -> Result:
@@ -252,9 +286,7 @@ def delete_zone(draft: Draft, command: DeleteZone) -> Result:
     error = check_index(draft, command.if_index, settings_index(zone))
     if error:
         return error
-    tenants = sorted(
-        to_text(fqdn) for fqdn, each in draft.state.services.items() if each.service.zone == command.zone
-    )
+    tenants = sorted(map(to_text, services_in(draft.state, command.zone)))
     if tenants:
         return draft.refused("conflict", f"the service {tenants[0]} lives in the zone", "delete it first")
     draft.drop_zone(command.zone)
@@ -281,7 +313,7 @@ def _undelegate(draft: Draft, above: Zone, zone: Zone, *, was_signed: bool) -> N
     is_ours = is_own_delegation(above.get(zone.name, NS), zone)  # else the zone may move to other servers
     types = ([NS] if is_ours else []) + ([DS] if is_ours or was_signed else [])
     draft.change_zone(above, [Replacement(zone.name, type_, None) for type_ in types])
-    for child in sorted(each for each in draft.state.zones if is_within(each, zone.name)):
+    for child in sorted(each for each in scan(draft.state.zones) if is_within(each, zone.name)):
         draft.delegate(draft.state.zones[child])
 
 
@@ -313,13 +345,11 @@ def change_zone(draft: Draft, command: ChangeZone) -> Result:
 
 def apply_changes(draft: Draft, zone: Zone, command: ChangeZone) -> Overlay | Refused:
     """Return the changed RRsets of a zone after validation, or the refusal."""
-    overlay: Overlay = {}
     error = _changes_problem(draft, zone, command)
-    for change in () if error else command.changes:
-        error = _apply_change(draft, zone, overlay, change)
-        if error:
-            break
-    return error or names_problem(draft, zone, overlay) or overlay
+    overlay = error or _merge_changes(draft, zone, command.changes)
+    if isinstance(overlay, Refused):
+        return overlay
+    return names_problem(draft, zone, overlay) or overlay
 
 
 def zone_not_found(draft: Draft, name: Name) -> Refused:
@@ -332,6 +362,7 @@ def zone_not_found(draft: Draft, name: Name) -> Refused:
 
 
 def _create_zone(draft: Draft, command: PutZone) -> Result:
+    scan(command.rrsets, 1)
     own = [
         each
         for each in apex_rrsets(command.zone, command.settings)
@@ -340,11 +371,9 @@ def _create_zone(draft: Draft, command: PutZone) -> Result:
     given_soa = next((each for each in command.rrsets if each.type == SOA and each.rdatas), None)
     serial = serial_of(given_soa) if given_soa else 1
     zone = new_zone(command.zone, own, draft.index, serial)
-    overlay: Overlay = {}
-    for rrset in command.rrsets:
-        error = _apply_change(draft, zone, overlay, PutRRset(rrset))
-        if error:
-            return error
+    overlay = _merge_changes(draft, zone, [PutRRset(rrset) for rrset in command.rrsets])
+    if isinstance(overlay, Refused):
+        return overlay
     error = names_problem(draft, zone, overlay) or shadow_problem(draft, command.zone)
     if error:
         return error
@@ -360,7 +389,7 @@ def shadow_problem(draft: Draft, name: Name) -> Refused | None:
     """Refuse a new zone that would contain a service of a zone above it."""
     shadowed = [
         (fqdn, each.service.zone)
-        for fqdn, each in draft.state.services.items()
+        for fqdn, each in scan(draft.state.services).items()
         if is_within(fqdn, name) and len(each.service.zone) < len(name)
     ]
     if not shadowed:
@@ -398,6 +427,7 @@ def _settings_changes(zone: Zone, settings: ZoneSettings) -> Iterator[Replacemen
 
 def settings_problem(draft: Draft, settings: ZoneSettings) -> Refused | None:
     """Refuse invalid settings."""
+    charge(50 + sum(map(len, settings.nameservers)) // 2)
     if not settings.nameservers:
         return draft.refused("invalid", "a zone needs at least one name server")
     if len(settings.nameservers) > 32:
@@ -429,6 +459,7 @@ def _changes_problem(draft: Draft, zone: Zone, command: ChangeZone) -> Refused |
         if error:
             return error
     for prerequisite in command.prerequisites:
+        charge(1)
         sentence = leases.unmet_directory(draft, zone, prerequisite) or prerequisite_problem(zone, prerequisite)
         if sentence:
             return draft.refused("precondition", sentence)
@@ -456,53 +487,129 @@ def prerequisite_problem(zone: Zone, prerequisite: Prerequisite) -> str | None:
     if prerequisite.kind in ("directory-exists", "directory-absent"):
         return None
     node = zone.node(prerequisite.name)
-    name = to_text(prerequisite.name)
+    charge(3 + node_steps(node or NO_NODE))
     if prerequisite.kind in ("name-exists", "name-absent"):
         in_use = node is not None and bool(node.rrsets)
         if in_use == (prerequisite.kind == "name-exists"):
             return None
-        return f"{name} {'has records' if in_use else 'has no records'}"
-    rrset = node.get(prerequisite.type) if node is not None else None
-    what = f"{name} {type_to_text(prerequisite.type)}"
+        return f"{to_text(prerequisite.name)} {'has records' if in_use else 'has no records'}"
+    problem = _unmet_by_rrset(node.get(prerequisite.type) if node is not None else None, prerequisite)
+    return problem and f"{to_text(prerequisite.name)} {type_to_text(prerequisite.type)} {problem}"
+
+
+def _unmet_by_rrset(rrset: RRset | None, prerequisite: Prerequisite) -> str | None:
     if prerequisite.kind == "rrset-equals":
-        found = comparable_rdatas(rrset.type, rrset.rdatas) if rrset is not None else frozenset()
-        is_met = found == comparable_rdatas(prerequisite.type, prerequisite.rdatas)
-        return None if is_met else f"{what} is not as expected"
+        present = comparable_rdatas(rrset.type, rrset.rdatas) if rrset is not None else frozenset()
+        is_met = present == comparable_rdatas(prerequisite.type, prerequisite.rdatas)
+        return None if is_met else "is not as expected"
     if prerequisite.kind == "rrset-single":
         is_single = rrset is None or len(rrset.rdatas) == 1 or rrset.type == SRV
-        return None if is_single else f"{what} has several records"
+        return None if is_single else "has several records"
     if (rrset is not None) == (prerequisite.kind == "rrset-exists"):
         return None
-    return f"{what} {'exists' if rrset is not None else 'does not exist'}"
+    return "exists" if rrset is not None else "does not exist"
 
 
-def _apply_change(draft: Draft, zone: Zone, overlay: Overlay, change: Change) -> Refused | None:
-    """Add one change to the overlay, or refuse it."""
-    if isinstance(change, DeleteRRset):
-        return _outside_refusal(draft, zone, change.name) or _apply_deletion(draft, zone, overlay, change)
-    rrset = change.rrset
-    name, type_ = rrset.name, rrset.type
-    if len(rrset.rdatas) > 1:
-        rrset = _with_unique_rdatas(rrset)
-    sentence = rrset_problem(rrset)
-    if type_ == SOA and name != zone.name:
-        sentence = "an SOA record is only allowed at the top of its zone"
-    if type_ == NS and is_wildcard(name) and name != zone.name:
-        sentence = "a wildcard cannot delegate (RFC 4592 section 4.2)"
-    if sentence is not None or not is_within(name, zone.name):
-        return _outside_refusal(draft, zone, name) or _rrset_refusal(draft, name, type_, sentence)
-    if type_ == SOA and not is_newer(serial_of(rrset), zone.serial):
-        rrset = soa_with_serial(rrset, zone.serial)  # an older serial is ignored (RFC 2136 section 3.4.2.2)
-    if isinstance(change, PutRRset):
-        overlay[(name, type_)] = rrset
-    else:
-        present = overlay.get((name, type_), zone.get(name, type_))
-        combined = combine_rdatas(present, rrset, change)
-        error = _rrset_refusal(draft, name, type_, rrset_problem(combined) if combined is not None else None)
+def _merge_changes(draft: Draft, zone: Zone, changes: Collection[Change]) -> Overlay | Refused:
+    """Return the RRsets after all changes, or the refusal."""
+    charge(_CHANGE_STEPS * len(changes))
+    merger = _ChangeMerger(draft, zone)
+    for change in changes:
+        error = merger.take(change)
         if error:
             return error
-        overlay[(name, type_)] = combined
-    return _apex_problem(draft, zone, overlay, name, type_) if name == zone.name else None
+    return merger.finish()
+
+
+class _ChangeMerger:
+    """Applies the changes of one command in their order. The size of an RRset counts only at the end."""
+
+    def __init__(self, draft: Draft, zone: Zone) -> None:
+        self._draft = draft
+        self._zone = zone
+        self._overlay: Overlay = {}
+        self._edits: dict[tuple[Name, int], RRsetEdit] = {}
+        """RRsets with added or removed records; until ``finish`` the overlay has an earlier version of them."""
+        self._types: dict[Name, list[int]] = {}
+        """The first ``_indexed`` keys of the overlay by name. Only deletions of whole names need them."""
+        self._indexed = 0
+
+    def take(self, change: Change) -> Refused | None:
+        """Apply one change, or refuse it."""
+        draft, zone = self._draft, self._zone
+        if isinstance(change, DeleteRRset):
+            return _outside_refusal(draft, zone, change.name) or self._delete(change.name, change.type)
+        rrset = change.rrset
+        name, type_ = rrset.name, rrset.type
+        if len(rrset.rdatas) > 1:
+            rrset = _with_unique_rdatas(rrset)
+        sentence = rrset_problem(rrset)
+        if type_ == SOA and name != zone.name:
+            sentence = "an SOA record is only allowed at the top of its zone"
+        if type_ == NS and is_wildcard(name) and name != zone.name:
+            sentence = "a wildcard cannot delegate (RFC 4592 section 4.2)"
+        if sentence is not None or not is_within(name, zone.name):
+            return _outside_refusal(draft, zone, name) or _rrset_refusal(draft, name, type_, sentence)
+        if type_ == SOA and not is_newer(serial_of(rrset), zone.serial):
+            rrset = soa_with_serial(rrset, zone.serial)  # an older serial is ignored (RFC 2136 section 3.4.2.2)
+        if isinstance(change, PutRRset):
+            self._overlay[name, type_] = rrset
+            if self._edits:
+                self._edits.pop((name, type_), None)
+        else:
+            self._edit(rrset, is_added=isinstance(change, AddRdatas))
+        return self._apex_problem(type_) if name == zone.name else None
+
+    def finish(self) -> Overlay | Refused:
+        """Return the changed RRsets, or refuse one that grew too large."""
+        for (name, type_), edit in self._edits.items():
+            rrset = self._overlay[name, type_] = edit.finish()
+            error = None if rrset is None else _rrset_refusal(self._draft, name, type_, size_problem(rrset))
+            if error:
+                return error
+        return self._overlay
+
+    def _edit(self, given: RRset, *, is_added: bool) -> None:
+        key = (given.name, given.type)
+        edit = self._edits.get(key)
+        if edit is None:
+            if key not in self._overlay:
+                self._overlay[key] = self._zone.get(*key)
+            if self._overlay[key] is None:
+                self._overlay[key] = given if is_added else None
+                return
+            charge(_CHANGE_STEPS)
+            edit = self._edits[key] = RRsetEdit(self._overlay[key])
+        if is_added:
+            edit.add(given)
+        else:
+            edit.remove(given)
+
+    def _delete(self, name: Name, type_: int) -> Refused | None:
+        types = [type_] if type_ != ANY else self._deletable_types(name)
+        for deleted in types:
+            self._overlay[name, deleted] = None
+            self._edits.pop((name, deleted), None)
+        return self._apex_problem(type_) if name == self._zone.name else None
+
+    def _deletable_types(self, name: Name) -> list[int]:
+        """Return the types at a name, in the zone or in earlier changes."""
+        for owner, type_ in islice(reversed(self._overlay), len(self._overlay) - self._indexed):
+            self._types.setdefault(owner, []).append(type_)
+        self._indexed = len(self._overlay)
+        node = self._zone.node(name) or NO_NODE
+        types = {rrset.type for rrset in node.rrsets}.union(self._types.get(name, ()))
+        charge(3 + len(types) + node_steps(node))
+        kept = {SOA, NS} if name == self._zone.name else set()  # RFC 2136 section 3.4.2.3
+        return sorted(types - kept)
+
+    def _apex_problem(self, type_: int) -> Refused | None:
+        if type_ not in (SOA, NS):
+            return None
+        rrset, edit = self._overlay[self._zone.name, type_], self._edits.get((self._zone.name, type_))
+        if rrset is None or rrset.disabled or (edit is not None and edit.is_empty):
+            return self._draft.refused("conflict", f"a zone cannot be without its {type_to_text(type_)} record")
+        return None
 
 
 def _outside_refusal(draft: Draft, zone: Zone, name: Name) -> Refused | None:
@@ -519,40 +626,6 @@ def _rrset_refusal(draft: Draft, name: Name, type_: int, sentence: str | None) -
 
 def _with_unique_rdatas(rrset: RRset) -> RRset:
     return msgspec.structs.replace(rrset, rdatas=unique_rdatas(rrset.type, rrset.rdatas))
-
-
-def combine_rdatas(present: RRset | None, given: RRset, change: Change) -> RRset | None:
-    """Return the present RRset with records added or removed."""
-    if present is None:
-        return given if isinstance(change, AddRdatas) else None
-    if isinstance(change, AddRdatas):
-        merged = make_rrset(given.name, given.type, given.ttl, [*present.rdatas, *given.rdatas])
-        return msgspec.structs.replace(merged, comment=present.comment, disabled=present.disabled)
-    removed = comparable_rdatas(given.type, given.rdatas)
-    left = tuple(rdata for rdata in present.rdatas if lowercase_names(present.type, rdata) not in removed)
-    return msgspec.structs.replace(present, rdatas=left) if left else None
-
-
-def _apply_deletion(draft: Draft, zone: Zone, overlay: Overlay, change: DeleteRRset) -> Refused | None:
-    if change.type != ANY:
-        overlay[(change.name, change.type)] = None
-        return _apex_problem(draft, zone, overlay, change.name, change.type)
-    node = zone.node(change.name)
-    types = {rrset.type for rrset in node.rrsets} if node is not None else set()
-    types |= {type_ for name, type_ in overlay if name == change.name}
-    kept = {SOA, NS} if change.name == zone.name else set()  # RFC 2136 section 3.4.2.3
-    for type_ in sorted(types - kept):
-        overlay[(change.name, type_)] = None
-    return None
-
-
-def _apex_problem(draft: Draft, zone: Zone, overlay: Overlay, name: Name, type_: int) -> Refused | None:
-    if name != zone.name or type_ not in (SOA, NS):
-        return None
-    rrset = overlay[(name, type_)]
-    if rrset is None or rrset.disabled:
-        return draft.refused("conflict", f"a zone cannot be without its {type_to_text(type_)} record")
-    return None
 
 
 def check_index(draft: Draft, if_index: int | None, present: int) -> Refused | None:

@@ -7,6 +7,7 @@ from hashlib import blake2b
 import msgspec
 
 from node.text import Glob
+from node.zone.budget import scan
 from node.zone.name import NAME_BYTES_MAX, Name, parent, plain
 from node.zone.rrset import PTR, TXT, RRset
 from node.zone.zone import Replacement, Zone
@@ -62,7 +63,7 @@ def new_label(member: Name, index: int) -> bytes:
 def iter_members(catalog: Zone) -> Iterator[tuple[Name, bytes]]:
     """Yield the member zones with their labels, in any order (section 4.1)."""
     above = _ZONES + catalog.name
-    for name, node in catalog.nodes.items():
+    for name, node in scan(catalog.nodes, 1).items():
         rrset = node.get(PTR)
         if rrset is not None and parent(name) == above:
             yield from ((Name(rdata.lower()), name[1 : 1 + name[0]]) for rdata in rrset.rdatas)

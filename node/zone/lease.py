@@ -2,8 +2,9 @@
 
 import msgspec
 
+from node.zone.budget import charge
 from node.zone.name import Name, is_within
-from node.zone.rrset import RRset, lowercase_names
+from node.zone.rrset import RRset, charge_comparison, comparable_rdatas, lowercase_names
 
 SUBTREE = 0
 """Type for everything at and below the name."""
@@ -32,14 +33,16 @@ class LeaseKey(msgspec.Struct, frozen=True, array_like=True, order=True):
 
     def applies_to(self, rrset: RRset | None) -> bool:
         """Return whether the RRset exists, with the record of this lease."""
-        return rrset is not None and (
-            not self.rdata or any(lowercase_names(rrset.type, each) == self.rdata for each in rrset.rdatas)
-        )
+        if rrset is None or not self.rdata:
+            return rrset is not None
+        charge(len(rrset.rdatas) // 32)
+        return self.rdata in rrset.rdatas or self.rdata in comparable_rdatas(rrset.type, rrset.rdatas)
 
 
 def without_record(rrset: RRset | None, rdata: bytes) -> RRset | None:
     """Return the RRset without this record, or None if nothing is left; an empty ``rdata`` removes all."""
     if rrset is None or not rdata:
         return None
+    charge_comparison(rrset.type, rrset.rdatas)
     left = tuple(each for each in rrset.rdatas if lowercase_names(rrset.type, each) != rdata)
     return msgspec.structs.replace(rrset, rdatas=left) if left else None

@@ -13,6 +13,7 @@ from typing import ClassVar, Generic, Self, TypeVar
 
 import msgspec
 
+from node.zone.budget import charge
 from node.zone.name import Name, sort_key
 
 T = TypeVar("T")
@@ -20,6 +21,10 @@ SortKey = tuple[bytes, ...]
 _cached_key = lru_cache(maxsize=2048)(sort_key)
 """Searches compare with the same names again and again."""
 _first_key = attrgetter("first_key")
+
+
+def _charge_searches(names: Collection[Name]) -> None:
+    charge(20 * len(names) + sum(map(len, names)) // 4)
 
 
 class Block(msgspec.Struct, Generic[T], frozen=True, gc=False):
@@ -95,6 +100,7 @@ class SortedNames(ABC, Generic[T]):
     def links_after(self, added: Collection[Name], removed: Collection[Name]) -> dict[Name, Name]:
         """Return, in order, the names that would have another next name after this change, each with that name."""
         changed, gone = {*added, *removed}, set(removed)
+        _charge_searches(changed)
         ring = sorted(changed.union(self._neighbours(changed)), key=_cached_key)
         owners = {name for name, next_ in _with_next(ring) if name in changed or next_ in changed}
         kept = [name for name in ring if name not in gone]
@@ -117,6 +123,7 @@ class SortedNames(ABC, Generic[T]):
         """Return a changed copy. ``content_of`` gets the number of a former block, and the names of a new one."""
         if not added and not removed:
             return self
+        _charge_searches((*added, *removed))
         edits: dict[int, tuple[list[Name], list[Name]]] = {}
         for which, names in enumerate((added, removed)):
             for number, part in self._by_block(names):

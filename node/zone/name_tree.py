@@ -16,6 +16,7 @@ from operator import attrgetter
 import msgspec
 from immutables import Map
 
+from node.zone.budget import charge
 from node.zone.name import Name, parent
 from node.zone.name_sequence import SortedNames
 from node.zone.rrset import NSEC, NSEC3, RRSIG, SOA, RRset
@@ -77,6 +78,14 @@ class NameNode(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return None
 
 
+def node_steps(node: NameNode) -> int:
+    """Return the steps that it takes to go through the RRsets of a name."""
+    return len(node.plain) // _FEW_TYPES + (5 + len(node.packed) // 200 if node.packed else 0)
+
+
+_FEW_TYPES = 4
+_NSEC3_STEPS = 40
+"""To decode and encode the block of a name."""
 _rrset_type = attrgetter("type")
 _PACKED_TYPES = frozenset({RRSIG, NSEC, NSEC3})
 _encode = msgspec.msgpack.Encoder().encode
@@ -269,6 +278,8 @@ class TreeEditor:
     def put(self, name: Name, type_: int, rrset: RRset | None, index: int | None = None) -> None:
         """Add, replace or remove one RRset. Without an index the name keeps its own."""
         before = self.get(name)
+        if before.packed or len(before.plain) > _FEW_TYPES:
+            charge(node_steps(before))
         old = before.get(type_)
         if old == rrset:
             return
@@ -339,6 +350,7 @@ class TreeEditor:
         difference.
         """
         while children or visible:
+            charge(3)
             before = self.get(name)
             after = NameNode(
                 before.plain,
@@ -363,6 +375,7 @@ class TreeEditor:
         for name, visible in self._visible.items():
             self._update_parents(name, 0, visible)
         touched, gone = self._touched, []
+        charge(2 * len(touched))
         for name, node in touched.items():
             if node.packed:
                 continue
@@ -370,12 +383,17 @@ class TreeEditor:
                 gone.append(name)
             elif node.plain and node.plain[-1].type >= RRSIG:
                 touched[name] = _with_packed(node)
+                if touched[name] is not node:
+                    charge(node_steps(touched[name]))
         main, nsec3 = split_trees(self._former)
         if self._has_nsec3:
             owners = {name: node for name, node in touched.items() if _owns_nsec3(node)}
             others = [name for name in touched if name not in owners and name not in main]
+            charge(_NSEC3_STEPS * len(owners) + _NSEC3_STEPS // 4 * len(others))
             nsec3 = nsec3.with_changes(owners, [name for name in others if nsec3.get(name)])
             gone += owners
+        if gone:
+            charge(2 * len(gone))
         self._former = join_trees(_update(main, touched, gone), nsec3)
         for done in (self._touched, self._new_names, self._children, self._visible):
             done.clear()

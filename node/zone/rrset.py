@@ -7,7 +7,8 @@ does not use dnspython: all nodes must agree on its result, whatever version of 
 import functools
 import itertools
 import re
-from collections.abc import Callable, Iterable
+from collections import Counter
+from collections.abc import Callable, Collection
 from functools import lru_cache
 
 import dns.exception
@@ -18,8 +19,10 @@ import dns.rdatatype
 import dns.tokenizer
 import msgspec
 
+from node.zone.budget import charge
 from node.zone.fast_records import plain_address, plain_text
-from node.zone.name import BadName, Name, from_wire
+from node.zone.name import Name
+from node.zone.rdata_formats import format_problem
 
 A, NS, CNAME, SOA, PTR, MX, TXT, AAAA, SRV, DNAME = 1, 2, 5, 6, 12, 15, 16, 28, 33, 39
 CAA, ANY, HIP = 257, 255, 55
@@ -35,6 +38,11 @@ DEFAULT_TTL = 3600
 """Of new records in a zone without its own default. Services change faster and have their own."""
 RDATA_BYTES_MAX = 65_535
 RDATAS_MAX = 1_000
+MESSAGE_BYTES_MAX = 65_535
+_HEADER_AND_QUESTION_BYTES = 16
+"""Of a DNS message, without the name in the question."""
+_RECORD_HEAD_BYTES = 12
+"""Of a record in a message: a pointer to its name, type, class, TTL and length."""
 STRING_BYTES_MAX = 255
 _TEXT_TYPES = frozenset({TXT, 56, 99, 258, 261, 262})
 """TXT, NINFO, SPF, AVC, RESINFO, WALLET: only strings."""
@@ -65,9 +73,23 @@ def make_rrset(name: Name, type_: int, ttl: int, rdatas: "tuple[bytes, ...] | li
 
 def unique_rdatas(type_: int, rdatas: "tuple[bytes, ...] | list[bytes]") -> tuple[bytes, ...]:
     """Return each record once, sorted by bytes. Records that differ only in the case of names are equal."""
+    charge_comparison(type_, rdatas)
     if type_ in _NAMES_IN_RDATA and len(rdatas) > 1:
         rdatas = list({lowercase_names(type_, rdata): rdata for rdata in reversed(rdatas)}.values())
     return tuple(sorted(set(rdatas)))
+
+
+def comparison_steps(type_: int, rdatas: Collection[bytes]) -> int:
+    """Return the steps that it takes to check, compare or sort records. Names are read label by label."""
+    size = sum(map(len, rdatas))
+    if type_ in _NAMES_IN_RDATA:
+        return 2 * len(rdatas) + size // 14
+    return (len(rdatas) + 1) // 2 + size // 500
+
+
+def charge_comparison(type_: int, rdatas: Collection[bytes]) -> None:
+    """Charge the ``comparison_steps``. Raises ``OverBudget``."""
+    charge(comparison_steps(type_, rdatas))
 
 
 def lowercase_names(type_: int, rdata: bytes) -> bytes:
@@ -114,8 +136,9 @@ def _name_bounds(type_: int, rdata: bytes) -> list[int]:
     return bounds
 
 
-def comparable_rdatas(type_: int, rdatas: Iterable[bytes]) -> frozenset[bytes]:
+def comparable_rdatas(type_: int, rdatas: Collection[bytes]) -> frozenset[bytes]:
     """Return the records as a set that is equal for RRsets with the same records."""
+    charge_comparison(type_, rdatas)
     return frozenset(lowercase_names(type_, rdata) for rdata in rdatas)
 
 
@@ -183,14 +206,36 @@ def rrset_problem(rrset: RRset) -> str | None:
         return error
     if not rrset.rdatas:
         return "an RRset cannot be empty"
-    if len(rrset.rdatas) > RDATAS_MAX:
-        return f"an RRset can hold at most {RDATAS_MAX} records"
-    if rrset.type in (CNAME, DNAME, SOA) and len(rrset.rdatas) > 1:
-        return f"there can be only one {type_to_text(rrset.type)} at a name"
+    error = size_problem(rrset)
+    if error is not None:
+        return error
+    charge(comparison_steps(rrset.type, rrset.rdatas))
     for rdata in rrset.rdatas:
-        found = rdata_problem(rrset.type, rdata)
-        if found is not None:
-            return found
+        error = rdata_problem(rrset.type, rdata)
+        if error is not None:
+            return error
+    return None
+
+
+def size_problem(rrset: RRset) -> str | None:
+    """Return why an RRset has too many records or bytes, or None."""
+    count = len(rrset.rdatas)
+    if count > RDATAS_MAX:
+        return f"an RRset can hold at most {RDATAS_MAX} records, not {count}"
+    if count > 1 and rrset.type in (CNAME, DNAME, SOA):
+        return f"there can be only one {type_to_text(rrset.type)} at a name"
+    records_bytes = count * _RECORD_HEAD_BYTES + sum(map(len, rrset.rdatas))
+    if rrset.type == RRSIG:  # a response has only the signatures of one type
+        bytes_by_type = Counter[bytes]()
+        for rdata in rrset.rdatas:
+            bytes_by_type[rdata[:2]] += _RECORD_HEAD_BYTES + len(rdata)
+        records_bytes = max(bytes_by_type.values(), default=0)
+    size = _HEADER_AND_QUESTION_BYTES + len(rrset.name) + records_bytes
+    if size > MESSAGE_BYTES_MAX:
+        return (
+            f"a response with these records has {size} bytes, and a DNS message at most {MESSAGE_BYTES_MAX}; "
+            "use fewer or shorter records"
+        )
     return None
 
 
@@ -207,33 +252,11 @@ def rdata_problem(type_: int, rdata: bytes) -> str | None:
     length = _FIXED_SIZES.get(type_)
     if length is not None and len(rdata) != length:
         return f"a record of type {type_to_text(type_)} has {length} bytes, not {len(rdata)}"
-    if type_ == SOA:
-        return _soa_problem(rdata)
-    prefix = _NAME_OFFSETS.get(type_)
-    if prefix is None:
-        return None
-    try:
-        from_wire(rdata[prefix:])
-    except BadName as error:
-        return f"a record of type {type_to_text(type_)} ends with a name, but {error}"
-    return None
-
-
-def _soa_problem(rdata: bytes) -> str | None:
-    """Check two names and five numbers (RFC 1035 section 3.3.13)."""
-    bounds = _name_bounds(SOA, rdata)
-    if len(rdata) != bounds[-1] + 20:
-        return "an SOA record has two names and five numbers"
-    try:
-        for start, end in itertools.pairwise(bounds):
-            from_wire(rdata[start:end])
-    except BadName as error:
-        return f"an SOA record has two names, but {error}"
-    return None
+    problem = format_problem(type_, rdata)
+    return None if problem is None else f"a record of type {type_to_text(type_)} is malformed: {problem}"
 
 
 _FIXED_SIZES = {A: 4, AAAA: 16}
-_NAME_OFFSETS = {NS: 0, CNAME: 0, PTR: 0, DNAME: 0, MX: 2, SRV: 6}
 
 
 def type_from_text(text: str) -> int:

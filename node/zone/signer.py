@@ -12,6 +12,7 @@ from struct import Struct
 from typing import Final
 from zlib import crc32
 
+from node.zone.budget import charge, scan
 from node.zone.keys import Sign, ZoneKey
 from node.zone.lease import LeaseKey
 from node.zone.name import (
@@ -22,7 +23,7 @@ from node.zone.name import (
     sort_key,
 )
 from node.zone.name_hash import hash_label
-from node.zone.name_tree import NO_NODE, NameNode, Nodes, TreeEditor
+from node.zone.name_tree import NO_NODE, NameNode, Nodes, TreeEditor, node_steps
 from node.zone.rrset import (
     DNAME,
     DS,
@@ -36,6 +37,7 @@ from node.zone.rrset import (
     SOA,
     RRset,
     canonical_rdatas,
+    comparison_steps,
 )
 from node.zone.serial import add
 from node.zone.zone import (
@@ -78,6 +80,7 @@ _NSEC3_HEAD: Final = b"\x01\x00\x00\x00\x00\x14"
 """SHA-1, no opt-out, no iterations, no salt (RFC 9276), 20 bytes of hash."""
 
 
+SIGNATURE_STEPS: Final = 60
 SIGNATURES_PER_NAME: Final = 4
 """A name that needs more counts as several."""
 _SEARCHED_PER_NAME: Final = 5_000
@@ -100,6 +103,11 @@ def hashed_owner(name: Name, apex: Name, iterations: int, salt: bytes) -> Name |
     """Return the owner of a name's NSEC3 (section 5), None if it would be too long."""
     owner = b"\x20" + hash_label(name, iterations, salt) + apex
     return Name(owner) if len(owner) <= NAME_BYTES_MAX else None
+
+
+def signed_names(name: Name, zone: Name, *, is_hashed: bool) -> int:
+    """Return how many names a change at this one may sign: with NSEC3 also those above, as in ip6.arpa."""
+    return max(1, len(sort_key(name)) - len(sort_key(zone))) if is_hashed else 1
 
 
 class TooManyNames(Exception):
@@ -160,6 +168,7 @@ class Signer:
     def _prepare(self, key: _Key, rrset: RRset) -> _Unsigned:
         """Return an RRSIG without its signature (RFC 4034 section 3.1)."""
         name, type_, ttl = rrset.name, rrset.type, rrset.ttl
+        charge(SIGNATURE_STEPS + covering_steps(rrset))
         labels = len(sort_key(name)) - (name[:2] == b"\x01*")  # a wildcard's asterisk does not count
         end_s = self._last_end_s - crc32(name + type_.to_bytes(2, "big")) % SPREAD_S
         head = _HEAD.pack(type_, key.algorithm, labels, ttl, end_s, self._begin_s, key.tag) + self._zone
@@ -253,6 +262,8 @@ class Signer:
                 if _is_stale(nodes.get(name, NO_NODE)):
                     editor.put(name, RRSIG, None)
             nodes = editor.finish()
+        for name in names:
+            charge(20 + len(name) // 2 + 4 * node_steps(nodes.get(name, NO_NODE)))
         own = {name: self._own_rrsets(nodes, name) for name in names}
         denials = self._denials(before, nodes, own, empty)
         pending: dict[Name, _Pending] = {}
@@ -282,11 +293,14 @@ class Signer:
         )
         if tops:
             self._count(len(after) // _SEARCHED_PER_NAME)
-            ends = (each for each in after if each.endswith(tops))  # much faster than is_within()
+            charge(len(after) * (8 + len(tops)) // 64)
+            ends = [each for each in after if each.endswith(tops)]  # much faster than is_within()
+            charge(len(ends) * len(tops) // 4 + sum(map(len, ends)) // 20)
             below = [each for each in ends if any(is_within(each, top) for top in tops)]
             self._count(len(below))
             names |= dict.fromkeys(sorted(below))
         if self._is_hashed:
+            charge(sum(map(len, names)) // 6)
             above = {each: None for name in names for each in self._names_above(name) if each not in names}
             self._count(len(above) // 2)  # most have only an NSEC3
             names |= above
@@ -337,11 +351,12 @@ class Signer:
         """Return the RRSIG records of a name; valid ones of unchanged RRsets stay."""
         present = before.get(RRSIG)
         usable = self._usable_signatures(present) if present else {}
-        unchanged = before.rrsets if usable else ()
+        unchanged = {rrset.type: rrset for rrset in before.plain} if usable else {}
         kept, new = [], []
         for rrset in rrsets:
             for key in self._keys_for(rrset):
-                if rrset in unchanged and (rdata := usable.get(rrset.type.to_bytes(2, "big") + key.id)):
+                is_unchanged = rrset == (unchanged.get(rrset.type) or before.get(rrset.type))
+                if is_unchanged and (rdata := usable.get(rrset.type.to_bytes(2, "big") + key.id)):
                     kept.append(rdata)
                 else:
                     new.append(self._prepare(key, rrset))
@@ -462,9 +477,12 @@ def _complete(pending: Collection[_Pending]) -> list[RRset]:
 def _covered_bytes(head: bytes, rrset: RRset) -> bytes:
     """Return what a signature covers (RFC 4034 section 3.1.8.1); ``head`` is its record data without the signature."""
     owner = rrset.name + head[:2] + b"\x00\x01" + head[4:8]
-    for rdata in canonical_rdatas(rrset):
-        head += owner + len(rdata).to_bytes(2, "big") + rdata
-    return head
+    return head + b"".join([owner + len(rdata).to_bytes(2, "big") + rdata for rdata in canonical_rdatas(rrset)])
+
+
+def covering_steps(rrset: RRset) -> int:
+    """Return the steps that the records of an RRset add to its signature."""
+    return comparison_steps(rrset.type, rrset.rdatas) + len(rrset.rdatas) * (50 + len(rrset.name)) // 200
 
 
 def sign_like(model: bytes, rrset: RRset, zone: Name, key: ZoneKey, sign: Sign) -> bytes:
@@ -478,6 +496,7 @@ def has_signed(key: ZoneKey, rrset: RRset, signatures: RRset | None) -> bool:
     """Return whether one of these RRSIG records is the key's signature of an RRset at the apex, whenever it ends."""
     start = rrset.type.to_bytes(2, "big") + bytes((key.algorithm,))
     end = 18 + len(rrset.name)
+    scan(() if signatures is None else signatures.rdatas, 4 * SIGNATURE_STEPS + covering_steps(rrset))
     return any(
         key.verifies(rdata[end:], _covered_bytes(rdata[:18] + rrset.name, rrset))
         for rdata in (() if signatures is None else signatures.rdatas)

@@ -14,6 +14,7 @@ import msgspec
 from immutables import Map
 
 from node.zone import serial as serials
+from node.zone.budget import charge
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, sort_key
 from node.zone.name_sequence import NameSequence
@@ -124,6 +125,7 @@ REFERENCE_BYTES = 256
 _REFERRING_TYPES = frozenset({CNAME, NS, MX, SRV})
 _RECORD_HEAD_BYTES = 10
 _DIGEST_MODULUS = 2**128
+_HASHED_BYTES_PER_STEP = 400
 _type_of = attrgetter("type")
 _SORT_BATCH = 1_000
 """Number of names to sort at a time, in 2 ms."""
@@ -297,6 +299,7 @@ def with_edits(zone: Zone, editor: TreeEditor) -> Zone:
     removed, added, nodes = editor.removed, editor.added, editor.finish()
     records_added, bytes_added = _measure(added)
     records_removed, bytes_removed = _measure(removed)
+    charge(15 + 2 * (len(removed) + len(added)))
     return msgspec.structs.replace(
         zone,
         nodes=nodes,
@@ -355,7 +358,7 @@ def set_serial(zone: Zone, editor: TreeEditor, serial: int) -> None:
     if current is None:
         return
     soa = soa_with_serial(current, serial)
-    is_changed = any(rrset is current for rrset in editor.added)  # by this entry
+    is_changed = id(current) in map(id, editor.added)  # by this entry
     editor.put(zone.name, SOA, soa)  # without an index: conditions on the apex must still hold
     if soa != current and is_changed:
         for rrsets in (editor.removed, editor.added):
@@ -396,7 +399,13 @@ def delta_size(delta: Delta) -> int:
 
 
 def _sum_hashes(rrsets: Iterable[RRset]) -> int:
-    return sum([_number(blake2b(data, digest_size=16).digest(), "big") for data in map(_encode, rrsets)])
+    total = 0
+    for rrset in rrsets:
+        data = _encode(rrset)
+        if len(data) >= _HASHED_BYTES_PER_STEP:  # TreeEditor charges for small ones
+            charge(len(data) // _HASHED_BYTES_PER_STEP + len(rrset.rdatas) // 5)
+        total += _number(blake2b(data, digest_size=16).digest(), "big")
+    return total
 
 
 def rrset_hash(rrset: RRset) -> int:

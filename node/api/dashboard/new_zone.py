@@ -84,7 +84,7 @@ def _plan(context: ApiContext, request: Request, apex: Name) -> tuple[list[Step]
         alone = replace(request, values=values, query=query, headers=headers, body=json.dumps(body).encode())
         proposal = handler(with_state(context, state), alone)
         assert isinstance(proposal, Proposal)
-        state = state_after(state, proposal.command, context)
+        state = state_after(state, proposal.command, request, context)
         command = proposal.command
         steps += command.steps if isinstance(command, BatchCommand) else [cast("Step", command)]
     if check and not state.services[read_name(f"www.{plain(apex)}")].service.endpoints:

@@ -96,7 +96,7 @@ def propose_or_preview(
     require_permitted_checks(context, request.identity, proposal.command, context.state().whole)
     changes, events, can_undo = list[Row](), list[Row](), True
     if not lines:
-        after = state_after(context.state(), proposal.command, context)
+        after = state_after(context.state(), proposal.command, request, context)
         entry = find_entry(after.audit, after.index)
         can_undo = entry is not None and bool(entry.changes) and not read_changes(entry).missing
         if entry is not None:

@@ -40,7 +40,7 @@ def post_records(context: ApiContext, request: Request) -> Reply:
     if sent.get("step") == "commit":
         reply = propose_plan(plan, model.plan, state)
         return redirect_after(reply, "/events", "at") if isinstance(reply, Proposal) else reply
-    try_plan(plan, state, context)
+    try_plan(plan, state, request, context)
     row = plan_row(plan, state.index)
     changes = [each for each in row["changes"] if each["change"] != "left"]
     return render_page(

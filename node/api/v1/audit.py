@@ -207,5 +207,5 @@ def plan_entry_undo(context: ApiContext, request: Request) -> tuple[Plan, State]
         plan = plan_undo(state, entry, raise_if_cancelled)
     except TooManyDifferences as error:
         raise Problem("too_large", str(error)) from None
-    try_plan(plan, state, context)
+    try_plan(plan, state, request, context)
     return plan, state

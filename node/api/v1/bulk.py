@@ -35,14 +35,15 @@ from node.state import plan as wire
 from node.state.class_types import ClientClass
 from node.state.command import ENTRY_BYTES_MAX, BatchCommand, Command, Entry, PutService, Step, ZoneSettings
 from node.state.command_types import DeleteSealed, PutCatalog, PutTarget, PutToken, RevokeToken, Target
-from node.state.machine import apply_entry, bad_name
+from node.state.machine import apply_entry, bad_name, over_budget_hint
 from node.state.plan import Definition, Plan, PlanDifference, TooManyDifferences, make_plan
 from node.state.secondary_types import PutSecondary, SecondaryZone
 from node.state.staging import split_steps
-from node.state.state import Accepted, Refused, State
+from node.state.state import Accepted, Applied, Refused, State
 from node.state.token_scopes import whole_zones
+from node.zone.budget import describe_excess, steps_max
 from node.zone.catalog import Catalog
-from node.zone.name import Name, plain
+from node.zone.name import plain
 from node.zone.rrset import RRset, rdata_to_text
 
 DESIRED_BYTES_MAX = 32 * 1024 * 1024
@@ -84,14 +85,22 @@ def post_batch(context: ApiContext, request: Request) -> Proposal:
     body = read_model(BatchBody, request)
     state = base = context.state()
     steps: list[Step] = []
+    has_small_budget, work = request.identity.has_small_budget, 0
     for number, operation in enumerate(body.operations):
         raise_if_cancelled()
         try:
             step = _step(with_state(context, state), request, operation)
             steps.append(_unconditional(step, base))
-            state = state_after(state, step, context)
+            applied = _try_command(state, step, request, context)
         except Problem as problem:
             raise _problem_at(problem, number) from None
+        state, work = applied.state, work + applied.steps
+        # Alone, each operation also pays for an audit entry. So only the log can tell a close case.
+        if work > 2 * steps_max(has_small_budget=has_small_budget):
+            detail = describe_excess(work, steps_max(has_small_budget=has_small_budget))
+            raise _problem_at(
+                Problem("invalid", detail, over_budget_hint(has_small_budget=has_small_budget)), number
+            )
     return Proposal(BatchCommand(tuple(steps)), write_response)
 
 
@@ -128,25 +137,32 @@ def _step(context: ApiContext, request: Request, operation: Operation) -> Step:
     return cast("Step", reply.command)
 
 
-def state_after(
-    state: State, command: Command, context: ApiContext, own_zones: tuple[Name, ...] | None = None
-) -> State:
-    """Return the State after a command. Raises ``Problem`` if it would be refused."""
-    applied = apply_entry(
-        state, state.index + 1, Entry(command, context.now_ms(), own_zones=own_zones), context.keyring
+def state_after(state: State, command: Command, request: Request, context: ApiContext) -> State:
+    """Return the State after a command of this client. Raises ``Problem`` if it would be refused."""
+    return _try_command(state, command, request, context).state
+
+
+def _try_command(state: State, command: Command, request: Request, context: ApiContext) -> Applied:
+    identity = request.identity
+    entry = Entry(
+        command,
+        context.now_ms(),
+        own_zones=whole_zones(identity.scopes),
+        has_small_budget=identity.has_small_budget,
     )
+    applied = apply_entry(state, state.index + 1, entry, context.keyring)
     if isinstance(applied.result, Refused):
         raise refusal_problem(applied.result)
-    return applied.state
+    return applied
 
 
-def try_plan(plan: Plan, state: State, context: ApiContext) -> None:
+def try_plan(plan: Plan, state: State, request: Request, context: ApiContext) -> None:
     """Run the commands of a plan on a copy of the State. Raises ``Problem`` if the commit would be refused."""
     if not plan.steps:
         return
     staging, last = split_steps(state, plan.steps, uuid4().hex)
     for command in until_cancelled((*staging, last)):
-        state = state_after(state, command, context)
+        state = state_after(state, command, request, context)
 
 
 def try_commands(commands: Iterable[Command], request: Request, context: ApiContext) -> None:
@@ -155,7 +171,7 @@ def try_commands(commands: Iterable[Command], request: Request, context: ApiCont
     for command in until_cancelled(commands):
         require_allowed(request.identity, command, state)
         require_permitted_checks(context, request.identity, command, state)
-        state = state_after(state, command, context, whole_zones(request.identity.scopes))
+        state = state_after(state, command, request, context)
 
 
 def _unconditional(step: Step, base: State) -> Step:
@@ -259,7 +275,7 @@ def post_plan(context: ApiContext, request: Request) -> Response:
     asked = _read(request)
     state = context.state()
     plan = _plan(asked, state)
-    try_plan(plan, state, context)
+    try_plan(plan, state, request, context)
     return json_response(plan_row(plan, state.index), state.index)
 
 

@@ -32,7 +32,7 @@ def post_records_plan(context: ApiContext, request: Request) -> Response:
     """Show what a change of many records would do."""
     state = context.state()
     plan = plan_records(state, read_model(RecordsBody, request))
-    try_plan(plan, state, context)
+    try_plan(plan, state, request, context)
     return json_response(plan_row(plan, state.index), state.index)
 
 

@@ -34,7 +34,7 @@ from node.state.command import ChangeZone, Command, CommitImport, PutZone, Stage
 from node.state.command_types import Change, DeleteRRset, PutRRset
 from node.state.quotas import find_excess, limits_of, zone_size
 from node.state.signing import find_own_rrset, is_kept, own_rrsets
-from node.state.staging import PART_BYTES, PART_CHANGES, change_bytes, signed_names, stage_changes
+from node.state.staging import PART_BYTES, PART_CHANGES, change_bytes, change_weight, stage_changes
 from node.state.state import Accepted, Refused, State, is_served, is_signed_elsewhere
 from node.state.token_scopes import Need, includes_in_zone
 from node.state.write_rates import client_of
@@ -81,6 +81,8 @@ class ImportPlan:
     findings: tuple[str, ...]
     is_hashed: bool = False
     """The cluster signs the zone with NSEC3."""
+    is_signed: bool = False
+    """The cluster signs the zone."""
 
     def row(self, lines_max: int = DIFF_LINES_MAX) -> dict[str, Any]:
         """Show what would change."""
@@ -105,18 +107,34 @@ class ImportPlan:
     def at_once(self, changes_max: int) -> Command | None:
         """Return one command for all changes, or None if it would be too large."""
         changes = [_change(each) for each in self.found]
-        names = sum(signed_names(each, self.zone, is_hashed=self.is_hashed) for each in changes)
-        if names > changes_max or sum(map(change_bytes, changes)) > PART_BYTES:
+        weight = sum(map(self._weight, self.found))
+        if weight > changes_max or sum(map(change_bytes, changes)) > PART_BYTES:
             return None
         if self.create is None:
             return ChangeZone(self.zone, tuple(changes), if_serial=self.base_serial, serial=self.serial)
         rrsets = tuple(each.after for each in self.found if each.after is not None)
         return PutZone(self.zone, self.create, rrsets, if_index=0)
 
+    def _weight(self, difference: RRsetDifference) -> int:
+        """Return the ``change_weight`` of the larger version: to remove records is work, too."""
+        return max(
+            change_weight(PutRRset(rrset), self.zone, is_signed=self.is_signed, is_hashed=self.is_hashed)
+            for rrset in (difference.before, difference.after)
+            if rrset is not None
+        )
+
     def parts(self, id_: str) -> Iterator[StageImport]:
         """Return the commands that stage the changes."""
         changes = map(_change, self.found)
-        return stage_changes(id_, self.zone, changes, self.base_serial, self.create, is_hashed=self.is_hashed)
+        return stage_changes(
+            id_,
+            self.zone,
+            changes,
+            self.base_serial,
+            self.create,
+            is_hashed=self.is_hashed,
+            is_signed=self.is_signed,
+        )
 
     def commit(self, id_: str, parts: int) -> CommitImport:
         """Return the command that applies the staged changes."""
@@ -225,7 +243,9 @@ def _plan(state: State, apex: Name, rrsets: tuple[RRset, ...], findings: tuple[s
     records = sum(len(each.rdatas) for each in rrsets)
     base_serial = None if zone is None else zone.serial
     is_hashed = apex in state.signing and state.signing[apex].nsec3
-    return ImportPlan(apex, create, base_serial, serial, found, records, findings, is_hashed)
+    return ImportPlan(
+        apex, create, base_serial, serial, found, records, findings, is_hashed, apex in state.signing
+    )
 
 
 def _kept_rrsets(state: State, zone: Zone, given: tuple[RRset, ...]) -> list[RRset]:

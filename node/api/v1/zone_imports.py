@@ -85,11 +85,11 @@ async def _apply_all(
     if is_dry_run and sum(len(plan.found) for plan in changed) > TRIED_CHANGES_MAX:
         plans = [plan.as_untried() for plan in plans]
     elif is_dry_run and changed:
-        await asyncio.to_thread(try_commands, _commands(changed), request, context)
+        await asyncio.to_thread(try_commands, _commands(context.state(), changed), request, context)
     body: dict[str, object] = {"zones": await asyncio.to_thread(_rows, plans), "refused": refused}
     if is_dry_run or not changed:
         return json_response(body | {"changed": False}, context.state().index)
-    for command in _commands(changed):
+    for command in _commands(context.state(), changed):
         result = await context.submit(request, command)
         if isinstance(result, Refused):
             raise refusal_problem(result)
@@ -143,7 +143,7 @@ def _rows(plans: list[ImportPlan]) -> list[dict[str, object]]:
     return rows
 
 
-def _commands(plans: list[ImportPlan]) -> Iterator[BatchCommand]:
+def _commands(state: State, plans: list[ImportPlan]) -> Iterator[BatchCommand]:
     """Yield the entries that stage all zones, and the one that applies them."""
     group = uuid4().hex
     commits: list[Step] = []
@@ -156,5 +156,5 @@ def _commands(plans: list[ImportPlan]) -> Iterator[BatchCommand]:
                 yield part
             commits.append(plan.commit(f"{group}.{number}", parts))
 
-    yield from batch_parts(stage())
+    yield from batch_parts(state, stage())
     yield BatchCommand(tuple(commits))

@@ -102,9 +102,11 @@ class FakeCluster:
         reason: str = "",
         request_id: RequestId | None = None,
         own_zones: tuple[Name, ...] | None = None,
+        *,
+        has_small_budget: bool = False,
     ) -> Any:
         """Apply a command as the next entry and return its result."""
-        entry = Entry(command, self.now_ms, actor, reason, request_id, own_zones)
+        entry = Entry(command, self.now_ms, actor, reason, request_id, own_zones, has_small_budget)
         self.entries.append(entry)
         applied = apply(self.state, self.state.index + 1, encode(entry), keyring=KEYRING)
         self.state = applied.state
@@ -122,6 +124,7 @@ class FakeCluster:
         timeout_s: float,
         request_id: RequestId | None,
         own_zones: tuple[Name, ...] | None = None,
+        has_small_budget: bool = False,
     ) -> Outcome:
         """Apply at once, or fail as told."""
         if self.refusal is not None:
@@ -129,7 +132,8 @@ class FakeCluster:
         if self.before is not None:
             first, self.before = self.before, None
             first()
-        return Committed(self.state.index + 1, self.do(command, actor, reason, request_id, own_zones))
+        result = self.do(command, actor, reason, request_id, own_zones, has_small_budget=has_small_budget)
+        return Committed(self.state.index, result)
 
     async def read_index(self, timeout_s: float) -> Outcome:
         """Everything is applied already."""

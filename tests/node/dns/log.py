@@ -42,16 +42,23 @@ class Log:
         assert isinstance(seeded, Committed)
         assert isinstance(seeded.result, Accepted), seeded.result
 
-    def apply(self, command: Command) -> Outcome:
+    def apply(self, command: Command, *, has_small_budget: bool = False) -> Outcome:
         self.index += 1
-        applied = apply(self.state, self.index, encode(Entry(command, 0)), keyring=self.keyring)
+        applied = apply(
+            self.state,
+            self.index,
+            encode(Entry(command, 0, has_small_budget=has_small_budget)),
+            keyring=self.keyring,
+        )
         self.state = applied.state
         return Committed(self.index, applied.result)
 
-    async def propose(self, command: ChangeZone, /, *, actor: str) -> Outcome:
+    async def propose(self, command: ChangeZone, /, *, actor: str, has_small_budget: bool = False) -> Outcome:
         self.proposals.append((command, actor))
         return (
-            self.apply(command) if self.has_quorum else NotCommitted("no-quorum", "only 1 of 3 nodes is here")
+            self.apply(command, has_small_budget=has_small_budget)
+            if self.has_quorum
+            else NotCommitted("no-quorum", "only 1 of 3 nodes is here")
         )
 
     def view(self) -> View:

@@ -464,9 +464,9 @@ def test_query_is_answered_before_pending_update() -> None:
         log = new_log()
         may_propose = asyncio.Event()
 
-        async def propose(command: object, /, *, actor: str) -> object:
+        async def propose(command: object, /, *, actor: str, has_small_budget: bool) -> object:
             await may_propose.wait()
-            return await log.propose(command, actor=actor)  # type: ignore[arg-type]
+            return await log.propose(command, actor=actor, has_small_budget=has_small_budget)  # type: ignore[arg-type]
 
         server = DnsServer(DnsSettings(("127.0.0.1:0",)), log.view, propose)  # type: ignore[arg-type]
         await server.start()
@@ -501,9 +501,9 @@ def test_retransmitted_update_is_proposed_once() -> None:
         log = new_log()
         may_propose = asyncio.Event()
 
-        async def propose(command: object, /, *, actor: str) -> object:
+        async def propose(command: object, /, *, actor: str, has_small_budget: bool) -> object:
             await may_propose.wait()
-            return await log.propose(command, actor=actor)  # type: ignore[arg-type]
+            return await log.propose(command, actor=actor, has_small_budget=has_small_budget)  # type: ignore[arg-type]
 
         server = DnsServer(DnsSettings(()), log.view, propose)  # type: ignore[arg-type]
         update = dns.update.UpdateMessage("example.")
@@ -527,9 +527,9 @@ def test_update_is_applied_after_client_disconnects() -> None:
         log = new_log()
         may_propose = asyncio.Event()
 
-        async def propose(command: object, /, *, actor: str) -> object:
+        async def propose(command: object, /, *, actor: str, has_small_budget: bool) -> object:
             await may_propose.wait()
-            return await log.propose(command, actor=actor)  # type: ignore[arg-type]
+            return await log.propose(command, actor=actor, has_small_budget=has_small_budget)  # type: ignore[arg-type]
 
         server = DnsServer(DnsSettings(("127.0.0.1:0",)), log.view, propose)  # type: ignore[arg-type]
         await server.start()

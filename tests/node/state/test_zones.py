@@ -74,7 +74,7 @@ TWO_CONFLICTS = (
         (
             put(make_rrset(from_text("x.example.org"), CNAME, 5, [b"\x09nodot"])),
             "invalid",
-            "ends in the middle",
+            "ends too early",
         ),
         (put(rrset("@", "CNAME", "other")), "conflict", "CNAME beside"),
         (put(rrset("a", "A", "192.0.2.1"), rrset("a", "CNAME", "b")), "conflict", "CNAME beside A"),

@@ -211,11 +211,11 @@ def test_rdatas_are_sorted_and_unique() -> None:
         (A, 2**31, [b"\x01\x02\x03\x04"], "ttl"),
         (A, 5, [b"\x01\x02\x03"], "4 bytes"),
         (CNAME, 5, [b"\x01a\x00", b"\x01b\x00"], "only one CNAME"),
-        (MX, 5, [b"\x00\x01\x01a"], "ends with a name"),
+        (MX, 5, [b"\x00\x01\x01a"], "ends too early"),
         (41, 5, [b""], "not a type that a zone can hold"),
         (252, 5, [b""], "not a type that a zone can hold"),
         (0, 5, [b""], "not a type that a zone can hold"),
-        (TXT, 5, [b"x" * 65_536], "65535 are allowed"),
+        (TXT, 5, [b"x" * 65_536], "a DNS message at most 65535"),
         (TXT, 5, [number.to_bytes(2, "big") for number in range(1001)], "at most 1000"),
     ],
 )

@@ -1,0 +1,98 @@
+"""A budget of work, counted in steps.
+
+No heartbeats are sent and no verdict changes while a log entry is applied. Limits on sizes cannot keep that short, as
+they multiply: 10,000 changes of an RRset with 1,000 records. So code whose cost depends on a command or on the State
+calls ``charge``, before the work if it can. Outside a ``Budget`` that does nothing.
+
+A step takes about a microsecond. ``scripts/bench.py entries`` shows how well the charges match the processor time.
+
+All nodes must count the same steps, or they would disagree about a refusal:
+
+- Charge for work also if a cache saves it.
+- Do not charge by what a snapshot does not keep, such as the blocks of ``SortedNames``.
+- Do not charge inside a loop that goes through a set or a ``Map`` and may end early: their order differs by node.
+- A release that changes a charge or a limit changes what commands do. See ``node.state.command``.
+"""
+
+from collections.abc import Sized
+from contextvars import ContextVar
+from math import inf
+from typing import Self, TypeVar
+
+LIMITED_STEPS_MAX = 200_000
+"""For an entry of a client with limited rights."""
+ADMIN_STEPS_MAX = 10_000_000
+"""For an entry of a client that may write everything."""
+_SCANNED_PER_STEP = 4
+
+_Items = TypeVar("_Items", bound=Sized)
+
+
+class OverBudget(Exception):
+    """The work needs more steps than its budget has; the message has both numbers."""
+
+
+class Budget:
+    """Counts the steps of the code in a ``with`` block, in this thread or task.
+
+    A budget that is not enforced never raises ``OverBudget``. It only tells optional work when to stop.
+    """
+
+    __slots__ = ("_token", "limit", "refused_above", "steps")
+
+    def __init__(self, limit: int, *, is_enforced: bool = True) -> None:
+        self.limit = limit
+        self.refused_above = limit if is_enforced else inf
+        self.steps = 0
+
+    def __enter__(self) -> Self:
+        self._token = _current.set(self)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        _current.reset(self._token)
+
+
+_current: ContextVar[Budget | None] = ContextVar("budget", default=None)
+
+
+def steps_max(*, has_small_budget: bool) -> int:
+    """Return the budget for an entry of a client."""
+    return LIMITED_STEPS_MAX if has_small_budget else ADMIN_STEPS_MAX
+
+
+def charge(steps: int) -> None:
+    """Count steps. Raises ``OverBudget``."""
+    budget = _current.get()
+    if budget is not None:
+        budget.steps += steps
+        if budget.steps > budget.refused_above:
+            raise OverBudget(describe_excess(budget.steps, budget.limit))
+
+
+def describe_excess(steps: int, limit: int) -> str:
+    """Return why work is refused. Counting stops at the limit, so the full amount is unknown."""
+    return f"this is too much work at once: it takes at least {steps:,} steps, and the limit is {limit:,}"
+
+
+def can_afford(steps: int) -> bool:
+    """Return whether so many steps are left, for work that can be left out or done later."""
+    budget = _current.get()
+    return budget is None or budget.steps + steps <= budget.limit
+
+
+def try_charge(steps: int) -> bool:
+    """Count steps if so many are left; return whether they were."""
+    budget = _current.get()
+    if budget is None:
+        return True
+    if budget.steps + steps > budget.limit:
+        return False
+    budget.steps += steps
+    return True
+
+
+def scan(items: _Items, steps_each: int = 0) -> _Items:
+    """Charge for a simple test of each item, or for more, and return the items. Raises ``OverBudget``."""
+    charge(len(items) * steps_each + len(items) // _SCANNED_PER_STEP)
+    return items

@@ -63,7 +63,7 @@ _RECORD_EVENTS = frozenset({"zone.changed", "lease.granted", "lease.expired", "c
 """One request can cause thousands of these, which would push out all other events before they are notified."""
 
 _ZONE_VERSION_STEPS = 60
-_SIGNER_STEPS = 200
+_SIGNER_STEPS = 350
 _COMPARISON_STEPS = 3
 """For each RRset of a zone that an import replaces."""
 

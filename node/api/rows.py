@@ -18,6 +18,7 @@ from node.state.command import ZoneSettings
 from node.state.command_types import SealedKind, Target
 from node.state.health_evaluation import current_selection
 from node.state.notification_progress import ReceiverStatus
+from node.state.older_events import iter_kept_events
 from node.state.push_targets import PushProgress, describe_delivery
 from node.state.secondary_types import SecondaryZone
 from node.state.secondary_zones import expiry_ms
@@ -30,7 +31,6 @@ from node.state.state import (
     State,
     is_catalog,
     is_served,
-    newest_events,
 )
 from node.state.tokens import DAY_MAX
 from node.state.zone_settings import settings_index, zone_settings
@@ -301,7 +301,7 @@ def sealed_index(context: ApiContext, kind: SealedKind, name: str) -> int:
 
 def newest_event_rows(state: State, count: int, is_wanted: Callable[[Event], bool]) -> list[Row]:
     """Show the newest events that are wanted, newest first."""
-    return [event_row(each) for each in islice(filter(is_wanted, newest_events(state)), count)]
+    return [event_row(each) for each in islice(filter(is_wanted, iter_kept_events(state)), count)]
 
 
 def event_row(event: Event) -> Row:

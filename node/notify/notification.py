@@ -76,6 +76,7 @@ _OTHERS = (
     "push.refreshed",
     "push.resumed",
     "push.succeeded",
+    "quota.changed",
     "receiver.changed",
     "receiver.created",
     "receiver.deleted",

@@ -1,8 +1,9 @@
 """Decides which events a receiver gets next, and which node sends them."""
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
+from itertools import islice
 from typing import Literal
 
 from node.notify.notification import SEVERITIES, event_name, event_severity, local_event, matches
@@ -98,26 +99,20 @@ def matching_events(
     """Yield the events for the receiver, with their numbers, from number ``since`` on."""
     for number in range(max(since, first_number(state)), state.events_next):
         event = state.events.get(number)
-        if (
-            event is not None
-            and event.kind not in _SENT_AS_ALARMS
-            and is_subscribed(receiver.subscription, event)
-            and not _is_muted(state, event, number, maintenances)
-        ):
-            if event.kind in _ABOUT_RECEIVERS and event.data.get("receiver") == receiver.name:
-                continue  # a receiver gets no events about itself
+        if event is not None and _is_wanted(state, receiver, number, event, maintenances):
             yield number, event
 
 
-def missed_event(state: State, since: int) -> Event | None:
-    """Return an event that reports how many events since ``since`` the State has dropped; None for none."""
-    first = first_number(state)
-    if since >= first:
-        return None
-    oldest = state.events[first]
-    were = "was" if first - since == 1 else "were"
-    text = f"{pluralize(first - since, 'event')} {were} dropped before they could be sent"
-    return local_event("events.missed", oldest.index, oldest.at_ms, "cluster", text, str(since))
+def _is_wanted(
+    state: State, receiver: Receiver, number: int, event: Event, maintenances: MaintenanceHistory
+) -> bool:
+    if event.kind in _ABOUT_RECEIVERS and event.data.get("receiver") == receiver.name:
+        return False  # a receiver gets no events about itself
+    return (
+        event.kind not in _SENT_AS_ALARMS
+        and is_subscribed(receiver.subscription, event)
+        and not _is_muted(state, event, number, maintenances)
+    )
 
 
 def _is_muted(state: State, event: Event, number: int, maintenances: MaintenanceHistory) -> bool:
@@ -216,11 +211,12 @@ def _due(
 ) -> tuple[tuple[Event, ...], int]:
     """Return the next events to send together, and the receiver's progress after them."""
     since = progress.next
-    missed = missed_event(state, since)
-    if missed is not None:
-        return (missed,), state.events_next - len(state.events)
-    schedule.searched_until = min(max(schedule.searched_until, since), state.events_next)
     limit = settings.batch_max if isinstance(schedule.receiver.channel, Mail) else 1
+    schedule.searched_until = min(max(schedule.searched_until, since), state.events_next)
+    if since < first_number(state):
+        older, goal = _due_from_older(schedule, state, since, limit, maintenances)
+        if older:
+            return older, goal
     events: list[Event] = []
     goal = schedule.searched_until
     for number, event in matching_events(state, schedule.receiver, schedule.searched_until, maintenances):
@@ -233,6 +229,34 @@ def _due(
     if not events:
         goal = schedule.searched_until = state.events_next
     return tuple(events), goal
+
+
+def _due_from_older(
+    schedule: ReceiverSchedule, state: State, since: int, limit: int, maintenances: MaintenanceHistory
+) -> tuple[tuple[Event, ...], int]:
+    """Like ``_due``, for a receiver that is behind the newest events. It is told how many are gone."""
+    older, first = state.older_events, first_number(state)
+    numbers = sorted(number for number in older if number >= since)
+    matching = (
+        number
+        for number in numbers
+        if number >= schedule.searched_until
+        and _is_wanted(state, schedule.receiver, number, older[number], maintenances)
+    )
+    wanted = list(islice(matching, limit))
+    events = tuple(older[number] for number in wanted)
+    if wanted:
+        schedule.searched_until = wanted[0]
+    end = wanted[-1] if len(wanted) == limit else first
+    dropped = end - since - bisect_left(numbers, end)
+    if not dropped:
+        return events, wanted[-1] + 1 if wanted else first
+    oldest = state.events[first]
+    text = (
+        f"{pluralize(dropped, 'event')} {'was' if dropped == 1 else 'were'} dropped before they could be sent"
+    )
+    missed = local_event("events.missed", oldest.index, oldest.at_ms, "cluster", text, str(since))
+    return (missed, *events[: limit - 1]), end
 
 
 def _due_since(schedule: ReceiverSchedule, due: tuple[int, ...], now: float) -> float:

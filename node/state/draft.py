@@ -18,6 +18,7 @@ from node.state.class_types import ClassRRset
 from node.state.command import BatchCommand, ChangeZone, CommitImport, DeleteZone, Entry, PutZone, StageImport
 from node.state.command_types import SignZone
 from node.state.history import make_undo
+from node.state.older_events import with_older_event
 from node.state.state import (
     EVENTS_MAX,
     Accepted,
@@ -94,6 +95,10 @@ class Draft:
         """Zones that only the cluster writes, while it does so."""
         self.changed_zones: dict[Name, set[Name] | None] = {}
         """For each zone the names at which its RRsets may differ; None for any."""
+        self.changed_secondaries: set[Name] = set()
+        self.changed_class_names: set[Name] = set()
+        self.grown_zones: set[Name] = set()
+        """Zones whose ``State.usage`` grew; known after the command."""
         self._events: list[Event] = []
         self._names: dict[tuple[Name, Name], None] = {}
         self._digests: list[tuple[Name, int]] = []
@@ -152,15 +157,16 @@ class Draft:
         Refuses the entry if the zone is read-only and has a service, whose addresses could not change.
         """
         charge(_ZONE_VERSION_STEPS)
-        is_frozen = is_read_only(self.state, zone)
-        service_name = min(services_in(self.state, zone.name), default=None) if is_frozen else None
+        is_generated = is_automatic(self.state, zone.name)
+        is_frozen = is_generated or is_signed_elsewhere(self.state, zone)
+        service_name = min(services_in(self, zone.name), default=None) if is_frozen else None
         if service_name is not None:
             why = f"the service {to_text(service_name)} changes its records"
             detail = (
                 f"{to_text(zone.name)} cannot be a zone that is {why_read_only(self.state, zone.name)}: {why}"
             )
             self._refusal = self.refused("conflict", detail, f"qdns service delete {to_text(service_name)}")
-        if is_automatic(self.state, zone.name) and zone.name not in self.writable:
+        if is_generated and zone.name not in self.writable:
             self._refusal = self.refuse_read_only(zone.name)
         before = self.state.zones.get(zone.name)
         names = self.changed_zones.setdefault(zone.name, set())
@@ -174,15 +180,18 @@ class Draft:
             self._restore_removed_records(zone.name)
             self.delegate(zone)
         else:
-            is_compared = touched is not None or _is_comparable(before)
-            removed = _removed_records(before, zone if is_compared else None, touched)
             if zone.name in self.state.signing:
-                removed = (each for each in removed if each[1] not in SIGNING_TYPES)
                 is_edit = isinstance(self.entry.command, (BatchCommand, ChangeZone, CommitImport))
                 if is_edit and (touched is None or any(_loses_ns(before, zone, name) for name in touched)):
                     self.changed_delegations.add(zone.name)
-            self.remember_removed(self.index, zone.name, removed, only_all=True)
-            if before.get(zone.name, NS) != zone.get(zone.name, NS):
+            if self.state.targets:
+                is_compared = touched is not None or _is_comparable(before)
+                removed = _removed_records(before, zone if is_compared else None, touched)
+                if zone.name in self.state.signing:
+                    removed = (each for each in removed if each[1] not in SIGNING_TYPES)
+                self.remember_removed(self.index, zone.name, removed, only_all=True)
+            is_apex_touched = touched is None or zone.name in touched
+            if is_apex_touched and before.get(zone.name, NS) != zone.get(zone.name, NS):
                 self.delegate(zone, before)
                 if zone.name in self.state.signing:
                     self.signal_ds(zone, before)
@@ -286,6 +295,7 @@ class Draft:
     def put_class_rrsets(self, name: Name, rrsets: Iterable[ClassRRset]) -> None:
         """Set the RRsets that client classes have at a name."""
         known, kept = self.state.class_rrsets, tuple(sorted(rrsets, key=lambda each: each.key))
+        self.changed_class_names.add(name)
         self.update(class_rrsets=known.set(name, kept) if kept else known.delete(name))
 
     def put_lease(self, key: LeaseKey, lease: Lease | None) -> None:
@@ -460,12 +470,14 @@ class Draft:
         if not self._events:
             return {}
         events = self.state.events.mutate()
-        number = self.state.events_next
+        older, number = self.state.older_events, self.state.events_next
         for event in self._events:
             events[number] = event
-            events.pop(number - EVENTS_MAX, None)
+            oldest = events.pop(number - EVENTS_MAX, None)
+            if oldest is not None and oldest.kind not in _RECORD_EVENTS:
+                older = with_older_event(older, number - EVENTS_MAX, oldest)
             number += 1
-        return {"events": events.finish(), "events_next": number}
+        return {"events": events.finish(), "events_next": number, "older_events": older}
 
 
 def signal_name(zone: Name, home: Name) -> Name:
@@ -478,9 +490,12 @@ def _name_servers(zone: Zone) -> set[Name]:
     return set() if servers is None else {Name(rdata.lower()) for rdata in scan(servers.rdatas, 2)}
 
 
-def services_in(state: State, zone: Name) -> list[Name]:
-    """Return the names of the services in a zone, in any order."""
-    return [fqdn for fqdn, known in scan(state.services).items() if known.service.zone == zone]
+def services_in(draft: Draft, zone: Name) -> list[Name]:
+    """Return the names of the services in a zone, in any order. If it had none, only this entry can have added some."""
+    services = draft.state.services
+    fqdns = services if (zone, "services") in draft.base.usage else draft.changed_services
+    candidates = filter(None, map(services.get, scan(fqdns)))
+    return [candidate.service.fqdn for candidate in candidates if candidate.service.zone == zone]
 
 
 def _is_comparable(zone: Zone) -> bool:

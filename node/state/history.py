@@ -49,6 +49,8 @@ _read_field = {
 
 def make_undo(before: State, after: State, fqdns: Iterable[Name]) -> bytes:
     """Return the former values of the members and of these services; empty if none differs."""
+    if before.services is after.services and before.members is after.members:
+        return b""
     pairs = [(fqdn, before.services.get(fqdn), after.services.get(fqdn)) for fqdn in fqdns]
     services = tuple(_former_service(fqdn, old, new) for fqdn, old, new in pairs if old is not new)
     members = None if before.members == after.members else before.members

@@ -5,18 +5,20 @@ above its quota can always shrink. ``node.state.write_rates`` has the quotas of 
 """
 
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
+from immutables import Map
+from msgspec.structs import replace
+
 from node.state.class_types import ChangeClassRRset
-from node.state.classes import iter_class_rrsets
 from node.state.command import BatchCommand, ChangeZone, CommitImport, PutEndpoint, PutService, PutZone
 from node.state.command_types import SignZone
 from node.state.draft import Draft
 from node.state.quota_types import ALL, DEFAULTS, LIMIT_MAX, PutQuota, Quota, QuotaKind
 from node.state.secondary_types import FinishRefresh
-from node.state.state import Refused, Result, State, is_catalog
-from node.zone.budget import charge, scan
+from node.state.state import Refused, Result, State
+from node.zone.lease import LeaseKey
 from node.zone.name import Name, plain
 from node.zone.zone import Zone
 
@@ -112,8 +114,8 @@ def zone_limits(state: State, zone: Name) -> Mapping[str, int]:
 # --- usage ----------------------------------------------------------------------------------------
 
 
-Usage = dict[Name, dict[str, int]]
-"""Amounts by zone and limit."""
+Amount = tuple[Name, str, int]
+"""A zone, one of its limits, and how much of it something uses."""
 
 
 def zone_size(zone: Zone | None) -> dict[str, int]:
@@ -125,45 +127,70 @@ def zone_size(zone: Zone | None) -> dict[str, int]:
 
 
 def zone_usage(state: State, zone: Name) -> dict[str, int]:
-    """Return how much of each limit a zone uses. This looks at all services and leases."""
-    size = _catalog_size(state, zone) if is_catalog(state, zone) else zone_size(state.zones.get(zone))
-    for count in (_count_services, _count_leases, _count_class_records):
-        size |= count(state, [zone])[zone]
-    return size
+    """Return how much of each limit a zone uses."""
+    size, usage = zone_size(state.zones.get(zone)), state.whole.usage
+    return {limit: size.get(limit, 0) + usage.get((zone, limit), 0) for limit in DEFAULTS["zone"]}
 
 
-def _catalog_size(state: State, catalog: Name) -> dict[str, int]:
-    """Return the size of a followed catalog with its members: its primary could add thousands of full zones."""
-    total = zone_size(state.zones.get(catalog))
-    for name, secondary in scan(state.secondary_zones).items():
-        if secondary.catalog == catalog:
-            charge(2)
-            size = zone_size(state.zones[name])
-            total["records"] += size["records"]
-            total["bytes"] += size["bytes"]
-    return total
+def with_usage(state: State) -> State:
+    """Return a State from a snapshot or backup with its ``usage``."""
+    totals: Counter[tuple[Name, str]] = Counter()
+    amounts = _iter_amounts(state, state.services, state.leases, state.class_rrsets, state.secondary_zones)
+    for zone, limit, amount in amounts:
+        totals[zone, limit] += amount
+    return replace(state, usage=Map(+totals))
 
 
-def _count_services(state: State, zones: Collection[Name]) -> Usage:
-    usage = {zone: {"services": 0, "endpoints": 0} for zone in zones}
-    for service_state in scan(state.services).values():
-        amounts = usage.get(service_state.service.zone)
-        if amounts is not None:
-            amounts["services"] += 1
-            amounts["endpoints"] += len(service_state.endpoints)
-    return usage
+def update_usage(draft: Draft) -> None:
+    """Add what the entry changed to ``usage``. Call it once, after the command."""
+    before, after = draft.base, draft.state
+    if before.restored != after.restored:
+        draft.state = with_usage(after)
+        return
+    secondaries = draft.changed_secondaries
+    if after.secondary_zones:
+        secondaries = secondaries | {zone for zone in draft.changed_zones if zone in after.secondary_zones}
+    changed = draft.changed_services, draft.changed_leases, draft.changed_class_names, secondaries
+    if not any(changed):
+        return
+    growth: Counter[tuple[Name, str]] = Counter()
+    for sign, state in ((-1, before), (1, after)):
+        for zone, limit, amount in _iter_amounts(state, *changed):
+            growth[zone, limit] += sign * amount
+    usage = before.usage
+    for (zone, limit), amount in growth.items():
+        if amount:
+            total = usage.get((zone, limit), 0) + amount
+            usage = usage.set((zone, limit), total) if total else usage.delete((zone, limit))
+        if amount > 0:
+            draft.grown_zones.add(zone)
+    if usage is not before.usage:
+        draft.update(usage=usage)
 
 
-def _count_leases(state: State, zones: Collection[Name]) -> Usage:
-    counts = Counter(key.zone for key in scan(state.leases))
-    return {zone: {"leases": counts[zone]} for zone in zones}
-
-
-def _count_class_records(state: State, zones: Collection[Name]) -> Usage:
-    counts: Counter[Name] = Counter()
-    for class_rrset in iter_class_rrsets(state):
-        counts[class_rrset.zone] += len(class_rrset.rrset.rdatas)
-    return {zone: {"class_records": counts[zone]} for zone in zones}
+def _iter_amounts(
+    state: State,
+    fqdns: Iterable[Name],
+    leases: Iterable[LeaseKey],
+    class_names: Iterable[Name],
+    secondaries: Iterable[Name],
+) -> Iterator[Amount]:
+    """Yield what these services, leases, records of classes and secondary zones use, if they exist."""
+    for service_state in filter(None, map(state.services.get, fqdns)):
+        yield service_state.service.zone, "services", 1
+        yield service_state.service.zone, "endpoints", len(service_state.endpoints)
+    for key in leases:
+        if key in state.leases:
+            yield key.zone, "leases", 1
+    for name in class_names:
+        for class_rrset in state.class_rrsets.get(name, ()):
+            rdatas = class_rrset.rrset.rdatas
+            yield class_rrset.zone, "class_records", len(rdatas)
+            yield class_rrset.zone, "bytes", sum(map(len, rdatas))
+    for secondary in filter(None, map(state.secondary_zones.get, secondaries)):
+        if secondary.catalog is not None:  # else its primary could add thousands of full zones
+            for limit, amount in zone_size(state.zones.get(secondary.source.name)).items():
+                yield secondary.catalog, limit, amount
 
 
 # --- enforcing ------------------------------------------------------------------------------------
@@ -173,11 +200,14 @@ def refuse_excess(draft: Draft) -> Refused | None:
     """Refuse an entry that lets a zone grow beyond its quota."""
     if type(draft.entry.command) not in _CHECKED:
         return None
-    for zone, before, after in _iter_growth(draft):
-        excess = find_excess(draft.state, zone, before, after)
+    before, after = draft.base, draft.state
+    for zone in (*draft.changed_zones, *sorted(draft.grown_zones - draft.changed_zones.keys())):
+        if zone not in draft.grown_zones and _surely_fits(after, zone):
+            continue
+        excess = find_excess(after, zone, zone_usage(before, zone), zone_usage(after, zone))
         if excess is not None:
             return draft.refused("forbidden", excess.detail, excess.hint)
-    return None
+    return None if after.signing is before.signing else _refuse_large_signing(draft)
 
 
 def find_excess(state: State, zone: Name, before: Mapping[str, int], after: Mapping[str, int]) -> Excess | None:
@@ -200,70 +230,30 @@ def refuse_large_copy(draft: Draft, copy: Zone) -> Refused | None:
     return None if excess is None else draft.refused("forbidden", excess.detail, excess.hint)
 
 
-Growth = tuple[Name, Mapping[str, int], Mapping[str, int]]
-"""A zone with some of its amounts before and after an entry."""
-
-
-def _iter_growth(draft: Draft) -> Iterator[Growth]:
-    """Yield what may have grown. Amounts that have to be counted are left out unless the entry added to them."""
-    before, after = draft.base, draft.state
-    for zone in draft.changed_zones:
-        version, secondary = after.zones.get(zone), after.secondary_zones.get(zone)
-        if version is None or (secondary is None and _surely_fits(version, zone_limits(after, zone))):
-            continue
-        old, new = zone_size(before.zones.get(zone)), zone_size(version)
-        yield zone, old, new
-        if secondary is not None and secondary.catalog is not None and new != old:
-            total = _catalog_size(after, secondary.catalog)
-            yield secondary.catalog, {limit: total[limit] - new[limit] + old[limit] for limit in total}, total
-    if after.services is not before.services:
-        yield from _iter_counted(draft, _count_services, _zones_with_more_endpoints(draft))
-    if after.leases is not before.leases:
-        leasing = {key.zone for key in draft.changed_leases if key not in before.leases}
-        zones = [zone for zone in leasing if len(after.leases) > zone_limits(after, zone)["leases"]]
-        yield from _iter_counted(draft, _count_leases, zones)
-    if after.class_rrsets is not before.class_rrsets or after.signing is not before.signing:
-        yield from _iter_growth_by_steps(draft)
-
-
-def _surely_fits(zone: Zone, limits: Mapping[str, int]) -> bool:
-    """Return True for most zones, faster than ``zone_size`` would: this runs for every write."""
+def _surely_fits(state: State, name: Name) -> bool:
+    """Return True for the records of most zones, faster than ``zone_usage`` would: this runs for every write."""
+    zone = state.zones.get(name)
+    if zone is None:
+        return True
+    limits = zone_limits(state, name)
     return (
-        zone.record_count <= limits["records"]
+        (name, "bytes") not in state.usage
+        and zone.record_count <= limits["records"]
         and zone.byte_count + NAME_BYTES * len(zone.nodes) <= limits["bytes"]
     )
 
 
-def _iter_counted(
-    draft: Draft, count: Callable[[State, Collection[Name]], Usage], zones: Collection[Name]
-) -> Iterator[Growth]:
-    """Yield the zones that are beyond a limit, with one pass over the State for all of them."""
-    after = count(draft.state, zones) if zones else {}
-    beyond = [zone for zone in sorted(zones) if find_excess(draft.state, zone, Counter(), after[zone])]
-    before = count(draft.base, beyond) if beyond else {}
-    for zone in beyond:
-        yield zone, before[zone], after[zone]
-
-
-def _zones_with_more_endpoints(draft: Draft) -> set[Name]:
-    zones = set()
-    for fqdn in draft.changed_services:
-        old, new = draft.base.services.get(fqdn), draft.state.services.get(fqdn)
-        if new is None:
-            continue
-        if old is None or old.service.zone != new.service.zone or len(new.endpoints) > len(old.endpoints):
-            zones.add(new.service.zone)
-    return zones
-
-
-def _iter_growth_by_steps(draft: Draft) -> Iterator[Growth]:
-    """Yield the growth by records of classes, and by the signatures that later entries will add."""
+def _refuse_large_signing(draft: Draft) -> Refused | None:
+    """Refuse to sign a zone whose quota is too small for the signatures that later entries will add."""
     before, after, command = draft.base, draft.state, draft.entry.command
     steps = command.steps if isinstance(command, BatchCommand) else (command,)
-    zones = {step.key[0] for step in steps if isinstance(step, ChangeClassRRset)}
-    yield from _iter_counted(draft, _count_class_records, zones)
     for name in sorted({step.zone for step in steps if isinstance(step, SignZone)}):
-        zone = before.zones.get(name) or after.zones.get(name)
+        state = before if name in before.zones else after
+        zone = state.zones.get(name)
         if zone is not None and name not in before.signing and not zone.is_signed:
-            size = zone_size(zone)
-            yield name, size, {"bytes": size["bytes"] + SIGNED_RRSET_BYTES * zone.rrset_count}
+            usage = zone_usage(state, name)
+            signed = {"bytes": usage["bytes"] + SIGNED_RRSET_BYTES * zone.rrset_count}
+            excess = find_excess(after, name, usage, signed)
+            if excess is not None:
+                return draft.refused("forbidden", excess.detail, excess.hint)
+    return None

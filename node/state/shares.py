@@ -17,9 +17,23 @@ def fits_share(total: int, own: int, limit: int) -> bool:
     return total <= limit or (own <= limit // RESERVE_DIVISOR and total <= 2 * limit)
 
 
+def client_of(actor: str) -> str:
+    """Return the name under which an actor has its quota: the tokens of a user have that of the user.
+
+    The name of a TSIG key can have a slash, too, as in ``tsig:0/26.2.0.192.in-addr.arpa`` (RFC 2317).
+    """
+    return actor if actor.startswith("tsig:") else actor.partition("/")[0]
+
+
 def owner_of(actor: str) -> str:
-    """Return whose share an actor uses: the tokens of a user are named ``user/token``, and users can make new ones."""
-    return actor.partition("/")[0]
+    """Return whose share an actor uses.
+
+    The tokens of a user are named ``user/token``. They have one share together, as users can make new ones. It is not
+    that of the user, or a stolen token could push out what its user did.
+    """
+    if "/" not in actor or client_of(actor) == actor:
+        return actor
+    return f"{client_of(actor)}/*"
 
 
 class Share(msgspec.Struct, frozen=True, gc=False):

@@ -492,6 +492,8 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
     events: "Map[int, Event]" = Map()
     """The newest ``EVENTS_MAX`` events by number."""
     events_next: int = 0
+    older_events: "Map[int, Event]" = Map()
+    """Some events before these, by number; see ``node.state.older_events``."""
     audit: AuditLog = AuditLog()
     leases: "Map[LeaseKey, Lease]" = Map()
     imports: "Map[str, StagedImport]" = Map()
@@ -502,6 +504,8 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
     secondary_zones: "Map[Name, SecondaryState]" = Map()
     """Zones that the cluster transfers from other name servers."""
     quotas: "Map[tuple[QuotaKind, str], Quota]" = Map()
+    usage: "Map[tuple[Name, str], int]" = Map()
+    """What zones use of each limit of their quota besides their own records; never 0. Snapshots do not have it."""
     node_requests: ResultCache = ResultCache()
     """Results of the nodes' own requests."""
     client_requests: ResultCache = ResultCache()

@@ -218,7 +218,7 @@ def _hiding_problem(draft: Draft, zone: Zone, overlay: Overlay) -> Refused | Non
             new.setdefault(rrset.name, []).append(rrset)
     if not new:
         return None
-    fqdns = services_in(draft.state, zone.name)
+    fqdns = services_in(draft, zone.name)
     charge(sum(map(len, fqdns)) // 4)
     hidden = [fqdn for fqdn in fqdns if _find_hider(new, fqdn) is not None]
     if not hidden:
@@ -286,7 +286,7 @@ def delete_zone(draft: Draft, command: DeleteZone) -> Result:
     error = check_index(draft, command.if_index, settings_index(zone))
     if error:
         return error
-    tenants = sorted(map(to_text, services_in(draft.state, command.zone)))
+    tenants = sorted(map(to_text, services_in(draft, command.zone)))
     if tenants:
         return draft.refused("conflict", f"the service {tenants[0]} lives in the zone", "delete it first")
     draft.drop_zone(command.zone)

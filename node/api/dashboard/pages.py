@@ -32,7 +32,8 @@ from node.api.v1.nodes import (
     read_steps,
 )
 from node.api.v1.search import find_rows
-from node.state.state import Event, State, event_matches, newest_events
+from node.state.older_events import iter_kept_events
+from node.state.state import Event, State, event_matches
 from node.state.target_types import TARGET_TYPES
 from node.state.zone_view import find_readable_entry
 from node.text import Glob
@@ -138,7 +139,7 @@ def _events_page(context: ApiContext, state: State, request: Request, patterns: 
         is_shown = (not before or event.index < before) and of.lower() in event.subject.lower()
         return is_shown and event_matches(event, patterns)
 
-    found = list(islice(filter(is_wanted, until_cancelled(newest_events(state))), EVENTS_SHOWN + 1))
+    found = list(islice(filter(is_wanted, until_cancelled(iter_kept_events(state))), EVENTS_SHOWN + 1))
     return render_page(
         "events.html.j2", context, request, part="events",
         command=f"qdns event list --kind {quote(kind)}" if kind else "qdns event list --follow",

@@ -25,6 +25,7 @@ from node.api.v1.classes import rrset_rows
 from node.state.classes import iter_class_rrsets
 from node.state.command import ChangeZone
 from node.state.command_types import PutRRset
+from node.state.quotas import zone_limits, zone_usage
 from node.state.signing import find_own_rrset
 from node.state.state import State, is_automatic
 from node.state.token_scopes import Need, allows, includes_in_zone
@@ -98,6 +99,7 @@ def _zone_page(context: ApiContext, state: State, zone: Zone, request: Request) 
         query=dict(request.query), may_add=includes_in_zone(scopes, "records:write", zone.name),
         edited=_edited(context, state, zone, request), is_signed=zone.is_signed,
         class_rows=rrset_rows(state, of_classes[:CLASS_RRSETS_SHOWN]), class_count=len(of_classes),
+        usage=zone_usage(state, zone.name), quota=zone_limits(state, zone.name),
         may_sign=allows(scopes, Need("records:write", zone.name)),
         dnssec=signing_row(state, zone.name) if zone.name in state.signing else None,
     )  # fmt: skip

@@ -20,8 +20,9 @@ from node.health.service import canonical_address
 from node.state.classes import iter_class_rrsets
 from node.state.entry_details import entry_details
 from node.state.history import HistoryUnavailable, state_at
+from node.state.older_events import iter_kept_events
 from node.state.service_explanation import explain_address
-from node.state.state import State, event_matches, has_gap, iter_events_after, newest_events
+from node.state.state import State, event_matches, has_gap, iter_events_after
 from node.text import Glob
 from node.zone.name import Name, plain
 
@@ -136,14 +137,14 @@ def list_events(context: ApiContext, request: Request) -> Reply:
         return EventStream(index, number, lambda: may_still_read(context, request), context.state)
     limit, patterns = read_limit(request), read_patterns(request.query.get("kind", ""))
     return compute_if_large(
-        len(state.events) * (_PATTERNS_PER_ROW + len(patterns)),
+        (len(state.events) + len(state.whole.older_events)) * (_PATTERNS_PER_ROW + len(patterns)),
         lambda: _page(state, request.query.get("after"), patterns, limit),
     )
 
 
 def _page(state: State, after: str | None, patterns: list[Glob], limit: int) -> Response:
     if after is None:
-        matching = (each for each in until_cancelled(newest_events(state)) if event_matches(each, patterns))
+        matching = (each for each in until_cancelled(iter_kept_events(state)) if event_matches(each, patterns))
         newest = [event_row(each) for each in islice(matching, limit)]
         return json_response({"items": newest[::-1], "next": None}, state.index)
     index, number = _read_cursor(after)

@@ -18,8 +18,8 @@ from node.api.rows import Row
 from node.api.v1.responses import write_response
 from node.state.quota_types import ALL, LIMIT_MAX, PutQuota, Quota, QuotaKind
 from node.state.quotas import limits_of
+from node.state.shares import client_of
 from node.state.state import State
-from node.state.write_rates import client_of
 from node.zone.name import plain
 
 _Limit = Annotated[int, Meta(ge=0, le=LIMIT_MAX)]

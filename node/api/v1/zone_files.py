@@ -33,11 +33,11 @@ from node.api.v1.bulk import try_commands
 from node.state.command import ChangeZone, Command, CommitImport, PutZone, StageImport, ZoneSettings
 from node.state.command_types import Change, DeleteRRset, PutRRset
 from node.state.quotas import find_excess, limits_of, zone_size
+from node.state.shares import client_of
 from node.state.signing import find_own_rrset, is_kept, own_rrsets
 from node.state.staging import PART_BYTES, PART_CHANGES, change_bytes, change_weight, stage_changes
 from node.state.state import Accepted, Refused, State, is_served, is_signed_elsewhere
 from node.state.token_scopes import Need, includes_in_zone
-from node.state.write_rates import client_of
 from node.zone.check import check_zone, iter_signing_findings
 from node.zone.diff import RRsetDifference, iter_diff_lines, zone_differences
 from node.zone.lease import SUBTREE, LeaseKey

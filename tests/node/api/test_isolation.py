@@ -14,6 +14,7 @@ from node.state.class_types import ChangeClassRRset
 from node.state.command import ChangeZone, Command, PutZone, RequestId, StageImport
 from node.state.command_types import LeaseRequest, PutRRset, PutTarget, Target
 from node.state.draft import Draft
+from node.state.quotas import with_usage
 from node.state.secondary_types import PutSecondary, SecondaryZone
 from node.state.secondary_zones import followed_members
 from node.state.state import Accepted, Refused, State
@@ -103,6 +104,7 @@ def test_zones_of_others_stay_unchanged(sent: list[TenantRequest]) -> None:
     for _ in range(2):
         cluster.pass_time()
         assert before == seen_by_others(cluster.state)
+    assert with_usage(cluster.state).usage == cluster.state.usage, "a node with a snapshot would disagree"
 
 
 @pytest.mark.parametrize("way", WAYS)
@@ -274,8 +276,8 @@ def test_other_zones_have_a_reserve_of_class_records(monkeypatch: pytest.MonkeyP
 
 def test_a_catalog_leaves_room_for_other_secondary_zones(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(secondary_zones, "ZONES_MAX", 60)
-    cluster, members = TenantCluster(), [f"z{number}.example" for number in range(59)]
-    assert cluster.send(catalog_transfer(*members[:58]))
+    cluster, members = TenantCluster(), [f"z{number}.example" for number in range(60)]
+    assert cluster.send(catalog_transfer(*members[:59]))  # and one zone from before
     assert not cluster.send(catalog_transfer(*members))
     accept(cluster, PutSecondary(SecondaryZone(from_text("other.example"), ("192.0.2.54:53",))))
 

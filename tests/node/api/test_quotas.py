@@ -103,3 +103,10 @@ def test_generate_is_refused_before_it_is_expanded(api: Api, name: str, text: st
         api.cluster.do(PutQuota(Quota("zone", "example.org", (("records", 999_999),))))
     refused = api.put(FILE, content=HEAD + "$GENERATE 1-1000000 h$ A nonsense\n", headers=token(name))
     assert (403, True) == (refused.status_code, text in refused.text)
+
+
+def test_zone_page_shows_usage_and_quota(api: Api) -> None:
+    api.put("/v1/quotas/zones/example.org", json={"records": 1}, headers=token("admin"))
+    used = api.cluster.state.zones[ZONE].record_count
+    page = api.get("/zones/example.org", headers=token("tenant")).text
+    assert f'{used} of 1 records <span class="word warn">exceeded</span>' in page

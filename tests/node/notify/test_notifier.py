@@ -6,15 +6,17 @@ from typing import Any
 
 import pytest
 
+from node.health.service import Check, Endpoint, Service
 from node.notify.notification import NotificationError
 from node.notify.schedule import assignment_order
 from node.notify.settings import NotifierSettings, Receiver, Subscription
-from node.state.command import CastVotes, HealthVote
-from node.state.command_types import ReportNotification, SetMaintenance
+from node.state.command import CastVotes, ChangeZone, Command, HealthVote, PutService, PutZone
+from node.state.command_types import PutRRset, ReportNotification, SetMaintenance
 from node.state.notification_progress import RECEIVERS_MAX
-from node.state.state import EVENTS_MAX
+from node.zone.name import from_text
 from tests.node.notify.world import HOOK, MAIL, World
 from tests.node.push.memory_target import NODES, WWW, run_virtually, until
+from tests.node.state.conftest import SETTINGS, rrset
 
 FIRST, SECOND, _ = assignment_order(NODES, "ops", 0)
 
@@ -220,18 +222,37 @@ def test_mail_has_several_events() -> None:
     assert len(world.mails) <= 2
 
 
-def test_notification_for_missed_events() -> None:
-    world = World()
+@pytest.mark.parametrize("receiver", [HOOK, MAIL])
+@pytest.mark.parametrize("flood", ["records", "services"])
+def test_a_busy_zone_leaves_the_notifications_of_others(
+    monkeypatch: pytest.MonkeyPatch, receiver: Receiver, flood: str
+) -> None:
+    """The receiver is told of the events that are gone, too."""
+    monkeypatch.setattr("node.state.draft.EVENTS_MAX", 30)
+    monkeypatch.setattr("node.state.older_events.OLDER_EVENTS_MAX", 80)
+    world, busy = World(receiver), from_text("busy.test")
+    world.log.do(PutZone(busy, SETTINGS))
+    pending: list[str] = []
+
+    def write(number: int) -> Command:
+        if flood == "records":
+            return ChangeZone(busy, (PutRRset(rrset("a.busy.test.", "TXT", str(number))),))
+        return PutService(Service(busy, busy, Check("http", 1 + number), (Endpoint("192.0.2.9"),)))
 
     async def scenario() -> None:
         world.error = NotificationError("no")
-        for number in range(EVENTS_MAX // 2):
-            world.log.vote("192.0.2.1", up=number % 2 == 0)
+        world.log.vote("192.0.2.1", up=False)
+        pending.extend(world.keys_of("verdict.changed"))
+        for number in range(200):
+            world.log.do(write(number))
+        assert [] == world.keys_of("verdict.changed")
         world.error = None
-        await until(lambda: bool(world.accepted), "told", limit_s=400)
+        state = world.log.state
+        await until(lambda: world.log.state.receivers[receiver.name].next >= state.events_next, "told", 400)
 
     run_notifiers(world, scenario)
-    assert world.accepted[0][1].startswith("events.missed-")
+    assert [1] == [world.keys().count(key) for key in pending]
+    assert any(key.startswith("events.missed-") for _, key in world.accepted)
 
 
 def test_number_of_receivers_is_limited() -> None:

@@ -1,6 +1,10 @@
 """Quotas of zones, and the rates of clients."""
 
+from typing import Any
+
 import pytest
+from immutables import Map
+from msgspec.structs import replace
 
 from node.health.service import Endpoint
 from node.state import snapshot
@@ -12,7 +16,9 @@ from node.state.command import (
     Command,
     CommitImport,
     DeleteEndpoint,
+    DeleteService,
     DeleteZone,
+    Entry,
     HealthVote,
     PutEndpoint,
     PutService,
@@ -20,9 +26,12 @@ from node.state.command import (
     StageImport,
 )
 from node.state.command_types import DeleteRRset, LeaseRequest, PutRRset, SignZone
+from node.state.machine import apply_entry
 from node.state.quota_types import ALL, PutQuota, Quota
 from node.state.quotas import NAME_BYTES, zone_limits, zone_usage
-from node.state.state import Refused, State
+from node.state.secondary_types import FinishRefresh, FollowCatalog, PutSecondary, SecondaryZone
+from node.state.shares import owner_of
+from node.state.state import Accepted, Refused, State
 from node.state.write_rates import WriteRates
 from node.state.zone_import import ZONE_IMPORTS_MAX
 from node.zone.lease import LeaseKey
@@ -168,3 +177,88 @@ def test_history_of_long_records_is_short(cluster: Cluster) -> None:
     for number in range(200):
         accept(cluster, ChangeZone(ZONE, (PutRRset(RRset(HOST, 65_300, 5, (bytes([number]) * 60_000,))),)))
     assert 100 < len(cluster.state.zones[ZONE].history) < 20_000_000 / 120_000
+
+
+def test_a_token_does_not_use_up_the_rate_of_its_user() -> None:
+    rates, state = WriteRates(), State()
+    rates.count(state, "alice/stolen", 10_000, 0)
+    assert rates.wait_s(state, "alice/new", 0) > 0
+    assert 0 == rates.wait_s(state, "alice", 0)
+
+
+def test_keys_with_a_slash_are_clients_of_their_own() -> None:
+    rates, state = WriteRates(), State()
+    rates.count(state, "tsig:0/26.2.0.192.in-addr.arpa", 10_000, 0)
+    assert 0 == rates.wait_s(state, "tsig:0/26.100.51.198.in-addr.arpa", 0)
+    assert owner_of("tsig:0/26.2.0.192.in-addr.arpa") != owner_of("tsig:0/26.100.51.198.in-addr.arpa")
+
+
+def test_records_of_classes_count_as_bytes(cluster: Cluster) -> None:
+    large = PutRRset(RRset(HOST, TXT, 5, ((b"\xff" + 255 * b"a") * 40,)))
+    command = ChangeClassRRset((ZONE, HOST, TXT, "office"), (large,))
+    accept(cluster, OFFICE, quota(bytes=used(cluster, "bytes") + 10_300), command)
+    assert "bytes, but its quota" in refuse(cluster, ChangeZone(ZONE, puts("a", 2))).detail
+    more = PutRRset(replace(large.rrset, rdatas=(*large.rrset.rdatas, b"\xff" + 255 * b"b")))
+    assert "bytes, but its quota" in refuse(cluster, replace(command, changes=(more,))).detail
+
+
+_CATALOG = from_text("catalog.example")
+_LEASE = ChangeZone(ZONE, (_TXT,), leases=(LeaseRequest(LeaseKey(ZONE, HOST, TXT), 30),))
+
+
+def follow_shop(cluster: Cluster) -> FinishRefresh:
+    """Follow a catalog with one member, and return the first transfer of that."""
+    accept(cluster, PutSecondary(SecondaryZone(_CATALOG, ("192.0.2.54:53",), is_catalog=True)))
+    accept(cluster, FollowCatalog(_CATALOG, cluster.state.index, 1, (SHOP,), (b"a",)))
+    changes = (PutRRset(rrset("a.shop.example.", "TXT", "a")),)
+    return FinishRefresh(zone=SHOP, since=cluster.state.index, if_serial=1, serial=2, changes=changes)
+
+
+def test_usage_is_the_same_on_a_node_with_a_snapshot(cluster: Cluster) -> None:
+    transfer = follow_shop(cluster)
+    commands = (
+        transfer,
+        _LEASE,
+        BatchCommand((OFFICE, ChangeClassRRset((ZONE, HOST, TXT, "office"), (_TXT,)))),
+        PutEndpoint(WWW, Endpoint("192.0.2.9")),
+        DeleteService(WWW),
+        DeleteZone(ZONE),
+        DeleteZone(_CATALOG),
+    )
+    for command in commands:
+        before = cluster.state.usage
+        accept(cluster, command)
+        assert before != cluster.state.usage == snapshot.load(snapshot.dump(cluster.state)).usage
+        assert cluster.state.usage == restored(cluster.state).usage
+    assert not cluster.state.usage
+
+
+class Unlisted:
+    """A map that fails the test if somebody looks at all of it."""
+
+    def __init__(self, items: "Map[Any, Any]") -> None:
+        self._items = items
+        self.get = items.get
+
+    def __getitem__(self, key: object) -> Any:
+        return self._items[key]
+
+    def __contains__(self, key: object) -> bool:
+        return key in self._items
+
+    def __len__(self) -> int:
+        return len(self._items)
+
+    def __iter__(self) -> Any:
+        pytest.fail("all items were read")
+
+    def set(self, key: object, value: object) -> "Unlisted":
+        return Unlisted(self._items.set(key, value))
+
+
+def test_growth_is_found_without_looking_at_everything(cluster: Cluster) -> None:
+    transfer = follow_shop(cluster)
+    fields = {name: Unlisted(getattr(cluster.state, name)) for name in ("services", "secondary_zones")}
+    state = replace(cluster.state, **fields)
+    for command in (transfer, PutService(service("192.0.2.1", fqdn=HOST)), PutEndpoint(WWW, Endpoint("::9"))):
+        assert isinstance(apply_entry(state, state.index + 1, Entry(command, 1_000)).result, Accepted)

@@ -11,7 +11,8 @@ from node.state.state import State, is_served, parent_zone
 from node.state.zone_view import ZoneView
 from node.zone.delegation_signer import matches_no_key
 from node.zone.name import Name, plain
-from node.zone.rrset import DS, NS, RRSIG
+from node.zone.rrset import DS, NS, NSEC3PARAM, RRSIG, hashing_problem
+from node.zone.signer import read_parameters
 from node.zone.zone import Zone
 
 SIGNATURE_DAYS = 7
@@ -35,6 +36,8 @@ class ZoneFindings:
     """Zones and their parents, whose DS records match none of their keys."""
     signed_elsewhere: dict[Name, int]
     """Zones with signatures that this cluster does not renew, and the Unix time at which those of the apex end."""
+    unusable_nsec3: dict[Name, str]
+    """Zones from a snapshot or a backup whose NSEC3 parameters are above the limits, with the reason."""
 
 
 @dataclass(slots=True)
@@ -113,6 +116,9 @@ def find_record_faults(checks: ZoneChecks, state: State, now_s: int) -> Iterator
         else:
             text += f": resolvers will refuse it once {plain(parent)} is signed; correct or delete the DS"
             yield Fault("ds_mismatch", "warning", text, plain(zone))
+    for zone, reason in findings.unusable_nsec3.items():
+        text = f"resolvers refuse the negative and wildcard responses of {plain(zone)}: {reason}"
+        yield Fault("nsec3_too_expensive", "critical", text, plain(zone))
     for zone, end_s in checks.signature_ends(state):
         is_secondary, left_s = zone in state.secondary_zones, end_s - now_s
         limit_s = SECONDARY_SIGNATURE_S if is_secondary else SIGNATURE_DAYS * DAY_S
@@ -128,12 +134,14 @@ def find_record_faults(checks: ZoneChecks, state: State, now_s: int) -> Iterator
 
 
 def _find(state: State) -> ZoneFindings:
-    findings = ZoneFindings([], [], {})
+    findings = ZoneFindings([], [], {}, {})
     for name, zone in state.zones.items():
         if not is_served(state, name):
             continue
         if name not in state.signing and (end_s := _first_end_s(zone, name)) is not None:
             findings.signed_elsewhere[name] = end_s
+        if reason := _nsec3_problem(zone):
+            findings.unusable_nsec3[name] = reason
         parent = parent_zone(state, name)
         if parent is None:
             continue
@@ -143,6 +151,13 @@ def _find(state: State) -> ZoneFindings:
         elif (ds := parent.get(name, DS)) is not None and not ds.disabled and matches_no_key(zone, ds.rdatas):
             findings.wrong_ds.append((name, parent.name))
     return findings
+
+
+def _nsec3_problem(zone: Zone) -> str | None:
+    parameters = zone.get(zone.name, NSEC3PARAM)
+    if parameters is None or parameters.disabled or read_parameters(parameters) is not None:
+        return None
+    return hashing_problem(parameters.rdatas[0])
 
 
 def _iter_ends(zone: Zone) -> Iterator[tuple[int | None, Name]]:

@@ -196,8 +196,11 @@ _NAME_FINDERS: dict[int, Callable[[bytes], tuple[int, int]]] = {
 """The same for types where it depends on the record: NAPTR, IPSECKEY, HIP, AMTRELAY."""
 
 
-def rrset_problem(rrset: RRset) -> str | None:
+def rrset_problem(rrset: RRset, *, is_stored: bool = False) -> str | None:
     """Return why the RRset cannot be stored, or None.
+
+    ``is_stored``: it comes from a snapshot or a backup. It may then have a ``hashing_problem``, which must not keep the
+    other zones from loading. Queries ignore such a record.
 
     Does not use dnspython: nodes with different versions of it must agree.
     """
@@ -215,7 +218,7 @@ def rrset_problem(rrset: RRset) -> str | None:
         return error
     charge(comparison_steps(rrset.type, rrset.rdatas))
     for rdata in rrset.rdatas:
-        error = rdata_problem(rrset.type, rdata)
+        error = rdata_problem(rrset.type, rdata, is_stored=is_stored)
         if error is not None:
             return error
     return None
@@ -260,11 +263,11 @@ def hashing_problem(parameters: bytes) -> str | None:
     return None
 
 
-def rdata_problem(type_: int, rdata: bytes) -> str | None:
-    """Return why the bytes are not valid data of the type, or None."""
+def rdata_problem(type_: int, rdata: bytes, *, is_stored: bool = False) -> str | None:
+    """Return why the bytes are not valid data of the type, or None. See ``rrset_problem`` for ``is_stored``."""
     if len(rdata) > RDATA_BYTES_MAX:
         return f"a record has {len(rdata)} bytes, {RDATA_BYTES_MAX} are allowed"
-    if type_ == NSEC3PARAM and (problem := hashing_problem(rdata)):
+    if type_ == NSEC3PARAM and not is_stored and (problem := hashing_problem(rdata)):
         return problem
     length = _FIXED_SIZES.get(type_)
     if length is not None and len(rdata) != length:

@@ -1,5 +1,6 @@
 """Records that make resolvers refuse a zone: signatures of other signers that end, and a DS without its key."""
 
+import io
 import struct
 
 import msgspec
@@ -7,13 +8,16 @@ import pytest
 
 from node.api import zone_problems
 from node.api.cluster_status import build_status, find_own_problems
+from node.state import snapshot
+from node.state.backup import BackupReader
 from node.state.command import PutZone
 from node.zone.name import Name, from_text
-from node.zone.rrset import DNSKEY, DS, NS, RRSIG, SOA, A, RRset, make_rrset
+from node.zone.rrset import DNSKEY, DS, NS, NSEC3PARAM, RRSIG, SOA, A, RRset, make_rrset
 from node.zone.zone import Replacement, with_changes
 from tests.node.api.conftest import KEYRING, NOW_MS, SETTINGS, ZONE, FakeCluster
 from tests.node.api.test_cluster_status import decided, peers
 from tests.node.api.test_dnssec import sign
+from tests.node.state.test_backup import backup_of
 
 CHILD = from_text("sub.example.org")
 DAY_S = 86_400
@@ -84,3 +88,10 @@ def test_ds_in_a_parent_zone_of_the_cluster(cluster: FakeCluster) -> None:
     assert [("ds_mismatch", "sub.example.org", "critical")] == problems(cluster)
     put(cluster, ZONE, make_rrset(CHILD, DS, 300, [other.ds(CHILD), key.ds(CHILD)]))
     assert [] == problems(cluster)
+
+
+def test_stored_zone_above_the_nsec3_limits_fails_alone(cluster: FakeCluster) -> None:
+    """Snapshots and backups with such a zone still load."""
+    put(cluster, ZONE, make_rrset(ZONE, NSEC3PARAM, 0, [struct.pack("!BBHB", 1, 0, 500, 0)]))
+    cluster.state = snapshot.load(BackupReader(io.BytesIO(backup_of(cluster.state))).pieces())
+    assert [("nsec3_too_expensive", "example.org", "critical")] == problems(cluster)

@@ -70,6 +70,8 @@ class Shape:
     """Number of RRSIG records of a name."""
     types: int = 0
     """Number of further types at the end of the chain."""
+    target_labels: int = 0
+    """Labels that each target has for itself, so that they cannot be compressed; as many as fit."""
 
 
 CHOICES: dict[str, tuple[int, ...]] = {
@@ -82,6 +84,7 @@ CHOICES: dict[str, tuple[int, ...]] = {
     "addresses": (1, 70, 120, RDATAS_MAX),
     "signatures": (1, 10, 100, RDATAS_MAX),
     "types": (0, 95),
+    "target_labels": (0, 10, 30, 118),
 }
 LARGEST = replace(Shape(**{name: values[-1] for name, values in CHOICES.items()}), hashed_labels=0, aliases=16)
 
@@ -103,7 +106,8 @@ def _iter_records(shape: Shape) -> Iterator[RRset]:
     for number in range(shape.aliases):
         yield _rrset(_below(f"*.c{number}", shape), CNAME, [_below(f"x.c{number + 1}", shape)])
     end = _below(f"*.c{shape.aliases}", shape)
-    targets = [_below(f"{number:03}.d", shape) for number in range(shape.targets)]
+    own_labels = "b." * min(shape.target_labels, LARGEST.labels - shape.labels)
+    targets = [_below(f"{own_labels}{number:03}.d", shape) for number in range(shape.targets)]
     yield _rrset(end, MX, [bytes(2) + target for target in targets])
     yield from (_rrset(end, 1000 + number, [b"x"]) for number in range(shape.types))
     yield _rrset(_below("d", shape), NS, list(targets))
@@ -153,7 +157,7 @@ def make_queries(shape: Shape) -> dict[str, bytes]:
     bare = packet(missing, A)
     soa = b"\xc0\x0c" + struct.pack("!HHIH", SOA, 1, 0, 24) + b"\xc0\x0c" * 2 + bytes(20)
     queries["records in the query"] = bare[:8] + b"\0\x08\0\0" + bare[12:] + soa * 8
-    options = opt_record(((65_001, b""),) * 900, 0, 1232, dnssec_ok=True)
+    options = opt_record(((65_001, b""),) * 128, 0, 1232, dnssec_ok=True)
     queries["options in the query"] = bare[:10] + b"\0\1" + bare[12:] + options
     return queries
 
@@ -208,7 +212,9 @@ def _search(timer: Timer, seconds: float, chance: random.Random) -> tuple[float,
 
     deadline = time.process_time() + seconds
     deep = Shape(LARGEST.labels, LARGEST.iterations, LARGEST.salt_bytes, aliases=LARGEST.aliases)
-    worst = max(map(measure, (deep, replace(LARGEST, addresses=120))), key=lambda result: result[0])
+    wide = replace(LARGEST, addresses=120)
+    starts = (deep, wide, replace(wide, labels=0), replace(wide, labels=10, target_labels=0))
+    worst = max(map(measure, starts), key=lambda result: result[0])
     while time.process_time() < deadline:
         name = chance.choice(list(CHOICES))
         candidate = measure(replace(worst[2], **{name: chance.choice(CHOICES[name])}))

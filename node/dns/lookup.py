@@ -7,16 +7,19 @@ from enum import Enum
 import msgspec
 
 from node.dns.tree_walk import (
+    TARGET_LABELS_MAX,
     NameLocation,
     NameStatus,
     addresses_for,
     as_owner,
+    count_labels,
     enabled_rrset,
     glue_for,
     locate,
     signatures,
 )
 from node.dns.zone_chain import Proof, ZoneChain, has_chain
+from node.zone.budget import charge
 from node.zone.name import NAME_BYTES_MAX, ROOT, Name, iter_ancestors, parent
 from node.zone.name_tree import NameNode
 from node.zone.rrset import ANY, CNAME, DNAME, DS, NS, NSEC, RRSIG, SOA, RRset
@@ -67,10 +70,12 @@ def lookup(zones: Mapping[Name, Zone], name: Name, type_: int, *, dnssec: bool =
     """Answer a query of class IN; ``dnssec`` adds signatures and denial of existence (RFC 4035 section 3.1)."""
     walk = _Walk(zones, type_, dnssec=dnssec)
     target: Name | None = name
+    labels = 0
     for _ in range(STEPS_MAX + 1):
-        if target is None or target in walk.seen:
-            break
+        if target is None or target in walk.seen or labels > TARGET_LABELS_MAX:
+            break  # a resolver follows the rest of the aliases itself
         target = walk.step(target)
+        labels += 0 if target is None else count_labels(target)
     return walk.answer()
 
 
@@ -257,6 +262,7 @@ def _select_rrset(node: NameNode, type_: int) -> RRset | None:
 
 def _split_by_ttl(signed: RRset, owner: Name) -> list[RRset]:
     """Return signatures with the TTL of the covered RRset, which is a field of each (RFC 4034 section 3.1.4)."""
+    charge(len(signed.rdatas))
     groups: dict[int, list[bytes]] = {}
     for rdata in signed.rdatas:
         groups.setdefault(int.from_bytes(rdata[4:8], "big"), []).append(rdata)

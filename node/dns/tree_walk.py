@@ -3,6 +3,7 @@
 Additional records come from the same zone only.
 """
 
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import Enum
@@ -10,17 +11,17 @@ from itertools import islice
 
 import msgspec
 
+from node.zone.budget import charge
 from node.zone.name import (
     LABEL_BYTES_MAX,
     NAME_BYTES_MAX,
     ROOT,
     Name,
     is_within,
-    iter_ancestors,
     wildcard_of,
 )
 from node.zone.name_tree import NameNode
-from node.zone.rrset import AAAA, DNAME, DS, MX, NS, NSEC3, RRSIG, SRV, A, RRset
+from node.zone.rrset import AAAA, DNAME, DS, MESSAGE_BYTES_MAX, MX, NS, NSEC3, RRSIG, SRV, A, RRset
 from node.zone.zone import Zone
 
 _NOTHING = NameNode()
@@ -66,8 +67,13 @@ def enabled_rrset(node: NameNode | None, type_: int) -> RRset | None:
 def locate(zone: Zone, name: Name, type_: int) -> NameLocation:
     """Find a name in its zone. A DS at a delegation belongs to this zone (RFC 4035 section 3.1.4.1)."""
     encloser, node = zone.name, zone.node(zone.name) or _NOTHING
-    for ancestor in _names_down_to(name, zone.name):
+    path = _names_down_to(name, zone.name)
+    charge(len(path))
+    for ancestor in path:
         child_node = zone.node(ancestor)
+        if child_node is not None and child_node.visible_children and not child_node.plain:
+            encloser, node = ancestor, child_node  # an empty non-terminal, as most names above a deep one are
+            continue
         if child_node is None or not child_node.is_visible or is_nsec3_only(child_node):
             return _locate_missing(zone, name, encloser)
         encloser, node = ancestor, child_node
@@ -84,7 +90,9 @@ def signatures(node: NameNode, rrset: RRset) -> list[RRset]:
     if signed is None:
         return []
     covering = rrset.type.to_bytes(2, "big")
-    rdatas = tuple(rdata for rdata in signed.rdatas if rdata[:2] == covering)
+    # The rdatas are sorted, and start with the covered type.
+    start = bisect_left(signed.rdatas, covering)
+    rdatas = signed.rdatas[start : bisect_right(signed.rdatas, covering, start, key=lambda rdata: rdata[:2])]
     return [RRset(rrset.name, RRSIG, rrset.ttl, rdatas)] if rdatas else []
 
 
@@ -95,11 +103,10 @@ def as_owner(rrset: RRset, owner: Name) -> RRset:
 
 def _names_down_to(name: Name, apex: Name) -> list[Name]:
     """Return the names from the apex down to ``name``."""
-    path = []
-    for ancestor in iter_ancestors(name):
-        path.append(ancestor)
-        if ancestor == apex:
-            break
+    path, position, apex_start = [name], 0, len(name) - len(apex)
+    while position < apex_start:
+        position += 1 + name[position]
+        path.append(Name(name[position:]))
     path.reverse()
     return path
 
@@ -124,14 +131,30 @@ def is_nsec3_only(node: NameNode) -> bool:
 SVCB, HTTPS = 64, 65
 ADDITIONAL_TARGETS_MAX = 32
 """Maximum number of targets per RRset for which additional records are added."""
+_MESSAGE_ADDRESSES_MAX = MESSAGE_BYTES_MAX // 16
+"""An address record takes at least 16 bytes."""
+TARGET_LABELS_MAX = 320
+"""Maximum number of labels in the targets that are looked up, for an RRset or a chain of aliases. Each takes a step."""
+
+
+def count_labels(name: Name) -> int:
+    """Return the number of labels without the root."""
+    count = position = 0
+    while length := name[position]:
+        count, position = count + 1, position + 1 + length
+    return count
 
 
 def addresses_for(zone: Zone, rrset: RRset, *, dnssec: bool) -> list[RRset]:
     """Return the addresses that the zone has for the targets of an RRset."""
     found: list[RRset] = []
+    labels = 0
     for target in islice(targets_of(rrset), ADDITIONAL_TARGETS_MAX):
         if not is_within(target, zone.name):
             continue
+        labels += count_labels(target)
+        if labels > TARGET_LABELS_MAX:
+            break
         location = locate(zone, target, A)
         if location.status not in (NameStatus.EXACT, NameStatus.WILDCARD):
             if location.status is NameStatus.CUT:
@@ -159,9 +182,14 @@ def glue_for(zone: Zone, servers: RRset) -> tuple[tuple[RRset, ...], list[RRset]
     """Return the required glue of a delegation, and optional addresses (RFC 9471)."""
     needed: list[RRset] = []
     optional: list[RRset] = []
+    records = 0
     for number, target in enumerate(targets_of(servers)):
+        if records > _MESSAGE_ADDRESSES_MAX:
+            break  # the response is truncated anyway
         if is_within(target, servers.name):
-            needed += _glue(zone, target)
+            for rrset in _glue(zone, target):
+                needed.append(rrset)
+                records += len(rrset.rdatas)
         elif number < ADDITIONAL_TARGETS_MAX and is_within(target, zone.name):
             optional += _glue(zone, target)
     return tuple(needed), optional
@@ -171,7 +199,11 @@ def _glue(zone: Zone, target: Name) -> list[RRset]:
     """Return the addresses at exactly this name, even below a delegation."""
     node = zone.node(target)
     node = node.common if isinstance(node, VaryingNode) else node
-    return [rrset for type_ in (A, AAAA) if (rrset := enabled_rrset(node, type_)) is not None]
+    return (
+        []
+        if node is None
+        else [rrset for rrset in node.plain if rrset.type in (A, AAAA) and not rrset.disabled]
+    )
 
 
 def targets_of(rrset: RRset) -> Iterator[Name]:
@@ -180,8 +212,10 @@ def targets_of(rrset: RRset) -> Iterator[Name]:
     if start is None:
         return
     targets: set[Name] = set()
+    is_last_field = rrset.type not in (SVCB, HTTPS)
     for rdata in rrset.rdatas:
-        name = _name_at(rdata, start)
+        charge(2 + len(rdata) // 32)
+        name = Name(rdata[start:].lower()) if is_last_field else _name_at(rdata, start)
         if name is None:
             continue
         # RFC 9460 section 2.5.2: a SVCB record's "." means the owner, unless the record is an alias (priority 0).

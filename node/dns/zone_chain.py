@@ -6,6 +6,7 @@ An unsigned zone gives no proofs. A proof takes at most 11 hashed names. ``worke
 from functools import lru_cache
 
 from node.dns.tree_walk import enabled_rrset, signatures
+from node.zone.budget import charge
 from node.zone.name import NAME_BYTES_MAX, Name, iter_ancestors, parent
 from node.zone.rrset import NSEC, NSEC3, NSEC3PARAM, RRset
 from node.zone.signer import hashed_owner, read_parameters
@@ -13,6 +14,8 @@ from node.zone.zone import Zone
 
 Proof = tuple[RRset, ...]
 """An NSEC or NSEC3 record with its signatures."""
+
+_FIND_STEPS = 10
 
 cached_owner = lru_cache(maxsize=256)(hashed_owner)
 """The answers of one name in the table repeat the same proofs for each type."""
@@ -43,6 +46,7 @@ class ZoneChain:
         """Return the name's record, or else the one whose span contains the name, unless ``is_exact``."""
         owner: Name | None = name
         if self.parameters is not None:
+            charge(_FIND_STEPS + self.parameters[0])
             owner = cached_owner(name, self.zone.name, *self.parameters)
         if owner is None or not self.owners:
             return []

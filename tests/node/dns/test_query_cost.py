@@ -17,6 +17,8 @@ from hypothesis import strategies as st
 
 from node.dns import zone_chain
 from node.dns.lookup import lookup
+from node.dns.message import FORMERR, opt_record
+from node.dns.query_types import Send
 from node.dns.rate_limit import PLACES, Limiter, LimiterSettings
 from node.dns.respond import respond
 from node.dns.worker.native import NativeReader, open_library
@@ -25,7 +27,7 @@ from node.state.command_types import PutRRset
 from node.state.state import Changed, Refused
 from node.zone.name import Name, from_text
 from node.zone.name_hash import hash_label
-from node.zone.rrset import MX, NSEC3, NSEC3PARAM, A, make_rrset
+from node.zone.rrset import CNAME, MX, NSEC3, NSEC3PARAM, A, make_rrset
 from node.zone.zone import Replacement, Zone, new_zone, with_changes
 from node.zone.zone_file import BadZoneFile, parse
 from scripts.bench_queries import APEX, CHOICES, PLAIN_QUERY, PLAIN_ZONES, Shape, make_queries, make_zone
@@ -39,7 +41,7 @@ pytestmark = pytest.mark.usefixtures("reader")
 
 READER_STEPS_MAX = 150_000
 """Basic blocks of the compiled reader. A plain answer takes about 200, without its system calls."""
-RESPOND_STEPS_MAX = 600_000
+RESPOND_STEPS_MAX = 250_000
 """Lines of Python. A plain answer takes about 600."""
 COUNTER = """
 unsigned long steps;
@@ -100,6 +102,7 @@ SHAPES = st.builds(Shape, **{name: st.sampled_from(values) for name, values in C
 @example(DEEP)
 @example(Shape(118, 50, 32, aliases=16, targets=32, addresses=120, signatures=1000, types=95))
 @example(Shape(targets=1000, addresses=1000))
+@example(Shape(targets=1000, target_labels=118))
 def test_no_query_exceeds_a_fixed_amount_of_work(library: ctypes.PyDLL, shape: Shape) -> None:
     table, reader = AnswerTable({APEX: make_zone(shape)}), CountingReader(library)
     assert 0 == table.writer.render_failures
@@ -215,3 +218,25 @@ def test_expensive_nsec3_parameters_are_refused(iterations: int, salt_bytes: int
     assert not zone_chain.has_chain(zone)
     cluster.do(PutZone(APEX, SETTINGS, tuple(signed_zone(50, 32).iter_rrsets())))
     assert zone_chain.has_chain(cluster.state.zones[APEX])
+
+
+@pytest.mark.parametrize(("labels", "aliases"), [(10, 17), (118, 3)])
+def test_long_names_end_a_chain_of_aliases_early(labels: int, aliases: int) -> None:
+    zone = make_zone(Shape(labels=labels, aliases=40))
+    answer = lookup({APEX: zone}, from_text("x.c0." + "a." * labels + "t."), A)
+    assert [CNAME] * aliases == [rrset.type for rrset in answer.answer]
+
+
+def test_sender_cannot_make_a_query_expensive() -> None:
+    bare, seen = packet(from_text("www.example."), A), view(PLAIN_ZONES)
+    record = b"\0" + bytes(10)
+    for query in (
+        bare[:10] + b"\0\1" + bare[12:] + opt_record(((65_001, b""),) * 16_000, 0, 1232, dnssec_ok=False),
+        bare[:10] + b"\x10\0" + bare[12:] + record * 0x1000,
+        bare[:4] + bytes(6) + b"\x10\0" + record * 0x1000,
+        bare[:10] + b"\0\1" + bare[12:] + b"\1a" * 30_000 + record,
+    ):
+        outcome = respond(query, TCP, seen)
+        assert isinstance(outcome, Send)
+        assert FORMERR == outcome.rcode
+        assert count_lines(partial(respond, query, TCP, seen)) < 2_000

@@ -5,18 +5,24 @@ from typing import Any
 import dns.message
 import pytest
 
-from node.dns.message import SERVFAIL, opt_record
+from node.dns.message import NXDOMAIN, SERVFAIL, opt_record
 from node.dns.query_types import Outcome
 from node.dns.respond import respond
 from node.dns.server import dns_server, time_limit
 from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.faults import faults
+from node.zone.budget import charge
 from node.zone.name import from_text
-from node.zone.rrset import A
+from node.zone.rrset import MX, A
+from scripts.bench_queries import APEX, Shape, make_zone
 from tests.node.dns.tables import packet
 from tests.node.dns.zones import view, zones
 
-ZONES = zones({f"z{number}.": "* A 192.0.2.1\n" for number in range(10)})
+RECORDS = "* A 192.0.2.1\n" + "".join(
+    f"few MX 1 m{number % 100}.example.\nmany MX 1 m{number}.example.\n" for number in range(600)
+)
+ZONES = zones({f"z{number}.": "* A 192.0.2.1\n" for number in range(1, 10)} | {"z0.": RECORDS})
+ZONES |= {APEX: make_zone(Shape(iterations=50, salt_bytes=32))}
 EXPENSIVE_S = 0.03
 
 
@@ -26,18 +32,25 @@ class Server:
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.now_s = self.busy_s = 0.0
         monkeypatch.setattr(faults, "_faults", {})
-        monkeypatch.setattr(dns_server.time, "thread_time", lambda: self.busy_s)
+        monkeypatch.setattr(time_limit.time, "thread_time", lambda: self.busy_s)
         monkeypatch.setattr(dns_server, "respond", self._respond)
         self.server = DnsServer(DnsSettings(()), lambda: view(ZONES))
         self.server._time_limit = time_limit.TimeLimit(lambda: self.now_s)
 
     def _respond(self, query: bytes, *arguments: Any) -> Outcome:
-        self.busy_s += EXPENSIVE_S if b"slow" in query else 0
+        if b"slow" in query:
+            charge(2 * time_limit.STEPS_IN_DEBT_MAX)
+            self.busy_s += EXPENSIVE_S
         return respond(query, *arguments)
+
+    def answer_stream(self, query: bytes) -> bytes:
+        response = self.server.streams.answer(query, "192.0.2.9", "tcp")
+        assert isinstance(response, bytes)
+        return response
 
     def rcode(self, name: str, type_: int = A, option: bytes = b"") -> int:
         self.now_s += 0.01
-        opt = opt_record(((65_001, option),), 0, 1232, dnssec_ok=False)
+        opt = opt_record(((65_001, option),), 0, 1232, dnssec_ok=True)
         response = self.server.answer_datagram(
             packet(from_text(name), type_, edns=1232)[:-11] + opt, "192.0.2.9"
         )
@@ -63,16 +76,26 @@ def flood(server: Server, name: str, option: bytes = b"") -> None:
     server.now_s -= 1
 
 
-def test_cheap_queries_and_transfers_go_on(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_usual_queries_and_transfers_go_on(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Anybody can put a zone into debt. That must not take its other names away, even those never asked for before."""
     server = Server(monkeypatch)
-    assert [0, 0] == [server.rcode("slow.z0."), server.rcode("www.z0.")]
     flood(server, "slow.z0.")
-    assert [0, SERVFAIL] == [server.rcode("www.z0."), server.rcode("new.z0.")]
+    assert [0, 0] == [server.rcode("new.z0."), server.rcode("few.z0.", MX)]
     assert SERVFAIL != server.rcode("z0.", 251)
+    flood(server, "slow.t.")
+    assert NXDOMAIN == server.rcode("missing.t.")
 
 
-def test_long_queries_do_not_put_a_zone_into_debt(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Anybody can make such a query expensive, for any zone."""
+def test_large_response_is_refused_only_in_debt(monkeypatch: pytest.MonkeyPatch) -> None:
+    server = Server(monkeypatch)
+    query = packet(from_text("many.z0."), MX)
+    assert 600 == len(dns.message.from_wire(server.answer_stream(query)).answer[0])
+    flood(server, "slow.z0.")
+    assert SERVFAIL == dns.message.from_wire(server.answer_stream(query)).rcode()
+
+
+def test_flood_of_long_queries_does_not_block_others(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Queries with padding or a signature are long, too."""
     server = Server(monkeypatch)
     flood(server, "www.z0.", b"slow" * 500)
-    assert 0 == server.rcode("www.z0.")
+    assert [0, 0] == [server.rcode("www.z0."), server.rcode("www.z0.", option=bytes(400))]

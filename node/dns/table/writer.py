@@ -42,6 +42,7 @@ from node.dns.table.render import (
 from node.dns.zone_chain import ZoneChain, has_chain
 from node.faults import Fault, faults
 from node.state.state import Changed
+from node.zone.budget import can_afford
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, is_within, plain, to_text
 from node.zone.name_tree import NameNode
@@ -128,6 +129,8 @@ class TableWriter:
         self._shown_rows = b""
         self.render_failures = 0
         """Names that the main process answers for after an internal error."""
+        self.postponed: set[Key] = set()
+        """Names that the main process may answer for, as a ``Budget`` was used up. The next ``publish`` renders them."""
         self._logged_failures = 0
         self._depends: dict[Key, frozenset[Name]] = {}
         self._dependents: dict[Name, set[Key]] = {}
@@ -157,7 +160,8 @@ class TableWriter:
         newer changes if ``can_write_between`` allows it.
         """
         self._source = zones
-        stale: dict[Key, None] = {}
+        stale: dict[Key, None] = dict.fromkeys(self.postponed)
+        self.postponed.clear()
         self._apply_choices(choices, stale)
         self._apply_classes(classes, stale)
         rebuilt: list[Name] = []
@@ -535,6 +539,9 @@ class TableWriter:
             )
             faults.begin(Fault("table_incomplete", "warning", text))
             return unprepared
+        finally:
+            if not can_afford(1):
+                self.postponed.add((zone.name, name))
         if rendered is not None and rendered.variants:
             self._class_names.setdefault(number, set()).add(name)
         return rendered

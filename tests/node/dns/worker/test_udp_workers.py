@@ -238,3 +238,21 @@ def test_wait_shown(monkeypatch: pytest.MonkeyPatch) -> None:
         assert await waiting
 
     asyncio.run(run())
+
+
+def test_expensive_names_are_rendered_by_thread(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Until then the main process answers for them, so that nobody gets the old answer."""
+    aliases = "".join(f"a{number} CNAME end\n" for number in range(25))
+    servers = "".join(f"end MX 1 m{number}.example.\n" for number in range(200))
+    table = WorkerTable(zones({"small.": f"{aliases}{servers}end A 192.0.2.1\n"}))
+    table.publish(table.zones, None)
+    table.run(lambda: None, monkeypatch)
+    table.publish(*put_rrsets(table.zones, SMALL, a_record("end.small.", 7)))
+    reader_table = table.reader_table()
+    queries = [packet(from_text(f"a{number}.small."), 1) for number in range(25)]
+    answers = [reader_table.answer(query) for query in queries]
+    assert 15 < answers.count(None) < 25
+    assert all(answer.endswith(bytes((192, 0, 2, 7))) for answer in answers if answer is not None)
+    assert asyncio.run(table.workers.wait_shown(0.0, table.index))
+    table.run(lambda: None, monkeypatch)
+    assert all(reader_table.answer(query) in reader_table.expected(query, 1) for query in queries)

@@ -1,10 +1,10 @@
-"""Limits the processor time that expensive queries take from the main process.
+"""Limits the time that expensive queries take from the main process.
 
-A zone can have responses of 64 KiB that take hundreds of times as long as a plain one. Without a limit, a few such
+A zone can have responses of 64 KiB that take nearly 100 times as long as a plain one. Without a limit, a hundred such
 queries a second would delay the API, the probes and the queries for other zones.
 
-An expensive query puts its zone into debt, which passes with time. For example, with one such zone, a query of 20 ms
-adds 100 ms of debt. So 25 are answered at once, and then 10 a second.
+An expensive query puts its zone into debt, which passes with time. For example, with one such zone, a query of 5 ms
+adds 25 ms of debt. So about 100 are answered at once, and then 40 a second.
 
 While the debt is too high, each query for the zone gets a small budget of work, and SERVFAIL if it needs more. Anybody
 can put a zone into debt, so its usual queries must still be answered.
@@ -25,12 +25,12 @@ from node.zone.name import NAME_BYTES_MAX, ROOT, Name, plain
 EXPENSIVE_S = 0.002
 """A query that takes more processor time is expensive. A plain one takes about 0.1 ms."""
 SHARE = 0.2
-"""The part of one processor that the expensive queries of all zones get together."""
+"""The part of the main process's time that the expensive queries of all zones get together."""
 DEBT_S_MAX = 2.5
 STEPS_IN_DEBT_MAX = 1_000
 """Enough for a denial with 50 iterations of NSEC3, for 100 MX records, or for 1,000 addresses."""
-_CHARGE_S_MAX = 0.05
-"""More than the most expensive query known. A long garbage collection during one must not count in full."""
+_CHARGE_S_MAX = 0.2
+"""A long garbage collection or a pause of the machine during one query must not put its zone above the limit."""
 _READ_BYTES = HEADER_BYTES + NAME_BYTES_MAX + 4
 """The question. To parse all of a long message may be expensive, too."""
 _PROBLEM_S = 60.0
@@ -56,11 +56,12 @@ class TimeLimit:
                     return respond()
             except OverBudget:
                 return _refuse(packet, zone, view)
-        began_s = time.thread_time()
+        began_s, processor_s = self._clock_s(), time.thread_time()
         outcome = respond()
-        spent_s = time.thread_time() - began_s
-        if spent_s > EXPENSIVE_S and (zone := zone or _find_zone(packet, view)):
-            self._charge(zone, spent_s)
+        is_expensive = time.thread_time() - processor_s > EXPENSIVE_S
+        if is_expensive and (zone := zone or _find_zone(packet, view)):
+            # Others wait for the elapsed time. On a busy machine the whole process may get less than the share.
+            self._charge(zone, self._clock_s() - began_s)
         return outcome
 
     def _charge(self, zone: Name, spent_s: float) -> None:

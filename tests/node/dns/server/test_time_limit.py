@@ -31,6 +31,7 @@ class Server:
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.now_s = self.busy_s = 0.0
+        self.slowdown = 1
         monkeypatch.setattr(faults, "_faults", {})
         monkeypatch.setattr(time_limit.time, "thread_time", lambda: self.busy_s)
         monkeypatch.setattr(dns_server, "respond", self._respond)
@@ -41,6 +42,7 @@ class Server:
         if b"slow" in query:
             charge(2 * time_limit.STEPS_IN_DEBT_MAX)
             self.busy_s += EXPENSIVE_S
+            self.now_s += EXPENSIVE_S * self.slowdown
         return respond(query, *arguments)
 
     def answer_stream(self, query: bytes) -> bytes:
@@ -99,3 +101,10 @@ def test_flood_of_long_queries_does_not_block_others(monkeypatch: pytest.MonkeyP
     server = Server(monkeypatch)
     flood(server, "www.z0.", b"slow" * 500)
     assert [0, 0] == [server.rcode("www.z0."), server.rcode("www.z0.", option=bytes(400))]
+
+
+def test_flood_is_limited_on_a_busy_machine(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The process gets a sixth of a processor, which is less than the share."""
+    server = Server(monkeypatch)
+    server.slowdown = 6
+    assert SERVFAIL in {server.rcode("slow.z0.") for _ in range(20)}

@@ -146,9 +146,8 @@ def test_secondary_gets_all_zones_after_outage() -> None:
 
     async def test(notifier: Notifier, secondary: Secondary) -> None:
         notifier.became_leader()
-        await until(lambda: len(secondary.received) >= 30)
+        await until(lambda: len({message.question[0].name for message in secondary.received}) >= 20)
         ((target, away),) = notifier._secondaries.items()
-        assert 20 <= len({str(message.question[0].name) for message in secondary.received})
         secondary.unanswered = len(secondary.received)
         await until(is_done(notifier, *many))
         assert away is notifier._secondaries[target]

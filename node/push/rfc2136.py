@@ -379,8 +379,13 @@ def library_name(name: Name) -> dns.name.Name:
 
 
 def library_rdataset(rrset: RRset) -> dns.rdataset.Rdataset:
+    """Return the records for a message. Raises ``PushError``: the cluster does not check the data of every type."""
     type_ = dns.rdatatype.RdataType.make(rrset.type)
-    rdatas = [dns.rdata.from_wire(dns.rdataclass.IN, type_, each, 0, len(each)) for each in rrset.rdatas]
+    try:
+        rdatas = [dns.rdata.from_wire(dns.rdataclass.IN, type_, each, 0, len(each)) for each in rrset.rdatas]
+    except dns.exception.DNSException as error:
+        text = f"a record of type {type_.name} at {to_text(rrset.name)} is malformed: {error}"
+        raise PushError("permanent", "malformed-record", text, scope="records") from None
     return dns.rdataset.from_rdata_list(rrset.ttl, rdatas)
 
 

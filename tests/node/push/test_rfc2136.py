@@ -17,6 +17,7 @@ from node.push.desired_rrsets import DesiredRRset, ZonePlan
 from node.push.errors import PushError
 from node.push.rfc2136 import Rfc2136
 from node.push.settings import TsigSecret
+from node.zone.rrset import CAA
 from tests.node.push.memory_target import WWW, ZONE, A, addresses, replaced_or_raise
 from tests.node.push.servers import KEY_NAME, SECRET
 from tests.support.ports import needs_ipv6
@@ -144,6 +145,24 @@ def test_update_without_effect_is_an_error() -> None:
     """After NOERROR, the server is read again."""
     error, _ = push_error(lambda wire, _: reply(wire))
     assert ("retryable", "not-applied") == (error.kind, error.code)
+
+
+def test_malformed_record_fails_alone() -> None:
+    """The state machine accepts a CAA with any tag, and dnspython does not."""
+    malformed = (b"\x00\x03a-b",)
+    desired = DesiredRRset(WWW, CAA, 5, malformed, malformed)
+
+    async def always_current() -> None:
+        pass
+
+    async def main() -> list[PushError]:
+        async with ScriptedServer(lambda wire, _: reply(wire)).running() as address:
+            plan = ZonePlan(ZONE, (desired,))
+            delivered = await deliver(Rfc2136(address, "", None), plan, DeliveryOptions(1), always_current)
+        return list(delivered.failed.values())
+
+    [error] = asyncio.run(main())
+    assert ("malformed-record", "records") == (error.code, error.scope)
 
 
 def test_repeated_conflicts_end() -> None:

@@ -18,6 +18,11 @@ from node.zone.rrset import BadRdata, type_from_text, type_to_text
 _TEXT = re.compile(
     r"(?:(?P<scheme>[A-Za-z][A-Za-z0-9+.-]*)://)?(?P<host>\[[^\]]*\]|[^/?#:]*)(?::(?P<port>[^/?#]*))?(?P<rest>[/?#].*)?"
 )
+PATTERN_CHARACTERS_MAX = 1_000
+_RANGE_END = re.compile(r"-(?:(\\[uUN])|\\?([^\x00-\xff]))")
+"""What may end a range beyond Latin-1 in a regular expression: an escape, or the character itself."""
+_WIDEST_RANGE = 0xFFFF
+_WIDE_RANGES_MAX = 8
 _COMMAND = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
 _PORTS = {"http": 80, "https": 443, "dns": 53}
 SCHEMES: dict[str, CheckKind] = {
@@ -341,7 +346,22 @@ def _ascii_host(text: str) -> str:
 
 
 def require_pattern(text: str) -> None:
-    """Raise ``BadCheck`` if the text is not a regular expression."""
+    """Raise ``BadCheck`` if the text is not a regular expression, or would take long to compile.
+
+    The compiler goes through each character of a range: 64 KiB of wide ones would stop the API for minutes.
+    """
+    if len(text) > PATTERN_CHARACTERS_MAX:
+        raise BadCheck(
+            f"expect_body can have at most {PATTERN_CHARACTERS_MAX} characters, not {len(text)}", "expect_body"
+        )
+    widths = (
+        _WIDEST_RANGE if escape else min(ord(last), _WIDEST_RANGE) for escape, last in _RANGE_END.findall(text)
+    )
+    if sum(widths) > _WIDE_RANGES_MAX * _WIDEST_RANGE:
+        raise BadCheck(
+            f"expect_body can have at most {_WIDE_RANGES_MAX} wide ranges of Unicode characters; use \\w or a dot",
+            "expect_body",
+        )
     try:
         re.compile(text)
     except (re.error, RecursionError, OverflowError) as error:

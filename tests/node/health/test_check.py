@@ -11,6 +11,7 @@ from node.health.check import (
     describe_check,
     public_check,
     read_check,
+    require_pattern,
     with_options,
     write_check,
 )
@@ -127,3 +128,13 @@ def test_messages_hide_passwords() -> None:
 def test_size_of_an_http_check_is_limited(options):
     with pytest.raises(BadCheck, match="at most"):
         with_options(Check("http", 80), options)
+
+
+@pytest.mark.parametrize("pattern", ["[\0-\uffff]" * 9, r"[a-\uffff]" * 9, "[a-\\\uffff]" * 9, "a" * 1_001])
+def test_patterns_that_are_slow_to_compile_are_refused(pattern: str) -> None:
+    with pytest.raises(BadCheck, match="expect_body can have at most"):
+        require_pattern(pattern)
+
+
+def test_patterns_can_have_ranges_of_other_scripts() -> None:
+    require_pattern("[\u0430-\u044f]" * 50 + r"[\u3040-\u309f\u30a0-\u30ff\u4e00-\u9fff]+")

@@ -26,6 +26,8 @@ from node.zone.rdata_formats import format_problem
 
 A, NS, CNAME, SOA, PTR, MX, TXT, AAAA, SRV, DNAME = 1, 2, 5, 6, 12, 15, 16, 28, 33, 39
 CAA, ANY, HIP = 257, 255, 55
+_APL = 42
+"""Its list may be empty."""
 DS, RRSIG, NSEC, DNSKEY, NSEC3, NSEC3PARAM, CDS, CDNSKEY = 43, 46, 47, 48, 50, 51, 59, 60
 
 GENERATED_TYPES = frozenset({RRSIG, NSEC, NSEC3})
@@ -423,9 +425,17 @@ def rdata_to_text(type_: int, rdata: bytes, origin: Name | None = None) -> str:
         parsed = dns.rdata.from_wire(
             dns.rdataclass.IN, dns.rdatatype.RdataType.make(type_), rdata, 0, len(rdata)
         )
-        return parsed.to_text(origin=library_origin, relativize=library_origin is not None)
+        text = parsed.to_text(origin=library_origin, relativize=library_origin is not None)
     except (dns.exception.DNSException, ValueError):
-        return f"\\# {len(rdata)} {rdata.hex()}".rstrip()
+        return _generic_text(rdata)
+    # The last field is empty, as in a TLSA without a digest: dnspython writes that, but cannot read it.
+    lacks_field = text.endswith(" ") or (not text and type_ != _APL)
+    return _generic_text(rdata) if lacks_field else text
+
+
+def _generic_text(rdata: bytes) -> str:
+    """Write record data as for an unknown type (RFC 3597 section 5)."""
+    return f"\\# {len(rdata)} {rdata.hex()}".rstrip()
 
 
 def rdata_from_wire(type_: int, message: bytes, start: int, length: int) -> bytes:

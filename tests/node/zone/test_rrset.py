@@ -228,3 +228,8 @@ def test_valid_rrsets() -> None:
     for type_, text in TEXTS.items():
         number = type_from_text(type_)
         assert None is rrset_problem(make_rrset(NAME, number, 5, [rdata_from_text(number, text, ORIGIN)]))
+
+
+@pytest.mark.parametrize(("type_", "rdata"), [(52, b"\3\1\0"), (48, b"\1\1\3\15"), (61, b""), (42, b"")])
+def test_records_with_an_empty_last_field_can_be_read_back(type_: int, rdata: bytes) -> None:
+    assert rdata_from_text(type_, rdata_to_text(type_, rdata), from_text("example.org")) == rdata

@@ -53,6 +53,8 @@ REMOVED_RECORDS_MAX = 10_000
 """Limit of removed records that are remembered for each push target."""
 COMPARED_RRSETS_MAX = 100_000
 """An import into a larger zone is not compared with what was there: no heartbeats are sent while an entry is applied."""
+_ALWAYS_SEARCHED_NAMES_MAX = 100_000
+"""A zone with more names is searched for removed records only if the budget lasts."""
 
 CHANGED_NAMES_MAX = 500
 """Names of signed zones that one entry may change. Signing them takes up to 0.2 s, and no heartbeats are sent meanwhile."""
@@ -73,6 +75,9 @@ KEY_TTL = 3600
 
 DELEGATED = "added by the cluster"
 """Comment of NS records in a signed zone that go when the zone below is deleted."""
+
+_Record = tuple[Name, int, bytes]
+"""Name, type and data."""
 
 
 class Draft:
@@ -126,7 +131,9 @@ class Draft:
     def add_event(self, kind: str, subject: str, text: str, **data: str) -> None:
         """Add an event; it is dropped if the command is refused. Data without a text is left out."""
         entry = self.entry
-        charge(10 + (len(subject) + len(text)) // 4)
+        charge(
+            10 + len(subject) // 2
+        )  # not by the text: versions of this program and of dnspython word it differently
         self._events.append(
             Event(
                 index=self.index,
@@ -187,7 +194,7 @@ class Draft:
             if self.state.targets:
                 is_compared = touched is not None or _is_comparable(before)
                 removed = _removed_records(before, zone if is_compared else None, touched)
-                if zone.name in self.state.signing:
+                if zone.name in self.state.signing and removed is not None:
                     removed = (each for each in removed if each[1] not in SIGNING_TYPES)
                 self.remember_removed(self.index, zone.name, removed, only_all=True)
             is_apex_touched = touched is None or zone.name in touched
@@ -243,31 +250,31 @@ class Draft:
         self.deleted.add(name)
         self.changed_zones[name] = None
         self.update(zones=self.state.zones.delete(name))
-        for owner, rrsets in scan(self.state.class_rrsets).items():
-            if owner.endswith(name):
-                charge(5 + len(rrsets))
-                self.put_class_rrsets(owner, (each for each in rrsets if each.zone != name))
+        for owner in sorted(owner for owner in scan(self.state.class_rrsets) if owner.endswith(name)):
+            rrsets = self.state.class_rrsets[owner]
+            charge(5 + len(rrsets))
+            self.put_class_rrsets(owner, (each for each in rrsets if each.zone != name))
         self.remember_removed(0, name, _removed_records(before, None, None), only_all=True)
 
     def remember_removed(
-        self, index: int, zone: Name, records: Iterable[tuple[Name, int, bytes]], *, only_all: bool = False
+        self, index: int, zone: Name, records: Iterable[_Record] | None, *, only_all: bool = False
     ) -> None:
         """Remember removed records for the push targets that may still have them; see ``RemovedRecord``.
 
-        ``only_all``: only for targets that get every record of a zone.
+        ``records`` is None if it is too much work to find them. ``only_all``: only for targets that get every record of a zone.
         """
         targets = self.state.targets
         if not targets:
             return
-        followers = [
+        followers = sorted(
             name
             for name, target in scan(targets, 1).items()
             if target.covers(zone) and (target.records == "all" or not only_all)
-        ]
+        )
         if not followers or is_catalog(self.state, zone):
             return
-        removed_records = sorted(islice(records, REMOVED_RECORDS_MAX + 1))
-        is_over = len(removed_records) > REMOVED_RECORDS_MAX
+        removed_records = sorted(islice(records or (), REMOVED_RECORDS_MAX + 1))
+        is_over = records is None or len(removed_records) > REMOVED_RECORDS_MAX
         removed = [] if is_over else [RemovedRecord(index, zone, *record) for record in removed_records]
         deliveries = self.state.deliveries
         charge(len(removed_records) + len(removed) * (1 + len(followers)) // 2)
@@ -283,7 +290,7 @@ class Draft:
     def _restore_removed_records(self, zone: Name) -> None:
         """The zone exists again: let push targets remove records that it had before and may no longer have."""
         deliveries = self.state.deliveries
-        for name, delivery in self.state.deliveries.items():
+        for name, delivery in sorted(self.state.deliveries.items()):
             if any(each.zone == zone and not each.index for each in scan(delivery.removed_records)):
                 removed = tuple(
                     msgspec.structs.replace(each, index=each.index or self.index) if each.zone == zone else each
@@ -502,8 +509,17 @@ def _is_comparable(zone: Zone) -> bool:
     """Return whether an entry has the time to find the records that an import removed."""
     if zone.rrset_count <= 2 * REMOVED_RECORDS_MAX:
         return True
-    steps = _COMPARISON_STEPS * (zone.rrset_count + REMOVED_RECORDS_MAX)  # the removed ones are then stored
-    return zone.rrset_count <= COMPARED_RRSETS_MAX and can_afford(steps)
+    return zone.rrset_count <= COMPARED_RRSETS_MAX and _can_search(zone, is_compared=True)
+
+
+def _search_steps(zone: Zone, *, is_compared: bool) -> int:
+    """Return the steps to go through a whole zone. Names count, too: one record with 100 labels makes 100 of them."""
+    return len(zone.nodes) // 2 + (_COMPARISON_STEPS * zone.rrset_count if is_compared else 0)
+
+
+def _can_search(zone: Zone, *, is_compared: bool) -> bool:
+    storing_steps = _COMPARISON_STEPS * REMOVED_RECORDS_MAX
+    return can_afford(_search_steps(zone, is_compared=is_compared) + storing_steps)
 
 
 def _loses_ns(before: Zone, after: Zone, name: Name) -> bool:
@@ -527,13 +543,24 @@ def is_own_delegation(servers: RRset | None, zone: Zone) -> bool:
 
 def _removed_records(
     before: Zone, after: Zone | None, touched: Collection[Name] | None
-) -> Iterator[tuple[Name, int, bytes]]:
-    """Yield the records that the later version lacks, except for the SOA, which no target gets."""
-    if touched is not None:
+) -> Iterator[_Record] | None:
+    """Return the records that the later version lacks; None if the budget does not last for the search."""
+    is_long_search = touched is None and len(before.nodes) > _ALWAYS_SEARCHED_NAMES_MAX
+    if is_long_search and not _can_search(before, is_compared=after is not None):
+        return None
+    return _iter_removed(before, after, touched)
+
+
+def _iter_removed(before: Zone, after: Zone | None, touched: Collection[Name] | None) -> Iterator[_Record]:
+    """Yield them, except for the SOA, which no target gets."""
+    names: Iterable[Name]
+    if touched is None:
+        charge(_search_steps(before, is_compared=after is not None))
+        names = (name for name, node in before.nodes.items() if node.plain or node.packed)
+    else:
         charge(2 * len(touched))
-    elif after is not None:
-        charge(_COMPARISON_STEPS * before.rrset_count)
-    for name in before.nodes if touched is None else touched:
+        names = touched
+    for name in names:
         old, new = before.nodes.get(name), None if after is None else after.nodes.get(name)
         if old is None or old is new:
             continue

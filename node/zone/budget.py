@@ -10,7 +10,9 @@ All nodes must count the same steps, or they would disagree about a refusal:
 
 - Charge for work also if a cache saves it.
 - Do not charge by what a snapshot does not keep, such as the blocks of ``SortedNames``.
-- Do not charge inside a loop that goes through a set or a ``Map`` and may end early: their order differs by node.
+- Do not charge inside a loop that goes through a set or a ``Map``: their order differs by node, and a refusal names the
+  steps up to where it stopped.
+- Do not charge by the length of a message, which another version words differently.
 - A release that changes a charge or a limit changes what commands do. See ``node.state.command``.
 """
 

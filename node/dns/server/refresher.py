@@ -33,7 +33,6 @@ from node.state.secondary_types import (
     UpdateTimers,
 )
 from node.state.secondary_zones import (
-    MEMBERS_PER_ENTRY,
     PROBLEM_CHARACTERS_MAX,
     TIMERS_PER_ENTRY,
     enclosing_names,
@@ -42,6 +41,7 @@ from node.state.secondary_zones import (
     is_overdue,
     member_problem,
     refresh_interval_ms,
+    split_members,
 )
 from node.state.staging import stage_changes
 from node.state.state import Refused, State
@@ -255,8 +255,8 @@ class Refresher:
         if known.source.is_catalog:  # members first: a new leader repeats the transfer and finds the rest
             listed = await asyncio.to_thread(list, changes)
             members, problem = await asyncio.to_thread(_plan_members, state, known, listed)
-            for first in range(0, len(members), MEMBERS_PER_ENTRY):
-                names, labels = zip(*members[first : first + MEMBERS_PER_ENTRY], strict=True)
+            for some_members in split_members(state, members):
+                names, labels = zip(*some_members, strict=True)
                 await self._write(FollowCatalog(name, result.since, result.if_serial, names, labels))
             changes, result = iter(listed), replace(result, problem=problem)
             has_news = has_news or bool(members)

@@ -8,6 +8,7 @@ import asyncio
 import mmap
 import os
 import socket
+import struct
 import subprocess
 from contextlib import ExitStack, suppress
 from dataclasses import asdict, astuple, replace
@@ -40,6 +41,8 @@ _PINGS_PER_CERTIFICATE_CHECK = 10
 _QUEUE_BYTES = 512 * 1024
 _RELAYS_PER_TURN = 100
 """As many as asyncio accepts at once. One at a time, clients would wait for seconds while turns are long."""
+_SHORTEST_TIMEOUT = struct.pack("ll", 0, 1)
+"""A ``struct timeval``; zero would mean no timeout."""
 
 
 class TcpSupervisor:
@@ -151,32 +154,37 @@ class TcpSupervisor:
                     self._table.clear_reader(READER)
 
     async def _read(self, link: socket.socket) -> None:
-        has_worked = False
+        has_worked = has_reported = False
         while True:
             await _until_readable(link)
             relays = []
             with ExitStack() as closing:
                 for message, fds in islice(iter(lambda: ipc.receive(link), None), _RELAYS_PER_TURN):
-                    if message[:1] == ipc.FAILED or not (message or has_worked):
-                        raise ChildProcessError(ipc.read_text(message).strip() or "it ended at its start")
-                    if not message:
-                        return
                     try:
-                        if message[:1] == ipc.SANDBOX:
-                            log_sandbox("TCP", message)
-                        else:
+                        if message[:1] == ipc.FAILED or not (message or has_worked):
+                            raise ChildProcessError(ipc.read_text(message).strip() or "it ended at its start")
+                        if not message:
+                            return
+                        if message[:1] != ipc.SANDBOX:
                             has_worked, self._unanswered = True, 0
+                        elif not has_reported:  # else it could fill the log
+                            has_reported = True
+                            log_sandbox("TCP", message)
                         if fds:
                             client = _read_client(message, fds)
                             relays.append((closing.enter_context(socket.socket(fileno=fds.pop())), client))
                     except ValueError as error:
+                        raise ChildProcessError(f"it sent an invalid message: {error}") from None
+                    finally:
                         for fd in fds:
                             os.close(fd)
-                        raise ChildProcessError(f"it sent an invalid message: {error}") from None
                 closing.pop_all()
             await asyncio.gather(*(self._adopt(relay, client) for relay, client in relays))
 
     async def _adopt(self, relay: socket.socket, client: dict[str, Any]) -> None:
+        # The worker may have kept this end, and can then make it blocking for us, too. It cannot change timeouts.
+        for option in (socket.SO_RCVTIMEO, socket.SO_SNDTIMEO):
+            relay.setsockopt(socket.SOL_SOCKET, option, _SHORTEST_TIMEOUT)
         connection = StreamConnection(self._relayed, client["over"])
         connection.address = client["address"]
         await asyncio.get_running_loop().connect_accepted_socket(lambda: connection, relay)

@@ -33,6 +33,8 @@ SANDBOX = b"B"
 CERTIFICATE = b"K"
 """To the TCP worker: copies of the certificate, its key and perhaps a CA."""
 TEXT_BYTES_MAX = 4000
+NAMES_MAX = 200
+"""Names of recent queries in a PONG."""
 SETUP, TABLE, POLICY, ANSWER, STOP, PING = b"C", b"T", b"L", b"A", b"S", b"I"
 """To a worker: sockets and tables; another table; another policy; the response to a packet; end; a liveness check."""
 

@@ -77,6 +77,7 @@ INSTRUCTION = struct.Struct("=HBBI")
 _LOAD, _AND, _JUMP_IF_EQUAL, _RETURN = 0x20, 0x54, 0x15, 0x06
 _NUMBER_AT, _MACHINE_AT, _ARGUMENTS_AT = 0, 4, 16
 _ALLOW, _DENY, _KILL = 0x7FFF_0000, 0x0005_0000 | errno.EPERM, 0x8000_0000
+_UNKNOWN = 0x0005_0000 | errno.ENOSYS
 
 _Instruction = tuple[int, int, int, int]
 
@@ -92,7 +93,10 @@ class Rule:
 
 
 def build_filter(rules: Sequence[Rule], machine: str) -> bytes:
-    """Return a program that lets all other calls fail with EPERM. Several rules for one call must all hold."""
+    """Return a program that lets all other calls fail. Several rules for one call must all hold.
+
+    Calls in ``NUMBERS`` fail with EPERM, the rest with ENOSYS: only then does a newer C library try an older call.
+    """
     program: list[_Instruction] = [
         (_LOAD, 0, 0, _MACHINE_AT),
         (_JUMP_IF_EQUAL, 1, 0, MACHINES[machine]),
@@ -102,12 +106,14 @@ def build_filter(rules: Sequence[Rule], machine: str) -> bytes:
     checks: dict[str, list[_Instruction]] = {}
     for rule in rules:
         checks.setdefault(rule.name, []).extend(_check_argument(rule))
+    for name in NUMBERS:
+        checks.setdefault(name, [(_RETURN, 0, 0, _DENY)])
     for name, instructions in checks.items():
         number = NUMBERS[name][list(MACHINES).index(machine)]
         if number is not None:
             program.append((_JUMP_IF_EQUAL, 0, len(instructions) + 1, number))
             program += [*instructions, (_RETURN, 0, 0, _ALLOW)]
-    program.append((_RETURN, 0, 0, _DENY))
+    program.append((_RETURN, 0, 0, _UNKNOWN))
     return b"".join(INSTRUCTION.pack(*instruction) for instruction in program)
 
 

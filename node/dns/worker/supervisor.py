@@ -58,6 +58,8 @@ _LATE_S, _HUNG_S = 2.0, 3.0
 """A worker that is silent for so long is reported, and then replaced."""
 _NAMES_MAX = 10_000
 _NAME_BYTES_MAX = 255
+_REPORTS_MAX = 50
+"""A sound worker sends one about its sandbox, two in an upgrade, and one at its end."""
 _SILENT_S = 10.0
 """A process that does not connect within this time is replaced; starting takes long on a busy machine."""
 _PAUSED_S = 1.0
@@ -445,12 +447,21 @@ class Supervisor:
                 self._replies.ask(link, *ipc.unpack_packet(message))
             case ipc.PONG:
                 slot.last_error = ""
-                names = message[1:].lower().split(b"\0")[:-1]
+                names = message[1:].lower().split(b"\0", ipc.NAMES_MAX)[:-1]
                 self.names.extend(name[:_NAME_BYTES_MAX] + b"\0" for name in names)
-            case ipc.SANDBOX:
-                log_sandbox(f"UDP {slot.number}", message)
-            case kind:
-                _log(slot, kind, ipc.read_text(message))
+            case _:
+                _log_report(slot, message)
+
+
+def _log_report(slot: WorkerSlot, message: bytes) -> None:
+    """Raises ``ValueError`` if it is invalid, or if the worker would fill the log."""
+    slot.reports += 1
+    if slot.reports > _REPORTS_MAX:
+        raise ValueError(f"more than {_REPORTS_MAX} reports")
+    if message[:1] == ipc.SANDBOX:
+        log_sandbox(f"UDP {slot.number}", message)
+    else:
+        _log(slot, message[:1], ipc.read_text(message))
 
 
 def _log_stderr(slot: WorkerSlot) -> None:

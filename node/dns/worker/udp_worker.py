@@ -35,8 +35,6 @@ _ROUNDS = 4
 """Calls of ``serve`` for one socket before the others are served."""
 _QUEUE_BYTES = 512 * 1024
 _PRIORITY = -10
-_NAMES_MAX = 200
-"""Names of recent queries in a reply to the main process."""
 
 
 class UdpWorker:
@@ -190,7 +188,7 @@ class UdpWorker:
                 self.end()
             case ipc.PING:
                 names = (name for _, batch in self._sockets.values() for name in batch.take_names())
-                self._send(ipc.PONG + b"".join(islice(names, _NAMES_MAX)))
+                self._send(ipc.PONG + b"".join(islice(names, ipc.NAMES_MAX)))
                 self._load_reader()
 
     def _bound(self, number: int) -> socket.socket | None:

@@ -49,6 +49,7 @@ def make_actions(folder: Path, victim: int) -> dict[str, Callable[[], object]]:
         "open other memory": lambda: os.open(f"/proc/{victim}/mem", os.O_RDONLY),
         "send a signal": lambda: os.kill(victim, 0),
         "send signals by a socket": lambda: fcntl.fcntl(first, fcntl.F_SETOWN, victim),
+        "remove a timeout": lambda: first.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, bytes(16)),
         "trace": lambda: call("ptrace", _PTRACE_SEIZE, victim, 0, 0),
         "fork": lambda: os.fork() or os._exit(0),
         "reopen the table": lambda: os.open(f"/proc/self/fd/{table}", os.O_RDWR),

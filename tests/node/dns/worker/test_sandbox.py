@@ -7,9 +7,10 @@ import re
 import socket
 import subprocess
 import sys
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import structlog.testing
@@ -21,7 +22,7 @@ from node.dns.table.heap import Heap
 from node.dns.table.shared_memory import create_memory
 from node.dns.worker import ipc, sandbox, seccomp, stats
 from node.dns.worker.policy import Policy
-from node.dns.worker.process import WorkerResources
+from node.dns.worker.process import WorkerResources, kill, read_stderr
 from tests.node.dns.server.test_tcp_worker import Served, serve
 from tests.node.dns.server.test_tls import certificate_name, server_context
 from tests.node.dns.tables import packet
@@ -119,8 +120,14 @@ def test_tcp_worker_gets_a_renewed_certificate(tmp_path: Path, monkeypatch: pyte
     serve(tmp_path, test)
 
 
-@pytest.mark.parametrize("message", [b"Q", b"Q\0\1\0x", b"B[", b"B" + b"[" * 50_000], ids=range(4))
-def test_worker_with_invalid_message_is_replaced(tmp_path: Path, message: bytes) -> None:
+@pytest.mark.parametrize(
+    ("message", "times"),
+    [(b"Q", 1), (b"Q\0\1\0x", 1), (b"B[", 1), (b"B" + b"[" * 50_000, 1), (b"B{}", 60), (b"R", 60)],
+    ids=range(6),
+)
+def test_worker_with_invalid_message_is_replaced(tmp_path: Path, message: bytes, times: int) -> None:
+    """Also one that would fill the log with valid ones."""
+
     async def scenario() -> None:
         main = MainProcess(tmp_path)
         async with running(main, free_address()) as client:
@@ -129,7 +136,9 @@ def test_worker_with_invalid_message_is_replaced(tmp_path: Path, message: bytes)
             pid = slot.pid
             ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
             with ours, theirs:
-                theirs.send(message)
+                ours.setblocking(False)
+                for _ in range(times):
+                    theirs.send(message)
                 main.workers._supervisor._read(slot, ours)
             assert "invalid message" in slot.last_error
             await until_answers(client, packet(WWW, 1), expected(main, packet(WWW, 1)))
@@ -175,3 +184,80 @@ def test_numbers_for_aarch64() -> None:
         assert str(number) == numbers.get(name.removeprefix("new"), "None"), name
     for is_udp in (True, False):
         assert seccomp.build_filter(sandbox._permitted_calls(is_udp=is_udp, may_open=True), "aarch64")
+
+
+def test_unknown_call_looks_like_one_of_an_old_kernel() -> None:
+    """A newer C library tries the older call only after ENOSYS. Python's imports expect EPERM of open(2)."""
+    program = """if True:
+        import errno, os
+        from node.dns.worker import sandbox
+        sandbox._restrict_files = lambda _: os.close(-1)
+        sandbox.enter(None, needs_open=False)
+        for call in (os.uname, lambda: open(os.__file__)):
+            try:
+                call()
+            except OSError as error:
+                print(errno.errorcode[error.errno])
+    """
+    output = subprocess.check_output([sys.executable, "-c", program], cwd=ROOT, text=True)
+    assert ["ENOSYS", "EPERM"] == output.split()
+
+
+def test_blocking_relay_does_not_block_the_main_process(tmp_path: Path) -> None:
+    """The worker keeps a descriptor of the stream that it passes, and O_NONBLOCK belongs to both."""
+
+    async def test(served: Served) -> None:
+        ours, theirs = socket.socketpair()
+        with ours, theirs:
+            await served.tcp._adopt(theirs.dup(), {"over": "tcp", "address": "192.0.2.1"})
+            os.set_blocking(theirs.fileno(), True)
+            for option in (socket.SO_RCVTIMEO, socket.SO_SNDTIMEO):
+                assert any(theirs.getsockopt(socket.SOL_SOCKET, option, 16))
+            with pytest.raises(BlockingIOError):
+                os.read(theirs.fileno(), 1)
+            os.set_blocking(theirs.fileno(), False)
+
+    serve(tmp_path, test)
+
+
+@pytest.mark.parametrize("messages", [[b"E"], [b"P", b""], [b"Q{}"]], ids=range(3))
+def test_tcp_worker_leaves_no_descriptors_behind(tmp_path: Path, messages: list[bytes]) -> None:
+    """Each of these messages ends it."""
+
+    async def test(served: Served) -> None:
+        link, worker = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        ours, passed = socket.socketpair()
+        with link, worker, ours:
+            link.setblocking(False)
+            for message in messages[:-1]:
+                worker.send(message)
+            with passed:
+                socket.send_fds(worker, messages[-1:], [passed.fileno()])
+            with suppress(ChildProcessError):
+                await served.tcp._read(link)
+            assert b"" == ours.recv(1, socket.MSG_DONTWAIT)
+
+    serve(tmp_path, test)
+
+
+def test_endless_stderr_is_read_in_parts() -> None:
+    with Path("/dev/zero").open("rb") as endless:
+        assert read_stderr(Mock(stderr=Mock(closed=False, fileno=endless.fileno, spec=["closed", "fileno"])))
+
+
+def test_silent_connections_do_not_keep_other_workers_out(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        main = MainProcess(tmp_path)
+        async with running(main, free_address()) as client:
+            await until_answers(client, packet(WWW, 1), expected(main, packet(WWW, 1)))
+            registration, slot = main.workers._supervisor._registration, main.workers.slots[0]
+            assert registration is not None
+            with ExitStack() as closing:
+                for _ in range(200):
+                    silent = closing.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET))
+                    silent.connect(registration._directory.socket_path)
+                    registration._accept()
+                kill(slot)
+                await until_answers(client, packet(WWW, 1), expected(main, packet(WWW, 1)))
+
+    asyncio.run(scenario())

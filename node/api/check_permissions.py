@@ -3,12 +3,14 @@
 The log records who defined a check, and each node decides just before a probe. The refusal here only tells the client early.
 """
 
+from collections.abc import Iterator
+
 from msgspec.structs import replace
 
 from node.api.context import ApiContext
 from node.api.http_types import Identity
 from node.api.problem_details import Problem
-from node.health.service import Service, redefined_endpoints
+from node.health.service import Check, Endpoint, Service, redefined_endpoints
 from node.state.command import BatchCommand, Command, DeleteService, PutEndpoint, PutService, Step
 from node.state.state import State
 from node.zone.name import Name, plain
@@ -31,6 +33,28 @@ def require_permitted_checks(context: ApiContext, identity: Identity, command: C
     """Refuse a check of a limited client that this node would not run. Raises ``Problem``."""
     if identity.has_scope("cluster:admin"):
         return
+    for service, endpoint in _iter_new_probes(command, state):
+        reason = _refusal(context, service.check, endpoint)
+        if reason is not None:
+            raise Problem("forbidden", f"{plain(service.fqdn)}: {reason}")
+
+
+def has_privileged_probe(context: ApiContext, command: Command, state: State) -> bool:
+    """Return whether a command defines a probe that may send a node's secrets, or that limited clients may not define."""
+    return any(
+        _may_send_secrets(service.check) or _refusal(context, service.check, endpoint) is not None
+        for service, endpoint in _iter_new_probes(command, state)
+    )
+
+
+def _may_send_secrets(check: Check) -> bool:
+    """This does not depend on the configuration of this node: other nodes may have other secrets."""
+    if check.credentials or check.kind == "exec":
+        return True
+    return any(_may_send_secrets(part.check) for part in check.parts)
+
+
+def _iter_new_probes(command: Command, state: State) -> Iterator[tuple[Service, Endpoint]]:
     changed: dict[Name, Service | None] = {}
 
     def find(fqdn: Name) -> Service | None:
@@ -41,17 +65,16 @@ def require_permitted_checks(context: ApiContext, identity: Identity, command: C
         if isinstance(step, DeleteService):
             changed[step.fqdn] = None
         elif isinstance(step, PutService):
-            _require_permitted(context, find(step.service.fqdn), step.service)
+            for endpoint in redefined_endpoints(find(step.service.fqdn), step.service):
+                yield step.service, endpoint
             changed[step.service.fqdn] = step.service
         elif isinstance(step, PutEndpoint) and (service := find(step.fqdn)) is not None:
-            _require_permitted(context, service, replace(service, endpoints=(step.endpoint,)))
+            for endpoint in redefined_endpoints(service, replace(service, endpoints=(step.endpoint,))):
+                yield service, endpoint
 
 
-def _require_permitted(context: ApiContext, old: Service | None, new: Service) -> None:
-    for endpoint in redefined_endpoints(old, new):
-        try:
-            reason = context.check_refusal(new.check, endpoint.target)
-        except ValueError:
-            continue  # not an address: the command is refused as invalid
-        if reason is not None:
-            raise Problem("forbidden", f"{plain(new.fqdn)}: {reason}")
+def _refusal(context: ApiContext, check: Check, endpoint: Endpoint) -> str | None:
+    try:
+        return context.check_refusal(check, endpoint.target)
+    except ValueError:
+        return None  # not an address: the command is refused as invalid

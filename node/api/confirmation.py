@@ -14,9 +14,10 @@ import structlog
 
 from node.api.authentication import read_cookie, request_secret, too_many_logins
 from node.api.authorization import needed_scopes
+from node.api.check_permissions import has_privileged_probe
 from node.api.context import ApiContext
 from node.api.dashboard.login import find_user_by_password
-from node.api.http_types import Request
+from node.api.http_types import Identity, Request
 from node.api.problem_details import Problem
 from node.api.token_sessions import hash_secret
 from node.state.class_types import ClassCommand
@@ -63,10 +64,19 @@ class Unconfirmed(Problem):
         self.is_wrong = is_wrong
 
 
-def gives_access(command: Command, state: State) -> bool:
+def gives_access(context: ApiContext, identity: Identity, command: Command) -> bool:
     """Return whether a command can let somebody read or change data after the session has ended."""
-    if isinstance(command, BatchCommand):
-        return any(gives_access(step, state) for step in command.steps)
+    state = context.state().whole
+    if identity.has_scope("cluster:admin") and has_privileged_probe(context, command, state):
+        return True
+    steps = command.steps if isinstance(command, BatchCommand) else (command,)
+    deleted = {step.name for step in steps if isinstance(step, RevokeToken | DeleteUser)}
+    if deleted and not context.tokens and deleted >= {*state.tokens, *state.users}:
+        return True  # then all clients on the machine are administrators, and so are those of a reverse proxy
+    return any(_step_gives_access(step, state) for step in steps)
+
+
+def _step_gives_access(command: Command, state: State) -> bool:
     if isinstance(command, AddUserToken | SignZone | RollKey):  # the sender may know the key
         return True
     if isinstance(command, _GivesNoAccess):
@@ -89,7 +99,7 @@ def missing_confirmation(context: ApiContext, request: Request) -> Method | None
 def require_confirmation(context: ApiContext, request: Request, command: Command | None = None) -> None:
     """Refuse a session without a confirmation, unless the command gives no access. Raises ``Unconfirmed``."""
     method = missing_confirmation(context, request)
-    if method is not None and (command is None or gives_access(command, context.state().whole)):
+    if method is not None and (command is None or gives_access(context, request.identity, command)):
         raise Unconfirmed(method)
 
 

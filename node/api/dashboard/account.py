@@ -45,10 +45,11 @@ def get_account(context: ApiContext, request: Request) -> Response:
 
 @form(PATH, "read")
 def post_account(context: ApiContext, request: Request) -> Reply:
-    """Change the own password, end sessions, or manage users."""
+    """Change the own password, end sessions, or manage users.
+
+    No limit that a stolen session can use up may prevent the first two. Both end the own session, and log-ins are limited.
+    """
     sent, user = request.form, request.identity.user
-    if sent.get("action") == "log-out" and sent.get("user", user) == user:
-        count_attempt(context, f"to change the account of {user}")
     match sent.get("action"):
         case "password":
             return Compute(partial(_change_password, context, request), kind="passwords")

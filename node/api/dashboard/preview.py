@@ -104,7 +104,7 @@ def propose_or_preview(
             changes = [change_row(each) for each in find_differences(entry, raise_if_cancelled)]
         events = [event_row(each) for each in iter_events_after(after, after.index - 1)]
     confirmation = missing_confirmation(context, request)
-    if confirmation is not None and not gives_access(proposal.command, context.state().whole):
+    if confirmation is not None and not gives_access(context, request.identity, proposal.command):
         confirmation = None
     return render_page(
         "preview.html.j2", context, request, part=part, command=command, title=title, path=request.path,

@@ -1,11 +1,15 @@
 """A stolen session creates no access that outlives it."""
 
+from functools import partial
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
 from node.api.context import ATTEMPTS_MAX
+from node.probe.permissions import CheckPermissions
 from node.state.command_types import ApiToken, PutToken, PutUser
+from node.state.write_rates import WriteRates
 from tests.node.api.conftest import Api, FakeCluster
 from tests.node.api.test_cluster_tables import Node
 from tests.node.api.test_dashboard import hidden
@@ -117,3 +121,51 @@ def test_session_of_a_token_ends(api: Api) -> None:
     assert (401, 200) == (status(second), status(third))
     assert 200 == api.call("DELETE", "/v1/tokens/admin", headers=bearer(ADMIN)).status_code
     assert 401 == status(third)
+
+
+@pytest.mark.parametrize(
+    ("check", "address", "status"),
+    [
+        ({"kind": "http", "port": 80}, "192.0.2.66", 200),
+        ({"kind": "http", "port": 80}, "169.254.169.254", 403),
+        ({"kind": "https", "port": 443, "credentials": "monitor"}, "192.0.2.66", 403),
+        ({"kind": "exec", "command": "ask-database"}, "192.0.2.66", 403),
+    ],
+)
+def test_check_does_not_carry_secrets_away(api: Api, check: dict[str, Any], address: str, status: int) -> None:
+    """Also if only other nodes have the credentials."""
+    api = Api(api.cluster, check_refusal=partial(CheckPermissions().refusal, is_limited=True))
+    path, headers = "/v1/services/thief.example.org", bearer(session_of(api))
+    body = {"check": check, "endpoints": [{"address": address}]}
+    response = api.put(path, json=body, headers=headers)
+    assert status == response.status_code, response.text
+    assert 200 == api.put(path, json=body, headers=headers | {"Qdns-Confirmation": PASSWORD}).status_code
+    assert 200 == api.put(path, json=body | {"ttl": 77}, headers=headers).status_code
+
+
+@pytest.mark.parametrize("is_user_last", [True, False])
+def test_session_does_not_open_the_api(api: Api, is_user_last: bool) -> None:
+    """Without any user or token, each client on the machine is an administrator, also a reverse proxy."""
+    first, last = "/v1/users/alice", "/v1/tokens/admin"
+    session, secret = token_session_of(api), ADMIN
+    if is_user_last:
+        first, last, session, secret = last, first, session_of(api), PASSWORD
+    assert 200 == api.call("DELETE", first, headers=bearer(session)).status_code
+    assert 403 == api.call("DELETE", last, headers=bearer(session)).status_code
+    assert 401 == api.get("/v1/backup").status_code
+    assert 200 == api.call("DELETE", last, headers=bearer(session) | {"Qdns-Confirmation": secret}).status_code
+
+
+@pytest.mark.parametrize(
+    "fields", [{"action": "log-out"}, {"action": "password", "current": PASSWORD, "password": PASSWORD * 2}]
+)
+def test_thief_cannot_keep_the_user_from_ending_the_session(api: Api, fields: dict[str, str]) -> None:
+    """Both sessions share the limit for changes of the account, and the quota of writes."""
+    api.cluster.do(PutUser("alice", ("write",)))
+    stolen, own = session_of(api), session_of(api)
+    for _ in range(ATTEMPTS_MAX):
+        send(api, stolen, "/tokens", own="on", name="thief", scopes="read", confirmation="")
+    with patch.object(WriteRates, "wait_s", return_value=60.0):
+        assert 429 == api.put("/v1/zones/example.net", json={}, headers=bearer(stolen)).status_code
+        assert 303 == send(api, own, **fields, confirmation="").status_code
+    assert 401 == api.get("/v1/status", headers=bearer(stolen)).status_code

@@ -104,7 +104,7 @@ def test_changes_of_own_account_are_limited(users: Api) -> None:
         for each in (create, revoke) * (ATTEMPTS_MAX // 2)
     ]
     assert [200, 303] * (ATTEMPTS_MAX // 2) == statuses
-    assert 429 == send(users, secret, action="log-out", user="alice").status_code
+    assert 429 == send(users, secret, "/tokens", **create, scopes="read zone=example.org").status_code
 
 
 def test_own_tokens(users: Api) -> None:

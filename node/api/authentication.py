@@ -25,7 +25,7 @@ from node.api.http_types import LOCAL, Identity, Request
 from node.api.problem_details import Problem, outcome_problem
 from node.api.rows import DAY_MS
 from node.api.sockets import UNIX
-from node.api.token_sessions import hash_secret
+from node.api.token_sessions import find_token_session, hash_secret
 from node.api.zone_access import identity_on
 from node.state.command_types import ApiToken, RecordTokenUses
 from node.state.state import Accepted
@@ -206,11 +206,11 @@ def find_identity(context: ApiContext, secret: str) -> Identity | None:
     All hashes are compared, each in constant time, so the time does not depend on the token.
     """
     user_name = token_name(secret).partition("/")[0]
-    token_sha256 = context.token_sessions.find_token(secret, context.now_ms())
-    if token_sha256 is None:
+    session = find_token_session(context, secret)
+    if session is None:
         return _find_by_hash(context, hash_secret(secret), user_name)
-    identity = _find_by_hash(context, token_sha256, user_name)
-    return None if identity is None else replace(identity, is_session=True)
+    identity = _find_by_hash(context, session.token_sha256, user_name)
+    return None if identity is None else replace(identity, is_session=True, is_from_log=True)
 
 
 def _find_by_hash(context: ApiContext, digest: bytes, user_name: str) -> Identity | None:

@@ -48,7 +48,7 @@ def has_privileged_probe(context: ApiContext, command: Command, state: State) ->
 
 
 def _may_send_secrets(check: Check) -> bool:
-    """This does not depend on the configuration of this node: other nodes may have other secrets."""
+    """Decide without the configuration of this node: other nodes may have other secrets."""
     if check.credentials or check.kind == "exec":
         return True
     return any(_may_send_secrets(part.check) for part in check.parts)

@@ -19,7 +19,7 @@ from node.api.context import ApiContext
 from node.api.dashboard.login import find_user_by_password
 from node.api.http_types import Identity, Request
 from node.api.problem_details import Problem
-from node.api.token_sessions import hash_secret
+from node.api.token_sessions import find_token_session, hash_secret
 from node.state.class_types import ClassCommand
 from node.state.command import BatchCommand, Command
 from node.state.command_types import (
@@ -120,8 +120,8 @@ def confirm(context: ApiContext, request: Request, secret: str) -> None:
     if method == "password":
         is_right = find_user_by_password(context, request, request.identity.user, secret) is not None
     else:
-        token_sha256 = context.token_sessions.find_token(request_secret(request) or "", context.now_ms())
-        is_right = hmac.compare_digest(hash_secret(secret), token_sha256 or b"")
+        session = find_token_session(context, request_secret(request) or "")
+        is_right = session is not None and hmac.compare_digest(hash_secret(secret), session.token_sha256)
     if not is_right:
         attempts.add(request.network, now_s)
         logger.warning("login.failed", client=request.client, path=request.path)

@@ -9,11 +9,12 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapp
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Literal
 
+from immutables import Map
+
 from node.api.name_order import NameOrder
 from node.api.query_history import QueryHistory
 from node.api.replication_history import ReplicationHistory
 from node.api.status_page import StatusPage
-from node.api.token_sessions import TokenSessions
 from node.api.zone_problems import ZoneChecks
 from node.faults import Fault
 from node.health.service import Check
@@ -24,7 +25,7 @@ from node.state.notification_progress import ReceiverStatus
 from node.state.push_targets import PushProgress
 from node.state.secondary_lag import SecondaryLag
 from node.state.service_explanation import Explanation
-from node.state.state import Accepted, Changed, Refused, State
+from node.state.state import Accepted, Changed, Refused, State, TokenSession
 from node.zone.keys import NO_KEYRING, Keyring
 from node.zone.lease import LeaseKey
 from node.zone.name import Name
@@ -165,6 +166,13 @@ async def _no_secondaries(zones: Sequence[Name]) -> Mapping[Name, Sequence[Secon
 _SET_BY_DISPATCHER: Any = None
 
 
+@dataclass(slots=True)
+class LocalSessions:
+    """Sessions of tokens that are not in the log. Change it in the event loop only."""
+
+    by_hash: "Map[bytes, TokenSession]" = field(default_factory=Map)
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ApiContext:
     """Everything the API reads and calls."""
@@ -282,7 +290,7 @@ class ApiContext:
     downloads: RequestSlots = field(default_factory=lambda: RequestSlots(4))
     """Concurrent downloads of backups and zone files."""
     login_attempts: LoginAttempts = field(default_factory=LoginAttempts)
-    token_sessions: TokenSessions = field(default_factory=TokenSessions)
+    local_sessions: LocalSessions = field(default_factory=LocalSessions)
     order: NameOrder = field(default_factory=NameOrder)
     zone_checks: ZoneChecks = field(default_factory=ZoneChecks)
     requests: RequestCounts = field(default_factory=RequestCounts)

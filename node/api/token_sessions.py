@@ -1,52 +1,63 @@
 """Sessions of people who logged in to the dashboard with a token.
 
-The cookie must not hold the token itself: a stolen one would outlive the log-out. These sessions are not in the log, so
-they also begin without a quorum. They are valid on one node, until it stops.
+The cookie must not hold the token itself: a stolen one would outlive the log-out. A session is in the log, so all nodes
+accept it. If the log does not take it, it is valid on one node until that stops: people need the dashboard most when
+there is no quorum.
 """
 
 import hashlib
 import secrets
-from dataclasses import dataclass
+import time
+
+import structlog
+
+from node.api.context import ApiContext
+from node.state.command_types import AddTokenSession, EndTokenSession
+from node.state.state import Accepted, TokenSession
+from node.state.tokens import with_session
+from raft.proposal import Committed
 
 SESSION_MS = 12 * 3_600_000
-SESSIONS_MAX = 100
-"""For each token; a further one ends the oldest."""
+_TIMEOUT_S = 4.0
+logger = structlog.get_logger()
 
 
-@dataclass(frozen=True, slots=True)
-class _Session:
-    token_sha256: bytes
-    expires_ms: int
+async def start_token_session(context: ApiContext, token: str, name: str) -> str:
+    """Return the secret of a new session for a valid token. Like that of a token, it has the name in it."""
+    secret, now_ms = f"qdns_{name}_{secrets.token_hex(32)}", context.now_ms()
+    session = TokenSession(hash_secret(secret), hash_secret(token), now_ms + SESSION_MS)
+    attempts, what, now_s = context.login_attempts, f"to log in with {name}", time.monotonic()
+    if not attempts.wait_s(what, now_s):  # else a token that may only read could keep the log busy
+        attempts.add(what, now_s)
+        if await _commit(context, AddTokenSession(session.sha256, session.token_sha256, session.expires_ms)):
+            return secret
+    context.local_sessions.by_hash = with_session(context.local_sessions.by_hash, session, now_ms)
+    return secret
 
 
-class TokenSessions:
-    """Sessions by the hash of their secret. Change it in the event loop only."""
+def find_token_session(context: ApiContext, secret: str) -> TokenSession | None:
+    """Return the session with this secret, unless it has ended."""
+    sha256 = hash_secret(secret)
+    session = context.state().whole.token_sessions.get(sha256) or context.local_sessions.by_hash.get(sha256)
+    return session if session is not None and context.now_ms() < session.expires_ms else None
 
-    def __init__(self) -> None:
-        self._sessions: dict[bytes, _Session] = {}
 
-    def start(self, token: str, name: str, now_ms: int) -> str:
-        """Return the secret of a new session for a valid token. Like that of a token, it has the name in it."""
-        token_sha256 = hash_secret(token)
-        sessions = {key: session for key, session in self._sessions.items() if now_ms < session.expires_ms}
-        same_token = [key for key, session in sessions.items() if session.token_sha256 == token_sha256]
-        if len(same_token) >= SESSIONS_MAX:
-            del sessions[same_token[0]]
-        secret = f"qdns_{name}_{secrets.token_hex(32)}"
-        sessions[hash_secret(secret)] = _Session(token_sha256, now_ms + SESSION_MS)
-        self._sessions = sessions
-        return secret
+async def end_token_session(context: ApiContext, secret: str) -> None:
+    """End a session, if there is one with this secret. One in the log needs a quorum for that."""
+    sha256, local = hash_secret(secret), context.local_sessions
+    if sha256 in local.by_hash:
+        local.by_hash = local.by_hash.delete(sha256)
+    if sha256 in context.state().whole.token_sessions and not await _commit(context, EndTokenSession(sha256)):
+        logger.warning("logout.failed", detail="the session of a token stays valid: there is no quorum")
 
-    def find_token(self, secret: str, now_ms: int) -> bytes | None:
-        """Return the SHA-256 of the token of a session; None if there is no such session."""
-        session = self._sessions.get(hash_secret(secret))
-        if session is None or now_ms >= session.expires_ms:
-            return None
-        return session.token_sha256
 
-    def end(self, secret: str) -> None:
-        """End a session, if there is one with this secret."""
-        self._sessions.pop(hash_secret(secret), None)
+async def _commit(context: ApiContext, command: AddTokenSession | EndTokenSession) -> bool:
+    if not context.replica().has_quorum:
+        return False
+    outcome = await context.propose(
+        command, actor=context.node, reason="", timeout_s=_TIMEOUT_S, request_id=None
+    )
+    return isinstance(outcome, Committed) and isinstance(outcome.result, Accepted)
 
 
 def hash_secret(secret: str) -> bytes:

@@ -210,6 +210,15 @@ class TokenState(msgspec.Struct, frozen=True, omit_defaults=True):
     """The last day on which it was used, in days since 1970-01-01 UTC; 0 if unknown."""
 
 
+class TokenSession(msgspec.Struct, frozen=True):
+    """A session of the dashboard that began with a token. It has the rights that the token has now."""
+
+    sha256: bytes
+    """Of the session's secret."""
+    token_sha256: bytes
+    expires_ms: int
+
+
 class UserState(msgspec.Struct, frozen=True, omit_defaults=True):
     """A user in the log."""
 
@@ -522,6 +531,8 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
     """Notification receivers by name."""
     tokens: "Map[str, TokenState]" = Map()
     """API tokens by name, without those of users and in configuration files."""
+    token_sessions: "Map[bytes, TokenSession]" = Map()
+    """By the SHA-256 of their secret."""
     users: "Map[str, UserState]" = Map()
     signing: "Map[Name, ZoneSigning]" = Map()
     """Zones that the cluster signs."""

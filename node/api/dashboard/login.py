@@ -24,7 +24,7 @@ from node.api.dashboard.layout import render_problem_page, static_file
 from node.api.http_types import Compute, Identity, Proposal, Reply, Request
 from node.api.problem_details import Problem
 from node.api.routes import Route
-from node.api.token_sessions import SESSION_MS
+from node.api.token_sessions import SESSION_MS, end_token_session, start_token_session
 from node.passwords import is_password
 from node.state.command_types import AddUserToken, PutUser, RevokeUserTokens
 from node.state.state import UserState
@@ -57,7 +57,11 @@ def log_in(context: ApiContext, request: Request) -> Reply:
     identity = find_identity(context, secret)
     if identity is None or identity.is_session:  # else a stolen session could confirm its own requests
         raise BadToken("unauthorized", "Unknown or expired token.")
-    return _enter(request, context.token_sessions.start(secret, identity.name, context.now_ms()))
+    return _log_in_token(context, request, secret, identity.name)
+
+
+async def _log_in_token(context: ApiContext, request: Request, token: str, name: str) -> Response:
+    return _enter(request, await start_token_session(context, token, name))
 
 
 def _log_in_user(context: ApiContext, request: Request, name: str, password: str) -> Proposal:
@@ -149,7 +153,7 @@ def asked_page(request: Request) -> str:
 async def log_out(context: ApiContext, request: Request) -> Response:
     """End the session and delete the cookie; without a quorum only the cookie."""
     secret = cookie_secret(request) or ""
-    context.token_sessions.end(secret)
+    await end_token_session(context, secret)
     identity = find_identity(context, secret)
     if identity is not None and identity.user:
         request.identity = identity

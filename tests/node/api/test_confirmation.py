@@ -10,6 +10,7 @@ from node.api.context import ATTEMPTS_MAX
 from node.probe.permissions import CheckPermissions
 from node.state.command_types import ApiToken, PutToken, PutUser
 from node.state.write_rates import WriteRates
+from raft.proposal import Unknown
 from tests.node.api.conftest import Api, FakeCluster
 from tests.node.api.test_cluster_tables import Node
 from tests.node.api.test_dashboard import hidden
@@ -169,3 +170,25 @@ def test_thief_cannot_keep_the_user_from_ending_the_session(api: Api, fields: di
         assert 429 == api.put("/v1/zones/example.net", json={}, headers=bearer(stolen)).status_code
         assert 303 == send(api, own, **fields, confirmation="").status_code
     assert 401 == api.get("/v1/status", headers=bearer(stolen)).status_code
+
+
+def test_session_of_a_token_is_valid_on_all_nodes(api: Api) -> None:
+    """And after a restart. A log-out at any node ends it."""
+    session, other = token_session_of(api), Api(api.cluster)
+    assert 200 == other.get("/v1/backup", headers=bearer(session) | {"Qdns-Confirmation": ADMIN}).status_code
+    other.call("POST", "/logout", headers={"Cookie": f"qdns_token={session}"})
+    assert 401 == api.get("/v1/status", headers=bearer(session)).status_code
+
+
+def test_session_that_the_log_does_not_take_is_valid_on_one_node(api: Api) -> None:
+    api.cluster.refusal = Unknown("no quorum")
+    without_quorum = token_session_of(api)
+    api.cluster.refusal = None
+    too_many = [token_session_of(api) for _ in range(ATTEMPTS_MAX)][-1]
+    for session in (without_quorum, too_many):
+        statuses = [
+            node.get("/v1/status", headers=bearer(session)).status_code for node in (api, Api(api.cluster))
+        ]
+        assert [200, 401] == statuses
+        api.call("POST", "/logout", headers={"Cookie": f"qdns_token={session}"})
+        assert 401 == api.get("/v1/status", headers=bearer(session)).status_code

@@ -53,6 +53,7 @@ from node.state.command import (
 )
 from node.state.command_types import (
     AddRdatas,
+    AddTokenSession,
     AddUserToken,
     ApiToken,
     ApplySchedule,
@@ -65,6 +66,7 @@ from node.state.command_types import (
     DeleteUser,
     EndHolds,
     EndpointKey,
+    EndTokenSession,
     HoldPush,
     KeepSignatures,
     LeaseRequest,
@@ -214,6 +216,8 @@ COMMANDS: tuple[Command, ...] = (
     ReportNode("ns3", False, "ns3 is down"),
     UpdateTimers((Confirmation(ZONE, 9, 1, 5_000),), (ZONE,)),
     PutQuota(Quota("zone", "example.org", (("records", 10),))),
+    AddTokenSession(b"\x01" * 32, b"\x02" * 32, 5),
+    EndTokenSession(b"\x01" * 32),
 )
 ENTRIES = tuple(
     Entry(command, 1_700_000_000_000 + number, "actor", "reason", RequestId("client", number, b"\x01" * 8, 4))

@@ -41,4 +41,5 @@ def test_golden_state_has_all_kinds_of_rows() -> None:
     pieces = msgspec.msgpack.decode(GOLDEN_STATE.read_bytes())["snapshot"]
     kinds = {msgspec.msgpack.decode(piece)[0] for piece in pieces}
     kinds |= {"audit-summaries", "older-events"}  # the golden log would need more than 10,000 entries
+    kinds.add("token-sessions")  # in test_tokens.py
     assert {*snapshot.ROWS, "rrsets", "import", "import-rrsets", "request-counters"} <= kinds

@@ -335,7 +335,7 @@ def test_all_fields_of_state_are_handled() -> None:
         "node_requests",
         "client_requests",
     }
-    not_restored |= {"receivers", "evaluate_from", "older_events"}
+    not_restored |= {"receivers", "evaluate_from", "older_events", "token_sessions"}
     of_cluster = {"seeded", "members", "restoring", "restored"}
     restored = {"zones", "serial_policies", "catalogs", "secondary_zones", "services"}
     restored |= {"classes", "class_maps", "class_rrsets", "quotas", "usage"}

@@ -5,13 +5,20 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.state.command import Entry
-from node.state.command_types import ApiToken, PutToken, RecordTokenUses, RevokeToken
+from node.state.command import Command, Entry
+from node.state.command_types import (
+    AddTokenSession,
+    ApiToken,
+    EndTokenSession,
+    PutToken,
+    RecordTokenUses,
+    RevokeToken,
+)
 from node.state.machine import apply_entry
 from node.state.snapshot import digest, dump, load
 from node.state.state import Accepted, Refused, State
 from node.state.token_scopes import WORDS, BadScope, Need, allows, read_scope
-from node.state.tokens import DAY_MAX, TOKENS_MAX
+from node.state.tokens import DAY_MAX, SESSIONS_OF_TOKEN_MAX, TOKENS_MAX
 from node.zone.name import from_text
 
 SCOPES = st.one_of(
@@ -25,9 +32,7 @@ SCOPES = st.one_of(
 )
 
 
-def apply_command(
-    state: State, command: PutToken | RevokeToken | RecordTokenUses
-) -> tuple[State, Accepted | Refused]:
+def apply_command(state: State, command: Command) -> tuple[State, Accepted | Refused]:
     applied = apply_entry(state, state.index + 1, Entry(command, 7, "admin"))
     return applied.state, applied.result
 
@@ -196,3 +201,19 @@ def test_any_day_of_use_is_accepted_or_refused(day: int, names: list[str]) -> No
     assert isinstance(result, Accepted) == (0 < day <= DAY_MAX)
     read = load(dump(state))
     assert (state.tokens, digest(state)) == (read.tokens, digest(read))
+
+
+def test_sessions_of_tokens(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Expired ones are removed, a token pushes out only its own, and snapshots have them."""
+    monkeypatch.setattr("node.state.tokens.SESSIONS_MAX", SESSIONS_OF_TOKEN_MAX + 1)
+    state, _ = apply_command(State(), AddTokenSession(b"expired", b"other", 7))
+    state, _ = apply_command(state, AddTokenSession(b"kept", b"other", 8))
+    for number in range(SESSIONS_OF_TOKEN_MAX + 1):
+        state, _ = apply_command(state, AddTokenSession(bytes([number]), b"token", 100 + number))
+    assert {b"kept", *(bytes([number + 1]) for number in range(SESSIONS_OF_TOKEN_MAX))} == {
+        *state.token_sessions
+    }
+    assert isinstance(apply_command(state, AddTokenSession(b"more", b"other", 8))[1], Refused)
+    assert state.token_sessions == load(dump(state)).token_sessions
+    ended, _ = apply_command(state, EndTokenSession(b"kept"))
+    assert (False, True) == (b"kept" in ended.token_sessions, digest(ended) != digest(state))

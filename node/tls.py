@@ -1,24 +1,28 @@
-"""TLS for DNS over TLS and the HTTP API: certificates that are reloaded when their files change."""
+"""Loads certificates and keys, and reloads those of DNS over TLS and the HTTP API when their files change."""
 
 import asyncio
 import ssl
 from asyncio.sslproto import SSLProtocol
 from dataclasses import dataclass
+from functools import lru_cache
 from pathlib import Path
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from node.faults import Fault, faults
 
+if TYPE_CHECKING:
+    from cryptography import x509
+
 DOT = ("dot",)
-"""Of DNS over TLS, for ``alpn``: RFC 7858 section 3.1 and the registry it refers to."""
+"""The ALPN name of DNS over TLS (RFC 7858 section 3.1)."""
 HTTP = ("http/1.1",)
-"""RFC 7301 section 6."""
+"""The ALPN name of HTTP/1.1 (RFC 7301 section 6)."""
 _POLL_S = 5.0
 
 Marks = tuple[tuple[int, int, int], ...]
 
 
-class BadCertificate(Exception):
+class BadCertificate(OSError):
     """The certificate or its key is invalid; the message says which and why."""
 
 
@@ -32,6 +36,62 @@ class CertificateFiles:
     """CA certificates; if set, each client needs a certificate from one of them."""
 
 
+def load_key_pair(context: ssl.SSLContext, cert: Path, key: Path) -> None:
+    """Make a context show this certificate chain. Raises ``BadCertificate``."""
+    try:
+        context.load_cert_chain(cert, key, password="")  # without a password, OpenSSL would ask the terminal
+    except OSError as error:  # ssl.SSLError is one
+        raise BadCertificate(
+            f"{cert} and {key} do not match or are not valid: {error.strerror or error}"
+        ) from None
+
+
+def load_authorities(context: ssl.SSLContext, ca: Path) -> None:
+    """Make a context trust the CA certificates in a PEM file or a directory, too. Raises ``BadCertificate``."""
+    try:
+        if ca.is_dir():
+            context.load_verify_locations(capath=ca)
+        else:
+            context.load_verify_locations(cafile=ca)
+    except OSError as error:
+        raise BadCertificate(f"cannot read CA certificates from {ca}: {error.strerror or error}") from None
+
+
+def read_certificates(path: Path) -> "list[x509.Certificate]":
+    """Return the certificates in a PEM file; there is at least one. Raises ``BadCertificate``."""
+    from cryptography import x509  # noqa: PLC0415 - the TCP worker has only the standard library
+
+    try:
+        return x509.load_pem_x509_certificates(path.read_bytes())
+    except OSError as error:
+        raise BadCertificate(f"cannot read {path}: {(error.strerror or '').lower()}") from None
+    except ValueError:
+        raise BadCertificate(f"{path} contains no PEM certificate") from None
+
+
+def trusting_context(ca: Path | str | None) -> ssl.SSLContext:
+    """Return a shared client context that trusts only these CAs; None stands for those of the system.
+
+    The CAs are loaded again only if their file has changed: those of the system take 60 ms. Raises ``OSError``.
+    """
+    if ca is None:
+        return _cached_context(None, 0)
+    return _cached_context(Path(ca), Path(ca).stat().st_mtime_ns)
+
+
+@lru_cache(maxsize=4)
+def _cached_context(ca: Path | None, _changed_ns: int) -> ssl.SSLContext:
+    return _new_client_context(ca)
+
+
+def _new_client_context(ca: Path | None) -> ssl.SSLContext:
+    if ca is None:
+        return ssl.create_default_context()
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    load_authorities(context, ca)
+    return context
+
+
 class Certificate:
     """A TLS context that uses the newest valid certificate. The constructor raises ``BadCertificate``."""
 
@@ -40,8 +100,8 @@ class Certificate:
         self.alpn = alpn
         self.poll_s = poll_s
         self._marks = _marks(files)  # first, so that a change during loading is noticed
-        self._current = _loaded(files, alpn)
-        self.context = _loaded(files, alpn)
+        self._current = _server_context(files, alpn)
+        self.context = _server_context(files, alpn)
         """Every handshake uses the newest certificate: the callback also runs without a server name."""
         self.context.sni_callback = self._choose
 
@@ -53,7 +113,7 @@ class Certificate:
         wanted = files or self.files
         marks = _marks(wanted)
         try:
-            fresh = _loaded(wanted, self.alpn)
+            fresh = _server_context(wanted, self.alpn)
         except BadCertificate as bad:
             self._log(bad)
             self._marks = marks
@@ -85,21 +145,12 @@ class Certificate:
                 self.reload()
 
 
-def _loaded(files: CertificateFiles, alpn: tuple[str, ...]) -> ssl.SSLContext:
+def _server_context(files: CertificateFiles, alpn: tuple[str, ...]) -> ssl.SSLContext:
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     context.set_alpn_protocols(list(alpn))
-    try:
-        context.load_cert_chain(files.cert, files.key, password="")
-    except OSError as error:  # ssl.SSLError is one
-        reason = error.strerror or str(error)
-        raise BadCertificate(f"{files.cert} and {files.key} do not match or are not valid: {reason}") from None
+    load_key_pair(context, files.cert, files.key)
     if files.ca is not None:
-        try:
-            context.load_verify_locations(files.ca)
-        except OSError as error:
-            raise BadCertificate(
-                f"cannot read CA certificates from {files.ca}: {error.strerror or error}"
-            ) from None
+        load_authorities(context, files.ca)
         context.verify_mode = ssl.CERT_REQUIRED
         # A resumed session shows no certificate, and would outlast a change of the CA.
         context.minimum_version = ssl.TLSVersion.TLSv1_3  # as RFC 9103 requires; 1.2 resumes without tickets
@@ -113,24 +164,24 @@ def client_context(files: CertificateFiles | None) -> ssl.SSLContext:
 
     With ``files.ca`` it trusts this CA alone and shows our certificate; else it trusts the CAs of the system.
     """
-    context = ssl.create_default_context(cafile=files.ca if files else None)
+    context = _new_client_context(files.ca if files else None)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.set_alpn_protocols(list(DOT))
     if files is not None and files.ca is not None:
-        context.load_cert_chain(files.cert, files.key, password="")
+        load_key_pair(context, files.cert, files.key)
     return context
 
 
 def _marks(files: CertificateFiles) -> Marks:
     """Return time, inode and size of the files, zeros for a missing one."""
-    found = []
+    marks = []
     for path in filter(None, (files.cert, files.key, files.ca)):
         try:
             status = path.stat()
-            found.append((status.st_mtime_ns, status.st_ino, status.st_size))
+            marks.append((status.st_mtime_ns, status.st_ino, status.st_size))
         except OSError:
-            found.append((0, 0, 0))
-    return tuple(found)
+            marks.append((0, 0, 0))
+    return tuple(marks)
 
 
 _BUFFER_BYTES = 32 * 1024

@@ -16,7 +16,9 @@ ROOT = Path(__file__).parent.parent
 SOURCES = sorted([*ROOT.glob("node/**/*.py"), *ROOT.glob("raft/**/*.py")])
 SINGLE_IMPORTERS = {
     "pysyncobj": ("raft/",),
-    "dnslib": ("node/dns/message.py",),
+    "dnslib": ("node/dns/message.py", "node/dns_client.py"),
+    "http.client": ("node/http_client.py",),
+    "urllib.request": (),
     "dns": (
         "node/zone/rrset.py",
         "node/zone/zone_file.py",
@@ -24,7 +26,7 @@ SINGLE_IMPORTERS = {
         "node/dns/message.py",
         "node/dns/server/transfer_client.py",
         "node/push/",
-        "node/cluster/parent_ds.py",
+        "node/dns_client.py",
         "node/cli/",
     ),
     "pickle": (),

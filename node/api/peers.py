@@ -1,24 +1,22 @@
 """Requests to other nodes.
 
-An answer is cached for a second. Concurrent clients share one request. Requests use ``http.client``, because every node
-sends them and the library requests takes 4 MB.
+An answer is cached for a second. Concurrent clients share one request.
 """
 
 import asyncio
 import contextlib
-import http.client
 import json
-import socket
-import ssl
 import threading
 import time
 from collections.abc import Callable, Collection, Mapping
-from functools import lru_cache
-from pathlib import Path
 from typing import Any
-from urllib.parse import SplitResult, urlsplit
+from urllib.parse import urlsplit
+
+import requests
 
 from node.api.context import PeerAnswer
+from node.http_client import HttpError, Limits, fetch
+from node.tls import trusting_context
 
 DEADLINE_S = 1.0
 CACHE_S = 1.0
@@ -115,64 +113,33 @@ class Peers:
 
     def _ask(self, url: str, path: str, token: str) -> PeerAnswer:
         """Fetch one answer; runs in a thread and never raises."""
-        where = urlsplit(url).netloc
+        parts = urlsplit(url)
+        headers = {"Authorization": f"Bearer {token}"} if token else {}
         try:
-            headers = {"Authorization": f"Bearer {token}"} if token else {}
-            row = _fetch(url.rstrip("/") + path, headers, self._ca)
-            return PeerAnswer(row=row)
-        except TimeoutError:
-            return PeerAnswer(error=f"timed out {where}")
-        except socket.gaierror as error:
-            return PeerAnswer(error=f"the name {urlsplit(url).hostname} does not resolve ({error.strerror})")
-        except OSError as error:
-            return PeerAnswer(error=f"{_connection_text(error)} {where}")
-        except http.client.HTTPException:
-            return PeerAnswer(error=f"{where}: its answer is not valid HTTP")
-        except ValueError as error:
-            return PeerAnswer(error=f"{where}: {error}")
+            tls = trusting_context(self._ca) if parts.scheme == "https" else None
+            limits = Limits(DEADLINE_S, ROW_BYTES_MAX)
+            response = fetch("GET", url.rstrip("/") + path, limits, headers=headers, tls=tls)
+            return PeerAnswer(row=_read_row(response))
+        except HttpError as error:
+            if error.kind == "host-name":
+                return PeerAnswer(error=f"the name {parts.hostname} does not resolve ({error})")
+            if error.kind in ("timeout", "unreachable"):
+                return PeerAnswer(error=f"{error} {parts.netloc}")
+            return PeerAnswer(error=f"{parts.netloc}: {error}")
+        except (OSError, ValueError) as error:
+            return PeerAnswer(error=f"{parts.netloc}: {error}")
 
 
-def _fetch(url: str, headers: Mapping[str, str], ca: str | None) -> Mapping[str, Any]:
-    """Read one row within the deadline and the size limit. Raises ``OSError``, ``HTTPException`` or ``ValueError``."""
-    ends_s = time.monotonic() + DEADLINE_S
-    parts = urlsplit(url)
-    with contextlib.closing(_create_connection(parts, ca)) as connection:
-        connection.request("GET", f"{parts.path}?{parts.query}".removesuffix("?"), headers=headers)
-        with connection.getresponse() as response:
-            body = b""
-            while piece := response.read1(16 * 1024):
-                body += piece
-                if len(body) > ROW_BYTES_MAX or time.monotonic() > ends_s:
-                    raise ValueError("its answer is too long or too slow")
-    if response.status == 401:
+def _read_row(response: requests.Response) -> Mapping[str, Any]:
+    """Return the status row in a response. Raises ``ValueError``."""
+    if response.status_code == 401:
         raise ValueError(
             "it refuses the token of this node; the [cluster] secret must be the same in the files of all nodes"
         )
-    if response.status != 200:
-        raise ValueError(f"it answers {response.status} {response.reason}")
-    row = json.loads(body)
+    if response.status_code != 200:
+        raise ValueError(f"it answers {response.status_code} {response.reason}")
+    row = json.loads(response.content)
     is_row = isinstance(row, dict) and isinstance(row.get("name"), str)
     if not is_row:
         raise ValueError("its answer is not a status row")
     return dict(row)
-
-
-def _create_connection(url: SplitResult, ca: str | None) -> http.client.HTTPConnection:
-    if url.scheme == "http":
-        return http.client.HTTPConnection(url.netloc, timeout=DEADLINE_S)
-    context = _tls_context(ca, Path(ca).stat().st_mtime_ns if ca else 0)
-    return http.client.HTTPSConnection(url.netloc, timeout=DEADLINE_S, context=context)
-
-
-@lru_cache(maxsize=1)
-def _tls_context(ca: str | None, _changed_ns: int) -> ssl.SSLContext:
-    """Load the CAs again only if their file has changed: those of the system take 60 ms."""
-    return ssl.create_default_context(cafile=ca)
-
-
-def _connection_text(error: OSError) -> str:
-    text = str(error)
-    for known in ("Connection refused", "No route to host", "Network is unreachable"):
-        if known in text:
-            return known.lower()
-    return "the connection failed"

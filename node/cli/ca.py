@@ -191,7 +191,7 @@ class CaDirectory:
 
         old = self._pair()
         new = create_ca(self.cluster)
-        serial = f"{_parse(old.certificate, self.ca)[0].serial_number:x}"[:16]
+        serial = f"{_certificate_of(old).serial_number:x}"[:16]
         trusted = self.ca.read_bytes()
         keep_copy(self.ca_key, self.ca_key.parent / "old" / f"ca-{serial}.key")
         replace(
@@ -204,7 +204,7 @@ class CaDirectory:
         from raft.certificates import is_issued_by
 
         pair = self._pair()
-        (ca,) = _parse(pair.certificate, self.ca)
+        ca = _certificate_of(pair)
         here = [files for files in map(self.files, self.nodes) if files.certificate.exists()]
         left = [each.node for each in here if not is_issued_by(_read(each.certificate)[0], ca)]
         left = list(dict.fromkeys([*left, *self._apis.nodes_with_old_ca(ca, self.nodes)]))
@@ -303,16 +303,15 @@ def _replace_pair(files: CertificateFiles, present: "x509.Certificate", pair: "K
 
 def _read(path: Path) -> "list[x509.Certificate]":
     """Read the certificates of a file. Raises ``Failure``."""
+    from node.tls import BadCertificate, read_certificates
+
     try:
-        return _parse(path.read_bytes(), path)
-    except OSError as error:
-        raise Failure(f"cannot read {path}: {(error.strerror or '').lower()}", ExitCode.USAGE) from None
+        return read_certificates(path)
+    except BadCertificate as error:
+        raise Failure(str(error), ExitCode.USAGE) from None
 
 
-def _parse(content: bytes, path: Path) -> "list[x509.Certificate]":
+def _certificate_of(pair: "KeyPair") -> "x509.Certificate":
     from cryptography import x509
 
-    try:
-        return x509.load_pem_x509_certificates(content)
-    except ValueError:
-        raise Failure(f"{path} contains no PEM certificate", ExitCode.USAGE) from None
+    return x509.load_pem_x509_certificate(pair.certificate)

@@ -60,16 +60,16 @@ def _check_node(config: "Config", node: "Node", files: "TlsFiles") -> Iterator[D
 
 def _check_apis(config: "Config") -> Iterator[Diagnostic]:
     """Yield API certificates that expire soon or have expired; clients refuse them, nodes start with them."""
-    from cryptography import x509
-
+    from node.tls import BadCertificate, read_certificates
     from raft.tls import WARN_DAYS
 
     for node in config.nodes:
         tls = config.tables_of(node.name).api.tls
+        if tls is None:
+            continue
         try:
-            content = tls.cert.read_bytes() if tls is not None else b""
-            ends = x509.load_pem_x509_certificate(content).not_valid_after_utc
-        except (OSError, ValueError):
+            ends = read_certificates(tls.cert)[0].not_valid_after_utc
+        except BadCertificate:
             continue  # the node reports it at the start; files of other nodes can be missing here
         days = (ends - dt.datetime.now(dt.UTC)).days
         if days < WARN_DAYS:

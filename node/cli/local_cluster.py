@@ -185,6 +185,7 @@ START_TIMEOUT_S = 120.0
 """Enough for a machine with many other tasks; a node that ends is reported at once."""
 STOP_TIMEOUT_S = 10.0
 
+RESPONSE_BYTES_MAX = 16 * 1024 * 1024
 REQUEST_TIMEOUT_S = 1.0
 LOG_LINES_SHOWN = 12
 
@@ -223,7 +224,7 @@ class LocalCluster:
         ca: Path | None = None,
     ) -> None:
         """``ca`` verifies the API certificates; by default the system's CA certificates do."""
-        self._verify: str | bool = str(ca) if ca is not None else True
+        self._ca = ca
         self.members = tuple(members)
         self.directory = directory
         """Directory for pid files, logs and the lock."""
@@ -274,25 +275,18 @@ class LocalCluster:
         is_over: Callable[[], bool] = lambda: False,
     ) -> Ready:
         """Wait until these nodes are ready and a leader is known. Raises ``Failure``, ``KeyboardInterrupt`` if ``is_over``."""
-        import requests
-
         begun_s = time.monotonic()
         waiting = list(members)
-        with requests.Session() as session:
-            session.trust_env = False
-            session.verify = self._verify
-            shown = token(None, self._environ)
-            if shown is not None:
-                session.headers["Authorization"] = f"Bearer {shown}"
-            while time.monotonic() - begun_s < timeout_s:
-                self._require_alive(members)
-                if is_over():
-                    raise KeyboardInterrupt
-                waiting = [each for each in waiting if not _is_ready(session, each)]
-                leader = None if waiting else _leader(session, members)
-                if leader is not None:
-                    return Ready(leader, time.monotonic() - begun_s)
-                time.sleep(POLL_S)
+        api_token = token(None, self._environ)
+        while time.monotonic() - begun_s < timeout_s:
+            self._require_alive(members)
+            if is_over():
+                raise KeyboardInterrupt
+            waiting = [member for member in waiting if not _is_ready(member, api_token, self._ca)]
+            leader = None if waiting else _leader(members, api_token, self._ca)
+            if leader is not None:
+                return Ready(leader, time.monotonic() - begun_s)
+            time.sleep(POLL_S)
         names = ", ".join(member.name for member in waiting) or "a leader"
         raise Failure(
             f"not ready after {timeout_s:g} s: {names}",
@@ -410,27 +404,36 @@ def _bind_reason(error: OSError) -> str:
     return reasons.get(error.errno or 0, os.strerror(error.errno or 0).lower())
 
 
-def _is_ready(session: "requests.Session", member: Member) -> bool:
-    import requests
+def _get(url: str, api_token: str | None, ca: Path | None) -> "requests.Response | None":
+    """Return the response of a node, or None while it cannot be reached."""
+    from node.http_client import HttpError, Limits, fetch
+    from node.tls import trusting_context
 
+    headers = {} if api_token is None else {"Authorization": f"Bearer {api_token}"}
     try:
-        return session.get(f"{member.api}/readyz", timeout=REQUEST_TIMEOUT_S).status_code == 200
-    except requests.RequestException:
-        return False
+        tls = trusting_context(ca) if ca is not None else None
+        return fetch("GET", url, Limits(REQUEST_TIMEOUT_S, RESPONSE_BYTES_MAX), headers=headers, tls=tls)
+    except (HttpError, OSError):
+        return None
 
 
-def _leader(session: "requests.Session", members: Sequence[Member]) -> str | None:
+def _is_ready(member: Member, api_token: str | None, ca: Path | None) -> bool:
+    response = _get(f"{member.api}/readyz", api_token, ca)
+    return response is not None and response.status_code == 200
+
+
+def _leader(members: Sequence[Member], api_token: str | None, ca: Path | None) -> str | None:
     """Return the leader if a node knows it, ``?`` without a valid token."""
-    import requests
-
     is_refused = False
     for member in members:
-        try:
-            answer = session.get(f"{member.api}/v1/status?scope=local", timeout=REQUEST_TIMEOUT_S)
-            row = answer.json()
-        except (requests.RequestException, ValueError):
+        response = _get(f"{member.api}/v1/status?scope=local", api_token, ca)
+        if response is None:
             continue
-        is_refused = is_refused or answer.status_code in (401, 403)
+        try:
+            row = response.json()
+        except ValueError:
+            continue
+        is_refused = is_refused or response.status_code in (401, 403)
         if isinstance(row, dict) and row.get("leader"):
             return str(row["leader"])
     return "?" if is_refused else None

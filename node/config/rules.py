@@ -17,6 +17,7 @@ from node.config.seed import BuiltZone, check_key, report_record
 from node.config.toml import Path as KeyPath
 from node.health.service import Service
 from node.state.command_types import Target
+from node.tls import BadCertificate, load_key_pair
 from node.zone.name import to_text
 from node.zone.rrset import AAAA, CNAME, A, type_to_text
 
@@ -265,8 +266,6 @@ def _check_certificate(draft: Draft, tls: CertificateTable, environ: Mapping[str
         draft.warning(("dns", "tls", "cert"), f"cannot read {tls.cert}", code="secret-missing")
     elif key is not None and os.access(key, os.R_OK):
         try:
-            ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(tls.cert, key, password="")
-        except OSError as error:  # ssl.SSLError is one
-            reason = error.strerror or str(error)
-            message = f"{tls.cert} and {key} do not match or are not valid: {reason}"
-            draft.error(("dns", "tls"), message, code="bad-certificate")
+            load_key_pair(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), tls.cert, key)
+        except BadCertificate as error:
+            draft.error(("dns", "tls"), str(error), code="bad-certificate")

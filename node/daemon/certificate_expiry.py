@@ -3,11 +3,9 @@
 import datetime as dt
 from pathlib import Path
 
-from cryptography import x509
-
 from node.faults import Fault, faults
 from node.timers import next_period
-from node.tls import Certificate
+from node.tls import BadCertificate, Certificate, read_certificates
 
 _PERIOD_S = 30.0
 _LAST_SHARE = 0.1
@@ -28,8 +26,8 @@ async def watch_expiry(certificate: Certificate, purpose: str) -> None:
 def expiry_fault(path: Path, purpose: str, now: dt.datetime) -> Fault | None:
     """Return a fault if the first certificate in the PEM file has expired, or soon will."""
     try:
-        certificate = x509.load_pem_x509_certificate(path.read_bytes())
-    except (OSError, ValueError):
+        certificate = read_certificates(path)[0]
+    except BadCertificate:
         return None  # ``Certificate.watch`` reports a file that cannot be loaded
     begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
     if now > ends:

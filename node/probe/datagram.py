@@ -5,8 +5,9 @@ import contextlib
 import secrets
 import socket
 import struct
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 
+from node.dns_client import BadResponse, Response, build_query, read_response, with_random_id
 from node.health.service import Check
 from node.probe.result import ProbeFailed, Progress
 from node.probe.shares import within_share
@@ -18,8 +19,10 @@ from node.zone.rrset import BadRdata, comparable_rdatas, lowercase_names, rdata_
 
 _DATAGRAM_BYTES_MAX = 65_535
 _DNS_BYTES_MAX = 1232
-"""Of a response whose records are read. Without EDNS, 512 are permitted (RFC 1035 section 4.2.1). With compression,
-64 KiB hold thousands of long names, which take seconds."""
+"""Maximum size of a response whose records are read, which limits the cost of a probe.
+
+Without EDNS, a server may send only 512 bytes (RFC 1035 section 4.2.1).
+"""
 
 
 async def exchange(
@@ -123,76 +126,44 @@ def _checksum(message: bytes) -> bytes:
     return struct.pack(">H", ~(total + (total >> 16)) & 0xFFFF)
 
 
-_RECURSION_DESIRED = 0x0100
-_IS_RESPONSE = 0x8000
-_TRUNCATED = 0x0200
-_IN = 1
 _RCODES = ("NOERROR", "FORMERR", "SERVFAIL", "NXDOMAIN", "NOTIMP", "REFUSED")
 
 
 async def probe_dns(check: Check, fqdn: Name, address: str, progress: Progress) -> str:
     """Send a query; the rcode must be expected, and ``check.expect`` must be among the rdatas."""
-    query_id = secrets.randbits(16)
-    query = (check.query_name or fqdn) + struct.pack(">HH", check.query_type, _IN)
-    packet = struct.pack(">HHHHHH", query_id, _RECURSION_DESIRED, 1, 0, 0, 0) + query
+    name = check.query_name or fqdn
+    query = with_random_id(build_query(name, check.query_type, recursion=True))
 
     def parse(datagram: bytes) -> str | None:
-        return check_response(check, query_id, query, datagram)
+        response = read_response(datagram, name, check.query_type) if datagram[:2] == query[:2] else None
+        if response is None:
+            return None
+        rcode_text = _RCODES[response.rcode] if response.rcode < len(_RCODES) else f"rcode {response.rcode}"
+        if response.rcode not in check.expect_rcodes:
+            raise ProbeFailed(rcode_text)
+        if check.expect:
+            if len(datagram) > _DNS_BYTES_MAX:
+                raise ProbeFailed(f"answer has {len(datagram)} bytes; at most {_DNS_BYTES_MAX} are read")
+            _require_rdata(check, response)
+        return f"{rcode_text}, {pluralize(response.answer_count, 'answer')}"
 
-    return await exchange(open_datagram(address, check.port), packet, parse, progress)
-
-
-def check_response(check: Check, query_id: int, query: bytes, datagram: bytes) -> str | None:
-    """Return the evidence of a good response, None for datagrams of other queries. Raises ``ProbeFailed``."""
-    if len(datagram) < 12:
-        return None
-    response_id, flags, questions, answers = struct.unpack_from(">HHHH", datagram)
-    if response_id != query_id or not flags & _IS_RESPONSE:
-        return None
-    if questions == 1 and datagram[12 : 12 + len(query)].lower() != query:
-        return None
-    rcode = flags & 0xF
-    rcode_text = _RCODES[rcode] if rcode < len(_RCODES) else f"rcode {rcode}"
-    if rcode not in check.expect_rcodes:
-        raise ProbeFailed(rcode_text)
-    if check.expect:
-        _require_rdata(check, datagram, 12 + (len(query) if questions else 0), answers, flags)
-    return f"{rcode_text}, {pluralize(answers, 'answer')}"
+    return await exchange(open_datagram(address, check.port), query, parse, progress)
 
 
-def _require_rdata(check: Check, datagram: bytes, position: int, answers: int, flags: int) -> None:
-    if len(datagram) > _DNS_BYTES_MAX:
-        raise ProbeFailed(f"answer has {len(datagram)} bytes; at most {_DNS_BYTES_MAX} are read")
+def _require_rdata(check: Check, response: Response) -> None:
+    """Raise ``ProbeFailed`` unless ``check.expect`` is in the answer section."""
+    type_ = check.query_type
     try:
-        expected = rdata_from_input(check.query_type, check.expect, ROOT)
+        expected = rdata_from_input(type_, check.expect, ROOT)
     except ValueError as error:
         raise ProbeFailed(f"expected rdata cannot be read: {error}", tried=False) from None
     try:
-        rdatas = _iter_rdatas(datagram, position, answers, check.query_type)
-        found = lowercase_names(check.query_type, expected) in comparable_rdatas(check.query_type, rdatas)
-    except (struct.error, IndexError, BadRdata):
+        received = [record.rdata for record in response.read_answer() if record.type == type_]
+        validated = [rdata_from_wire(type_, rdata, 0, len(rdata)) for rdata in received]
+    except (BadResponse, BadRdata):
         raise ProbeFailed("answer cannot be read") from None
-    if not found:
-        raise ProbeFailed(
-            "answer is truncated" if flags & _TRUNCATED else f"{check.expect} is not among the answers"
-        )
-
-
-def _iter_rdatas(datagram: bytes, position: int, count: int, type_: int) -> Iterator[bytes]:
-    """Yield the uncompressed rdatas of this type from the answer section."""
-    for _ in range(count):
-        position = _skip_name(datagram, position)
-        found, _, _, length = struct.unpack_from(">HHIH", datagram, position)
-        position += 10
-        if found == type_:
-            yield rdata_from_wire(type_, datagram, position, length)
-        position += length
-
-
-def _skip_name(datagram: bytes, position: int) -> int:
-    """Return the end of the name at this position (RFC 1035 section 4.1.4)."""
-    while length := datagram[position]:
-        if length >= 0xC0:
-            return position + 2
-        position += 1 + length
-    return position + 1
+    if lowercase_names(type_, expected) in comparable_rdatas(type_, validated):
+        return
+    if response.is_truncated:
+        raise ProbeFailed("answer is truncated")
+    raise ProbeFailed(f"{check.expect} is not among the answers")

@@ -1,7 +1,9 @@
-"""Parser of HTTP/1 responses (RFC 9112), with limits for hostile servers."""
+"""Reads HTTP/1 responses (RFC 9112) with httptools, within limits for hostile servers."""
 
 import re
 import zlib
+
+import httptools
 
 from node.probe.result import ProbeFailed
 
@@ -11,17 +13,16 @@ BODY_BYTES_MAX = 256 * 1024
 """Limit for the body after decompression."""
 _ENCODED_BYTES_MAX = 4 * BODY_BYTES_MAX
 """Limit for the body as it is sent: chunk extensions and empty compressed blocks add nothing to the decoded body."""
-_CHUNK_LINE_BYTES_MAX = 1024
 _GZIP_MEMBERS_MAX = 1024
 _CHUNKS_MAX = 8192
-"""Reading ends after so many chunks: a body in chunks of one byte would take a second of the event loop."""
+"""Maximum number of chunks that are read: a body in chunks of one byte would take a second of the event loop."""
 _HEAD_LINES_MAX = 1000
 _REDIRECTS = (301, 302, 303, 307, 308)
+_FIELDS_USED = frozenset((b"location", b"content-length", b"content-encoding", b"transfer-encoding"))
 
-_HEAD_END = re.compile(rb"\r?\n\r?\n")
+_HEAD_END = re.compile(rb"\n\r?\n")
 _FOLD = re.compile(rb"\r?\n[ \t]+")
-_STATUS_LINE = re.compile(rb"HTTP/1\.[01] +([1-5][0-9][0-9])(?: [^\r\n]*)?\r?(?:\n|\Z)")
-_CHUNK_SIZE = re.compile(rb"([0-9A-Fa-f]{1,15})[ \t]*(?:;[^\r\n]*)?")
+_STATUS_LINE = re.compile(rb"(HTTP/1\.[01]) +([1-5][0-9][0-9])(?: [^\r]*)?\r?")
 
 
 class HttpReader:
@@ -38,13 +39,14 @@ class HttpReader:
         self._wants_body = wants_body
         self._method = method
         self._buffer = bytearray()
-        self._searched = 0
-        self._skipped = 0
-        self._missing: int | None = None
-        """Bytes that Content-Length still announces."""
+        """The header so far. httptools has no limit, so it gets a header only when that is complete."""
+        self._searched_bytes = 0
+        self._interim_bytes = 0
         self._encoded_bytes = 0
-        self._chunks: _Chunks | None = None
+        self._ends_with_connection = False
         self._inflater: _Inflater | None = None
+        self._parser: httptools.HttpResponseParser
+        self._message: _Message
 
     def feed(self, data: bytes) -> bool:
         """Parse more data; return whether enough has been read. Raises ``ProbeFailed``."""
@@ -52,14 +54,13 @@ class HttpReader:
             return self._feed_body(data)
         self._buffer += data
         while (end := self._find_head_end()) is not None:
-            head = bytes(self._buffer[:end])
-            status = _read_status(head)
-            if 100 <= status < 200 and status != 101:
-                self._skip(end)
-                continue
-            rest = bytes(self._buffer[end:])
-            self._buffer.clear()
-            return self._begin_body(status, head, rest)
+            status = self._parse_head(bytes(self._buffer[:end]))
+            del self._buffer[:end]
+            if status >= 200 or status == 101:
+                return self._begin_body(status)
+            # This was an interim response (RFC 9110 section 15.2).
+            self._interim_bytes += end
+            self._searched_bytes = 0
         return False
 
     def finish(self) -> None:
@@ -68,69 +69,168 @@ class HttpReader:
             raise ProbeFailed(
                 "answer ended within its header" if self._buffer else "connection closed unanswered"
             )
-        if self._chunks is not None or self._missing is not None:
+        if not self._ends_with_connection:
             raise ProbeFailed("answer ended within its body")
         if self._inflater is not None:
             self._inflater.finish()
 
     def _find_head_end(self) -> int | None:
-        found = _HEAD_END.search(self._buffer, max(0, self._searched - 3))
-        end = found.end() if found else len(self._buffer)
-        if self._skipped + end > HEAD_BYTES_MAX:
+        """Return the length of the header with its empty line, or None if more must come."""
+        empty_line = _HEAD_END.search(self._buffer, max(0, self._searched_bytes - 2))
+        end = empty_line.end() if empty_line else len(self._buffer)
+        if self._interim_bytes + end > HEAD_BYTES_MAX:
             raise ProbeFailed(f"header is longer than {HEAD_BYTES_MAX // 1024} KiB")
-        if found is None:
-            if len(self._buffer) >= 5 and not self._buffer.startswith(b"HTTP/"):
-                raise ProbeFailed("not an HTTP answer")
-            self._searched = len(self._buffer)
-            return None
-        return end
+        if len(self._buffer) >= 5 and not self._buffer.startswith(b"HTTP/"):
+            raise ProbeFailed("not an HTTP answer")
+        self._searched_bytes = len(self._buffer)
+        return end if empty_line else None
 
-    def _skip(self, size: int) -> None:
-        """Remove an interim response (RFC 9110 section 15.2)."""
-        del self._buffer[:size]
-        self._skipped += size
-        self._searched = 0
+    def _parse_head(self, head: bytes) -> int:
+        """Return the status of a complete header. Raises ``ProbeFailed``."""
+        if head.count(b"\n") > _HEAD_LINES_MAX:
+            raise ProbeFailed(f"header has more than {_HEAD_LINES_MAX} lines")
+        if not self._start_parser(head) and not self._start_parser(_normalize_head(head)):
+            raise ProbeFailed("answer has an invalid header")
+        status: int = self._parser.get_status_code()
+        if not head.startswith(b"HTTP/1.") or not 100 <= status <= 599:
+            raise ProbeFailed("not an HTTP/1 answer")
+        return status
 
-    def _begin_body(self, status: int, head: bytes, rest: bytes) -> bool:
+    def _start_parser(self, head: bytes) -> bool:
+        """Give a header to a new parser; return whether it was accepted."""
+        self._message = _Message()
+        self._parser = httptools.HttpResponseParser(self._message)
+        # These are dangerous for a proxy, which must agree with others on where a message ends. A probe reads one
+        # response and closes the connection.
+        self._parser.set_dangerous_leniencies(
+            lenient_headers=True,
+            lenient_chunked_length=True,
+            lenient_optional_cr_before_lf=True,
+            lenient_spaces_after_chunk_size=True,
+        )
+        try:
+            self._parser.feed_data(head)
+        except (httptools.HttpParserUpgrade, httptools.HttpParserError):
+            # For status 101, httptools raises either of them, depending on the field Upgrade. The status is enough.
+            return bool(self._parser.get_status_code() == 101)
+        return True
+
+    def _begin_body(self, status: int) -> bool:
         self.status = status
-        fields = _read_fields(head)
+        fields = self._message.fields
         if status in _REDIRECTS:
             self.location = fields.get(b"location", b"").decode("latin-1")
         if self._method == "HEAD" or status in (101, 204, 304):
             return True
         # Clients refuse a response whose length is unclear, so this counts even if the body is not wanted.
-        if b"transfer-encoding" in fields:
-            if fields[b"transfer-encoding"].lower() != b"chunked":
-                raise ProbeFailed("body has an unknown transfer encoding")
-            self._chunks = _Chunks()
-        elif b"content-length" in fields:
-            self._missing = _read_length(fields[b"content-length"])
+        if fields.get(b"transfer-encoding", b"chunked").lower() != b"chunked":
+            raise ProbeFailed("body has an unknown transfer encoding")
         if not self._wants_body:
             return True
+        self._ends_with_connection = b"transfer-encoding" not in fields and b"content-length" not in fields
         encoding = fields.get(b"content-encoding", b"").lower()
         if encoding not in (b"", b"identity"):
             self._inflater = _Inflater(encoding)
+        rest = bytes(self._buffer)
+        self._buffer.clear()
         return self._feed_body(rest)
 
     def _feed_body(self, data: bytes) -> bool:
+        message = self._message
         self._encoded_bytes += len(data)
-        has_ended = False
-        if self._chunks is not None:
-            data, has_ended = self._chunks.feed(data)
-        elif self._missing is not None:
-            data = data[: self._missing]
-            self._missing -= len(data)
-            has_ended = self._missing == 0
+        try:
+            self._parser.feed_data(data)
+        except httptools.HttpParserError:
+            if not message.is_complete and not message.has_too_many_parts:
+                raise ProbeFailed("body has a bad chunk") from None
+        data = b"".join(message.pieces)
+        message.pieces.clear()
         space = BODY_BYTES_MAX - len(self.body)
         if self._inflater is not None:
             data = self._inflater.feed(data, space + 1)  # one byte more shows that the body is too long
         self.body += data[:space]
-        has_too_many_chunks = self._chunks is not None and self._chunks.count > _CHUNKS_MAX
-        is_too_costly = self._encoded_bytes > _ENCODED_BYTES_MAX or has_too_many_chunks
-        self.is_cut = len(data) > space or (is_too_costly and not has_ended)
-        if has_ended and not self.is_cut and self._inflater is not None:
+        is_too_costly = self._encoded_bytes > _ENCODED_BYTES_MAX or message.has_too_many_parts
+        self.is_cut = len(data) > space or (is_too_costly and not message.is_complete)
+        if message.is_complete and not self.is_cut and self._inflater is not None:
             self._inflater.finish()
-        return has_ended or self.is_cut
+        return message.is_complete or self.is_cut
+
+
+class _StopParsing(Exception):
+    """Raised in a callback; httptools has no other way to stop within the data that it was given."""
+
+
+class _Message:
+    """Collects what httptools finds in one response."""
+
+    def __init__(self) -> None:
+        self.fields: dict[bytes, bytes] = {}
+        """The fields that a probe uses, by lower-case name; repeated ones are joined (RFC 9110 section 5.2)."""
+        self.pieces: list[bytes] = []
+        """Parts of the body that the reader has not taken yet."""
+        self.is_complete = False
+        self.has_too_many_parts = False
+        self._chunk_count = 0
+        self._field_count = 0
+
+    def on_message_begin(self) -> None:
+        if self.is_complete:  # what follows the response is not part of it
+            raise _StopParsing
+
+    def on_header(self, name: bytes, value: bytes) -> None:
+        self._field_count += 1
+        if self._field_count > _HEAD_LINES_MAX:  # trailer fields arrive here, too
+            self.has_too_many_parts = True
+            raise _StopParsing
+        name = name.lower()
+        if name not in _FIELDS_USED:
+            return
+        if name in self.fields:
+            self.fields[name] += b", " + value.strip()
+        else:
+            self.fields[name] = value.strip()
+
+    def on_chunk_header(self) -> None:
+        self._chunk_count += 1
+        if self._chunk_count > _CHUNKS_MAX:
+            self.has_too_many_parts = True
+            raise _StopParsing
+
+    def on_body(self, piece: bytes) -> None:
+        self.pieces.append(piece)
+
+    def on_message_complete(self) -> None:
+        self.is_complete = True
+
+
+def _normalize_head(head: bytes) -> bytes:
+    """Rewrite a header that httptools has refused, or raise ``ProbeFailed`` with its fault.
+
+    curl and browsers accept two spaces before the status, a space in a field name, and the same Content-Length twice
+    (RFC 9110 section 8.6). Such an endpoint works for its users, so it must not be down.
+    """
+    status_line, *lines = _FOLD.sub(b" ", head).rstrip().split(b"\n")
+    status = _STATUS_LINE.fullmatch(status_line)
+    if status is None:
+        raise ProbeFailed("not an HTTP/1 answer")
+    kept_lines = [b"%s %s " % status.groups()]
+    lengths: set[bytes] = set()
+    for line in lines:
+        name, colon, value = line.partition(b":")
+        if not colon:
+            raise ProbeFailed("answer has a header line without a colon")
+        name = name.strip().lower()
+        if name == b"content-length":
+            lengths.update(number.strip() for number in value.split(b","))
+        elif name in _FIELDS_USED:
+            kept_lines.append(name + b": " + value.strip())
+    if len(lengths) > 1:
+        raise ProbeFailed("answer has two different content lengths")
+    for length in lengths:
+        if not length.isdigit() or len(length) > 18:
+            raise ProbeFailed("answer has a bad content length")
+        kept_lines.append(b"content-length: " + length)
+    return b"\r\n".join(kept_lines) + b"\r\n\r\n"
 
 
 class _Inflater:
@@ -145,7 +245,7 @@ class _Inflater:
         self._members = 0
 
     def feed(self, data: bytes, size_max: int) -> bytes:
-        """Return at most ``size_max`` bytes of output; the caller stops if it gets so many."""
+        """Return at most ``size_max`` bytes of output; the caller stops at that size."""
         output = b""
         while data and len(output) < size_max:
             if self._stream is None or self._stream.eof:
@@ -173,81 +273,3 @@ class _Inflater:
         # Some servers send deflate without the zlib header, whose first four bits are 8 (RFC 1950 section 2.2).
         has_header = first_byte & 0x0F == 8
         return zlib.decompressobj(zlib.MAX_WBITS if has_header else -zlib.MAX_WBITS)
-
-
-class _Chunks:
-    """Decodes the chunked transfer encoding (RFC 9112 section 7.1)."""
-
-    def __init__(self) -> None:
-        self._buffer = bytearray()
-        self._left = 0
-        """Missing bytes of the current chunk, including its final line break."""
-        self.count = 0
-        """Chunks that have begun. Above ``_CHUNKS_MAX``, nothing more is decoded."""
-
-    def feed(self, data: bytes) -> tuple[bytes, bool]:
-        """Return the decoded data, and whether the last chunk was read."""
-        self._buffer += data
-        decoded = bytearray()
-        while self._buffer and (self._left > 0 or self._begin_chunk()):
-            decoded += self._take()
-        return bytes(decoded), self._left < 0
-
-    def _begin_chunk(self) -> bool:
-        """Parse a chunk's size; return whether data follows. The last chunk sets ``_left`` to -1."""
-        end = self._buffer.find(b"\n", 0, _CHUNK_LINE_BYTES_MAX)
-        if end < 0:
-            if len(self._buffer) >= _CHUNK_LINE_BYTES_MAX:
-                raise ProbeFailed("body has a bad chunk")
-            return False
-        size = _CHUNK_SIZE.fullmatch(bytes(self._buffer[:end]).rstrip(b"\r"))
-        if size is None:
-            raise ProbeFailed("body has a bad chunk")
-        del self._buffer[: end + 1]
-        length = int(size[1], 16)
-        self._left = length + 2 if length else -1
-        self.count += 1
-        return length > 0 and self.count <= _CHUNKS_MAX
-
-    def _take(self) -> bytearray:
-        """Remove what has come of the current chunk; return it without the final line break."""
-        piece = self._buffer[: self._left]
-        size = max(0, min(len(piece), self._left - 2))
-        if piece[size:].strip(b"\r\n"):
-            raise ProbeFailed("body has a bad chunk")
-        del self._buffer[: len(piece)]
-        self._left -= len(piece)
-        return piece[:size]
-
-
-def _read_status(head: bytes) -> int:
-    found = _STATUS_LINE.match(head)
-    if found is None:
-        raise ProbeFailed("not an HTTP/1 answer" if head.startswith(b"HTTP/") else "not an HTTP answer")
-    return int(found[1])
-
-
-def _read_fields(head: bytes) -> dict[bytes, bytes]:
-    """Return the header fields by lower-case name; repeated ones are joined (RFC 9110 section 5.2)."""
-    if head.count(b"\n") > _HEAD_LINES_MAX:
-        raise ProbeFailed(f"header has more than {_HEAD_LINES_MAX} lines")
-    fields: dict[bytes, bytes] = {}
-    # A line that begins with white space continues the previous one (RFC 9112 section 5.2).
-    for line in _FOLD.sub(b" ", head).rstrip().split(b"\n")[1:]:
-        name, colon, value = line.partition(b":")
-        if not colon:
-            raise ProbeFailed("answer has a header line without a colon")
-        key, text = name.strip().lower(), value.strip()
-        fields[key] = fields[key] + b", " + text if key in fields else text
-    return fields
-
-
-def _read_length(text: bytes) -> int:
-    """Parse Content-Length; a list of equal numbers counts as one (RFC 9110 section 8.6)."""
-    numbers = {part.strip() for part in text.split(b",")}
-    if len(numbers) != 1:
-        raise ProbeFailed("answer has two different content lengths")
-    number = numbers.pop()
-    if not number.isdigit() or len(number) > 18:
-        raise ProbeFailed("answer has a bad content length")
-    return int(number)

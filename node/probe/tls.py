@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 
 from cryptography import x509
 
+from node.tls import BadCertificate, load_authorities, load_key_pair
 from node.zone.name import Name
 
 RESUMED_S_MAX = 10.0
@@ -145,7 +146,7 @@ def make_context(*, verify: bool, ca_file: Path | None, protocols: tuple[str, ..
         context = ssl.create_default_context()
         context.hostname_checks_common_name = False  # browsers ignore it, too (RFC 9525 section 6.3)
         if ca_file is not None:
-            _load(context, ca_file)
+            load_authorities(context, ca_file)
         elif not _has_trust_store(context):
             raise OSError("there are no CA certificates; install ca-certificates, or set ca_file in [checks]")
     else:
@@ -161,18 +162,10 @@ def make_context(*, verify: bool, ca_file: Path | None, protocols: tuple[str, ..
 def load_client_certificate(context: ssl.SSLContext, cert: Path, key: Path) -> None:
     """Offer this certificate to servers that ask for one. Raises ``OSError``."""
     try:
-        context.load_cert_chain(cert, key, password="")  # without a password, OpenSSL would ask the terminal
-    except OSError as error:
-        reason = error.strerror or error
-        raise OSError(f"the client certificate {cert} or its key cannot be used: {reason}") from None
+        load_key_pair(context, cert, key)
+    except BadCertificate as error:
+        raise BadCertificate(f"the client certificate cannot be used: {error}") from None
     context.post_handshake_auth = True  # for servers that ask only at some paths (RFC 8446 section 4.6.2)
-
-
-def _load(context: ssl.SSLContext, ca_file: Path) -> None:
-    try:
-        context.load_verify_locations(cafile=str(ca_file))
-    except OSError as error:  # of ssl too
-        raise OSError(f"the CA file cannot be read: {ca_file}: {error.strerror or error}") from None
 
 
 def _has_trust_store(context: ssl.SSLContext) -> bool:

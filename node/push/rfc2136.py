@@ -28,6 +28,7 @@ import dns.tsig
 import dns.update
 import msgspec
 
+from node.dns_client import exchange_tcp, exchange_udp
 from node.push.delivery import Found, Replacement
 from node.push.desired_rrsets import Key
 from node.push.errors import PushError
@@ -47,38 +48,6 @@ DEADLINE_S = 20.0
 
 Address = tuple[str, int]
 """IP address and port."""
-
-
-async def exchange_udp(wire: bytes, address: Address, timeout_s: float) -> bytes:
-    """Send a datagram and return the response. Raises ``OSError``, ``TimeoutError``."""
-    loop = asyncio.get_running_loop()
-    with socket.socket(socket.AF_INET6 if ":" in address[0] else socket.AF_INET, socket.SOCK_DGRAM) as sock:
-        sock.setblocking(False)
-        await loop.sock_connect(sock, address)  # a closed port is an error at once
-        await loop.sock_sendall(sock, wire)
-        async with asyncio.timeout(timeout_s):
-            while True:
-                answer = await loop.sock_recv(sock, 65_535)
-                if answer[:2] == wire[:2]:
-                    return answer
-
-
-async def exchange_tcp(
-    wire: bytes, address: Address, timeout_s: float, tls: ssl.SSLContext | None = None, tls_name: str = ""
-) -> bytes:
-    """Send over a new connection and return the response (RFC 1035 section 4.2.2).
-
-    Raises ``OSError``, ``TimeoutError``, ``EOFError``.
-    """
-    async with asyncio.timeout(timeout_s):
-        reader, writer = await asyncio.open_connection(*address, ssl=tls, server_hostname=tls_name or None)
-        try:
-            writer.write(len(wire).to_bytes(2, "big") + wire)
-            await writer.drain()
-            size = int.from_bytes(await reader.readexactly(2), "big")
-            return await reader.readexactly(size)
-        finally:
-            writer.close()
 
 
 def _read_transfer(

@@ -4,12 +4,14 @@ The browser keeps the state, nonce and code verifier in a cookie for a few minut
 read for each log-in, so new keys are known at once.
 """
 
+import os
 from collections.abc import Callable
 from fnmatch import fnmatchcase
 from functools import partial
 from typing import Any
 from urllib.parse import parse_qsl, urlencode
 
+import requests
 import structlog
 from starlette.responses import RedirectResponse, Response
 
@@ -21,12 +23,14 @@ from node.api.http_types import Compute, Proposal, Request
 from node.api.problem_details import Problem
 from node.api.routes import Route
 from node.api.v1.tokens import has_no_other_way
+from node.http_client import Limits, fetch
 from node.state.command_types import PutUser
 from node.state.state import UserState
+from node.tls import trusting_context
 
 PATH = "/login/oidc"
 COOKIE = "qdns_oidc"
-TIMEOUT_S = 5.0
+LIMITS = Limits(deadline_s=10.0, body_bytes=1024 * 1024, silence_s=5.0)
 CLOCK_SKEW_S = 60
 REQUESTS_MAX = 60
 """From one address in a minute. A log-in takes two, and a whole office may share the address."""
@@ -149,22 +153,34 @@ def _client(settings: OidcSettings) -> Any:
     from authlib.integrations.base_client import BaseApp, OAuth2Mixin, OpenIDMixin  # noqa: PLC0415
     from authlib.integrations.requests_client import OAuth2Session  # noqa: PLC0415
 
+    class Session(OAuth2Session):  # type: ignore[misc]
+        def send(self, request: requests.PreparedRequest, **_options: object) -> requests.Response:
+            return _send(request)
+
     class Client(OAuth2Mixin, OpenIDMixin, BaseApp):  # type: ignore[misc]
-        client_cls = OAuth2Session
+        client_cls = Session
 
     client = Client(
         None,
         client_id=settings.client_id,
         client_secret=settings.client_secret,
         server_metadata_url=f"{settings.issuer}/.well-known/openid-configuration",
-        client_kwargs={
-            "scope": settings.request_scope, "code_challenge_method": "S256", "default_timeout": TIMEOUT_S,
-        },
-    )  # fmt: skip
+        # With trust_env, requests would add credentials from ~/.netrc.
+        client_kwargs={"scope": settings.request_scope, "code_challenge_method": "S256", "trust_env": False},
+    )
     metadata = client.load_server_metadata()
     if metadata["issuer"].rstrip("/") != settings.issuer:
         raise ValueError(f"the provider calls itself {metadata['issuer']}, not {settings.issuer}")
     return client
+
+
+def _send(request: requests.PreparedRequest) -> requests.Response:
+    """Send a request that Authlib has prepared. Raises ``HttpError``, or ``OSError`` for a bad CA file."""
+    ca_file = os.environ.get("REQUESTS_CA_BUNDLE") or os.environ.get("CURL_CA_BUNDLE")
+    tls = trusting_context(ca_file) if ca_file else None
+    headers: Any = request.headers
+    body: Any = request.body
+    return fetch(request.method or "GET", request.url or "", LIMITS, headers=headers, body=body, tls=tls)
 
 
 def _read_claims(settings: OidcSettings, kept: dict[str, str], code: str) -> dict[str, Any]:

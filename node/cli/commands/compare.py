@@ -2,20 +2,14 @@
 
 import asyncio
 import contextlib
-import struct
-from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
 import click
 import dns.exception
 import dns.flags
-import dns.message
 import dns.name
-import dns.rcode
-import dns.rdata
 import dns.rdatatype
-import dns.rrset
 import dns.tsig
 
 from node.cli.api_address import segment
@@ -28,17 +22,16 @@ from node.cli.output import Column, Json
 from node.cli.session import Session
 from node.cli.sources.transfer import Address, iter_transfer, read_address, read_key, transfer_error
 from node.cli.times import grouped
-from node.push.rfc2136 import exchange_udp
+from node.dns_client import BadResponse, build_query, exchange_udp, rcode_to_text, read_response
 from node.text import pluralize
-from node.zone.name import from_text
-from node.zone.rrset import GENERATED_TYPES, SOA, dnspython_name
+from node.zone.name import Name, from_text
+from node.zone.rrset import GENERATED_TYPES, NS, SOA, dnspython_name, lowercase_names, rdata_to_text
 from node.zone.serial import is_newer
 from node.zone.zone_file import open_text, parse
 
 CONCURRENT_MAX = 50
 UDP_TIMEOUT_S = 1.0
 UDP_ATTEMPTS = 3
-UDP_BYTES_MAX = 1_232
 TCP_TIMEOUT_S = 5.0
 SHOWN_MAX = 100
 QUESTIONS_MAX = 10_000
@@ -202,7 +195,7 @@ async def _compare(theirs: _Server, ours: _Server, questions: list[Question]) ->
     responses = await asyncio.gather(theirs.ask(questions), ours.ask(questions))
     rows = []
     for (name, type_), old, new in zip(questions, *responses, strict=True):
-        before, after = _answer(old, name), _answer(new, name)
+        before, after = _answer(old, (name, type_)), _answer(new, (name, type_))
         if (before != after or before == _NO_RESPONSE) and not (type_ == SOA and _is_newer_soa(before, after)):
             names = {"name": name.to_text(), "type": dns.rdatatype.to_text(dns.rdatatype.RdataType.make(type_))}
             rows.append(names | {"theirs": str(before), "ours": str(after)})
@@ -220,29 +213,32 @@ def _is_newer_soa(before: _Answer, after: _Answer) -> bool:
 
 def _query(number: int, question: Question) -> tuple[bytes, bytes]:
     """Return ID and message of a query with EDNS."""
-    header, name = struct.pack("!6H", number, 0, 1, 0, 0, 1), question[0].to_digestable()
-    return header[:2], header + name + struct.pack("!HHxHH6x", question[1], 1, dns.rdatatype.OPT, UDP_BYTES_MAX)
+    name, type_ = question
+    query_id = number.to_bytes(2)
+    return query_id, query_id + build_query(Name(name.to_digestable()), type_, edns=True)[2:]
 
 
-def _answer(wire: bytes, name: dns.name.Name) -> _Answer:
+def _answer(packet: bytes, question: Question) -> _Answer:
     """Return the records of the name itself, or the delegation; what else is there has its own question."""
-    if wire[6:8] == b"\0\0" and int.from_bytes(wire[2:4]) & dns.flags.AA:  # most are empty, and parsing is slow
-        return _Answer(dns.rcode.to_text(dns.rcode.from_flags(wire[3], 0)))
-    try:
-        response = dns.message.from_wire(wire)
-    except dns.exception.DNSException:
+    name = Name(question[0].to_digestable())
+    response = read_response(packet, name, question[1])
+    if response is None:
         return _NO_RESPONSE
-    own = [each for each in response.answer if each.name == name and each.rdtype not in GENERATED_TYPES]
-    found = own or [each for each in response.authority if each.rdtype == dns.rdatatype.NS]
-    data = frozenset(each for rrset in found for each in _texts(rrset))
-    return _Answer(dns.rcode.to_text(response.rcode()), min((each.ttl for each in found), default=0), data)
-
-
-def _texts(rrset: dns.rrset.RRset) -> Iterator[str]:
-    """Yield the records with names in lower case."""
-    for rdata in rrset:
-        wire = rdata.to_digestable()
-        yield dns.rdata.from_wire(rrset.rdclass, rrset.rdtype, wire, 0, len(wire)).to_text()
+    if response.is_authoritative and response.answer_count == 0:  # most are empty, and parsing is slow
+        return _Answer(rcode_to_text(response.rcode))
+    try:
+        sections = response.read_sections()
+    except BadResponse:
+        return _NO_RESPONSE
+    records = [
+        record for record in sections.answer if record.name == name and record.type not in GENERATED_TYPES
+    ]
+    if not records:
+        records = [record for record in sections.authority if record.type == NS]
+    data = frozenset(
+        rdata_to_text(record.type, lowercase_names(record.type, record.rdata)) for record in records
+    )
+    return _Answer(rcode_to_text(sections.rcode), min((record.ttl for record in records), default=0), data)
 
 
 COLUMNS = (

@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 import click
-import requests
 
 from node.api.etcd.keys import EtcdProblem, Key, key_text, read_key, read_value, srv_order_problem
 from node.cli.api_address import segment
 from node.cli.commands.zone import ZONE_FILE_TYPE, import_text, read_text
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.session import Session
+from node.http_client import HttpError, Limits, fetch
 from node.zone.name import Name, from_text, iter_ancestors, to_text
 from node.zone.rrset import CNAME, NS, SOA, RRset, make_rrset, rrset_problem, type_to_text
 from node.zone.zone_file import format_zone_file, parse
@@ -128,8 +128,7 @@ def _shown(name: Name, type_: int) -> str:
     return f"{to_text(name)} {type_to_text(type_)}"
 
 
-FETCH_S = 30.0
-FETCH_BYTES_MAX = 256 * 1024 * 1024
+FETCH_LIMITS = Limits(deadline_s=600.0, body_bytes=256 * 1024 * 1024, silence_s=30.0)
 SKIPPED_SHOWN_MAX = 100
 
 
@@ -173,22 +172,14 @@ def _fetch(source: str) -> Any:
     url = source.rstrip("/")
     if "/v2/keys" not in url:
         url += "/v2/keys/helix"
+    query = {"recursive": "true", "sorted": "true", "quorum": "true"}
     try:
-        with requests.Session() as http:
-            http.trust_env = False
-            answer = http.get(
-                url,
-                params={"recursive": "true", "sorted": "true", "quorum": "true"},
-                timeout=(5, FETCH_S),
-                allow_redirects=False,
-                stream=True,
-            )
-            content = answer.raw.read(FETCH_BYTES_MAX + 1, decode_content=True)
-    except (requests.RequestException, OSError) as error:
+        response = fetch("GET", url, FETCH_LIMITS, query=query)
+    except HttpError as error:
         raise Failure(f"cannot reach etcd at {url}: {error}", ExitCode.UNREACHABLE) from None
-    if len(content) > FETCH_BYTES_MAX or not answer.ok:
-        raise Failure(f"{url} answered {answer.status_code}: no etcd data", ExitCode.NOT_FOUND)
-    return json.loads(content)
+    if not response.ok:
+        raise Failure(f"{url} answered {response.status_code}: no etcd data", ExitCode.NOT_FOUND)
+    return json.loads(response.content)
 
 
 def _report(session: Session, tree: Tree) -> None:

@@ -1,25 +1,22 @@
 """The commands ``qdns query`` and ``qdns explain``."""
 
+import asyncio
+import os
 import time
-from typing import Any
 
 import click
-import dns.edns
-import dns.exception
 import dns.flags
-import dns.message
-import dns.query
-import dns.rcode
-import dns.rdatatype
-import dns.resolver
 
-from node.addresses import read_plain
+from node.addresses import host_of, port_of, read_plain
 from node.cli.commands.node import ask_node, dns_server
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Command
 from node.cli.options import LogIndex, client_options, complete_services
 from node.cli.output import Column, Json, Printer, table_lines
 from node.cli.session import Session
+from node.dns_client import BadResponse, LookupFailed, Record, ask, rcode_to_text, resolve_name_servers
+from node.zone.name import BadName, from_text, plain, to_text
+from node.zone.rrset import BadRdata, rdata_to_text, type_from_text, type_to_text
 
 
 def _read_address(_context: click.Context, _option: click.Parameter, text: str | None) -> str | None:
@@ -45,73 +42,60 @@ def send_query(
     row: Json = {"server": server, "rcode": None, "flags": "", "answer": [], "authority": []}
     row |= {"time_ms": None, "error": ""}
     try:
-        message = dns.message.make_query(name, type_)
-    except (dns.exception.DNSException, ValueError) as error:
+        question = from_text(name), type_from_text(type_)
+    except (BadName, BadRdata) as error:
         raise usage(f"invalid query {name} {type_}: {error}", "qdns query www.example.org AAAA") from None
-    if client:
-        message.use_edns(options=[dns.edns.ECSOption(client, 128 if ":" in client else 32)])
-    begun_s = time.perf_counter()
-    try:
-        answer = _exchange(message, server, timeout_s, tcp=tcp)
-    except (OSError, dns.exception.DNSException) as error:
-        return row | {"error": _reason(error)}
-    row["time_ms"] = round((time.perf_counter() - begun_s) * 1000, 1)
-    row |= {"rcode": dns.rcode.to_text(answer.rcode()), "flags": dns.flags.to_text(answer.flags)}
-    for option in answer.options:
-        if isinstance(option, dns.edns.ECSOption):
-            row["scope"] = option.scopelen
-    return row | {"answer": _lines(answer.answer), "authority": _lines(answer.authority)}
+    address = host_of(server), port_of(server)
+    with asyncio.Runner() as runner:  # made first, so that the time is that of the query alone
+        begun_s = time.perf_counter()
+        try:
+            response = runner.run(ask(address, *question, timeout_s, tcp=tcp, client=client))
+            time_ms = round((time.perf_counter() - begun_s) * 1000, 1)
+            sections = response.read_sections()
+        except (OSError, BadResponse) as error:
+            return row | {"error": _reason(error)}
+    row["time_ms"] = time_ms
+    row["rcode"] = rcode_to_text(sections.rcode)
+    row["flags"] = dns.flags.to_text(response.flags)
+    row["answer"] = [_record_row(record) for record in sections.answer]
+    row["authority"] = [_record_row(record) for record in sections.authority]
+    if sections.subnet_scope is not None:
+        row["scope"] = sections.subnet_scope
+    return row
 
 
 def query_serial(server: str, zone: str, timeout_s: float) -> int | None:
     """Return the SOA serial of a zone on a server, None without a response."""
-    found = send_query(server, f"{zone}.", "SOA", timeout_s)
-    soa = next((each["data"] for each in found["answer"] if each["type"] == "SOA"), None)
-    return int(soa.split()[2]) if soa else None
-
-
-def _exchange(
-    message: dns.message.QueryMessage, server: str, timeout_s: float, *, tcp: bool
-) -> dns.message.Message:
-    """Send a query over UDP, and over TCP if the response was truncated (RFC 7766 section 5)."""
-    host, _, port = server.rpartition(":")
-    host = host.strip("[]")
-    if tcp:
-        return dns.query.tcp(message, host, timeout=timeout_s, port=int(port))
-    answer, _ = dns.query.udp_with_fallback(message, host, timeout=timeout_s, port=int(port))
-    return answer
+    for record in send_query(server, f"{zone}.", "SOA", timeout_s)["answer"]:
+        is_readable = not record["data"].startswith("\\# ")  # invalid data has the generic form of RFC 3597
+        if record["type"] == "SOA" and is_readable:
+            return int(record["data"].split()[2])
+    return None
 
 
 def _reason(error: Exception) -> str:
-    if isinstance(error, dns.exception.Timeout):
+    if isinstance(error, TimeoutError):
         return "timed out"
-    if isinstance(error, OSError) and error.strerror:
-        return error.strerror.lower()
+    if isinstance(error, OSError) and error.errno and error.errno > 0:
+        return os.strerror(error.errno).lower()  # asyncio's own text is "Connect call failed"
     return str(error) or type(error).__name__
 
 
-def _lines(rrsets: Any) -> list[Json]:
-    return [
-        {
-            "name": rrset.name.to_text(),
-            "ttl": rrset.ttl,
-            "type": dns.rdatatype.to_text(rrset.rdtype),
-            "data": rdata.to_text(),
-        }
-        for rrset in rrsets
-        for rdata in rrset
-    ]
+def _record_row(record: Record) -> Json:
+    return {
+        "name": to_text(record.name),
+        "ttl": record.ttl,
+        "type": type_to_text(record.type),
+        "data": rdata_to_text(record.type, record.rdata),
+    }
 
 
 def query_nameservers(zone: str, timeout_s: float) -> set[str] | None:
     """Return the delegated name servers of a zone from the local resolver, None without a response."""
     try:
-        answer = dns.resolver.Resolver().resolve(f"{zone}.", "NS", lifetime=timeout_s)
-    except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
-        return set()
-    except (dns.exception.DNSException, OSError):
+        return {plain(name) for name in asyncio.run(resolve_name_servers(from_text(zone), timeout_s))}
+    except LookupFailed:
         return None
-    return {rdata.target.to_text().rstrip(".").lower() for rdata in answer}
 
 
 @click.command(
@@ -223,7 +207,7 @@ def _explained(session: Session, name: str, type_: str, client: str) -> Json:
         dict(zip(("name", "type", "data"), record.split(" ", 2), strict=True), ttl=ttl)
         for record, ttl in zip(found["records"], found["ttls"], strict=True)
     ]
-    return {"rcode": dns.rcode.to_text(found["rcode"]), "answer": answer, "scope": None}
+    return {"rcode": rcode_to_text(found["rcode"]), "answer": answer, "scope": None}
 
 
 def _read_words(words: tuple[str, ...]) -> tuple[str, str | None]:

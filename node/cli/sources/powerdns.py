@@ -1,6 +1,7 @@
 """Zones of PowerDNS: its API, its SQLite database, and dumps of MySQL, MariaDB and PostgreSQL."""
 
 import contextlib
+import itertools
 import json
 import re
 import sqlite3
@@ -10,8 +11,6 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
-
-import requests
 
 from node.cli.commands.zone import FILE_BYTES_MAX
 from node.cli.errors import ExitCode, Failure, os_reason, usage
@@ -26,11 +25,12 @@ from node.cli.sources.source import (
     read_bytes,
     read_text,
 )
+from node.http_client import ConnectionPool, HttpError, Limits, fetch
 from node.zone.zone_file_entries import DISABLED
 
 Row = Mapping[str, Any]
 SQLITE_HEAD = b"SQLite format 3\0"
-_TIMEOUT_S = (5.0, 60.0)
+_LIMITS = Limits(deadline_s=600.0, body_bytes=FILE_BYTES_MAX)
 _SOA_DEFAULTS = ("1", "10800", "3600", "604800", "3600")
 """PowerDNS completes a short SOA record."""
 
@@ -194,31 +194,29 @@ def read_api(url: str, options: SourceOptions) -> Found:
         raise usage(
             "the API of PowerDNS needs a key", f"write it to a file, then: qdns import {url} --key FILE"
         )
-    with requests.Session() as http:
-        http.trust_env = False
-        try:
-            http.headers["X-API-Key"] = read_bytes(options.key).decode().strip()
-        except (OSError, UnicodeError) as error:
-            reason = os_reason(error) if isinstance(error, OSError) else "it is not text"
-            raise usage(f"cannot read {options.key}: {reason}") from None
-        for row in _get(http, base):
+    try:
+        key = read_bytes(options.key).decode().strip()
+    except (OSError, UnicodeError) as error:
+        reason = os_reason(error) if isinstance(error, OSError) else "it is not text"
+        raise usage(f"cannot read {options.key}: {reason}") from None
+    with contextlib.closing(ConnectionPool()) as pool:
+        for row in _get(base, key, pool):
             name = plain_name(str(row["name"]))
             if options.wants(name):
-                zone = _get(http, f"{base}/{quote(str(row['id']), safe='')}")
-                lines = (line for rrset in zone["rrsets"] for line in _rrset_lines(rrset))
+                zone = _get(f"{base}/{quote(str(row['id']), safe='')}", key, pool)
+                lines = itertools.chain.from_iterable(map(_rrset_lines, zone["rrsets"]))
                 yield _zone(name, str(row["kind"]), lines, is_signed=bool(row.get("dnssec")))
 
 
-def _get(http: requests.Session, url: str) -> Any:
-    """Return the JSON at an URL. Raises ``Failure``."""
+def _get(url: str, key: str, pool: ConnectionPool) -> Any:
+    """Return the JSON at a URL. Raises ``Failure``."""
     try:
-        with http.get(url, timeout=_TIMEOUT_S, allow_redirects=False, stream=True) as answer:
-            content = answer.raw.read(FILE_BYTES_MAX + 1, decode_content=True)
-        if answer.ok and len(content) <= FILE_BYTES_MAX:
-            return json.loads(content)
-    except (requests.RequestException, OSError, ValueError) as error:
+        response = fetch("GET", url, _LIMITS, headers={"X-API-Key": key}, pool=pool)
+        if response.ok:
+            return json.loads(response.content)
+    except (HttpError, ValueError) as error:
         raise Failure(f"cannot read {url}: {error}", ExitCode.UNREACHABLE) from None
-    raise Failure(f"{url} answered {answer.status_code}", ExitCode.NOT_FOUND, hint="check the API key")
+    raise Failure(f"{url} answered {response.status_code}", ExitCode.NOT_FOUND, hint="check the API key")
 
 
 def _rrset_lines(rrset: Row) -> Iterator[str]:

@@ -2,17 +2,15 @@
 
 import asyncio
 import contextlib
-import struct
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 import structlog
 
-from node.dns.message import ANSWER, BadRecord, iter_records
-from node.dns.query import IN, parse
 from node.dns.server.notify import NotifySettings, configured_targets, other_targets
 from node.dns.server.requester import Requester
 from node.dns.sockets import ListenAddress
+from node.dns_client import BadResponse, build_query, read_response
 from node.egress import EgressPolicy
 from node.state.secondary_lag import SecondaryLag, Serial, find_lag
 from node.state.state import State, is_served
@@ -84,7 +82,7 @@ class SecondaryMonitor:
         key, silences = self._settings().keys.get(target), 0
         while silences < 2 and (some := [name for name in names if name not in serials][:_BURST]):
             responses = await asyncio.gather(
-                *(requester.ask(target, _soa_query(name), key, ANSWER_S) for name in some)
+                *(requester.ask(target, build_query(name, SOA), key, ANSWER_S) for name in some)
             )
             serials |= {
                 name: _serial_in(each, name) for name, each in zip(some, responses, strict=True) if each
@@ -118,16 +116,13 @@ class SecondaryMonitor:
         self._suspects = sorted(set(suspects.values()))
 
 
-def _soa_query(zone: Name) -> bytes:
-    return struct.pack("!4xH6x", 1) + zone + struct.pack("!HH", SOA, IN)
-
-
 def _serial_in(packet: bytes, zone: Name) -> Serial:
     """Return the serial in an authoritative response."""
-    response = parse(packet)
-    if response is not None and response.question is not None and response.flags & 0x0400:
-        with contextlib.suppress(BadRecord):
-            for record in iter_records(packet):
-                if (record.section, record.name, record.type) == (ANSWER, zone, SOA):
+    response = read_response(packet, zone, SOA)
+    if response is not None and response.is_authoritative:
+        with contextlib.suppress(BadResponse):
+            for record in response.read_answer():
+                # The serial is the first of five 32-bit numbers after the two names.
+                if (record.name, record.type) == (zone, SOA) and len(record.rdata) >= 22:
                     return int.from_bytes(record.rdata[-20:-16], "big")
     return "missing"

@@ -1,7 +1,4 @@
-"""HTTP requests with limits and deadlines.
-
-Redirects, proxies and credentials from the environment are ignored, because they could send a token to another host.
-"""
+"""The base class of providers with an HTTP API; it turns responses into data or a ``PushError``."""
 
 import asyncio
 import email.utils
@@ -15,7 +12,9 @@ from typing import Any
 from xml.etree import ElementTree as ET
 
 import requests
+from requests.auth import AuthBase
 
+from node.http_client import ConnectionPool, HttpError, Limits, fetch
 from node.push.errors import PushError
 from node.text import one_line
 from node.zone.name import Name, to_text
@@ -27,6 +26,7 @@ BODY_BYTES_MAX = 32 * 1024 * 1024
 PAGES_MAX = 1_000
 RETRY_AFTER_MAX_S = 3_600.0
 _MESSAGE_CHARACTERS_MAX = 120
+_MESSAGE_KEYS = ("message", "detail", "error", "errors", "cause", "exception", "non_field_errors")
 _REFUSED_RECORDS = frozenset({400, 403, 405, 406, 409, 413, 415, 422, 500, 501})
 """Responses to a write that may refuse only its records; the same token has just read the zone."""
 _threads = ThreadPoolExecutor(4, thread_name_prefix="push-api")
@@ -55,11 +55,9 @@ class HttpApi:
 
     def __init__(self, url: str, token: str) -> None:
         self._url = (url or self.url).rstrip("/")
-        self._session = requests.Session()
-        self._session.trust_env = False
-        self._session.headers.update(
-            {"Accept": "application/json", "User-Agent": "quorumdns", **self.headers(token)}
-        )
+        self._headers = {"Accept": "application/json", **self.headers(token)}
+        self._auth: AuthBase | None = None
+        self._pool = ConnectionPool()
 
     def headers(self, token: str) -> dict[str, str]:
         return {"Authorization": f"Bearer {token}"}
@@ -72,7 +70,7 @@ class HttpApi:
         return status
 
     def close(self) -> None:
-        self._session.close()
+        self._pool.close()
 
     async def call(
         self,
@@ -89,22 +87,17 @@ class HttpApi:
         """
         loop = asyncio.get_running_loop()
         try:
+            # The request may also wait for a thread, or for the lookup of the host name.
             async with asyncio.timeout(DEADLINE_S):
-                reply, raw = await loop.run_in_executor(_threads, self._request, method, path, query, body)
-        except requests.exceptions.SSLError:
-            text = f"the certificate of {self._location()} cannot be verified"
-            raise PushError("permanent", "certificate", text) from None
-        except (requests.exceptions.Timeout, TimeoutError):
-            raise PushError("retryable", "silent", f"{self._location()} does not answer in time") from None
-        except requests.exceptions.InvalidURL:
-            raise PushError("permanent", "url", f"{self._location()} is not a usable URL") from None
-        except (requests.exceptions.RequestException, OSError) as error:
-            text = f"{self._location()} cannot be reached ({type(error).__name__})"
-            raise PushError("retryable", "unreachable", text) from None
-        judged = self._parse_response(reply, raw, is_write=method != "GET")
-        if judged.is_missing and zone is not None:
+                response = await loop.run_in_executor(_threads, self._request, method, path, query, body)
+        except TimeoutError:
+            raise self._connection_error(HttpError("timeout", "timed out")) from None
+        except HttpError as error:
+            raise self._connection_error(error) from None
+        reply = self._parse_response(response, is_write=method != "GET")
+        if reply.is_missing and zone is not None:
             raise self.no_zone(zone)
-        return judged
+        return reply
 
     async def pages(
         self,
@@ -133,20 +126,31 @@ class HttpApi:
         except (AttributeError, LookupError, TypeError, ValueError) as error:
             raise self.unexpected_response(type(error).__name__) from None
 
-    def _request(self, method: str, path: str, query: Any, body: Any) -> tuple[requests.Response, bytes]:
-        with self._session.request(
+    def _request(self, method: str, path: str, query: Any, body: Any) -> requests.Response:
+        return fetch(
             method,
             f"{self._url}{path}",
-            params=query,
+            Limits(DEADLINE_S, BODY_BYTES_MAX, CONNECT_TIMEOUT_S, READ_TIMEOUT_S),
+            headers=self._headers,
+            query=query,
             json=None if isinstance(body, bytes) else body,
-            data=body if isinstance(body, bytes) else None,
-            timeout=(CONNECT_TIMEOUT_S, READ_TIMEOUT_S),
-            allow_redirects=False,
-            stream=True,
-        ) as response:
-            return response, _read(response)
+            body=body if isinstance(body, bytes) else None,
+            auth=self._auth,
+            pool=self._pool,
+        )
 
-    def _parse_response(self, response: requests.Response, raw: bytes, *, is_write: bool) -> Reply:
+    def _connection_error(self, error: HttpError) -> PushError:
+        where = self._location()
+        if error.kind == "certificate":
+            return PushError("permanent", "certificate", f"the certificate of {where} cannot be verified")
+        if error.kind == "timeout":
+            return PushError("retryable", "silent", f"{where} does not answer in time")
+        if error.kind == "url":
+            return PushError("permanent", "url", f"{where} is not a usable URL")
+        return PushError("retryable", "unreachable", f"{where} cannot be reached ({error})")
+
+    def _parse_response(self, response: requests.Response, *, is_write: bool) -> Reply:
+        raw = response.content
         try:
             data = self.parse(raw) if raw.strip() else None
         except (ValueError, RecursionError):
@@ -201,35 +205,25 @@ class HttpApi:
         return f"{self.service} at {host}"
 
 
-def _read(response: requests.Response) -> bytes:
-    """Read a body within the limits; the timeout of ``requests`` applies only to single reads."""
-    deadline = time.monotonic() + DEADLINE_S
-    body = bytearray()
-    for chunk in response.iter_content(65_536):
-        body += chunk
-        if len(body) > BODY_BYTES_MAX:
-            raise requests.exceptions.ContentDecodingError("the answer is too large")
-        if time.monotonic() > deadline:
-            raise requests.exceptions.ReadTimeout
-    return bytes(body)
-
-
 def error_message(data: Any) -> str:
+    """Return the first message in the parsed body of an error; each provider puts it somewhere else."""
+    if isinstance(data, str):
+        return data
     if isinstance(data, ET.Element):
-        return data.findtext("{*}Error/{*}Message") or "; ".join(
-            each.text or "" for each in data.iter() if each.text
-        )
+        texts = [element.text for element in data.iter() if element.text]
+        return data.findtext("{*}Error/{*}Message") or "; ".join(texts)
+    candidates = []
     if isinstance(data, list):
-        return next((found for each in data if (found := error_message(each))), "")
-    if not isinstance(data, dict):
-        return data if isinstance(data, str) else ""
-    for key in ("message", "detail", "error", "errors", "cause", "exception", "non_field_errors"):
-        found = error_message(data.get(key))
-        if found:
-            return found
-    return next(
-        (found for value in data.values() if isinstance(value, list) and (found := error_message(value))), ""
-    )
+        candidates = data
+    elif isinstance(data, dict):
+        candidates = [data.get(key) for key in _MESSAGE_KEYS]
+        candidates += [
+            value for key, value in data.items() if isinstance(value, list) and key not in _MESSAGE_KEYS
+        ]
+    for candidate in candidates:
+        if message := error_message(candidate):
+            return message
+    return ""
 
 
 def retry_after_s(headers: Mapping[str, str]) -> float:

@@ -94,7 +94,7 @@ class Route53(Provider):
 
     def __init__(self, url: str, token: str) -> None:
         super().__init__(url, token)
-        self._session.auth = AwsSignature(token)
+        self._auth = AwsSignature(token)
         self._paths: dict[Name, str] = {}
 
     def headers(self, token: str) -> dict[str, str]:  # noqa: ARG002

@@ -21,7 +21,7 @@ def loaded_modules(script: str) -> set[str]:
 
 
 def test_imports_of_idle_node() -> None:
-    unused = {"aiosmtplib", "apprise", "authlib", "jinja2", "maxminddb", "prometheus_client", "requests"}
+    unused = {"aiosmtplib", "apprise", "authlib", "jinja2", "maxminddb", "prometheus_client"}
     unused |= {"dns.dnssec", "dns.message", "dns.query", "dns.resolver", "dns.zone"}
     assert set() == unused & loaded_modules(_IDLE_NODE)
 

@@ -104,6 +104,12 @@ def test_closed_port_is_refused(kind, address):
 WWW = "www.example.test. 5 A 192.0.2.1"
 DNS = {
     "an answer": (lambda q: [reply(q, WWW)], {}, True, "NOERROR, 1 answer"),
+    "type 65, which is a capital letter": (
+        lambda q: [reply(q)],
+        {"query_type": 65},
+        True,
+        "NOERROR, 0 answers",
+    ),
     "no data": (lambda q: [reply(q)], {}, True, "NOERROR, 0 answers"),
     "the expected address": (
         lambda q: [reply(q, "www.example.test. 5 CNAME web.example.test.", "web.example.test. 5 A 192.0.2.7")],

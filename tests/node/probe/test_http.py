@@ -51,6 +51,17 @@ GOOD = {
         "HTTP 200",
     ),
     "bare line feeds": (responds(b"HTTP/1.1 200 OK\nA: b\n\nx"), {}, "HTTP 200"),
+    "a space in a field name": (
+        responds(HEAD + b"X Powered By : me\r\n\r\nok"),
+        {"expect_body": "ok"},
+        "HTTP 200",
+    ),
+    "an offer to upgrade": (
+        responds(HEAD + b"Upgrade: h2\r\nConnection: Upgrade, close\r\nContent-Length: 2\r\n\r\nok"),
+        {"expect_body": "ok"},
+        "HTTP 200",
+    ),
+    "a second response": (responds(OK + OK), {"expect_body": "^ok$"}, "HTTP 200"),
     "103 and then 200": (responds(b"HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n" + OK), {}, "HTTP 200"),
     "100, 102 and then 200, apart": (
         responds(b"HTTP/1.1 100 Continue\r\n\r\n", b"HTTP/1.1 102 P\r\n\r\n", OK, pause_s=0.01),
@@ -441,6 +452,12 @@ def test_tiny_chunks_end_the_reading_early():
     reader = HttpReader(wants_body=True)
     assert reader.feed(HEAD + b"Transfer-Encoding: chunked\r\n\r\n" + b"1\r\nA\r\n" * 10_000)
     assert (True, 8192) == (reader.is_cut, len(reader.body))
+
+
+def test_endless_trailer_ends_the_reading():
+    reader = HttpReader(wants_body=True)
+    assert reader.feed(HEAD + b"Transfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n" + b"A: b\r\n" * 2000)
+    assert (True, b"ok") == (reader.is_cut, reader.body)
 
 
 def test_header_lines_are_limited():

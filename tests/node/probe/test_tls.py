@@ -226,7 +226,7 @@ def test_unreadable_ca_file_is_untried(tmp_path):
 
     result = asyncio.run(main())
     assert (False, False, False) == (result.up, result.answered, result.tried)
-    assert result.evidence.startswith("the CA file cannot be read")
+    assert result.evidence.startswith("cannot read CA certificates from")
 
 
 def test_tls_name():

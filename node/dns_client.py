@@ -1,0 +1,349 @@
+"""Sends plain DNS queries to other servers, and reads their responses as hostile input.
+
+dnslib writes the queries and reads headers and fields. Its own reader of names and records is not used: it rejects
+labels that are not UTF-8, follows pointers by recursion, and does not keep record data in wire format.
+Only lookups through the machine's resolver are left to dnspython, which knows ``resolv.conf``.
+"""
+
+import asyncio
+import ipaddress
+import secrets
+import socket
+import ssl
+import struct
+from dataclasses import dataclass
+from functools import lru_cache
+from typing import NamedTuple
+
+import dns.exception
+import dns.rcode
+import dnslib
+
+from node.zone.name import NAME_BYTES_MAX, Name, iter_labels
+from node.zone.rrset import dnspython_name
+
+ServerAddress = tuple[str, int]
+"""An IP address and a port."""
+
+NOERROR, NXDOMAIN = 0, 3
+UDP_PAYLOAD_BYTES = 1232
+"""Size of a datagram that queries with EDNS permit; it fits into any IPv6 path without fragments."""
+_HEADER_BYTES = 12
+_IN = 1
+_NAPTR = 35
+_OPT = 41
+_CLIENT_SUBNET = 8
+_LABEL_BYTES_MAX = 63
+_POINTER = 0xC0
+_NAME_STEPS_MAX = 50_000
+"""Maximum number of labels and pointers that are read in one response. 64 KiB of A records need about 25,000."""
+_COMPRESSED_NAMES = {
+    **dict.fromkeys(
+        (2, 3, 4, 5, 7, 8, 9, 12, 30, 39), (0, 1)
+    ),  # NS, MD, MF, CNAME, MB, MG, MR, PTR, NXT, DNAME
+    **dict.fromkeys((6, 14, 17), (0, 2)),  # SOA, MINFO, RP
+    **dict.fromkeys((15, 18, 21, 36), (2, 1)),  # MX, AFSDB, RT, KX
+    24: (18, 1),  # SIG
+    26: (2, 2),  # PX
+    33: (6, 1),  # SRV
+    _NAPTR: (4, 1),
+}
+"""Offset and number of the names in record data that a server may have compressed (RFC 3597 section 4)."""
+
+
+class BadResponse(Exception):
+    """A response cannot be read; the message says why."""
+
+
+class LookupFailed(Exception):
+    """The resolver of this machine gave no answer; the message says why."""
+
+
+class Record(NamedTuple):
+    """A record of a response. ``name`` is in lower case, and ``rdata`` is in wire format without compression."""
+
+    name: Name
+    type: int
+    class_: int
+    ttl: int
+    rdata: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class Sections:
+    """The records of a response, and what its OPT record says."""
+
+    answer: list[Record]
+    authority: list[Record]
+    rcode: int
+    """The response code with the upper bits from EDNS (RFC 6891 section 6.1.3)."""
+    subnet_scope: int | None
+    """The prefix length for which the answer holds (RFC 7871 section 6); None without that option."""
+
+
+class Response:
+    """A response whose header has been read. Records cost more, so they are read only on request."""
+
+    def __init__(self, packet: bytes, header: dnslib.DNSHeader, records_offset: int) -> None:
+        self.flags: int = header.bitmap
+        self.rcode: int = header.rcode
+        self.answer_count: int = header.a
+        self._header = header
+        self._packet = packet
+        self._records_offset = records_offset
+
+    @property
+    def has_question(self) -> bool:
+        return bool(self._header.q)
+
+    @property
+    def is_authoritative(self) -> bool:
+        return bool(self._header.aa)
+
+    @property
+    def is_truncated(self) -> bool:
+        return bool(self._header.tc)
+
+    @property
+    def offers_recursion(self) -> bool:
+        return bool(self._header.ra)
+
+    def read_answer(self) -> list[Record]:
+        """Return the answer section, and ignore the rest. Raises ``BadResponse``."""
+        return _RecordReader(self._packet, self._records_offset).read_records(self.answer_count)
+
+    def read_sections(self) -> Sections:
+        """Read the whole response. Raises ``BadResponse``."""
+        reader = _RecordReader(self._packet, self._records_offset)
+        answer = reader.read_records(self.answer_count)
+        authority = reader.read_records(self._header.auth)
+        for record in reader.read_records(self._header.ar):
+            if record.type == _OPT:
+                rcode = (record.ttl >> 24) << 4 | self.rcode
+                return Sections(answer, authority, rcode, _read_subnet_scope(record.rdata))
+        return Sections(answer, authority, self.rcode, None)
+
+
+@lru_cache(maxsize=16_384)
+def build_query(
+    name: Name, type_: int, *, recursion: bool = False, edns: bool = False, client: str | None = None
+) -> bytes:
+    """Return a query with ID 0. ``client`` is an IP address to send as EDNS Client Subnet (RFC 7871)."""
+    question = dnslib.DNSQuestion(dnslib.DNSLabel(list(iter_labels(name))), type_, _IN)
+    query = dnslib.DNSRecord(dnslib.DNSHeader(id=0, bitmap=0, rd=int(recursion)), q=question)
+    options = []
+    if client:
+        address = ipaddress.ip_address(client)
+        family = 1 if address.version == 4 else 2
+        subnet = struct.pack("!HBB", family, address.max_prefixlen, 0) + address.packed
+        options.append(dnslib.EDNSOption(_CLIENT_SUBNET, subnet))
+    if edns or options:
+        query.add_ar(dnslib.EDNS0(udp_len=UDP_PAYLOAD_BYTES, opts=options))
+    return bytes(query.pack())
+
+
+def rcode_to_text(rcode: int) -> str:
+    """Return the mnemonic of a response code, or its number."""
+    return dns.rcode.to_text(dns.rcode.Rcode.make(rcode))
+
+
+def with_random_id(query: bytes) -> bytes:
+    """Return the query with an ID that an attacker cannot predict (RFC 5452 section 4.3)."""
+    return secrets.token_bytes(2) + query[2:]
+
+
+def read_response(packet: bytes, name: Name, type_: int) -> Response | None:
+    """Return the response to this question, or None if the packet is something else. The caller compares the IDs.
+
+    A response without a question is accepted, because many servers send their errors that way.
+    """
+    if len(packet) < _HEADER_BYTES:
+        return None
+    header = dnslib.DNSHeader.parse(dnslib.buffer.Buffer(packet[:_HEADER_BYTES]))
+    if not header.qr or header.q > 1:
+        return None
+    if header.q == 0:
+        return Response(packet, header, _HEADER_BYTES)
+    # Only the name may differ in case. The type must not be lowered with it: HTTPS is 65, the code of "A".
+    name_end = _HEADER_BYTES + len(name)
+    if packet[_HEADER_BYTES:name_end].lower() != name:
+        return None
+    if packet[name_end : name_end + 4] != struct.pack("!HH", type_, _IN):
+        return None
+    return Response(packet, header, name_end + 4)
+
+
+class _RecordReader(dnslib.DNSBuffer):  # type: ignore[misc]  # dnslib has no types
+    """Reads records at a limited cost."""
+
+    def __init__(self, packet: bytes, offset: int) -> None:
+        super().__init__(packet)
+        self.offset = offset
+        self._steps = 0
+
+    def read_records(self, count: int) -> list[Record]:
+        """Read the next records. Raises ``BadResponse``."""
+        records = []
+        try:
+            for _ in range(count):
+                name = Name(self._read_name().lower())
+                type_, class_, ttl, length = self.unpack("!HHIH")
+                if type_ != _OPT and ttl >= 2**31:  # such a TTL counts as zero (RFC 2181 section 8)
+                    ttl = 0
+                records.append(Record(name, type_, class_, ttl, self._read_rdata(type_, length)))
+        except (dnslib.buffer.BufferError, IndexError):
+            raise BadResponse("the response ends within a record") from None
+        return records
+
+    def _read_rdata(self, type_: int, length: int) -> bytes:
+        if type_ not in _COMPRESSED_NAMES:
+            return bytes(self.get(length))
+        end = self.offset + length
+        prefix_bytes, name_count = _COMPRESSED_NAMES[type_]
+        rdata = self.get(prefix_bytes)
+        if type_ == _NAPTR:  # flags, services and regexp come before the name (RFC 3403 section 4.1)
+            for _ in range(3):
+                rdata += self.get(1 + self.data[self.offset])
+        for _ in range(name_count):
+            rdata += self._read_name()
+        if self.offset > end:
+            raise BadResponse("a record of the response is longer than it says")
+        return bytes(rdata + self.get(end - self.offset))
+
+    def _read_name(self) -> bytes:
+        """Return the next name without compression (RFC 1035 section 4.1.4).
+
+        The steps are counted for the whole response. That ends loops of pointers, and also stops thousands of records
+        that each point to the same chain of thousands of pointers.
+        """
+        name = bytearray()
+        position = self.offset
+        end = 0
+        while length := self.data[position]:
+            self._steps += 1
+            if self._steps > _NAME_STEPS_MAX:
+                raise BadResponse("the names of the response have too many labels or pointers")
+            if length >= _POINTER:
+                target = (length - _POINTER) << 8 | self.data[position + 1]
+                if target >= position:
+                    raise BadResponse("a name of the response has a pointer that does not lead back")
+                end = end or position + 2  # the record goes on after the first pointer
+                position = target
+                continue
+            name += self.data[position : position + 1 + length]
+            position += 1 + length
+            if length > _LABEL_BYTES_MAX or len(name) >= NAME_BYTES_MAX:
+                raise BadResponse("a name of the response is too long")
+        self.offset = end or position + 1
+        return bytes(name) + b"\0"
+
+
+def _read_subnet_scope(options: bytes) -> int | None:
+    """Return the scope of EDNS Client Subnet in the data of an OPT record. Raises ``BadResponse``."""
+    buffer = dnslib.buffer.Buffer(options)
+    try:
+        while buffer.remaining():
+            code, length = buffer.unpack("!HH")
+            value = buffer.get(length)
+            if code == _CLIENT_SUBNET:
+                return int(value[3])
+    except (dnslib.buffer.BufferError, IndexError):
+        raise BadResponse("an EDNS option of the response is too short") from None
+    return None
+
+
+async def ask(
+    server: ServerAddress,
+    name: Name,
+    type_: int,
+    timeout_s: float,
+    *,
+    tcp: bool = False,
+    edns: bool = False,
+    client: str | None = None,
+) -> Response:
+    """Query a server over UDP, and over TCP if the response is truncated (RFC 7766 section 5).
+
+    The query asks for recursion, since the server may be a resolver. ``timeout_s`` applies to each transport.
+    Raises ``OSError``, ``TimeoutError`` or ``BadResponse``.
+    """
+    query = with_random_id(build_query(name, type_, recursion=True, edns=edns, client=client))
+    exchange = exchange_tcp if tcp else exchange_udp
+    try:
+        packet = await exchange(query, server, timeout_s)
+    except EOFError:
+        raise BadResponse("the connection was closed without a response") from None
+    response = read_response(packet, name, type_)
+    if response is None or packet[:2] != query[:2]:
+        raise BadResponse("the response does not belong to the query")
+    if response.is_truncated and not tcp:
+        return await ask(server, name, type_, timeout_s, tcp=True, edns=edns, client=client)
+    return response
+
+
+async def exchange_udp(message: bytes, server: ServerAddress, timeout_s: float) -> bytes:
+    """Send a datagram and return the first one with the same ID. Raises ``OSError`` or ``TimeoutError``."""
+    loop = asyncio.get_running_loop()
+    with socket.socket(socket.AF_INET6 if ":" in server[0] else socket.AF_INET, socket.SOCK_DGRAM) as sock:
+        sock.setblocking(False)
+        await loop.sock_connect(sock, server)  # a closed port is an error at once
+        await loop.sock_sendall(sock, message)
+        async with asyncio.timeout(timeout_s):
+            while True:
+                response = await loop.sock_recv(sock, 65_535)
+                if response[:2] == message[:2]:
+                    return response
+                await asyncio.sleep(0)  # during a flood, sock_recv never yields to the timeout or other tasks
+
+
+async def exchange_tcp(
+    message: bytes,
+    server: ServerAddress,
+    timeout_s: float,
+    tls: ssl.SSLContext | None = None,
+    tls_name: str = "",
+) -> bytes:
+    """Send a message over a new connection and return the response (RFC 1035 section 4.2.2).
+
+    Raises ``OSError``, ``TimeoutError`` or ``EOFError``.
+    """
+    async with asyncio.timeout(timeout_s):
+        reader, writer = await asyncio.open_connection(*server, ssl=tls, server_hostname=tls_name or None)
+        try:
+            writer.write(len(message).to_bytes(2, "big") + message)
+            await writer.drain()
+            size = int.from_bytes(await reader.readexactly(2), "big")
+            return await reader.readexactly(size)
+        finally:
+            writer.close()
+
+
+async def resolve_name_servers(zone: Name, timeout_s: float) -> list[Name]:
+    """Return the targets of a zone's NS records from this machine's resolver. Raises ``LookupFailed``."""
+    import dns.asyncresolver  # noqa: PLC0415 - few nodes need its memory
+    import dns.resolver  # noqa: PLC0415
+
+    try:
+        answer = await dns.asyncresolver.Resolver().resolve(dnspython_name(zone), "NS", lifetime=timeout_s)
+    except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
+        return []
+    except (dns.exception.DNSException, OSError) as error:
+        raise LookupFailed(str(error)) from None
+    return [Name(record.target.to_digestable()) for record in answer]
+
+
+async def resolve_parent_servers(zone: Name, count_max: int) -> list[list[str]]:
+    """Return the IP addresses of each name server of the zone above, from this machine's resolver.
+
+    Raises ``LookupFailed``.
+    """
+    import dns.asyncresolver  # noqa: PLC0415 - few nodes need its memory
+
+    try:
+        resolver = dns.asyncresolver.Resolver()
+        parent = await dns.asyncresolver.zone_for_name(dnspython_name(zone).parent(), resolver=resolver)
+        names = [record.target for record in await resolver.resolve(parent, "NS")]
+        answers = await asyncio.gather(*(resolver.resolve_name(name) for name in names[:count_max]))
+    except (dns.exception.DNSException, OSError) as error:
+        raise LookupFailed(str(error)) from None
+    return [list(answer.addresses()) for answer in answers]

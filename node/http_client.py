@@ -1,0 +1,189 @@
+"""Sends HTTP requests to other programs: providers, webhooks, other nodes, identity providers and sources of imports.
+
+``fetch`` uses the transport of requests without a ``Session``. A session follows redirects and takes proxies and
+credentials from the environment, which could send a token to another host. Even with ``allow_redirects=False``, it
+reads the body of a redirect without a limit.
+"""
+
+import contextlib
+import http.client
+import io
+import socket
+import ssl
+import time
+from collections.abc import Mapping
+from contextvars import ContextVar
+from dataclasses import dataclass
+from typing import Any, Literal
+
+import requests
+from requests.adapters import HTTPAdapter
+from requests.auth import AuthBase
+from urllib3.connection import HTTPConnection, HTTPSConnection
+
+_PIECE_BYTES = 65_536
+_deadline_s: ContextVar[float] = ContextVar("deadline_s")
+"""Monotonic time at which the exchange of this thread must end."""
+
+ErrorKind = Literal["timeout", "certificate", "url", "host-name", "not-http", "too-large", "unreachable"]
+
+
+class HttpError(Exception):
+    """No complete response arrived. The message never holds the URL or a header, which may be secret."""
+
+    def __init__(self, kind: ErrorKind, reason: str) -> None:
+        super().__init__(reason)
+        self.kind = kind
+
+
+@dataclass(frozen=True, slots=True)
+class Limits:
+    """What one exchange may cost."""
+
+    deadline_s: float
+    """Seconds for the whole exchange. Only the lookup of the host name cannot be interrupted."""
+    body_bytes: int
+    """Maximum size of the response's body after decompression."""
+    connect_s: float = 5.0
+    """Seconds to wait for the connection."""
+    silence_s: float = 60.0
+    """Seconds to wait for the next bytes of the response."""
+
+
+def fetch(
+    method: str,
+    url: str,
+    limits: Limits,
+    *,
+    headers: Mapping[str, str] | None = None,
+    query: Mapping[str, Any] | None = None,
+    body: bytes | str | None = None,
+    json: Any = None,
+    auth: AuthBase | None = None,
+    tls: ssl.SSLContext | None = None,
+    pool: "ConnectionPool | None" = None,
+    status_only: bool = False,
+) -> requests.Response:
+    """Send one request, and return the response of any status with its ``content`` read. Raises ``HttpError``.
+
+    ``tls`` replaces the CA certificates that come with requests. Without ``pool``, the connection is closed afterwards.
+    With ``status_only``, the body of a success is not read, and that of an error is cut at the limit.
+    """
+    all_headers = requests.utils.default_headers()
+    all_headers["User-Agent"] = "quorumdns"
+    all_headers.update(headers or {})
+    request = requests.Request(method, url, all_headers, data=body, json=json, params=query, auth=auth)
+    timeouts = min(limits.connect_s, limits.deadline_s), min(limits.silence_s, limits.deadline_s)
+    verify: Any = tls or True
+    _deadline_s.set(time.monotonic() + limits.deadline_s)
+    try:
+        with contextlib.ExitStack() as stack:
+            pool = pool or stack.enter_context(contextlib.closing(ConnectionPool()))
+            response = pool.send(request.prepare(), stream=True, timeout=timeouts, verify=verify)
+            stack.enter_context(response)
+            content = _read_body(response, limits.body_bytes, status_only=status_only)
+    except (OSError, ValueError) as error:  # the errors of requests are of type OSError
+        raise _explain(error) from None
+    response._content = content  # noqa: SLF001 - requests has no public way to read a body with a limit
+    return response
+
+
+def _read_body(response: requests.Response, bytes_max: int, *, status_only: bool) -> bytes:
+    if status_only and 200 <= response.status_code < 300:
+        return b""
+    body = bytearray()
+    for piece in response.iter_content(min(_PIECE_BYTES, bytes_max + 1)):
+        body += piece
+        if len(body) > bytes_max:
+            if status_only:
+                return bytes(body[:bytes_max])
+            raise HttpError("too-large", f"the response is larger than {bytes_max // 1024} KiB")
+    return bytes(body)
+
+
+def _explain(error: Exception) -> HttpError:
+    """Name the first cause of an error. requests wraps it several times, in messages that hold the URL."""
+    cause: BaseException | None = error
+    while cause is not None:
+        if isinstance(cause, TimeoutError):
+            return HttpError("timeout", "timed out")
+        if isinstance(cause, ssl.SSLCertVerificationError):
+            return HttpError("certificate", f"invalid certificate: {cause.verify_message}")
+        if isinstance(cause, socket.gaierror):
+            return HttpError("host-name", cause.strerror or "unknown host name")
+        if isinstance(cause, http.client.BadStatusLine) and not isinstance(cause, ConnectionError):
+            return HttpError("not-http", "the response is not valid HTTP")
+        if isinstance(cause, OSError) and cause.strerror and not isinstance(cause, ssl.SSLError):
+            return HttpError("unreachable", cause.strerror.lower())
+        cause = cause.__cause__ or cause.__context__
+    if isinstance(error, requests.exceptions.SSLError):
+        return HttpError("certificate", "the TLS handshake failed")
+    if isinstance(error, requests.exceptions.InvalidURL):
+        return HttpError("url", "the URL is invalid")
+    if isinstance(error, requests.exceptions.InvalidHeader):
+        return HttpError("unreachable", "a header or token has invalid characters")
+    return HttpError("unreachable", "the connection failed")
+
+
+class _DeadlineReader(io.RawIOBase):
+    """Reads from a socket until the deadline.
+
+    The timeout of requests applies to each read. A server that sends one byte of its header every second would never
+    reach it, and would hold a thread for hours.
+    """
+
+    def __init__(self, sock: socket.socket) -> None:
+        self._socket = sock
+        self._stream = sock.makefile("rb", buffering=0)
+        self._silence_s = sock.gettimeout() or float("inf")
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int | None:
+        left_s = _deadline_s.get() - time.monotonic()
+        if left_s <= 0:
+            raise TimeoutError
+        self._socket.settimeout(min(left_s, self._silence_s))
+        return self._stream.readinto(buffer)
+
+    def close(self) -> None:
+        self._stream.close()
+        super().close()
+
+
+class _DeadlineResponse(http.client.HTTPResponse):
+    def __init__(self, sock: socket.socket, *arguments: Any, **options: Any) -> None:
+        super().__init__(sock, *arguments, **options)
+        self.fp.close()
+        self.fp = io.BufferedReader(_DeadlineReader(sock))
+
+
+class _PlainConnection(HTTPConnection):
+    response_class = _DeadlineResponse
+
+
+class _TlsConnection(HTTPSConnection):
+    response_class = _DeadlineResponse
+
+
+class ConnectionPool(HTTPAdapter):
+    """Keeps connections open between calls of ``fetch``. Its ``verify`` is True or an ``SSLContext``."""
+
+    def get_connection_with_tls_context(self, *arguments: Any, **options: Any) -> Any:
+        """Return the connections to one host, which obey the deadline."""
+        connections: Any = super().get_connection_with_tls_context(*arguments, **options)
+        connections.ConnectionCls = _TlsConnection if connections.scheme == "https" else _PlainConnection
+        return connections
+
+    def build_connection_pool_key_attributes(self, request: Any, verify: Any, cert: Any = None) -> Any:
+        """Pass the caller's TLS context to urllib3."""
+        host, options = super().build_connection_pool_key_attributes(request, True, cert)
+        if isinstance(verify, ssl.SSLContext):
+            options["ssl_context"] = verify
+        return host, options
+
+    def cert_verify(self, conn: Any, url: Any, verify: Any, cert: Any) -> None:
+        """Keep requests from adding its own CA certificates to the caller's context."""
+        if not isinstance(verify, ssl.SSLContext):
+            super().cert_verify(conn, url, verify, cert)  # type: ignore[no-untyped-call]

@@ -1,0 +1,93 @@
+"""Plain queries and hostile responses, compared with dnspython."""
+
+import contextlib
+import struct
+
+import dns.edns
+import dns.message
+import dns.rrset
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from node.dns_client import BadResponse, Sections, build_query, read_response
+from node.zone.name import from_text
+from node.zone.rrset import A
+
+NAME = from_text("www.example.org")
+FIRST_RECORD = 12 + len(NAME) + 4
+FIELDS = struct.pack("!HHIH", A, 1, 60, 4) + bytes(4)
+
+
+def pointer(offset: int) -> bytes:
+    return (0xC000 | offset).to_bytes(2)
+
+
+def read(records: bytes, count: int = 1) -> Sections:
+    header = struct.pack("!6H", 0, 0x8400, 1, count, 0, 0)
+    response = read_response(header + build_query(NAME, A)[12:] + records, NAME, A)
+    assert response is not None
+    return response.read_sections()
+
+
+def test_query_with_any_bytes_and_client_subnet() -> None:
+    name = from_text(r"\255\..example.org")
+    query = dns.message.from_wire(build_query(name, 65, recursion=True, client="2001:db8::1"))
+    assert (name, 65, 0x0100) == (query.question[0].name.to_wire(), query.question[0].rdtype, query.flags)
+    assert [dns.edns.ECSOption("2001:db8::1", 128)] == list(query.options)
+
+
+@pytest.mark.parametrize(
+    ("type_", "text"),
+    [
+        ("CNAME", r"\255.example.org."),
+        ("MX", "1 Mail.example.org."),
+        ("SOA", "ns.example.org. me.ns.example.org. 1 2 3 4 5"),
+        ("SRV", "1 2 3 sip.example.org."),
+        ("NAPTR", '1 2 "s" "SIP+D2U" "" sip.example.org.'),
+        ("TXT", '"a" "b"'),
+    ],
+)
+def test_compressed_response_is_read_as_dnspython_wrote_it(type_: str, text: str) -> None:
+    rrset = dns.rrset.from_text("WWW.example.org.", 60, "IN", type_, text)
+    message = dns.message.make_response(dns.message.make_query("WWW.example.org.", type_))
+    message.answer.append(rrset)
+    message.use_edns(options=[dns.edns.ECSOption("192.0.2.0", 24, 20)])
+    message.set_rcode(23)
+    response = read_response(message.to_wire(), NAME, rrset.rdtype)
+    assert response is not None
+    assert Sections([(NAME, rrset.rdtype, 1, 60, rrset[0].to_wire())], [], 23, 20) == response.read_sections()
+
+
+@pytest.mark.parametrize(
+    ("record", "reason"),
+    [
+        (pointer(FIRST_RECORD) + FIELDS, "does not lead back"),
+        (b"\1a" + pointer(FIRST_RECORD) + FIELDS, "too long"),
+        (b"\x40" + bytes(65) + FIELDS, "too long"),
+        (pointer(12) + FIELDS[:-1], "ends within a record"),
+        (pointer(12) + struct.pack("!HHIH", 5, 1, 60, 1) + pointer(12), "longer than it says"),
+    ],
+)
+def test_damaged_record(record: bytes, reason: str) -> None:
+    with pytest.raises(BadResponse, match=reason):
+        read(record)
+
+
+def test_largest_honest_response_is_read() -> None:
+    assert 4000 == len(read((pointer(12) + FIELDS) * 4000, 4000).answer)
+
+
+def test_many_records_behind_a_chain_of_pointers_are_refused() -> None:
+    """Following all of them would take 24 million steps."""
+    start = FIRST_RECORD + 12
+    chain = pointer(12) + b"".join(pointer(start + 2 * link) for link in range(8000))
+    holder = pointer(12) + struct.pack("!HHIH", 10, 1, 60, len(chain)) + chain
+    with pytest.raises(BadResponse, match="too many labels or pointers"):
+        read(holder + (pointer(start + 16_000) + FIELDS) * 3000, 3001)
+
+
+@given(st.sampled_from([1, 5, 6, 35, 41]), st.integers(0, 40), st.binary(max_size=60), st.integers(1, 3))
+def test_any_bytes_raise_only_bad_response(type_: int, length: int, rest: bytes, count: int) -> None:
+    with contextlib.suppress(BadResponse):
+        assert count == len(read(pointer(12) + struct.pack("!HHIH", type_, 1, 0, length) + rest, count).answer)

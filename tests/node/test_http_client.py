@@ -1,0 +1,98 @@
+"""Outgoing HTTP: limits for hostile servers, and what is never sent."""
+
+import contextlib
+import gzip
+import socketserver
+import threading
+import time
+from collections.abc import Iterator
+
+import pytest
+
+from node.http_client import ConnectionPool, HttpError, Limits, fetch
+
+OK = b"HTTP/1.1 200 OK\r\n"
+LIMITS = Limits(deadline_s=60, body_bytes=4096, connect_s=60)
+
+
+@contextlib.contextmanager
+def serving(response: bytes, endless: bytes = b"") -> Iterator[tuple[str, list[int]]]:
+    """Yield a URL, and the client port of each request. ``endless`` is repeated after the response."""
+    ports: list[int] = []
+
+    class Handler(socketserver.StreamRequestHandler):
+        def handle(self) -> None:
+            with contextlib.suppress(OSError):
+                for line in self.rfile:
+                    if line == b"\r\n":
+                        ports.append(self.client_address[1])
+                        self.wfile.write(response)
+                        while endless:
+                            self.wfile.write(endless)
+                            time.sleep(0.01)  # the server's slowness, not the test's waiting
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        try:
+            yield f"http://127.0.0.1:{server.server_address[1]}/hidden", ports
+        finally:
+            server.shutdown()
+
+
+@pytest.mark.parametrize("start", [OK + b"A: ", OK + b"\r\n"], ids=["header", "body"])
+def test_deadline_ends_a_dripping_response(start: bytes) -> None:
+    with serving(start, b"x") as (url, _), pytest.raises(HttpError) as caught:
+        fetch("GET", url, Limits(deadline_s=0.3, body_bytes=1_000_000))
+    assert "timeout" == caught.value.kind
+
+
+@pytest.mark.parametrize(
+    ("start", "endless"),
+    [
+        (OK + b"\r\n", b"x" * 1024),
+        (b"HTTP/1.1 302 Found\r\nLocation: /\r\n\r\n", b"x" * 1024),
+        (OK + b"Content-Encoding: gzip\r\n\r\n", gzip.compress(bytes(10_000)) * 200),
+    ],
+    ids=["plain", "redirect", "compressed"],
+)
+def test_body_size_is_limited(start: bytes, endless: bytes) -> None:
+    with serving(start, endless) as (url, _), pytest.raises(HttpError, match="larger than 4 KiB"):
+        fetch("GET", url, LIMITS)
+
+
+@pytest.mark.parametrize(("status", "content"), [(200, b""), (500, b"x" * 4096)], ids=["success", "error"])
+def test_status_only_needs_no_end_of_the_body(status: int, content: bytes) -> None:
+    with serving(b"HTTP/1.1 %d Text\r\n\r\n" % status, b"x" * 1024) as (url, _):
+        response = fetch("GET", url, LIMITS, status_only=True)
+    assert (status, content) == (response.status_code, response.content)
+
+
+def test_redirects_and_proxies_are_not_used(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("http_proxy", "http://127.0.0.1:1")
+    monkeypatch.setenv("no_proxy", "")
+    with serving(b"HTTP/1.1 302 Found\r\nLocation: /\r\nContent-Length: 0\r\n\r\n") as (url, ports):
+        assert 302 == fetch("GET", url, LIMITS).status_code
+    assert 1 == len(ports)
+
+
+def test_pool_reuses_its_connection() -> None:
+    with (
+        serving(OK + b"Content-Length: 2\r\n\r\nok") as (url, ports),
+        contextlib.closing(ConnectionPool()) as pool,
+    ):
+        assert [b"ok", b"ok"] == [fetch("GET", url, LIMITS, pool=pool).content for _ in range(2)]
+    assert ports[0] == ports[1]
+
+
+@pytest.mark.parametrize(
+    ("url", "token", "reason"),
+    [
+        ("http://127.0.0.1:1/hidden", "a", "connection refused"),
+        ("http://127.0.0.1:1/", "hidden\nb", "a header or token has invalid characters"),
+        ("http://[hidden/", "a", "the URL is invalid"),
+    ],
+)
+def test_errors_hold_no_secrets(url: str, token: str, reason: str) -> None:
+    with pytest.raises(HttpError) as caught:
+        fetch("GET", url, LIMITS, headers={"Authorization": token})
+    assert reason == str(caught.value)

@@ -1,1 +1,5 @@
-"""Notifications of committed events by webhook, chat, program or mail."""
+"""Notifications by webhook, chat, program or mail.
+
+``notifier`` sends the events of the log, in the order that ``schedule`` decides. ``problems`` and ``alarms`` send the
+problems of the status, which must also work without a quorum.
+"""

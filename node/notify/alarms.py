@@ -26,9 +26,12 @@ from node.text import one_line
 logger = structlog.get_logger()
 
 ROUNDS_PER_RANK = 4
-"""Each node waits so much longer than the one before it: time for one attempt, and to learn of it."""
+"""Rounds that each node waits longer than the one before it: time for one attempt, and to learn of it."""
 ENDED_ROUNDS = 720
-"""An ended alarm is shared and sent for an hour. It is kept twice as long, or nodes would pass it back and forth."""
+"""Rounds for which an ended alarm is shared and sent: an hour.
+
+It is kept twice as long, or nodes would pass it back and forth.
+"""
 SHARED_MAX = 200
 TEXT_CHARACTERS_MAX = 400
 _HAVE_EVENTS = frozenset(
@@ -38,11 +41,11 @@ _HAVE_EVENTS = frozenset(
 _EVENT_NAMES = {"no_quorum": ("quorum.lost", "quorum.restored"), "node_unreachable": ("node.down", "node.up")}
 _OTHER_EVENT_NAMES = ("problem.started", "problem.ended")
 _EVENT_LIST = ""
-"""Stands for ``qdns event list`` among the names of receivers."""
+"""This name stands for ``qdns event list`` among the names of receivers."""
 
 Send = Callable[[Receiver, Sequence[Notification], str], Awaitable[str]]
 RecordNode = Callable[[str, bool, str], Awaitable[bool]]
-"""(node, whether it is up, text) -> whether the log has the event now."""
+"""A function that gets a node, whether it is up, and a text, and returns whether the log has the event now."""
 
 
 class Alarm(msgspec.Struct, frozen=True):
@@ -51,13 +54,13 @@ class Alarm(msgspec.Struct, frozen=True):
     code: str
     subject: str
     severity: Literal["warning", "critical"]
-    """The highest so far, so that the end reaches all receivers that got the beginning."""
+    """The highest severity so far, so that the end reaches all receivers that got the beginning."""
     text: str
     command: str
     node: str
     """The node that raised or ended it."""
     version: int
-    """Grows with each change; of two alarms for one problem, the higher one counts."""
+    """The version grows with each change; of two alarms for one problem, the higher one counts."""
     at_ms: int
     index: int
     is_service: bool = False
@@ -90,7 +93,7 @@ class ClusterView:
 
 @dataclass(slots=True)
 class _Delivery:
-    """Sending to one receiver."""
+    """The state of sending alarms to one receiver."""
 
     task: "asyncio.Task[None] | None" = None
     failures: int = 0
@@ -117,7 +120,7 @@ class Alarms:
         self._wall_ms = wall_ms
         self._round = 0
         self._alarms: dict[ProblemKey, Alarm] = {}
-        self._known_since: dict[ProblemKey, int] = {}
+        self._learned_in_round: dict[ProblemKey, int] = {}
         """The round in which this node learned of the present version of each alarm."""
         self._deliveries: dict[str, _Delivery] = {}
 
@@ -143,7 +146,7 @@ class Alarms:
                 self._raise(tracked.problem, view)
         for key, alarm in list(self._alarms.items()):
             if alarm.has_ended and self._age(alarm) > 2 * ENDED_ROUNDS:
-                del self._alarms[key], self._known_since[key]
+                del self._alarms[key], self._learned_in_round[key]
             elif self._should_end(alarm, view):
                 self._end(alarm, view)
         self._start_deliveries(view)
@@ -158,7 +161,7 @@ class Alarms:
     # --- the list ---------------------------------------------------------------------------------
 
     def _age(self, alarm: Alarm) -> int:
-        return self._round - self._known_since[alarm.key]
+        return self._round - self._learned_in_round[alarm.key]
 
     def _recent(self) -> list[Alarm]:
         return [
@@ -166,14 +169,18 @@ class Alarms:
         ]
 
     def _merge(self, alarm: Alarm) -> None:
-        known = self._alarms.get(alarm.key)
-        if known is None or (alarm.version, alarm.node) > (known.version, known.node):
-            self._alarms[alarm.key], self._known_since[alarm.key] = alarm, self._round
-        elif (alarm.version, alarm.node) == (known.version, known.node):
-            self._alarms[alarm.key] = replace(known, delivered=known.delivered | alarm.delivered)
+        """Keep the newer version of an alarm. Copies of one version add up who has received it."""
+        stored = self._alarms.get(alarm.key)
+        if stored is None or (alarm.version, alarm.node) > (stored.version, stored.node):
+            self._alarms[alarm.key], self._learned_in_round[alarm.key] = alarm, self._round
+        elif (alarm.version, alarm.node) == (stored.version, stored.node):
+            self._alarms[alarm.key] = replace(stored, delivered=stored.delivered | alarm.delivered)
 
     def _next_version(self, key: ProblemKey) -> int:
-        """The clock only keeps versions unique after all nodes have forgotten an alarm; a wrong one does no harm."""
+        """Return a version above the stored one.
+
+        The clock only keeps versions unique after all nodes have forgotten an alarm; a wrong clock does no harm.
+        """
         return max(self._wall_ms(), self._alarms[key].version + 1 if key in self._alarms else 0)
 
     def _should_raise(self, problem: SeenProblem, view: ClusterView) -> bool:
@@ -204,7 +211,10 @@ class Alarms:
         self._merge(alarm)
 
     def _should_end(self, alarm: Alarm, view: ClusterView) -> bool:
-        """Nodes see different problems. If any node could end an alarm, the one that sees it would raise it again."""
+        """Return whether this node ends an alarm: it raised it, or it takes over from a node that is gone.
+
+        Nodes see different problems. If any node could end an alarm, the one that sees it would raise it again.
+        """
         tracker = self._tracker
         if (
             alarm.has_ended
@@ -244,12 +254,14 @@ class Alarms:
                 del self._deliveries[name]
                 faults.end("receiver_failing", name)
             elif self._round >= delivery.next_round:
-                work = (
-                    self._record(due) if name == _EVENT_LIST else self._deliver(receivers[name], due, delivery)
-                )
+                if name == _EVENT_LIST:
+                    work = self._record(due)
+                else:
+                    work = self._deliver(receivers[name], due, delivery)
                 delivery.task = start_task(work, "sends notifications of problems")
 
     def _may_send(self, alarm: Alarm, view: ClusterView) -> bool:
+        """The node that raised or ended an alarm sends it at once; the others wait in the order of their ranks."""
         if not alarm.has_ended and alarm.key not in self._tracker.tracked:
             return False
         return alarm.node == self._node or self._age(alarm) >= (view.rank + 1) * ROUNDS_PER_RANK
@@ -326,7 +338,9 @@ def _describe(alarm: Alarm) -> str:
 def alarm_event(alarm: Alarm) -> Event:
     """Return the event that receivers get; it is the same whichever node sends it."""
     started, ended = _EVENT_NAMES.get(alarm.code, _OTHER_EVENT_NAMES)
-    subject = (alarm.subject or "cluster") if alarm.code in _EVENT_NAMES else f"{alarm.code} {alarm.subject}"
+    subject = f"{alarm.code} {alarm.subject}"
+    if alarm.code in _EVENT_NAMES:  # the name of the event already says what the problem is
+        subject = alarm.subject or "cluster"
     data = {
         "key": "-".join(filter(None, (alarm.code, alarm.subject, str(alarm.version)))),
         "code": alarm.code,

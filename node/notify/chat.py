@@ -24,7 +24,7 @@ _SERVICES = (
     "pagerduty", "pover", "rocket", "rockets", "signal", "signals", "slack", "splunk", "tgram", "workflows", "wxteams",
     "zulip",
 )  # fmt: skip
-"""Others read local files or reach the machine itself: who has an API token must not get there."""
+"""The permitted services. Others read local files or reach the machine itself, which an API token must not allow."""
 _threads = ThreadPoolExecutor(2, thread_name_prefix="notify-chat")
 
 
@@ -40,7 +40,7 @@ def _library() -> ModuleType:
 
 
 def service_name(url: str) -> str:
-    """Return the name of the service that a URL belongs to; empty if there is none. Takes long the first time."""
+    """Return the name of the service that a URL belongs to; empty if there is none. The first call is slow."""
     service = _library().Apprise.instantiate(url)
     return "" if service is None else str(service.service_name)
 
@@ -70,8 +70,10 @@ def _send(url: str, notification: Notification) -> str:
     )
     if result:
         return str(receiver[0].service_name)
-    reasons = [entry.message for each in result.results for entry in each.logs()]
-    reason = reasons[-1] if reasons else "the service does not answer in time"
+    reason = "the service does not answer in time"
+    for attempt in result.results:
+        for entry in attempt.logs():
+            reason = entry.message  # the last entry says why Apprise gave up
     for part in _secret_parts(url):
         reason = reason.replace(part, "...")
     raise NotificationError(one_line(reason, _REPLY_CHARACTERS_MAX))
@@ -94,6 +96,7 @@ def _type(notification: Notification) -> str:
 
 
 def _secret_parts(url: str) -> Iterator[str]:
+    """Yield the parts of a URL that are long enough to be a token."""
     for sign in ":?&=@":
         url = url.replace(sign, "/")
     return (part for part in url.split("/") if len(part) >= _SECRET_CHARACTERS_MIN)

@@ -18,6 +18,7 @@ _REPLY_CHARACTERS_MAX = 120
 
 
 async def send_mail(channel: Mail, notifications: Sequence[Notification]) -> str:
+    """Send the notifications in one mail; return a text for the log. Raises ``NotificationError``."""
     import aiosmtplib  # noqa: PLC0415 - few nodes need its memory
 
     try:
@@ -38,7 +39,7 @@ async def send_mail(channel: Mail, notifications: Sequence[Notification]) -> str
     except TimeoutError:
         raise NotificationError("the mail server does not answer in time") from None
     except aiosmtplib.SMTPRecipientsRefused as error:
-        raise _refusal(each.recipient for each in error.recipients) from None
+        raise _refusal(refusal.recipient for refusal in error.recipients) from None
     except aiosmtplib.SMTPResponseException as error:
         reply = one_line(error.message, _REPLY_CHARACTERS_MAX)
         raise NotificationError(f"the mail server said {error.code}: {reply}") from None
@@ -58,6 +59,7 @@ def _refusal(recipients: Iterable[str]) -> NotificationError:
 
 
 def build_message(channel: Mail, notifications: Sequence[Notification]) -> EmailMessage:
+    """Return a mail whose ID depends only on the notifications, so that a duplicate can be dropped."""
     first = notifications[0]
     message = EmailMessage()
     message["From"] = channel.sender
@@ -67,7 +69,7 @@ def build_message(channel: Mail, notifications: Sequence[Notification]) -> Email
     message["Date"] = format_datetime(datetime.fromtimestamp(first.event.at_ms / 1000, UTC))
     message["Message-ID"] = f"<{first.key}.{len(notifications)}@{first.cluster}.quorumdns.invalid>"
     message["Auto-Submitted"] = "auto-generated"  # RFC 3834
-    message.set_content("\n".join(_paragraph(each) for each in notifications))
+    message.set_content("\n".join(_paragraph(notification) for notification in notifications))
     return message
 
 

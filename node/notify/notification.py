@@ -114,13 +114,14 @@ NAMES: tuple[str, ...] = tuple(sorted({*_PROBLEMS, *_RESOLVED, *_OTHERS}))
 
 
 def event_name(event: Event) -> str:
+    """Return the name by which receivers subscribe to an event."""
     return f"endpoint.{event.data.get('after', '')}" if event.kind == "verdict.changed" else event.kind
 
 
 def event_severity(event: Event) -> Severity:
     """Return the severity of the event; ``info`` for unknown ones."""
     name = event_name(event)
-    if event.data.get("severity") == "critical":  # of a problem of the status
+    if event.data.get("severity") == "critical":  # an alarm brings the severity of its problem
         return "critical"
     if name in _PROBLEMS:
         return _PROBLEMS[name][0]
@@ -128,6 +129,7 @@ def event_severity(event: Event) -> Severity:
 
 
 def event_phase(event: Event) -> Phase:
+    """Return whether an event begins a problem, resolves one, or is another change."""
     name = event_name(event)
     if name in _PROBLEMS or _needs_attention(event):
         return "problem"
@@ -175,8 +177,12 @@ class Notification:
     def text(self) -> str:
         """What happened, by whom and why."""
         event = self.event
-        by = f"   by {event.actor}" if event.actor else ""
-        return f"{event.text}{by}" + (f" ({event.reason})" if event.reason else "")
+        text = event.text
+        if event.actor:
+            text += f"   by {event.actor}"
+        if event.reason:
+            text += f" ({event.reason})"
+        return text
 
     @property
     def incident(self) -> str:
@@ -190,6 +196,7 @@ class Notification:
         return datetime.fromtimestamp(self.event.at_ms / 1000, UTC).isoformat(timespec="milliseconds")
 
     def body(self) -> dict[str, Any]:
+        """Return the JSON object that webhooks and programs get."""
         event = self.event
         return {
             "id": self.key,
@@ -208,6 +215,7 @@ class Notification:
         }
 
     def data(self) -> bytes:
+        """Return ``body`` as UTF-8; every node makes the same bytes."""
         return json.dumps(self.body(), ensure_ascii=False, sort_keys=True).encode()
 
 

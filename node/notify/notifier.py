@@ -46,7 +46,7 @@ Propose = Callable[[Command], Awaitable[Outcome]]
 Send = Callable[[Receiver, Sequence[Notification], str], Awaitable[str]]
 
 _POLL_S = 1.0
-"""Reachability of nodes changes without a log entry, so it is polled."""
+"""Maximum seconds between two steps: the reachability of nodes changes without a log entry."""
 _CRASH_RETRY_S = 5.0
 _PERMANENT_FAILURES_MAX = 3
 """Attempts before a permanently rejected notification is abandoned."""
@@ -92,15 +92,15 @@ class Notifier:
 
     def _start_receiver(self, receiver: Receiver) -> None:
         wake = self._wakes[receiver.name] = asyncio.Event()
-        follow = self._run_receiver(ReceiverSchedule(receiver), wake)
-        self._tasks[receiver.name] = start_task(follow, f"notifies {receiver.name}")
+        work = self._run_receiver(ReceiverSchedule(receiver), wake)
+        self._tasks[receiver.name] = start_task(work, f"notifies {receiver.name}")
 
     def reload(self, settings: NotifierSettings) -> None:
         """Use the new receivers; unchanged ones are not interrupted."""
         before, self._settings = self._settings.receivers, settings
         if not self._running:
             return
-        for name in [name for name, each in before.items() if settings.receivers.get(name) != each]:
+        for name in [name for name, old in before.items() if settings.receivers.get(name) != old]:
             del self._wakes[name]
             self._tasks.pop(name).cancel()
         for name, receiver in settings.receivers.items():
@@ -117,15 +117,16 @@ class Notifier:
         await asyncio.gather(*tasks, return_exceptions=True)
 
     def state_changed(self) -> None:
+        """Look for new events; call it in the event loop after every change."""
         for wake in self._wakes.values():
             wake.set()
 
     def status(self) -> tuple[ReceiverStatus, ...]:
         """Return all receivers, sorted by name."""
-        known, receivers = self._state().receivers, sorted(self._settings.receivers.items())
+        progress, receivers = self._state().receivers, sorted(self._settings.receivers.items())
         return tuple(
-            ReceiverStatus(name, type(each.channel).__name__.lower(), each.address, known.get(name))
-            for name, each in receivers
+            ReceiverStatus(name, type(receiver.channel).__name__.lower(), receiver.address, progress.get(name))
+            for name, receiver in receivers
         )
 
     async def test(self, name: str, text: str) -> str | None:
@@ -191,6 +192,7 @@ class Notifier:
         logger.info(
             "notification.sent", receiver=name, id=notifications[0].key, count=len(notifications), detail=detail
         )
+        # If the report is lost, the next step repeats only the report, and the receiver gets no duplicate.
         schedule.unreported = (step.next, detail)
         await self._report_accepted(schedule)
 

@@ -15,14 +15,14 @@ logger = structlog.get_logger()
 
 ROUND_S = 5.0
 ROUNDS_TO_BEGIN = {"critical": 3, "warning": 5}
-"""An election or the restart of a node is over sooner."""
+"""Rounds in which a problem must be seen before it begins. An election or the restart of a node is over sooner."""
 ROUNDS_TO_END = 3
 START_ROUNDS = 6
-"""Nothing begins or ends in the first rounds of a process: the nodes of a cluster start one after the other."""
+"""Rounds after the start of a process in which nothing begins or ends: nodes start one after the other."""
 SUBJECTS_MAX = 10
-"""Problems with one code that are followed one by one. All further ones are a single problem."""
+"""Maximum number of problems with one code that are followed one by one."""
 OTHERS = "others"
-"""The subject of that problem."""
+"""The subject of the single problem that stands for all those beyond ``SUBJECTS_MAX``."""
 _STATUS_UNKNOWN = ("node_unreachable", "node_status_unknown")
 
 ProblemKey = tuple[str, str]
@@ -52,7 +52,7 @@ class TrackedProblem:
     problem: SeenProblem
     rounds_seen: int = 0
     rounds_absent: int = 0
-    """In a row. A problem that comes and goes keeps its ``rounds_seen``, so it begins once and then lasts."""
+    """Consecutive rounds without it. A problem that comes and goes keeps its ``rounds_seen``, so it begins only once."""
     rounds_begun: int = 0
     """Rounds in which it was seen since it began, or became critical; 0 before it begins."""
 
@@ -99,13 +99,13 @@ class ProblemTracker:
             tracked.rounds_begun += 1
         elif not self.is_starting and tracked.rounds_seen >= ROUNDS_TO_BEGIN[problem.severity]:
             tracked.rounds_begun = 1
-            write = logger.error if problem.severity == "critical" else logger.warning
-            write("problem.started", code=problem.code, subject=problem.subject, text=problem.text)
+            log = logger.error if problem.severity == "critical" else logger.warning
+            log("problem.started", code=problem.code, subject=problem.subject, text=problem.text)
 
     def _limit(self, problems: list[SeenProblem]) -> Iterator[SeenProblem]:
         """Yield at most ``SUBJECTS_MAX`` problems of a code, and one for the rest. Tracked ones keep their place."""
         counts = Counter(code for code, subject in self.tracked if subject != OTHERS)
-        rest = []
+        surplus = []
         for problem in problems:
             if problem.key in self.tracked:
                 yield problem
@@ -113,8 +113,8 @@ class ProblemTracker:
                 counts[problem.code] += 1
                 yield problem
             else:
-                rest.append(replace(problem, subject=OTHERS))
-        yield from _merge(rest)
+                surplus.append(replace(problem, subject=OTHERS))
+        yield from _merge(surplus)
 
 
 def _merge(problems: Iterable[SeenProblem]) -> list[SeenProblem]:
@@ -125,5 +125,7 @@ def _merge(problems: Iterable[SeenProblem]) -> list[SeenProblem]:
     merged = []
     for _, alike in sorted(by_key.items()):
         worst = max(alike, key=lambda problem: problem.severity == "critical")
-        merged.append(replace(worst, text=f"{worst.text} (and {len(alike) - 1} more)") if alike[1:] else worst)
+        if len(alike) > 1:
+            worst = replace(worst, text=f"{worst.text} (and {len(alike) - 1} more)")
+        merged.append(worst)
     return merged

@@ -57,6 +57,7 @@ def _environment(notification: Notification) -> Mapping[str, str]:
 
 
 def _clean(text: str) -> str:
+    """Return a text that an environment variable can hold: without NUL or lone surrogates."""
     return text.replace("\x00", "").encode("utf-8", "replace").decode()
 
 

@@ -36,6 +36,7 @@ class MaintenanceHistory:
     def __init__(self) -> None:
         self._next = 0
         self._changes: dict[str, list[tuple[int, bool]]] = {}
+        """By service: the numbers of the events that began (True) or ended (False) a maintenance."""
 
     def covers(self, state: State, service: str, number: int) -> bool:
         """Return whether the service was in maintenance at the event with this number."""
@@ -50,7 +51,7 @@ class MaintenanceHistory:
 
     def _read_events(self, state: State) -> None:
         first = first_number(state)
-        if self._next > state.events_next:
+        if self._next > state.events_next:  # the State was replaced by one with fewer events
             self._next, self._changes = 0, {}
         for number in range(max(self._next, first), state.events_next):
             event = state.events.get(number)
@@ -73,18 +74,23 @@ class MaintenanceHistory:
     @staticmethod
     def _is_in_maintenance(state: State, service: str) -> bool:
         try:
-            known = state.services.get(from_text(service))
+            service_state = state.services.get(from_text(service))
         except BadName:
             return False
-        return known is not None and known.maintenance is not None and known.maintenance.active
+        return (
+            service_state is not None
+            and service_state.maintenance is not None
+            and service_state.maintenance.active
+        )
 
 
 def first_number(state: State) -> int:
+    """Return the number of the oldest event that the State still has."""
     return max(0, state.events_next - len(state.events))
 
 
 def is_subscribed(subscription: Subscription, event: Event) -> bool:
-
+    """Return whether an event has the severity, service and name that a receiver asks for."""
     if SEVERITIES.index(event_severity(event)) < SEVERITIES.index(subscription.severity):
         return False
     if subscription.services and not matches(subscription.services, event.data.get("service", "").rstrip(".")):
@@ -137,10 +143,10 @@ class ReceiverSchedule:
     searched_until: int = 0
     """There are no matching events between the receiver's progress and this number."""
     due: tuple[int, ...] | None = None
-    """Identifies the step that is due and its failures; None without one."""
+    """Numbers that identify the step that is due; when they change, ``due_since`` starts again. None without a step."""
     due_since: float = 0.0
     unreported: tuple[int, str] | None = None
-    """Accepted by the receiver, but not yet recorded in the log."""
+    """Progress and reply of a delivery that the receiver accepted, but the log does not have yet."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,10 +170,12 @@ def next_step(
     maintenances: MaintenanceHistory,
     now: float,
 ) -> Step:
+    """Return this node's next step for a receiver. ``now`` and the step's time are the event loop's seconds."""
     members = tuple(member.name for member in state.members)
     if node not in members:
         return Step("none", now)
     progress = state.receivers.get(schedule.receiver.name)
+    # Each node gives those before it time to act. Their report changes the progress, which restarts the wait.
     waits_s = settings.takeover_s * _earlier_nodes(members, schedule.receiver.name, progress, node, reachable)
     if progress is None:
         return Step("begin", _due_since(schedule, (-1,), now) + waits_s)
@@ -177,7 +185,7 @@ def next_step(
     if goal <= progress.next:
         schedule.due = None
         return Step("none", now)
-    if not events:
+    if not events:  # only events for others have come; record that rarely, as it costs a log entry
         since = _due_since(schedule, (progress.next,), now)
         return Step("skip", since + waits_s + settings.skip_every_s, goal)
     since = _due_since(schedule, (progress.next, schedule.searched_until, progress.failures), now)
@@ -218,7 +226,7 @@ def _due(
     since = progress.next
     missed = missed_event(state, since)
     if missed is not None:
-        return (missed,), state.events_next - len(state.events)
+        return (missed,), first_number(state)
     schedule.searched_until = min(max(schedule.searched_until, since), state.events_next)
     limit = settings.batch_max if isinstance(schedule.receiver.channel, Mail) else 1
     events: list[Event] = []

@@ -40,6 +40,7 @@ def combine_results(check: Check, results: Sequence[ProbeResult]) -> ProbeResult
     counted = [(part, result) for part, result in parts if not part.observe_only]
     needed = check.min_passing or len(counted)
     up = _is_up(counted, needed)
+    # The result counts only if it would be the same had the parts that could not run passed.
     tried = up == _is_up([(part, _assume_passed(result)) for part, result in counted], needed)
     return ProbeResult(
         up,
@@ -72,15 +73,16 @@ def _evidence(
 
 
 def _label(check: Check) -> str:
-    what = check.command or (str(check.port) if check.port else "")
-    return f"{check.kind} {what}:" if what else f"{check.kind}:"
+    if check.command:
+        return f"{check.kind} {check.command}:"
+    return f"{check.kind} {check.port}:" if check.port else f"{check.kind}:"
 
 
 _TICK_S = 0.025
 _LAG_SHARE_MIN = 0.1
 """Share of the timeout by which the event loop may lag without an extension."""
 _LAG_SHARE_MAX = 0.8
-"""With a greater lag, the node is too busy to check."""
+"""Share of the time for which the event loop may be blocked before the node counts as too busy to check."""
 
 
 class NodeTooBusy(TimeoutError):
@@ -152,6 +154,7 @@ class Deadline:
         assert self._task is not None
         self._timer.cancel()
         self._lag.end()
+        # As in asyncio.timeout: if somebody else has cancelled the task, too, their cancellation goes on.
         if self._has_expired and self._task.uncancel() == 0 and kind is asyncio.CancelledError:
             raise (NodeTooBusy if self._is_starved else TimeoutError) from error
 
@@ -188,11 +191,11 @@ class ProbeResources:
         self.exec_checks = dict(exec_checks or {})
         """Command lines of exec checks by name, from this node's configuration."""
         self.heartbeats = heartbeats
-        """None without a running node."""
+        """The heartbeats that this node has received; None without a running node."""
         self.lag = LoopLag()
         self.patterns = Patterns()
         self.limited_patterns = Patterns()
-        """Has its own worker, so that the patterns of limited clients delay no others."""
+        """The patterns of limited clients have their own worker, so that they delay no others."""
         self.sessions = Sessions(clock_s)
         """TLS sessions for resumption."""
         self._ca_file = ca_file
@@ -210,6 +213,7 @@ class ProbeResources:
         certificate: ClientCertificate | None = None,
     ) -> Tls:
         """Return the TLS settings for ``host``. Raises ``OSError`` if a file cannot be read."""
+        # The key has only the paths, so that a renewed certificate replaces the context of the old one.
         key = verify, protocols, certificate and (certificate.cert, certificate.key)
         if key not in self._contexts or self._contexts[key][0] != certificate:
             retry_at_s, message = self._context_errors.get(key, (0.0, ""))
@@ -253,11 +257,11 @@ async def run(
     """
     if resources is not None:
         return await _run(check, fqdn, address, timeout_s, resources, resume)
-    own = ProbeResources()
+    own_resources = ProbeResources()
     try:
-        return await _run(check, fqdn, address, timeout_s, own, resume)
+        return await _run(check, fqdn, address, timeout_s, own_resources, resume)
     finally:
-        await own.close()
+        await own_resources.close()
 
 
 async def _run(
@@ -274,26 +278,26 @@ async def _run(
     try:
         async with Deadline(timeout_s, resources.lag):
             evidence = await _probe(check, fqdn, address, resources, progress, resume)
-        up, failure = True, ProbeFailed(evidence)
+        up, outcome = True, ProbeFailed(evidence)  # not raised: it only carries the evidence
     except ProbeFailed as error:
-        failure = error
+        outcome = error
     except NodeTooBusy:
-        failure = ProbeFailed("this node is too busy to check", answered=progress.answered, tried=False)
+        outcome = ProbeFailed("this node is too busy to check", answered=progress.answered, tried=False)
     except TimeoutError:
         evidence = f"{progress.missing} within {round(timeout_s * 1000)} ms"
-        failure = ProbeFailed(evidence, answered=progress.answered, tried=not progress.is_own_work)
+        outcome = ProbeFailed(evidence, answered=progress.answered, tried=not progress.is_own_work)
     except OSError as error:
-        failure = explain_os_error(error, progress)
+        outcome = explain_os_error(error, progress)
     except Exception as error:
-        failure = ProbeFailed(
+        outcome = ProbeFailed(
             f"internal error in the probe: {type(error).__name__}: {error}", answered=False, tried=False
         )
         logger.exception("probe.failed", kind=check.kind, fqdn=to_text(fqdn), address=address)
     latency_ms = round((clock_s() - started_s) * 1000)
-    evidence = str(failure)
+    evidence = str(outcome)
     if progress.redirect and not up and not evidence.startswith(progress.redirect):
         evidence = f"{progress.redirect}, then {evidence}"
-    return ProbeResult(up, latency_ms, evidence, failure.answered, failure.tried, progress.warning)
+    return ProbeResult(up, latency_ms, evidence, outcome.answered, outcome.tried, progress.warning)
 
 
 async def _run_parts(
@@ -307,6 +311,7 @@ async def _run_parts(
 async def _probe(
     check: Check, fqdn: Name, address: str, resources: ProbeResources, progress: Progress, resume: bool
 ) -> str:
+    """Return the evidence of a passed check. Raises ``ProbeFailed`` or ``OSError``."""
     host = check.host or host_of(fqdn)
     match check.kind:
         case "http" | "https":

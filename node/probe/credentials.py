@@ -14,7 +14,7 @@ from node.probe.result import ProbeFailed
 from node.zone.name import Name
 
 REREAD_S = 10.0
-"""Time after which the files are read again, so that a renewed secret needs no restart."""
+"""Seconds after which the files are read again, so that a renewed secret needs no restart."""
 
 
 class ClientCertificate(NamedTuple):
@@ -40,7 +40,7 @@ class CredentialSource(NamedTuple):
 
     scope: CredentialScope
     read: Callable[[], Credentials]
-    """Reads the secrets. Raises ``OSError`` with a message that holds none."""
+    """This function reads the secrets. It raises ``OSError`` with a message that holds none of them."""
 
 
 _NONE = Credentials()

@@ -92,20 +92,21 @@ _NOT_PERMITTED = (
 
 async def probe_icmp(address: str, progress: Progress) -> str:
     """Send an echo request and wait for the reply. Raises ``ProbeFailed`` or ``OSError``."""
-    sock = _open(address)
+    sock = _open_icmp(address)
     reply_type, identifier, token = _ECHO_REPLY[sock.family], secrets.randbits(16), secrets.token_bytes(16)
     request = struct.pack(">BBHHH", _ECHO_REQUEST[sock.family], 0, 0, identifier, 1) + token
     request = request[:2] + _checksum(request) + request[4:]
     has_ip_header = sock.type == socket.SOCK_RAW and sock.family == socket.AF_INET
 
     def parse(datagram: bytes) -> str | None:
+        # The lower four bits of an IPv4 header give its length in words. The token identifies our request.
         message = datagram[4 * (datagram[0] & 0xF) :] if has_ip_header and datagram else datagram
         return "echo reply" if message[:1] == bytes((reply_type,)) and message[8:] == token else None
 
     return await exchange(sock, request, parse, progress)
 
 
-def _open(address: str) -> socket.socket:
+def _open_icmp(address: str) -> socket.socket:
     """Return a ping socket, or a raw one if only that is permitted. Raises ``ProbeFailed`` or ``OSError``.
 
     With a ping socket, the kernel filters replies and sets identifier and checksum.

@@ -14,14 +14,15 @@ from node.probe.tls import RESUMED_S_MAX
 from node.zone.name import Name
 
 _LISTENING_INTERVAL_MAX_S = 1.0
-_FULL_S = 600.0
+_FULL_HANDSHAKES_S = 600.0
+"""Seconds without TLS session resumption after its first failure; each further failure doubles them."""
 _DOUBLINGS_MAX = 8
 _LATE_S = 1.0
-"""Delay that a busy node may have."""
+"""Seconds by which the probes of a busy node may be late before its votes expire."""
 
 
 class ProbeConfig(NamedTuple):
-    """Check, times in seconds, and thresholds."""
+    """How one endpoint is probed: the check, times in seconds, and the numbers of results that change the vote."""
 
     check: Check
     interval_s: float
@@ -32,7 +33,7 @@ class ProbeConfig(NamedTuple):
 
     @property
     def vote_s(self) -> float:
-        """Validity of a vote without a new result: two probes may fail to run, or one may take its full timeout."""
+        """Seconds for which a vote holds without a new result: two probes may not run, or one may time out."""
         return max(3 * self.interval_s, self.interval_s + self.timeout_s) + _LATE_S
 
 
@@ -94,13 +95,15 @@ class EndpointProbe:
     def may_resume(self, now_s: float) -> bool:
         """Return whether a probe may resume a TLS session: the endpoint is up, and one failure does not change the vote."""
         config = self.config
-        is_well = self.streak.vote is True and self.last is not None and self.last.up
-        is_free = now_s >= self.full_handshakes_until_s and 2 * config.interval_s <= RESUMED_S_MAX
-        return is_well and is_free and config.fall > 1
+        is_healthy = self.streak.vote is True and self.last is not None and self.last.up
+        is_permitted = now_s >= self.full_handshakes_until_s and 2 * config.interval_s <= RESUMED_S_MAX
+        return is_healthy and is_permitted and config.fall > 1
 
     def note_failed_resumption(self, now_s: float) -> None:
         """Use full handshakes for a while, longer each time: the endpoint may not support resumption."""
-        self.full_handshakes_until_s = now_s + _FULL_S * 2 ** min(self.resumed_failures, _DOUBLINGS_MAX)
+        self.full_handshakes_until_s = now_s + _FULL_HANDSHAKES_S * 2 ** min(
+            self.resumed_failures, _DOUBLINGS_MAX
+        )
         self.resumed_failures += 1
 
     def require_full_handshakes(self, now_s: float) -> None:
@@ -114,6 +117,7 @@ class EndpointProbe:
 
 
 _SPARE_ENTRIES = 64
+"""Number of outdated entries that a small heap may have before it is rebuilt."""
 
 
 class Schedule:
@@ -141,7 +145,7 @@ class Schedule:
             self._compact()
 
     def remove(self, probe: EndpointProbe) -> None:
-
+        """Take the probe off the schedule; its entry stays in the heap until it is skipped."""
         self._entries.pop(probe, None)
 
     def pop_due(self, now_s: float) -> EndpointProbe | None:

@@ -44,9 +44,11 @@ async def probe_exec(
         raise ProbeFailed(text, answered=False, tried=False) from None
     line = one_line(output.lstrip().partition("\n")[0], _EVIDENCE_CHARACTERS_MAX)
     if code:
-        ended = _NOT_RUN.get(code, f"killed by signal {-code}" if code < 0 else f"exit {code}")
-        tried = code == -signal.SIGALRM or (
-            code > 0 and code not in _NOT_RUN
-        )  # SIGALRM is a program's own timeout
+        if code < 0:
+            ended = f"killed by signal {-code}"
+            tried = code == -signal.SIGALRM  # this is a program's own timeout
+        else:
+            ended = _NOT_RUN.get(code, f"exit {code}")
+            tried = code not in _NOT_RUN
         raise ProbeFailed(f"{ended}: {line}" if line else ended, answered=False, tried=tried)
     return line or "exit 0"

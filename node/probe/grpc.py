@@ -1,4 +1,4 @@
-"""GRPC checks (grpc.health.v1).
+"""Checks of the gRPC health service (grpc.health.v1).
 
 The call needs little of HTTP/2 (RFC 9113): request headers are not compressed, and response headers are skipped, as the
 message contains the serving status. A response without a message means an error or an unknown service.
@@ -33,9 +33,11 @@ async def probe_grpc(check: Check, host: str, address: str, tls: Tls | None, pro
 def build_call(service: str, host: str, *, is_secure: bool) -> bytes:
     """Return a whole call: preface, settings, header, message."""
     name = service.encode()
+    # In Protocol Buffers, 0x0a introduces field 1 as a string. An empty string is left out.
     request = b"\x0a" + _varint(len(name)) + name if name else b""
-    message = struct.pack(">BI", 0, len(request)) + request
-    # RFC 7541: 0x83, 0x86, 0x87 are whole fields of the static table, the others literals never indexed
+    message = struct.pack(">BI", 0, len(request)) + request  # gRPC's prefix: not compressed, and the length
+    # The static table of RFC 7541 has whole fields: 0x83 is ":method: POST", 0x86 and 0x87 are ":scheme: http" and
+    # "https". The others are literals without indexing, for ":path", ":authority", "content-type" and "te".
     header = (
         (b"\x83\x87" if is_secure else b"\x83\x86")
         + b"\x04" + _string(_PATH)
@@ -55,15 +57,16 @@ class GrpcReader:
         """Frames to send to the server."""
         self._buffer = bytearray()
         self._message = bytearray()
-        self._received = 0
+        self._received_bytes = 0
         self._has_settings = False
 
     def feed(self, data: bytes) -> str | None:
         """Parse more data; return the serving status, or None if it is not yet known. Raises ``ProbeFailed``."""
-        self._received += len(data)
-        if self._received > _RECEIVED_BYTES_MAX:
+        self._received_bytes += len(data)
+        if self._received_bytes > _RECEIVED_BYTES_MAX:
             raise ProbeFailed("answer is longer than 64 KiB")
         self._buffer += data
+        # A frame begins with nine bytes: length (3), type, flags and stream (4); see RFC 9113 section 4.1.
         while len(self._buffer) >= 9:
             size, kind = int.from_bytes(self._buffer[:3]), self._buffer[3]
             if size > _FRAME_BYTES_MAX or (not self._has_settings and kind != _SETTINGS):
@@ -83,11 +86,14 @@ class GrpcReader:
         if kind in (_SETTINGS, _PING) and not flags & _ACK:
             self.replies += _frame(kind, _ACK, 0, payload if kind == _PING else b"")
         elif kind == _GOAWAY and int.from_bytes(payload[:4]) & 0x7FFFFFFF == 0:
+            # With any other last stream, the server still answers our call on stream 1.
             raise ProbeFailed(f"server goes away (HTTP/2 error {int.from_bytes(payload[4:8])})")
         elif kind == _RST_STREAM and stream == 1:
             raise ProbeFailed(f"call reset (HTTP/2 error {int.from_bytes(payload[:4])})")
         elif kind == _DATA and stream == 1:
-            self._message += payload[1 : len(payload) - payload[0]] if flags & _PADDED and payload else payload
+            if flags & _PADDED and payload:  # the first byte is the length of the padding at the end
+                payload = payload[1 : len(payload) - payload[0]]
+            self._message += payload
             return self._read_message()
         elif kind == _HEADERS and stream == 1 and flags & _END_STREAM:
             raise ProbeFailed("no answer from a health service")
@@ -102,6 +108,7 @@ class GrpcReader:
         if len(self._message) < 5 + size:
             return None
         message = self._message[5 : 5 + size]
+        # 0x08 introduces field 1 as a number; without the field, the status has its default of 0.
         number = message[1] if len(message) >= 2 and message[0] == 0x08 else 0
         return _STATUSES[number] if number < len(_STATUSES) else f"status {number}"
 
@@ -135,7 +142,7 @@ def _frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
 
 def _string(data: bytes) -> bytes:
     """Encode a string without Huffman coding (RFC 7541 section 5.2)."""
-    return _integer(len(data), 7) + data
+    return _integer(len(data), prefix_bits=7) + data
 
 
 def _integer(number: int, prefix_bits: int) -> bytes:
@@ -146,8 +153,8 @@ def _integer(number: int, prefix_bits: int) -> bytes:
 
 def _varint(number: int) -> bytes:
     """Encode seven bits in each byte, lowest first; the top bit means that more follow."""
-    out = bytearray()
+    encoded = bytearray()
     while number >= 128:
-        out.append(number % 128 + 128)
+        encoded.append(number % 128 + 128)
         number //= 128
-    return bytes(out) + bytes((number,))
+    return bytes(encoded) + bytes((number,))

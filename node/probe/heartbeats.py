@@ -21,7 +21,7 @@ EndpointKey = tuple[Name, str]
 
 
 class Heartbeats:
-    """Times of the last heartbeats."""
+    """Remembers when this node last heard each endpoint."""
 
     def __init__(self, node: str, state: Callable[[], State], clock_s: Callable[[], float]) -> None:
         self._node = node
@@ -38,8 +38,8 @@ class Heartbeats:
         self._last_heartbeat_s[fqdn, address] = self._clock_s()
 
     def forget(self, fqdn: Name, address: str) -> None:
-        for known in (self._last_heartbeat_s, self._first_check_s, self._unheard_since_s, self._last_up_index):
-            known.pop((fqdn, address), None)
+        for table in (self._last_heartbeat_s, self._first_check_s, self._unheard_since_s, self._last_up_index):
+            table.pop((fqdn, address), None)
 
     def check_lease(self, fqdn: Name, address: str, lease_s: int) -> str:
         """Return the evidence of a heartbeat. Raises ``ProbeFailed`` without one."""
@@ -53,14 +53,19 @@ class Heartbeats:
         service = state.services.get(fqdn)
         endpoint = None if service is None else dict(service.endpoints).get(address)
         votes = {} if endpoint is None else dict(endpoint.votes)
-        own = votes.pop(self._node, None)
-        is_up_here, is_up_elsewhere = own is not None and own.up, any(vote.up for vote in votes.values())
+        own_vote = votes.pop(self._node, None)
+        is_up_here = own_vote is not None and own_vote.up
+        is_up_elsewhere = any(vote.up for vote in votes.values())
         if is_up_elsewhere:
             self._unheard_since_s[key] = now_s
             self._last_up_index[key] = state.index
         down_index = max((vote.index for vote in votes.values() if not vote.up), default=0)
-        knows = is_up_here or down_index > self._last_up_index.get(key, 0)
-        since_s = (self._first_check_s if knows else self._unheard_since_s)[key]
+        # Rule 3: if the node that heard the endpoint now votes down, a lease has passed already. Waiting for another
+        # one would double the time to fail over.
+        has_listener_given_up = down_index > self._last_up_index.get(key, 0)
+        since_s = self._unheard_since_s[key]
+        if is_up_here or has_listener_given_up:
+            since_s = self._first_check_s[key]
         if last_s is not None:
             since_s = max(since_s, last_s)
         if now_s - since_s < lease_s or (is_up_elsewhere and not is_up_here):

@@ -13,7 +13,7 @@ from node.zone.name import Name
 
 MINUTES_MAX = 24 * 60
 MINUTES_OF_MANY = 60
-"""History of endpoints beyond the first ``LONG_TRACKS_MAX``."""
+"""Minutes of history for each endpoint after the first ``LONG_TRACKS_MAX``, which get a day."""
 LONG_TRACKS_MAX = 1_000
 TRACKS_MAX = 50_000
 _LATENCY_MS_MAX = 65_535
@@ -27,9 +27,9 @@ class Cell(NamedTuple):
     probes: int
     good: int
     mean_ms: int
-    """Of the good ones; 0 without any."""
+    """Mean latency of the good probes; 0 without any."""
     longest_ms: int
-    """Of the good ones; 0 without any."""
+    """Longest latency of the good probes; 0 without any."""
 
 
 class _Track:
@@ -47,7 +47,7 @@ class _Track:
 
     def add(self, minute: int, up: bool, latency_ms: int) -> None:
         position = minute % self.size
-        if self.minutes[position] != minute:
+        if self.minutes[position] != minute:  # the slot still holds a minute of the previous lap
             self.minutes[position] = minute
             self.probes[position] = self.good[position] = self.sum_ms[position] = self.longest_ms[position] = 0
         if self.probes[position] == _COUNT_MAX:
@@ -106,10 +106,10 @@ class History:
 
 
 LATE_S = 0.1
-"""Delay after which a probe counts as late."""
+"""Seconds of delay after which a probe counts as late."""
 WINDOW_S = 10.0
 BEHIND_PERCENT = 1.0
-"""Share of late probes above which a warning is logged."""
+"""Percentage of late probes above which a warning is logged."""
 
 
 @dataclass(slots=True)
@@ -134,8 +134,10 @@ class Meter:
         self._window = Window()
         self._before = Window()
         self._since: tuple[float, float] | None = None
+        """Clock time and processor time in seconds at the start of the window."""
 
     def start(self, delay_s: float) -> None:
+        """Count a probe that starts ``delay_s`` seconds after it was due."""
         window, is_late = self._window, delay_s > LATE_S
         self.started_late += is_late
         window.started += 1
@@ -143,6 +145,7 @@ class Meter:
         window.delay_s = max(window.delay_s, delay_s)
 
     def finish(self, up: bool, running_s: float) -> None:
+        """Count a probe that has ended after ``running_s`` seconds."""
         self.probes += 1
         self.failures += not up
         self._window.running_s += running_s
@@ -155,6 +158,7 @@ class Meter:
         length_s = now_s - self._since[0]
         if length_s < WINDOW_S:
             return False
+        # The load is that of the scarcer resource: slots for concurrent probes, or processor time.
         running_share = self._window.running_s / (length_s * self._probes_max)
         self.load_factor = max(running_share, (busy_s - self._since[1]) / length_s)
         self._since = now_s, busy_s

@@ -18,7 +18,7 @@ from node.text import pluralize
 
 REDIRECTS_MAX = 10
 _SEARCH_EVERY_S = 0.1
-"""How long a body may take to end before its beginning is searched."""
+"""Seconds that a body may take to end before its beginning is searched."""
 _NEEDS_END = re.compile(r"(?<!\\)(?:\\\\)*(?:\$|\\[ZbB]|\(\?!)")
 """Patterns that can match the beginning of a body and not the whole: ``^ok$`` matches the "ok" of "ok: no"."""
 

@@ -36,17 +36,17 @@ class HttpRequest(NamedTuple):
 def encode_request(request: HttpRequest) -> bytes:
     """Return the bytes to send; the check's headers replace the default ones."""
     check = request.check
-    custom = {name.lower() for name, _ in check.headers}
+    custom_names = {name.lower() for name, _ in check.headers}
     method, body = check.method.upper(), check.body.encode()
     fields = [("Host", authority(request.host, check.port, _PORTS[check.kind])), *_DEFAULT_FIELDS]
     if request.authorization:
         fields.append(("Authorization", request.authorization))
-    if (body or method in _WITH_CONTENT) and "transfer-encoding" not in custom:
+    if (body or method in _WITH_CONTENT) and "transfer-encoding" not in custom_names:
         fields.append(("Content-Length", str(len(body))))  # RFC 9110 section 8.6; some answer 411 without it
     lines = [f"{method} {quote(check.path, safe=_PRINTABLE)} HTTP/1.1"]
-    lines += [f"{name}: {value}" for name, value in fields if name.lower() not in custom]
+    lines += [f"{name}: {value}" for name, value in fields if name.lower() not in custom_names]
     lines += [f"{name}: {value}" for name, value in check.headers]
-    if "connection" not in custom:
+    if "connection" not in custom_names:
         lines.append("Connection: close")
     return "\r\n".join([*lines, "", ""]).encode() + body
 
@@ -83,6 +83,7 @@ def follow_redirect(request: HttpRequest, status: int, location: str, address: s
     path = (target.path or "/") + (f"?{target.query}" if target.query else "")
     check = msgspec.structs.replace(check, path=path)
     method = check.method.upper()
+    # Like browsers, turn a POST into a GET, except after 307 and 308 (RFC 9110 sections 15.4.2 to 15.4.4).
     if (status == 303 and method != "HEAD") or (status in (301, 302) and method == "POST"):
         headers = tuple(pair for pair in check.headers if not pair[0].lower().startswith("content-"))
         check = msgspec.structs.replace(check, method="GET", body="", headers=headers)

@@ -29,24 +29,28 @@ class IsolationDetector:
         self._hold_s = hold_s
         self._since_s = 0.0
         self._trusts_silence = False
+        """Whether rule 5 has ended an isolation, and nothing has answered since."""
         self._last_answer_s = float("-inf")
         self._endpoints: set[EndpointProbe] = set()
         self._references: set[EndpointProbe] = set()
-        self._silent = 0
+        self._silent_count = 0
         """Number of silent endpoints and references."""
         self._applies: bool | None = None
+        """The cached result of ``applies``; None after the endpoints have changed."""
 
     def watch(self, probe: EndpointProbe, *, is_reference: bool = False) -> None:
+        """Count a probe as evidence about the network, unless its address is local."""
         if probe.is_remote or is_reference:
-            (self._references if is_reference else self._endpoints).add(probe)
-            self._silent += probe.is_silent
+            watched = self._references if is_reference else self._endpoints
+            watched.add(probe)
+            self._silent_count += probe.is_silent
             self._applies = None
 
     def forget(self, probe: EndpointProbe) -> None:
         if probe in self._endpoints or probe in self._references:
             self._endpoints.discard(probe)
             self._references.discard(probe)
-            self._silent -= probe.is_silent
+            self._silent_count -= probe.is_silent
             self._applies = None
 
     def applies(self) -> bool:
@@ -61,7 +65,7 @@ class IsolationDetector:
         """Process a new result; return whether isolation has just begun or ended."""
         if probe not in self._endpoints and probe not in self._references:
             return False
-        self._silent += probe.is_silent - was_silent
+        self._silent_count += probe.is_silent - was_silent
         if probe.is_answering:
             return self._note_answer(probe, now_s)
         if self.is_isolated or self._trusts_silence or not self._is_cut_off(probe):
@@ -91,8 +95,8 @@ class IsolationDetector:
 
     def responsive(self, count_max: int) -> list[EndpointProbe]:
         """Return idle references, then endpoints that answered last time."""
-        rest = (probe for probe in self._endpoints if not probe.is_silent)
-        idle = (probe for probe in chain(self._references, rest) if probe.task is None)
+        answering = (probe for probe in self._endpoints if not probe.is_silent)
+        idle = (probe for probe in chain(self._references, answering) if probe.task is None)
         return list(islice(idle, count_max))
 
     def _note_answer(self, probe: EndpointProbe, now_s: float) -> bool:
@@ -104,7 +108,8 @@ class IsolationDetector:
         return True
 
     def _is_cut_off(self, probe: EndpointProbe) -> bool:
-        if self._references and all(each.streak.vote is False for each in self._references):
-            return all(each.is_silent for each in self._references)
-        everything_is_silent = self._silent == len(self._endpoints) + len(self._references)
+        """Return whether rule 3 applies after a silent result of this probe."""
+        if self._references and all(reference.streak.vote is False for reference in self._references):
+            return all(reference.is_silent for reference in self._references)
+        everything_is_silent = self._silent_count == len(self._endpoints) + len(self._references)
         return everything_is_silent and probe.streak.vote is False and self.holds_back(probe)

@@ -20,11 +20,12 @@ from node.probe.shares import EXHAUSTED, current_share
 from node.programs import Program
 
 SLOW_FOR_S = 30.0
-"""Time before a search that took too long is repeated, as others wait for the same worker."""
+"""Seconds before a search that took too long is repeated, as others wait for the same worker."""
 _SLOW_MAX = 1_000
+"""Maximum number of slow searches that are remembered."""
 _START_LIMIT_S = 60.0
 _ANSWER_LIMIT_S = 30.0
-"""Time after which a worker that gets no processor time is replaced."""
+"""Seconds after which a worker that gets no processor time is replaced."""
 _RESTART_S = 5.0
 _PLAIN_CHARACTERS_MAX = 200
 _PLAIN_STEPS_MAX = _PLAIN_CHARACTERS_MAX * 64 * 1024
@@ -66,7 +67,8 @@ class Patterns:
         share = current_share.get()
         if share is None:
             return _search(pattern, text) if is_plain else await self._search_in_worker(pattern, text, source)
-        async with contextlib.nullcontext() if is_plain else share.search_lock:
+        lock = contextlib.nullcontext() if is_plain else share.search_lock
+        async with lock:
             if share.is_exhausted:
                 raise NotSearched(EXHAUSTED)
             if not is_plain:
@@ -81,6 +83,7 @@ class Patterns:
             if self._task is not None:
                 await asyncio.wait((self._task,))
             self._task = asyncio.create_task(self._run_search(pattern, text, source))
+            # If a timeout cancelled the search, its response would stay in the pipe and answer the next one.
             return await asyncio.shield(self._task)
 
     async def close(self) -> None:
@@ -149,7 +152,7 @@ async def _exchange(worker: Program, pattern: str, text: str) -> bool:
     parts = pattern.encode("utf-8", "replace"), text.encode("utf-8", "replace")
     await worker.write(struct.pack(">II", len(parts[0]), len(parts[1])) + parts[0] + parts[1])
     response = await worker.read(RESPONSE.size)
-    if len(response) < RESPONSE.size:  # a pipe does not split so short a write
+    if len(response) < RESPONSE.size:  # a pipe never splits a write of a few bytes
         raise EOFError("it has ended")
     is_found, processor_s = RESPONSE.unpack(response)
     _charge(processor_s)

@@ -8,7 +8,7 @@ import time
 from typing import BinaryIO
 
 SEARCH_LIMIT_S = 0.25
-"""Processor time for one search; then the kernel ends the process with SIGVTALRM."""
+"""Processor seconds for one search; then the kernel ends the process with SIGVTALRM."""
 RESPONSE = struct.Struct(">?f")
 """Whether the pattern was found, and the processor seconds of the search."""
 
@@ -21,9 +21,9 @@ def main(requests: BinaryIO, responses: BinaryIO) -> None:
         pattern = requests.read(pattern_bytes).decode()
         text = requests.read(text_bytes).decode()
         signal.setitimer(signal.ITIMER_VIRTUAL, SEARCH_LIMIT_S)
-        found = _is_found(pattern, text)
+        is_match = _is_found(pattern, text)
         signal.setitimer(signal.ITIMER_VIRTUAL, 0)
-        responses.write(RESPONSE.pack(found, time.process_time() - begun_s))
+        responses.write(RESPONSE.pack(is_match, time.process_time() - begun_s))
         responses.flush()
 
 

@@ -68,12 +68,14 @@ class ProbedEndpoints:
     def refresh(self, state: State, fqdns: Iterable[Name] | None = None) -> Changes:
         """Update the probes of these services, or of all, from the State."""
         changes = Changes()
-        for fqdn in (*self._seen, *state.services) if fqdns is None else fqdns:
+        if fqdns is None:
+            fqdns = (*self._seen, *state.services)
+        for fqdn in fqdns:
             before, now = self._seen.get(fqdn), state.services.get(fqdn)
             if now is None:
                 self._seen.pop(fqdn, None)
                 self._remove(self._probes.pop(fqdn, {}), changes)
-            elif before is not now:
+            elif before is not now:  # the State is immutable, so an unchanged service is the same object
                 self._seen[fqdn] = now
                 self._update_service(before, now, changes)
         return changes
@@ -81,22 +83,25 @@ class ProbedEndpoints:
     def _update_service(self, before: ServiceState | None, now: ServiceState, changes: Changes) -> None:
         if before is None or (before.service, before.limited) != (now.service, now.limited):
             self._configure_probes(now.service, frozenset(now.limited), changes)
-        known = dict(before.endpoints) if before else {}
+        endpoints_before = dict(before.endpoints) if before else {}
         probes = self._probes[now.service.fqdn]
         for address, endpoint in now.endpoints:
-            if address in probes and known.get(address) is not endpoint:
+            if address in probes and endpoints_before.get(address) is not endpoint:
                 self._compare_votes(probes[address], endpoint, changes)
 
     def _compare_votes(self, probe: EndpointProbe, endpoint: EndpointState, changes: Changes) -> None:
         changes.voted.append(probe)
-        own = probe.streak.vote
-        contrary = (vote.index for name, vote in endpoint.votes if name != self._node and vote.up is not own)
+        own_vote = probe.streak.vote
+        contrary = (
+            vote.index for name, vote in endpoint.votes if name != self._node and vote.up is not own_vote
+        )
         newest = max(contrary, default=0)
-        if own is not None and newest > probe.contradicted_index:
+        if own_vote is not None and newest > probe.contradicted_index:
             probe.contradicted_index = newest
             changes.contradicted.append(probe)
 
     def _configure_probes(self, service: Service, limited: frozenset[str], changes: Changes) -> None:
+        """Keep a probe and its results while its check and target stay the same; replace the others."""
         config = config_of(service)
         old = self._probes.get(service.fqdn, {})
         new: dict[str, EndpointProbe] = {}
@@ -118,7 +123,7 @@ class ProbedEndpoints:
             probe.limited_zone = service.zone if endpoint.address in limited else None
             new[endpoint.address] = probe
         self._probes[service.fqdn] = new
-        self._remove(old, changes)
+        self._remove(old, changes)  # those that were kept have been taken out
 
     def _remove(self, probes: dict[str, EndpointProbe], changes: Changes) -> None:
         for probe in probes.values():
@@ -131,8 +136,8 @@ def is_own_address(address: str) -> bool:
     """Return whether the address is local: only such addresses can be bound."""
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     try:
-        with socket.socket(family, socket.SOCK_DGRAM) as probe:
-            probe.bind((address, 0))
+        with socket.socket(family, socket.SOCK_DGRAM) as sock:
+            sock.bind((address, 0))
     except OSError:
         return False
     return True

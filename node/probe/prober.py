@@ -4,7 +4,6 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
-from functools import partial
 from hashlib import blake2b
 from pathlib import Path
 from random import random as random_share
@@ -59,22 +58,22 @@ class ProberSettings:
 logger = structlog.get_logger()
 
 Run = Callable[[Check, Name, str, float, ProbeResources, bool], Awaitable[ProbeResult]]
-"""As ``checks.run``."""
+"""The signature of ``checks.run``."""
 
 _START_SPREAD_MAX_S = 10.0
 _TICK_S = 0.005
 """Probes that are due within one tick start together."""
 _SHARES_S = 0.02
-"""Interval for starting probes that wait for the share of their zone."""
+"""Seconds between two attempts to start probes that wait for the share of their zone."""
 _REFRESH_S = 0.05
+"""Minimum seconds between two updates of the probed endpoints from the State."""
 _RESPONSIVE_MAX = 16
+"""Maximum number of endpoints that are probed at once to learn whether the network works."""
 _REASONS_MAX = 3
 _COMPARE_S = 10.0
-"""Interval for comparing all votes with the State; changed ones are compared at once."""
-
-
+"""Seconds between two comparisons of all votes with the State; changed ones are compared at once."""
 _STALE_CHECK_S = 1.0
-"""Interval for finding endpoints whose last result is too old."""
+"""Seconds between two searches for endpoints whose last result is too old."""
 
 
 class Prober:
@@ -135,7 +134,7 @@ class Prober:
         self._tasks: list[asyncio.Task[None]] = []
 
     async def start(self) -> None:
-
+        """Start the tasks that probe and vote."""
         for probe in self._probed.references:
             self._schedule_first(probe)
         self._tasks = [
@@ -164,6 +163,7 @@ class Prober:
         return bool(self._tasks) and not any(task.done() for task in self._tasks)
 
     def summary(self) -> ProbeSummary:
+        """Return the prober's counters and load, for the status and the metrics."""
         now_s = self._clock_s()
         waiting = (probe for probe in self._probed.endpoints() if probe in self._schedule)
         stale = [probe for probe in self._probed.endpoints() if probe.is_stale]
@@ -252,9 +252,9 @@ class Prober:
 
     def _refresh(self, now_s: float) -> None:
         """Update the probed endpoints from the State, and compare changed votes."""
-        stale, self._changed_services = self._changed_services, {}
+        changed_services, self._changed_services = self._changed_services, {}
         self._refreshed_s = now_s
-        changes = self._probed.refresh(self._state(), stale)
+        changes = self._probed.refresh(self._state(), changed_services)
         for probe in changes.removed:
             self._schedule.remove(probe)
             self._shares.remove(probe)
@@ -308,22 +308,20 @@ class Prober:
         detect a failure within a third of the interval.
         """
         seed = probe.fqdn + b"\0" + probe.address.encode()
-        share = int.from_bytes(blake2b(seed, digest_size=8).digest()) / 2**64
+        phase = int.from_bytes(blake2b(seed, digest_size=8).digest()) / 2**64
         names = sorted(member.name for member in self._state().members)
         if self._node in names:
-            share += names.index(self._node) / len(names)
+            phase += names.index(self._node) / len(names)
         interval_s = probe.config.interval_s
-        return (share * interval_s - self._wall_s()) % interval_s
+        return (phase * interval_s - self._wall_s()) % interval_s
 
     def _start_probe(self, probe: EndpointProbe, share: Share | None) -> None:
         probe.task = asyncio.get_running_loop().create_task(self._run_probe(probe, share))
         if share is not None:
-            probe.task.add_done_callback(partial(self._release, share, probe.config.check))
+            check = probe.config.check
+            probe.task.add_done_callback(lambda _: self._shares.release(share, check))
         self._running.add(probe.task)
         probe.task.add_done_callback(self._probe_ended)
-
-    def _release(self, share: Share, check: Check, _task: "asyncio.Task[None]") -> None:
-        self._shares.release(share, check)
 
     def _probe_ended(self, task: "asyncio.Task[None]") -> None:
         if len(self._running) >= self._settings.probes_max:
@@ -374,17 +372,18 @@ class Prober:
             self._schedule_next(probe, started_s)
 
     def _handle_result(self, probe: EndpointProbe, result: ProbeResult) -> None:
+        """Update the endpoint's history, vote and the isolation from one result."""
         now_s = self._clock_s()
         was_silent, vote_before = probe.is_silent, probe.streak.vote
         is_passive = probe.config.check.kind == "push"
         if not result.tried and not is_passive and (probe.last is None or probe.last.tried):
             fqdn = to_text(probe.fqdn)
             logger.warning("probe.not_run", fqdn=fqdn, address=probe.address, detail=result.evidence)
-        could_not_run = not result.tried and probe.last is not None and not probe.last.tried
+        is_second_failure_to_run = not result.tried and probe.last is not None and not probe.last.tried
         probe.last = result
         if result.tried or is_passive:
             probe.last_result_s, probe.is_stale = self._running_s(now_s), False
-        elif could_not_run and probe.streak.vote is None and not probe.is_stale:
+        elif is_second_failure_to_run and probe.streak.vote is None and not probe.is_stale:
             probe.is_stale = True  # no earlier vote is still valid
             self._voter.compare((probe,))
         if result.tried and not self._probed.is_reference(probe):
@@ -399,14 +398,14 @@ class Prober:
             self._isolation_changed(now_s)
         elif self._isolation.is_isolated:
             self._check_isolation(now_s)
-        if not self._probed.is_reference(probe) and not (
-            probe.is_replicated and probe.streak.vote == vote_before
-        ):
+        is_vote_settled = probe.is_replicated and probe.streak.vote == vote_before
+        if not self._probed.is_reference(probe) and not is_vote_settled:
             self._voter.compare((probe,))
-        elif result.answered:
+        elif result.answered:  # the network works, so down votes that were held back may go out
             self._voter.wake()
 
     def _schedule_next(self, probe: EndpointProbe, started_s: float) -> None:
+        # Skip the regular times that have passed. An extra probe before the regular time skips none.
         intervals = (started_s - probe.next_regular_s) // probe.config.interval_s + 1
         probe.next_regular_s += max(intervals, 0) * probe.config.interval_s
         next_s = probe.next_regular_s

@@ -17,22 +17,22 @@ from node.probe.endpoint_probe import EndpointProbe
 from node.zone.name import Name, plain
 
 PERCENT = 10
-"""Default share of one processor for a zone."""
+"""Default share of a zone, in percent of one processor."""
 ALL_PERCENT = 50
-"""For all zones together, unless the share of one is greater."""
+"""Share of all zones together in percent of one processor, unless the share of one zone is greater."""
 EXHAUSTED = "the checks of this zone need more than [egress] probe_share of this node"
 _SAVED_S = 2.0
-"""A share that is not used adds up for so long."""
+"""Seconds for which an unused share adds up."""
 _DEBT_S_MAX = 0.25
-"""With a greater debt of processor time, running probes are ended, too."""
+"""Processor seconds by which a zone may overdraw its share before its running probes are ended."""
 _START_S = 0.000_25
-"""Processor time that a connection is charged before it reads anything."""
+"""Processor seconds that a connection is charged before it reads anything."""
 _CHARACTERS_PER_START = 1024
-"""A request is charged one more start for so many characters, or a check could flood somebody's server."""
+"""Number of characters of a request that cost one more start; else a check could flood somebody's server."""
 _OTHER_START_S = {"exec": 0.01, "push": 0.000_05}
-"""The same for kinds of checks without a connection."""
+"""Processor seconds that a probe is charged at its start, for kinds of checks without a connection."""
 _FREE_PER_OPEN = 4
-"""A zone opens a connection only while so many are free for each that it has.
+"""Number of connections that must be free for each one that a zone has, before it may open another.
 
 Of 500, the first zone that takes all it can gets 100, the second 80, the third 64. So some remain for the next zone.
 """
@@ -41,7 +41,10 @@ _PROBLEM_S = 60.0
 
 
 class _Budget:
-    """A token bucket of processor seconds, which may be overdrawn."""
+    """A token bucket of processor seconds, which may be overdrawn.
+
+    It stores only the time at which it is full again. At 10 %, spending 0.1 s moves that time one second ahead.
+    """
 
     def __init__(self, percent: int, clock_s: Callable[[], float]) -> None:
         self._rate = percent / 100
@@ -69,7 +72,7 @@ class Share:
         self.connections = 0
         self.waiting: dict[EndpointProbe, None] = {}
         self.search_lock = asyncio.Lock()
-        """Lets only one search of the zone queue for the worker that all zones share."""
+        """With this lock, only one search of the zone waits for the worker that all zones share."""
 
     @property
     def is_exhausted(self) -> bool:
@@ -112,7 +115,7 @@ class Shares:
 
     def __init__(self, percent: int, connections_max: int, clock_s: Callable[[], float]) -> None:
         self._percent = percent
-        self._free = connections_max
+        self._free_connections = connections_max
         self._clock_s = clock_s
         self._common = _Budget(max(percent, ALL_PERCENT), clock_s)
         self._shares: dict[Name, Share] = {}
@@ -150,18 +153,19 @@ class Shares:
             zones = served
 
     def _take(self, zone: Name) -> EndpointProbe | None:
+        """Return the zone's next probe and charge its start; None if it has none, or must wait."""
         share = self._shares[zone]
         probe = next(iter(share.waiting), None)
         if probe is None:
             del self._turns[zone]
             return None
-        if share.budget.left_s <= 0 or share.connections * _FREE_PER_OPEN >= self._free:
+        if share.budget.left_s <= 0 or share.connections * _FREE_PER_OPEN >= self._free_connections:
             return None
         del share.waiting[probe]
-        self._turns[zone] = self._turns.pop(zone)
+        self._turns[zone] = self._turns.pop(zone)  # the zone goes to the end of the line
         parts = _parts(probe.config.check)
         share.connections += len(parts)
-        self._free -= len(parts)
+        self._free_connections -= len(parts)
         share.charge(sum(map(_start_cost_s, parts)))
         return probe
 
@@ -169,25 +173,25 @@ class Shares:
         """Give back the connections of a probe."""
         count = len(_parts(check))
         share.connections -= count
-        self._free += count
+        self._free_connections += count
 
     def review(self) -> None:
         """Report a zone that is held back, and forget idle ones. Call it about once a second."""
         late_before_s = self._clock_s() - _LATE_S
-        held = []
+        held_zones = []
         for zone, share in list(self._shares.items()):
             first = next(iter(share.waiting), None)
             if share.is_exhausted or (first is not None and first.due_s < late_before_s):
-                held.append(plain(zone))
+                held_zones.append(plain(zone))
             elif zone not in self._turns and not share.connections and share.budget.is_full:
                 del self._shares[zone]
-        if held:
-            more = f" and {len(held) - 1} more" if len(held) > 1 else ""
+        if held_zones:
+            more = f" and {len(held_zones) - 1} more" if len(held_zones) > 1 else ""
             text = (
-                f"checks of {held[0]}{more} are late, as they need more than their share of this node; "
+                f"checks of {held_zones[0]}{more} are late, as they need more than their share of this node; "
                 "use longer intervals or shorter timeouts, or raise [egress] probe_share"
             )
-            faults.begin(Fault("probes_limited", "warning", text, held[0]), for_s=_PROBLEM_S)
+            faults.begin(Fault("probes_limited", "warning", text, held_zones[0]), for_s=_PROBLEM_S)
 
 
 def _start_cost_s(check: Check) -> float:

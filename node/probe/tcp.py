@@ -63,6 +63,7 @@ class Exchange(HandshakeProtocol):
         """Check the connection before the request is sent."""
 
     def begin(self, transport: asyncio.Transport) -> None:
+        """Send the request; the connection is ready."""
         raise NotImplementedError
 
     def data_received(self, data: bytes) -> None:
@@ -127,12 +128,12 @@ def explain_os_error(error: OSError, progress: Progress, tls_name: str = "") -> 
     """
     if isinstance(error, ssl.SSLError):  # its error numbers are not those of the system
         return ProbeFailed(certificate_evidence(error, tls_name))
-    number = error.errno or (errno.ECONNRESET if isinstance(error, ConnectionError) else 0)
-    if number in _ENDPOINT_ERRORS:
-        return ProbeFailed(_ENDPOINT_ERRORS[number])
-    if number in _NETWORK_ERRORS:
-        return ProbeFailed(_NETWORK_ERRORS[number], answered=progress.answered)
-    evidence = _LOCAL_ERRORS.get(number, f"this node cannot connect: {error.strerror or error}")
+    error_number = error.errno or (errno.ECONNRESET if isinstance(error, ConnectionError) else 0)
+    if error_number in _ENDPOINT_ERRORS:
+        return ProbeFailed(_ENDPOINT_ERRORS[error_number])
+    if error_number in _NETWORK_ERRORS:
+        return ProbeFailed(_NETWORK_ERRORS[error_number], answered=progress.answered)
+    evidence = _LOCAL_ERRORS.get(error_number, f"this node cannot connect: {error.strerror or error}")
     return ProbeFailed(evidence, answered=progress.answered, tried=False)
 
 
@@ -152,6 +153,7 @@ def explain_connect_error(error: OSError) -> OSError | ProbeFailed:
 
 
 async def probe_tls(check: Check, address: str, tls: Tls, progress: Progress) -> str:
+    """Shake hands, and return the TLS version and expiry date. Raises ``ProbeFailed`` or ``OSError``."""
     return await run_exchange(_TlsExchange(check, progress), address, check.port, tls)
 
 
@@ -196,6 +198,7 @@ class _TcpExchange(Exchange):
 
     def read(self, data: bytes) -> None:
         self.progress.missing = "expected text not received"
+        # The text may begin in the previous piece, but not earlier: that part has been searched.
         start = max(0, len(self._received) - len(self._expect) + 1)
         self._received += data
         if self._received.find(self._expect, start, EXPECT_BYTES_MAX) >= 0:

@@ -18,7 +18,7 @@ from node.tls import BadCertificate, load_authorities, load_key_pair
 from node.zone.name import Name
 
 RESUMED_S_MAX = 10.0
-"""Maximum age of a resumed session, from the start of its full handshake."""
+"""Maximum age of a resumed session in seconds, from the start of its full handshake."""
 SESSIONS_MAX = 4_000
 """Maximum number of stored sessions, of a few KiB each."""
 HANDSHAKE_BYTES_MAX = 16 * 1024
@@ -29,7 +29,7 @@ class SessionKey(NamedTuple):
     """Identifies the peer of a session; all fields must be equal for resumption."""
 
     context: ssl.SSLContext
-    """It determines the verification."""
+    """The context determines how the certificate was verified."""
     name: str
     """Name in the certificate."""
     address: str
@@ -113,9 +113,10 @@ def _session_of(connection: ssl.SSLObject, received_bytes: int) -> ssl.SSLSessio
 
 def _is_expired(session: ssl.SSLSession) -> bool:
     """Return whether the session is too old by the wall clock; the monotonic clock stops during a suspend."""
-    return time.time() - session.time > RESUMED_S_MAX + 1  # in whole seconds
+    return time.time() - session.time > RESUMED_S_MAX + 1  # OpenSSL's time has whole seconds
 
 
+# These are OpenSSL's X509_V_ERR codes.
 _EXPIRED = 10
 _NOT_YET_VALID = 9
 _SELF_SIGNED = 18

@@ -16,8 +16,11 @@ from node.probe.tls import AcquiredSession
 
 _RECEIVE_BYTES_MAX = 64 * 1024
 REPEAT_S = 0.3
-"""Send a query or the start of a connection again after this time: the packet may be lost, which does not mean that
-the endpoint is down. The kernel repeats the start of a connection only after a second, the usual timeout of a check."""
+"""Seconds after which a query or the start of a connection is sent again.
+
+A lost packet does not mean that the endpoint is down. The kernel repeats the start of a connection only after a second,
+the usual timeout of a check.
+"""
 
 
 class TcpTransport(asyncio.Transport):
@@ -37,7 +40,7 @@ class TcpTransport(asyncio.Transport):
         self._descriptor = -1
         """The event loop handles descriptors faster than socket objects."""
         self._connecting: list[socket.socket] = []
-        """At most two; the first one that is connected is used."""
+        """At most two sockets try to connect; the first one that succeeds is used."""
         self._connect()
         self._repeat = self._loop.call_later(REPEAT_S, self._connect_again)
 
@@ -76,10 +79,10 @@ class TcpTransport(asyncio.Transport):
 
     def _connect(self) -> None:
         connecting = open_socket(self._address[0])
-        number = connecting.connect_ex(self._address)
-        if number not in (0, errno.EINPROGRESS):
+        error_number = connecting.connect_ex(self._address)
+        if error_number not in (0, errno.EINPROGRESS):
             connecting.close()
-            raise OSError(number, os.strerror(number))
+            raise OSError(error_number, os.strerror(error_number))
         self._connecting.append(connecting)
         self._loop.add_writer(connecting.fileno(), self._finish_connect, connecting)
 
@@ -99,9 +102,9 @@ class TcpTransport(asyncio.Transport):
         self._connecting.remove(connected)
         self._stop_connecting()
         self._socket, self._descriptor = connected, connected.fileno()
-        number = self._socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
-        if number:
-            self._end(OSError(number, os.strerror(number)))
+        error_number = self._socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+        if error_number:
+            self._end(OSError(error_number, os.strerror(error_number)))
             return
         self._protocol.connection_made(self)
         if not self._closed:
@@ -151,10 +154,10 @@ class TcpTransport(asyncio.Transport):
 def open_socket(address: str) -> socket.socket:
     """Return a non-blocking TCP socket for the address, with TCP_NODELAY. Raises ``OSError``."""
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
-    opened = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+    sock = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
     # A request behind the end of a TLS handshake would wait for the server's delayed acknowledgement.
-    opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    return opened
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    return sock
 
 
 class Tls(NamedTuple):

@@ -26,9 +26,12 @@ def replicated_votes(state: State, node: str, fqdn: Name) -> dict[str, bool] | N
     service = state.services.get(fqdn)
     if service is None:
         return None
-    return {
-        address: vote.up for address, known in service.endpoints for name, vote in known.votes if name == node
-    }
+    own_votes = {}
+    for address, endpoint in service.endpoints:
+        for name, vote in endpoint.votes:
+            if name == node:
+                own_votes[address] = vote.up
+    return own_votes
 
 
 def new_withdrawals(state: State, node: str, probes: Iterable[EndpointProbe]) -> list[WithdrawnVote]:
@@ -43,11 +46,12 @@ def new_withdrawals(state: State, node: str, probes: Iterable[EndpointProbe]) ->
 def _is_withdrawn(state: State, node: str, probe: EndpointProbe) -> bool:
     """Return whether the State has this node's withdrawal, or no such endpoint."""
     service = state.services.get(probe.fqdn)
-    known = None if service is None else dict(service.endpoints).get(probe.address)
-    return known is None or any(name == node for name, _ in known.withdrawn_votes)
+    endpoint = None if service is None else dict(service.endpoints).get(probe.address)
+    return endpoint is None or any(name == node for name, _ in endpoint.withdrawn_votes)
 
 
 def why_stale(probe: EndpointProbe) -> str:
+    """Return why this node has no current result for an endpoint."""
     if probe.last is not None and not probe.last.tried:
         return probe.last.evidence
     return f"no result for more than {probe.config.vote_s:g} s"
@@ -59,13 +63,14 @@ def is_up_for_others(state: State, node: str, probes: Iterable[EndpointProbe]) -
         service = state.services.get(probe.fqdn)
         if service is None:
             continue
-        for address, known in service.endpoints:
-            if address == probe.address and any(vote.up and name != node for name, vote in known.votes):
+        for address, endpoint in service.endpoints:
+            if address == probe.address and any(vote.up and name != node for name, vote in endpoint.votes):
                 return True
     return False
 
 
 def health_vote(probe: EndpointProbe) -> HealthVote:
+    """Return this node's vote on an endpoint, with the evidence of the last probe."""
     latency_ms = probe.last.latency_ms if probe.last else 0
     evidence = probe.last.evidence if probe.last else ""
     return HealthVote(probe.fqdn, probe.address, probe.streak.vote is True, latency_ms, evidence)
@@ -115,6 +120,7 @@ class Voter:
             self._wake.set()
 
     async def run(self) -> None:
+        """Propose pending votes until cancelled."""
         while True:
             await self._wake.wait()
             await asyncio.sleep(self._batch_s + self._backoff_s)
@@ -123,7 +129,7 @@ class Voter:
                 await self._propose_next()
             except Exception:
                 logger.exception("vote.failed")
-                self._fail()
+                self._back_off()
 
     async def _propose_next(self) -> None:
         command = self.next_command()
@@ -136,10 +142,11 @@ class Voter:
             _log_cast(command)
         else:
             logger.info("vote.outcome_unknown", outcome=str(outcome))
-            self._fail()
+            self._back_off()
         self._wake.set()
 
-    def _fail(self) -> None:
+    def _back_off(self) -> None:
+        """Try again after a longer delay. The jitter keeps the nodes from retrying together."""
         doubled = min(max(2 * self._backoff_s, _BACKOFF_FIRST_S), _BACKOFF_MAX_S)
         self._backoff_s = doubled * (0.75 + 0.5 * self._random())
         self._wake.set()
@@ -166,17 +173,17 @@ class Voter:
 
     def _health_votes(self, state: State) -> list[HealthVote]:
         votes: list[HealthVote] = []
-        held = False
+        is_any_held = False
         replicated = {fqdn: replicated_votes(state, self._node, fqdn) for fqdn in self._services()}
         for probe in list(self._pending):
             if _is_replicated(probe, replicated[probe.fqdn]):
                 probe.is_replicated = True
                 del self._pending[probe]
             elif probe.streak.vote is False and self._isolation.holds_back(probe):
-                held = True
+                is_any_held = True
             elif len(votes) < VOTES_MAX:
                 votes.append(health_vote(probe))
-        if held:
+        if is_any_held:
             self._on_held()
         return votes
 

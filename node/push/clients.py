@@ -43,6 +43,7 @@ def create_client(target: Target, settings: PusherSettings) -> PushClient:
 
 
 def credential(target: Target, settings: PusherSettings) -> TsigSecret | str | None:
+    """Return the TSIG key or token of a target, or None. A token is given only for its own type and URL."""
     if target.kind == "rfc2136":
         return settings.tsig.get(target.tsig.lower().rstrip("."))
     return settings.tokens.get(token_key(target)) if target.token == target.name else None

@@ -30,23 +30,25 @@ from node.zone.zone import Zone
 Own = Literal["addresses", "name"]
 
 TTL_OPEN = -1
-"""The server chooses the TTL."""
+"""This TTL means that the server chooses it."""
 
 _SINGLE = (CNAME, DNAME)
+"""Types with only one record at a name, so ours replaces that of another writer."""
 _SENTINEL_LABEL = b"_quorumdns"
 _SENTINEL_TTL = 60
 _SENTINEL_TEXT = b"plan="
 READINGS_MAX = 4
+"""Maximum number of attempts in one delivery while another writer causes conflicts."""
 POSTPONED = "postponed"
 REFUSED_MAX = 200
-"""Refusals that end a delivery; the next one begins with the records that were not sent."""
+"""Number of refusals that end a delivery; the next one begins with the records that were not sent."""
 
-Found = dict[Key, RRset | PushError]
+ServerRRsets = dict[Key, RRset | PushError]
 """RRsets of a server by name and type, or the error if they cannot be read or compared."""
 Suspects = dict[Key, PushError]
 """Records that a server refused; the latest attempt is last."""
 CheckCurrent = Callable[[], Awaitable[None]]
-"""Raises ``PushError`` of kind ``cut-off`` if this node may not push now."""
+"""A function that raises ``PushError`` of kind ``cut-off`` if this node may not push now."""
 
 
 class Replacement(msgspec.Struct, frozen=True):
@@ -61,7 +63,6 @@ class Replacement(msgspec.Struct, frozen=True):
 
     @property
     def key(self) -> Key:
-
         return self.name, self.type
 
 
@@ -78,10 +79,11 @@ def replacement(desired: DesiredRRset, present: RRset | None, own: Own) -> Repla
 
 
 def _foreign(desired: DesiredRRset, present_rdatas: tuple[bytes, ...], own: Own) -> tuple[bytes, ...]:
+    """Return the records of other writers that must stay in the RRset."""
     if own == "name" or (desired.type in _SINGLE and desired.rdatas):
         return ()
     return tuple(
-        rdata for rdata in present_rdatas if rdata not in desired.known and rdata not in desired.rdatas
+        rdata for rdata in present_rdatas if rdata not in desired.owned and rdata not in desired.rdatas
     )
 
 
@@ -107,7 +109,7 @@ class PushClient(Protocol):
     async def serial(self, zone: Name) -> int | None:
         """Return the zone's SOA serial, or None if the server does not show it."""
 
-    async def read(self, zone: Name, keys: Collection[Key]) -> Found:
+    async def read(self, zone: Name, keys: Collection[Key]) -> ServerRRsets:
         """Return the present RRsets in canonical form, and a CNAME at the same name."""
 
     async def confirm(self, zone: Name, present: Mapping[Key, RRset]) -> dict[Key, RRset]:
@@ -119,6 +121,8 @@ class PushClient(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class DeliveryOptions:
+    """The number of the plan, what the cluster owns at a name, and whether a sentinel fences old plans."""
+
     plan: int
     own: Own = "addresses"
     fence: bool = False
@@ -159,21 +163,23 @@ async def deliver(
         accepted, refused = await sender.send(due, present, is_last=attempt == READINGS_MAX)
         result.replaced += accepted
         result.failed |= await _not_shown(client, zone, accepted)
-        result.failed |= {each.key: error for each, error in refused if error.kind != "conflict"}
-        contended = {each.key: each for each, error in refused if error.kind == "conflict"}
+        result.failed |= {change.key: error for change, error in refused if error.kind != "conflict"}
+        contended = {change.key: change for change, error in refused if error.kind == "conflict"}
         if not contended:
             return result
+        # A query also shows records that a wildcard produces. An update that expects them at the name conflicts every
+        # time, so the next attempt treats them as absent.
         synthesized |= await _synthesized(client, zone, contended.values())
         names = {name for name, _ in contended}
         rrsets = tuple(desired for desired in rrsets if desired.name in names or desired.type == NS)
     result.failed |= {
-        each.key: _contended_error(each, error) for each, error in refused if error.kind == "conflict"
+        change.key: _contended_error(change, error) for change, error in refused if error.kind == "conflict"
     }
     return result
 
 
-def _contended_error(each: Replacement, error: PushError) -> PushError:
-    text = f"{error}; if another writer changes {to_text(each.name)} there, let only one of them write it"
+def _contended_error(change: Replacement, error: PushError) -> PushError:
+    text = f"{error}; if another writer changes {to_text(change.name)} there, let only one of them write it"
     return PushError("retryable", "contended", text, scope="records")
 
 
@@ -184,17 +190,16 @@ async def differences(client: PushClient, zone_plan: ZonePlan, own: Own) -> tupl
     failed: dict[Key, PushError] = {}
     present = await _read(client, zone_plan.zone, rrsets, options, frozenset(), failed)
     due = _replacements(zone_plan.zone, rrsets, present, options, failed)
-    blocked = (
-        Replacement(
-            each.name, each.type, None, make_rrset(*each.key, each.ttl, each.rdatas), str(failed[each.key])
-        )
-        for each in rrsets
-        if each.key in failed
-    )
+    blocked = []
+    for desired in rrsets:
+        if desired.key in failed:
+            wanted = make_rrset(desired.name, desired.type, desired.ttl, desired.rdatas)
+            blocked.append(Replacement(desired.name, desired.type, None, wanted, str(failed[desired.key])))
     return (*due, *blocked)
 
 
 Batch = list[list[Replacement]]
+"""The replacements of one message, in groups that must not be split."""
 
 
 class _Sender:
@@ -228,11 +233,9 @@ class _Sender:
         while waiting or previously_refused:
             batch = (waiting or previously_refused).popleft()
             if refusals >= REFUSED_MAX:
-                refused += [
-                    (each, self._suspects.get(each.key, _postponed_error()))
-                    for group in batch
-                    for each in group
-                ]
+                for change in itertools.chain.from_iterable(batch):
+                    last_error = self._suspects.get(change.key, _postponed_error())
+                    refused.append((change, last_error))
                 continue
             fence = [_sentinel_replacement(self._zone, present, self._options)] if self._options.fence else []
             changes = [*itertools.chain.from_iterable(batch), *fence]
@@ -243,26 +246,26 @@ class _Sender:
                 if error.scope != "records" and error.kind != "conflict":
                     raise
                 if error.kind == "conflict" and not is_last:
-                    refused += [(each, error) for each in changes]
-                elif len(batch) > 1:
+                    refused += [(change, error) for change in changes]
+                elif len(batch) > 1:  # the server does not say which record it refuses, so try each half
                     waiting += (batch[: len(batch) // 2], batch[len(batch) // 2 :])
                 else:
                     suspects = self._suspect(batch[0] if batch else changes, error)
-                    refused += [(each, error) for each in suspects]
+                    refused += [(change, error) for change in suspects]
                     refusals += len(suspects)
                 continue
-            for each in changes:
-                self._suspects.pop(each.key, None)
-                present.pop(each.key, None)
-                if each.after is not None:
-                    present[each.key] = each.after
+            for change in changes:
+                self._suspects.pop(change.key, None)
+                present.pop(change.key, None)
+                if change.after is not None:
+                    present[change.key] = change.after
             accepted += changes
         return accepted, refused
 
     def _suspect(self, changes: list[Replacement], error: PushError) -> list[Replacement]:
-        for each in changes:
-            self._suspects.pop(each.key, None)
-            self._suspects[each.key] = error
+        for change in changes:
+            self._suspects.pop(change.key, None)  # move it to the end, so that the suspects take turns
+            self._suspects[change.key] = error
         return changes
 
     def _batches(self, due: Sequence[Replacement]) -> tuple[deque[Batch], deque[Batch]]:
@@ -272,9 +275,9 @@ class _Sender:
         batches: deque[Batch] = deque()
         previously_refused: list[tuple[int, Batch]] = []
         limit = self._client.batch_max - (1 if self._options.fence else 0)
-        size = limit
-        for group in _groups(each for each in due if each.name != fence):
-            position = min((positions[each.key] for each in group if each.key in positions), default=None)
+        size = limit  # as if a message were full, so that the first group begins one
+        for group in _groups(change for change in due if change.name != fence):
+            position = min((positions[change.key] for change in group if change.key in positions), default=None)
             if position is not None:
                 previously_refused.append((position, [group]))
                 continue
@@ -295,12 +298,12 @@ def _postponed_error() -> PushError:
 
 def _groups(due: Iterable[Replacement]) -> Iterator[list[Replacement]]:
     """Group a CNAME with the records that replace it or that it replaces: they must change together."""
-    for _, group in itertools.groupby(due, key=lambda each: each.name):
+    for _, group in itertools.groupby(due, key=lambda change: change.name):
         changes = list(group)
-        if any(each.type == CNAME for each in changes):
+        if any(change.type == CNAME for change in changes):
             yield changes
         else:
-            yield from ([each] for each in changes)
+            yield from ([change] for change in changes)
 
 
 async def _read(
@@ -314,13 +317,15 @@ async def _read(
     """Return the present RRsets; add those that cannot be read to ``failed``."""
     keys = {desired.key for desired in rrsets}
     fence = sentinel_name(zone) if options.fence else None
-    found = await client.read(zone, keys | {(fence, TXT)} if fence is not None else keys)
-    present = {key: each for key, each in found.items() if not isinstance(each, PushError)}
-    wanted = {
-        desired.key for desired in rrsets if desired.rdatas
-    }  # a type that the server does not support need not be removed
-    errors = ((key, each) for key, each in found.items() if isinstance(each, PushError))
-    failed |= {key: each for key, each in errors if key in wanted or each.code != "type"}
+    received = await client.read(zone, keys | {(fence, TXT)} if fence is not None else keys)
+    wanted = {desired.key for desired in rrsets if desired.rdatas}
+    present = {}
+    for key, outcome in received.items():
+        if not isinstance(outcome, PushError):
+            present[key] = outcome
+        elif key in wanted or outcome.code != "type":  # a type that the server lacks need not be removed
+            failed[key] = outcome
+    # A CNAME that we did not ask for blocks our records, unless it only comes from a wildcard.
     aliases = {key: rrset for key, rrset in present.items() if key[1] == CNAME and key not in keys}
     real = await client.confirm(zone, aliases) if aliases else {}
     hidden = synthesized | (aliases.keys() - real.keys())
@@ -342,7 +347,7 @@ def _replacements(
     for desired in rrsets:
         if desired.key in failed:
             continue
-        above = next((each for each in iter_ancestors(desired.name) if each in delegations), None)
+        above = next((ancestor for ancestor in iter_ancestors(desired.name) if ancestor in delegations), None)
         if above is not None and desired.rdatas:
             failed[desired.key] = _delegation_in_the_way(desired, above)
             continue
@@ -350,20 +355,20 @@ def _replacements(
         if alias is not None and desired.rdatas and desired.type != CNAME:
             removal = Replacement(desired.name, CNAME, alias, None)
             own_alias = aliases.get(desired.name)
-            if options.own != "name" and (
-                own_alias is None or replacement(own_alias, alias, options.own) != removal
-            ):
+            is_ours_to_remove = own_alias is not None and replacement(own_alias, alias, options.own) == removal
+            if options.own != "name" and not is_ours_to_remove:
                 failed[desired.key] = _alias_in_the_way(desired)
                 continue
             due.setdefault(removal.key, removal)
-        found = replacement(desired, present.get(desired.key), options.own)
-        if found is not None:
-            due.setdefault(desired.key, found)
+        change = replacement(desired, present.get(desired.key), options.own)
+        if change is not None:
+            due.setdefault(desired.key, change)
     if options.fence:
         _check_sentinel(zone, present, options)
         if not due and options.raise_fence:
             fence = _sentinel_replacement(zone, present, options)
-            due.update({} if fence.after == fence.before else {fence.key: fence})
+            if fence.after != fence.before:
+                due[fence.key] = fence
     return tuple(due.values())
 
 
@@ -380,7 +385,8 @@ def _alias_in_the_way(desired: DesiredRRset) -> PushError:
 
 
 async def _synthesized(client: PushClient, zone: Name, due: Iterable[Replacement]) -> frozenset[Key]:
-    read = {each.key: each.before for each in due if each.before is not None}
+    """Return the keys whose RRsets were read, but come from a wildcard."""
+    read = {change.key: change.before for change in due if change.before is not None}
     return frozenset(read.keys() - (await client.confirm(zone, read)).keys())
 
 
@@ -388,21 +394,23 @@ async def _not_shown(client: PushClient, zone: Name, accepted: Sequence[Replacem
     """Read the replaced RRsets; return errors for those that the server does not show."""
     if not accepted:
         return {}
-    seen = await client.read(zone, [each.key for each in accepted])
-    failed = {key: each for key, each in seen.items() if isinstance(each, PushError)}
-    shown = {key: each for key, each in seen.items() if not isinstance(each, PushError)}
+    seen = await client.read(zone, [change.key for change in accepted])
+    failed = {key: error for key, error in seen.items() if isinstance(error, PushError)}
+    shown = {key: rrset for key, rrset in seen.items() if not isinstance(rrset, PushError)}
     wrong = [
-        each
-        for each in accepted
-        if each.key not in failed and not are_same_records(shown.get(each.key), each.after)
+        change
+        for change in accepted
+        if change.key not in failed and not are_same_records(shown.get(change.key), change.after)
     ]
-    if any(each.after is None for each in wrong):
-        real = await client.confirm(zone, {each.key: shown[each.key] for each in wrong if each.key in shown})
-        wrong = [each for each in wrong if each.after is not None or each.key in real]
-    for each in wrong:
-        what = f"{to_text(each.name)} {type_to_text(each.type)}"
+    if any(change.after is None for change in wrong):  # a wildcard may answer for a deleted name
+        real = await client.confirm(
+            zone, {change.key: shown[change.key] for change in wrong if change.key in shown}
+        )
+        wrong = [change for change in wrong if change.after is not None or change.key in real]
+    for change in wrong:
+        what = f"{to_text(change.name)} {type_to_text(change.type)}"
         text = f"the server accepted {what} but does not show it"
-        failed[each.key] = PushError("retryable", "not-applied", text, scope="records")
+        failed[change.key] = PushError("retryable", "not-applied", text, scope="records")
     return failed
 
 
@@ -436,6 +444,7 @@ def _plan_number(rdata: bytes) -> int:
 
 
 def _check_sentinel(zone: Name, present: Mapping[Key, RRset], options: DeliveryOptions) -> None:
+    """Raise ``PushError`` if the server has a newer plan than the one to deliver."""
     name = sentinel_name(zone)
     present_plan = plan_of(present.get((name, TXT)))
     if present_plan > options.plan:
@@ -461,18 +470,18 @@ async def _normalize(client: PushClient, zone_plan: ZonePlan) -> tuple[DesiredRR
             desired,
             ttl=max(desired.ttl, ttl_min),
             rdatas=_lowered(desired.type, desired.rdatas),
-            known=_lowered(desired.type, desired.known),
+            owned=_lowered(desired.type, desired.owned),
         )
         for desired in zone_plan.rrsets
     )
 
 
 def _lowered(type_: int, rdatas: Iterable[bytes]) -> tuple[bytes, ...]:
-    return tuple(sorted({lowercase_names(type_, each) for each in rdatas}))
+    return tuple(sorted({lowercase_names(type_, rdata) for rdata in rdatas}))
 
 
 _LARGE = 200
-"""With more RRsets and services, the plan is computed in a thread."""
+"""Number of RRsets and services above which the plan is computed in a thread."""
 
 
 RecordKey = tuple[Name, Name, int]
@@ -492,15 +501,17 @@ def collect_zone_errors(failed: dict[RecordKey, PushError], zone: Name) -> Itera
 
 async def compare(client: PushClient, state: State, target: Target) -> tuple[tuple[Name, Replacement], ...]:
     """Return the replacements that a delivery would make or could not make, with their zones. Raises ``PushError``."""
-    found: list[tuple[Name, Replacement]] = []
+    changes: list[tuple[Name, Replacement]] = []
     failed = {(zone, zone, 0): too_large_error(state.zones[zone]) for zone in too_large(state, target)}
     for zone_plan in await plan_zones(state, target, 0):
         with collect_zone_errors(failed, zone_plan.zone):
-            found += [(zone_plan.zone, each) for each in await differences(client, zone_plan, target.ownership)]
-    if failed and not found:
+            changes += [
+                (zone_plan.zone, change) for change in await differences(client, zone_plan, target.ownership)
+            ]
+    if failed and not changes:
         raise next(iter(failed.values()))
-    found += [(zone, Replacement(zone, 0, None, None, str(error))) for (zone, _, _), error in failed.items()]
-    return tuple(found)
+    changes += [(zone, Replacement(zone, 0, None, None, str(error))) for (zone, _, _), error in failed.items()]
+    return tuple(changes)
 
 
 async def plan_zones(
@@ -514,6 +525,6 @@ async def plan_zones(
 
 
 def too_large_error(zone: Zone) -> PushError:
-
+    """Return the error for a zone with more RRsets than can be pushed."""
     text = f"the zone has {zone.rrset_count} RRsets, {RRSETS_MAX} can be pushed; use a zone transfer instead"
     return PushError("permanent", "too-many", text, scope="zone")

@@ -23,7 +23,7 @@ from node.zone.zone import Zone
 Key = tuple[Name, int]
 
 RRSETS_MAX = 100_000
-"""Larger zones are not pushed; they need zone transfers."""
+"""Maximum number of RRsets in a zone that is pushed; larger zones need zone transfers."""
 
 _FAMILIES = (A, AAAA)
 
@@ -35,12 +35,11 @@ class DesiredRRset(msgspec.Struct, frozen=True):
     type: int
     ttl: int
     rdatas: tuple[bytes, ...]
-    known: tuple[bytes, ...] = ()
+    owned: tuple[bytes, ...] = ()
     """Rdatas that we publish or have published."""
 
     @property
     def key(self) -> Key:
-
         return self.name, self.type
 
 
@@ -55,23 +54,23 @@ def latest_change_index(state: State, target: Target) -> int:
     """Return the log index of the latest change that affects the target; at least the delivered one."""
     delivery = state.deliveries.get(target.name, Delivery())
     indexes = [delivery.applied_index, delivery.refresh_index, state.target_indexes.get(target.name, 0)]
-    indexes += [each.index for each in delivery.removed_records]
-    indexes += [service_change_index(each) for each in _services(state, target)]
+    indexes += [record.index for record in delivery.removed_records]
+    indexes += [service_change_index(service_state) for service_state in _services(state, target)]
     indexes += [zone_change_index(zone) for zone in _whole_zones(state, target)]
     return max(indexes)
 
 
 def service_change_index(service_state: ServiceState) -> int:
     """Return the log index of the latest change that may affect the service's RRsets."""
-    verdicts = (each.index for _, each in service_state.endpoints)
+    verdicts = (endpoint.index for _, endpoint in service_state.endpoints)
     return max(service_state.index, service_state.published_index, *verdicts, 0)
 
 
 def zones_of(state: State, target: Target) -> tuple[Name, ...]:
     """Return the zones in which the target has, or may still have, records of ours."""
-    zones = {each.service.zone for each in _services(state, target)}
+    zones = {service_state.service.zone for service_state in _services(state, target)}
     zones.update(zone.name for zone in _whole_zones(state, target))
-    zones.update(each.zone for each in state.deliveries.get(target.name, Delivery()).removed_records)
+    zones.update(record.zone for record in state.deliveries.get(target.name, Delivery()).removed_records)
     return tuple(sorted(zones))
 
 
@@ -89,11 +88,12 @@ def desired_rrsets(
     """
     removed: dict[Name, dict[Key, set[bytes]]] = {}
     names = set(again)
-    for each in state.deliveries.get(target.name, Delivery()).removed_records:
-        if each.index:
-            removed.setdefault(each.zone, {}).setdefault((each.name, each.type), set()).add(each.rdata)
-        if each.index > since:
-            names.add(each.name)
+    for record in state.deliveries.get(target.name, Delivery()).removed_records:
+        if record.index:
+            removed.setdefault(record.zone, {}).setdefault((record.name, record.type), set()).add(record.rdata)
+        if record.index > since:
+            names.add(record.name)
+    # Three sources fill the plan, and a later one wins: removed records, whole zones, services.
     rrsets: dict[Name, dict[Key, DesiredRRset]] = {}
     for apex, keys in removed.items():
         zone = state.zones.get(apex) if target.records == "all" or target.ownership == "name" else None
@@ -103,49 +103,57 @@ def desired_rrsets(
     for zone in _whole_zones(state, target):
         if zone.rrset_count <= RRSETS_MAX:
             rrsets.setdefault(zone.name, {}).update(_zone_rrsets(state, target, zone, since, names))
-    for known in _services(state, target):
-        if service_change_index(known) > since or known.service.fqdn in names:
-            found = {desired.key: desired for desired in _service_rrsets(known, target)}
-            rrsets.setdefault(known.service.zone, {}).update(found)
-    return tuple(
-        ZonePlan(apex, tuple(_with_known(keys[key], removed.get(apex, {}).get(key)) for key in sorted(keys)))
-        for apex, keys in sorted(rrsets.items())
-    )
+    for service_state in _services(state, target):
+        if service_change_index(service_state) > since or service_state.service.fqdn in names:
+            of_service = {desired.key: desired for desired in _service_rrsets(service_state, target)}
+            rrsets.setdefault(service_state.service.zone, {}).update(of_service)
+    plans = []
+    for apex, by_key in sorted(rrsets.items()):
+        removed_in_zone = removed.get(apex, {})
+        in_order = tuple(_with_removed(by_key[key], removed_in_zone.get(key)) for key in sorted(by_key))
+        plans.append(ZonePlan(apex, in_order))
+    return tuple(plans)
 
 
-def _with_known(desired: DesiredRRset, removed: set[bytes] | None) -> DesiredRRset:
+def _with_removed(desired: DesiredRRset, removed: set[bytes] | None) -> DesiredRRset:
+    """Mark records that we have removed as ours, so that the target loses them, too."""
     if not removed:
         return desired
-    return msgspec.structs.replace(desired, known=tuple(sorted(removed.union(desired.known))))
+    return msgspec.structs.replace(desired, owned=tuple(sorted(removed.union(desired.owned))))
 
 
 # --- services -------------------------------------------------------------------------------------
 
 
 def _services(state: State, target: Target) -> Iterator[ServiceState]:
-    for each in state.services.values():
-        if target.covers(each.service.zone):
-            yield each
+    for service_state in state.services.values():
+        if target.covers(service_state.service.zone):
+            yield service_state
 
 
-def _service_rrsets(each: ServiceState, target: Target) -> Iterator[DesiredRRset]:
-    addresses = (*each.retired, *(address for address, _ in each.endpoints), *each.service.fallback)
+def _service_rrsets(service_state: ServiceState, target: Target) -> Iterator[DesiredRRset]:
+    addresses = (
+        *service_state.retired,
+        *(address for address, _ in service_state.endpoints),
+        *service_state.service.fallback,
+    )
     rrsets = {
-        rrset.type: rrset.rdatas for rrset in selection.address_rrsets(each.service, each.published, each.ttl)
+        rrset.type: rrset.rdatas
+        for rrset in selection.address_rrsets(service_state.service, service_state.published, service_state.ttl)
     }
     families = _families(addresses)
     for type_ in _FAMILIES:
         rdatas = rrsets.get(type_, ())
         if rdatas or families[type_] or target.ownership == "name":
-            yield DesiredRRset(each.service.fqdn, type_, each.ttl, rdatas, families[type_])
+            yield DesiredRRset(service_state.service.fqdn, type_, service_state.ttl, rdatas, families[type_])
 
 
 def _families(addresses: Iterable[str]) -> dict[int, tuple[bytes, ...]]:
-    found: dict[int, set[bytes]] = {A: set(), AAAA: set()}
+    by_type: dict[int, set[bytes]] = {A: set(), AAAA: set()}
     for text in addresses:
         address = ipaddress.ip_address(text)
-        found[A if address.version == 4 else AAAA].add(address.packed)
-    return {type_: tuple(sorted(rdatas)) for type_, rdatas in found.items()}
+        by_type[A if address.version == 4 else AAAA].add(address.packed)
+    return {type_: tuple(sorted(rdatas)) for type_, rdatas in by_type.items()}
 
 
 # --- whole zones ----------------------------------------------------------------------------------
@@ -172,8 +180,9 @@ def _zone_rrsets(
 
     The target signs its zone itself, so it gets no records that the cluster made for that.
     """
-    reaches = since > 0 and any(delta.index <= since for delta in zone.history)
-    for key in _changed(zone, since, again) if reaches else _keys(zone):
+    has_history = since > 0 and any(delta.index <= since for delta in zone.history)
+    keys = _changed(zone, since, again) if has_history else _keys(zone)
+    for key in keys:
         if zone.name in state.signing and key[1] in SIGNING_TYPES:
             continue
         if not target.leaves_out(zone.name, *key):
@@ -204,12 +213,13 @@ def _changed(zone: Zone, since: int, again: Collection[Name]) -> set[Key]:
 def _desired_rrset(present: RRset | None, key: Key) -> DesiredRRset:
     if present is None:
         return DesiredRRset(*key, 0, ())
-    return (
-        DesiredRRset(*key, 0, (), present.rdatas)
-        if present.disabled
-        else DesiredRRset(*key, present.ttl, present.rdatas)
-    )
+    if present.disabled:
+        return DesiredRRset(*key, 0, (), owned=present.rdatas)
+    return DesiredRRset(*key, present.ttl, present.rdatas)
 
 
 def _keys(zone: Zone) -> set[Key]:
-    return {(rrset.name, rrset.type) for node in zone.nodes.values() for rrset in node.rrsets}
+    keys: set[Key] = set()
+    for node in zone.nodes.values():
+        keys.update((rrset.name, rrset.type) for rrset in node.rrsets)
+    return keys

@@ -52,10 +52,10 @@ Propose = Callable[[Command], Awaitable[Outcome]]
 CreateClient = Callable[[Target, PusherSettings], PushClient]
 
 _POLL_S = 1.0
-"""Reachability of nodes changes without a log entry, so it is polled."""
+"""Maximum seconds between two steps: the reachability of nodes changes without a log entry."""
 _FIRST_VERIFY_S = 2.0
 CURRENT_FOR_S = 1.0
-"""Time after a linearizable read in which no other one is needed to send."""
+"""Seconds after a linearizable read in which no other one is needed to send."""
 
 
 class Pusher:
@@ -133,9 +133,8 @@ class Pusher:
         """Use new secrets; targets that failed or have a new secret are tried at once."""
         before, self._settings = self._settings, settings
         for name, schedule in self._schedules.items():
-            if schedule.problem is not None or credential(schedule.target, before) != credential(
-                schedule.target, settings
-            ):
+            has_new_secret = credential(schedule.target, before) != credential(schedule.target, settings)
+            if schedule.problem is not None or has_new_secret:
                 schedule.reset()
                 self._wakes[name].set()
 
@@ -144,25 +143,26 @@ class Pusher:
 
         Raises ``PushError`` if the target cannot be read.
         """
-        found = self._state().targets.get(target)
-        if found is None:
+        definition = self._state().targets.get(target)
+        if definition is None:
             return None
         async with self._attempt_slots:
             try:
                 async with asyncio.timeout(self._settings.attempt_s):
-                    with contextlib.closing(self._create_client(found, self._settings)) as client:
-                        return await compare(client, self._state(), found)
+                    with contextlib.closing(self._create_client(definition, self._settings)) as client:
+                        return await compare(client, self._state(), definition)
             except TimeoutError:
                 raise PushError("retryable", "deadline", self._timeout_text()) from None
 
     def progress(self) -> tuple[PushProgress, ...]:
+        """Return for each target the log index that it should have, and the seconds that it is behind."""
         state = self._state()
-        found = []
+        rows = []
         for name, target in sorted(state.targets.items()):
             since = self._schedules[name].behind_since if name in self._schedules else None
             goal = desired_index(state, target)
-            found.append(PushProgress(name, goal, 0.0 if since is None else _now() - since))
-        return tuple(found)
+            rows.append(PushProgress(name, goal, 0.0 if since is None else _now() - since))
+        return tuple(rows)
 
     # --- tasks ------------------------------------------------------------------------------------
 
@@ -220,7 +220,7 @@ class Pusher:
         started = _now()
         if schedule.refresh:
             schedule.reset()
-        schedule.next_serial_at = started + self._settings.serial_every_s * (0.9 + self._random() / 5)
+        schedule.next_serial_at = started + self._settings.serial_every_s * self._jitter()
         failure: PushError | None = None
         replaced = 0
         try:
@@ -256,19 +256,21 @@ class Pusher:
             with collect_zone_errors(failed, zone):
                 serials[zone] = await client.serial(zone)
         retried = set(schedule.failed) if now >= schedule.failed_retry_at else set()
-        full = (
+        # Usually only the changes since the verified plan are read. All RRsets are read at first, on request, at the
+        # regular time, after somebody else changed a zone, and when a whole zone (type 0) is tried again.
+        reads_all = (
             not schedule.verified
             or schedule.verified < delivery.refresh_index
             or (verifying and now >= schedule.next_verify_at)
             or serials != schedule.serials
             or any(not type_ for _, _, type_ in retried)
         )
-        again = {name for _, name, _ in retried}
+        retried_names = {name for _, name, _ in retried}
         options = DeliveryOptions(
             plan + delivery.fence_base, target.ownership, target.fence, raise_fence=not verifying
         )
         replaced, tried = 0, set(retried)
-        for zone_plan in await plan_zones(state, target, 0 if full else schedule.verified, again):
+        for zone_plan in await plan_zones(state, target, 0 if reads_all else schedule.verified, retried_names):
             zone = zone_plan.zone
             if (zone, zone, 0) in failed:
                 continue
@@ -283,13 +285,11 @@ class Pusher:
                     serials[zone] = await client.serial(zone)
         if zones and all((zone, zone, 0) in failed for zone in zones):
             raise failed[zones[0], zones[0], 0]
-        if full:
-            schedule.next_verify_at = _now() + verify_every_s(schedule, self._settings) * (
-                0.9 + self._random() / 5
-            )
-        else:
+        if reads_all:
+            schedule.next_verify_at = _now() + verify_every_s(schedule, self._settings) * self._jitter()
+        else:  # records that were not tried this time still count as refused
             failed |= {key: error for key, error in schedule.failed.items() if key not in tried}
-        if retried or full or failed != schedule.failed:
+        if retried or reads_all or failed != schedule.failed:
             self._record_failures(schedule, failed)
         schedule.verified, schedule.serials = plan, serials
         return replaced
@@ -327,7 +327,7 @@ class Pusher:
                 raise PushError("cut-off", "stopped", f"{name} was paused or held meanwhile")
             if self._withdrawals.find(seen, schedule.target, _now()) is not None:
                 raise PushError("cut-off", "mass-withdrawal", "most of a zone's service records went at once")
-            asked_at = begun
+            asked_at = begun  # the read proves the majority only for the time at which it began
 
         return check_current
 
@@ -391,6 +391,10 @@ class Pusher:
         report = ReportPush(schedule.target.name, self._node, plan, ok, detail, failures, failed)
         outcome = await self._propose(report)
         return isinstance(outcome, Committed) and isinstance(outcome.result, Accepted | Refused)
+
+    def _jitter(self) -> float:
+        """Return a factor between 0.9 and 1.1, so that the targets are not all read at the same moment."""
+        return 0.9 + self._random() / 5
 
     def _timeout_text(self) -> str:
         return f"the attempt took longer than {self._settings.attempt_s:g} s"

@@ -28,14 +28,14 @@ import dns.tsig
 import dns.update
 import msgspec
 
-from node.dns_client import exchange_tcp, exchange_udp
-from node.push.delivery import Found, Replacement
+from node.dns_client import ServerAddress, exchange_tcp, exchange_udp
+from node.push.delivery import Replacement, ServerRRsets
 from node.push.desired_rrsets import Key
 from node.push.errors import PushError
 from node.push.rfc2136_errors import REFUSALS, explain_failure, explain_rcode, explain_refusal
 from node.push.settings import TsigSecret
 from node.zone.name import Name, from_wire, is_within, iter_ancestors, to_text
-from node.zone.rrset import CNAME, NS, SOA, RRset, lowercase_names, make_rrset
+from node.zone.rrset import CNAME, NS, SOA, RRset, dnspython_name, lowercase_names, make_rrset
 
 UDP_BYTES_MAX = 1232
 QUERIES_MAX = 16
@@ -46,25 +46,22 @@ CONFLICTS = frozenset({dns.rcode.NXRRSET, dns.rcode.YXRRSET, dns.rcode.NXDOMAIN,
 MESSAGE_TIMEOUT_S = 5.0
 DEADLINE_S = 20.0
 
-Address = tuple[str, int]
-"""IP address and port."""
-
 
 def _read_transfer(
-    address: Address, key: dns.tsig.Key | None, zone: Name, keys: Collection[Key]
+    address: ServerAddress, key: dns.tsig.Key | None, zone: Name, keys: Collection[Key]
 ) -> dict[Key, RRset]:
-    """Return those RRsets, CNAMEs at their names and delegations above."""
+    """Transfer the zone; return the RRsets of the keys, CNAMEs at their names, and delegations above them."""
     wanted = {*keys, *((name, CNAME) for name, _ in keys)}
     for name, _ in keys:
         for above in iter_ancestors(name):
             if above == zone or (above, NS) in wanted:
                 break
             wanted.add((above, NS))
-    names = {library_name(name): name for name, _ in wanted}
-    found: dict[Key, RRset] = {}
+    names = {dnspython_name(name): name for name, _ in wanted}
+    rrsets: dict[Key, RRset] = {}
     messages = dns.query.xfr(
         address[0],
-        library_name(zone),
+        dnspython_name(zone),
         port=address[1],
         keyring=key,  # type: ignore[arg-type]  # the library takes a key, too
         relativize=False,
@@ -72,15 +69,16 @@ def _read_transfer(
         lifetime=DEADLINE_S,
     )
     for message in messages:
-        for each in message.answer:
-            owner = names.get(each.name)
-            if owner is None or (owner, each.rdtype) not in wanted:
+        for received in message.answer:
+            owner = names.get(received.name)
+            if owner is None or (owner, received.rdtype) not in wanted:
                 continue
-            part = from_library_rrset(owner, each)
-            before = found.get((owner, part.type))
+            part = from_library_rrset(owner, received)
+            # An RRset may be spread over several messages.
+            before = rrsets.get((owner, part.type))
             rdatas = (*before.rdatas, *part.rdatas) if before is not None else part.rdatas
-            found[(owner, part.type)] = make_rrset(owner, part.type, part.ttl, rdatas)
-    return found
+            rrsets[(owner, part.type)] = make_rrset(owner, part.type, part.ttl, rdatas)
+    return rrsets
 
 
 class Rfc2136:
@@ -90,7 +88,7 @@ class Rfc2136:
     batch_max = 50
     udp_timeout_s = 1.0
     update_timeout_s = 3.0
-    """Longer than for queries: servers queue updates and write files."""
+    """Updates get more seconds than queries, because servers queue them and write files."""
     tcp_timeout_s = 3.0
 
     def __init__(self, server: str, key_name: str = "", key: TsigSecret | None = None) -> None:
@@ -118,7 +116,7 @@ class Rfc2136:
 
     async def test_key(self, zone: Name, tls: ssl.SSLContext | None, tls_name: str) -> None:
         """Ask for the SOA and expect a signed response (RFC 8945 section 5.3). Errors are for ``explain_failure``."""
-        query = dns.message.make_query(library_name(zone), dns.rdatatype.SOA, flags=0)
+        query = dns.message.make_query(dnspython_name(zone), dns.rdatatype.SOA, flags=0)
         answer = await exchange_tcp(
             self._signed(query), await self._address(), self.tcp_timeout_s, tls, tls_name
         )
@@ -127,13 +125,13 @@ class Rfc2136:
             text = f"{self._server} answers {dns.rcode.to_text(response.rcode())} without a signature"
             raise PushError("permanent", "unsigned", f"{text}; does it have the key and {to_text(zone)}?")
 
-    async def read(self, zone: Name, keys: Collection[Key]) -> Found:
+    async def read(self, zone: Name, keys: Collection[Key]) -> ServerRRsets:
         """Return the present RRsets, and CNAMEs and delegations that hide them."""
         if len(keys) > TRANSFER_KEYS_MIN or any(type_ == NS and name != zone for name, type_ in keys):
             transfer = await self._transfer(zone, keys)
             if transfer is not None:
                 return dict(transfer)
-        found: Found = {}
+        rrsets: ServerRRsets = {}
         below: dict[Key, dns.message.Message] = {}
 
         async def read_one(key: Key) -> None:
@@ -142,23 +140,26 @@ class Rfc2136:
             except PushError as error:
                 if error.scope == "target":
                     raise
-                found[key] = error
+                rrsets[key] = error
                 return
             delegation = delegation_above(response, zone, key[0])
             if delegation is not None:
-                found.setdefault((delegation.name, NS), delegation)
+                rrsets.setdefault((delegation.name, NS), delegation)
                 below[key] = response
                 return
             for type_ in {key[1], CNAME}:
                 rrset = find_rrset(response.answer, key[0], type_)
                 if rrset is not None:
-                    found[(key[0], type_)] = rrset
+                    rrsets[(key[0], type_)] = rrset
 
         await _run_parallel(read_one(key) for key in keys)
         if below:
             transfer = await self._transfer(zone, below)
-            found |= await self._read_referrals(zone, below) if transfer is None else transfer
-        return found
+            if transfer is None:
+                rrsets |= await self._read_referrals(zone, below)
+            else:
+                rrsets |= transfer
+        return rrsets
 
     async def _transfer(self, zone: Name, keys: Collection[Key]) -> dict[Key, RRset] | None:
         """Return the RRsets, CNAMEs at their names and delegations above, or None if the server refuses zone transfers."""
@@ -171,27 +172,27 @@ class Rfc2136:
             self._untransferred.add(zone)
             return None
 
-    async def _read_referrals(self, zone: Name, below: Mapping[Key, dns.message.Message]) -> Found:
+    async def _read_referrals(self, zone: Name, below: Mapping[Key, dns.message.Message]) -> ServerRRsets:
         """Return the NS records and server addresses in the referrals."""
-        found: Found = {}
+        rrsets: ServerRRsets = {}
         for (name, type_), response in below.items():
             rrset = find_rrset([*response.authority, *response.additional], name, type_)
             if rrset is not None:
-                found[(name, type_)] = rrset
-        unseen = {key: make_rrset(*key, 0, ()) for key in below if key not in found}
+                rrsets[(name, type_)] = rrset
+        unseen = {key: make_rrset(*key, 0, ()) for key in below if key not in rrsets}
         for name, type_ in await self.confirm(zone, unseen):
             text = f"{self._server} does not show {to_text(name)}, which is below a delegation"
             text = f"{text}; let the key transfer {to_text(zone)}"
-            found[(name, type_)] = PushError("permanent", "below-delegation", text, scope="records")
-        return found
+            rrsets[(name, type_)] = PushError("permanent", "below-delegation", text, scope="records")
+        return rrsets
 
     async def confirm(self, zone: Name, present: Mapping[Key, RRset]) -> dict[Key, RRset]:
         """Return the RRsets that exist at their names, by updates with only a prerequisite (RFC 2136 section 3.2)."""
         real: dict[Key, RRset] = {}
 
         async def ask(key: Key) -> None:
-            message = dns.update.UpdateMessage(library_name(zone))
-            message.present(library_name(key[0]), dns.rdatatype.RdataType.make(key[1]))
+            message = dns.update.UpdateMessage(dnspython_name(zone))
+            message.present(dnspython_name(key[0]), dns.rdatatype.RdataType.make(key[1]))
             if await self._send_update(zone, message) == dns.rcode.NOERROR:
                 real[key] = present[key]
 
@@ -200,21 +201,21 @@ class Rfc2136:
 
     async def replace(self, zone: Name, replacements: Sequence[Replacement]) -> None:
         """Send one update with the old RRsets as prerequisites (RFC 2136)."""
-        message = dns.update.UpdateMessage(library_name(zone))
-        for each in replacements:  # sections 2.4.2 and 2.4.3
-            if each.before is None:
-                message.absent(library_name(each.name), dns.rdatatype.RdataType.make(each.type))
+        message = dns.update.UpdateMessage(dnspython_name(zone))
+        for change in replacements:  # sections 2.4.2 and 2.4.3
+            if change.before is None:
+                message.absent(dnspython_name(change.name), dns.rdatatype.RdataType.make(change.type))
             else:
-                without_ttl = msgspec.structs.replace(each.before, ttl=0)
-                message.present(library_name(each.name), library_rdataset(without_ttl))
-        for each in replacements:
-            if each.key == (zone, NS):
-                _replace_apex_ns(message, each)
+                without_ttl = msgspec.structs.replace(change.before, ttl=0)
+                message.present(dnspython_name(change.name), library_rdataset(without_ttl))
+        for change in replacements:
+            if change.key == (zone, NS):
+                _replace_apex_ns(message, change)
                 continue
-            if each.before is not None:
-                message.delete(library_name(each.name), dns.rdatatype.RdataType.make(each.type))
-            if each.after is not None:
-                message.add(library_name(each.name), library_rdataset(each.after))
+            if change.before is not None:
+                message.delete(dnspython_name(change.name), dns.rdatatype.RdataType.make(change.type))
+            if change.after is not None:
+                message.add(dnspython_name(change.name), library_rdataset(change.after))
         try:
             rcode = await self._send_update(zone, message)
         except dns.exception.TooBig:
@@ -231,8 +232,8 @@ class Rfc2136:
     async def _is_updatable(self, zone: Name) -> bool:
         """Return whether the server accepts an update without changes: then it refused only the records."""
         if zone not in self._updated:
-            message = dns.update.UpdateMessage(library_name(zone))
-            message.present(library_name(zone), dns.rdatatype.SOA)
+            message = dns.update.UpdateMessage(dnspython_name(zone))
+            message.present(dnspython_name(zone), dns.rdatatype.SOA)
             try:
                 await self._send_update(zone, message)
             except PushError:
@@ -252,7 +253,7 @@ class Rfc2136:
         return rcode
 
     async def _query(self, zone: Name, name: Name, type_: int) -> dns.message.Message:
-        query = dns.message.make_query(library_name(name), dns.rdatatype.RdataType.make(type_))
+        query = dns.message.make_query(dnspython_name(name), dns.rdatatype.RdataType.make(type_))
         query.flags = dns.flags.Flag(0)
         response = await self._exchange(zone, query)
         rcode = response.rcode()
@@ -282,6 +283,7 @@ class Rfc2136:
             answer = await exchange_tcp(self._signed(message), address, self.tcp_timeout_s)
             return self._parsed(message, answer)
         except Exception as error:
+            # If UDP timed out and TCP cannot connect, "does not answer" says more than the error of TCP.
             cause = silence if silence is not None and isinstance(error, OSError) else error
             raise explain_failure(cause, self._server, zone) from None
 
@@ -302,7 +304,7 @@ class Rfc2136:
             raise PushError("retryable", "garbage", f"{self._server} answered another question")
         return response
 
-    async def _address(self) -> Address:
+    async def _address(self) -> ServerAddress:
         host, _, port = self._server.rpartition(":")
         host = host.strip("[]")
         try:
@@ -310,10 +312,10 @@ class Rfc2136:
         except ValueError:
             pass
         try:
-            found = await asyncio.get_running_loop().getaddrinfo(host, int(port), type=socket.SOCK_DGRAM)
+            addresses = await asyncio.get_running_loop().getaddrinfo(host, int(port), type=socket.SOCK_DGRAM)
         except (OSError, ValueError, UnicodeError) as error:
             raise PushError("retryable", "no-address", f"{self._server}: {error}") from None
-        return str(found[0][4][0]), int(found[0][4][1])
+        return str(addresses[0][4][0]), int(addresses[0][4][1])
 
 
 def _library_key(name: str, key: TsigSecret) -> dns.tsig.Key:
@@ -343,28 +345,26 @@ async def _run_parallel(works: Iterable[Coroutine[Any, Any, None]]) -> None:
 # --- dnspython's types ---
 
 
-def library_name(name: Name) -> dns.name.Name:
-    return dns.name.from_wire(name, 0)[0]
-
-
 def library_rdataset(rrset: RRset) -> dns.rdataset.Rdataset:
     type_ = dns.rdatatype.RdataType.make(rrset.type)
-    rdatas = [dns.rdata.from_wire(dns.rdataclass.IN, type_, each, 0, len(each)) for each in rrset.rdatas]
+    rdatas = [dns.rdata.from_wire(dns.rdataclass.IN, type_, rdata, 0, len(rdata)) for rdata in rrset.rdatas]
     return dns.rdataset.from_rdata_list(rrset.ttl, rdatas)
 
 
 def find_rrset(section: Iterable[dns.rrset.RRset], name: Name, type_: int) -> RRset | None:
     """Return the section's RRset of this name and type in canonical form, or None."""
-    owner = library_name(name)
-    found = next((each for each in section if each.rdtype == type_ and each.name == owner), None)
-    return None if found is None else from_library_rrset(name, found)
+    owner = dnspython_name(name)
+    for rrset in section:
+        if rrset.rdtype == type_ and rrset.name == owner:
+            return from_library_rrset(name, rrset)
+    return None
 
 
 def from_library_rrset(name: Name, rdataset: dns.rdataset.Rdataset) -> RRset:
     """Return dnspython's records as an RRset in canonical form."""
     type_ = int(rdataset.rdtype)
     return make_rrset(
-        name, type_, rdataset.ttl, [lowercase_names(type_, each.to_wire() or b"") for each in rdataset]
+        name, type_, rdataset.ttl, [lowercase_names(type_, rdata.to_wire() or b"") for rdata in rdataset]
     )
 
 
@@ -374,7 +374,7 @@ def _replace_apex_ns(message: dns.update.UpdateMessage, replacement: Replacement
     Servers ignore the deletion of this whole RRset, and of its last record (RFC 2136 sections 3.4.2.3 and 3.4.2.4).
     Knot DNS takes a new TTL only from a new record, so the same update adds and deletes one for this purpose.
     """
-    name, before, after = library_name(replacement.name), replacement.before, replacement.after
+    name, before, after = dnspython_name(replacement.name), replacement.before, replacement.after
     old, new = set(before.rdatas if before else ()), set(after.rdatas if after else ())
     added, deleted = new, old - new
     if before is not None and after is not None and before.ttl != after.ttl and new <= old:
@@ -391,8 +391,8 @@ def delegation_above(response: dns.message.Message, zone: Name, name: Name) -> R
     The authority section of a referral, and of an answer from a child zone on the same server, has the
     child's NS or SOA (RFC 1034 section 4.3.2). For a SOA the RRset is empty.
     """
-    for each in response.authority:
-        owner = from_wire(each.name.to_wire() or b"")
-        if each.rdtype in (NS, SOA) and owner != zone and is_within(owner, zone) and is_within(name, owner):
-            return from_library_rrset(owner, each) if each.rdtype == NS else make_rrset(owner, NS, 0, ())
+    for rrset in response.authority:
+        owner = from_wire(rrset.name.to_wire() or b"")
+        if rrset.rdtype in (NS, SOA) and owner != zone and is_within(owner, zone) and is_within(name, owner):
+            return from_library_rrset(owner, rrset) if rrset.rdtype == NS else make_rrset(owner, NS, 0, ())
     return None

@@ -45,6 +45,7 @@ _SIGNATURES: tuple[tuple[type[Exception], str, str], ...] = (
 
 
 def explain_rcode(rcode: int, server: str, zone: Name, what: str) -> PushError:
+    """Return the error for a response code; ``what`` is "the query" or "the update"."""
     unknown: tuple[Kind, str, str] = (
         "retryable",
         "rcode",
@@ -63,6 +64,7 @@ def explain_refusal(error: PushError, server: str) -> PushError:
 
 
 def explain_failure(error: Exception, server: str, zone: Name) -> PushError:
+    """Return the error for an exception during an exchange with the server."""
     if isinstance(error, PushError):
         return error
     for type_, code, sentence in _SIGNATURES:

@@ -22,16 +22,19 @@ from node.zone.name import Name
 def assignment_order(members: Collection[str], target: str, delivery: Delivery) -> tuple[str, ...]:
     """Return the nodes in order of preference: first the one that delivered the newest plan."""
     ranked = rendezvous_order(members, target)
-    tries = dict(delivery.attempts)
-    carried = {name: tries[name].index for name in ranked if name in tries and tries[name].ok}
-    if not carried:
+    attempts = dict(delivery.attempts)
+    delivered_indexes = {
+        name: attempts[name].index for name in ranked if name in attempts and attempts[name].ok
+    }
+    if not delivered_indexes:
         return ranked
-    newest = max(carried.values())
-    first = next(name for name in ranked if carried.get(name) == newest)
+    newest = max(delivered_indexes.values())
+    first = next(name for name in ranked if delivered_indexes.get(name) == newest)
     return (first, *(name for name in ranked if name != first))
 
 
 def has_failed(delivery: Delivery, node: str) -> bool:
+    """Return whether a node's last attempt failed, and no newer plan has been delivered since."""
     last = dict(delivery.attempts).get(node)
     return last is not None and not last.ok and last.index >= delivery.applied_index
 
@@ -74,12 +77,13 @@ class TargetSchedule:
     """Records that the target refuses, while it accepts others."""
     failed_tries: int = 0
     failed_retry_at: float = 0.0
-    """Time of their next attempt."""
+    """Time of the next attempt for the refused records."""
     suspects: dict[Name, Suspects] = field(default_factory=dict)
     """Records that were refused, by zone; they are sent last and one by one."""
     refresh: bool = False
 
     def reset(self) -> None:
+        """Forget what is known about the target, so that the next attempt reads all of it at once."""
         self.verified = 0
         self.serials = {}
         self.failures = 0
@@ -91,7 +95,7 @@ class TargetSchedule:
 
     def set_failed(self, failed: Mapping[RecordKey, PushError], settings: PusherSettings, now: float) -> None:
         """Store the refused records and the time of their next attempt, with exponential backoff."""
-        is_new = failed.keys() - self.failed.keys() or any(each.code == POSTPONED for each in failed.values())
+        is_new = failed.keys() - self.failed.keys() or any(error.code == POSTPONED for error in failed.values())
         self.failed_tries = 1 if is_new else self.failed_tries + 1
         self.failed = dict(failed)
         wait_s = settings.retry_first_s * 2 ** min(self.failed_tries - 1, 30)
@@ -124,12 +128,13 @@ def next_step(
         schedule.behind_since = now
     schedule.delivered = delivery.applied_index
     if schedule.behind_since is None:
-        at = min(
-            schedule.next_verify_at,
-            schedule.next_serial_at,
-            *([schedule.failed_retry_at] if schedule.failed else ()),
-        )
-        return ("none", now) if earlier_nodes else ("verify", max(at, schedule.retry_at))
+        if earlier_nodes:  # only the first working node verifies a target that is up to date
+            return "none", now
+        verify_at = min(schedule.next_verify_at, schedule.next_serial_at)
+        if schedule.failed:
+            verify_at = min(verify_at, schedule.failed_retry_at)
+        return "verify", max(verify_at, schedule.retry_at)
+    # Each node gives those before it time to push. Any delivery restarts the wait, since it shows that one works.
     interval_s = schedule.target.min_interval_ms / 1000
     turn_at = schedule.behind_since + (settings.takeover_s + interval_s) * len(earlier_nodes)
     spaced_at = 0.0 if schedule.sent_at is None else schedule.sent_at + interval_s
@@ -139,9 +144,9 @@ def next_step(
 def should_report_success(schedule: TargetSchedule, delivery: Delivery, node: str, plan: int) -> bool:
     """Return whether the log lacks this node's delivery of the plan, or its refused records."""
     last = dict(delivery.attempts).get(node)
-    known = [(each.zone, each.name, each.type, each.code) for each in delivery.failures]
-    seen = [(each.zone, each.name, each.type, each.code) for each in failures_of(schedule)]
-    changed = (known, delivery.failed) != (seen, len(schedule.failed))
+    reported = [(failure.zone, failure.name, failure.type, failure.code) for failure in delivery.failures]
+    current = [(failure.zone, failure.name, failure.type, failure.code) for failure in failures_of(schedule)]
+    changed = (reported, delivery.failed) != (current, len(schedule.failed))
     return changed or delivery.applied_index < plan or last is None or not last.ok or last.index < plan
 
 

@@ -38,7 +38,7 @@ class PusherSettings:
     verify_every_s: float = 60.0
     """Interval for reading the records to find changes by others."""
     verify_api_every_s: float = 600.0
-    """The same for HTTP services, which limit requests."""
+    """Seconds between two full readings of a target with an HTTP API, which limits requests."""
     attempt_s: float = 60.0
     """Deadline for one attempt, including all messages."""
     attempts_max: int = 16

@@ -4,17 +4,17 @@
 node checks this before it sends. The first one that detects a mass withdrawal proposes to hold the target (``HoldPush``).
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from node.health import selection
 from node.state.command_types import Target
-from node.state.state import Delivery, State
+from node.state.state import Delivery, ServiceState, State
 from node.zone.name import Name
 
 WINDOW_S = 60.0
 RECORDS_MIN = 4
-"""In smaller zones, a single outage may withdraw most records."""
+"""Minimum number of service records in a zone for the limit: with fewer, one outage may withdraw most of them."""
 WITHDRAWN_MAX = 100_000
 """Maximum number of stored withdrawals for each zone; the oldest are dropped first."""
 
@@ -35,7 +35,7 @@ class MassWithdrawal:
 @dataclass(slots=True)
 class _Zone:
     published: dict[Name, frozenset[Record]] = field(default_factory=dict)
-    """By service."""
+    """The published records by service."""
     withdrawn: dict[Record, tuple[float, int]] = field(default_factory=dict)
     """Time and log index of each withdrawal, oldest first."""
 
@@ -52,27 +52,26 @@ class Withdrawals:
         self._index = state.index
         names = self._service_names(state) if services is None else services
         for fqdn in names:
-            known = state.services.get(fqdn)
-            records: frozenset[Record] = frozenset()
-            if known is not None:
-                records = frozenset(
-                    (fqdn, rrset.type, rdata)
-                    for rrset in selection.address_rrsets(known.service, known.published, known.ttl)
-                    for rdata in rrset.rdatas
-                )
-            own_zone = None if known is None else known.service.zone
-            for zone in {*self._zones_with(fqdn), *(() if own_zone is None else (own_zone,))}:
-                self._update(zone, fqdn, records if zone == own_zone else frozenset(), now_s)
+            service_state = state.services.get(fqdn)
+            own_zone = None if service_state is None else service_state.service.zone
+            # A service that was deleted, or moved to another zone, withdraws all its records where it was.
+            for zone in self._zones_with(fqdn):
+                if zone != own_zone:
+                    self._update(zone, fqdn, frozenset(), now_s)
+            if service_state is not None:
+                self._update(service_state.service.zone, fqdn, _published_records(service_state), now_s)
 
     def check_zone(self, zone: Name, percent_max: int, since_index: int, now_s: float) -> MassWithdrawal | None:
         """Return the zone's withdrawals after ``since_index`` if they exceed the share, else None."""
-        known = self._zones.get(zone)
-        if known is None or percent_max >= 100:
+        records_of_zone = self._zones.get(zone)
+        if records_of_zone is None or percent_max >= 100:
             return None
         withdrawn = sum(
-            1 for at_s, index in known.withdrawn.values() if index > since_index and now_s - at_s < WINDOW_S
+            1
+            for at_s, index in records_of_zone.withdrawn.values()
+            if index > since_index and now_s - at_s < WINDOW_S
         )
-        total = withdrawn + sum(len(records) for records in known.published.values())
+        total = withdrawn + sum(len(records) for records in records_of_zone.published.values())
         if total < RECORDS_MIN or withdrawn * 100 <= total * percent_max:
             return None
         return MassWithdrawal(zone, withdrawn, total, self._index)
@@ -80,18 +79,18 @@ class Withdrawals:
     def find(self, state: State, target: Target, now_s: float) -> MassWithdrawal | None:
         """Return the first mass withdrawal in the target's zones, or None."""
         since_index = state.deliveries.get(target.name, Delivery()).released_index
-        found = (
-            self.check_zone(zone, target.withdrawal_percent_max, since_index, now_s)
-            for zone in sorted(self._zones)
-            if target.covers(zone)
-        )
-        return next((each for each in found if each is not None), None)
+        for zone in filter(target.covers, sorted(self._zones)):
+            withdrawal = self.check_zone(zone, target.withdrawal_percent_max, since_index, now_s)
+            if withdrawal is not None:
+                return withdrawal
+        return None
 
-    def _service_names(self, state: State) -> Iterator[Name]:
-        yield from state.services
-        yield from {
-            fqdn for zone in self._zones.values() for fqdn in zone.published if fqdn not in state.services
-        }
+    def _service_names(self, state: State) -> list[Name]:
+        """Return the services of the State, and those that had records and are gone."""
+        deleted: set[Name] = set()
+        for zone in self._zones.values():
+            deleted.update(fqdn for fqdn in zone.published if fqdn not in state.services)
+        return [*state.services, *deleted]
 
     def _zones_with(self, fqdn: Name) -> list[Name]:
         return [name for name, zone in self._zones.items() if fqdn in zone.published]
@@ -109,6 +108,14 @@ class Withdrawals:
         else:
             zone.published.pop(fqdn, None)
         _forget(zone.withdrawn, now_s)
+
+
+def _published_records(service_state: ServiceState) -> frozenset[Record]:
+    service = service_state.service
+    records: set[Record] = set()
+    for rrset in selection.address_rrsets(service, service_state.published, service_state.ttl):
+        records.update((service.fqdn, rrset.type, rdata) for rdata in rrset.rdatas)
+    return frozenset(records)
 
 
 def _forget(withdrawn: dict[Record, tuple[float, int]], now_s: float) -> None:

@@ -143,7 +143,7 @@ def compare(
     names = zones or tuple(row["zone"] or "." for row in session.client.items("/v1/zones") if row["is_served"])
     for zone in names:
         apex = dns.name.from_text(zone)
-        theirs = _answer(asyncio.run(other.ask([(apex, SOA)]))[0], apex)
+        theirs = _answer(asyncio.run(other.ask([(apex, SOA)]))[0], (apex, SOA))
         if theirs == _NO_RESPONSE:
             hint = "check the address and port: qdns compare 192.0.2.53:5353"
             raise Failure(f"{server} does not answer DNS queries", ExitCode.UNREACHABLE, hint=hint)

@@ -6,7 +6,7 @@ from contextlib import suppress
 from typing import NamedTuple
 from urllib.parse import quote
 
-from node.push.delivery import TTL_OPEN, Found, Replacement
+from node.push.delivery import TTL_OPEN, Replacement, ServerRRsets
 from node.push.desired_rrsets import Key
 from node.push.errors import PushError
 from node.push.providers.http_client import HttpApi
@@ -25,14 +25,14 @@ from node.zone.rrset import (
 )
 
 FEW_KEYS = 4
-"""Up to this number, RRsets are read one by one; for more, the whole zone is listed."""
+"""Maximum number of RRsets that are read one by one; for more, the whole zone is listed."""
 
 
 class Row(NamedTuple):
     """An RRset, or one record of it, as a service lists it."""
 
     name: str
-    """Absolute with a final dot, else relative to the zone."""
+    """The name is absolute with a final dot, else relative to the zone."""
     type: str
     ttl: int
     texts: Sequence[str]
@@ -52,7 +52,8 @@ class Provider(HttpApi):
         """Return the rows of one name and type, or of the whole zone."""
         raise NotImplementedError
 
-    async def put(self, zone: Name, each: Replacement) -> None:
+    async def put(self, zone: Name, change: Replacement) -> None:
+        """Make one replacement."""
         raise NotImplementedError
 
     async def serial(self, zone: Name) -> int | None:  # noqa: ARG002
@@ -67,23 +68,28 @@ class Provider(HttpApi):
         """Return all: APIs list only records that exist."""
         return dict(present)
 
-    async def read(self, zone: Name, keys: Collection[Key]) -> Found:
+    async def read(self, zone: Name, keys: Collection[Key]) -> ServerRRsets:
         asked: Iterable[Key | None] = keys if len(keys) <= FEW_KEYS else (None,)
+        listed: list[Row] = []
         with self.parsing():
-            groups = grouped(zone, keys, [row for key in asked for row in await self.rows(zone, key)])
+            for key in asked:
+                listed += await self.rows(zone, key)
+            groups = grouped(zone, keys, listed)
         return {key: self.rrset(zone, key, rows) for key, rows in groups.items()}
 
     async def replace(self, zone: Name, replacements: Sequence[Replacement]) -> None:
         """Make the replacements one after the other."""
-        for each in replacements:
+        for change in replacements:
             with self.parsing():
-                await self.put(zone, each)
+                await self.put(zone, change)
 
     def rrset(self, zone: Name, key: Key, rows: Sequence[Row]) -> RRset | PushError:
         """Return the rows' RRset, or an error if it cannot be replaced."""
         problem = next((row.problem for row in rows if row.problem), "")
+        rdatas: list[bytes] = []
         try:
-            rdatas = [rdata_from_text(key[1], text, zone) for row in rows for text in row.texts]
+            for row in rows:
+                rdatas += [rdata_from_text(key[1], text, zone) for text in row.texts]
         except BadRdata as error:
             problem = f"is in a form that is not understood: {error}"
         if problem:
@@ -110,31 +116,31 @@ class RecordProvider(Provider):
         raise NotImplementedError
 
     async def change_ttl(self, zone: Name, row: Row, ttl: int) -> None:
-
+        """Set the TTL of one record, in seconds."""
         raise NotImplementedError
 
     async def remove(self, zone: Name, row: Row) -> None:
         """Remove a record; a missing one is no error."""
         raise NotImplementedError
 
-    async def read(self, zone: Name, keys: Collection[Key]) -> Found:
+    async def read(self, zone: Name, keys: Collection[Key]) -> ServerRRsets:
         """Return the present RRsets, with errors for unsupported types."""
         carried = {key for key in keys if key[1] in (A, AAAA)}
-        found = await super().read(zone, carried)
+        rrsets = await super().read(zone, carried)
         for key in set(keys) - carried:
             text = f"a target of this type carries A and AAAA records, not {type_to_text(key[1])}"
-            found[key] = PushError("permanent", "type", text, scope="records")
-        return found
+            rrsets[key] = PushError("permanent", "type", text, scope="records")
+        return rrsets
 
-    async def put(self, zone: Name, each: Replacement) -> None:
+    async def put(self, zone: Name, change: Replacement) -> None:
         """Make one replacement, after reading the present records again."""
-        rows = grouped(zone, [each.key], await self.rows(zone, each.key)).get(each.key, [])
-        present = self.rrset(zone, each.key, rows)
+        rows = grouped(zone, [change.key], await self.rows(zone, change.key)).get(change.key, [])
+        present = self.rrset(zone, change.key, rows)
         if isinstance(present, PushError):
             raise present
-        if present.rdatas != (each.before.rdatas if each.before else ()):
+        if present.rdatas != (change.before.rdatas if change.before else ()):
             raise PushError("conflict", "conflict", "somebody else changed the records")
-        ttl, rdatas = (0, ()) if each.after is None else (each.after.ttl, each.after.rdatas)
+        ttl, rdatas = (0, ()) if change.after is None else (change.after.ttl, change.after.rdatas)
         missing = [str(ipaddress.ip_address(rdata)) for rdata in rdatas]
         surplus = []
         for row in rows:
@@ -146,7 +152,7 @@ class RecordProvider(Provider):
             if ttl not in (row.ttl, TTL_OPEN) and row.ttl != TTL_OPEN:
                 await self.change_ttl(zone, row, ttl)
         for address in missing:
-            await self.add(zone, each.key, ttl, address, rows)
+            await self.add(zone, change.key, ttl, address, rows)
         for row in surplus:
             await self.remove(zone, row)
 

@@ -41,7 +41,9 @@ class Cloudflare(RecordProvider):
         wanted = {} if key is None else {"name": host_text(key[0]), "type": type_to_text(key[1])}
         path, query = await self._path(zone), {**wanted, "per_page": 100}
         pages = self.pages(path, zone=zone, query=query, next_page=_next_page)
-        rows = [row async for page in pages for row in page.data["result"] if row["type"] in ("A", "AAAA")]
+        rows = []
+        async for page in pages:
+            rows += [row for row in page.data["result"] if row["type"] in ("A", "AAAA")]
         self._proxied |= {_id(row) for row in rows if row.get("proxied")}
         return [Row(f"{row['name']}.", row["type"], _ttl(row), [row["content"]], _id(row)) for row in rows]
 
@@ -72,11 +74,9 @@ class Cloudflare(RecordProvider):
 
 
 def _next_page(page: Reply, number: int) -> Mapping[str, Any] | None:
-    return (
-        {"page": number}
-        if number <= int((page.data.get("result_info") or {}).get("total_pages") or 1)
-        else None
-    )
+    paging = page.data.get("result_info") or {}
+    page_count = int(paging.get("total_pages") or 1)
+    return {"page": number} if number <= page_count else None
 
 
 def _id(row: Any) -> str:

@@ -33,16 +33,20 @@ class DeSec(Provider):
     async def rows(self, zone: Name, key: Key | None) -> Iterable[Row]:
         query = {"cursor": "", **({} if key is None else _rrset_id(zone, key))}
         pages = self.pages(_path(zone), zone=zone, query=query, next_page=_next_page)
-        rows = [row async for page in pages for row in page.data]
+        rows = []
+        async for page in pages:
+            rows += page.data
         return [Row(row["name"], row["type"], int(row["ttl"]), row["records"]) for row in rows]
 
     async def replace(self, zone: Name, replacements: Sequence[Replacement]) -> None:
-        rows = [
-            {**_rrset_id(zone, each.key), "records": []}
-            if each.after is None
-            else {**_rrset_id(zone, each.key), "ttl": each.after.ttl, "records": rdata_texts(each.after)}
-            for each in replacements
-        ]
+        rows = []
+        for change in replacements:
+            row = _rrset_id(zone, change.key)
+            if change.after is None:
+                row["records"] = []  # this deletes the RRset
+            else:
+                row |= {"ttl": change.after.ttl, "records": rdata_texts(change.after)}
+            rows.append(row)
         await self.call("PATCH", _path(zone), zone=zone, body=rows)
 
 

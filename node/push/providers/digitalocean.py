@@ -20,11 +20,11 @@ class DigitalOcean(RecordProvider):
     async def rows(self, zone: Name, key: Key | None) -> Iterable[Row]:
         wanted = {} if key is None else {"name": host_text(key[0]), "type": type_to_text(key[1])}
         pages = self.pages(_path(zone), zone=zone, query={**wanted, "per_page": 200}, next_page=_next_page)
+        rows = []
+        async for page in pages:
+            rows += [row for row in page.data["domain_records"] if row["type"] in ("A", "AAAA")]
         return [
-            Row(row["name"], row["type"], int(row["ttl"]), [row["data"]], str(int(row["id"])))
-            async for page in pages
-            for row in page.data["domain_records"]
-            if row["type"] in ("A", "AAAA")
+            Row(row["name"], row["type"], int(row["ttl"]), [row["data"]], str(int(row["id"]))) for row in rows
         ]
 
     async def add(self, zone: Name, key: Key, ttl: int, address: str, siblings: Sequence[Row]) -> None:  # noqa: ARG002

@@ -31,14 +31,17 @@ class Gandi(Provider):
             query={"per_page": _PAGE_ROWS},
             next_page=lambda page, number: {"page": number} if len(page.data) == _PAGE_ROWS else None,
         )
-        return [_row(row) async for page in pages for row in page.data]
+        rows: list[Row] = []
+        async for page in pages:
+            rows += map(_row, page.data)
+        return rows
 
-    async def put(self, zone: Name, each: Replacement) -> None:
-        if each.after is None:
-            await self.call("DELETE", _path(zone, each.key))
+    async def put(self, zone: Name, change: Replacement) -> None:
+        if change.after is None:
+            await self.call("DELETE", _path(zone, change.key))
         else:
-            body = {"rrset_ttl": each.after.ttl, "rrset_values": rdata_texts(each.after)}
-            await self.call("PUT", _path(zone, each.key), zone=zone, body=body)
+            body = {"rrset_ttl": change.after.ttl, "rrset_values": rdata_texts(change.after)}
+            await self.call("PUT", _path(zone, change.key), zone=zone, body=body)
 
 
 def _path(zone: Name, key: Key) -> str:

@@ -31,23 +31,26 @@ class Hetzner(Provider):
             return [] if reply.is_missing else [_row(reply.data["rrset"])]
         path = f"/zones/{zone_text(zone)}/rrsets"
         pages = self.pages(path, zone=zone, query={"per_page": 50}, next_page=_next_page)
-        return [_row(row) async for page in pages for row in page.data["rrsets"]]
+        rows: list[Row] = []
+        async for page in pages:
+            rows += map(_row, page.data["rrsets"])
+        return rows
 
-    async def put(self, zone: Name, each: Replacement) -> None:
-        path = _path(zone, each.key)
-        if each.after is None:
+    async def put(self, zone: Name, change: Replacement) -> None:
+        path = _path(zone, change.key)
+        if change.after is None:
             await self._act("DELETE", path)
             return
-        records = {"records": [{"value": text} for text in rdata_texts(each.after)]}
-        if each.before is None:
-            name = {"name": node_text(each.name, zone), "type": type_to_text(each.type)}
-            body = {**name, "ttl": each.after.ttl, **records}
+        records = {"records": [{"value": text} for text in rdata_texts(change.after)]}
+        if change.before is None:
+            name = {"name": node_text(change.name, zone), "type": type_to_text(change.type)}
+            body = {**name, "ttl": change.after.ttl, **records}
             await self._act("POST", f"/zones/{zone_text(zone)}/rrsets", body, zone)
             return
-        if each.before.rdatas != each.after.rdatas:
+        if change.before.rdatas != change.after.rdatas:
             await self._act("POST", f"{path}/actions/set_records", records)
-        if each.before.ttl != each.after.ttl:
-            await self._act("POST", f"{path}/actions/change_ttl", {"ttl": each.after.ttl})
+        if change.before.ttl != change.after.ttl:
+            await self._act("POST", f"{path}/actions/change_ttl", {"ttl": change.after.ttl})
 
     async def _act(self, method: str, path: str, body: Any = None, zone: Name | None = None) -> None:
         """Start an action and wait for its end; without ``zone``, a 404 is a success."""
@@ -77,4 +80,4 @@ def _next_page(page: Reply, _number: int) -> Mapping[str, Any] | None:
 
 def _row(row: Any) -> Row:
     ttl = TTL_OPEN if row["ttl"] is None else int(row["ttl"])
-    return Row(row["name"], row["type"], ttl, [each["value"] for each in row["records"]])
+    return Row(row["name"], row["type"], ttl, [record["value"] for record in row["records"]])

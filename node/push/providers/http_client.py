@@ -49,9 +49,9 @@ class HttpApi:
     """Base class for clients of HTTP APIs."""
 
     service = ""
-    """Name for messages."""
+    """The name of the service, for messages."""
     url = ""
-    """Default URL."""
+    """The URL for targets that give none."""
 
     def __init__(self, url: str, token: str) -> None:
         self._url = (url or self.url).rstrip("/")
@@ -60,6 +60,7 @@ class HttpApi:
         self._pool = ConnectionPool()
 
     def headers(self, token: str) -> dict[str, str]:
+        """Return the headers of each request, with the token."""
         return {"Authorization": f"Bearer {token}"}
 
     def parse(self, body: bytes) -> Any:
@@ -67,6 +68,7 @@ class HttpApi:
         return json.loads(body)
 
     def status_of(self, status: int, data: Any) -> int:  # noqa: ARG002
+        """Return the status that counts; some services put the real one into the body."""
         return status
 
     def close(self) -> None:
@@ -168,6 +170,7 @@ class HttpApi:
         raise error
 
     def error_of(self, status: int, text: str, wait_s: float = 0.0) -> PushError:
+        """Return the error for a status; ``text`` is the message, and ``wait_s`` the delay that it asks for."""
         where = self._location()
         if 200 <= status < 300:
             return PushError("retryable", "garbage", f"{where} answered with something that cannot be read")

@@ -20,9 +20,8 @@ class PowerDns(Provider):
 
     async def serial(self, zone: Name) -> int | None:
         with self.parsing():
-            return int(
-                (await self.call("GET", _path(zone), zone=zone, query={"rrsets": "false"})).data["serial"]
-            )
+            reply = await self.call("GET", _path(zone), zone=zone, query={"rrsets": "false"})
+            return int(reply.data["serial"])
 
     async def rows(self, zone: Name, key: Key | None) -> Iterable[Row]:
         query = {} if key is None else {"rrset_name": to_text(key[0]), "rrset_type": type_to_text(key[1])}
@@ -38,7 +37,7 @@ class PowerDns(Provider):
         ]
 
     async def replace(self, zone: Name, replacements: Sequence[Replacement]) -> None:
-        rows = [_change(each) for each in replacements]
+        rows = [_change(replacement) for replacement in replacements]
         await self.call("PATCH", _path(zone), zone=zone, body={"rrsets": rows})
 
 
@@ -46,9 +45,9 @@ def _path(zone: Name) -> str:
     return f"/api/v1/servers/localhost/zones/{to_text(zone).replace('/', '=2F')}"
 
 
-def _change(each: Replacement) -> dict[str, Any]:
-    row: dict[str, Any] = {"name": to_text(each.name), "type": type_to_text(each.type)}
-    if each.after is None:
+def _change(replacement: Replacement) -> dict[str, Any]:
+    row: dict[str, Any] = {"name": to_text(replacement.name), "type": type_to_text(replacement.type)}
+    if replacement.after is None:
         return {**row, "changetype": "DELETE"}
-    records = [{"content": text, "disabled": False} for text in rdata_texts(each.after)]
-    return {**row, "changetype": "REPLACE", "ttl": each.after.ttl, "records": records}
+    records = [{"content": text, "disabled": False} for text in rdata_texts(replacement.after)]
+    return {**row, "changetype": "REPLACE", "ttl": replacement.after.ttl, "records": records}

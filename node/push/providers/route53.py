@@ -75,6 +75,7 @@ class AwsSignature(AuthBase):
         body = request.body.encode() if isinstance(request.body, str) else request.body or b""
         signed = "\n".join((request.method or "", url.path, query, *lines, "", names, sha256(body).hexdigest()))
         scope = f"{moment[:8]}/{self._service_scope}/aws4_request"
+        # A chain of HMACs: date, region, service and "aws4_request" derive the key, and the last link is the signature.
         key = f"AWS4{self._secret}".encode()
         for part in (
             *scope.split("/"),
@@ -117,11 +118,16 @@ class Route53(Provider):
     async def rows(self, zone: Name, key: Key | None) -> Iterable[Row]:
         path = f"{await self._path(zone)}/rrset"
         if key is None:
-            found = [page.data async for page in self.pages(path, zone=zone, query={}, next_page=_next_page)]
+            documents = [
+                page.data async for page in self.pages(path, zone=zone, query={}, next_page=_next_page)
+            ]
         else:
             query = {"name": to_text(key[0]), "type": type_to_text(key[1]), "maxitems": "1"}
-            found = [(await self.call("GET", path, zone=zone, query=query)).data]
-        return [_row(each) for page in found for each in _child(page, "ResourceRecordSets")]
+            documents = [(await self.call("GET", path, zone=zone, query=query)).data]
+        rows: list[Row] = []
+        for document in documents:
+            rows += map(_row, _child(document, "ResourceRecordSets"))
+        return rows
 
     async def replace(self, zone: Name, replacements: Sequence[Replacement]) -> None:
         """Replace in as few requests as possible; each is atomic."""
@@ -130,8 +136,8 @@ class Route53(Provider):
         for batch in _batches(replacements):
             request = ET.Element("ChangeResourceRecordSetsRequest", xmlns=_NAMESPACE)
             changes = ET.SubElement(ET.SubElement(request, "ChangeBatch"), "Changes")
-            for each in batch:
-                for action, rrset in (("DELETE", each.before), ("CREATE", each.after)):
+            for replacement in batch:
+                for action, rrset in (("DELETE", replacement.before), ("CREATE", replacement.after)):
                     if rrset is not None:
                         _add_change(changes, action, rrset)
             body = ET.tostring(request, encoding="utf-8", xml_declaration=True)
@@ -160,13 +166,15 @@ class Route53(Provider):
 def _batches(replacements: Sequence[Replacement]) -> Iterator[list[Replacement]]:
     batch: list[Replacement] = []
     size = 0
-    for each in replacements:
-        own = sum(len(rrset.rdatas) for rrset in (each.before, each.after) if rrset is not None)
-        if batch and size + own > BATCH_RECORDS_MAX:
+    for replacement in replacements:
+        record_count = sum(
+            len(rrset.rdatas) for rrset in (replacement.before, replacement.after) if rrset is not None
+        )
+        if batch and size + record_count > BATCH_RECORDS_MAX:
             yield batch
             batch, size = [], 0
-        batch.append(each)
-        size += own
+        batch.append(replacement)
+        size += record_count
     if batch:
         yield batch
 
@@ -187,7 +195,6 @@ def _add_change(changes: ET.Element, action: str, rrset: RRset) -> None:
 
 
 def _next_page(page: Reply, _number: int) -> Mapping[str, str] | None:
-
     if _text(page.data, "IsTruncated") != "true":
         return None
     tags = {"name": "NextRecordName", "type": "NextRecordType", "identifier": "NextRecordIdentifier"}
@@ -198,16 +205,16 @@ def _row(row: ET.Element) -> Row:
     problem = ""
     if any(row.find(f"{{*}}{tag}") is not None for tag in ("AliasTarget", "SetIdentifier")):
         problem = "has an alias or a routing policy, which is not ours to replace"
-    texts = [_text(each, "Value") for each in row.findall("{*}ResourceRecords/{*}ResourceRecord")]
+    texts = [_text(record, "Value") for record in row.findall("{*}ResourceRecords/{*}ResourceRecord")]
     return Row(_name(row), _text(row, "Type"), int(_text(row, "TTL") or 0), texts, problem=problem)
 
 
 def _child(data: ET.Element, tag: str) -> ET.Element:
     """Return a child element. Raises ``ValueError`` if it is missing."""
-    found = data.find(f"{{*}}{tag}")
-    if found is None:
+    child = data.find(f"{{*}}{tag}")
+    if child is None:
         raise ValueError(tag)
-    return found
+    return child
 
 
 def _text(data: ET.Element, tag: str) -> str:

@@ -6,7 +6,7 @@ from collections.abc import Collection, Coroutine, Mapping, Sequence
 from typing import Any, TypeVar
 
 from node.health.service import Check, Endpoint, Service
-from node.push.delivery import DeliveryResult, Found, Replacement
+from node.push.delivery import DeliveryResult, Replacement, ServerRRsets
 from node.push.desired_rrsets import Key
 from node.push.errors import PushError
 from node.push.pusher import Pusher
@@ -168,7 +168,7 @@ class MemoryClient:
             raise PushError("permanent", "no-zone", "the server does not hold the zone", scope="zone")
         return self.server.number
 
-    async def read(self, zone: Name, keys: Collection[Key]) -> Found:
+    async def read(self, zone: Name, keys: Collection[Key]) -> ServerRRsets:
         await self._delay()
         self.server.reads += len(keys)
         return {key: self.server.rrsets[key] for key in keys if key in self.server.rrsets}

@@ -66,7 +66,7 @@ def test_known_addresses_include_former_ones() -> None:
     log.do(DeleteEndpoint(WWW, "192.0.2.3"))
     desired = desired_of(log)[(WWW, A)]
     assert addresses("192.0.2.1") == desired.rdatas
-    assert addresses("192.0.2.1", "192.0.2.2", "192.0.2.3") == desired.known
+    assert addresses("192.0.2.1", "192.0.2.2", "192.0.2.3") == desired.owned
     assert (WWW, AAAA) not in desired_of(log)
 
 
@@ -75,7 +75,7 @@ def test_removed_address_family_is_desired_empty() -> None:
     log = with_target("192.0.2.1", "2001:db8::1")
     log.do(DeleteEndpoint(WWW, "2001:db8::1"))
     assert () == desired_of(log)[(WWW, AAAA)].rdatas
-    assert () != desired_of(log)[(WWW, AAAA)].known
+    assert () != desired_of(log)[(WWW, AAAA)].owned
     other = with_target("192.0.2.1", ownership="name")
     assert () == desired_of(other)[(WWW, AAAA)].rdatas
 
@@ -86,7 +86,7 @@ def test_deleted_service_is_desired_empty_until_report() -> None:
     log.do(DeleteService(WWW))
     goal = latest_change_index(log.state, log.state.targets["far"])
     assert log.state.index == goal
-    assert addresses("192.0.2.1") == desired_of(log)[(WWW, A)].known
+    assert addresses("192.0.2.1") == desired_of(log)[(WWW, A)].owned
     assert () == desired_of(log)[(WWW, A)].rdatas
     log.do(ReportPush("far", "ns1", goal, True))
     assert {} == desired_of(log)
@@ -97,7 +97,7 @@ def test_kept_records_of_deleted_service_stay_on_target() -> None:
     log = with_target("192.0.2.1", "192.0.2.2")
     log.do(DeleteEndpoint(WWW, "192.0.2.2"), DeleteService(WWW, keep_records=True))
     desired = desired_of(log)[(WWW, A)]
-    assert ((), addresses("192.0.2.2")) == (desired.rdatas, desired.known)
+    assert ((), addresses("192.0.2.2")) == (desired.rdatas, desired.owned)
 
 
 @pytest.mark.parametrize("own", ["addresses", "name"])
@@ -118,7 +118,7 @@ def test_recreated_service_knows_former_addresses() -> None:
     log.do(DeleteService(WWW), PutService(service("192.0.2.9")))
     desired = desired_of(log)[(WWW, A)]
     assert addresses("192.0.2.9") == desired.rdatas
-    assert addresses("192.0.2.1", "192.0.2.9") == desired.known
+    assert addresses("192.0.2.1", "192.0.2.9") == desired.owned
 
 
 def test_zones_of_target() -> None:
@@ -148,7 +148,7 @@ def test_all_records_except_soa_and_apex_ns() -> None:
     log.do(ChangeZone(ZONE, (DeleteRRset(from_text("mail", ZONE), 15),)))
     assert log.state.index == latest_change_index(log.state, log.state.targets["far"])
     gone = desired_of(log)[(from_text("mail", ZONE), 15)]
-    assert ((), 1) == (gone.rdatas, len(gone.known))
+    assert ((), 1) == (gone.rdatas, len(gone.owned))
     assert [gone] == [each for each in desired_of(log, log.state.index - 1).values() if not each.rdatas]
 
 
@@ -162,7 +162,7 @@ def test_apex_ns_on_request(apex_ns: bool) -> None:
     assert ({(ZONE, NS)} if apex_ns else set()) == desired.keys()
     if apex_ns:
         assert new.rdatas == desired[ZONE, NS].rdatas
-        assert old.rdatas[0] in desired[ZONE, NS].known
+        assert old.rdatas[0] in desired[ZONE, NS].owned
         log.do(PutTarget(target(records="all")))
         assert not desired_of(log)
 

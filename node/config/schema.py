@@ -245,7 +245,6 @@ class DnsTable(Table):
     also_notify: Annotated[list[SecondaryEntry], Listed, Meta(max_length=256)] = field(default_factory=list)
     serve_stale_for: DurationMs | None = None
     udp_workers: Annotated[int, Meta(ge=0, le=64)] | Literal["auto"] = "auto"
-    reader: Literal["auto", "python", "native"] = "auto"
     forward: Annotated[list[ServerAddress], Listed, Meta(max_length=8)] = field(default_factory=list)
     forward_for: Annotated[list[ClientNetwork], Listed] = default_text(_PRIVATE)
 
@@ -489,8 +488,14 @@ class TokenTable(Table):
     """[[api.tokens]]: a token for the HTTP API."""
 
     name: Word
-    token: SecretText
+    token: SecretText | None = None
+    sha256: Annotated[str, Meta(pattern=r"^[0-9a-fA-F]{64}$")] | None = None
     scopes: Annotated[list[ScopeText], Listed, Meta(min_length=1)] = default_text(["admin"])
+
+    def problems(self) -> Iterator[tuple[str, str]]:
+        """Check the keys that depend on each other."""
+        if (self.token is None) == (self.sha256 is None):
+            yield "", "set either token or sha256"
 
 
 class OidcRoleTable(Table):

@@ -22,12 +22,12 @@ from node.cluster.restore import BackupFile
 from node.cluster.signing_tasks import SigningSettings
 from node.config.model import Config
 from node.config.nodes import is_own_address
-from node.config.schema import ClusterTlsTable, NotifyTable, OidcTable, TsigTable
+from node.config.schema import ClusterTlsTable, NotifyTable, OidcTable, TokenTable, TsigTable
 from node.config.secret import Secret, SecretError
 from node.daemon.check_credentials import credential_sources
-from node.daemon.dns_settings import WORKERS_DIRECTORY, DnsComponentSettings, NoReader, dns_settings
+from node.daemon.dns_settings import WORKERS_DIRECTORY, DnsComponentSettings, dns_settings
 from node.daemon.node_listeners import configured_listeners
-from node.dns.worker.udp_workers import is_supported
+from node.dns.worker.udp_workers import why_no_workers
 from node.egress import EgressPolicy
 from node.faults import Fault, faults
 from node.metrics.statsd import StatsdSettings
@@ -73,10 +73,7 @@ _MAIL_PORTS = {"starttls": 587, "implicit": 465, "none": 25}
 def _api_settings(config: Config, environ: Mapping[str, str]) -> ApiComponentSettings:
     """Raises ``SecretError``."""
     api, tls = config.api, config.api.tls
-    tokens = (
-        Token(each.name, hashlib.sha256(each.token.read(environ)).hexdigest(), tuple(each.scopes))
-        for each in api.tokens
-    )
+    tokens = (Token(table.name, _token_sha256(table, environ), tuple(table.scopes)) for table in api.tokens)
     return ApiComponentSettings(
         listen=(config.node.api_listen, *(() if api.socket is None else (f"unix:{api.socket}",))),
         tokens=tuple(tokens),
@@ -86,6 +83,13 @@ def _api_settings(config: Config, environ: Mapping[str, str]) -> ApiComponentSet
         status_page=api.status_page,
         config_hashes=config.shared_hashes,
     )
+
+
+def _token_sha256(table: TokenTable, environ: Mapping[str, str]) -> str:
+    if table.token is not None:
+        return hashlib.sha256(table.token.read(environ)).hexdigest()
+    assert table.sha256 is not None  # validated
+    return table.sha256
 
 
 def _oidc_settings(table: OidcTable, environ: Mapping[str, str]) -> OidcSettings:
@@ -227,7 +231,7 @@ def _start_errors() -> Iterator[None]:
     """Raise ``StartError`` for an unreadable secret."""
     try:
         yield
-    except (SecretError, NoReader) as error:
+    except SecretError as error:
         raise StartError(str(error)) from None
 
 
@@ -350,10 +354,12 @@ def _dev_secret(data_dir: Path | None) -> bytes:
 def _dev_dns(settings: DevSettings, node: str, *, has_ipv6: bool) -> DnsComponentSettings:
     folder = settings.data_dir
     listen = (f"{LOOPBACK}:{settings.dns_port}", f"[{LOOPBACK6}]:{settings.dns_port}")
+    no_workers_reason = why_no_workers()
     return DnsComponentSettings(
         listen if has_ipv6 else listen[:1],
         node,
-        udp_workers=int(is_supported()),
+        udp_workers=0 if no_workers_reason else 1,
+        no_workers_reason=no_workers_reason,
         directory=None if folder is None else folder / WORKERS_DIRECTORY,
         orphan_life_s=DEV_ORPHAN_LIFE_S,
         cookie_master=secrets.token_bytes(32),

@@ -10,6 +10,7 @@ from starlette.responses import Response
 from node.api.authorization import require_allowed
 from node.api.cancellation import raise_if_cancelled
 from node.api.check_permissions import require_permitted_checks
+from node.api.confirmation import Unconfirmed, gives_access, missing_confirmation
 from node.api.context import ApiContext
 from node.api.dashboard.layout import fields_to_repeat, redirect_after, render_page
 from node.api.http_types import Handler, Proposal, Request
@@ -96,14 +97,28 @@ def propose_or_preview(
     require_permitted_checks(context, request.identity, proposal.command, context.state().whole)
     changes, events, can_undo = list[Row](), list[Row](), True
     if not lines:
-        after = state_after(context.state(), proposal.command, context)
+        after = state_after(context.state(), proposal.command, request, context)
         entry = find_entry(after.audit, after.index)
         can_undo = entry is not None and bool(entry.changes) and not read_changes(entry).missing
         if entry is not None:
             changes = [change_row(each) for each in find_differences(entry, raise_if_cancelled)]
         events = [event_row(each) for each in iter_events_after(after, after.index - 1)]
+    confirmation = missing_confirmation(context, request)
+    if confirmation is not None and not gives_access(proposal.command, context.state().whole):
+        confirmation = None
     return render_page(
         "preview.html.j2", context, request, part=part, command=command, title=title, path=request.path,
         changes=changes, events=events, lines=lines or details, notes=notes,
-        can_undo=can_undo, no_undo=no_undo, sent=fields_to_repeat(context, request),
+        can_undo=can_undo, no_undo=no_undo, sent=fields_to_repeat(context, request), confirmation=confirmation,
     )  # fmt: skip
+
+
+def ask_for_confirmation(context: ApiContext, request: Request, problem: Unconfirmed) -> Response:
+    """Show a form that sends the refused one again, with a confirmation."""
+    response = render_page(
+        "confirm.html.j2", context, request, part="account", command="qdns token list", path=request.path,
+        method=problem.method, error=problem.detail if problem.is_wrong else "", reason=request.reason,
+        step=request.form.get("step"), sent=fields_to_repeat(context, request),
+    )  # fmt: skip
+    response.status_code = problem.status
+    return response

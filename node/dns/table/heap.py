@@ -2,10 +2,12 @@
 
 import mmap
 import os
+import secrets
 import time
 from collections import deque
 
 from node.dns.table import layout
+from node.dns.table.shared_memory import create_memory, reopen
 
 _GRACE_S = 0.05
 """Delay before a block is reused, for stores that a processor has not made visible yet."""
@@ -18,11 +20,13 @@ class TableFull(Exception):
 
 
 class Heap:
-    """Memory of one table. One process writes; readers write only their own cache line."""
+    """Memory of one table. One process writes; readers write only their epoch, in other memory."""
 
     def __init__(self) -> None:
-        self.fd = os.memfd_create("quorumdns-table", os.MFD_CLOEXEC)
-        os.ftruncate(self.fd, layout.MAPPED_BYTES)
+        self.fd = create_memory("table", layout.MAPPED_BYTES)
+        self.reader_fds = reopen(self.fd, os.O_RDONLY), create_memory("epochs", layout.EPOCHS_BYTES)
+        """What a worker gets: the table, which it cannot map for writing, and the epochs."""
+        self.epochs = memoryview(mmap.mmap(self.reader_fds[1], layout.EPOCHS_BYTES)).cast("Q")
         self.buffer = mmap.mmap(self.fd, layout.MAPPED_BYTES)
         self.words = memoryview(self.buffer).cast("Q")
         self.end = layout.HEAP_OFFSET
@@ -37,7 +41,9 @@ class Heap:
         """Release the memory; readers keep it while they map it."""
         self.words.release()
         self.buffer.close()
-        os.close(self.fd)
+        self.epochs.release()
+        for fd in (self.fd, *self.reader_fds):
+            os.close(fd)
 
     def put(self, data: bytes) -> int:
         """Write a block and return its offset. Readers see it when a word points to it."""
@@ -48,6 +54,11 @@ class Heap:
         offset = self._take(size)
         self.buffer[offset : offset + 4 + len(data)] = layout.BLOCK_HEAD.pack(size) + data
         return offset
+
+    @property
+    def available_bytes(self) -> int:
+        """Size of the address space that is unused, or free again."""
+        return layout.MAPPED_BYTES - self.end + self.free_bytes
 
     def allocate_zeroed(self, size: int) -> int:
         """Allocate new memory filled with zeros."""
@@ -60,13 +71,13 @@ class Heap:
         """
         self.words[word] = value
 
-    def add_notice(self, kind: int, data: bytes = b"") -> None:
-        """Add a change notice for the readers."""
-        _add_notice(self.buffer, self.words, kind, data)
+    def add_notice(self) -> None:
+        """Let readers read the list of zones and the constants again."""
+        self.words[layout.WORD_NOTICES] += 1
 
     def withdraw(self) -> None:
         """Let readers forward every query."""
-        _withdraw(self.buffer, self.words)
+        _withdraw(self.words)
 
     def retire(self, offset: int, size: int | None = None) -> None:
         """Free a block that no word points to; it is reused when no reader can still use it."""
@@ -91,13 +102,11 @@ class Heap:
 
     def clear_reader(self, reader: int) -> None:
         """Remove the epoch of a worker that has ended."""
-        self.words[layout.READER_WORD + reader * layout.READER_WORDS] = 0
+        self.epochs[reader * layout.READER_WORDS] = 0
 
     def _passed(self) -> int:
         """Return the oldest epoch that a reader may still use."""
-        line = layout.READER_WORD
-        step = layout.READER_WORDS
-        seen = self.words[line : line + layout.READERS_MAX * step : step].tolist()
+        seen = self.epochs[:: layout.READER_WORDS].tolist()
         return min(filter(None, seen), default=layout.IDLE)
 
     def _take(self, size: int) -> int:
@@ -119,21 +128,25 @@ class Heap:
 
 def withdraw(fd: int) -> None:
     """Let the readers of a table from another process forward every query."""
-    with mmap.mmap(fd, layout.HEAP_OFFSET) as buffer, memoryview(buffer).cast("Q") as words:
-        _withdraw(buffer, words)
+    writable = reopen(fd, os.O_RDWR)
+    try:
+        with mmap.mmap(writable, layout.HEAP_OFFSET) as buffer, memoryview(buffer).cast("Q") as words:
+            _withdraw(words)
+    finally:
+        os.close(writable)
 
 
-def _withdraw(buffer: mmap.mmap, words: memoryview) -> None:
+def _withdraw(words: memoryview) -> None:
     words[layout.WORD_CONSTANTS] = 0
-    _add_notice(buffer, words, layout.NOTICE_ALL, b"")
+    words[layout.WORD_NOTICES] += 1
 
 
-def _add_notice(buffer: mmap.mmap, words: memoryview, kind: int, data: bytes) -> None:
-    count = words[layout.WORD_NOTICES]
-    place = layout.NOTICES_OFFSET + count % layout.NOTICES * layout.NOTICE_BYTES
-    notice = layout.NOTICE_HEAD.pack(kind, len(data)) + data
-    buffer[place : place + len(notice)] = notice
-    words[layout.WORD_NOTICES] = count + 1
+def _random_prime() -> int:
+    """Return a number of 56 bits that passes Fermat's test. More would overflow the compiled reader's sums."""
+    while True:
+        candidate = secrets.randbits(55) | 1 << 55 | 1
+        if pow(2, candidate - 1, candidate) == 1:
+            return candidate
 
 
 class Slots:
@@ -148,7 +161,19 @@ class Slots:
         self.used = 0
         """Number of words that are not empty, including deleted ones."""
         self.live = 0
+        self._modulus, self._multiplier = _random_prime(), secrets.randbits(64) | 1
+        heap.publish(layout.WORD_HASH_MODULUS, self._modulus)
+        heap.publish(layout.WORD_HASH_MULTIPLIER, self._multiplier)
         self._switch(self._BITS_MIN)
+
+    def hash(self, number: int, name: bytes) -> int:
+        """Return 32 bits for a name in the zone with this number.
+
+        They depend on a secret prime, as in Karp and Rabin's fingerprints. With a public function such as CRC-32, a
+        zone could have thousands of names with one hash, and queries would compare them all.
+        """
+        rest = (int.from_bytes(name, "little") << 64 | number) % self._modulus
+        return (rest ^ rest >> 29) * self._multiplier >> 32 & 0xFFFF_FFFF
 
     def reserve(self, more: int) -> None:
         """Grow for this number of new nodes; readers switch to the larger array with a single store."""

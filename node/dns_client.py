@@ -29,6 +29,7 @@ NOERROR, NXDOMAIN = 0, 3
 UDP_PAYLOAD_BYTES = 1232
 """Size of a datagram that queries with EDNS permit; it fits into any IPv6 path without fragments."""
 _HEADER_BYTES = 12
+_AUTHORITATIVE, _TRUNCATED, _RECURSION_AVAILABLE = 0x0400, 0x0200, 0x0080
 _IN = 1
 _NAPTR = 35
 _OPT = 41
@@ -81,32 +82,51 @@ class Sections:
     """The prefix length for which the answer holds (RFC 7871 section 6); None without that option."""
 
 
+class _Header(NamedTuple):
+    """A header without its ID."""
+
+    flags: int
+    rcode: int
+    is_response: bool
+    question_count: int
+    answer_count: int
+    authority_count: int
+    additional_count: int
+
+
+@lru_cache(maxsize=256)
+def _read_header(without_id: bytes) -> _Header:
+    """Parse a header. Few different ones occur, and parsing each would make a ``dns://`` check a fifth slower."""
+    header = dnslib.DNSHeader.parse(dnslib.buffer.Buffer(b"\0\0" + without_id))
+    return _Header(header.bitmap, header.rcode, bool(header.qr), header.q, header.a, header.auth, header.ar)
+
+
 class Response:
     """A response whose header has been read. Records cost more, so they are read only on request."""
 
-    def __init__(self, packet: bytes, header: dnslib.DNSHeader, records_offset: int) -> None:
-        self.flags: int = header.bitmap
-        self.rcode: int = header.rcode
-        self.answer_count: int = header.a
+    def __init__(self, packet: bytes, header: _Header, records_offset: int) -> None:
+        self.flags = header.flags
+        self.rcode = header.rcode
+        self.answer_count = header.answer_count
         self._header = header
         self._packet = packet
         self._records_offset = records_offset
 
     @property
     def has_question(self) -> bool:
-        return bool(self._header.q)
+        return bool(self._header.question_count)
 
     @property
     def is_authoritative(self) -> bool:
-        return bool(self._header.aa)
+        return bool(self.flags & _AUTHORITATIVE)
 
     @property
     def is_truncated(self) -> bool:
-        return bool(self._header.tc)
+        return bool(self.flags & _TRUNCATED)
 
     @property
     def offers_recursion(self) -> bool:
-        return bool(self._header.ra)
+        return bool(self.flags & _RECURSION_AVAILABLE)
 
     def read_answer(self) -> list[Record]:
         """Return the answer section, and ignore the rest. Raises ``BadResponse``."""
@@ -116,8 +136,8 @@ class Response:
         """Read the whole response. Raises ``BadResponse``."""
         reader = _RecordReader(self._packet, self._records_offset)
         answer = reader.read_records(self.answer_count)
-        authority = reader.read_records(self._header.auth)
-        for record in reader.read_records(self._header.ar):
+        authority = reader.read_records(self._header.authority_count)
+        for record in reader.read_records(self._header.additional_count):
             if record.type == _OPT:
                 rcode = (record.ttl >> 24) << 4 | self.rcode
                 return Sections(answer, authority, rcode, _read_subnet_scope(record.rdata))
@@ -159,10 +179,10 @@ def read_response(packet: bytes, name: Name, type_: int) -> Response | None:
     """
     if len(packet) < _HEADER_BYTES:
         return None
-    header = dnslib.DNSHeader.parse(dnslib.buffer.Buffer(packet[:_HEADER_BYTES]))
-    if not header.qr or header.q > 1:
+    header = _read_header(packet[2:_HEADER_BYTES])
+    if not header.is_response or header.question_count > 1:
         return None
-    if header.q == 0:
+    if header.question_count == 0:
         return Response(packet, header, _HEADER_BYTES)
     # Only the name may differ in case. The type must not be lowered with it: HTTPS is 65, the code of "A".
     name_end = _HEADER_BYTES + len(name)

@@ -160,10 +160,12 @@ def _require_rdata(check: Check, response: Response) -> None:
         raise ProbeFailed(f"expected rdata cannot be read: {error}", tried=False) from None
     try:
         received = [record.rdata for record in response.read_answer() if record.type == type_]
-        validated = [rdata_from_wire(type_, rdata, 0, len(rdata)) for rdata in received]
+        for rdata in received:
+            if rdata != expected:  # that one is valid, and parsing is slow
+                rdata_from_wire(type_, rdata, 0, len(rdata))
     except (BadResponse, BadRdata):
         raise ProbeFailed("answer cannot be read") from None
-    if lowercase_names(type_, expected) in comparable_rdatas(type_, validated):
+    if lowercase_names(type_, expected) in comparable_rdatas(type_, received):
         return
     if response.is_truncated:
         raise ProbeFailed("answer is truncated")

@@ -14,10 +14,11 @@ from typing import Any, NamedTuple
 
 from cryptography import x509
 
+from node.tls import BadCertificate, load_authorities, load_key_pair
 from node.zone.name import Name
 
 RESUMED_S_MAX = 10.0
-"""Maximum age of a resumed session, from the start of its full handshake."""
+"""Maximum age of a resumed session in seconds, from the start of its full handshake."""
 SESSIONS_MAX = 4_000
 """Maximum number of stored sessions, of a few KiB each."""
 HANDSHAKE_BYTES_MAX = 16 * 1024
@@ -28,7 +29,7 @@ class SessionKey(NamedTuple):
     """Identifies the peer of a session; all fields must be equal for resumption."""
 
     context: ssl.SSLContext
-    """It determines the verification."""
+    """The context determines how the certificate was verified."""
     name: str
     """Name in the certificate."""
     address: str
@@ -112,9 +113,10 @@ def _session_of(connection: ssl.SSLObject, received_bytes: int) -> ssl.SSLSessio
 
 def _is_expired(session: ssl.SSLSession) -> bool:
     """Return whether the session is too old by the wall clock; the monotonic clock stops during a suspend."""
-    return time.time() - session.time > RESUMED_S_MAX + 1  # in whole seconds
+    return time.time() - session.time > RESUMED_S_MAX + 1  # OpenSSL's time has whole seconds
 
 
+# These are OpenSSL's X509_V_ERR codes.
 _EXPIRED = 10
 _NOT_YET_VALID = 9
 _SELF_SIGNED = 18
@@ -145,7 +147,7 @@ def make_context(*, verify: bool, ca_file: Path | None, protocols: tuple[str, ..
         context = ssl.create_default_context()
         context.hostname_checks_common_name = False  # browsers ignore it, too (RFC 9525 section 6.3)
         if ca_file is not None:
-            _load(context, ca_file)
+            load_authorities(context, ca_file)
         elif not _has_trust_store(context):
             raise OSError("there are no CA certificates; install ca-certificates, or set ca_file in [checks]")
     else:
@@ -161,18 +163,10 @@ def make_context(*, verify: bool, ca_file: Path | None, protocols: tuple[str, ..
 def load_client_certificate(context: ssl.SSLContext, cert: Path, key: Path) -> None:
     """Offer this certificate to servers that ask for one. Raises ``OSError``."""
     try:
-        context.load_cert_chain(cert, key, password="")  # without a password, OpenSSL would ask the terminal
-    except OSError as error:
-        reason = error.strerror or error
-        raise OSError(f"the client certificate {cert} or its key cannot be used: {reason}") from None
+        load_key_pair(context, cert, key)
+    except BadCertificate as error:
+        raise BadCertificate(f"the client certificate cannot be used: {error}") from None
     context.post_handshake_auth = True  # for servers that ask only at some paths (RFC 8446 section 4.6.2)
-
-
-def _load(context: ssl.SSLContext, ca_file: Path) -> None:
-    try:
-        context.load_verify_locations(cafile=str(ca_file))
-    except OSError as error:  # of ssl too
-        raise OSError(f"the CA file cannot be read: {ca_file}: {error.strerror or error}") from None
 
 
 def _has_trust_store(context: ssl.SSLContext) -> bool:

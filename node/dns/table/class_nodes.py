@@ -5,7 +5,7 @@ import struct
 from node.dns.classes import ClassView
 from node.dns.table import layout
 from node.dns.table.dependencies import DependencyTracker, exists
-from node.dns.table.render import RenderedNode, Renderer, Zones
+from node.dns.table.render import RenderedNode, Renderer, Zones, unprepared_block
 from node.dns.tree_walk import enabled_rrset
 from node.zone.name import Name
 from node.zone.rrset import ANY, CNAME
@@ -35,6 +35,20 @@ def render_classes(
     if not classes:
         return variants[0]
     return _join(layout.NODE_KEY_HEAD.pack(number, len(name)) + name, variants, types, depends)
+
+
+def unprepared_class_name(view: ClassView, number: int, zone: Zone, name: Name) -> RenderedNode | None:
+    """Return a block for a name that the zone lacks, or None if no class has the name either.
+
+    The block leaves the queries of the classes that have the name to the main process.
+    """
+    classes = view.creating(zone, name)
+    if not classes:
+        return None
+    # Other clients must not see the name at all: it would keep a wildcard from answering for the names below it.
+    variants: dict[int, RenderedNode | None] = {0: None}
+    variants.update(dict.fromkeys(sorted(classes), unprepared_block(number, name, 0)))
+    return _join(layout.NODE_KEY_HEAD.pack(number, len(name)) + name, variants, [], frozenset())
 
 
 def _join(

@@ -17,7 +17,7 @@ from node.dns.classes import NO_CLASSES, ClassView
 from node.dns.query import Query
 from node.dns.table import layout
 from node.dns.table.chain import ChainWriter, chain_key
-from node.dns.table.class_nodes import render_classes
+from node.dns.table.class_nodes import render_classes, unprepared_class_name
 from node.dns.table.dependencies import (
     NodeChange,
     begins_signing,
@@ -532,13 +532,14 @@ class TableWriter:
             rendered = render_classes(self._renderer, self.classes, self._source, number, zone, name)
         except Exception as error:
             self._log_failure(name, error)
-            unprepared = self._renderer.unprepared_node(number, zone, name)
+            rendered = self._renderer.unprepared_node(number, zone, name)
+            if rendered is None:
+                rendered = unprepared_class_name(self.classes, number, zone, name)
             self.render_failures += 1
             text = (
                 'some names are answered slowly after an internal error; see "table.render_failed" in its log'
             )
             faults.begin(Fault("table_incomplete", "warning", text))
-            return unprepared
         finally:
             if not can_afford(1):
                 self.postponed.add((zone.name, name))

@@ -1,1 +1,1 @@
-"""THE DNS PROTOCOL: finding answers, writing messages, serving them."""
+"""The DNS protocol: finding answers, writing messages, serving them."""

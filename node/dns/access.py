@@ -54,6 +54,8 @@ class Access:
         grants = []
         for grant in self.updates.get(key, ()):
             home = next((name for name in iter_ancestors(grant.domain) if name in zones), zone)
+            # ``home`` is the zone that has the names of the grant. Only one with a longer name can be below
+            # this zone.
             if len(home) <= len(zone):
                 grants.append(grant)
             elif types := frozenset(type_ for type_ in (NS, DS) if grant.covers(home, type_)):
@@ -72,4 +74,7 @@ class Access:
     def types_at(self, key: Name, name: Name) -> frozenset[int]:
         """Return the types that a key may change at a name; ``ANY`` stands for all types."""
         grants = [grant for grant in self.updates.get(key, ()) if grant.covers_name(name)]
-        return frozenset(type_ for grant in grants for type_ in grant.types or (ANY,))
+        types: set[int] = set()
+        for grant in grants:
+            types.update(grant.types or (ANY,))
+        return frozenset(types)

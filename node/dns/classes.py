@@ -1,6 +1,6 @@
 """The zones as each client class sees them, and the queries whose answers differ by class.
 
-The zone of a class is not stored: its few other names are made when they are looked up. Class 0 are all other clients.
+The zone of a class is not stored: its few other names are made when they are looked up. Class 0 has all other clients.
 """
 
 import ipaddress
@@ -54,7 +54,7 @@ class ClassView:
     """The classes that have records at or below a name."""
     services: Mapping[Key, Sites] = field(default_factory=dict)
     keys: Mapping[Name, tuple[ZoneKey, ...]] = field(default_factory=dict)
-    """Of those zones above that the cluster signs."""
+    """The keys of the zones in ``below`` and ``services`` that the cluster signs."""
     keyring: Keyring | None = None
     """None keeps the signatures of the zone, for explanations."""
 
@@ -70,14 +70,15 @@ class ClassView:
         return _ClassZones(self, zones, number) if self else zones
 
     def zone_for(self, zone: Zone, number: int) -> Zone:
-        """Return one of them."""
+        """Return a zone as a class sees it, for lookups only."""
         return msgspec.structs.replace(zone, nodes=_ClassNodes(self, zone, number))
 
     def changed_since(self, old: "ClassView") -> set[Key]:
         """Return the names that may look different to a class now, although their zones are the same."""
         keys = changed_keys(old.below, self.below) | changed_keys(old.services, self.services)
         for name in changed_keys(old.rrsets, self.rrsets):
-            keys.update((each.zone, name) for view in (old, self) for each in view.rrsets.get(name, ()))
+            for view in (old, self):
+                keys.update((class_rrset.zone, name) for class_rrset in view.rrsets.get(name, ()))
         if old.orders != self.orders:
             keys.update(self.services)
         if zones := changed_keys(old.keys, self.keys):
@@ -90,23 +91,29 @@ class ClassView:
         """Return the classes that have other records at a name, by type."""
         sites = self.services.get((zone, name))
         is_nearest = sites is not None and sites.order is None and self.orders
-        found = {type_: set(self.orders) for type_ in (A, AAAA) if is_nearest}
-        for each in self.rrsets.get(name, ()):
-            if each.zone == zone:
-                found.setdefault(each.rrset.type, set()).add(self.numbers[each.class_name])
-        return found
+        classes_by_type = {type_: set(self.orders) for type_ in (A, AAAA) if is_nearest}
+        for class_rrset in self.rrsets.get(name, ()):
+            if class_rrset.zone == zone:
+                classes_by_type.setdefault(class_rrset.rrset.type, set()).add(
+                    self.numbers[class_rrset.class_name]
+                )
+        return classes_by_type
 
     def creating(self, zone: Zone, name: Name) -> set[int]:
         """Return the classes for which a name exists that the zone does not have."""
-        found = self.below.get((zone.name, name))
-        if not found or zone.name in self.keys or (zone.node(zone.name) or NO_NODE).get(RRSIG):
+        classes = self.below.get((zone.name, name))
+        # In a signed zone all classes have the same names: they share the NSEC or NSEC3 chain that denies the
+        # others.
+        if not classes or zone.name in self.keys or (zone.node(zone.name) or NO_NODE).get(RRSIG):
             return set()
-        return found
+        return classes
 
     def differing(self, zones: Zones, name: Name, type_: int) -> set[int]:
         """Return the classes whose answer to a query may differ from that for class 0; after an alias, for any type."""
-        found: set[int] = set()
-        for _ in range(STEPS_MAX + 1 if self else 0):
+        classes: set[int] = set()
+        if not self:
+            return classes
+        for _ in range(STEPS_MAX + 1):
             zone = zone_for(zones, name, type_)
             if zone is None or enabled_rrset(zone.node(zone.name), SOA) is None:
                 break
@@ -114,30 +121,32 @@ class ClassView:
             if place.status is NameStatus.CUT:
                 break
             if place.status in (NameStatus.WILDCARD, NameStatus.MISSING):
-                found |= self.creating(
-                    zone, next(each for each in iter_ancestors(name) if parent(each) == place.encloser)
-                )
+                # A class that has the next closer name, or a name below it, has another closest encloser.
+                next_closer = next(above for above in iter_ancestors(name) if parent(above) == place.encloser)
+                classes |= self.creating(zone, next_closer)
             if place.status is NameStatus.MISSING:
-                return found | self.creating(zone, Name(b"\x01*" + place.encloser))
+                return classes | self.creating(zone, Name(b"\x01*" + place.encloser))
             is_dname = place.status is NameStatus.DNAME
             alias = enabled_rrset(place.node, DNAME if is_dname else CNAME)
             own = {} if is_dname else self.own_types(zone.name, place.owner)
             if alias or type_ == ANY or type_ in own or CNAME in own:
-                found.update(*own.values())
+                classes.update(*own.values())
             if alias is None:
                 break
-            name, type_ = Name((name[: -len(place.owner)] if is_dname else b"") + alias.rdatas[0].lower()), ANY
+            kept_labels = name[: -len(place.owner)] if is_dname else b""
+            name, type_ = Name(kept_labels + alias.rdatas[0].lower()), ANY
             if len(name) > NAME_BYTES_MAX:
                 break
-        return found
+        return classes
 
     def nearest_site(self, zone: Name, rrset: RRset, number: int) -> str | None:
         """Return the first site of a class that has a healthy one of a service's addresses, or None."""
         sites = self.services[zone, rrset.name]
         order = self.orders.get(number, ()) if sites.order is None else sites.order
-        return next(
-            (each for each in order if not sites.rdatas.get(each, frozenset()).isdisjoint(rrset.rdatas)), None
-        )
+        for site in order:
+            if not sites.rdatas.get(site, frozenset()).isdisjoint(rrset.rdatas):
+                return site
+        return None
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,35 +169,36 @@ class _ClassZones(Mapping[Name, Zone]):
 
 
 class _ClassNodes:
-    """Stands for ``Zone.nodes``."""
+    """The nodes of a zone as one class sees them; a stand-in for ``Zone.nodes`` that has only ``get``."""
 
     def __init__(self, view: ClassView, zone: Zone, number: int) -> None:
         self._view, self._zone, self._number = view, zone, number
-        self._made: dict[Name, NameNode | None] = {}
+        self._nodes: dict[Name, NameNode | None] = {}
 
     def get(self, name: Name) -> NameNode | None:
         if (self._zone.name, name) not in self._view:
             return self._zone.node(name)
-        if name not in self._made:
-            self._made[name] = self._make(name)
-        return self._made[name]
+        if name not in self._nodes:
+            self._nodes[name] = self._make(name)
+        return self._nodes[name]
 
     def _make(self, name: Name) -> NameNode | None:
         view, zone = self._view, self._zone
         node = zone.node(name) or NO_NODE
         is_varying = bool(view.own_types(zone.name, name) if node.is_visible else view.creating(zone, name))
-        own = {each.type: each for each in self._iter_own(node, name)}
+        own = {rrset.type: rrset for rrset in self._iter_own(node, name)}
         if not is_varying and not own:
             return zone.node(name)
-        rrsets = {each.type: each for each in node.rrsets} | own
+        rrsets = {rrset.type: rrset for rrset in node.rrsets} | own
         if own and RRSIG in rrsets and zone.name in view.keys:
             rrsets[RRSIG] = self._sign(node, rrsets[RRSIG], own)
         exists = int(node.is_visible or self._number in view.creating(zone, name))
-        fields = tuple(rrsets[each] for each in sorted(rrsets)), node.children, node.index, exists
+        by_type = tuple(rrsets[type_] for type_ in sorted(rrsets))
+        fields = by_type, node.children, node.index, exists
         return VaryingNode(*fields, common=node) if is_varying else NameNode(*fields)
 
     def _iter_own(self, node: NameNode, name: Name) -> Iterator[RRset]:
-        """Yield the addresses of the nearest site, then the records of the class, which come before them."""
+        """Yield the addresses of the nearest site, then the records of the class, which replace them."""
         view, apex = self._view, self._zone.name
         sites = view.services.get((apex, name))
         for rrset in node.plain:
@@ -196,12 +206,14 @@ class _ClassNodes:
                 yield make_rrset(
                     name, rrset.type, rrset.ttl, list(sites.rdatas[site].intersection(rrset.rdatas))
                 )
-        for each in view.rrsets.get(name, ()):
-            is_own = each.zone == apex and view.numbers[each.class_name] == self._number
-            if is_own and not zone_conflict(self._zone, each.rrset, has_keys=apex in view.keys):
+        for class_rrset in view.rrsets.get(name, ()):
+            is_own = class_rrset.zone == apex and view.numbers[class_rrset.class_name] == self._number
+            if is_own and not zone_conflict(self._zone, class_rrset.rrset, has_keys=apex in view.keys):
                 # A change of keys waits for the TTLs in the zone, so no signature may be cached for longer.
-                common = node.get(each.rrset.type) if apex in view.keys else None
-                yield msgspec.structs.replace(each.rrset, ttl=min(each.rrset.ttl, (common or each.rrset).ttl))
+                common = node.get(class_rrset.rrset.type) if apex in view.keys else None
+                yield msgspec.structs.replace(
+                    class_rrset.rrset, ttl=min(class_rrset.rrset.ttl, (common or class_rrset.rrset).ttl)
+                )
 
     def _sign(self, node: NameNode, signed: RRset, own: Mapping[int, RRset]) -> RRset:
         """Sign RRsets with the keys and times of those that they replace: so they are renewed with them."""
@@ -209,11 +221,14 @@ class _ClassNodes:
         if keyring is None:
             return signed
         keys = self._view.keys[apex]
-        rdatas = [each for each in signed.rdatas if int.from_bytes(each[:2]) not in own]
+        # An RRSIG starts with the type that it covers, and has the key tag at offset 16 (RFC 4034 section 3.1).
+        rdatas = [rdata for rdata in signed.rdatas if int.from_bytes(rdata[:2]) not in own]
         for rrset in own.values():
-            for model in (rdata for each in signatures(node, rrset) for rdata in each.rdatas):
-                key = next((each for each in keys if each.tag == int.from_bytes(model[16:18])), keys[0])
-                rdatas.append(sign_like(model, rrset, apex, key, keyring.signer(apex, key, is_cached=True)))
+            for models in signatures(node, rrset):
+                for model in models.rdatas:
+                    tag = int.from_bytes(model[16:18])
+                    key = next((zone_key for zone_key in keys if zone_key.tag == tag), keys[0])
+                    rdatas.append(sign_like(model, rrset, apex, key, keyring.signer(apex, key, is_cached=True)))
         return make_rrset(signed.name, RRSIG, signed.ttl, rdatas)
 
 
@@ -229,16 +244,17 @@ class ClassViews:
         self._view = ClassView(keyring=keyring)
 
     def of(self, state: State) -> ClassView:
+        """Return the view for a state. Only the parts whose tables in the state have changed are made again."""
         before, view = self._state, self._view
         if before.classes is not state.classes or before.class_maps is not state.class_maps:
             view = replace(
                 view,
                 stack=compile_stack(state.classes, state.class_maps),
-                numbers={name: each.number for name, each in state.classes.items()},
+                numbers={name: class_state.number for name, class_state in state.classes.items()},
                 orders={
-                    each.number: each.definition.sites
-                    for each in state.classes.values()
-                    if each.definition.sites
+                    class_state.number: class_state.definition.sites
+                    for class_state in state.classes.values()
+                    if class_state.definition.sites
                 },
             )
         if before.class_rrsets is not state.class_rrsets:
@@ -248,32 +264,38 @@ class ClassViews:
         has_same_nodes = before.members is state.members and before.learners is state.learners
         if before.services is not state.services or not has_same_nodes:
             services = self._services(state, before.services if has_same_nodes else {})
-            view = view if services == view.services else replace(view, services=services)
+            if services != view.services:
+                view = replace(view, services=services)
         if before.signing is not state.signing or view is not self._view:
             zones = {zone for zone, _ in (*view.below, *view.services)}
             keys = {zone: state.signing[zone].keys for zone in zones if zone in state.signing}
-            view = view if keys == view.keys else replace(view, keys=keys)
+            if keys != view.keys:
+                view = replace(view, keys=keys)
         self._state, self._view = state, view
         return view
 
-    def _services(self, state: State, known: Mapping[Name, ServiceState]) -> dict[Key, Sites]:
-        members = (*state.members, *(each.member for each in state.learners))
-        own = tuple(each.site for each in members if each.name == self._node)
-        return {
-            (each.service.zone, fqdn): self._view.services[each.service.zone, fqdn]
-            if known.get(fqdn) is each
-            else _sites(each, own)
-            for fqdn, each in state.services.items()
-            if each.service.selection in ("site", "nearest")
-        }
+    def _services(self, state: State, previous: Mapping[Name, ServiceState]) -> dict[Key, Sites]:
+        """Return the sites of the services that select by site; reuse those that are the same in ``previous``."""
+        members = (*state.members, *(learner.member for learner in state.learners))
+        own_sites = tuple(member.site for member in members if member.name == self._node)
+        services = {}
+        for fqdn, service_state in state.services.items():
+            if service_state.service.selection not in ("site", "nearest"):
+                continue
+            key = service_state.service.zone, fqdn
+            if previous.get(fqdn) is service_state:
+                services[key] = self._view.services[key]
+            else:
+                services[key] = _sites(service_state, own_sites)
+        return services
 
 
-def _sites(known: ServiceState, own: tuple[str, ...]) -> Sites:
+def _sites(service_state: ServiceState, own_sites: tuple[str, ...]) -> Sites:
     rdatas = {
-        site: frozenset(ipaddress.ip_address(each).packed for each in addresses)
-        for site, addresses in healthy_sites(known).items()
+        site: frozenset(ipaddress.ip_address(address).packed for address in addresses)
+        for site, addresses in healthy_sites(service_state).items()
     }
-    return Sites(rdatas, own if known.service.selection == "site" else None)
+    return Sites(rdatas, own_sites if service_state.service.selection == "site" else None)
 
 
 @lru_cache(maxsize=2)
@@ -281,9 +303,10 @@ def _classes_below(
     classes: "Map[str, ClassState]", rrsets: "Map[Name, tuple[ClassRRset, ...]]"
 ) -> dict[Key, set[int]]:
     below: dict[Key, set[int]] = {}
-    for each in chain.from_iterable(rrsets.values()):
-        name, number = each.rrset.name, classes[each.class_name].number
-        while number not in (numbers := below.setdefault((each.zone, name), set())):
+    for class_rrset in chain.from_iterable(rrsets.values()):
+        name, number = class_rrset.rrset.name, classes[class_rrset.class_name].number
+        # Go up to the apex, or to a name that has the class already: then so do all names above it.
+        while number not in (numbers := below.setdefault((class_rrset.zone, name), set())):
             numbers.add(number)
-            name = name if name == each.zone else parent(name)
+            name = name if name == class_rrset.zone else parent(name)
     return below

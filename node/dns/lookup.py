@@ -26,7 +26,7 @@ from node.zone.rrset import ANY, CNAME, DNAME, DS, NS, NSEC, RRSIG, SOA, RRset
 from node.zone.zone import Zone
 
 STEPS_MAX = 16
-"""CNAME and DNAME steps followed for one question."""
+"""Maximum number of CNAMEs and DNAMEs that are followed for one question."""
 
 
 class Kind(Enum):
@@ -75,7 +75,8 @@ def lookup(zones: Mapping[Name, Zone], name: Name, type_: int, *, dnssec: bool =
         if target is None or target in walk.seen or labels > TARGET_LABELS_MAX:
             break  # a resolver follows the rest of the aliases itself
         target = walk.step(target)
-        labels += 0 if target is None else count_labels(target)
+        if target is not None:
+            labels += count_labels(target)
     return walk.answer()
 
 
@@ -155,8 +156,8 @@ class _Walk:
 
     def _answer_from_node(self, zone: Zone, soa: RRset, location: NameLocation, name: Name) -> Name | None:
         """Answer from the node of the name, or of the wildcard for it (RFC 4592 section 3.3)."""
-        found = _select_rrset(location.node, self.type)
-        if found is None:
+        rrset = _select_rrset(location.node, self.type)
+        if rrset is None:
             alias = enabled_rrset(location.node, CNAME)
             if alias is None:
                 self._add_denial(Kind.NODATA, zone, soa, location, name)
@@ -165,12 +166,12 @@ class _Walk:
             return Name(alias.rdatas[0].lower())
         if self.type == RRSIG:
             self.kind = Kind.ANSWER
-            self.answers += _split_by_ttl(found, name)
+            self.answers += _split_by_ttl(rrset, name)
             self._prove_expansion(zone, location, name)
             return None
-        self._add_answer(zone, location, found, name)
+        self._add_answer(zone, location, rrset, name)
         # With the queried name as owner: the target "." of an SVCB record means the owner (RFC 9460 section 2.5).
-        self.additional += addresses_for(zone, as_owner(found, name), dnssec=self.dnssec)
+        self.additional += addresses_for(zone, as_owner(rrset, name), dnssec=self.dnssec)
         return None
 
     def _add_answer(self, zone: Zone, location: NameLocation, rrset: RRset, owner: Name) -> None:
@@ -200,19 +201,22 @@ class _Walk:
     def _add_referral(self, zone: Zone, location: NameLocation) -> None:
         """Refer the client to the name servers of a delegation (RFC 1034 section 4.3.2 step 3b)."""
         if not self.answers:
+            # AA is about the first name in the answer. So it stays set if an alias of ours led here.
             self.authoritative = False
         self.kind = Kind.REFERRAL
         servers = enabled_rrset(location.node, NS)
         assert servers is not None
         self.authorities.append(servers)
         if self.dnssec and has_chain(zone):
-            keys = enabled_rrset(location.node, DS)
-            if keys is None:
+            ds = enabled_rrset(location.node, DS)
+            if ds is None:
+                # A validator accepts an unsigned child only with a proof that there is no DS (RFC 4035 section
+                # 3.1.4).
                 self._add_proof(ZoneChain(zone).prove_nodata(location.owner))
             else:
-                self.authorities += self._signed(location.node, keys, location.owner)
-        self.glue, courtesy = glue_for(zone, servers)
-        self.additional += courtesy
+                self.authorities += self._signed(location.node, ds, location.owner)
+        self.glue, optional_addresses = glue_for(zone, servers)
+        self.additional += optional_addresses
 
     def _missing_kind(self, zone: Zone, name: Name) -> Kind:
         """Return NODATA for the DS of a child zone of ours that the parent does not delegate.
@@ -227,6 +231,7 @@ class _Walk:
         """Add the SOA and the proof for NXDOMAIN or NODATA; the SOA has the negative TTL (RFC 2308 section 3)."""
         self.kind = kind
         self.source = zone.name
+        # The last field of an SOA is its MINIMUM.
         ttl = min(soa.ttl, int.from_bytes(soa.rdatas[0][-4:], "big"))
         apex = zone.node(zone.name)
         assert apex is not None

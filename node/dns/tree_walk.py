@@ -55,7 +55,7 @@ class VaryingNode(NameNode, frozen=True, gc=False):
     """A name whose records differ by client class."""
 
     common: NameNode | None = None
-    """As the zone has it."""
+    """The node as the zone itself has it, or None."""
 
 
 def enabled_rrset(node: NameNode | None, type_: int) -> RRset | None:
@@ -69,6 +69,7 @@ def locate(zone: Zone, name: Name, type_: int) -> NameLocation:
     encloser, node = zone.name, zone.node(zone.name) or _NOTHING
     path = _names_down_to(name, zone.name)
     charge(len(path))
+    # Go from the apex down: the highest delegation or DNAME hides everything below it.
     for ancestor in path:
         child_node = zone.node(ancestor)
         if child_node is not None and child_node.visible_children and not child_node.plain:
@@ -123,12 +124,15 @@ def _locate_missing(zone: Zone, name: Name, encloser: Name) -> NameLocation:
 
 def is_nsec3_only(node: NameNode) -> bool:
     """Say whether the node has only an NSEC3 record, so that its name does not exist (RFC 5155 section 7.2.8)."""
+    # RRsets are sorted by type, so the first one rules out most nodes.
     if node.children or (node.plain and node.plain[0].type < RRSIG) or node.get(NSEC3) is None:
         return False
     return {rrset.type for rrset in node.rrsets} <= {NSEC3, RRSIG}
 
 
 SVCB, HTTPS = 64, 65
+NAME_STARTS = {NS: 0, MX: 2, SRV: 6, SVCB: 2, HTTPS: 2}
+"""Offset of the target name in the rdata, for the types whose answers have additional records."""
 ADDITIONAL_TARGETS_MAX = 32
 """Maximum number of targets per RRset for which additional records are added."""
 _MESSAGE_ADDRESSES_MAX = MESSAGE_BYTES_MAX // 16
@@ -147,7 +151,7 @@ def count_labels(name: Name) -> int:
 
 def addresses_for(zone: Zone, rrset: RRset, *, dnssec: bool) -> list[RRset]:
     """Return the addresses that the zone has for the targets of an RRset."""
-    found: list[RRset] = []
+    additional: list[RRset] = []
     labels = 0
     for target in islice(targets_of(rrset), ADDITIONAL_TARGETS_MAX):
         if not is_within(target, zone.name):
@@ -158,7 +162,7 @@ def addresses_for(zone: Zone, rrset: RRset, *, dnssec: bool) -> list[RRset]:
         location = locate(zone, target, A)
         if location.status not in (NameStatus.EXACT, NameStatus.WILDCARD):
             if location.status is NameStatus.CUT:
-                found += _glue(zone, target)
+                additional += _glue(zone, target)
             continue
         if _differs_by_class(zone, target, location):
             continue  # resolvers keep additional records for all their clients (RFC 7871 section 7.3.1)
@@ -166,12 +170,15 @@ def addresses_for(zone: Zone, rrset: RRset, *, dnssec: bool) -> list[RRset]:
             addresses = enabled_rrset(location.node, type_)
             if addresses is not None:
                 shown = as_owner(addresses, target)
-                found += [shown, *(signatures(location.node, shown) if dnssec else ())]
-    return found
+                additional.append(shown)
+                if dnssec:
+                    additional += signatures(location.node, shown)
+    return additional
 
 
 def _differs_by_class(zone: Zone, name: Name, location: NameLocation) -> bool:
-    """A wildcard does not stand for the name in a class that has the next closer name."""
+    """Say whether the records for a name differ by client class."""
+    # A wildcard does not stand for the name in a class that has the next closer name.
     return isinstance(location.node, VaryingNode) or (
         location.status is NameStatus.WILDCARD
         and isinstance(zone.node(_names_down_to(name, location.encloser)[1]), VaryingNode)
@@ -198,12 +205,11 @@ def glue_for(zone: Zone, servers: RRset) -> tuple[tuple[RRset, ...], list[RRset]
 def _glue(zone: Zone, target: Name) -> list[RRset]:
     """Return the addresses at exactly this name, even below a delegation."""
     node = zone.node(target)
+    # Glue is the same for all classes.
     node = node.common if isinstance(node, VaryingNode) else node
-    return (
-        []
-        if node is None
-        else [rrset for rrset in node.plain if rrset.type in (A, AAAA) and not rrset.disabled]
-    )
+    if node is None:
+        return []
+    return [rrset for rrset in node.plain if rrset.type in (A, AAAA) and not rrset.disabled]
 
 
 def targets_of(rrset: RRset) -> Iterator[Name]:
@@ -236,6 +242,3 @@ def _name_at(rdata: bytes, start: int) -> Name | None:
     if position >= end or rdata[position]:
         return None
     return Name(rdata[start : position + 1].lower())
-
-
-NAME_STARTS = {NS: 0, MX: 2, SRV: 6, SVCB: 2, HTTPS: 2}

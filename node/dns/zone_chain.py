@@ -1,5 +1,14 @@
 """Which NSEC or NSEC3 records prove that a name or type does not exist (RFC 4035 section 3.1.3, RFC 5155 section 7.2).
 
+The records of a zone form a sorted chain, in which each one names the next. So a record whose span contains a name
+proves that the name does not exist: ``a.example. NSEC d.example.`` denies ``b.example.``. NXDOMAIN also needs a
+proof that no wildcard stands for the name. The only wildcard that could is the one below the closest encloser,
+which is the longest ancestor that exists.
+
+NSEC3 sorts hashes, which do not show where the closest encloser is. So NXDOMAIN for ``x.y.example.`` takes up to
+three records: one that matches ``example.``, one whose span contains the next closer name ``y.example.``, and one
+whose span contains ``*.example.``.
+
 An unsigned zone gives no proofs. A proof takes at most 11 hashed names. ``worker/denial.c`` has the same rules.
 """
 
@@ -16,6 +25,7 @@ Proof = tuple[RRset, ...]
 """An NSEC or NSEC3 record with its signatures."""
 
 _FIND_STEPS = 10
+"""The steps that a search for an NSEC3 record costs in a ``Budget``, without its iterations."""
 
 cached_owner = lru_cache(maxsize=256)(hashed_owner)
 """The answers of one name in the table repeat the same proofs for each type."""
@@ -56,16 +66,21 @@ class ZoneChain:
     def proof(self, owner: Name) -> Proof:
         """Return the record of an owner with its signatures; empty if there is none."""
         rrset, node = self.zone.get(owner, self.type), self.zone.node(owner)
-        return () if node is None or rrset is None or rrset.disabled else (rrset, *signatures(node, rrset))
+        if node is None or rrset is None or rrset.disabled:
+            return ()
+        return rrset, *signatures(node, rrset)
 
     def prove_nxdomain(self, name: Name, encloser: Name) -> list[Proof]:
         """Prove that neither the name nor a wildcard for it exists."""
         encloser, exists, denied = self._deny(name, encloser)
         wildcard = Name(b"\x01*" + encloser)
-        return exists + (self.find(wildcard) if len(wildcard) <= NAME_BYTES_MAX else []) + denied
+        if len(wildcard) > NAME_BYTES_MAX:
+            return exists + denied
+        return exists + self.find(wildcard) + denied
 
     def prove_expansion(self, name: Name, encloser: Name) -> list[Proof]:
         """Prove that the name does not exist, so that a wildcard answers for it."""
+        # The closest encloser needs no proof: the number of labels in the answer's RRSIG shows it.
         return self._deny(name, encloser)[2]
 
     def prove_wildcard_nodata(self, name: Name, encloser: Name) -> list[Proof]:
@@ -75,16 +90,19 @@ class ZoneChain:
 
     def prove_nodata(self, name: Name) -> list[Proof]:
         """Prove that a name does not have the type. Empty non-terminals have no NSEC, opt-out delegations no NSEC3."""
-        found = self.find(name, is_exact=self.is_hashed)
-        if found or name == self.apex:
-            return found
+        own_proof = self.find(name, is_exact=self.is_hashed)
+        if own_proof or name == self.apex:
+            return own_proof
+        # Without a record of its own, the name is in an opt-out span (RFC 5155 section 7.2.4).
         _, exists, denied = self._deny(name, parent(name))
         return exists + denied
 
     def _deny(self, name: Name, encloser: Name) -> tuple[Name, list[Proof], list[Proof]]:
         """Return the closest provable encloser, the proof that it exists, and the proof that the name does not."""
         if not self.is_hashed:
+            # The two names in an NSEC record show the closest encloser, too.
             return encloser, [], self.find(name)
+        # This list goes from the name up, so the entry before an encloser is its next closer name.
         names = list(iter_ancestors(name))
         absent = names.index(encloser)
         if exists := self.find(encloser, is_exact=True):

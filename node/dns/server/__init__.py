@@ -1,1 +1,1 @@
-"""Sockets of the DNS server."""
+"""The network side of DNS: listeners, the TCP worker, NOTIFY, forwarding and incoming transfers."""

@@ -1,5 +1,9 @@
 """Ordered index of a zone's NSEC or NSEC3 records in the answer table.
 
+To deny that a name exists, a reader needs the record whose owner is the last one at or before that name, which a
+hash table cannot find. So each signed zone has a tree of two levels: a root that lists leaves, and leaves that list
+proofs. A proof is one NSEC or NSEC3 record with its signatures.
+
 A change writes new leaves and a new root, so readers that know the old root see the old chain.
 """
 
@@ -19,10 +23,14 @@ _KEY = _PROOF + layout.PROOF_HEAD.size
 
 
 def chain_key(name: bytes, apex: bytes) -> bytes:
-    """Return the key of a name in the zone of this apex."""
+    """Return the key of a name in the zone of this apex. Keys sort as names do (RFC 4034 section 6.1).
+
+    For example, ``www.eu.example.`` in ``example.`` has the key ``eu``, 0, ``www``, 0.
+    """
     key, position, end = b"", 0, len(name) - len(apex)
     while position < end:
         after = position + 1 + name[position]
+        # The 0 after a label must sort before every byte in a label, so the bytes 0 and 1 are escaped.
         key = name[position + 1 : after].replace(b"\1", b"\1\2").replace(b"\0", b"\1\1") + b"\0" + key
         position = after
     return key
@@ -37,6 +45,7 @@ def _end_up_to(
 ) -> int:
     """Return the end of the entries that have this key or a smaller one; ``key_at`` returns the key of an entry."""
     prefix = _prefix(key)
+    # The prefixes usually decide. Whole keys are read only among entries with the same prefix.
     high = bisect_right(prefixes, prefix, start, end)
     if high == start or prefixes[high - 1] != prefix:
         return high
@@ -48,24 +57,13 @@ def _proof_key(buffer: mmap.mmap, proof: int) -> bytes:
     return buffer[start : start + (buffer[start - 2] | buffer[start - 1] << 8)]
 
 
-def _entry(buffer: mmap.mmap, block: int, count: int, number: int) -> int:
-    """Return the offset of an entry's block."""
-    (units,) = _OFFSET.unpack_from(buffer, block + _ENTRIES + 8 * count + 4 * number)
-    return int(units) * layout.UNIT_BYTES
-
-
-def _first_key(buffer: mmap.mmap, leaf: int) -> bytes:
-    (count,) = layout.ENTRIES_HEAD.unpack_from(buffer, leaf + layout.BLOCK_HEAD.size)
-    return _proof_key(buffer, _entry(buffer, leaf, count, 0))
-
-
 class _Entries:
     """Entries of a root or leaf."""
 
     def __init__(self, prefixes: bytes = b"", offsets: bytes = b"") -> None:
         self.prefixes = array("Q", prefixes)
         self.offsets = array("I", offsets)
-        """In units."""
+        """The offsets of the entries' blocks, in ``UNIT_BYTES``."""
 
     def replace(self, start: int, end: int, prefixes: "array[int]", offsets: "array[int]") -> None:
         self.prefixes[start:end] = prefixes
@@ -90,26 +88,29 @@ class ChainWriter:
         Readers see the new chain after ``show``, which must wait until the names have changed, too.
         """
         heap, leaves = self._heap, self._leaves
-        read: dict[int, _Entries] = {}
+        copies: dict[int, _Entries] = {}
         changed: set[int] = set()
-        old: list[int] = []
+        replaced_blocks: list[int] = []
         for key, records in proofs:
             proof = records and layout.PROOF_HEAD.pack(len(key)) + key + records
+            # A key before all others belongs to the first leaf.
             number = max(0, _end_up_to(key, leaves.prefixes, 0, len(leaves.prefixes), self._first_key) - 1)
-            if number not in read:
-                read[number] = self._read_leaf(number)
-            if self._replace(read[number], key, proof, old):
+            if number not in copies:
+                copies[number] = self._read_leaf(number)
+            if self._replace(copies[number], key, proof, replaced_blocks):
                 changed.add(number)
         if not changed:
             return False
+        # Go from the last leaf to the first: splitting or removing a leaf changes the numbers of those after
+        # it.
         for number in sorted(changed, reverse=True):
-            old += [offset * layout.UNIT_BYTES for offset in leaves.offsets[number : number + 1]]
-            self._write_leaf(number, read[number])
+            replaced_blocks += [offset * layout.UNIT_BYTES for offset in leaves.offsets[number : number + 1]]
+            self._write_leaf(number, copies[number])
         if self._root:
-            old.append(self._root)
+            replaced_blocks.append(self._root)
         self._root = heap.put(leaves.pack()) if leaves.offsets else 0
         was_visible = self.hide()
-        for offset in old:
+        for offset in replaced_blocks:
             heap.retire(offset)
         return was_visible
 
@@ -132,7 +133,12 @@ class ChainWriter:
             yield leaf * layout.UNIT_BYTES
 
     def _first_key(self, number: int) -> bytes:
-        return _first_key(self._heap.buffer, self._leaves.offsets[number] * layout.UNIT_BYTES)
+        """Return the key of the first proof in the leaf with this number."""
+        buffer = self._heap.buffer
+        leaf = self._leaves.offsets[number] * layout.UNIT_BYTES
+        (count,) = layout.ENTRIES_HEAD.unpack_from(buffer, leaf + layout.BLOCK_HEAD.size)
+        (units,) = _OFFSET.unpack_from(buffer, leaf + _ENTRIES + 8 * count)  # the offsets follow the prefixes
+        return _proof_key(buffer, units * layout.UNIT_BYTES)
 
     def _read_leaf(self, number: int) -> _Entries:
         if not self._leaves.offsets:
@@ -144,7 +150,7 @@ class ChainWriter:
         middle = start + 8 * count
         return _Entries(buffer[start:middle], buffer[middle : middle + 4 * count])
 
-    def _replace(self, leaf: _Entries, key: bytes, proof: bytes, old: list[int]) -> bool:
+    def _replace(self, leaf: _Entries, key: bytes, proof: bytes, replaced_blocks: list[int]) -> bool:
         """Add, replace or remove a proof; return whether that changed the leaf."""
         buffer, prefixes, offsets = self._heap.buffer, leaf.prefixes, leaf.offsets
 
@@ -152,15 +158,15 @@ class ChainWriter:
             return _proof_key(buffer, offsets[place] * layout.UNIT_BYTES)
 
         place, is_present = len(offsets), False
-        if place and key_at(place - 1) >= key:  # a new zone comes in order
+        if place and key_at(place - 1) >= key:  # else append: the proofs of a new zone come in order
             place = _end_up_to(key, prefixes, 0, place, key_at)
             is_present = place > 0 and key_at(place - 1) == key
         if is_present:
             place -= 1
             present = offsets[place] * layout.UNIT_BYTES
-            if proof == buffer[present + _PROOF : present + _PROOF + len(proof)] != b"":
+            if proof and proof == buffer[present + _PROOF : present + _PROOF + len(proof)]:
                 return False
-            old.append(present)
+            replaced_blocks.append(present)
             del prefixes[place], offsets[place]
         if proof:
             prefixes.insert(place, _prefix(key))
@@ -168,12 +174,13 @@ class ChainWriter:
         return is_present or bool(proof)
 
     def _write_leaf(self, number: int, leaf: _Entries) -> None:
-        """Replace a leaf, or split it into several."""
+        """Replace a leaf. An empty one is removed; one that is too large is split into half-full ones."""
         count, prefixes, offsets = len(leaf.offsets), array("Q"), array("I")
         size = count if count <= layout.LEAF_ENTRIES_MAX else layout.LEAF_ENTRIES_MAX // 2
         for start in range(0, count, size or 1):
             part = _Entries()
-            part.replace(0, 0, leaf.prefixes[start : start + size], leaf.offsets[start : start + size])
+            part.prefixes = leaf.prefixes[start : start + size]
+            part.offsets = leaf.offsets[start : start + size]
             prefixes.append(part.prefixes[0])
             offsets.append(self._heap.put(part.pack()) // layout.UNIT_BYTES)
         self._leaves.replace(number, number + 1, prefixes, offsets)

@@ -16,22 +16,28 @@ def render_classes(
     renderer: Renderer, view: ClassView, zones: Zones, number: int, zone: Zone, name: Name
 ) -> RenderedNode | None:
     """Return the block of a name as ``Renderer.node`` does, with variants if classes get other answers."""
-    if (zone.name, name) not in view and (plain := renderer.plain_node(number, zone, name)):
-        return plain
-    own = view.own_types(zone.name, name)
+    if (zone.name, name) not in view:
+        plain = renderer.plain_node(number, zone, name)
+        if plain is not None:
+            return plain
+    classes_by_type = view.own_types(zone.name, name)
+    # The types whose answers differ by class; empty stands for all types.
     types: list[int] = []
     depends: frozenset[Name] = frozenset()
     if not exists(zone, name):
         classes = view.creating(zone, name)
     elif enabled_rrset(zone.node(name), CNAME):
+        # The target of the alias may differ by class, now or after a later change. So the block depends on it.
         tracker = DependencyTracker(zones, zone, name)
         classes, depends = view.differing(tracker, name, ANY), tracker.depends()
     else:
-        classes, types = set().union(*own.values()), [] if CNAME in own else [*sorted(own), ANY]
-    variants = {
-        each: renderer.node(view.zones_for(zones, each), number, view.zone_for(zone, each), name)
-        for each in (0, *sorted(classes))
-    }
+        classes = set().union(*classes_by_type.values())
+        if CNAME not in classes_by_type:
+            types = [*sorted(classes_by_type), ANY]
+    variants: dict[int, RenderedNode | None] = {}
+    for class_number in (0, *sorted(classes)):
+        class_zones, class_zone = view.zones_for(zones, class_number), view.zone_for(zone, class_number)
+        variants[class_number] = renderer.node(class_zones, number, class_zone, name)
     if not classes:
         return variants[0]
     return _join(layout.NODE_KEY_HEAD.pack(number, len(name)) + name, variants, types, depends)
@@ -54,19 +60,20 @@ def unprepared_class_name(view: ClassView, number: int, zone: Zone, name: Name) 
 def _join(
     key: bytes, variants: dict[int, RenderedNode | None], types: list[int], depends: frozenset[Name]
 ) -> RenderedNode:
+    """Return one block with the variants of a name by class; None is for a class that lacks the name."""
     flags = layout.NODE_CLASSES | (variants[0].flags if variants[0] else 0)
     head = key + layout.VARIANTS_HEAD.pack(flags, len(variants), len(types))
     head += struct.pack(f"<{len(types)}H", *types) + bytes(variants)
-    present = [each for each in variants.values() if each is not None]
+    present = [variant for variant in variants.values() if variant is not None]
     # A variant has no head of its own. So its place here, after the block's head, is the offset that readers need.
     places, end = {}, len(head) + 4 * len(variants)
-    for block in dict.fromkeys(each.block for each in present):
+    for block in dict.fromkeys(variant.block for variant in present):  # classes with equal answers share one
         places[block], end = end, end + len(block)
-    offsets = [0 if each is None else places[each.block] for each in variants.values()]
+    offsets = [0 if variant is None else places[variant.block] for variant in variants.values()]
     return RenderedNode(
         b"".join((head, struct.pack(f"<{len(offsets)}I", *offsets), *places)),
         flags,
-        depends.union(*(each.depends for each in present)),
-        frozenset().union(*(each.serials for each in present)),
+        depends.union(*(variant.depends for variant in present)),
+        frozenset().union(*(variant.serials for variant in present)),
         tuple(places.values()),
     )

@@ -2,6 +2,11 @@
 
 ``lookup`` runs on a ``DependencyTracker`` instead of the zones. The tracker records each name that is looked
 up: a change there may change the answer. So no separate rules of invalidation are needed.
+
+Example: the MX answer of ``example.`` has the address of ``mail.example.`` as an additional record, so its block
+depends on that name. It does so even if ``mail.example.`` does not exist yet: creating it changes the answer.
+
+The functions after the tracker compare two versions of a zone, to find the names that changed.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -57,17 +62,22 @@ class DependencyTracker(Mapping[Name, Zone]):
         self._above = frozenset(iter_ancestors(name)) - {name}
         self._home = home.name
         self._seen: set[Name] = set()
+        """All names whose nodes were read."""
         self._targets: set[Name] = set()
+        """Names that count as dependencies even if they are an apex or above the name."""
         self._serials: set[Name] = set()
         self._apexes = {home.name}
-        self._last: Name | None = None
+        self._last_missed: Name | None = None
+        """The name that the search for an enclosing zone has just tried in vain."""
         self._watched: dict[Name, _WatchedZone] = {}
         self.saw_signatures = False
+        """The lookup since ``begin`` met signatures, so clients that want DNSSEC records may get another answer."""
         self.zone = cast("Zone", self._watch(home))
 
     def begin(self) -> None:
+        """Start the next lookup; the dependencies of the earlier ones stay."""
         self.saw_signatures = False
-        self._last = None
+        self._last_missed = None
 
     def note(self, answer: Answer) -> None:
         """Record the targets in an answer."""
@@ -83,6 +93,8 @@ class DependencyTracker(Mapping[Name, Zone]):
         Readers check the names above this one themselves, and an apex counts only as a target. A wildcard above
         may also have been used for a target elsewhere.
         """
+        # Each lookup passes the apex and the names above. If these counted, a change at the apex would render
+        # the whole zone again.
         has_targets = bool(self._targets - {self._name})
         above = {name for name in self._above if not (has_targets and is_wildcard(name))}
         visited = self._seen - above - self._apexes
@@ -103,12 +115,14 @@ class DependencyTracker(Mapping[Name, Zone]):
         return node
 
     def add_target(self, name: Name) -> None:
+        """Record a dependency on a name, wherever it is."""
         self._targets.add(name)
 
     def without_cuts_above(self, name: Name, node: NameNode | None) -> NameNode | None:
         """Return the node without the delegation or DNAME if it is above the name."""
         if node is None or name not in self._above:
             return node
+        # The NS records at the apex are no delegation.
         hidden = (DNAME,) if name == self._home else (DNAME, NS)
         if not any(rrset.type in hidden for rrset in node.plain):
             return node
@@ -134,9 +148,12 @@ class DependencyTracker(Mapping[Name, Zone]):
 
     def __contains__(self, name: object) -> bool:
         is_found = name in self._zones and not self._is_below_home(cast("Name", name))
-        if self._last in (None, ROOT) or parent(self._last) != name:
+        # ``zone_for`` tries a name and then its ancestors, until one is an apex. Only the start of this search
+        # is recorded. That is enough: when a zone is added or removed, the writer renders all that depends on a
+        # name within it.
+        if self._last_missed in (None, ROOT) or parent(self._last_missed) != name:
             self._targets.add(cast("Name", name))
-        self._last = None if is_found else cast("Name", name)
+        self._last_missed = None if is_found else cast("Name", name)
         return is_found
 
     def _is_below_home(self, name: Name) -> bool:
@@ -158,10 +175,10 @@ class DependencyTracker(Mapping[Name, Zone]):
 class _WatchedZone:
     """The part of a zone that ``lookup`` uses."""
 
-    __slots__ = ("_is_home", "_watcher", "_zone", "has_chain", "name", "nsec3_owners", "nsec_owners")
+    __slots__ = ("_is_home", "_tracker", "_zone", "has_chain", "name", "nsec3_owners", "nsec_owners")
 
-    def __init__(self, watcher: DependencyTracker, zone: Zone, *, is_home: bool) -> None:
-        self._watcher = watcher
+    def __init__(self, tracker: DependencyTracker, zone: Zone, *, is_home: bool) -> None:
+        self._tracker = tracker
         self._zone = zone
         self._is_home = is_home
         self.name = zone.name
@@ -169,13 +186,13 @@ class _WatchedZone:
         self.nsec_owners, self.nsec3_owners = zone.nsec_owners, zone.nsec3_owners
 
     def node(self, name: Name) -> NameNode | None:
-        node = self._watcher.record_visit(name, self._zone.node(name))
-        return self._watcher.without_cuts_above(name, node) if self._is_home else node
+        node = self._tracker.record_visit(name, self._zone.node(name))
+        return self._tracker.without_cuts_above(name, node) if self._is_home else node
 
     def get(self, name: Name, type_: int) -> object:
         """Return the NSEC or NSEC3 of a name. Its next change affects the answer, even if the name is above."""
         node = self.node(name)
-        self._watcher.add_target(name)
+        self._tracker.add_target(name)
         return None if node is None else node.get(type_)
 
 
@@ -191,24 +208,20 @@ def has_same_traits(before: Zone, after: Zone) -> bool:
 
 
 def _traits(zone: Zone) -> tuple[object, ...]:
-    apex = zone.nodes.get(zone.name, NO_NODE).rrsets
-    types = {each.type: each for each in apex if not each.disabled}
-    parameters = read_parameters(types.get(NSEC3PARAM))
-    return NSEC in types or parameters is not None, types.keys() & _APEX_TYPES, zone.is_signed, parameters
+    apex = zone.nodes.get(zone.name, NO_NODE)
+    rrsets = {rrset.type: rrset for rrset in apex.rrsets if not rrset.disabled}
+    nsec3_parameters = read_parameters(rrsets.get(NSEC3PARAM))
+    is_chained = NSEC in rrsets or nsec3_parameters is not None
+    return is_chained, rrsets.keys() & _APEX_TYPES, zone.is_signed, nsec3_parameters
 
 
 def begins_signing(before: Zone, after: Zone) -> bool:
     """Say whether a large zone gets its first few signatures, which leave most answers as they are."""
-    if (
-        before.is_signed
-        or has_chain(before)
-        or before.nsec_owners
-        or before.nsec3_owners
-        or not has_chain(after)
-    ):
+    had_dnssec = before.is_signed or has_chain(before) or before.nsec_owners or before.nsec3_owners
+    if had_dnssec or not has_chain(after):
         return False
-    is_begun = len(ZoneChain(after).owners) * 10 < len(before.nodes)
-    return is_begun and _apex_types(before) == _apex_types(after)
+    has_few_proofs = len(ZoneChain(after).owners) * 10 < len(before.nodes)
+    return has_few_proofs and _apex_types(before) == _apex_types(after)
 
 
 def _apex_types(zone: Zone) -> list[int]:
@@ -219,17 +232,24 @@ def soa_signatures(zone: Zone) -> tuple[bytes, ...]:
     """Return the rdatas of the RRSIGs of a zone's SOA."""
     apex = zone.node(zone.name)
     soa = enabled_rrset(apex, SOA)
-    signed = [] if apex is None or soa is None else signatures(apex, soa)
+    if apex is None or soa is None:
+        return ()
+    signed = signatures(apex, soa)
     return signed[0].rdatas if signed else ()
 
 
 def is_same_soa(before: Zone, after: Zone) -> bool:
     """Say whether the SOAs differ in the serial at most, and their signatures have the same sizes."""
-    pairs = ((enabled_rrset(zone.node(zone.name), SOA), soa_signatures(zone)) for zone in (before, after))
-    first, second = (
-        (None if soa is None else soa_with_serial(soa, 0), list(map(len, signed))) for soa, signed in pairs
-    )
-    return first == second
+    # Readers copy the current serial and signature over those in a prepared answer, so only their sizes matter.
+    return _soa_shape(before) == _soa_shape(after)
+
+
+def _soa_shape(zone: Zone) -> tuple[RRset | None, list[int]]:
+    """Return the SOA with serial 0, and the sizes of its signatures in bytes."""
+    soa = enabled_rrset(zone.node(zone.name), SOA)
+    if soa is None:
+        return None, []
+    return soa_with_serial(soa, 0), [len(rdata) for rdata in soa_signatures(zone)]
 
 
 def changed_nodes(before: Zone, after: Zone, changed: Changed | None) -> list[NodeChange]:
@@ -243,12 +263,15 @@ def changed_nodes(before: Zone, after: Zone, changed: Changed | None) -> list[No
         names = [name for zone, name in changed.names if zone == apex]
     else:
         names = differing_names(old, new)
-    pairs = ((name, old.get(name, NO_NODE), new.get(name, NO_NODE)) for name in names)
-    return [
-        (name, was, now)
-        for name, was, now in pairs
-        if was is not now and not (_is_same_apex(before, after) if name == apex else _is_same_node(was, now))
-    ]
+    changes = []
+    for name in names:
+        old_node, new_node = old.get(name, NO_NODE), new.get(name, NO_NODE)
+        if old_node is new_node:  # versions of a zone share their unchanged nodes
+            continue
+        is_same = _is_same_apex(before, after) if name == apex else _is_same_node(old_node, new_node)
+        if not is_same:
+            changes.append((name, old_node, new_node))
+    return changes
 
 
 def _is_same_node(old: NameNode, new: NameNode) -> bool:
@@ -262,17 +285,21 @@ def _is_same_apex(before: Zone, after: Zone) -> bool:
 
 def _lasting_rrsets(apex: NameNode) -> list[RRset]:
     """Return the RRsets of an apex without the SOA and its signatures."""
-    return [
-        msgspec.structs.replace(rrset, rdatas=tuple([each for each in rrset.rdatas if each[:2] != COVERS_SOA]))
-        if rrset.type == RRSIG
-        else rrset
-        for rrset in apex.rrsets
-        if rrset.type != SOA
-    ]
+    rrsets = []
+    for rrset in apex.rrsets:
+        if rrset.type == RRSIG:
+            rdatas = tuple([rdata for rdata in rrset.rdatas if rdata[:2] != COVERS_SOA])
+            rrsets.append(msgspec.structs.replace(rrset, rdatas=rdatas))
+        elif rrset.type != SOA:
+            rrsets.append(rrset)
+    return rrsets
 
 
 def changed_ancestors(before: Zone, after: Zone, changes: list[NodeChange]) -> Iterator[Name]:
-    """Yield the names above these that were created or removed as empty non-terminals."""
+    """Yield the names above these that were created or removed as empty non-terminals.
+
+    For example, the first record at ``a.b.example.`` turns the answer for ``b.example.`` from NXDOMAIN into NODATA.
+    """
     for first in dict.fromkeys([parent(name) for name, _, _ in changes if name != after.name]):
         for above in iter_ancestors(first):
             if above == after.name:
@@ -290,17 +317,24 @@ def changed_proofs(proofs: ZoneChain, changes: list[NodeChange]) -> tuple[dict[N
             changed[name] = new
         if (former is None) != (denial is None):
             added_or_removed.append(name)
-    return changed, list(proofs.owners.before_each(added_or_removed)) if proofs.owners else []
+    if not proofs.owners:
+        return changed, []
+    # A new owner takes over a part of the span of the record before it. Answers that have that record as a proof
+    # depend on its owner, and may need the new record now.
+    return changed, list(proofs.owners.before_each(added_or_removed))
 
 
 def lists_all_changes(changed: Changed, before: Zone, after: Zone) -> bool:
     """Say whether ``changed`` lists all differences of a zone; that of an import does not."""
-    added = after.digest - before.digest
-    if (added - sum([each for apex, each in changed.digests if apex == after.name])) % _DIGEST_MODULUS == 0:
+    # The digest of a zone is the sum of the hashes of its RRsets. So if the listed changes explain the difference
+    # of the digests, there are no others.
+    difference = (after.digest - before.digest) % _DIGEST_MODULUS
+    listed = sum([digest for apex, digest in changed.digests if apex == after.name])
+    if listed % _DIGEST_MODULUS == difference:
         return True
     # Leases change answers without an entry.
-    named = [name for apex, name in changed.names if apex == after.name]
-    return _digest_change(before, after, named) == added % _DIGEST_MODULUS
+    names = [name for apex, name in changed.names if apex == after.name]
+    return _digest_change(before, after, names) == difference
 
 
 def _digest_change(before: Zone, after: Zone, names: list[Name]) -> int:
@@ -309,6 +343,10 @@ def _digest_change(before: Zone, after: Zone, names: list[Name]) -> int:
     for name in names:
         old, new = before.nodes.get(name, NO_NODE).rrsets, after.nodes.get(name, NO_NODE).rrsets
         for removed, added in zip_longest(old, new):
-            if removed != added:
-                total += (rrset_hash(added) if added else 0) - (rrset_hash(removed) if removed else 0)
+            if removed == added:
+                continue
+            if added:
+                total += rrset_hash(added)
+            if removed:
+                total -= rrset_hash(removed)
     return total % _DIGEST_MODULUS

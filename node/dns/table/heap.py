@@ -1,4 +1,16 @@
-"""Shared memory of the answer table: allocates and frees blocks."""
+"""Shared memory of the answer table: allocates and frees blocks.
+
+Readers take no locks, so the writer cannot reuse a block as soon as it has replaced it: a reader may be in the
+middle of it. Epochs tell when that is over. The table has a counter, which the writer increases after each change.
+A reader copies the counter into its own word before it reads, and stores ``IDLE`` there before it sleeps.
+
+Example: in epoch 7 the writer replaces the block of ``www``, retires the old one, and advances to epoch 8. A reader
+whose word says 7 may have found the old block. One whose word says 8 began after the replacement, and can only find
+the new one. So the old block is reused when every reader's word is above 7.
+
+Free blocks are kept in lists by size, and are never split or merged. When too much memory is free, ``UdpWorkers``
+writes a new table.
+"""
 
 import mmap
 import os
@@ -12,7 +24,7 @@ from node.dns.table.shared_memory import create_memory, reopen
 _GRACE_S = 0.05
 """Delay before a block is reused, for stores that a processor has not made visible yet."""
 _LARGE_BYTES = 2**20
-"""The memory of such blocks goes back to the system."""
+"""The memory of a free block of at least this size goes back to the system."""
 
 
 class TableFull(Exception):
@@ -31,8 +43,12 @@ class Heap:
         self.words = memoryview(self.buffer).cast("Q")
         self.end = layout.HEAP_OFFSET
         self._free: dict[int, list[int]] = {}
+        """The offsets of the free blocks, by size."""
         self._retired: deque[tuple[int, int, int, float]] = deque()
+        """Offset, size, epoch and time of each block that readers may still use, the oldest first."""
         self.free_bytes = 0
+        """Size of the free blocks that still take memory."""
+        # Epochs start at 1, because 0 in the word of a reader means that there is no such reader.
         self.words[layout.WORD_EPOCH] = 1
         self.words[layout.WORD_FORMAT] = layout.FORMAT
         self.words[layout.WORD_MAGIC] = layout.MAGIC
@@ -48,8 +64,10 @@ class Heap:
     def put(self, data: bytes) -> int:
         """Write a block and return its offset. Readers see it when a word points to it."""
         size = layout.padded_size(layout.BLOCK_HEAD.size + len(data))
-        if size > mmap.PAGESIZE:  # few sizes, or a block that keeps growing would never reuse memory
-            step = _LARGE_BYTES if size > _LARGE_BYTES else 1 << size.bit_length() - 4
+        if size > mmap.PAGESIZE:
+            # A free block is reused only for the same size, so a block that keeps growing would never find one.
+            # Round up to one of eight sizes between two powers of two: 5,000 and 5,100 bytes both take 5,120.
+            step = _LARGE_BYTES if size > _LARGE_BYTES else 1 << (size.bit_length() - 4)
             size = -(-size // step) * step
         offset = self._take(size)
         self.buffer[offset : offset + 4 + len(data)] = layout.BLOCK_HEAD.pack(size) + data
@@ -61,7 +79,7 @@ class Heap:
         return layout.MAPPED_BYTES - self.end + self.free_bytes
 
     def allocate_zeroed(self, size: int) -> int:
-        """Allocate new memory filled with zeros."""
+        """Allocate new memory filled with zeros. It has no head, so ``retire`` needs its size."""
         return self._extend(layout.padded_size(size))
 
     def publish(self, word: int, value: int) -> None:
@@ -89,10 +107,16 @@ class Heap:
         self.words[layout.WORD_EPOCH] += 1
         if not self._retired:
             return
-        passed, now = self._passed(), time.monotonic()
-        while self._retired and self._retired[0][2] < passed and now - self._retired[0][3] > _GRACE_S:
-            offset, size, _, _ = self._retired.popleft()
+        oldest_in_use, now = self._oldest_epoch_in_use(), time.monotonic()
+        while self._retired:
+            offset, size, epoch, retired_at = self._retired[0]
+            # The epoch alone is not enough. A reader that has just woken up may already be reading while its
+            # processor has not made its epoch visible, so that it still looks idle here.
+            if epoch >= oldest_in_use or now - retired_at <= _GRACE_S:
+                break
+            self._retired.popleft()
             if size >= _LARGE_BYTES:
+                # Release whole pages only: the first and the last may be shared with other blocks.
                 first = -(-offset // mmap.PAGESIZE) * mmap.PAGESIZE
                 last = (offset + size) // mmap.PAGESIZE * mmap.PAGESIZE
                 self.buffer.madvise(mmap.MADV_REMOVE, first, last - first)
@@ -101,18 +125,19 @@ class Heap:
             self._free.setdefault(size, []).append(offset)
 
     def clear_reader(self, reader: int) -> None:
-        """Remove the epoch of a worker that has ended."""
+        """Remove the epoch of a worker that has ended; it would keep all later blocks from being reused."""
         self.epochs[reader * layout.READER_WORDS] = 0
 
-    def _passed(self) -> int:
-        """Return the oldest epoch that a reader may still use."""
-        seen = self.epochs[:: layout.READER_WORDS].tolist()
-        return min(filter(None, seen), default=layout.IDLE)
+    def _oldest_epoch_in_use(self) -> int:
+        """Return the oldest epoch that a reader may still use; ``IDLE``, which is above all epochs, if none reads."""
+        epochs = self.epochs[:: layout.READER_WORDS].tolist()
+        return min(filter(None, epochs), default=layout.IDLE)
 
     def _take(self, size: int) -> int:
         free = self._free.get(size)
         if free:
-            self.free_bytes -= size if size < _LARGE_BYTES else 0
+            if size < _LARGE_BYTES:
+                self.free_bytes -= size
             return free.pop()
         return self._extend(size)
 
@@ -150,7 +175,10 @@ def _random_prime() -> int:
 
 
 class Slots:
-    """Hash table from a node's key to its block."""
+    """Hash table from a node's key to its block, with linear probing.
+
+    Each slot is one word with the hash and the offset, so a single store adds, replaces or removes a node.
+    """
 
     _BITS_MIN = 10
 
@@ -177,6 +205,8 @@ class Slots:
 
     def reserve(self, more: int) -> None:
         """Grow for this number of new nodes; readers switch to the larger array with a single store."""
+        # Deleted slots make searches longer, so they count for the limit of two thirds. The new array leaves
+        # them out and is at most half full; it may even be smaller.
         if (self.used + more) * 3 <= 2 << self._bits:
             return
         bits = self._BITS_MIN
@@ -194,6 +224,7 @@ class Slots:
             offset = (word & layout.SLOT_OFFSET_MASK) * layout.UNIT_BYTES
             if word >> 32 == hash_ and offset and buffer[offset + 4 : offset + 4 + len(key)] == key:
                 return self._base + position, offset
+            # A deleted slot can be reused, but the key may still come after it.
             if word == layout.DELETED and vacant < 0:
                 vacant = position
             position = (position + 1) & mask
@@ -208,20 +239,22 @@ class Slots:
     def delete(self, place: int) -> None:
         """Remove a node."""
         self.live -= 1
+        # An empty slot would end the search for the keys that were placed after this one.
         self._heap.publish(place, layout.DELETED)
 
     def _switch(self, bits: int) -> None:
+        """Copy the nodes into a new array of ``2**bits`` slots, and publish it."""
         heap, words = self._heap, self._heap.words
         start = heap.allocate_zeroed(8 << bits)
         base, mask = start >> 3, (1 << bits) - 1
-        for old in range(self._base, self._base + (1 << self._bits) if self._bits else 0):
-            word = words[old]
-            if word > layout.DELETED:
-                position = word >> 32 & mask
-                while words[base + position]:
-                    position = (position + 1) & mask
-                words[base + position] = word
-        if self._bits:
+        if self._bits:  # the first array has no predecessor
+            for old in range(self._base, self._base + (1 << self._bits)):
+                word = words[old]
+                if word > layout.DELETED:
+                    position = word >> 32 & mask
+                    while words[base + position]:
+                        position = (position + 1) & mask
+                    words[base + position] = word
             heap.retire(self._base << 3, 8 << self._bits)
         self._base, self._bits, self.used = base, bits, self.live
         heap.publish(layout.WORD_SLOTS, layout.slots_word(start, bits))

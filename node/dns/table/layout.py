@@ -47,10 +47,11 @@ WORD_ZONES = 3
 WORD_CONSTANTS = 4
 """Offset of the constants for all answers; 0 while workers must not answer from the table."""
 WORD_EPOCH = 5
+"""The current epoch, which increases after each change; ``heap.py`` explains it."""
 WORD_NOTICES = 6
-"""Counts the changes of the list of zones and of the constants. Readers then read these again."""
+"""Number of changes of the list of zones and of the constants. After each one, readers read these again."""
 WORD_LEASES = 7
-"""Until when leased answers are valid, in milliseconds of the monotonic clock."""
+"""The time until which leased answers are valid, in milliseconds of the monotonic clock."""
 WORD_CLASSES = 8
 """Offset of the block with the classes of all addresses: a stack of ``node.zone.class_map``."""
 WORD_EXPIRY = 9
@@ -118,7 +119,7 @@ POINTER = struct.Struct("<H")
 ANSWER_HAS_SIGNED = 1
 """Clients that want DNSSEC records get another answer: the record between the zero and the body."""
 ANSWER_HAS_SIGNATURES = 4
-"""That answer has the same records and their signatures, which are in this place as packed records."""
+"""Clients that want DNSSEC records also get signatures: the packed records between the zero and the body."""
 ANSWER_SOA_SIGNED = 2
 """After the SOA comes its RRSIG, whose rdata readers replace with the current one."""
 
@@ -142,7 +143,7 @@ PACKED_HEAD = struct.Struct("<HB")
 PACKED_RECORD = struct.Struct("!HBIH")
 """Type, number of omitted bytes, TTL, size of the whole rdata. The rdata follows, an RRSIG's without the zone's name."""
 SIGNER_AT = 18
-"""Offset of that name (RFC 4034 section 3.1)."""
+"""Offset of the signer's name, which is that of the zone, in the rdata of an RRSIG (RFC 4034 section 3.1)."""
 
 # --- chains: the NSEC or NSEC3 records of a zone in canonical order --------------------------------
 ENTRIES_HEAD = struct.Struct("<I")
@@ -162,7 +163,7 @@ becomes 1 1, and byte 1 becomes 1 2. So keys sort as bytes.
 SIGNATURE_HEAD = struct.Struct("<H")
 """Size of the rdata of an SOA's RRSIG, which follows."""
 SIGNATURE_AFTER_SERIAL = 32
-"""Offset of that rdata in an answer, from the SOA's serial: five numbers, a pointer, and the fixed fields."""
+"""Offset of the rdata of the SOA's RRSIG in an answer, from the SOA's serial: five numbers, a pointer, and the fixed fields."""
 
 CONSTANTS = struct.Struct("<HHBB")
 """Maximum UDP payload, flags of REFUSED, size of the OPT record, size of REFUSED's OPT record."""

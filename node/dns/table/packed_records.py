@@ -7,7 +7,7 @@ from node.dns.table.layout import PACKED_HEAD, PACKED_RECORD, SIGNER_AT
 _FIXED = struct.Struct("!HHIH")
 _RECORD_BYTES = 2 + _FIXED.size
 _RECORDS_MAX, _BYTES_MAX = 255, 65_535
-"""More than fit into a datagram."""
+"""The limits of the fields in ``PACKED_HEAD``. Records that reach them do not fit into a datagram anyway."""
 _RRSIG = 46
 
 
@@ -21,6 +21,7 @@ def pack_records(
         size, count = size + _RECORD_BYTES + len(rdata), count + 1
     for rdata in signatures:
         if rdata[:2] == covering and count < _RECORDS_MAX:
+            # The signer's name is almost always the apex, which readers know and insert again.
             omitted = len(apex) if rdata.startswith(apex, SIGNER_AT) else 0
             packed += (
                 PACKED_RECORD.pack(_RRSIG, omitted, ttl, len(rdata))

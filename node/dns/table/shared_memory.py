@@ -7,7 +7,7 @@ import os
 from node.dns.table import layout
 
 _SEALS = fcntl.F_SEAL_SHRINK | fcntl.F_SEAL_GROW | fcntl.F_SEAL_SEAL
-"""Access to memory that another process has cut off would end this one."""
+"""These seals fix the size. If a worker could shrink the memory, the next access here would end in SIGBUS."""
 
 
 class BadTable(Exception):
@@ -33,13 +33,14 @@ def is_memory(fd: int, size: int) -> bool:
 
 def reopen(fd: int, mode: int) -> int:
     """Return another descriptor of the same memory, with ``os.O_RDONLY`` or ``os.O_RDWR``."""
+    # A descriptor from dup(2) would have the same access mode as the original.
     return os.open(f"/proc/self/fd/{fd}", mode | os.O_CLOEXEC)
 
 
 class MappedTable:
     """The answer table in a worker, from ``Heap.reader_fds``. Raises ``BadTable``.
 
-    It begins in the current epoch.
+    It begins in the current epoch; ``node.dns.table.heap`` explains epochs.
     """
 
     def __init__(self, table: int, epochs: int, reader: int) -> None:

@@ -1,7 +1,16 @@
 """Keeps the answer table equal to the zones.
 
 A change at a name affects the answers of that name, of names that depend on it, and of names above and below
-that appear or disappear. Each new block is published with a single store. Then the old block is freed.
+that appear or disappear. Each new block is published with a single store. The old block is retired, and is
+reused when no reader can be in it any more (see ``heap``).
+
+Readers answer while a change is being written, so ``publish`` keeps an order in which each response is valid:
+
+1. It collects the stale names. It hides each NSEC or NSEC3 chain that changes: a new proof beside an old block
+   could deny a name that still has answers. Readers forward the queries that need a hidden chain.
+2. It writes new zones, and those that changed as a whole, under new numbers. The number is part of each name's key,
+   so readers see none of these names until the list of zones has it.
+3. It renders the stale names, and shows the chains again.
 
 A zone that cannot be written fails alone: the main process answers for it, and its next change writes it again.
 """
@@ -56,6 +65,8 @@ _ZONE_FAILED = "table_lacks_zone"
 
 Key = tuple[Name, Name]
 """Zone and name."""
+Stale = dict[Key, None]
+"""The names to render again, as an ordered set."""
 Zones = Mapping[Name, Zone]
 Pause = Callable[[], None]
 """Called often during long writes, so that other threads can run."""
@@ -116,6 +127,7 @@ class TableWriter:
         self._building: set[Name] = set()
         """Zones that are being added, removed or rewritten."""
         self._zones: dict[Name, Zone] = {}
+        """The version of each zone that the table has, with which the next one is compared."""
         self._numbers: dict[Name, int] = {}
         self._next_number = 1
         self._failed: dict[Name, tuple[Zone, Fault]] = {}
@@ -126,16 +138,21 @@ class TableWriter:
         self._unsettled: set[Name] = set()
         """Zones whose SOA changed, while some answers still have the old one: its signature is not shown."""
         self._rows: dict[Name, bytes] = {}
+        """The row of each zone in the list of zones."""
         self._shown_rows = b""
         self.render_failures = 0
-        """Names that the main process answers for after an internal error."""
+        """Number of names that the main process answers for after an internal error."""
         self.postponed: set[Key] = set()
         """Names that the main process may answer for, as a ``Budget`` was used up. The next ``publish`` renders them."""
         self._logged_failures = 0
         self._depends: dict[Key, frozenset[Name]] = {}
+        """For each block, the other names that its answers were made from."""
         self._dependents: dict[Name, set[Key]] = {}
+        """For each name, the blocks that depend on it. Its zone is not part of the key: that can change."""
         self._serials: dict[Key, frozenset[Name]] = {}
+        """For each block, the zones whose SOA is in its answers."""
         self._serial_users: dict[Name, set[Key]] = {}
+        """For each zone, the blocks that have its SOA."""
 
     @property
     def nodes(self) -> int:
@@ -160,20 +177,22 @@ class TableWriter:
         newer changes if ``can_write_between`` allows it.
         """
         self._source = zones
-        stale: dict[Key, None] = dict.fromkeys(self.postponed)
+        stale: Stale = dict.fromkeys(self.postponed)
         self.postponed.clear()
         self._apply_choices(choices, stale)
         self._apply_classes(classes, stale)
         rebuilt: list[Name] = []
         vanished: list[Name] = []
+        # Signed zones whose NSEC or NSEC3 records readers must not use until the names have changed, too.
         hidden: list[Name] = []
-        """Signed zones whose NSEC or NSEC3 records readers must not use until the names have changed, too."""
+        # If this call comes from ``pause``, the zones that are unsettled now belong to the outer call.
         unsettled = self._unsettled.copy()
+        # New delegations and DNAMEs of signed zones: they hide the names below before these lose their signatures.
         cuts: list[Key] = []
-        """New delegations and DNAMEs of signed zones: they hide the names below before these lose their signatures."""
         for apex in self._candidates(zones, changed):
             before, after = self._zones.get(apex), zones.get(apex)
-            if after is (self._failed[apex][0] if apex in self._failed else before):
+            last_tried = self._failed[apex][0] if apex in self._failed else before
+            if after is last_tried:
                 continue
             if after is None:
                 vanished.append(apex)
@@ -199,6 +218,7 @@ class TableWriter:
             self._unsettled.discard(apex)
             if apex in self._zones:
                 self._show_serial(self._zones[apex])
+        # Readers forward every query until there are constants, so a new table gets them last.
         if not self.heap.words[layout.WORD_CONSTANTS] and not self._is_withdrawn:
             self.heap.publish(layout.WORD_CONSTANTS, self.heap.put(self._constants))
             self.heap.add_notice()
@@ -208,8 +228,10 @@ class TableWriter:
         """Say whether ``pause`` may publish a change: it is small, and no zone that is being written is affected."""
         if changed is None or not self.is_small(zones, changed, names_max):
             return False
-        users = (key for _, name in changed.names for key in self._dependents.get(name, ()))
-        return self._building.isdisjoint((*changed.zones, *(apex for apex, _ in users)))
+        affected_zones = set(changed.zones)
+        for _, name in changed.names:
+            affected_zones.update(apex for apex, _ in self._dependents.get(name, ()))
+        return self._building.isdisjoint(affected_zones)
 
     def is_small(self, zones: Zones, changed: Changed | None, names_max: int) -> bool:
         """Say whether a change renders only a few names, without comparing whole zones."""
@@ -219,11 +241,13 @@ class TableWriter:
             return False  # ``publish`` meets the same error, and reports it for its zone
 
     def _lists_all_changes(self, zones: Zones, changed: Changed | None) -> bool:
-        pairs = ((self._zones.get(apex), zones.get(apex)) for apex in (changed.zones if changed else ()))
-        return changed is None or all(
-            before is None or after is None or lists_all_changes(changed, before, after)
-            for before, after in pairs
-        )
+        if changed is None:
+            return True
+        for apex in changed.zones:
+            before, after = self._zones.get(apex), zones.get(apex)
+            if before is not None and after is not None and not lists_all_changes(changed, before, after):
+                return False
+        return True
 
     def _cost(self, zones: Zones, changed: Changed | None) -> int:
         """Estimate how many names a change renders."""
@@ -235,13 +259,16 @@ class TableWriter:
         for apex in changed.zones:
             before, after = self._zones.get(apex), zones.get(apex)
             if before is None or after is None or not has_same_traits(before, after):
-                total += sum(len(each.nodes) for each in (before, after) if each is not None)
-        return total * (1 + len(self.classes.numbers)) if self._has_variants(changed) else total
+                total += sum(len(version.nodes) for version in (before, after) if version is not None)
+        if self._has_variants(changed):
+            total *= 1 + len(self.classes.numbers)
+        return total
 
     def _has_variants(self, changed: Changed) -> bool:
         """Say whether a change renders names for several classes. The apex is in each change, for its serial."""
-        names = (key for key in changed.names if key[0] != key[1]) if self.classes else ()
-        return any(key in self.classes for key in names)
+        if not self.classes:
+            return False
+        return any(name != apex and (apex, name) in self.classes for apex, name in changed.names)
 
     def withdraw(self) -> None:
         """Stop workers from answering from the table, for good."""
@@ -258,7 +285,7 @@ class TableWriter:
         """Say whether most of the memory is free blocks."""
         return self.heap.free_bytes > max(bytes_min, (self.heap.end - layout.HEAP_OFFSET) // 2)
 
-    # --- what is to be made again -----------------------------------------------------------------
+    # --- finding the stale names ------------------------------------------------------------------
 
     def _candidates(self, zones: Zones, changed: Changed | None) -> Iterable[Name]:
         if changed is None:
@@ -270,7 +297,7 @@ class TableWriter:
         before: Zone,
         after: Zone,
         changed: Changed | None,
-        stale: dict[Key, None],
+        stale: Stale,
         cuts: list[Key],
         hidden: list[Name],
     ) -> bool:
@@ -292,7 +319,7 @@ class TableWriter:
         return True
 
     def _change(
-        self, before: Zone, after: Zone, changed: Changed | None, stale: dict[Key, None], cuts: list[Key]
+        self, before: Zone, after: Zone, changed: Changed | None, stale: Stale, cuts: list[Key]
     ) -> bool:
         """Collect the names that a zone's change makes outdated, and publish its new serial.
 
@@ -307,6 +334,7 @@ class TableWriter:
         affected = [name for name, _, _ in changes]
         affected += changed_ancestors(before, after, changes)
         affected += neighbours
+        # The hashed owner of an NSEC3 record has no block to render, but other blocks may depend on it.
         hashes = _hashes_only(changes) if after.nsec3_owners and not self.classes else ()
         for name in affected:
             if name not in hashes:
@@ -316,6 +344,8 @@ class TableWriter:
         if chain is not None:
             cuts += _sort_cuts(after, changes, stale)
         self._zones[apex] = after
+        # A new serial alone renders nothing, because readers insert it. Any other change of the SOA renders all
+        # answers that have it, and until then its new signature would not match them.
         has_new_soa = apex in affected and not is_same_soa(before, after)
         if has_new_soa:
             self._unsettled.add(apex)
@@ -326,7 +356,7 @@ class TableWriter:
             stale.update(dict.fromkeys(self._serial_users.get(apex, ())))
         return is_hidden
 
-    def _add_chain(self, before: Zone, after: Zone, changed: Changed | None, stale: dict[Key, None]) -> None:
+    def _add_chain(self, before: Zone, after: Zone, changed: Changed | None, stale: Stale) -> None:
         """Give a zone its chain in place: while a zone is written again, its failed endpoints would stay in DNS."""
         apex = after.name
         self._chains[apex] = ChainWriter(self.heap, self._cells[apex] + 1)
@@ -357,7 +387,8 @@ class TableWriter:
         self._publish_serial(zone, data)
 
     def _publish_serial(self, zone: Zone, data: bytes) -> None:
-        """``data`` is the block with the signature, or empty."""
+        """Publish a zone's serial; ``data`` is the block with the signature, or empty."""
+        # One word has the serial and the offset of its signature, so readers never see one without the other.
         cell = self._cells[zone.name]
         old = self.heap.words[cell]
         block = (old >> 32) * layout.UNIT_BYTES
@@ -370,23 +401,27 @@ class TableWriter:
         if block:
             self.heap.retire(block)
 
-    def _collect_leased(self, key: LeaseKey, stale: dict[Key, None]) -> None:
+    def _collect(self, key: Key, stale: Stale) -> None:
+        """Collect a name, and the names that depend on it."""
+        stale[key] = None
+        stale.update(dict.fromkeys(self._dependents.get(key[1], ())))
+
+    def _collect_leased(self, key: LeaseKey, stale: Stale) -> None:
         """Collect newly leased names. A mark that is no longer needed may stay."""
         for name in self._leases.names_of(key):
             if (key.zone, name) not in self._marked:
-                stale[key.zone, name] = None
-                stale.update(dict.fromkeys(self._dependents.get(name, ())))
+                self._collect((key.zone, name), stale)
 
-    def _apply_choices(self, choices: Choices, stale: dict[Key, None]) -> None:
+    def _apply_choices(self, choices: Choices, stale: Stale) -> None:
         """Collect the names whose selection rule was added or removed."""
         before, self._choices = self._choices, choices
         if before is choices:
             return
         for name in sorted(before.keys() ^ choices.keys()):
-            stale[(choices.get(name) or before[name]).zone, name] = None
-            stale.update(dict.fromkeys(self._dependents.get(name, ())))
+            rule = choices.get(name) or before[name]
+            self._collect((rule.zone, name), stale)
 
-    def _apply_classes(self, classes: ClassView, stale: dict[Key, None]) -> None:
+    def _apply_classes(self, classes: ClassView, stale: Stale) -> None:
         """Publish the classes of addresses, and collect the names that changed for a class."""
         before, self.classes = self.classes, classes
         if before is classes:
@@ -396,8 +431,7 @@ class TableWriter:
             self.heap.publish(layout.WORD_CLASSES, self.heap.put(classes.stack))
             self.heap.retire(old)
         for key in sorted(classes.changed_since(before)):
-            stale[key] = None
-            stale.update(dict.fromkeys(self._dependents.get(key[1], ())))
+            self._collect(key, stale)
 
     def _mark(self, key: Key, rendered: RenderedNode) -> bytes:
         """Return a name's block, marked if one of its answers depends on a lease."""
@@ -407,19 +441,17 @@ class TableWriter:
         self._marked.add(key)
         block = bytearray(rendered.block)
         for start in (0, *rendered.variants):
+            # The flags are the first byte after the key, in the block and in each variant.
             block[start + layout.NODE_KEY_HEAD.size + len(key[1])] |= layout.NODE_LEASED
         return bytes(block)
 
-    def _restructure(
-        self, vanished: list[Name], rebuilt: list[Name], stale: dict[Key, None], pause: Pause
-    ) -> None:
+    def _restructure(self, vanished: list[Name], rebuilt: list[Name], stale: Stale, pause: Pause) -> None:
         """Remove and add whole zones; a zone becomes visible when all its names are written."""
-        gone = [
-            (self._zones[apex], self._numbers[apex]) for apex in (*vanished, *rebuilt) if apex in self._zones
-        ]
-        self._building.update(vanished, rebuilt)
+        apexes = (*vanished, *rebuilt)
+        gone = [(self._zones[apex], self._numbers[apex]) for apex in apexes if apex in self._zones]
+        self._building.update(apexes)
         self._unsettled.update(rebuilt)
-        chains = [self._chains.pop(apex) for apex in (*vanished, *rebuilt) if apex in self._chains]
+        chains = [self._chains.pop(apex) for apex in apexes if apex in self._chains]
         for chain in chains:
             chain.hide()
         for apex in vanished:
@@ -434,12 +466,14 @@ class TableWriter:
             except Exception as error:
                 self._fail_zone(zone, error, pause)
         self._show_zones()
-        self._building.difference_update(vanished, rebuilt)
-        for name in [
-            each for each in self._dependents if any(is_within(each, apex) for apex in (*vanished, *rebuilt))
-        ]:
+        self._building.difference_update(apexes)
+        # Aliases from other zones may lead into these zones, or did so until now. The list is a copy, because
+        # ``pause`` may change the dependencies.
+        targets = [name for name in self._dependents if any(is_within(name, apex) for apex in apexes)]
+        for name in targets:
             stale.update(dict.fromkeys(self._dependents.get(name, ())))
             pause()
+        # The old names go last: readers used them until the list of zones changed above.
         for zone, number in gone:
             self._delete_names(zone, number, pause)
         for chain in chains:
@@ -494,15 +528,18 @@ class TableWriter:
         self._next_number += 1
         self._zones[zone.name] = zone
         self._numbers[zone.name] = number
+        # A zone keeps its cell when it is written again, because blocks of other zones may refer to it.
         cell = self._cells.get(zone.name)
         if cell is None:
             cell = self._cells[zone.name] = self.heap.allocate_zeroed(layout.UNIT_BYTES) >> 3
         self._show_serial(zone)
         self.slots.reserve(len(zone.nodes) - len(zone.nsec3_owners))
-        of_classes = self.classes.below if (zone.name, zone.name) in self.classes else {}
-        for name in itertools.chain(
-            zone.nodes, [name for apex, name in of_classes if apex == zone.name and name not in zone.nodes]
-        ):
+        class_only_names = []
+        if (zone.name, zone.name) in self.classes:
+            class_only_names = [
+                name for apex, name in self.classes.below if apex == zone.name and name not in zone.nodes
+            ]
+        for name in itertools.chain(zone.nodes, class_only_names):
             rendered = self._render(number, zone, name)
             self._register((zone.name, name), rendered)
             if rendered is not None:
@@ -514,8 +551,8 @@ class TableWriter:
                 self.slots.reserve(1)  # most owners of NSEC3 records have no other records
                 key = _node_key(number, name)
                 hash_ = self.slots.hash(number, name)
-                place, known = self.slots.find(key, hash_)
-                if not known:
+                place, offset = self.slots.find(key, hash_)
+                if not offset:
                     self.slots.insert(place, hash_, self.heap.put(self._mark((zone.name, name), rendered)))
             pause()
         if has_chain(zone):
@@ -552,7 +589,7 @@ class TableWriter:
         if self._logged_failures <= _FAILURES_LOGGED_MAX:
             logger.error("table.render_failed", name=to_text(name), exc_info=error)
 
-    # --- showing ---------------------------------------------------------------------------------
+    # --- publishing ------------------------------------------------------------------------------
 
     def _refresh(self, apex: Name, name: Name) -> None:
         """Render a name's block again and publish it."""
@@ -569,6 +606,7 @@ class TableWriter:
             self._delete(number, name)
             return
         block = self._mark((apex, name), rendered)
+        # Many stale names turn out the same. Their blocks stay.
         if old and self.heap.buffer[old + 4 : old + 4 + len(block)] == block:
             return
         offset = self.heap.put(block)
@@ -587,12 +625,15 @@ class TableWriter:
             self.heap.retire(old)
 
     def _show_zones(self) -> None:
+        """Publish the list of zones."""
         old = self.heap.words[layout.WORD_ZONES]
         rows = b"".join(self._rows.values())
         before, self._shown_rows = self._shown_rows, rows
         begin = old + layout.BLOCK_HEAD.size + layout.ZONES_HEAD.size
         (size,) = layout.BLOCK_HEAD.unpack_from(self.heap.buffer, old)
-        if old and begin + len(rows) <= old + size and rows.startswith(before):  # no copy for each new zone
+        if old and begin + len(rows) <= old + size and rows.startswith(before):
+            # New rows go into the padding of the block, or adding many zones would copy the list for each one.
+            # Readers ignore them until the first word changes, which has the block's size and the number of rows.
             self.heap.buffer[begin + len(before) : begin + len(rows)] = rows[len(before) :]
             self.heap.publish(old >> 3, len(self._rows) << 32 | size)
             self.heap.add_notice()
@@ -602,9 +643,10 @@ class TableWriter:
         if old:
             self.heap.retire(old)
 
-    # --- who looked at what ----------------------------------------------------------------------
+    # --- dependencies ----------------------------------------------------------------------------
 
     def _register(self, key: Key, rendered: RenderedNode | None) -> None:
+        """Replace the dependencies of a block; None removes them."""
         depends, serials = (rendered.depends, rendered.serials) if rendered else (frozenset(), frozenset())
         if depends or key in self._depends:
             _update_relation(key, depends, self._depends, self._dependents)
@@ -617,7 +659,7 @@ def _hashes_only(changes: list[NodeChange]) -> set[Name]:
     return {name for name, old, new in changes if not (new.plain or node_exists(new) or node_exists(old))}
 
 
-def _sort_cuts(zone: Zone, changes: list[NodeChange], stale: dict[Key, None]) -> list[Key]:
+def _sort_cuts(zone: Zone, changes: list[NodeChange], stale: Stale) -> list[Key]:
     """Return new delegations and DNAMEs, the highest first, and move removed ones to the end, the highest last.
 
     Names below have signatures only while nothing above hides them.

@@ -1,1 +1,1 @@
-"""UDP worker processes."""
+"""The UDP workers, their supervision, and the compiled reader that they share with the TCP worker."""

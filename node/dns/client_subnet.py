@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 CLIENT_SUBNET = 8
 SCOPE_MIN = 1
-"""Of an answer that differs by class: resolvers may give one with scope 0 to clients of the other family, too."""
+"""Smallest scope of an answer that differs by class: with 0, resolvers may give it to the other family, too."""
 _WIDTHS = {b"\x00\x01": 4, b"\x00\x02": 16}
 MAPPED = bytes(10) + b"\xff\xff"
 """IPv6 sockets show IPv4 senders with this prefix."""
@@ -38,15 +38,17 @@ class SubnetClient(NamedTuple):
 
 def read_subnet(options: Iterable[tuple[int, bytes]]) -> bytes | None:
     """Return the data of the option among those of a query: empty without one, None if it is malformed."""
-    found = [data for code, data in options if code == CLIENT_SUBNET]
-    if not found:
+    subnets = [data for code, data in options if code == CLIENT_SUBNET]
+    if not subnets:
         return b""
-    data = found[0]
-    if len(found) > 1 or len(data) < 4 or data[:2] not in _WIDTHS or data[3]:
+    data = subnets[0]
+    # The option has the family (2 bytes), the source prefix, the scope (0 in a query), and the address.
+    if len(subnets) > 1 or len(data) < 4 or data[:2] not in _WIDTHS or data[3]:
         return None
     bits = data[2]
     fits = bits <= 8 * _WIDTHS[data[:2]] and len(data) == 4 + (bits + 7) // 8
-    return data if fits and not (bits % 8 and data[-1] & 0xFF >> bits % 8) else None
+    has_bits_after_prefix = bits % 8 and data[-1] & (0xFF >> bits % 8)
+    return data if fits and not has_bits_after_prefix else None
 
 
 def deciding_address(subnet: bytes, sender: bytes) -> bytes | SubnetClient:
@@ -75,6 +77,7 @@ def classify_client(client: bytes | SubnetClient, find: Callable[[bytes], tuple[
         common_bits = 8 * len(first) - difference.bit_length()
         if common_bits >= prefix_bits:
             return find(client.resolver)[0], max(scope, prefix_bits)
+        # The scope must include the first bit in which the address differs from this private network.
         scope = max(scope, common_bits + 1)
     return 0, scope
 

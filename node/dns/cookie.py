@@ -26,13 +26,14 @@ def is_well_formed_cookie(option: bytes) -> bool:
 
 def is_valid_cookie(option: bytes, address: str, secrets: tuple[bytes, ...], now_s: int) -> bool:
     """Say whether this cluster made the server cookie for this client recently (RFC 9018 section 4.3)."""
-    client, server = option[:CLIENT_BYTES], option[CLIENT_BYTES:]
-    if len(server) != _OURS_BYTES or server[:1] != _VERSION:
+    client_cookie, server_cookie = option[:CLIENT_BYTES], option[CLIENT_BYTES:]
+    if len(server_cookie) != _OURS_BYTES or server_cookie[:1] != _VERSION:
         return False
-    if not -_AHEAD_S_MAX <= _age_s(server, now_s) <= _AGE_S_MAX:
+    if not -_AHEAD_S_MAX <= _age_s(server_cookie, now_s) <= _AGE_S_MAX:
         return False
     return any(
-        hmac.compare_digest(server[8:], _hash(client, server[:8], address, secret)) for secret in secrets
+        hmac.compare_digest(server_cookie[8:], _hash(client_cookie, server_cookie[:8], address, secret))
+        for secret in secrets
     )
 
 
@@ -41,6 +42,7 @@ def renew_cookie(option: bytes, address: str, secrets: tuple[bytes, ...], now_s:
     if is_valid_cookie(option, address, secrets[:1], now_s) and _age_s(option[8:], now_s) <= _RENEWED_AFTER_S:
         return option
     client = option[:CLIENT_BYTES]
+    # A server cookie has a version, three reserved bytes, the time, and a hash (RFC 9018 section 4).
     fixed = _VERSION + bytes(3) + (now_s % 2**32).to_bytes(4, "big")
     return client + fixed + _hash(client, fixed, address, secrets[0])
 
@@ -60,11 +62,11 @@ class RollingSecrets:
         """Return the secrets that are valid at a time; the first one makes new cookies."""
         day = now_s // _DAY_S
         if day != self._day:
-            self._secrets = tuple(self._of(each) for each in (day, day - 1, day + 1))
+            self._secrets = tuple(self._secret_of(valid_day) for valid_day in (day, day - 1, day + 1))
             self._day = day
         return self._secrets
 
-    def _of(self, day: int) -> bytes:
+    def _secret_of(self, day: int) -> bytes:
         return hmac.digest(self._master, b"cookies of day %d" % day, "sha256")[:SECRET_BYTES]
 
 

@@ -49,24 +49,32 @@ def explain(state: State, name: Name, type_: int, client: str = "") -> Explanati
     match = match_client(state, client) if client else None
     number = match.known.number if match and match.known else 0
     lines = [Line(1, f"{client} is in {match.describe()}")] if match else []
-    common, state = state, msgspec.structs.replace(state, zones=view.zones_for(zones, number))
+    common = state
+    # From here on, the state has the zones as the client's class sees them.
+    state = msgspec.structs.replace(state, zones=view.zones_for(zones, number))
     answer = lookup(state.zones, name, type_)
-    records = tuple(
-        f"{to_text(rrset.name)} {type_to_text(rrset.type)} {rdata_to_text(rrset.type, rdata)}"
-        for rrset in answer.answer
-        for rdata in rrset.rdatas
-    )
+    records, ttls = [], []
+    for rrset in answer.answer:
+        for rdata in rrset.rdatas:
+            records.append(
+                f"{to_text(rrset.name)} {type_to_text(rrset.type)} {rdata_to_text(rrset.type, rdata)}"
+            )
+            ttls.append(rrset.ttl)
     last = _walk(state, name, type_, lines)
     lines.extend(_class_lines(common, view, number, name, type_, answer.answer, last))
-    known = state.services.get(last) if type_ in (A, AAAA, ANY) else None
-    endpoints = explain_service(state, known) if known is not None else ()
-    endpoints = tuple(each for each in endpoints if type_ == ANY or (":" in each.address) == (type_ == AAAA))
-    if known is not None:
-        lines.extend(_service_lines(state, known.service.zone, last))
-        lines.extend(delivery_lines(state, known))
-    found = pluralize(len(records), "record") if records else "no records"
+    service_state = state.services.get(last) if type_ in (A, AAAA, ANY) else None
+    endpoints = []
+    if service_state is not None:
+        endpoints = [
+            endpoint
+            for endpoint in explain_service(state, service_state)
+            if type_ == ANY or (":" in endpoint.address) == (type_ == AAAA)
+        ]
+        lines.extend(_service_lines(state, service_state.service.zone, last))
+        lines.extend(delivery_lines(state, service_state))
+    amount = pluralize(len(records), "record") if records else "no records"
     head = Line(
-        0, f"{to_text(name)} {type_to_text(type_)} is answered with {_RCODES[answer.kind.rcode]}, {found}"
+        0, f"{to_text(name)} {type_to_text(type_)} is answered with {_RCODES[answer.kind.rcode]}, {amount}"
     )
     return Explanation(
         state.index,
@@ -74,10 +82,10 @@ def explain(state: State, name: Name, type_: int, client: str = "") -> Explanati
         type_to_text(type_),
         answer.kind.value[0],
         answer.kind.rcode,
-        records,
+        tuple(records),
         (head, *lines),
-        endpoints,
-        tuple(rrset.ttl for rrset in answer.answer for _ in rrset.rdatas),
+        tuple(endpoints),
+        tuple(ttls),
     )
 
 
@@ -85,11 +93,9 @@ def _explain_unserved(state: State, zone: Name, name: Name, type_: int) -> Expla
     if is_loaded(state, zone):
         kind, why = Kind.OUTSIDE, "is a catalog: only clients that may transfer it get answers"
     else:
-        known = state.secondary_zones[zone]
-        kind, why = (
-            Kind.BROKEN,
-            f"is an {known.status} secondary zone: {known.problem or 'its first transfer is running'}",
-        )
+        secondary = state.secondary_zones[zone]
+        kind = Kind.BROKEN
+        why = f"is an {secondary.status} secondary zone: {secondary.problem or 'its first transfer is running'}"
     head = Line(0, f"{to_text(name)} {type_to_text(type_)} is answered with {_RCODES[kind.rcode]}, no records")
     lines = head, Line(1, f"{to_text(zone)} {why}")
     return Explanation(
@@ -103,23 +109,26 @@ def _class_lines(
     """Yield which classes get other answers, and why this class gets its own."""
     differing = view.differing(state.zones, name, type_)
     if differing:
-        names = sorted(each for each in view.numbers if view.numbers[each] in differing)
+        names = sorted(class_name for class_name in view.numbers if view.numbers[class_name] in differing)
         yield Line(1, f"the answer depends on the client's class: {format_some(names)}")
     is_replaced = False
-    for owner in dict.fromkeys((*(each.name for each in answer), last)):
-        for each in state.class_rrsets.get(owner, ()):
-            if view.numbers[each.class_name] == number and each.rrset.type in (type_, CNAME):
-                reason = unserved_reason(state, each)
+    for owner in dict.fromkeys((*(rrset.name for rrset in answer), last)):
+        for own in state.class_rrsets.get(owner, ()):
+            if view.numbers[own.class_name] == number and own.rrset.type in (type_, CNAME):
+                reason = unserved_reason(state, own)
                 is_replaced = owner == last and not reason
-                what = (
-                    f"the class {each.class_name} has its own {to_text(owner)} {type_to_text(each.rrset.type)}"
-                )
-                yield Line(2, f"{what}, which is not answered: {reason}" if reason else what)
-    known = state.services.get(last)
-    if known and known.service.selection == "nearest" and number in view.orders and not is_replaced:
+                text = f"the class {own.class_name} has its own {to_text(owner)} {type_to_text(own.rrset.type)}"
+                yield Line(2, f"{text}, which is not answered: {reason}" if reason else text)
+    service_state = state.services.get(last)
+    if (
+        service_state
+        and service_state.service.selection == "nearest"
+        and number in view.orders
+        and not is_replaced
+    ):
         for rrset in answer:
             if rrset.type in (A, AAAA) and rrset.name == last:
-                site = view.nearest_site(known.service.zone, rrset, number)
+                site = view.nearest_site(service_state.service.zone, rrset, number)
                 result = (
                     f"{site} is the first with a healthy endpoint" if site else "none has a healthy endpoint"
                 )
@@ -133,10 +142,14 @@ def explain_at(state: State, name: Name, type_: int, index: int) -> Explanation:
     """
     last = _walk(state_at(state, index, ()).state, name, type_, [])
     past = state_at(state, index, (last,))
-    found = explain(past.state, name, type_)
-    noted = [each for location in (name, last) for each in sorted(past.notes) if is_within(location, each)]
-    notes = [Line(0, f"{to_text(each)}: {text}") for each in dict.fromkeys(noted) for text in past.notes[each]]
-    return msgspec.structs.replace(found, lines=(*found.lines, *notes))
+    explanation = explain(past.state, name, type_)
+    noted_names: list[Name] = []
+    for location in (name, last):
+        noted_names += [noted for noted in sorted(past.notes) if is_within(location, noted)]
+    lines = list(explanation.lines)
+    for noted in dict.fromkeys(noted_names):
+        lines += [Line(0, f"{to_text(noted)}: {text}") for text in past.notes[noted]]
+    return msgspec.structs.replace(explanation, lines=tuple(lines))
 
 
 def _walk(state: State, name: Name, type_: int, lines: list[Line]) -> Name:
@@ -178,7 +191,7 @@ def _step(state: State, name: Name, type_: int, lines: list[Line]) -> tuple[Name
 
 
 def _format_zone_names(state: State) -> str:
-    names = [to_text(each) for each in sorted(state.zones)]
+    names = [to_text(apex) for apex in sorted(state.zones)]
     if not names:
         return "it has none"
     more = f" and {len(names) - _ZONES_SHOWN_MAX} more" if len(names) > _ZONES_SHOWN_MAX else ""
@@ -189,13 +202,10 @@ def _describe_location(state: State, zone: Zone, location: NameLocation, name: N
     where = f"in the zone {to_text(zone.name)} (serial {zone.serial})"
     owner, text = to_text(location.owner), to_text(name)
     match location.status:
-        case NameStatus.EXACT if not any(not each.disabled for each in location.node.rrsets):
-            is_service = name in state.services
-            why = (
-                "its service publishes nothing"
-                if is_service
-                else "there are names below it or disabled records"
-            )
+        case NameStatus.EXACT if all(rrset.disabled for rrset in location.node.rrsets):
+            why = "there are names below it or disabled records"
+            if name in state.services:
+                why = "its service publishes nothing"
             return f"{text} has no records of its own {where}, {why}"
         case NameStatus.EXACT:
             return f"{text} exists {where}"
@@ -210,15 +220,18 @@ def _describe_location(state: State, zone: Zone, location: NameLocation, name: N
 
 
 def _disabled_lines(node: NameNode | None, type_: int) -> Iterator[Line]:
-    for each in node.rrsets if node is not None else ():
-        if each.disabled and type_ in (each.type, ANY):
-            word = type_to_text(each.type)
-            yield Line(2, f"{_count(each)} of type {word} disabled: kept, and not answered")
+    if node is None:
+        return
+    for rrset in node.rrsets:
+        if rrset.disabled and type_ in (rrset.type, ANY):
+            yield Line(
+                2, f"{_count(rrset)} of type {type_to_text(rrset.type)} disabled: kept, and not answered"
+            )
 
 
 def _lease_lines(state: State, zone: Zone, name: Name, type_: int) -> Iterator[Line]:
-    found = [key for key in state.leases if key.covers(zone.name, name, type_)]
-    for key in sorted(found, key=lambda each: (each.name, each.type, each.rdata)):
+    keys = [key for key in state.leases if key.covers(zone.name, name, type_)]
+    for key in sorted(keys, key=lambda lease_key: (lease_key.name, lease_key.type, lease_key.rdata)):
         lease = state.leases[key]
         if lease.ttl_s:
             yield Line(
@@ -237,18 +250,18 @@ def _dname_target(location: NameLocation, name: Name, type_: int) -> Name | None
 def _add_record_lines(location: NameLocation, type_: int, lines: list[Line]) -> Name | None:
     """Add a line on the records of this type at a node; return the target if it is an alias."""
     word = type_to_text(type_)
-    shown = [each for each in location.node.rrsets if not each.disabled]
+    shown = [rrset for rrset in location.node.rrsets if not rrset.disabled]
     if type_ == ANY and shown:
         lines.append(Line(2, "one of its RRsets is enough for ANY (RFC 8482)"))
         return None
-    found = next((each for each in shown if each.type == type_), None)
-    if found is not None:
-        lines.append(Line(2, f"{_count(found)} of type {word}, ttl {found.ttl}"))
+    answer = next((rrset for rrset in shown if rrset.type == type_), None)
+    if answer is not None:
+        lines.append(Line(2, f"{_count(answer)} of type {word}, ttl {answer.ttl}"))
         lines.extend(_signature_lines(location.node, type_))
         return None
-    alias = next((each for each in shown if each.type == CNAME), None)
+    alias = next((rrset for rrset in shown if rrset.type == CNAME), None)
     if alias is None:
-        types = [type_to_text(each.type) for each in shown if each.type not in GENERATED_TYPES]
+        types = [type_to_text(rrset.type) for rrset in shown if rrset.type not in GENERATED_TYPES]
         have = ", ".join(types) or "nothing"
         lines.append(Line(2, f"nothing of type {word} is published there; there is {have}"))
         return None
@@ -278,4 +291,4 @@ def _service_lines(state: State, zone: Name, name: Name) -> Iterator[Line]:
         yield Line(2, f"its zone {to_text(zone)} is not answered here, the service is only pushed")
 
 
-assert {each.rcode for each in Kind} == set(_RCODES)
+assert {kind.rcode for kind in Kind} == set(_RCODES)

@@ -11,9 +11,9 @@ from node.dns.query_types import NOT_AUTHORITATIVE, PROHIBITED, Exchange
 
 _AA, _TC, _RA = 0x0400, 0x0200, 0x0080
 _PASSED_ON = RECURSION_DESIRED | 0x0030
-"""RD, AD and CD."""
+"""The flags that the forwarder gets from the client's query: RD, AD and CD."""
 _OWN_OPTIONS_BYTES = 64
-"""Reserved for our own EDNS options: the cookie, and NSID if it fits."""
+"""Space that is reserved for our own EDNS options: the cookie, and NSID if it fits."""
 NO_ANSWER = 22
 """No reachable authority (RFC 8914 section 4.23)."""
 
@@ -24,7 +24,10 @@ class ForwardQuery:
 
 
 def refusal_reason(exchange: Exchange) -> str | None:
-    """Return why a query outside our zones is not forwarded; empty if forwarding is off or was not requested."""
+    """Return why a query outside our zones is not forwarded, or None if it is.
+
+    The reason is empty if forwarding is off or was not requested.
+    """
     query, networks = exchange.query, exchange.view.settings.forward_for
     question = query.question
     if not networks or query.opcode != QUERY or question is None or not query.flags & RECURSION_DESIRED:
@@ -51,15 +54,13 @@ def forwarded_query(query: Query, limit: int) -> bytes:
 
 def is_answer_to(packet: bytes, answer: bytes, id_: int) -> bool:
     """Say whether a message is a well-formed response with this ID to this query."""
-    read, wanted = parse(answer), parse(packet)
-    if read is None or wanted is None or read.question is None or wanted.question is None:
+    response, query = parse(answer), parse(packet)
+    if response is None or query is None or response.question is None or query.question is None:
         return False
-    same = (read.question.name, read.question.type, read.question.class_) == (
-        wanted.question.name,
-        wanted.question.type,
-        wanted.question.class_,
-    )
-    return read.is_answer and read.opcode == QUERY and read.id == id_ and read.fault is None and same
+    if not response.is_answer or response.opcode != QUERY or response.id != id_ or response.fault is not None:
+        return False
+    echoed, asked = response.question, query.question
+    return (echoed.name, echoed.type, echoed.class_) == (asked.name, asked.type, asked.class_)
 
 
 def is_truncated(answer: bytes) -> bool:
@@ -79,18 +80,19 @@ def client_response(
 
     It gets the client's ID and spelling, RA, no AA, and our options; TC if it is longer than ``limit``.
     """
-    read = parse(answer)
-    assert read is not None
+    response = parse(answer)
+    assert response is not None
     assert query.question is not None
-    flags = read.flags & ~_AA | _RA
+    flags = response.flags & ~_AA | _RA
     start = HEADER_BYTES + len(query.question.spelled)
     packet = (
         struct.pack("!HH", query.id, flags) + answer[4:HEADER_BYTES] + query.question.spelled + answer[start:]
     )
-    if read.edns is not None and query.edns is not None and read.edns.is_last:
-        kept = tuple(each for each in read.edns.options if each[0] == message.EXTENDED_ERROR)
-        packet = packet[: read.edns.start] + message.opt_record(
-            (*kept, *options), read.edns.extended_rcode, payload, dnssec_ok=query.dnssec_ok
+    # Only a last OPT record can be replaced: moving other records would break compression pointers.
+    if response.edns is not None and query.edns is not None and response.edns.is_last:
+        kept = tuple(option for option in response.edns.options if option[0] == message.EXTENDED_ERROR)
+        packet = packet[: response.edns.start] + message.opt_record(
+            (*kept, *options), response.edns.extended_rcode, payload, dnssec_ok=query.dnssec_ok
         )
     if len(packet) <= limit:
         return packet
@@ -105,8 +107,8 @@ def no_answer_response() -> Response:
 
 def forward_or_refuse(exchange: Exchange) -> Response | ForwardQuery:
     """Forward a query outside our zones, or refuse it with the reason."""
-    sentence = refusal_reason(exchange)
-    if sentence is None:
+    reason = refusal_reason(exchange)
+    if reason is None:
         return ForwardQuery()
-    code = PROHIBITED if sentence else NOT_AUTHORITATIVE
-    return Response(message.REFUSED, error=ExtendedError(code, sentence))
+    code = PROHIBITED if reason else NOT_AUTHORITATIVE
+    return Response(message.REFUSED, error=ExtendedError(code, reason))

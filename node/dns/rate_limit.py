@@ -42,7 +42,7 @@ class Verdict(Enum):
 def network_of(address: str | bytes, settings: LimiterSettings) -> bytes | None:
     """Return the network of an address, in which an attacker can forge any address; None if exempt."""
     parsed = read_plain(address)
-    if any(parsed in each for each in settings.exempt):
+    if any(parsed in network for network in settings.exempt):
         return None
     return prefix_of(parsed, settings.ipv4_prefix, settings.ipv6_prefix)
 
@@ -71,7 +71,8 @@ _MODULUS_BYTES = 7
 _WORD = 2**64 - 1
 ACCOUNTS_BYTES = PLACES * ROWS_MAX * 8
 """Size of the shared memory; only used pages take memory."""
-_KNOWN_MAX = 16_384
+_CACHED_MAX = 16_384
+"""Maximum number of entries in each cache of a ``Limiter``."""
 
 
 class Limiter:
@@ -101,23 +102,27 @@ class Limiter:
     def check(self, address: str, rcode: int, source: bytes, now_s: float) -> Verdict:
         """Count one response; ``now_s`` is ``time.monotonic()``, which all processes share."""
         if address not in self._networks:
-            if len(self._networks) >= _KNOWN_MAX:
+            if len(self._networks) >= _CACHED_MAX:
                 self._networks.clear()
             self._networks[address] = network_of(address, self.settings)
         network = self._networks[address]
-        return Verdict.SEND if network is None else self.count(network, bytes((rcode,)) + source, int(now_s))
+        if network is None:
+            return Verdict.SEND
+        return self.count(network, bytes((rcode,)) + source, int(now_s))
 
     def count(self, network: bytes, account: bytes, second: int) -> Verdict:
         """Count one response; ``account`` is its rcode and the name it comes from."""
         place = self._places.get((network, account))
         if place is None:
             place = self._place(network, account)
-        words, own = self.words, place + self.row
-        word = words[own]
+        words, own_place = self.words, place + self.row
+        # A word has the second in its high half, and the count of that second in its low half. Each process
+        # writes only its own word, so no lock is needed.
+        word = words[own_place]
         count = (word & 0xFFFF_FFFF) + 1 if word >> 32 == second else 1
-        words[own] = second << 32 | min(count, 0xFFFF_FFFF)
-        window = words[place : place + self.rows].tolist()
-        total = sum(each & 0xFFFF_FFFF for each in window if each >> 32 == second)
+        words[own_place] = second << 32 | min(count, 0xFFFF_FFFF)
+        row_words = words[place : place + self.rows].tolist()
+        total = sum(row_word & 0xFFFF_FFFF for row_word in row_words if row_word >> 32 == second)
         excess = total - self.limit
         if excess <= 0:
             return Verdict.SEND
@@ -125,7 +130,7 @@ class Limiter:
         return Verdict.CUT if slip and count % slip == 0 else Verdict.DROP
 
     def _place(self, network: bytes, account: bytes) -> int:
-        if len(self._places) >= _KNOWN_MAX:
+        if len(self._places) >= _CACHED_MAX:
             self._places.clear()
         rest = int.from_bytes(network + account) % self.modulus
         place = (rest * self.multiplier & _WORD) // (2**64 // PLACES) * self.rows

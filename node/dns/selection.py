@@ -29,19 +29,21 @@ class SelectionRule:
     zone: Name
     selection: SelectionMode
     weights: Mapping[bytes, int]
-    """By rdata; the default, for example of a fallback address, is 1."""
+    """The weights by rdata; the default, for example of a fallback address, is 1."""
 
 
 def selection_rules(state: State) -> dict[Name, SelectionRule]:
     """Return the selection rules by service name. Selections by site are prepared: see ``node.dns.classes``."""
-    services = (known.service for known in state.services.values())
+    services = (service_state.service for service_state in state.services.values())
     return {
-        each.fqdn: _make_rule(each) for each in services if each.selection not in ("all", "site", "nearest")
+        service.fqdn: _make_rule(service)
+        for service in services
+        if service.selection not in ("all", "site", "nearest")
     }
 
 
 def _make_rule(service: Service) -> SelectionRule:
-    weights = {ipaddress.ip_address(each.address).packed: each.weight for each in service.endpoints}
+    weights = {ipaddress.ip_address(endpoint.address).packed: endpoint.weight for endpoint in service.endpoints}
     return SelectionRule(service.zone, service.selection, weights)
 
 
@@ -73,19 +75,20 @@ def _rotate(rdatas: tuple[bytes, ...], turn: int) -> tuple[bytes, ...]:
 
 def _draw_by_weight(choice: SelectionRule, rdatas: tuple[bytes, ...], turn: int) -> tuple[bytes, ...]:
     """Order the rdatas by weighted draws. The first draw is evenly spread over consecutive turns."""
-    left = [(each, choice.weights.get(each, 1)) for each in rdatas]
+    remaining = [(rdata, choice.weights.get(rdata, 1)) for rdata in rdatas]
     drawn: list[bytes] = []
     point = turn * _GOLDEN % _WHOLE
-    while left:
-        total = sum(weight for _, weight in left)
+    while remaining:
+        total = sum(weight for _, weight in remaining)
         if not total:
-            return (*drawn, *_rotate(tuple(each for each, _ in left), turn))
+            return (*drawn, *_rotate(tuple(rdata for rdata, _ in remaining), turn))
+        # Lay the weights end to end, and take the address at which the point falls.
         rest = point * total // _WHOLE
         number = 0
-        while rest >= left[number][1]:
-            rest -= left[number][1]
+        while rest >= remaining[number][1]:
+            rest -= remaining[number][1]
             number += 1
-        drawn.append(left.pop(number)[0])
+        drawn.append(remaining.pop(number)[0])
         point = int.from_bytes(hashlib.blake2b(point.to_bytes(8, "big"), digest_size=8).digest(), "big")
     return tuple(drawn)
 
@@ -98,6 +101,8 @@ def _choose_by_client(choice: SelectionRule, rdatas: tuple[bytes, ...], client: 
         weight = choice.weights.get(rdata, 1)
         digest = hashlib.blake2b(network + b"\0" + rdata, digest_size=8).digest()
         share = ((int.from_bytes(digest, "big") >> 12) + 0.5) / 2**52  # strictly between 0 and 1
+        # With this score, an address wins for a part of all networks that is proportional to its weight. One
+        # with weight 0 gets a negative score, so it wins only if all have weight 0.
         return weight / -math.log(share) if weight else share - 1
 
     return max(rdatas, key=lambda rdata: (score(rdata), rdata))

@@ -67,14 +67,15 @@ def read_address(text: str) -> ListenAddress:
 
 def open_pair(address: ListenAddress) -> tuple[socket.socket, socket.socket]:
     """Open UDP and TCP on the same address and port. Raises ``ListenFailed``."""
-    for last in (False,) * (_PORT_TRIES - 1) + (True,):
+    # For port 0 the kernel chooses a port that is free for UDP. If it is in use for TCP, try another one.
+    for attempt in range(1, _PORT_TRIES + 1):
         datagram = open_datagram(address)
         port = datagram.getsockname()[1]
         try:
             return datagram, open_stream(ListenAddress(address.host, port))
         except ListenFailed:
             datagram.close()
-            if address.port or last:
+            if address.port or attempt == _PORT_TRIES:
                 raise
     raise AssertionError
 
@@ -93,9 +94,9 @@ def shared_datagram(address: ListenAddress, given: socket.socket | None) -> sock
     Workers read the same ``given`` socket. Without one each worker gets its own, and the kernel spreads the
     queries.
     """
-    return (
-        open_datagram(address, is_shared=True) if given is None else set_datagram_options(given.dup(), address)
-    )
+    if given is None:
+        return open_datagram(address, is_shared=True)
+    return set_datagram_options(given.dup(), address)
 
 
 def set_datagram_options(datagram: socket.socket, address: ListenAddress) -> socket.socket:
@@ -201,8 +202,10 @@ class SelfCheck:
     async def _ask_all(self) -> tuple[str, ...]:
         addresses = tuple(self._addresses())
         zone = self._zone() or ROOT
-        rounds = (self._ask(each, zone) for each in addresses for _ in range(QUESTIONS))
-        answered = await asyncio.gather(*rounds)
+        queries = []
+        for address in addresses:
+            queries += [self._ask(address, zone) for _ in range(QUESTIONS)]
+        answered = await asyncio.gather(*queries)
         return tuple(
             address
             for number, address in enumerate(addresses)

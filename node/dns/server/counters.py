@@ -32,11 +32,11 @@ class Counters:
 
     def __init__(self) -> None:
         self.queries: Counter[tuple[str, str]] = Counter()
-        """By transport and type (``A``, ``other``; ``NOTIFY`` and ``UPDATE`` for those)."""
+        """Queries by transport and type (``A``, ``other``; ``NOTIFY`` and ``UPDATE`` for those)."""
         self.responses: Counter[str] = Counter()
-        """By rcode."""
+        """Responses by rcode."""
         self.dropped: Counter[str] = Counter()
-        """By reason: short, answer, limited, repeated, unsent."""
+        """Messages without a response, by reason: short, answer, limited, repeated, unsent."""
         self.cut = 0
         """Responses that the rate limit truncated."""
         self.connections_opened = 0

@@ -30,7 +30,7 @@ class Forwarder:
 
     def __init__(self, settings: ForwardSettings) -> None:
         self.settings = settings
-        self._servers = [read_address(each) for each in settings.servers]
+        self._servers = [read_address(server) for server in settings.servers]
         self.pending = 0
 
     async def ask(self, packet: bytes, *, is_stream: bool) -> bytes | None:

@@ -31,11 +31,11 @@ logger = structlog.get_logger()
 
 PORT = 53
 TARGETS_MAX = 32
-"""Of one zone. The root zone has 26 addresses."""
+"""Maximum number of targets of one zone. The root zone has 26 addresses."""
 EXAMINED_MAX = 128
-"""NS and address records that are read for one zone, including those of the nodes."""
+"""Maximum number of NS and address records that are read for one zone, including those of the nodes."""
 NODE_TARGETS_MAX = 100_000
-"""Unfinished notifications of all zones. Beyond it a zone gets ``TARGETS_MIN``."""
+"""Maximum number of unfinished notifications of all zones. Beyond it a zone gets ``TARGETS_MIN``."""
 TARGETS_MIN = 4
 MESSAGES_PER_S = 500
 _BURST = 10
@@ -82,8 +82,11 @@ def _iter_records(zones: Mapping[Name, Zone], zone: Zone) -> Iterator[str | None
     """Yield None for each NS record, so that those without addresses count too, and then its addresses."""
     apex = zone.node(zone.name)
     servers, soa = enabled_rrset(apex, NS), enabled_rrset(apex, SOA)
-    for rdata in () if servers is None else servers.rdatas:
+    if servers is None:
+        return
+    for rdata in servers.rdatas:
         yield None
+        # An SOA starts with the name of the primary, which gets no NOTIFY (RFC 1996 section 2.1).
         if soa is None or not soa.rdatas[0].lower().startswith(rdata.lower()):
             yield from _iter_addresses(zones, from_wire(rdata))
 
@@ -92,7 +95,7 @@ def _iter_addresses(zones: Mapping[Name, Zone], name: Name) -> Iterator[str]:
     """Yield the addresses of a name from the closest zone of ours that has them."""
     for ancestor in filter(zones.__contains__, iter_ancestors(name)):
         node = zones[ancestor].node(name)
-        rrsets = [rrset for type_ in (A, AAAA) if (rrset := enabled_rrset(node, type_)) is not None]
+        rrsets = [rrset for rrset in (enabled_rrset(node, A), enabled_rrset(node, AAAA)) if rrset is not None]
         for rrset in rrsets:
             family = socket.AF_INET if rrset.type == A else socket.AF_INET6
             yield from (socket.inet_ntop(family, rdata) for rdata in rrset.rdatas)

@@ -7,7 +7,7 @@ records. Each secondary that an administrator configured has its own socket and 
 - A change is sent at once, for up to ``batch_max`` zones at a time, catalogs first.
 - Further changes of a zone within a second share one NOTIFY at the end of that second.
 - If a secondary does not respond, one zone is retried after 1, 2, 4 and 8 s, then every 10 s. When
-it responds, all others follow at once.
+  it responds, all others follow at once.
 - If it responds for other zones only, the ignored zone is retried with doubled intervals of up to an hour.
 - The retries of either kind end after about a day. The next change starts them again.
 - Ten seconds after the last response for a zone, NOTIFY is sent once more.
@@ -105,6 +105,7 @@ class _Secondary:
         self.now: dict[Name, int] = {}
         """Pending zones, with the number of times that each was ignored."""
         self._later: dict[Name, tuple[float, int]] = {}
+        """Scheduled zones, with their time and the number of times that each was ignored."""
         self._order: list[tuple[float, Name]] = []
         """A heap of ``_later``, which may also have outdated entries."""
         self.reminders: set[Name] = set()
@@ -165,7 +166,9 @@ class Notifier:
 
     def zones_changed(self, names: Iterable[Name]) -> None:
         """Notify of these zones if this node is the leader. Call it in the event loop."""
-        for name in names if self.is_leader() else ():
+        if not self.is_leader():
+            return
+        for name in names:
             if name in self._recent:
                 self._recent[name] = True
             elif self._announce(name, is_change=True):
@@ -211,7 +214,7 @@ class Notifier:
         self._name_servers.clear()
         if self._notifying_all is not None:
             self._notifying_all.cancel()
-        tasks = [each.task for each in self._secondaries.values() if each.task is not None]
+        tasks = [secondary.task for secondary in self._secondaries.values() if secondary.task is not None]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
@@ -225,6 +228,7 @@ class Notifier:
                 next_s = secondary.due_s(now_s)
                 if not secondary.now and next_s is None:
                     break
+                # While the secondary is silent, one zone is enough to notice that it is back.
                 is_probe = silences > 0 and not secondary.has_news.is_set()
                 secondary.has_news.clear()
                 if not secondary.now:
@@ -258,6 +262,7 @@ class Notifier:
 
     async def _notify_some(self, target: ListenAddress, secondary: _Secondary, count: int) -> bool:
         """Notify of some zones and schedule what follows; return whether there was any response."""
+        # Catalogs go first: a secondary learns of new zones from them.
         catalogs = [name for name in self.state().catalogs if name in secondary.now and count > 1]
         names = list(dict.fromkeys((*catalogs, *islice(secondary.now, count))))
         ignored = {name: secondary.now.pop(name) for name in names}
@@ -294,12 +299,10 @@ class Notifier:
                 notify_message(0, name, state.zones[name].get(name, SOA)),
                 configured_targets(state, name, settings),
             )
-        packet, wanted = self._messages[name]
-        return (
-            secondary.requester.ask(target, packet, settings.keys.get(target), settings.answer_s)
-            if target in wanted
-            else None
-        )
+        packet, targets = self._messages[name]
+        if target not in targets:
+            return None
+        return secondary.requester.ask(target, packet, settings.keys.get(target), settings.answer_s)
 
 
 def _now_s() -> float:

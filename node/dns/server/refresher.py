@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from node.addresses import host_of
 from node.dns.server.transfer_client import BadResponse, IncomingTransfer, TransferFailed, Unreachable, receive
 from node.dns.tsig import Key
+from node.state import secondary_zones
 from node.state.command import Command, StageImport
 from node.state.command_types import Change, DeleteRRset
 from node.state.health_evaluation import format_some
@@ -31,17 +32,6 @@ from node.state.secondary_types import (
     RequestRefresh,
     SecondaryState,
     UpdateTimers,
-)
-from node.state.secondary_zones import (
-    PROBLEM_CHARACTERS_MAX,
-    TIMERS_PER_ENTRY,
-    enclosing_names,
-    followed_members,
-    is_news,
-    is_overdue,
-    member_problem,
-    refresh_interval_ms,
-    split_members,
 )
 from node.state.staging import stage_changes
 from node.state.state import Refused, State
@@ -57,19 +47,19 @@ logger = structlog.get_logger()
 
 TRANSFERS_MAX = 32
 TRANSFERS_PER_PRIMARY_MAX = 8
-"""BIND serves 10 at a time."""
+"""This stays below the 10 transfers that BIND serves at a time."""
 REQUESTS_MAX = 1_000
-"""Zones in one log entry."""
+"""Maximum number of zones in one request for a refresh."""
 REQUEST_PAUSE_S = 0.1
 """A NOTIFY can be forged, so a flood of them must cause few log entries."""
 UNREACHABLE_S = 10.0
-"""So long no further zone waits for a primary that timed out."""
+"""After a primary has timed out, other zones skip it for this time."""
 DELETIONS_ALLOWED = 5
 """A catalog may lose more members at once only if at least half of them stay (RFC 9432 section 6)."""
 CONFIRMATIONS_S = 60.0
-"""So long refreshes without news wait for the log. If the leader fails, a zone can expire that much too early."""
+"""Refreshes without news wait this long for the log. If the leader fails, a zone can expire that much too early."""
 GRACE_S = 5.0
-"""So long a zone whose time is up waits for a running refresh: its timers may be equal, or the cluster was stopped."""
+"""An overdue zone waits this long for a running refresh: its timers may be equal, or the cluster was stopped."""
 _SCAN_PAUSE_S = 0.02
 _RETRY_S = 1.0
 
@@ -171,17 +161,19 @@ class Refresher:
             name: self._overdue_since_s.get(name, now_s)
             for name, secondary in state.secondary_zones.items()
             if self._due_ms(secondary) <= now_ms
-            and is_overdue(state, self._with_confirmation(secondary), now_ms)
+            and secondary_zones.is_overdue(state, self._with_confirmation(secondary), now_ms)
         }
         overdue = [name for name, since_s in self._overdue_since_s.items() if now_s >= since_s + GRACE_S]
         if overdue:
-            await self._write(UpdateTimers(overdue=tuple(overdue[:TIMERS_PER_ENTRY])))
+            await self._write(UpdateTimers(overdue=tuple(overdue[: secondary_zones.TIMERS_PER_ENTRY])))
 
     async def _write_confirmations(self, names: list[Name]) -> None:
         waiting = [self._confirmed[name] for name in names if name in self._confirmed]
-        for first in range(0, len(waiting), TIMERS_PER_ENTRY):
-            some = [confirmation for confirmation, _ in waiting[first : first + TIMERS_PER_ENTRY]]
-            await self._write(UpdateTimers(tuple(some)))
+        for first in range(0, len(waiting), secondary_zones.TIMERS_PER_ENTRY):
+            batch = [
+                confirmation for confirmation, _ in waiting[first : first + secondary_zones.TIMERS_PER_ENTRY]
+            ]
+            await self._write(UpdateTimers(tuple(batch)))
         for confirmation, due_ms in waiting:
             if self._confirmed.get(confirmation.zone) == (confirmation, due_ms):  # else there is a newer one
                 del self._confirmed[confirmation.zone]
@@ -189,7 +181,7 @@ class Refresher:
     def _with_confirmation(self, secondary: SecondaryState) -> SecondaryState:
         """Return a zone with the timers that it will have when the log has its last refresh."""
         confirmation, due_ms = self._confirmed.get(secondary.source.name, (None, 0))
-        if confirmation is None or not is_news(self._state(), confirmation):
+        if confirmation is None or not secondary_zones.is_news(self._state(), confirmation):
             return secondary
         return replace(secondary, refreshed_ms=confirmation.at_ms, checked_ms=confirmation.at_ms, due_ms=due_ms)
 
@@ -204,23 +196,27 @@ class Refresher:
             for name, waiting in self._confirmed.items()
             if not is_in_future(waiting[0].at_ms, now_ms)
         }
-        self._running = {name: each for name, each in self._running.items() if not each[1].done()}
+        self._running = {
+            name: (primary, task) for name, (primary, task) in self._running.items() if not task.done()
+        }
         self._unreachable = {
-            each: end_s for each, end_s in self._unreachable.items() if end_s > time.monotonic()
+            primary: end_s for primary, end_s in self._unreachable.items() if end_s > time.monotonic()
         }
         due = [
-            known
-            for known in state.secondary_zones.values()
-            if known.requested or self._due_ms(known) <= now_ms or is_in_future(known.checked_ms, now_ms)
+            secondary
+            for secondary in state.secondary_zones.values()
+            if secondary.requested
+            or self._due_ms(secondary) <= now_ms
+            or is_in_future(secondary.checked_ms, now_ms)
         ]
         counts = Counter(primary for primary, _ in self._running.values())
-        for known in sorted(map(self._with_confirmation, due), key=lambda each: each.checked_ms):
-            name, primary = known.source.name, known.source.primaries[0]
+        for secondary in sorted(map(self._with_confirmation, due), key=lambda secondary: secondary.checked_ms):
+            name, primary = secondary.source.name, secondary.source.primaries[0]
             if (
                 counts[primary] < TRANSFERS_PER_PRIMARY_MAX
                 and len(self._running) < TRANSFERS_MAX
                 and name not in self._running
-                and not self._rates.wait_s(state, _client_of(known), time.monotonic())
+                and not self._rates.wait_s(state, _client_of(secondary), time.monotonic())
             ):
                 counts[primary] += 1
                 self._running[name] = primary, tasks.create_task(self._refresh_and_wake(state, name))
@@ -249,32 +245,45 @@ class Refresher:
         return True
 
     async def _update(self, state: State, result: FinishRefresh, import_id: str) -> None:
-        name, known = result.zone, state.secondary_zones[result.zone]
-        transfer = await self._ask_primaries(state, known)
+        name, secondary = result.zone, state.secondary_zones[result.zone]
+        transfer = await self._ask_primaries(state, secondary)
         changes, has_news = transfer.iter_changes(), transfer.has_version
-        if known.source.is_catalog:  # members first: a new leader repeats the transfer and finds the rest
+        if secondary.source.is_catalog:  # members first: a new leader repeats the transfer and finds the rest
             listed = await asyncio.to_thread(list, changes)
-            members, problem = await asyncio.to_thread(_plan_members, state, known, listed)
-            for some_members in split_members(state, members):
+            members, problem = await asyncio.to_thread(_plan_members, state, secondary, listed)
+            for some_members in secondary_zones.split_members(state, members):
                 names, labels = zip(*some_members, strict=True)
                 await self._write(FollowCatalog(name, result.since, result.if_serial, names, labels))
             changes, result = iter(listed), replace(result, problem=problem)
             has_news = has_news or bool(members)
-        is_same = not has_news and one_line(result.problem, PROBLEM_CHARACTERS_MAX) == known.problem
+        is_same = (
+            not has_news
+            and one_line(result.problem, secondary_zones.PROBLEM_CHARACTERS_MAX) == secondary.problem
+        )
         confirmation = Confirmation(name, result.since, result.if_serial, self._now_ms())
-        if is_same and not known.requested and not known.failures and is_news(self._state(), confirmation):
-            self._confirmed[name] = confirmation, confirmation.at_ms + refresh_interval_ms(transfer.zone)
-            self._rates.count(state, _client_of(known), 1, time.monotonic())
+        if (
+            is_same
+            and not secondary.requested
+            and not secondary.failures
+            and secondary_zones.is_news(self._state(), confirmation)
+        ):
+            self._confirmed[name] = (
+                confirmation,
+                confirmation.at_ms + secondary_zones.refresh_interval_ms(transfer.zone),
+            )
+            self._rates.count(state, _client_of(secondary), 1, time.monotonic())
             return
         parts = stage_changes(import_id, name, changes, result.if_serial, None, is_hashed=False)
-        some = await asyncio.to_thread(list, islice(parts, 2))
-        if len(some) == 1:
-            result = replace(result, changes=some.pop().changes)
-        while some:
-            for part in some:
+        next_parts = await asyncio.to_thread(list, islice(parts, 2))
+        # A single part fits into the entry that finishes the refresh. More are staged first, so that the zone
+        # still changes in one step.
+        if len(next_parts) == 1:
+            result = replace(result, changes=next_parts.pop().changes)
+        while next_parts:
+            for part in next_parts:
                 await self._write(part)
             result = replace(result, staged=import_id)
-            some = await asyncio.to_thread(list, islice(parts, 2))
+            next_parts = await asyncio.to_thread(list, islice(parts, 2))
         await self._write(replace(result, serial=transfer.serial))
         self._confirmed.pop(name, None)
 
@@ -292,12 +301,12 @@ class Refresher:
         if isinstance(outcome.result, Refused):
             raise TransferFailed(outcome.result.detail)
 
-    async def _ask_primaries(self, state: State, known: SecondaryState) -> IncomingTransfer:
+    async def _ask_primaries(self, state: State, secondary: SecondaryState) -> IncomingTransfer:
         """Return the first newer version, or else an answer with our serial. Raises ``TransferFailed``."""
-        same, problems = None, []
-        for primary in known.source.primaries:
+        unchanged, problems = None, []
+        for primary in secondary.source.primaries:
             try:
-                transfer = await self._ask(state, known, primary)
+                transfer = await self._ask(state, secondary, primary)
             except TransferFailed as error:
                 if isinstance(error, Unreachable):
                     self._unreachable[primary] = time.monotonic() + UNREACHABLE_S
@@ -306,28 +315,27 @@ class Refresher:
             if transfer.has_version:
                 return transfer
             if transfer.serial == transfer.zone.serial:
-                same = transfer
+                unchanged = transfer
             else:
-                problems.append(f"{primary}: its serial {transfer.serial} is older; {_force_hint(known)}")
-        if same is None:
+                problems.append(f"{primary}: its serial {transfer.serial} is older; {_force_hint(secondary)}")
+        if unchanged is None:
             raise TransferFailed("; ".join(problems))
-        return same
+        return unchanged
 
-    async def _ask(self, state: State, known: SecondaryState, primary: str) -> IncomingTransfer:
-        source, zone = known.source, state.zones[known.source.name]
-        key = (
-            next((each for name, each in self._keys().items() if plain(name) == source.tsig), None)
-            if source.tsig
-            else None
-        )
-        if source.tsig and key is None:
-            raise TransferFailed(f"the leader has no TSIG key {source.tsig}")
+    async def _ask(self, state: State, secondary: SecondaryState, primary: str) -> IncomingTransfer:
+        source, zone = secondary.source, state.zones[secondary.source.name]
+        key = None
+        if source.tsig:
+            key = next((key for name, key in self._keys().items() if plain(name) == source.tsig), None)
+            if key is None:
+                raise TransferFailed(f"the leader has no TSIG key {source.tsig}")
         if primary in self._unreachable:
             raise TransferFailed("timed out")
         tls = await asyncio.to_thread(self._tls) if source.tls else None
-        is_forced = bool(known.forced) or known.status == "expired"  # its serial no longer counts
+        is_forced = bool(secondary.forced) or secondary.status == "expired"  # its serial no longer counts
         limits = zone_limits(state, zone.name)
         if not is_forced:
+            # Try IXFR first, and AXFR if the primary cannot give the differences.
             with contextlib.suppress(BadResponse):
                 return await receive(
                     IncomingTransfer(zone, key, is_whole=False, limits=limits), primary, tls, source.tls
@@ -341,36 +349,39 @@ def _client_of(secondary: SecondaryState) -> str:
     return f"primary:{host_of(secondary.source.primaries[0])}"
 
 
-def _force_hint(known: SecondaryState) -> str:
-    return f"if that is intended: qdns zone refresh {plain(known.source.name)} --force"
+def _force_hint(secondary: SecondaryState) -> str:
+    return f"if that is intended: qdns zone refresh {plain(secondary.source.name)} --force"
 
 
 def _plan_members(
-    state: State, known: SecondaryState, changes: list[Change]
+    state: State, secondary: SecondaryState, changes: list[Change]
 ) -> tuple[list[tuple[Name, bytes]], str]:
     """Return the members of a catalog that change, with their labels, and which are left out. Raises ``TransferFailed``."""
-    zone = state.zones[known.source.name]
-    replacements = (
-        Replacement(each.name, each.type, None)
-        if isinstance(each, DeleteRRset)
-        else Replacement(each.rrset.name, each.rrset.type, each.rrset)
-        for each in changes
-    )
+    zone = state.zones[secondary.source.name]
+    replacements = []
+    for change in changes:
+        if isinstance(change, DeleteRRset):
+            replacements.append(Replacement(change.name, change.type, None))
+        else:
+            replacements.append(Replacement(change.rrset.name, change.rrset.type, change.rrset))
     zone = with_served_rrsets(zone, replacements)
     try:
-        wanted = read_members(zone)
+        listed = read_members(zone)
     except ValueError as error:
         raise TransferFailed(f"the catalog is broken: {error}") from None
-    present = {name: state.secondary_zones[name].label for name in followed_members(state, zone.name)}
-    members = [(name, b"") for name in present if name not in wanted]
-    if len(members) > max(DELETIONS_ALLOWED, len(present) // 2) and not known.forced:
+    present = {
+        name: state.secondary_zones[name].label for name in secondary_zones.followed_members(state, zone.name)
+    }
+    # An empty label deletes a member.
+    members = [(name, b"") for name in present if name not in listed]
+    if len(members) > max(DELETIONS_ALLOWED, len(present) // 2) and not secondary.forced:
         raise TransferFailed(
-            f"the catalog deletes {len(members)} of {len(present)} zones; {_force_hint(known)}"
+            f"the catalog deletes {len(members)} of {len(present)} zones; {_force_hint(secondary)}"
         )
     left_out = []
-    enclosing = enclosing_names(state, zone.name) if wanted != present else {}
-    for name, label in sorted(wanted.items() - present.items()):
-        problem = member_problem(state, known.source, name, enclosing)
+    enclosing = secondary_zones.enclosing_names(state, zone.name) if listed != present else {}
+    for name, label in sorted(listed.items() - present.items()):
+        problem = secondary_zones.member_problem(state, secondary.source, name, enclosing)
         if problem is None:
             members.append((name, label))
         elif new_owner(zone, label) is None:

@@ -12,14 +12,14 @@ from node.dns.tsig import Key, sign_request
 
 _RESPONSE_BYTES_MAX = 4096
 _BUFFER_BYTES = 2 * 1024 * 1024
-"""Asked for a socket that serves many servers; the kernel may give less."""
+"""The buffer size to ask for if a socket serves many servers; the kernel may give less."""
 
 _RequestKey = tuple[bytes, int, bytes]
 """Packed address and port of the server, and the ID of the message."""
 
 
 class Requester:
-    """For NOTIFY and SOA queries to secondaries. The port stays the same, so no zone data may come this way."""
+    """Sends NOTIFY and SOA queries to secondaries. The port stays the same, so no zone data may come this way."""
 
     def __init__(self, *, has_one_server: bool = False) -> None:
         """With ``has_one_server`` the socket is connected, so that a closed port ends the requests at once."""
@@ -35,7 +35,7 @@ class Requester:
         family = socket.AF_INET6 if ":" in server.host else socket.AF_INET
         address = socket.inet_pton(family, server.host.partition("%")[0])
         while (request := (address, server.port, secrets.token_bytes(2))) in self._pending:
-            pass
+            pass  # draw IDs until one is not in use for this server
         response: asyncio.Future[bytes | None] = loop.create_future()
         self._pending[request] = response, loop.call_later(timeout_s, self._finish, request, None)
         packet = request[2] + packet[2:]

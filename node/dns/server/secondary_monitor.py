@@ -47,18 +47,19 @@ class SecondaryMonitor:
         self._rest: list[Name] = []
         self._suspects: list[Name] = []
         self.warnings: list[str] = []
-        """One for each configured secondary with a problem."""
+        """A warning for each configured secondary with a problem."""
 
     async def survey(
         self, names: Sequence[Name], *, name_servers: bool = True
     ) -> dict[Name, list[SecondaryLag]]:
         """Ask the targets of NOTIFY about the first of these zones. The result has each zone that is done."""
         state, settings = self._state(), self._settings()
-        settings = settings if name_servers else replace(settings, name_servers=False)
-        found: dict[Name, list[SecondaryLag]] = {}
+        if not name_servers:
+            settings = replace(settings, name_servers=False)
+        lags: dict[Name, list[SecondaryLag]] = {}
         asked: dict[ListenAddress, list[Name]] = {}
         for name in names[:ZONES_MAX]:
-            found[name] = []
+            lags[name] = []
             if not is_served(state, name):
                 continue
             others = other_targets(state, name, settings, self._egress)
@@ -69,24 +70,29 @@ class SecondaryMonitor:
                 break
         async with self._surveys:
             with contextlib.closing(Requester()) as requester:
-                answers = await asyncio.gather(*(self._ask(requester, *each) for each in asked.items()))
+                answers = await asyncio.gather(
+                    *(self._ask(requester, target, asked[target]) for target in asked)
+                )
         state, now_ms = self._state(), self._now_ms()
         for target, serials in zip(asked, answers, strict=True):
             for name in filter(state.zones.__contains__, asked[target]):
-                found[name].append(find_lag(state, name, str(target), serials.get(name, "unreachable"), now_ms))
-        return found
+                lags[name].append(find_lag(state, name, str(target), serials.get(name, "unreachable"), now_ms))
+        return lags
 
     async def _ask(self, requester: Requester, target: ListenAddress, names: list[Name]) -> dict[Name, Serial]:
         """Return the answers of one secondary; give up when it is silent twice."""
         serials: dict[Name, Serial] = {}
         key, silences = self._settings().keys.get(target), 0
-        while silences < 2 and (some := [name for name in names if name not in serials][:_BURST]):
+        while silences < 2:
+            burst = [name for name in names if name not in serials][:_BURST]
+            if not burst:
+                break
             responses = await asyncio.gather(
-                *(requester.ask(target, build_query(name, SOA), key, ANSWER_S) for name in some)
+                *(requester.ask(target, build_query(name, SOA), key, ANSWER_S) for name in burst)
             )
-            serials |= {
-                name: _serial_in(each, name) for name, each in zip(some, responses, strict=True) if each
-            }
+            for name, response in zip(burst, responses, strict=True):
+                if response:
+                    serials[name] = _serial_in(response, name)
             silences += not any(responses)
         return serials
 
@@ -108,10 +114,13 @@ class SecondaryMonitor:
         self._rest = self._rest or list(self._state().zones)
         fresh = await self.survey(self._rest, name_servers=False)
         del self._rest[: len(fresh)]
-        warnings = {lag.secondary: lag.warning for lags in again.values() for lag in lags if lag.warning}
-        suspects = {
-            lag.secondary: name for name, lags in (fresh | again).items() for lag in lags if lag.warning
-        }
+        warnings = {}
+        for lags in again.values():
+            warnings |= {lag.secondary: lag.warning for lag in lags if lag.warning}
+        # One zone for each secondary is enough to confirm its problem.
+        suspects = {}
+        for name, lags in (fresh | again).items():
+            suspects |= {lag.secondary: name for lag in lags if lag.warning}
         self.warnings = sorted(warnings.values())[:WARNINGS_MAX]
         self._suspects = sorted(set(suspects.values()))
 

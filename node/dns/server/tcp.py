@@ -56,7 +56,7 @@ class StreamListeners:
         self.on_change = on_change
         """Called with +1 for an opened connection, -1 for a closed one."""
         self.connections: OrderedDict[StreamConnection, None] = OrderedDict()
-        """Least recently used first."""
+        """The open connections, the least recently used first."""
         self._servers: list[asyncio.Server] = []
         self._sweeper: asyncio.Task[None] | None = None
 
@@ -86,9 +86,9 @@ class StreamListeners:
         self.connections[connection] = None
         self.on_change(1)
         if len(self.connections) > self.settings.connections_max:
-            counts = Counter(each.network for each in self.connections)
+            counts = Counter(other.network for other in self.connections)
             most = max(counts.values())
-            next(each for each in self.connections if counts[each.network] == most).abort()
+            next(other for other in self.connections if counts[other.network] == most).abort()
 
     def closed(self, connection: "StreamConnection") -> None:
         if connection in self.connections:
@@ -119,8 +119,11 @@ class StreamConnection(asyncio.Protocol):
         self.packed_address = b""
         self.pending = bytearray()
         self.is_answering = False
+        """The next turn of ``_answer_some`` is scheduled."""
         self.is_unread = False
+        """The client has too many responses left to read."""
         self.has_ended = False
+        """No more messages will come."""
         self.may_write = asyncio.Event()
         self.may_write.set()
         self.later: set[asyncio.Future[None]] = set()
@@ -256,10 +259,10 @@ class StreamConnection(asyncio.Protocol):
             return
         if isinstance(answer, bytes):
             self._write(answer)
+        elif isinstance(answer, Generator):
+            self._run_later(self._write_all(answer))
         elif answer is not None:
-            self._run_later(
-                self._write_all(answer) if isinstance(answer, Generator) else self._write_later(answer)
-            )
+            self._run_later(self._write_later(answer))
         elif len(frame) < _HEADER_BYTES:
             self.transport.close()  # not DNS
 

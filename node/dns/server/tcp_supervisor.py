@@ -34,13 +34,13 @@ logger = structlog.get_logger()
 
 _PING_INTERVAL_S = 0.5
 _UNANSWERED_PINGS_LATE, _UNANSWERED_PINGS_MAX = 4, 6
-"""With so many, the worker is reported, and then replaced."""
+"""The worker is reported at the first of these numbers of unanswered pings, and replaced at the second."""
 _STARTING_PINGS = 24
-"""So many more may stay unanswered at first: starting takes long on a busy machine."""
+"""This number of additional pings may stay unanswered at first: starting takes long on a busy machine."""
 _PINGS_PER_CERTIFICATE_CHECK = 10
 _QUEUE_BYTES = 512 * 1024
 _RELAYS_PER_TURN = 100
-"""As many as asyncio accepts at once. One at a time, clients would wait for seconds while turns are long."""
+"""Number of relays accepted at once, as in asyncio. One per turn would delay clients for seconds under load."""
 _SHORTEST_TIMEOUT = struct.pack("ll", 0, 1)
 """A ``struct timeval``; zero would mean no timeout."""
 
@@ -62,14 +62,15 @@ class TcpSupervisor:
         self._table: Heap | None = None
         self._unanswered = 0
         self._certificate: list[bytes] = []
-        """The contents of its files."""
+        """The contents of the certificate's files."""
         self.apply_policy(policy, tls)
 
     def apply_policy(self, policy: Policy, tls: CertificateFiles | None) -> None:
         """Use another policy, and load the certificate again."""
         self._rules = {"policy": to_row(policy)}
         self._send(ipc.POLICY, self._rules)
-        self._certificate_paths = [path for path in (astuple(tls) if tls else ()) if path]
+        paths = astuple(tls) if tls else ()
+        self._certificate_paths = [path for path in paths if path]
         self._follow_certificate()
 
     def _follow_certificate(self) -> None:
@@ -134,7 +135,7 @@ class TcpSupervisor:
             if self._table is not None:
                 self._send(ipc.TABLE, {}, *self._table.reader_fds)
             setup = {"settings": asdict(self._server.settings.stream), "transports": [*self._sockets.values()]}
-            self._send(ipc.SETUP, setup, self._counters_fd, *(each.fileno() for each in self._sockets))
+            self._send(ipc.SETUP, setup, self._counters_fd, *(bound.fileno() for bound in self._sockets))
             pinging = asyncio.create_task(self._ping(process))
             has_ended = False
             try:
@@ -161,6 +162,8 @@ class TcpSupervisor:
             with ExitStack() as closing:
                 for message, fds in islice(iter(lambda: ipc.receive(link), None), _RELAYS_PER_TURN):
                     try:
+                        # An empty message is the end of the worker. If it never worked, another would fail,
+                        # too.
                         if message[:1] == ipc.FAILED or not (message or has_worked):
                             raise ChildProcessError(ipc.read_text(message).strip() or "it ended at its start")
                         if not message:
@@ -203,7 +206,7 @@ class TcpSupervisor:
         process.kill()
 
     def _send(self, kind: bytes, fields: dict[str, Any], *fds: int) -> None:
-        """A worker that misses a message is replaced."""
+        """Send a message to the worker, if there is one. A worker that misses a message is replaced."""
         if self._link is not None and self.process is not None:
             try:
                 ipc.send_json(self._link, kind, fields, list(fds))
@@ -230,10 +233,10 @@ def _log_stderr(process: "subprocess.Popen[bytes]") -> None:
 
 async def _until_readable(*sockets: socket.socket) -> None:
     loop, is_readable = asyncio.get_running_loop(), asyncio.Event()
-    for each in sockets:
-        loop.add_reader(each, is_readable.set)
+    for watched in sockets:
+        loop.add_reader(watched, is_readable.set)
     try:
         await is_readable.wait()
     finally:
-        for each in sockets:
-            loop.remove_reader(each)
+        for watched in sockets:
+            loop.remove_reader(watched)

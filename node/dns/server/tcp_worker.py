@@ -8,6 +8,7 @@ import contextlib
 import mmap
 import os
 import socket
+import ssl
 import time
 import traceback
 from collections.abc import Callable
@@ -25,9 +26,9 @@ if TYPE_CHECKING:
     from node.dns.query_types import Transport
 
 READER = layout.READERS_MAX - 1
-"""Its number among the readers of the table."""
+"""The TCP worker's number among the readers of the table."""
 TRANSPORTS = ("tcp", "tls")
-"""In the order of their lines of counters."""
+"""The transports, in the order of their lines of counters."""
 
 
 class _Relay(asyncio.Protocol):
@@ -62,6 +63,7 @@ class _Relay(asyncio.Protocol):
         """Pass on whole messages only: responses from the table go between them."""
         self._received += data
         end = 0
+        # Each message starts with its size in two bytes (RFC 1035 section 4.2.2).
         while (after := end + 2 + int.from_bytes(self._received[end : end + 2])) <= len(self._received):
             end = after
         if end and self._client.transport is not None and self.transport is not None:
@@ -226,7 +228,9 @@ class _TcpWorker:
         self._reader.set_idle_timeout(listeners.settings.idle_s)
         listeners.answer_prepared = self._answer_prepared
         listeners.new_connection = lambda over: _Client(listeners, over, self._link, self._must_fail)
-        contexts = {"tcp": None} | ({} if self._certificate is None else {"tls": self._certificate.context})
+        contexts: dict[str, ssl.SSLContext | None] = {"tcp": None}
+        if self._certificate is not None:
+            contexts["tls"] = self._certificate.context
         missing = sandbox.enter(None, needs_open=self._certificate is not None)
         ipc.send_json(self._link, ipc.SANDBOX, missing, [])
         for over, fd in zip(fields["transports"], sockets, strict=True):

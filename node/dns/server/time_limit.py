@@ -28,11 +28,11 @@ SHARE = 0.2
 """The part of the main process's time that the expensive queries of all zones get together."""
 DEBT_S_MAX = 2.5
 STEPS_IN_DEBT_MAX = 1_000
-"""Enough for a denial with 50 iterations of NSEC3, for 100 MX records, or for 1,000 addresses."""
+"""This budget is enough for a denial with 50 iterations of NSEC3, for 100 MX records, or for 1,000 addresses."""
 _CHARGE_S_MAX = 0.2
 """A long garbage collection or a pause of the machine during one query must not put its zone above the limit."""
 _READ_BYTES = HEADER_BYTES + NAME_BYTES_MAX + 4
-"""The question. To parse all of a long message may be expensive, too."""
+"""Only the question is read: to parse all of a long message may be expensive, too."""
 _PROBLEM_S = 60.0
 _OTHER_ERROR = 0
 """Info code of an extended error (RFC 8914 section 4.1)."""

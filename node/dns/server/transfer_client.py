@@ -30,14 +30,14 @@ from node.zone.zone import Zone, serial_of
 CONNECT_S = 5.0
 MESSAGE_S = 30.0
 TRANSFER_S = 1_800.0
-"""For a whole transfer, like ``max-transfer-time-in`` of BIND."""
+"""Maximum time for a whole transfer, like ``max-transfer-time-in`` of BIND."""
 UNSIGNED_MESSAGES_MAX = 99
 _SHORT_BYTES = 1024
 """Longer messages are read in a thread."""
 
 
 class TransferFailed(Exception):
-    """The message says why."""
+    """The zone could not be transferred; the message says why."""
 
 
 class Unreachable(TransferFailed):
@@ -107,21 +107,20 @@ class IncomingTransfer:
         except (dns.exception.DNSException, ValueError) as error:
             raise TransferFailed(f"its response is unusable: {error}") from None
         if response.id != query.id or response.rcode() != dns.rcode.NOERROR:
-            raise BadResponse(
-                f"it answers {dns.rcode.to_text(response.rcode()) if response.rcode() else 'with another ID'}"
-            )
+            fault = dns.rcode.to_text(response.rcode()) if response.rcode() else "with another ID"
+            raise BadResponse(f"it answers {fault}")
         if not response.answer:
             raise BadResponse("it answers without records")
-        for each in response.answer:
-            if each.rdclass != IN or not each:
-                raise BadResponse(f"{each.name} has a record that is not of class IN")
+        for record in response.answer:
+            if record.rdclass != IN or not record:
+                raise BadResponse(f"{record.name} has a record that is not of class IN")
             if not self.is_done:
-                self._add(
-                    RRset(Name(each.name.to_digestable()), int(each.rdtype), each.ttl, (each[0].to_wire(),))
-                )
+                name = Name(record.name.to_digestable())
+                self._add(RRset(name, int(record.rdtype), record.ttl, (record[0].to_wire(),)))
         # Messages in between need no signature: the next one covers them (RFC 8945 section 5.3.1).
         self._unsigned = 0 if query.keyring is None or response.had_tsig else self._unsigned + 1
-        if self._unsigned > (0 if previous is None or self.is_done else UNSIGNED_MESSAGES_MAX):
+        is_first_or_last = previous is None or self.is_done
+        if self._unsigned > (0 if is_first_or_last else UNSIGNED_MESSAGES_MAX):
             raise TransferFailed("its response has no TSIG signature")
 
     def _add(self, record: RRset) -> None:
@@ -137,9 +136,11 @@ class IncomingTransfer:
             self.is_done = not self.has_version
             self._rrsets[record.name, SOA] = record.ttl, {b"": record.rdatas[0]}
         elif is_soa:
-            self._turn(serial_of(record))
+            self._handle_soa(serial_of(record))
         else:
-            self._is_whole = self._is_whole or self._records == 2  # RFC 1995 section 4
+            # A primary may answer IXFR with the whole zone. Then the second record is no SOA (RFC 1995 section 4).
+            if self._records == 2:
+                self._is_whole = True
             if is_within(record.name, self.zone.name):
                 self._count(record)
                 self._change(record)
@@ -149,13 +150,15 @@ class IncomingTransfer:
         self._received["bytes"] += len(record.name) + len(record.rdatas[0])
         for limit, amount in self._received.items():
             if amount > self._limits[limit] and amount > self._present[limit]:
-                error = (
-                    TransferFailed if self._is_whole else BadResponse
-                )  # the zone may be smaller than its differences
+                # After ``BadResponse`` the caller tries AXFR: the zone may be smaller than its differences.
+                error = TransferFailed if self._is_whole else BadResponse
                 raise error(Excess(self.zone.name, limit, amount, self._limits[limit]).detail)
 
-    def _turn(self, serial: int) -> None:
-        """An SOA ends the transfer, or starts the deleted or the added records of a difference."""
+    def _handle_soa(self, serial: int) -> None:
+        """Handle an SOA after the first: it ends the transfer, or starts the deleted or added records of a difference.
+
+        An IXFR from serial 1 to 3 is: SOA 3; SOA 1, deleted, SOA 2, added; SOA 2, deleted, SOA 3, added; SOA 3.
+        """
         if self._is_deleting:
             self._is_deleting, self._reached = False, serial
         elif serial != (self.serial if self._is_whole else self._reached):
@@ -169,12 +172,13 @@ class IncomingTransfer:
         place, (rdata,) = (record.name, record.type), record.rdatas
         if place not in self._rrsets:
             old = None if self._is_whole else self.zone.get(*place)
-            self._rrsets[place] = (
-                (old.ttl, {lowercase_names(old.type, each): each for each in old.rdatas})
-                if old
-                else (record.ttl, {})
-            )
-        (ttl, rdatas), key = self._rrsets[place], lowercase_names(record.type, rdata)
+            if old:
+                old_rdatas = {lowercase_names(old.type, old_rdata): old_rdata for old_rdata in old.rdatas}
+                self._rrsets[place] = old.ttl, old_rdatas
+            else:
+                self._rrsets[place] = record.ttl, {}
+        ttl, rdatas = self._rrsets[place]
+        key = lowercase_names(record.type, rdata)
         if not self._is_deleting:
             rdatas[key] = rdata
             is_lowest = self._is_whole or record.type == RRSIG  # RFC 2181 section 5.2
@@ -189,8 +193,11 @@ class IncomingTransfer:
         zone, rrsets = self.zone, self._rrsets
         if not self.has_version:
             return
-        for name, node in zone.nodes.items() if self._is_whole else ():
-            yield from (DeleteRRset(name, each.type) for each in node.rrsets if (name, each.type) not in rrsets)
+        if self._is_whole:
+            for name, node in zone.nodes.items():
+                for rrset in node.rrsets:
+                    if (name, rrset.type) not in rrsets:
+                        yield DeleteRRset(name, rrset.type)
         yield from (DeleteRRset(*place) for place, (_, rdatas) in rrsets.items() if not rdatas)
         while rrsets:  # freeing them all at once would stop other threads
             place, (ttl, rdatas) = rrsets.popitem()
@@ -220,7 +227,9 @@ async def receive(
                     transfer.read(packet)
                     await asyncio.sleep(0)
     except TimeoutError:
-        raise (TransferFailed if packet else Unreachable)("timed out") from None
+        if packet:
+            raise TransferFailed("timed out") from None
+        raise Unreachable("timed out") from None
     except EOFError:
         raise BadResponse("it closed the connection before the end") from None
     except ssl.SSLError as error:

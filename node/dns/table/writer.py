@@ -24,21 +24,10 @@ import structlog
 
 from node.dns.classes import NO_CLASSES, ClassView
 from node.dns.query import Query
-from node.dns.table import layout
+from node.dns.table import dependencies, layout
 from node.dns.table.chain import ChainWriter, chain_key
 from node.dns.table.class_nodes import render_classes, unprepared_class_name
-from node.dns.table.dependencies import (
-    NodeChange,
-    begins_signing,
-    changed_ancestors,
-    changed_nodes,
-    changed_proofs,
-    has_same_traits,
-    is_same_soa,
-    lists_all_changes,
-    node_exists,
-    soa_signatures,
-)
+from node.dns.table.dependencies import NodeChange
 from node.dns.table.heap import Heap, Slots, TableFull
 from node.dns.table.render import (
     Choices,
@@ -245,7 +234,11 @@ class TableWriter:
             return True
         for apex in changed.zones:
             before, after = self._zones.get(apex), zones.get(apex)
-            if before is not None and after is not None and not lists_all_changes(changed, before, after):
+            if (
+                before is not None
+                and after is not None
+                and not dependencies.lists_all_changes(changed, before, after)
+            ):
                 return False
         return True
 
@@ -258,7 +251,7 @@ class TableWriter:
             total += len(self._dependents.get(name, ()))
         for apex in changed.zones:
             before, after = self._zones.get(apex), zones.get(apex)
-            if before is None or after is None or not has_same_traits(before, after):
+            if before is None or after is None or not dependencies.has_same_traits(before, after):
                 total += sum(len(version.nodes) for version in (before, after) if version is not None)
         if self._has_variants(changed):
             total *= 1 + len(self.classes.numbers)
@@ -303,10 +296,10 @@ class TableWriter:
     ) -> bool:
         """Add a zone's change to the work of ``publish``; return False if the whole zone must be written again."""
         try:
-            if begins_signing(before, after):
+            if dependencies.begins_signing(before, after):
                 self._add_chain(before, after, changed, stale)
                 hidden.append(after.name)
-            elif not has_same_traits(before, after):
+            elif not dependencies.has_same_traits(before, after):
                 return False
             elif self._change(before, after, changed, stale, cuts):
                 hidden.append(after.name)
@@ -326,13 +319,13 @@ class TableWriter:
         Return whether this hid the zone's chain.
         """
         apex = after.name
-        changes = changed_nodes(before, after, changed)
+        changes = dependencies.changed_nodes(before, after, changed)
         has_proofs = before.nsec_owners or before.nsec3_owners or after.nsec_owners or after.nsec3_owners
-        owners, neighbours = changed_proofs(ZoneChain(after), changes) if has_proofs else ({}, [])
+        owners, neighbours = dependencies.changed_proofs(ZoneChain(after), changes) if has_proofs else ({}, [])
         chain = self._chains.get(apex)
         is_hidden = bool(owners) and chain is not None and chain.update(self._proofs(after, owners.items()))
         affected = [name for name, _, _ in changes]
-        affected += changed_ancestors(before, after, changes)
+        affected += dependencies.changed_ancestors(before, after, changes)
         affected += neighbours
         # The hashed owner of an NSEC3 record has no block to render, but other blocks may depend on it.
         hashes = _hashes_only(changes) if after.nsec3_owners and not self.classes else ()
@@ -346,7 +339,7 @@ class TableWriter:
         self._zones[apex] = after
         # A new serial alone renders nothing, because readers insert it. Any other change of the SOA renders all
         # answers that have it, and until then its new signature would not match them.
-        has_new_soa = apex in affected and not is_same_soa(before, after)
+        has_new_soa = apex in affected and not dependencies.is_same_soa(before, after)
         if has_new_soa:
             self._unsettled.add(apex)
         self._show_serial(after)
@@ -380,7 +373,7 @@ class TableWriter:
 
     def _show_serial(self, zone: Zone) -> None:
         """Publish a zone's serial with its signature."""
-        signatures = soa_signatures(zone)
+        signatures = dependencies.soa_signatures(zone)
         data = b""
         if len(signatures) == 1 and zone.name not in self._unsettled:
             data = layout.SIGNATURE_HEAD.pack(len(signatures[0])) + signatures[0]
@@ -656,7 +649,11 @@ class TableWriter:
 
 def _hashes_only(changes: list[NodeChange]) -> set[Name]:
     """Return the owners of NSEC3 records that have no block, neither before the change nor after it."""
-    return {name for name, old, new in changes if not (new.plain or node_exists(new) or node_exists(old))}
+    return {
+        name
+        for name, old, new in changes
+        if not (new.plain or dependencies.node_exists(new) or dependencies.node_exists(old))
+    }
 
 
 def _sort_cuts(zone: Zone, changes: list[NodeChange], stale: Stale) -> list[Key]:

@@ -15,9 +15,11 @@ from node.dns.worker.native import BATCH, PACKET_BYTES_MAX, BatchHeader, NativeR
 
 _NAME_BYTES, _CONTROL_BYTES = 32, 64
 _HEADER_WORDS = 8
+"""Size of ``struct mmsghdr`` in words of 64 bits."""
 _QUESTION = 12
 """Start of the question in a packet (RFC 1035 section 4.1.1)."""
 _LENGTH_WORD = 7
+"""Index of ``msg_len`` in ``struct mmsghdr``."""
 _IP_PKTINFO = 8
 _PKTINFO_BYTES = {socket.AF_INET: socket.CMSG_SPACE(12), socket.AF_INET6: socket.CMSG_SPACE(20)}
 _CMSG = struct.Struct("=Qii")
@@ -47,6 +49,7 @@ ForwardPacket = Callable[[int, bytes, Sender], None]
 
 
 def send_one(bound: socket.socket, packet: bytes, sender: Sender) -> bool:
+    """Send one response, from the address that the query went to; return whether the kernel took it."""
     ancillary = []
     if sender.control:
         _, level, kind = _CMSG.unpack_from(sender.control)
@@ -78,7 +81,7 @@ class SocketBatch:
         for buffer in self._buffers:
             name, end, _ = buffer[_QUESTION : _QUESTION + 255].partition(b"\0")
             if name and end:
-                buffer[_QUESTION] = 0
+                buffer[_QUESTION] = 0  # the next call sees an empty name
                 yield name + end
 
     def serve(self, reader: NativeReader) -> int:
@@ -91,7 +94,8 @@ class SocketBatch:
 
     def forward_batch(self) -> int:
         """Forward one batch of waiting datagrams without a look at the table; return how many were read."""
-        self._head[: len(self._fresh)] = self._fresh
+        # The kernel has overwritten the lengths in the headers with those of the last datagrams.
+        self._head[: len(self._initial_headers)] = self._initial_headers
         count: int = self._recvmmsg(self._fd, self._received_at, BATCH, socket.MSG_DONTWAIT, None)
         for number in range(count):
             self._forward(self.number, self._packet(number), self._sender(number))
@@ -117,6 +121,8 @@ class SocketBatch:
 
     def _lay_out(self, family: int) -> None:
         """Write the message headers for the kernel; later only lengths change."""
+        # There are six arrays with an element for each datagram: ``mmsghdr`` to receive and to send, ``iovec``
+        # to receive and to send, socket addresses, and ancillary data.
         sizes = (64, 64, 16, 16, _NAME_BYTES, _CONTROL_BYTES)
         places = [BATCH * sum(sizes[:number]) for number in range(len(sizes))]
         head = mmap.mmap(-1, BATCH * sum(sizes))
@@ -127,6 +133,7 @@ class SocketBatch:
         control_bytes = _PKTINFO_BYTES[socket.AddressFamily(family)] if self._has_control else 0
         for number in range(BATCH):
             name, control = base + names + _NAME_BYTES * number, base + controls + _CONTROL_BYTES * number
+            # Both headers point to the same address, ancillary data and buffer, so a response needs no copies.
             shared = (control if self._has_control else 0, control_bytes, 0, 0)
             for start, vectors in ((received, reads), (replies, writes)):
                 vector = vectors + 16 * number
@@ -136,7 +143,7 @@ class SocketBatch:
                 words[vector // 8 + 1] = PACKET_BYTES_MAX
         self._head = memoryview(head)
         self._words = words
-        self._fresh = bytes(self._head[: BATCH * 64])
+        self._initial_headers = bytes(self._head[: BATCH * 64])
         self._received_at, self._replies_at = base + received, base + replies
         self._names_start, self._controls_start = names, controls
 

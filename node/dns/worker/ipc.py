@@ -25,18 +25,35 @@ MESSAGE_BYTES_MAX = 65_535 + 256
 FDS_MAX = 64
 PROC = Path("/proc")
 
-HELLO, QUESTION, PONG, READER, FAILED = b"H", b"Q", b"P", b"R", b"E"
-"""From a worker: its number and version; a packet that it cannot answer; a reply to PING, with names of recent queries; why it does not use
-the compiled reader, or empty if it does; why it ends."""
+# Messages from a worker:
+HELLO = b"H"
+"""The first message has the worker's number and version, and its descriptors if it already answers."""
+QUESTION = b"Q"
+"""The worker cannot answer this packet."""
+PONG = b"P"
+"""The reply to PING has the names of recent queries."""
+READER = b"R"
+"""The text says why the worker does not use the compiled reader; it is empty if it does."""
+FAILED = b"E"
+"""The text says why the worker ends."""
 SANDBOX = b"B"
-"""From a worker, before it reads a packet: the protections that it lacks, with the reasons."""
+"""Before it reads a packet, the worker lists the protections that it lacks, with the reasons."""
+
+# Messages to a worker:
+SETUP = b"C"
+"""The worker gets its sockets and shared memory."""
+TABLE = b"T"
+POLICY = b"L"
+ANSWER = b"A"
+"""The worker is to send this response to a QUESTION."""
+STOP = b"S"
+PING = b"I"
 CERTIFICATE = b"K"
-"""To the TCP worker: copies of the certificate, its key and perhaps a CA."""
+"""The TCP worker gets copies of the certificate, its key and perhaps a CA."""
+
 TEXT_BYTES_MAX = 4000
 NAMES_MAX = 200
-"""Names of recent queries in a PONG."""
-SETUP, TABLE, POLICY, ANSWER, STOP, PING = b"C", b"T", b"L", b"A", b"S", b"I"
-"""To a worker: sockets and tables; another table; another policy; the response to a packet; end; a liveness check."""
+"""Maximum number of names in a PONG."""
 
 _ENVELOPE = struct.Struct("<BBB")
 """Number of the socket, sizes of the sender's address and of the ancillary data."""
@@ -45,8 +62,8 @@ _ENVELOPE = struct.Struct("<BBB")
 @cache
 def version() -> str:
     """Return the version that a worker and the main process must share: formats, and a checksum of the code."""
-    here = Path(__file__).parent.parent
-    code = b"".join(each.read_bytes() for each in sorted((*here.rglob("*.py"), *here.rglob("*.so"))))
+    package = Path(__file__).parent.parent
+    code = b"".join(path.read_bytes() for path in sorted((*package.rglob("*.py"), *package.rglob("*.so"))))
     return f"{FORMAT}.{layout.FORMAT}.{crc32(code):08x}"
 
 
@@ -60,10 +77,12 @@ def unpack_packet(message: bytes) -> tuple[int, Sender, bytes]:
     """Return the socket's number, the sender and the packet. Raises ``ValueError``."""
     if len(message) <= _ENVELOPE.size:
         raise ValueError("the message is cut off")
-    number, name, control = _ENVELOPE.unpack_from(message, 1)
-    start = 1 + _ENVELOPE.size
-    sender = Sender(message[start : start + name], message[start + name : start + name + control])
-    return number, sender, message[start + name + control :]
+    number, name_bytes, control_bytes = _ENVELOPE.unpack_from(message, 1)
+    name_start = 1 + _ENVELOPE.size
+    control_start = name_start + name_bytes
+    packet_start = control_start + control_bytes
+    sender = Sender(message[name_start:control_start], message[control_start:packet_start])
+    return number, sender, message[packet_start:]
 
 
 def send_json(link: socket.socket, kind: bytes, fields: dict[str, Any], fds: list[int]) -> None:

@@ -140,6 +140,7 @@ def _is_whole(data: bytes) -> bool:
         return True  # the linker rejects it with a reason
     if len(data) < _ELF_HEADER_BYTES:
         return False
+    # These are e_shoff, e_shentsize and e_shnum of elf(5).
     start, size, count = struct.unpack_from("<40xQ10xHH", data)
     return bool(start + size * count <= len(data))
 
@@ -158,20 +159,26 @@ def open_library(path: Path) -> ctypes.PyDLL:
         if is_ours:
             library = ctypes.PyDLL(str(path))
             library.native_source.restype = ctypes.c_char_p
-            is_ours = (library.native_source(), library.native_format(), library.native_size()) == (
-                source,
-                layout.FORMAT,
-                ctypes.sizeof(_Reader),
-            )
+            built_with = library.native_source(), library.native_format(), library.native_size()
+            is_ours = built_with == (source, layout.FORMAT, ctypes.sizeof(_Reader))
     except (OSError, AttributeError) as error:
         raise Unusable(f"{path} is no compiled reader of this version: {error}") from None
     if not is_ours:
         raise Unusable(f"{path} was built from another source than {LIBRARY.parent}")
-    at, number = ctypes.c_void_p, ctypes.c_int
-    library.native_answer.argtypes = [at, ctypes.c_char_p, number, ctypes.c_char_p, number, at]
-    library.native_answer_stream.argtypes = [at, at, number, ctypes.c_char_p, number, at, number, at]
-    library.native_serve.argtypes = [at, at, number]
-    library.native_refresh.argtypes = [at]
+    pointer, integer = ctypes.c_void_p, ctypes.c_int
+    library.native_answer.argtypes = [pointer, ctypes.c_char_p, integer, ctypes.c_char_p, integer, pointer]
+    library.native_answer_stream.argtypes = [
+        pointer,
+        pointer,
+        integer,
+        ctypes.c_char_p,
+        integer,
+        pointer,
+        integer,
+        pointer,
+    ]
+    library.native_serve.argtypes = [pointer, pointer, integer]
+    library.native_refresh.argtypes = [pointer]
     return library
 
 
@@ -179,11 +186,11 @@ class NativeReader:
     """Answers from one table at a time. Raises ``OSError`` without a library."""
 
     def __init__(self, library: ctypes.PyDLL | None = None) -> None:
-        found = library or load_library()
-        if found is None:
+        library = library or load_library()
+        if library is None:
             raise OSError(f"there is no compiled reader at {LIBRARY}")
-        self._answer_by, self._serve_by = found.native_answer, found.native_serve
-        self._answer_stream_by, self._refresh_by = found.native_answer_stream, found.native_refresh
+        self._answer_by, self._serve_by = library.native_answer, library.native_serve
+        self._answer_stream_by, self._refresh_by = library.native_answer_stream, library.native_refresh
         self._reader = _Reader()
         self._at = ctypes.addressof(self._reader)
         self._reader.type_places[:] = _type_places()
@@ -205,7 +212,8 @@ class NativeReader:
 
     def use_limiter(self, limiter: Limiter | None) -> None:
         """Limit the rate of responses with the accounts of this limiter; None removes the limit."""
-        self._limiter, reader = limiter, self._reader  # keeps its memory
+        self._limiter = limiter  # keeps the memory alive to which the library points
+        reader = self._reader
         exempt: Sequence[Network] = ()
         reader.accounts = None
         if limiter is not None:
@@ -220,10 +228,8 @@ class NativeReader:
 
     def set_policy(self, policy: Policy) -> None:
         """Set the networks whose responses have RA, and the rules for cookies and client subnets."""
-        self._reader.forward, self._reader.forward_count = (
-            _networks(policy.forward_for),
-            len(policy.forward_for),
-        )
+        self._reader.forward = _networks(policy.forward_for)
+        self._reader.forward_count = len(policy.forward_for)
         self._options.uses_subnet, self._options.requires_cookies = policy.client_subnet, policy.require_cookies
         self._policy, self._rolling, self._now_s = policy, policy.roll(), -1
 
@@ -237,6 +243,7 @@ class NativeReader:
 
     def refresh(self) -> None:
         """Read zones and constants again."""
+        # The library allocates nothing. If its hash table of zones is too small, it returns the size it needs.
         while places := self._refresh_by(self._at):
             self._reader.zones, self._reader.zones_mask = (ctypes.c_uint32 * places)(), places - 1
 
@@ -270,7 +277,7 @@ class StreamReader(NativeReader):
         self.counters: dict[str, memoryview] = {
             transport: memoryview(bytearray(stats.LINE_WORDS * 8)).cast("Q") for transport in ("tcp", "tls")
         }
-        """Lines as those of ``stats``."""
+        """A line of ``stats`` for each transport."""
         self._written = ctypes.c_int()
         self._written_at = ctypes.addressof(self._written)
         self._responses = ctypes.create_string_buffer(_STREAM_BYTES)
@@ -288,10 +295,8 @@ class StreamReader(NativeReader):
         if self._reader.table is None or len(data) < 2:
             return 0, b""
         self._follow_clock()
-        self._reader.line, self._options.transport = (
-            _address_of(self.counters[transport]),
-            _TRANSPORTS[transport],
-        )
+        self._reader.line = _address_of(self.counters[transport])
+        self._options.transport = _TRANSPORTS[transport]
         arguments = _address_of(data), len(data), address, len(address)
         results = self._responses_at, _STREAM_BYTES, self._written_at
         answered = -1
@@ -299,7 +304,9 @@ class StreamReader(NativeReader):
             answered = self._answer_stream_by(self._at, *arguments, *results)
             if answered < 0:
                 self.refresh()
-        return answered, ctypes.string_at(self._responses_at, self._written.value) if answered else b""
+        if not answered:
+            return 0, b""
+        return answered, ctypes.string_at(self._responses_at, self._written.value)
 
 
 def _address_of(buffer: object) -> int:

@@ -18,7 +18,7 @@ class Policy:
 
     limiter: LimiterSettings | None = None
     cookie_secrets: tuple[bytes, ...] = field(default=(), repr=False)
-    """As in ``RespondSettings``; without ``cookie_master``."""
+    """Fixed secrets, of which the first makes cookies. They are used if there is no ``cookie_master``."""
     cookie_master: bytes | None = field(default=None, repr=False)
     """Master secret of ``RollingSecrets``, which replace ``cookie_secrets``."""
     require_cookies: bool = False
@@ -36,10 +36,11 @@ class Policy:
 
 
 def to_row(policy: Policy) -> dict[str, Any]:
+    """Return a policy in a form that JSON can encode."""
     limiter = policy.limiter
     return {
         "limiter": None if limiter is None else asdict(limiter) | {"exempt": list(map(str, limiter.exempt))},
-        "cookie_secrets": [each.hex() for each in policy.cookie_secrets],
+        "cookie_secrets": [secret.hex() for secret in policy.cookie_secrets],
         "cookie_master": None if policy.cookie_master is None else policy.cookie_master.hex(),
         "client_subnet": policy.client_subnet,
         "require_cookies": policy.require_cookies,
@@ -62,4 +63,4 @@ def from_row(row: dict[str, Any]) -> Policy:
 
 
 def _networks(texts: list[str]) -> tuple[Network, ...]:
-    return tuple(ipaddress.ip_network(each) for each in texts)
+    return tuple(ipaddress.ip_network(text) for text in texts)

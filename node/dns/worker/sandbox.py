@@ -26,7 +26,7 @@ _CREATE_RULESET, _ADD_RULE, _RESTRICT_SELF = 444, 445, 446
 _ASK_VERSION, _PATH_BENEATH = 1, 1
 _READ_FILE, _READ_DIRECTORY, _CONNECT_UNIX = 1 << 2, 1 << 3, 1 << 16
 _FILE_RIGHTS = {1: (1 << 13) - 1, 2: 1 << 13, 3: 1 << 14, 5: 1 << 15, 9: _CONNECT_UNIX}
-"""By the version of Landlock that added them."""
+"""The rights on files, by the version of Landlock that added them."""
 _TCP_VERSION, _BIND_AND_CONNECT = 4, 0b11
 _SCOPE_VERSION, _ABSTRACT_SOCKETS_AND_SIGNALS = 6, 0b11
 

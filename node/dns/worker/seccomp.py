@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 MACHINES = {"x86_64": 0xC000_003E, "aarch64": 0xC000_00B7}
-"""With their AUDIT_ARCH."""
+"""The supported machines, with their AUDIT_ARCH."""
 NUMBERS: dict[str, tuple[int, int | None]] = {
     "accept4": (288, 242),
     "brk": (12, 214),
@@ -70,7 +70,7 @@ NUMBERS: dict[str, tuple[int, int | None]] = {
     "write": (1, 64),
     "writev": (20, 66),
 }
-"""In the order of ``MACHINES``; None if a machine has no such call."""
+"""The numbers of each system call, in the order of ``MACHINES``; None if a machine has no such call."""
 INSTRUCTION = struct.Struct("=HBBI")
 """Operation, instructions to skip if true and if false, operand."""
 
@@ -111,6 +111,7 @@ def build_filter(rules: Sequence[Rule], machine: str) -> bytes:
     for name, instructions in checks.items():
         number = NUMBERS[name][list(MACHINES).index(machine)]
         if number is not None:
+            # For any other call, skip the checks of this one and its ALLOW.
             program.append((_JUMP_IF_EQUAL, 0, len(instructions) + 1, number))
             program += [*instructions, (_RETURN, 0, 0, _ALLOW)]
     program.append((_RETURN, 0, 0, _UNKNOWN))
@@ -123,5 +124,6 @@ def _check_argument(rule: Rule) -> list[_Instruction]:
         return []
     instructions = [(_LOAD, 0, 0, _ARGUMENTS_AT + 8 * rule.argument), (_AND, 0, 0, rule.mask)]
     for place, value in enumerate(rule.values):
+        # On a match, skip the remaining comparisons and the DENY.
         instructions.append((_JUMP_IF_EQUAL, len(rule.values) - place, 0, value))
     return [*instructions, (_RETURN, 0, 0, _DENY)]

@@ -1,4 +1,8 @@
-"""Counters in shared memory, one line per UDP worker."""
+"""Counters in shared memory, one line per UDP worker.
+
+Each worker writes only its own line, so no lock is needed. A line has the responses by type and rcode, then
+``EVENTS``, then ``TIME_BUCKETS``.
+"""
 
 import mmap
 from collections.abc import Iterable, Sequence
@@ -46,7 +50,7 @@ SHORT, ANSWER, OVERSIZED, UNSENT, FORWARDED, SHED, UNCONNECTED = range(_ANSWERS,
 BATCHES, LIMITED, CUT, NATIVE = range(_ANSWERS + 7, _ANSWERS + len(EVENTS))
 TIMES = _ANSWERS + len(EVENTS)
 TIME_BUCKETS = 24
-"""Responses by the duration of their batch; bucket n has durations below 2**n microseconds."""
+"""Responses are counted by the duration of their batch; bucket n has durations below 2**n microseconds."""
 LINE_WORDS = 256
 LINES_MAX = 64
 BYTES = LINES_MAX * LINE_WORDS * 8

@@ -2,6 +2,15 @@
 
 The main process also holds the workers' sockets, so waiting datagrams survive the end of a worker. A file in
 the runtime directory lists the processes for the next main process.
+
+Workers keep answering from their table while the main process restarts. The next one takes them over:
+
+1. It listens in the runtime directory, and waits for the processes in that file. Each one connects, and sends its
+   sockets and its shared memory.
+2. It adopts a worker of its own version, and sends it a new table when that is written.
+3. Of a worker of another version it keeps only the sockets. When the new table is written, a successor starts on
+   these sockets, and the old worker ends when the successor connects. So the sockets are never closed.
+4. It kills the workers that have not connected in time, and starts new ones for the free slots.
 """
 
 import asyncio
@@ -19,29 +28,10 @@ import structlog
 
 from node.dns.rate_limit import Limiter
 from node.dns.sockets import ListenAddress, read_address, shared_datagram
-from node.dns.worker import ipc
+from node.dns.worker import ipc, process
 from node.dns.worker.native import BATCH
 from node.dns.worker.policy import Policy
-from node.dns.worker.process import (
-    Answer,
-    Replies,
-    WorkerRegistration,
-    WorkerResources,
-    WorkerSlot,
-    close_stderr,
-    delete_state,
-    describe_exit,
-    is_running,
-    is_stopped,
-    kill,
-    log_sandbox,
-    read_state,
-    read_stderr,
-    send_signal,
-    start,
-    still_running,
-    write_state,
-)
+from node.dns.worker.process import Answer, Replies, WorkerRegistration, WorkerResources, WorkerSlot
 from node.faults import Fault, faults
 from node.tasks import start_task
 from node.timers import next_period
@@ -49,17 +39,20 @@ from node.timers import next_period
 logger = structlog.get_logger()
 
 _ADOPT_S = 2.0
+"""Maximum time to wait for the workers of the previous main process."""
 _CHECK_INTERVAL_S = 0.25
 _ENDING_S = 0.05
 """A process closes its connection a moment before it has ended."""
 _PING_INTERVAL_S = 0.4
-"""The next check after this time sends one: two a second."""
+"""The first check after this time sends a ping, which makes two pings a second."""
 _LATE_S, _HUNG_S = 2.0, 3.0
-"""A worker that is silent for so long is reported, and then replaced."""
+"""A silent worker is reported after the first of these times, and replaced after the second."""
 _NAMES_MAX = 10_000
 _NAME_BYTES_MAX = 255
 _REPORTS_MAX = 50
-"""A sound worker sends one about its sandbox, two in an upgrade, and one at its end."""
+"""Maximum number of messages for the log. A sound worker sends one about its sandbox, two in an upgrade,
+and one at its end.
+"""
 _SILENT_S = 10.0
 """A process that does not connect within this time is replaced; starting takes long on a busy machine."""
 _PAUSED_S = 1.0
@@ -94,6 +87,7 @@ class Supervisor:
         self._address_count = 0
         self._registration: WorkerRegistration | None = None
         self._expected: dict[int, str] = {}
+        """The start times of the workers that the previous main process left, by process ID."""
         self._supervision: asyncio.Task[None] | None = None
         self._pinged_at = 0.0
         self._checked_at = 0.0
@@ -115,12 +109,12 @@ class Supervisor:
             self._registration = WorkerRegistration(self.settings.directory, self._register)
             self._identity = f"{self.node}|{'|'.join(addresses)}"
             self._address_count = len(addresses)
-            self._expected = still_running(read_state(self.settings.directory))
+            self._expected = process.still_running(process.read_state(self.settings.directory))
             self._registration.open()
-            wanted = [read_address(each) for each in addresses]
+            listen_addresses = [read_address(text) for text in addresses]
             await self._wait_for_orphans()
             adopted = self.resources.fill(table)
-            self._fill_slots(wanted, given or {})
+            self._fill_slots(listen_addresses, given or {})
         except BaseException:
             self._abandon()
             raise
@@ -132,7 +126,7 @@ class Supervisor:
 
     async def leave(self) -> None:
         """Disconnect from the workers, which continue until the next main process adopts them."""
-        await self._stop_tending()
+        await self._stop_supervising()
         for slot in self.slots:
             self._end_predecessor(slot)
             self._unlink(slot)
@@ -140,7 +134,7 @@ class Supervisor:
                 bound.close()
         self._close()
 
-    async def _stop_tending(self) -> None:
+    async def _stop_supervising(self) -> None:
         self._is_stopping = True
         if self._supervision is not None:
             self._supervision.cancel()
@@ -148,26 +142,26 @@ class Supervisor:
 
     def _close(self) -> None:
         for slot in self.slots:
-            close_stderr(slot)
+            process.close_stderr(slot)
         self.resources.close()
         if self._registration is not None:
             self._registration.close()
 
     async def stop(self) -> None:
-        await self._stop_tending()
+        await self._stop_supervising()
         for slot in self.slots:
             self._end_predecessor(slot)
             self._send(slot, ipc.STOP)
-            send_signal(slot.pid, slot.born, signal.SIGTERM)
+            process.send_signal(slot.pid, slot.born, signal.SIGTERM)
         deadline = time.monotonic() + _STOP_S
-        while any(map(is_running, self.slots)) and time.monotonic() < deadline:  # noqa: ASYNC110 - no event tells
+        while any(map(process.is_running, self.slots)) and time.monotonic() < deadline:  # noqa: ASYNC110 - no event tells
             await asyncio.sleep(_POLL_INTERVAL_S)
         for slot in self.slots:
-            kill(slot)
+            process.kill(slot)
             self._unlink(slot)
             for bound in slot.sockets:
                 bound.close()
-        delete_state(self.settings.directory)
+        process.delete_state(self.settings.directory)
         self._close()
 
     def _abandon(self) -> None:
@@ -176,7 +170,7 @@ class Supervisor:
         for slot in self.slots:
             self._unlink(slot)
             if slot.process is not None:
-                kill(slot)
+                process.kill(slot)
             for bound in slot.sockets:
                 bound.close()
         self._close()
@@ -195,7 +189,7 @@ class Supervisor:
         except OSError:
             self._unlink(slot)
 
-    # --- meeting ---------------------------------------------------------------------------------
+    # --- registration ----------------------------------------------------------------------------
 
     def _register(self, link: socket.socket, message: bytes, fds: list[int]) -> bool:
         """Assign a new connection to a slot; return False if there is none."""
@@ -216,34 +210,42 @@ class Supervisor:
         pid = ipc.peer_credentials(link)[0]
         if hello.get("identity") != self._identity:
             return None
-        version, own = str(hello.get("version")), ipc.version()
-        is_current = version == own
-        has_our_formats = version.rpartition(".")[0] == own.rpartition(".")[0]
+        # A version is "format of the messages.format of the table.checksum of the code".
+        version, own_version = str(hello.get("version")), ipc.version()
         number = int(str(hello["number"]))
-        slot = next((each for each in self.slots if each.number == number), None)
-        if slot is not None and slot.pid == pid and slot.link is None and has_our_formats:
-            # Adopt the worker even if the installed files changed; otherwise nobody serves its sockets.
-            self._end_predecessor(slot)
-            slot.speaks_our_format = True
-            if not hello["ready"]:
-                memory = [self.resources.counters, *self.resources.table]
-                sockets = [bound.fileno() for bound in slot.sockets]
-                ipc.send_json(link, ipc.SETUP, self.resources.rules(), memory + sockets)
-            else:
-                socket.send_fds(link, [ipc.TABLE], self.resources.table)
-                ipc.send_json(link, ipc.POLICY, self.resources.rules(), [])
+        slot = next((other for other in self.slots if other.number == number), None)
+        if slot is not None:
+            # The checksum may differ: if the installed files changed, nobody else would serve these sockets.
+            has_our_formats = version.rpartition(".")[0] == own_version.rpartition(".")[0]
+            if slot.pid != pid or slot.link is not None or not has_our_formats:
+                return None
+            self._set_up(slot, link, is_ready=bool(hello["ready"]))
             for fd in fds:
                 os.close(fd)
             return slot
+        # There is no slot yet, so this can only be a worker of the previous main process. The kernel has told its
+        # process ID, so it cannot pose as another worker or take a second slot.
         is_expected = pid in self._expected and all(other.pid != pid for other in self.slots)
-        if slot is None and hello["ready"] and is_expected and 0 <= number < self.settings.udp_workers:
-            if not is_current:
-                slot = self._adopt_sockets(number, pid, fds)
-                slot.speaks_our_format = version.partition(".")[0] == str(ipc.FORMAT)
-                return slot
+        if not (hello["ready"] and is_expected and 0 <= number < self.settings.udp_workers):
+            return None
+        if version != own_version:
+            slot = self._adopt_sockets(number, pid, fds)
+            slot.speaks_our_format = version.partition(".")[0] == str(ipc.FORMAT)
+            return slot
+        ipc.send_json(link, ipc.POLICY, self.resources.rules(), [])
+        return self._adopt(number, pid, fds)
+
+    def _set_up(self, slot: WorkerSlot, link: socket.socket, *, is_ready: bool) -> None:
+        """Send a new worker all that it needs, or one that reconnects what it may have missed."""
+        self._end_predecessor(slot)
+        slot.speaks_our_format = True
+        if is_ready:
+            socket.send_fds(link, [ipc.TABLE], self.resources.table)
             ipc.send_json(link, ipc.POLICY, self.resources.rules(), [])
-            return self._adopt(number, pid, fds)
-        return None
+        else:
+            memory = [self.resources.counters, *self.resources.table]
+            sockets = [bound.fileno() for bound in slot.sockets]
+            ipc.send_json(link, ipc.SETUP, self.resources.rules(), memory + sockets)
 
     def _split_fds(self, fds: list[int]) -> tuple[list[int], list[int]]:
         """Return the memory and the sockets that a worker has sent. Raises ``ValueError``."""
@@ -270,9 +272,9 @@ class Supervisor:
             if slot.is_old_version:
                 slot.is_old_version = False
                 slot.predecessor = slot.pid, slot.born
-                slot.link = None  # its reader stays until it ends
-                start(slot, self._arguments(slot))
-                write_state(self.settings.directory, self.slots)
+                slot.link = None  # not closed: ``_read`` answers what the old worker forwards until it ends
+                process.start(slot, self._arguments(slot))
+                process.write_state(self.settings.directory, self.slots)
 
     @property
     def is_replacing(self) -> bool:
@@ -282,7 +284,7 @@ class Supervisor:
     def _end_predecessor(self, slot: WorkerSlot) -> None:
         """End the worker of another version when its successor is ready; they share the sockets."""
         if slot.predecessor is not None:
-            send_signal(*slot.predecessor, signal.SIGTERM)
+            process.send_signal(*slot.predecessor, signal.SIGTERM)
             slot.predecessor = None
 
     def apply_policy(self, policy: Policy) -> Limiter | None:
@@ -293,6 +295,7 @@ class Supervisor:
         return self.resources.limiter()
 
     def _adopt(self, number: int, pid: int, fds: list[int]) -> WorkerSlot:
+        """Take over a worker of this version, with its sockets, counters and table."""
         memory, sockets = self._split_fds(fds)
         self.resources.take(memory)
         slot = WorkerSlot(number, [socket.socket(fileno=fd) for fd in sockets], pid, self._expected[pid])
@@ -305,29 +308,29 @@ class Supervisor:
         """Wait for the workers of the previous main process to connect."""
         deadline = time.monotonic() + _ADOPT_S
         while time.monotonic() < deadline:
-            missing = set(still_running(self._expected)) - {slot.pid for slot in self.slots}
+            missing = set(process.still_running(self._expected)) - {slot.pid for slot in self.slots}
             if not missing:
                 return
             await asyncio.sleep(_POLL_INTERVAL_S)
-        for pid, born in still_running(self._expected).items():
+        for pid, born in process.still_running(self._expected).items():
             if pid not in {slot.pid for slot in self.slots}:
                 logger.warning(
                     "udp_worker.ended", pid=pid, reason="left by an earlier process, cannot be adopted"
                 )
-                send_signal(pid, born, signal.SIGKILL)
+                process.send_signal(pid, born, signal.SIGKILL)
 
-    # --- tending ---------------------------------------------------------------------------------
+    # --- supervision -----------------------------------------------------------------------------
 
-    def _fill_slots(self, wanted: list[ListenAddress], given: Mapping[str, socket.socket]) -> None:
+    def _fill_slots(self, addresses: list[ListenAddress], given: Mapping[str, socket.socket]) -> None:
         taken = {slot.number for slot in self.slots}
         for number in range(self.settings.udp_workers):
             if number not in taken:
                 slot = WorkerSlot(number, [])
                 self.slots.append(slot)
-                for address in wanted:  # appended one by one, so that they are closed if the next one fails
+                for address in addresses:  # appended one by one, so that they are closed if the next one fails
                     slot.sockets.append(shared_datagram(address, given.get(str(address))))
-                start(slot, self._arguments(slot))
-        write_state(self.settings.directory, self.slots)
+                process.start(slot, self._arguments(slot))
+        process.write_state(self.settings.directory, self.slots)
 
     def _arguments(self, slot: WorkerSlot) -> list[str]:
         life = self.settings.orphan_life_s
@@ -344,7 +347,7 @@ class Supervisor:
         for slot in self.slots:
             if slot.last_error:
                 problems.append(f"UDP worker {slot.number} has failed: {slot.last_error}")
-            elif is_stopped(slot.pid) or (
+            elif process.is_stopped(slot.pid) or (
                 slot.link is not None and self._checked_at - slot.last_message_at > _LATE_S
             ):
                 problems.append(f"UDP worker {slot.number} hangs")
@@ -375,28 +378,33 @@ class Supervisor:
             if is_ping:
                 self._send(slot, ipc.PING)
             _log_stderr(slot)
-            if slot.link is not None or is_running(slot):
+            if slot.link is not None or process.is_running(slot):
                 silent_s = now - slot.last_message_at
                 if silent_s > (_SILENT_S if slot.link is None else _HUNG_S):
                     logger.error("udp_worker.hung", number=slot.number, pid=slot.pid)
-                    kill(slot)
+                    process.kill(slot)
                 continue
+            # The successor of a worker of another version waits for ``replace_old_workers``.
             if not slot.is_old_version and now - slot.started_at > _BACK_OFF_S * min(slot.failures, 20):
                 self._replace(slot, now)
 
     def _replace(self, slot: WorkerSlot, now: float) -> None:
-        slot.failures = slot.failures + 1 if now - slot.started_at < 10 * _BACK_OFF_S else 0
+        # Only an early end counts: a worker that fails at each start is restarted with longer and longer pauses.
+        if now - slot.started_at < 10 * _BACK_OFF_S:
+            slot.failures += 1
+        else:
+            slot.failures = 0
         _log_stderr(slot)
         returncode = None if slot.process is None else slot.process.poll()
-        ending = "ended" if returncode is None else describe_exit(returncode)
+        ending = "ended" if returncode is None else process.describe_exit(returncode)
         slot.last_error = slot.last_error or ending
         logger.warning("udp_worker.replaced", number=slot.number, pid=slot.pid, detail=ending)
         faults.note_replaced_worker(f"UDP worker {slot.number}")
         self._unlink(slot)
         self.on_gone(slot.number)
         faults.end("reader_rejected", str(slot.number))
-        start(slot, self._arguments(slot))
-        write_state(self.settings.directory, self.slots)
+        process.start(slot, self._arguments(slot))
+        process.write_state(self.settings.directory, self.slots)
 
     def _send(self, slot: WorkerSlot, message: bytes) -> None:
         if slot.link is not None:
@@ -409,7 +417,7 @@ class Supervisor:
             slot.link.close()
             slot.link = None
 
-    # --- questions -------------------------------------------------------------------------------
+    # --- messages --------------------------------------------------------------------------------
 
     def _read(self, slot: WorkerSlot, link: socket.socket) -> None:
         for _ in range(BATCH):
@@ -436,17 +444,18 @@ class Supervisor:
             except ValueError as error:
                 _log(slot, ipc.FAILED, f"it sent an invalid message: {error}")
                 self._end_predecessor(slot)
-                kill(slot)
+                process.kill(slot)
                 self._unlink(slot)
                 return
 
     def _handle(self, slot: WorkerSlot, link: socket.socket, message: bytes) -> None:
-        """Raises ``ValueError`` for a message that no sound worker sends."""
+        """Handle a worker's message. Raises ``ValueError`` for a message that no sound worker sends."""
         match message[:1]:
             case ipc.QUESTION:
                 self._replies.ask(link, *ipc.unpack_packet(message))
             case ipc.PONG:
                 slot.last_error = ""
+                # The names are in wire format, so each one ends with a zero byte.
                 names = message[1:].lower().split(b"\0", ipc.NAMES_MAX)[:-1]
                 self.names.extend(name[:_NAME_BYTES_MAX] + b"\0" for name in names)
             case _:
@@ -454,19 +463,19 @@ class Supervisor:
 
 
 def _log_report(slot: WorkerSlot, message: bytes) -> None:
-    """Raises ``ValueError`` if it is invalid, or if the worker would fill the log."""
+    """Log a worker's report. Raises ``ValueError`` if it is invalid, or if the worker would fill the log."""
     slot.reports += 1
     if slot.reports > _REPORTS_MAX:
         raise ValueError(f"more than {_REPORTS_MAX} reports")
     if message[:1] == ipc.SANDBOX:
-        log_sandbox(f"UDP {slot.number}", message)
+        process.log_sandbox(f"UDP {slot.number}", message)
     else:
         _log(slot, message[:1], ipc.read_text(message))
 
 
 def _log_stderr(slot: WorkerSlot) -> None:
-    """A worker writes there only when it fails."""
-    if text := read_stderr(slot.process):
+    """Log what a worker wrote to stderr, which it does only when it fails."""
+    if text := process.read_stderr(slot.process):
         _log(slot, ipc.FAILED, text)
 
 

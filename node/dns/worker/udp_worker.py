@@ -28,11 +28,11 @@ from node.dns.worker.native import BATCH, BATCHES, NativeReader, checksum, rejec
 from node.dns.worker.policy import Policy, from_row
 
 _CONNECT_INTERVAL_S = 0.05
-_LOOK_UP_MS = 1000
+_POLL_TIMEOUT_MS = 1000
 _MISSING_S = 1.0
 """A worker ends when its directory has been missing for this time."""
 _ROUNDS = 4
-"""Calls of ``serve`` for one socket before the others are served."""
+"""Maximum number of calls of ``serve`` for one socket before the others are served."""
 _QUEUE_BYTES = 512 * 1024
 _PRIORITY = -10
 
@@ -53,6 +53,7 @@ class UdpWorker:
         self._next_try = 0.0
         # Not epoll: it makes the kernel search for a waiter with every datagram.
         self._poll = select.poll()
+        # Python restarts poll after a signal. A byte in this pipe makes it return, so SIGTERM acts at once.
         wake, self._alarm = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
         self._poll.register(wake, select.POLLIN)
         signal.set_wakeup_fd(self._alarm)
@@ -67,7 +68,7 @@ class UdpWorker:
         self._reader: NativeReader | None = None
         """None while the library does not fit this program: then all queries are forwarded."""
         self._refusal = ""
-        """Why it does not fit, as last reported to the main process."""
+        """Why the library does not fit, as last reported to the main process."""
         self._line = memoryview(bytearray(stats.LINE_WORDS * 8)).cast("Q")
 
     def end(self) -> None:
@@ -78,9 +79,11 @@ class UdpWorker:
         while not self._is_ending:
             if self._link is None:
                 self._connect()
+            timeout_ms = _POLL_TIMEOUT_MS if self._link is not None else _CONNECT_INTERVAL_S * 1000
+            # A worker that slept within an epoch would keep the writer from reusing any block.
             self._leave_epoch()
-            ready = self._poll.poll(_LOOK_UP_MS if self._link is not None else _CONNECT_INTERVAL_S * 1000)
-            self._renew()
+            ready = self._poll.poll(timeout_ms)
+            self._enter_epoch()
             for fd, _ in ready:
                 served = self._sockets.get(fd)
                 if served is None:
@@ -96,7 +99,7 @@ class UdpWorker:
         for _ in range(_ROUNDS):
             if batch.serve(self._reader) < BATCH * BATCHES:
                 break
-            self._renew()
+            self._enter_epoch()
 
     def _has_expired(self) -> bool:
         return self._table is not None and expiry.has_expired(self._table.words)
@@ -107,7 +110,7 @@ class UdpWorker:
             print(text, file=sys.stderr)  # noqa: T201 - the main process logs it
         self._send(ipc.FAILED + text.encode()[-ipc.TEXT_BYTES_MAX :])
 
-    def _renew(self) -> None:
+    def _enter_epoch(self) -> None:
         """Enter the current epoch between two batches, when no part of the table is in use."""
         if self._table is not None:
             self._table.enter_epoch()
@@ -137,6 +140,7 @@ class UdpWorker:
                 "identity": self._identity,
                 "ready": self._table is not None,
             }
+            # A new worker has no descriptors yet. With those of an older one, a new main process can adopt it.
             ipc.send_json(link, ipc.HELLO, hello, self._fds)
         except OSError:
             link.close()

@@ -12,6 +12,7 @@ from typing import Annotated, Any, Literal, TypeVar, Union, get_args, get_origin
 import msgspec
 
 Path = tuple[str | int, ...]
+Code = Literal["unknown-key", "missing-key", "wrong-type", "invalid-value", "bad-healthcheck"]
 FAULTS_MAX = 5_000
 """With so many faults the rest of a list is not read."""
 KEYS_MAX = 200
@@ -49,12 +50,54 @@ class Model(msgspec.Struct):
         """Return the data as it is read, with what follows from other keys."""
         return data
 
+    @classmethod
+    def readers(cls) -> "Readers":
+        """Return the functions that read it."""
+        return {dict: functools.partial(_model, cls)}
+
 
 @dataclass(frozen=True, slots=True)
 class Parse:
     """In ``Annotated``: makes the value from what was given. The function can raise ``ValueError``."""
 
     function: Callable[[Any], Any]
+
+
+@dataclass(frozen=True, slots=True)
+class Text(Parse):
+    """In ``Annotated``: the annotated type is the stored one. ``function`` makes it from a value of the type ``written``."""
+
+    write: Callable[[Any], Any]
+    written: Any = str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Limits:
+    """In ``Annotated``: limits of the stored value. Unlike those of ``msgspec.Meta``, they do not keep it from being decoded."""
+
+    ge: int | None = None
+    le: int | None = None
+    min_length: int | None = None
+    max_length: int | None = None
+
+    @property
+    def has_limits(self) -> bool:
+        """Whether any limit is set."""
+        return (self.ge, self.le, self.min_length, self.max_length) != (None, None, None, None)
+
+    def problem(self, value: Any, write: Callable[[Any], Any] = str) -> str | None:
+        """Return the limit that the value breaks, or None. ``write`` gives a limit its unit."""
+        if value is None:
+            return None
+        if self.ge is not None and value < self.ge:
+            return f"must be at least {write(self.ge)}"
+        if self.le is not None and value > self.le:
+            return f"must be at most {write(self.le)}"
+        if self.min_length is not None and len(value) < self.min_length:
+            return f"must have a length of at least {self.min_length}"
+        if self.max_length is not None and len(value) > self.max_length:
+            return f"must have a length of at most {self.max_length}"
+        return None
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,9 +117,10 @@ class Fault:
 
     path: Path
     message: str
-    code: Literal["unknown-key", "missing-key", "wrong-type", "invalid-value"] = "invalid-value"
+    code: Code = "invalid-value"
     given: object = None
     known: tuple[Any, ...] = ()
+    hint: str = ""
 
 
 class Faults(list[Fault]):
@@ -96,11 +140,12 @@ INVALID: Any = object()
 
 def read(model: type[M], value: object, faults: Faults) -> M | None:
     """Return the value as this model, None if too much is wrong with it. Invalid optional keys get their defaults."""
-    found = _read(_readers(model), value, (), faults)
+    found = read_value(readers_of(model), value, (), faults)
     return None if found is INVALID else found
 
 
-def _read(readers: Readers, value: Any, path: Path, faults: Faults) -> Any:
+def read_value(readers: Readers, value: Any, path: Path, faults: Faults) -> Any:
+    """Return the value as the reader of its type makes it, or ``INVALID``."""
     reader = readers.get(type(value)) or readers.get(object)
     if reader is not None:
         return reader(value, path, faults)
@@ -113,19 +158,25 @@ def _read(readers: Readers, value: Any, path: Path, faults: Faults) -> Any:
     return INVALID
 
 
-def _readers(kind: Any) -> Readers:
+def readers_of(kind: Any) -> Readers:
+    """Return the functions that read a value of this annotation."""
     origin, arguments = get_origin(kind), get_args(kind)
     if origin is Annotated:
-        readers = {given: _marked(reader, arguments[1:]) for given, reader in _readers(arguments[0]).items()}
+        written = next((mark.written for mark in arguments if isinstance(mark, Text)), arguments[0])
+        readers = {given: _marked(reader, arguments[1:]) for given, reader in readers_of(written).items()}
         return {**readers, str: functools.partial(_text, readers[list])} if Listed in arguments else readers
     if origin in (Union, UnionType):
-        return {given: reader for each in arguments for given, reader in _readers(each).items()}
+        return {given: reader for each in arguments for given, reader in readers_of(each).items()}
     if origin is Literal:
         return dict.fromkeys(map(type, arguments), functools.partial(_choice, arguments))
     if origin is list:
-        return {list: functools.partial(_list, _readers(arguments[0]))}
+        return {list: functools.partial(_list, readers_of(arguments[0]))}
+    if origin is tuple:
+        return {list: functools.partial(_tuple, readers_of(arguments[0]))}
     if origin is dict:
-        return {dict: functools.partial(_dict, _readers(arguments[1]))}
+        return {dict: functools.partial(_dict, readers_of(arguments[1]))}
+    if isinstance(kind, type) and issubclass(kind, Model):
+        return kind.readers()
     if isinstance(kind, type) and issubclass(kind, msgspec.Struct):
         return {dict: functools.partial(_model, kind)}
     if kind is float:
@@ -164,7 +215,7 @@ def _list(items: Readers, value: list[Any], path: Path, faults: Faults) -> Any:
     for number, each in enumerate(value):
         if len(faults) > FAULTS_MAX:
             break
-        item = _read(items, each, (*path, number), faults)
+        item = read_value(items, each, (*path, number), faults)
         if item is not INVALID:
             found.append(item)
         elif dict not in items:
@@ -174,25 +225,37 @@ def _list(items: Readers, value: list[Any], path: Path, faults: Faults) -> Any:
     return found
 
 
+def _tuple(items: Readers, value: list[Any], path: Path, faults: Faults) -> Any:
+    made = _list(items, value, path, faults)
+    return INVALID if made is INVALID else tuple(made)
+
+
 def _dict(values: Readers, value: dict[str, Any], path: Path, faults: Faults) -> Any:
-    found = {key: _read(values, each, (*path, key), faults) for key, each in value.items()}
+    found = {key: read_value(values, each, (*path, key), faults) for key, each in value.items()}
     faults.dropped.update((*path, key) for key, each in found.items() if each is INVALID)
     return {key: each for key, each in found.items() if each is not INVALID}
 
 
 def _marked(reader: Reader, marks: tuple[Any, ...]) -> Reader:
-    """Return a reader that also checks the limits of ``msgspec.Meta`` and what ``Parse`` and ``Require`` say."""
+    """Return a reader that also checks ``msgspec.Meta``, ``Limits`` and what ``Parse`` and ``Require`` say."""
     limits = [
         (is_within, limit, words)
         for mark in marks
+        if isinstance(mark, msgspec.Meta)
         for name, (is_within, words) in _LIMITS.items()
         if (limit := getattr(mark, name, None)) is not None
     ]
     steps = [mark for mark in marks if isinstance(mark, Parse | Require)]
-    if not limits and not steps:
+    stored_limits = next((mark for mark in marks if isinstance(mark, Limits) and mark.has_limits), None)
+    write = next((mark.write for mark in marks if isinstance(mark, Text)), str)
+    if not limits and not steps and stored_limits is None:
         return reader
 
     def read_marked(value: Any, path: Path, faults: Faults) -> Any:
+        # A list that is too long is refused before its items cost time.
+        if stored_limits is not None and isinstance(value, list) and (problem := stored_limits.problem(value)):
+            faults.append(Fault(path, problem))
+            return INVALID
         found = reader(value, path, faults)
         if found is INVALID:
             return INVALID
@@ -207,6 +270,13 @@ def _marked(reader: Reader, marks: tuple[Any, ...]) -> Reader:
         except ValueError as error:
             faults.append(Fault(path, str(error)))
             return INVALID
+        if (
+            stored_limits is not None
+            and not isinstance(value, list)
+            and (problem := stored_limits.problem(found, write))
+        ):
+            faults.append(Fault(path, problem))
+            return INVALID
         return found
 
     return read_marked
@@ -217,15 +287,15 @@ def _fields(model: type[msgspec.Struct]) -> tuple[Mapping[str, Readers], frozens
     """Return how each key is read, which must be there, and the defaults that are read like given values."""
     readers, required, defaults = {}, set(), {}
     for field in msgspec.structs.fields(model):
-        readers[field.encode_name] = _readers(field.type)
+        readers[field.encode_name] = readers_of(field.type)
         if field.required:
             required.add(field.encode_name)
             continue
         written = field.default_factory() if field.default is msgspec.NODEFAULT else field.default
-        made = _read(
+        made = read_value(
             readers[field.encode_name], list(written) if isinstance(written, tuple) else written, (), Faults()
         )
-        if made != written:
+        if made is not INVALID and made != written:  # a default with ``Text`` has the stored form already
             defaults[field.encode_name] = made
     return readers, frozenset(required), defaults
 
@@ -241,7 +311,7 @@ def _model(model: type[msgspec.Struct], value: dict[str, Any], path: Path, fault
         readers = fields.get(key)
         if readers is not None:
             is_plain = readers.get(type(given)) is _same
-            made = given if is_plain else _read(readers, given, (*path, key), faults)
+            made = given if is_plain else read_value(readers, given, (*path, key), faults)
             if made is INVALID:
                 faults.dropped.add((*path, key))
             else:

@@ -51,13 +51,13 @@ def write_duration(milliseconds: int) -> str:
     return "0s"
 
 
-def _typed_duration(text: str) -> str:
+def typed_duration(text: str) -> str:
     """Add the unit to a plain number, which means seconds."""
     return f"{text}s" if text[-1:].isdigit() else text
 
 
 def _typed_seconds(text: str) -> int:
-    seconds, rest = divmod(parse_duration_ms(_typed_duration(text)), 1000)
+    seconds, rest = divmod(parse_duration_ms(typed_duration(text)), 1000)
     if rest:
         raise ValueError(f"{text!r} is not a whole number of seconds")
     return seconds
@@ -76,7 +76,7 @@ def _label(text: str) -> None:
 Word = Annotated[str, Require(_word)]
 """The name of a node, a push target, a token."""
 Label = Annotated[str, Require(_label)]
-Duration = Annotated[int, Text(parse_duration_ms, write_duration), Typed("TIME", _typed_duration)]
+Duration = Annotated[int, Text(parse_duration_ms, write_duration), Typed("TIME", typed_duration)]
 """Stored in milliseconds, written as ``"2s"``."""
 Seconds = Annotated[int, Typed("TIME", _typed_seconds)]
 """Stored and written as a number of seconds; people can also type ``5m``."""

@@ -83,11 +83,18 @@ class BadKey(ValueError):
         self.suggestion = suggestion
 
 
-class Spec(Model, frozen=True, omit_defaults=True):
+class Spec(Model, frozen=True, omit_defaults=True):  # type: ignore[misc]  # msgspec allows a frozen subclass
     """An object that operators define. ``problems`` has the rules between its keys."""
 
-    short_form: ClassVar[Callable[[str], dict[str, Any]] | None] = None
-    """Returns the table that a text is short for, if the object can be written as one text."""
+    @staticmethod
+    def short_form(text: str) -> dict[str, Any]:
+        """Return the table that a text is short for. Only a ``Spec`` that overrides this can be written as one text."""
+        raise NotImplementedError
+
+    @classmethod
+    def has_short_form(cls) -> bool:
+        """Return whether the object can be written as one text."""
+        return cls.short_form is not Spec.short_form
 
     @classmethod
     def from_keys(cls, values: dict[str, Any]) -> Self:
@@ -101,7 +108,7 @@ class Spec(Model, frozen=True, omit_defaults=True):
     @classmethod
     def readers(cls) -> Readers:
         """Read a table, or the short form."""
-        if cls.short_form is None:
+        if not cls.has_short_form():
             return {dict: functools.partial(_read_table, cls)}
         return {str: functools.partial(_read_short_form, cls), dict: functools.partial(_read_table, cls)}
 
@@ -154,6 +161,11 @@ class Field:
         """The option of ``qdns``, such as ``--min-up``. A flag that is true by default begins with ``--no-``."""
         prefix = "--no-" if self.default is True else "--"
         return self.key.option or prefix + self.name.replace("_", "-")
+
+    @property
+    def label(self) -> str:
+        """The label in a form, such as ``Min up``."""
+        return self.name.replace("_", " ").capitalize().replace("Ttl", "TTL")
 
     @property
     def metavar(self) -> str:
@@ -220,7 +232,7 @@ def keys_of(model: type[Model]) -> Mapping[str, Field]:
         if attribute not in stored:
             default = getattr(model, attribute, msgspec.NODEFAULT)
         elif stored[attribute].default_factory is not msgspec.NODEFAULT:
-            default = stored[attribute].default_factory()  # type: ignore[operator]
+            default = stored[attribute].default_factory()
         else:
             default = stored[attribute].default
         written = None if default is msgspec.NODEFAULT else _writer(annotation)(default)
@@ -261,7 +273,6 @@ def _iter_models(annotation: Any) -> Iterator[type[Model]]:
 
 
 def _read_short_form(spec: type[Spec], text: str, path: Path, faults: Faults) -> Any:
-    assert spec.short_form is not None
     inner = Faults()
     made = _read_table(spec, spec.short_form(text), (), inner)
     faults += [replace(fault, path=path) for fault in inner]  # the text has no keys to point at
@@ -441,8 +452,9 @@ def _schema(annotation: Any, ref_template: str) -> Schema:
         schema = {"type": "array", "items": _schema(arguments[0], ref_template)}
     elif issubclass(kind, Model):
         schema = {"$ref": ref_template.format(name=kind.__name__)}
-        has_short_form = issubclass(kind, Spec) and kind.short_form is not None
-        return {"anyOf": [{"type": "string"}, schema]} if has_short_form else schema
+        if issubclass(kind, Spec) and kind.has_short_form():
+            return {"anyOf": [{"type": "string"}, schema]}
+        return schema
     else:
         schema = {"type": _JSON_TYPES[kind]}
     for limit, keyword in _JSON_LIMITS.get(schema["type"], {}).items():

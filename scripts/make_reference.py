@@ -4,13 +4,15 @@ python scripts/make_reference.py          # writes the page
 python scripts/make_reference.py --check  # exits 1 when the page is out of date
 """
 
-import json
 import sys
 from pathlib import Path
-from typing import Any
 
-from node.config.schema import config_schema
-from scripts.config_key_texts import TEXTS
+from node.config import schema
+from node.fields import json_schemas, reference
+from node.health.check import Check, Part, TlsRequirements
+from node.health.flap_damping import FlapLimit
+from node.health.service import Endpoint, HealthSettings, Service
+from node.validation import Model
 
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "configuration.md"
 HEAD = """# Configuration
@@ -90,102 +92,60 @@ token = "file:/etc/quorumdns/api-token"
 - Paths are relative to the file. `{node}` in them is the name of the node.
 - A key without a default is off, unless the table says *required*.
 """
-ORDER = (
-    ("ClusterTable", "[cluster]"), ("ClusterTlsTable", "[cluster] tls"), ("NodeTable", "[[nodes]]"),
-    ("RaftTable", "[raft]"), ("DnsTable", "[dns]"), ("DnsTlsTable", "[dns] tls"),
-    ("RateLimitTable", "[dns] rate_limit"), ("EncryptionTable", "[encryption]"), ("ZoneTable", "[[zones]]"),
-    ("ZoneDnssecTable", "[[zones]] dnssec"), ("CatalogTable", "[[catalogs]]"), ("HealthTable", "[health]"),
-    ("FlapLimitTable", "Flap limit"), ("ServiceTable", "[[services]]"), ("EndpointTable", "Endpoints of a service"),
-    ("CheckTable", "Health check of a service"), ("PartTable", "Parts of a health check"),
-    ("TlsCheckTable", "TLS of a health check"), ("ChecksTable", "[checks]"), ("ExecTable", "[checks.exec.NAME]"),
-    ("CredentialsTable", "[checks.credentials.NAME]"), ("EgressTable", "[egress]"), ("ClassTable", "[[classes]]"),
-    ("PushTable", "[[push]]"), ("TsigTable", "[[tsig]]"), ("ApiTable", "[api]"), ("ApiTlsTable", "[api] tls"),
-    ("TokenTable", "[[api.tokens]]"), ("OidcTable", "[api.oidc]"), ("OidcRoleTable", "[[api.oidc.roles]]"), ("NotifyTable", "[[notify]]"), ("StatsdTable", "[statsd]"),
-    ("LogTable", "[log]"),
-)  # fmt: skip
+TITLES: dict[type[Model], str] = {
+    schema.ClusterTable: "[cluster]",
+    schema.ClusterTlsTable: "[cluster] tls",
+    schema.NodeTable: "[[nodes]]",
+    schema.RaftTable: "[raft]",
+    schema.DnsTable: "[dns]",
+    schema.DnsTlsTable: "[dns] tls",
+    schema.RateLimitTable: "[dns] rate_limit",
+    schema.EncryptionTable: "[encryption]",
+    schema.ZoneTable: "[[zones]]",
+    schema.ZoneDnssecTable: "[[zones]] dnssec",
+    schema.CatalogTable: "[[catalogs]]",
+    HealthSettings: "[health]",
+    FlapLimit: "Flap limit",
+    Service: "[[services]]",
+    Endpoint: "Endpoints of a service",
+    Check: "Health check of a service",
+    Part: "Parts of a health check",
+    TlsRequirements: "TLS of a health check",
+    schema.ChecksTable: "[checks]",
+    schema.ExecTable: "[checks.exec.NAME]",
+    schema.CredentialsTable: "[checks.credentials.NAME]",
+    schema.EgressTable: "[egress]",
+    schema.ClassTable: "[[classes]]",
+    schema.PushTable: "[[push]]",
+    schema.TsigTable: "[[tsig]]",
+    schema.ApiTable: "[api]",
+    schema.ApiTlsTable: "[api] tls",
+    schema.TokenTable: "[[api.tokens]]",
+    schema.OidcTable: "[api.oidc]",
+    schema.OidcRoleTable: "[[api.oidc.roles]]",
+    schema.NotifyTable: "[[notify]]",
+    schema.StatsdTable: "[statsd]",
+    schema.LogTable: "[log]",
+}
+INTRODUCTIONS: dict[type[Model], str] = {
+    HealthSettings: "Defaults of new services, also of those from `qdns`, the API and the dashboard. `qdns apply` changes them.",
+    Service: "A key that is missing here and set in `[health]` has the value from there; `ttl` has that of `[dns] default_ttl`.",
+    Part: "All keys of a health check, and:",
+}
 
 
 def page() -> str:
-    """Return the page; ends with what is missing when a table or key has no words."""
-    tables = config_schema()["$defs"]
-    check_words(tables)
-    parts = [HEAD]
-    for name, title in ORDER:
-        rows = [row(name, key, tables[name], value) for key, value in own(name, tables).items()]
-        heading = f"`{title}`" if title.startswith("[") else title
-        inherited = "\nAll keys of a health check, and:\n" if name == "PartTable" else ""
-        parts.append(
-            f"## {heading}\n{inherited}\n| key | value | default | meaning |\n|---|---|---|---|\n"
-            + "\n".join(rows)
-            + "\n"
-        )
-    return "\n".join(parts)
-
-
-def own(name: str, tables: dict[str, Any]) -> dict[str, Any]:
-    """Return a table's keys; of a part those alone that a whole check has not."""
-    keys: dict[str, Any] = tables[name]["properties"]
-    if name != "PartTable":
-        return keys
-    return {key: value for key, value in keys.items() if key not in tables["CheckTable"]["properties"]}
-
-
-def check_words(tables: dict[str, Any]) -> None:
-    """End when a key lacks words, or words lack their key."""
-    found = {(name, key) for name in tables if name != "Root" for key in own(name, tables)}
-    written = {(name, key) for name, keys in TEXTS.items() for key in keys}
-    placed = {name for name, _ in ORDER}
-    faults = [
-        f"scripts/config_key_texts.py: no words for {key} of {name}" for name, key in sorted(found - written)
-    ]
-    faults += [f"scripts/config_key_texts.py: {name} has no key {key}" for name, key in sorted(written - found)]
-    faults += [
-        f"scripts/make_reference.py: ORDER lacks {name}" for name, _ in sorted(found) if name not in placed
-    ]
-    if faults:
-        sys.exit("\n".join(faults))
-
-
-def row(name: str, key: str, table: dict[str, Any], value: dict[str, Any]) -> str:
-    """Return a key's line."""
-    default = value.get("default")
-    if key in table.get("required", ()):
-        shown = "required"
-    else:
-        shown = "" if default in (None, "", {}, []) else f"`{json.dumps(default, ensure_ascii=False)}`"
-    return f"| `{key}` | {kind(value)} | {shown} | {TEXTS[name][key]} |"
-
-
-def kind(value: dict[str, Any]) -> str:
-    """Say what a key may hold."""
-    options = [
-        inner
-        for each in value.get("anyOf", [value])
-        for inner in each.get("anyOf", [each])
-        if inner.get("type") != "null"
-    ]
-    return " or ".join(dict.fromkeys(one(each) for each in options))
-
-
-def one(value: dict[str, Any]) -> str:
-    """Say what one form of a value is."""
-    if "enum" in value:
-        return ", ".join(f"`{each}`" for each in value["enum"])
-    if "const" in value:
-        return f"`{value['const']}`"
-    if "$ref" in value or value.get("default") == {}:
-        return "table"
-    words = {
-        "string": "text",
-        "integer": "number",
-        "boolean": "`true`, `false`",
-        "array": "list",
-        "object": "table",
-    }
-    given = value.get("type", "array")
-    word = words[given if isinstance(given, str) else given[0]]
-    low, high = value.get("minimum"), value.get("maximum", value.get("exclusiveMaximum"))
-    return f"{low} to {high}" if low is not None and high is not None else word
+    """Return the page. Exits if a table of the file has no title."""
+    untitled = json_schemas(schema.Root).keys() - {table.__name__ for table in (schema.Root, *TITLES)}
+    if untitled:
+        sys.exit(f"scripts/make_reference.py: TITLES lacks {', '.join(sorted(untitled))}")
+    paragraphs = [HEAD.rstrip()]
+    for table, title in TITLES.items():
+        paragraphs.append(f"## `{title}`" if title.startswith("[") else f"## {title}")
+        if table in INTRODUCTIONS:
+            paragraphs.append(INTRODUCTIONS[table])
+        paragraphs.append(reference(table, without=Check if table is Part else None))
+    return "\n\n".join(paragraphs) + "\n"
 
 
 if __name__ == "__main__":

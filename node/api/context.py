@@ -15,7 +15,7 @@ from node.api.replication_history import ReplicationHistory
 from node.api.status_page import StatusPage
 from node.api.zone_problems import ZoneChecks
 from node.faults import Fault
-from node.health.service import Check
+from node.health.check import Check
 from node.metrics.counters import NodeCounters, ProbeSummary
 from node.state.command import FORMAT, Command
 from node.state.command_types import SealedKind, SealedTable, Target

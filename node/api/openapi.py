@@ -12,6 +12,7 @@ from node.api.context import ApiContext
 from node.api.http_types import PROBLEM, Compute, Request, json_response
 from node.api.problem_details import render_problem
 from node.api.routes import KEY_CHARACTERS_MAX, ROUTES, Route
+from node.fields import Spec, json_schemas, keys_of
 
 Schema = dict[str, Any]
 _REFERENCE = "#/components/schemas/{name}"
@@ -97,7 +98,13 @@ def describe(version: str) -> Schema:
         path = _VARIABLE.sub(r"{\1}", route.pattern)
         paths.setdefault(path, {})[route.method.lower()] = _operation(route)
     types = dict.fromkeys(each for route in documented for each in (route.body, *_types(route.returns)) if each)
-    _, schemas = msgspec.json.schema_components(types, ref_template=_REFERENCE)
+    specs = [kind for kind in types if issubclass(kind, Spec)]
+    others = [kind for kind in types if kind not in specs]
+    _, schemas = msgspec.json.schema_components(others, ref_template=_REFERENCE)
+    for spec in specs:
+        schemas |= _spec_schemas(spec)
+    # The row of an endpoint has the keys of its definition beside its status.
+    schemas["Endpoint"]["properties"] |= schemas["EndpointSpec"]["properties"]
     return {
         "openapi": "3.1.0",
         "info": {"title": "quorumdns", "version": version, "license": {"name": "Apache-2.0"}},
@@ -107,6 +114,16 @@ def describe(version: str) -> Schema:
             "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},
         },
     }
+
+
+def _spec_schemas(spec: type[Spec]) -> dict[str, Schema]:
+    """Return the schemas of a body that is a ``Spec``. Their names end in ``Spec``, as responses have the plain ones."""
+    schemas = json_schemas(spec, f"{_REFERENCE}Spec")
+    own = schemas[spec.__name__]
+    own["required"] = [
+        name for name in own["required"] if not keys_of(spec)[name].key.is_id
+    ]  # it is in the path
+    return {f"{name}Spec": schema for name, schema in schemas.items()}
 
 
 def _types(returns: Any) -> tuple[Any, ...]:
@@ -129,7 +146,8 @@ def _operation(route: Route) -> Schema:
         operation["security"] = [{"token": []}, {}]
         operation["description"] = f"Scope: `{route.scope}`."
     if route.body is not None:
-        schema = {"$ref": f"#/components/schemas/{route.body.__name__}"}
+        name = route.body.__name__ + ("Spec" if issubclass(route.body, Spec) else "")
+        schema = {"$ref": _REFERENCE.format(name=name)}
         operation["requestBody"] = {"required": True, "content": {"application/json": {"schema": schema}}}
     elif route.method != "GET" and route.pattern in _OTHER_BODIES:
         kind = _OTHER_BODIES[route.pattern]

@@ -7,7 +7,7 @@ the command is applied; here it is only read.
 import difflib
 import re
 from collections.abc import Callable
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import msgspec
 
@@ -38,8 +38,18 @@ _VALUES_MAX = 300_000
 
 def read_model(model: type[Model], request: Request) -> Model:
     """Read the body as this model, or list of models. Raises ``Problem`` with all errors and their JSON pointers."""
+    return read_data(model, _read_json(request.body))
+
+
+def read_object(request: Request) -> dict[str, Any]:
+    """Return the body as a JSON object, for a handler that adds keys before it calls ``read_data``. Raises ``Problem``."""
+    return read_data(dict[str, Any], _read_json(request.body))
+
+
+def read_data(model: type[Model], data: object) -> Model:
+    """Read decoded JSON as this model. Raises ``Problem`` with all errors and their JSON pointers."""
     faults = Faults()
-    made = validation.read(model, _read_json(request.body), faults)
+    made = validation.read(model, data, faults)
     if faults or made is None:
         shown = [
             (pointer(each.path)[:_FAULT_CHARACTERS_MAX], _message(each)[:_FAULT_CHARACTERS_MAX])
@@ -83,7 +93,9 @@ def _line_and_column(body: bytes, position: int) -> str:
 
 
 def _message(fault: Fault) -> str:
-    if not fault.path:
+    if fault.hint:
+        return f"{fault.message}; {fault.hint}"
+    if not fault.path and fault.code == "wrong-type":
         return f"the body {fault.message}"
     if fault.code != "unknown-key":
         return fault.message + (f"; it can be {', '.join(map(str, fault.known))}" if fault.known else "")

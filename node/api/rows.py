@@ -10,7 +10,8 @@ import msgspec
 
 from node.api import schemas
 from node.api.context import ApiContext
-from node.health.check import check_row, public_check, write_check
+from node.fields import hide_secrets, to_data
+from node.health.check import describe_check, write_check
 from node.health.flap_damping import Hold
 from node.health.service import Endpoint, Maintenance, Override, Service
 from node.state.catalogs import catalog_of
@@ -164,7 +165,7 @@ def service_row(known: ServiceState) -> Row:
 
 def endpoint_row(endpoint: Endpoint, known: EndpointState, **values: Any) -> Row:
     """Show an endpoint with health votes and verdict; ``values`` are its publication."""
-    return make_row(
+    return to_data(endpoint) | make_row(
         schemas.Endpoint,
         endpoint,
         verdict=known.verdict,
@@ -206,18 +207,12 @@ def maintenance_row(maintenance: Maintenance | None) -> Row | None:
 
 
 def definition_row(service: Service, *, with_secrets: bool) -> Row:
-    """Show check and health settings of a service; headers and paths of a check may be secrets."""
-    check = service.check if with_secrets else public_check(service.check)
-    return make_row(
-        schemas.ServiceDefinition,
-        service,
-        check=check_row(check),
-        check_text=write_check(check),
-        rule=msgspec.structs.asdict(service.rule),
-        flap_limit=None if service.flap_limit is None else msgspec.structs.asdict(service.flap_limit),
-        failback=service.failback.kind,
-        failback_after_ms=service.failback.after_ms,
-    )
+    """Show a service as PUT takes it, and its check in one line. Headers and paths of a check may be secrets."""
+    definition = to_data(service)
+    del definition["fqdn"]
+    if with_secrets:
+        return {"definition": definition, "check_text": write_check(service.check)}
+    return {"definition": hide_secrets(Service, definition), "check_text": describe_check(service.check)}
 
 
 def push_rows(context: ApiContext) -> list[Row]:

@@ -4,8 +4,6 @@ from typing import Annotated, Any, Literal, NotRequired, TypedDict
 
 import msgspec
 
-from node.health.flap_damping import FlapLimit
-from node.health.verdict import Rule
 from node.state.service_explanation import EndpointExplanation, Line
 from node.state.state import SigningStep
 
@@ -622,16 +620,8 @@ class WithdrawnVote(TypedDict):
 
 
 class Endpoint(TypedDict):
-    """An endpoint with health votes, verdict and publication."""
+    """An endpoint: the keys of its definition, and health votes, verdict and publication."""
 
-    address: str
-    name: str
-    priority: int
-    weight: int
-    probe_from: list[str]
-    probe_address: str
-    site: str
-    tags: list[str]
     verdict: Verdict
     published: bool
     reason: Annotated[str, msgspec.Meta(description="one word for why it is published or not")]
@@ -658,33 +648,13 @@ class ServiceSummary(TypedDict):
     maintenance: Maintenance | None
 
 
-class ServiceDefinition(TypedDict):
-    """Check and health settings of a service."""
-
-    check: Annotated[dict[str, Any], msgspec.Meta(description="as PUT takes it in its long form")]
-    check_text: str
-    interval_ms: int
-    timeout_ms: int
-    recheck_ms: int
-    rise: int
-    fall: int
-    fail_open_percent: int
-    rule: Rule
-    when_down: str
-    fallback: list[str]
-    min_up: int
-    max_answers: int
-    flap_limit: FlapLimit | None
-    ttl_min: int
-    separate_families: bool
-    selection: str
-    failback: str
-    failback_after_ms: int
-
-
-class Service(ServiceSummary, ServiceDefinition):
+class Service(ServiceSummary):
     """A service with its definition."""
 
+    definition: Annotated[
+        dict[str, Any], msgspec.Meta(extra_json_schema={"$ref": "#/components/schemas/ServiceSpec"})
+    ]
+    check_text: Annotated[str, msgspec.Meta(description="the health check in one line")]
     index: Index
 
 

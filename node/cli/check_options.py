@@ -1,71 +1,56 @@
 """Options of a health check that its URL has no place for."""
 
-from collections.abc import Callable
 from typing import Any, BinaryIO
 
 import click
 
 from node.cli.errors import usage
 from node.cli.output import Json
+from node.cli.spec_options import given_keys, make_options
+from node.fields import keys_of, options
+from node.health.check import REQUEST_BODY_BYTES_MAX, BadCheck, Check, has_option, read_check, write_check
 
-_OPTIONS: tuple[tuple[str, str, dict[str, Any], str], ...] = (
-    ("--method", "method", {"metavar": "METHOD"}, "HTTP method of the check (GET)."),
-    ("--host", "host", {"metavar": "NAME"}, "Name for the Host header and TLS (the service's name)."),
-    (
-        "--header",
-        "headers",
-        {"metavar": "'NAME: VALUE'", "multiple": True},
-        "HTTP header of the check; repeatable. For secrets, use --credentials.",
-    ),
-    (
-        "--body-file",
-        "body",
-        {"type": click.File("rb"), "metavar": "FILE"},
-        "File with the body of the HTTP request; - for standard input.",
-    ),
-    ("--expect-body", "expect_body", {"metavar": "PATTERN"}, "Regular expression that must match the body."),
-    (
-        "--follow-redirects",
-        "follow_redirects",
-        {"is_flag": True},
-        "Follow redirects that stay on the endpoint.",
-    ),
-    (
-        "--credentials",
-        "credentials",
-        {"metavar": "NAME"},
-        "Password, token or client certificate in [checks.credentials.NAME] of each node.",
-    ),
-)
+_FLAGS = {"headers": "--header", "body": "--body-file"}
+"""Options whose form differs from that of their key."""
 
 
-def check_options(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the options to a command."""
-    for option, field, attributes, text in reversed(_OPTIONS):
-        function = click.option(option, field, help=text, **attributes)(function)
-    return function
+def check_options() -> list[click.Option]:
+    """Return the options of a check."""
+    header = click.Option(
+        ["--header", "headers"],
+        metavar="'NAME: VALUE'",
+        multiple=True,
+        help="HTTP header of the check; repeatable. For secrets, use --credentials.",
+    )
+    body = click.Option(
+        ["--body-file", "body"],
+        type=click.File("rb"),
+        metavar="FILE",
+        help="File with the body of the HTTP request; - for standard input.",
+    )
+    return [*make_options(options(Check)), header, body]
 
 
-def pop_check(url: str, options: dict[str, Any]) -> str | Json:
+def pop_check(url: str, values: dict[str, Any]) -> str | Json:
     """Remove the check's options from those of a command; return the check for the API. Raises ``Failure``."""
-    values = {field: options.pop(field) for _, field, _, _ in _OPTIONS}
-    given = {field: value for field, value in values.items() if value}
+    headers, body = values.pop("headers"), values.pop("body")
+    given = given_keys({field.name: values.pop(field.name) for field in options(Check)})
+    if headers:
+        given["headers"] = _read_headers(headers)
+    if body is not None:
+        given["body"] = _read_body(body)
     if not given:
         return url
-    from node.health.check import BadCheck, check_row, has_option, read_check  # slow to import
-
     try:
         check = read_check(url)
     except BadCheck as error:
         raise usage(str(error), error.suggestion) from None
-    for option, field, _, _ in _OPTIONS:
-        if field in given and not has_option(check.kind, field):
-            raise usage(f"{option} has no meaning in a check of kind {check.kind}", f"remove {option}")
-    if "headers" in given:
-        given["headers"] = _read_headers(given["headers"])
-    if "body" in given:
-        given["body"] = _read_body(given["body"])
-    return check_row(check) | given
+    for name in given:
+        field = keys_of(Check)[name]
+        if not has_option(check.kind, field.attribute):
+            flag = _FLAGS.get(name, field.flag)
+            raise usage(f"{flag} has no meaning in a check of kind {check.kind}", f"remove {flag}")
+    return {"url": write_check(check)} | given
 
 
 def _read_headers(lines: tuple[str, ...]) -> dict[str, str]:
@@ -79,8 +64,6 @@ def _read_headers(lines: tuple[str, ...]) -> dict[str, str]:
 
 
 def _read_body(file: BinaryIO) -> str:
-    from node.health.service import REQUEST_BODY_BYTES_MAX
-
     data = file.read(REQUEST_BODY_BYTES_MAX + 1)
     if len(data) > REQUEST_BODY_BYTES_MAX:
         raise usage(f"the body is larger than {REQUEST_BODY_BYTES_MAX // 1024} KiB", "use a smaller file")

@@ -9,10 +9,9 @@ from typing import Any, TypeVar
 import click
 
 from node.cli import api_address, times
-from node.cli.errors import Failure, usage
-from node.cli.output import FORMATS, Json
+from node.cli.errors import usage
+from node.cli.output import FORMATS
 from node.cli.session import Session
-from node.cli.times import duration_s
 
 COMPLETION_TIMEOUT_S = 0.15
 
@@ -73,19 +72,6 @@ class Duration(click.ParamType[float]):
             return times.duration_s(value)
         except ValueError as error:
             self.fail(str(error), param, ctx)
-
-
-class Percent(click.ParamType[int]):
-    """A percentage from ``0%`` to ``100%``; the sign is optional."""
-
-    name = "percent"
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        """Read the text."""
-        digits = str(value).removesuffix("%").strip()
-        if not re.fullmatch(r"[0-9]{1,3}", digits, re.ASCII) or int(digits) > 100:
-            self.fail(f'"{value}" is not a percentage from 0% to 100%', param, ctx)
-        return int(digits)
 
 
 class LogIndex(click.ParamType[int]):
@@ -249,37 +235,3 @@ def read_secret(path: Path | None, option: str, prompt: str) -> str:
         return str(click.prompt(prompt, hide_input=True, err=True))
     text = sys.stdin.read() if str(path) == "-" else path.read_text()
     return text.strip()
-
-
-def flap_damping_body(flap_limit: object, failback: object) -> Json:
-    """Return --flap-limit and --failback in the form of the API. Raises ``Failure``."""
-    body: Json = {} if flap_limit is None else {"flap_limit": _flap_limit(str(flap_limit))}
-    if failback in ("auto", "manual"):
-        body["failback"] = failback
-    elif failback is not None:
-        body |= {"failback": "after", "failback_after_ms": _milliseconds(str(failback), "--failback 10m")}
-    return body
-
-
-def _flap_limit(text: str) -> Json:
-    changes, _, times = text.partition("/")
-    per, _, hold = times.partition("/")
-    hint = "--flap-limit 6/10m/5m"
-    if not changes.isascii() or not changes.isdigit():
-        raise _bad(text, hint)
-    return {
-        "changes": int(changes[:6]),
-        "per_ms": _milliseconds(per, hint),
-        "hold_ms": _milliseconds(hold, hint),
-    }
-
-
-def _milliseconds(text: str, hint: str) -> int:
-    try:
-        return round(duration_s(text) * 1000)
-    except ValueError:
-        raise _bad(text, hint) from None
-
-
-def _bad(text: str, hint: str) -> Failure:
-    return usage(f'"{text}" is not valid', hint)

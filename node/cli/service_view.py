@@ -5,7 +5,7 @@ from typing import Any
 
 from node.cli import status_view
 from node.cli.output import Column, Printer, age_column
-from node.cli.times import age_s, clock, short_span, span
+from node.cli.times import age_s, clock, short_span
 from node.text import pluralize
 
 Json = Mapping[str, Any]
@@ -101,10 +101,10 @@ def is_about(event: Json, fqdn: str) -> bool:
 def show(service: Json, nodes: Sequence[Json], events: Sequence[Json], out: Printer) -> None:
     """Print a service with its endpoints, votes and recent events."""
     out.heading("   ".join(_head(service)))
-    seconds = {key: f"{service[f'{key}_ms'] / 1000:g}s" for key in ("interval", "timeout")}
+    definition = service["definition"]
     out.line(
-        f"check  {service['check_text']}   every {seconds['interval']}   timeout {seconds['timeout']}   "
-        f"rise {service['rise']}   fall {service['fall']}"
+        f"check  {service['check_text']}   every {definition['interval']}   timeout {definition['timeout']}   "
+        f"rise {definition['rise']}   fall {definition['fall']}"
     )
     for line in map(out.commands, settings(service)):
         out.line(line)
@@ -123,25 +123,26 @@ def show(service: Json, nodes: Sequence[Json], events: Sequence[Json], out: Prin
 def settings(service: Json) -> list[str]:
     """Return the settings that differ from the defaults."""
     lines = []
-    limit, failback = service.get("flap_limit"), service.get("failback", "auto")
+    definition = service["definition"]
+    limit, failback = definition["flap_limit"], definition["failback"]
     if limit:
-        times = f"{pluralize(limit['changes'], 'change')} within {span(limit['per_ms'] / 1000)}"
-        lines.append(f"flapping  {times}: on hold until stable for {span(limit['hold_ms'] / 1000)}")
-    if service.get("selection", "all") != "all":
-        lines.append(f"answers  {SELECTIONS[service['selection']]}")
-    if service.get("when_down", "auto") != "auto":
-        lines.append(f"all down  {' '.join(service['fallback']) or service['when_down']}")
-    if service.get("separate_families"):
+        times = f"{pluralize(limit['changes'], 'change')} within {limit['per']}"
+        lines.append(f"flapping  {times}: on hold until stable for {limit['hold']}")
+    if definition["selection"] != "all":
+        lines.append(f"answers  {SELECTIONS[definition['selection']]}")
+    if definition["when_down"] != "auto":
+        lines.append(f"all down  {' '.join(definition['fallback']) or definition['when_down']}")
+    if definition["separate_families"]:
         lines.append("families  separate decisions for A and AAAA")
-    if failback == "after":
-        lines.append(f"failback  after {span(service['failback_after_ms'] / 1000)} up")
-    elif failback == "manual":
+    if failback == "manual":
         lines.append(f"failback  by qdns endpoint failback '{service['fqdn']}/*'")
+    elif failback != "auto":
+        lines.append(f"failback  after {failback} up")
     return lines
 
 
 def _head(service: Json) -> tuple[str, ...]:
-    percent = service["fail_open_percent"]
+    percent = int(service["definition"]["fail_open"].removesuffix("%"))
     fail_open = f"fail-open below {percent} % up" if percent else "no fail-open"
     if service["fail_open"]:
         fail_open += ": active"
@@ -151,9 +152,9 @@ def _head(service: Json) -> tuple[str, ...]:
 
 
 def _ttl(service: Json) -> str:
-    if not service.get("ttl_min"):
+    if not service["definition"]["ttl_min"]:
         return f"ttl {service['ttl']}"
-    return f"ttl {service['ttl_now']} ({service['ttl_min']} to {service['ttl']})"
+    return f"ttl {service['ttl_now']} ({service['definition']['ttl_min']} to {service['ttl']})"
 
 
 _WIDE_COLUMNS = (

@@ -20,51 +20,12 @@ from node.addresses import (
     parse_url,
 )
 from node.config.secret import Secret, parse_secret
-from node.health.flap_damping import Failback, FlapLimit, read_failback
-from node.health.service import canonical_address
 from node.state.token_scopes import read_scope
 from node.validation import Model, Parse, Require
 from node.zone.grant import Grant, grant_from_text
 from node.zone.name import Name, from_text, to_text
 
-_DURATION_MS = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
-_NUMBER_AND_UNIT = re.compile(r"([0-9]{1,12})(?:\.([0-9]{1,6}))? ?([A-Za-z%]*)")
-
-DURATION_MS_MAX = 366 * 86_400_000
-
-
-def parse_duration_ms(text: str) -> int:
-    """Parse ``250ms``, ``1.5s``, ``2m``, ``1h`` or ``7d``. Raises ``ValueError``."""
-    amount = _scaled(text, _DURATION_MS)
-    if amount is None:
-        raise ValueError(f'{text!r} is not a duration; write "250ms", "5s", "2m", "1h" or "7d"')
-    if amount > DURATION_MS_MAX:
-        raise ValueError(f"{text!r} is longer than a year")
-    return amount
-
-
-def parse_percent(text: str) -> int:
-    """Parse ``50%`` as 50. Raises ``ValueError``."""
-    amount = _scaled(text, {"%": 1})
-    if amount is None or amount > 100:
-        raise ValueError(f'{text!r} is not a percentage; write a whole number from "0%" to "100%"')
-    return amount
-
-
-def _scaled(text: str, scales: dict[str, int]) -> int | None:
-    """Return number times unit, None for an unknown unit or a fraction."""
-    match = _NUMBER_AND_UNIT.fullmatch(text)
-    if match is None or match[3] not in scales:
-        return None
-    decimals = match[2] or ""
-    scaled = int(match[1] + decimals) * scales[match[3]]
-    whole, rest = divmod(scaled, 10 ** len(decimals))
-    return None if rest else whole
-
-
-WORD = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9._-]{0,61}[A-Za-z0-9])?")
 ADDRESS_PLACEHOLDER = "{address}"
-LABEL_CHARACTERS_MAX = 64
 
 
 class Table(Model, forbid_unknown_fields=True):
@@ -74,16 +35,6 @@ class Table(Model, forbid_unknown_fields=True):
 def default_text(default: object) -> Any:
     """Return a default in the form of the file; it is parsed like a given value."""
     return field(default=tuple(default) if isinstance(default, list) else default)
-
-
-def _word(text: str) -> None:
-    if not WORD.fullmatch(text):
-        raise ValueError(f"{text!r} is not a valid name; use up to 63 letters, digits, dots and hyphens")
-
-
-def _label(text: str) -> None:
-    if len(text) > LABEL_CHARACTERS_MAX or not text.isprintable():
-        raise ValueError(f"must be at most {LABEL_CHARACTERS_MAX} printable characters")
 
 
 def _file_path(text: str) -> Path:
@@ -161,11 +112,7 @@ def _prefix(text: str) -> None:
         raise ValueError(f'{text!r} is not a valid prefix; write "rrdnsd" or "dns.prod"')
 
 
-Word = Annotated[str, Require(_word)]
-"""The name of a node, a push target, a token."""
-Label = Annotated[str, Require(_label)]
 KeyName = Annotated[str, Parse(parse_key_name)]
-IpAddress = Annotated[str, Parse(canonical_address)]
 NodeAddress = Annotated[str, Parse(parse_node_address)]
 BindAddress = Annotated[str, Parse(_bind_address)]
 ListenAddress = Annotated[str, Parse(_listen_address)]
@@ -179,26 +126,19 @@ ApiUrl = Annotated[str, Parse(parse_url)]
 HttpsUrl = Annotated[str, Parse(_https_url)]
 """As ``ApiUrl``, without TLS only on loopback."""
 Ttl = Annotated[int, Meta(ge=1, le=604_800)]
-Count = Annotated[int, Meta(ge=1, le=100)]
 
 if TYPE_CHECKING:  # the type after parsing
-    DomainName: TypeAlias = Name
     Contact: TypeAlias = Name
     FilePath: TypeAlias = Path
     SecretText: TypeAlias = Secret
     KeyFile: TypeAlias = Secret
     WebhookUrl: TypeAlias = str | Secret
-    DurationMs: TypeAlias = int
-    Percent: TypeAlias = int
 else:
-    DomainName = Annotated[str, Parse(from_text)]
     Contact = Annotated[str, Parse(_contact)]
     FilePath = Annotated[str, Parse(_file_path)]
     SecretText = Annotated[str, Parse(parse_secret)]
     KeyFile = Annotated[str, Parse(_key_file)]
     WebhookUrl = Annotated[str, Parse(_webhook_url)]
-    DurationMs = Annotated[str, Parse(parse_duration_ms)]
-    Percent = Annotated[str, Parse(parse_percent)]
 
 _KEY = "key:"
 
@@ -289,37 +229,3 @@ else:
     GrantEntry = Annotated[str, Parse(_grant)]
     Off = Annotated[bool, Parse(_off)]
     """``false`` in place of a table."""
-
-
-class FlapLimitTable(Table):
-    """``flap_limit``: an endpoint that changes more often is withdrawn until it is stable."""
-
-    changes: Annotated[int, Meta(ge=2, le=100)] = 6
-    per: DurationMs = default_text("10m")
-    hold: DurationMs = default_text("5m")
-
-    def limit(self) -> FlapLimit | None:
-        """Return the limit, None for ``flap_limit = false``."""
-        return FlapLimit(self.changes, self.per, self.hold) if self.changes else None
-
-
-_NO_LIMIT = FlapLimitTable(changes=0, per=0, hold=0)
-
-
-def _no_limit(value: bool) -> FlapLimitTable:
-    _off(value)
-    return _NO_LIMIT
-
-
-def _failback(text: str) -> Failback:
-    return read_failback(text, None if text in ("auto", "manual") else parse_duration_ms(text))
-
-
-if TYPE_CHECKING:  # the type after parsing
-    NoFlapLimit: TypeAlias = FlapLimitTable
-    FailbackText: TypeAlias = Failback
-else:
-    NoFlapLimit = Annotated[bool, Parse(_no_limit)]
-    """``false``: no limit, whatever [health] has."""
-    FailbackText = Annotated[str, Parse(_failback)]
-    """``auto``, ``manual`` or a duration."""

@@ -14,7 +14,6 @@ from node.config.schema import (
     DnsTable,
     EgressTable,
     EncryptionTable,
-    HealthTable,
     LogTable,
     NotifyTable,
     RaftTable,
@@ -24,7 +23,7 @@ from node.config.schema import (
     ZoneDnssecTable,
 )
 from node.config.secret import Secret
-from node.health.service import Service
+from node.health.service import Service, ServiceDefaults
 from node.state.class_types import ClientClass
 from node.state.command import Member, PutZone, Seed
 from node.state.command_types import Target
@@ -74,7 +73,7 @@ class Config:
     raft: RaftTable
     dns: DnsTable
     encryption: EncryptionTable
-    health: HealthTable
+    service_defaults: ServiceDefaults
     checks: ChecksTable
     egress: EgressTable
     api: ApiTable

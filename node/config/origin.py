@@ -5,24 +5,20 @@ from dataclasses import dataclass
 from typing import Annotated, Any, Literal, get_args, get_origin
 from urllib.parse import urlsplit
 
-from msgspec import NODEFAULT
-from msgspec.structs import FieldInfo, fields
-
 from node.config import rrdnsd
 from node.config.errors import path_text
 from node.config.model import Config, NodeSource
-from node.config.parse import Source, models_in, parse_toml
+from node.config.parse import Source, parse_toml
 from node.config.schema import Root
 from node.config.toml import Index, toml_value
 from node.config.toml import Path as KeyPath
-from node.health.check import HIDDEN, SCHEMES, BadCheck, describe_check, public_check, read_check
+from node.fields import HIDDEN, Field, keys_of
+from node.health.check import hide_path
+from node.health.service import Service, ServiceDefaults
 from node.validation import Model, Parse, Require
 
 _LOG_VARIABLES: dict[KeyPath, str] = {("log", "level"): "QDNS_LOG_LEVEL", ("log", "format"): "QDNS_LOG_FORMAT"}
-_CHECK_KEYS = frozenset({"healthcheck", "parts", "url", "tcp", "dns", "udp", "grpc", "tls"})
 OriginKind = Literal["default", "file", "environment", "flag"]
-_PUBLIC_TEXTS = frozenset({"host", "method", "records", "service", "user"})
-"""Keys with free text that is never a secret; other free texts are hidden."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,11 +62,13 @@ class _Dump:
         self.index = index
 
     def table(self, model: type[Model], given: Mapping[str, Any], path: KeyPath) -> Iterator[Origin]:
-        for field in fields(model):
+        for field in keys_of(model).values():
+            if model is Service and field.name in keys_of(ServiceDefaults) and field.name not in given:
+                continue  # the value is listed under [health] or [dns]
             yield from self._key(field, given.get(field.name), (*path, field.name))
 
-    def _key(self, field: FieldInfo, value: Any, path: KeyPath) -> Iterator[Origin]:
-        inner = next(models_in(field.type), None)
+    def _key(self, field: Field, value: Any, path: KeyPath) -> Iterator[Origin]:
+        inner = field.nested
         variable = _LOG_VARIABLES.get(path, "")
         if variable and self.environ.get(variable):
             yield Origin(path_text(path), toml_value(self.environ[variable]), "environment", variable)
@@ -84,53 +82,48 @@ class _Dump:
                     yield self._from_file(field, each, (*path, number))
         elif value is not None:
             yield self._from_file(field, value, path)
-        elif inner is not None and field.default_factory is dict and get_origin(field.type) is not dict:
+        elif (
+            inner is not None and field.default == {} and get_origin(get_args(field.annotation)[0]) is not dict
+        ):
             yield from self.table(inner, {}, path)
-        elif not field.required:
+        elif not field.is_required:
             yield from self._default(field, path)
 
-    def _from_file(self, field: FieldInfo, value: Any, path: KeyPath) -> Origin:
+    def _from_file(self, field: Field, value: Any, path: KeyPath) -> Origin:
         span = self.index.value_span(rrdnsd.json_path(path) if self.config.is_rrdnsd else path)
         where = f"{self.file}:{self.index.position(span.start)[0]}" if span else self.file
-        return Origin(path_text(path), toml_value(_public(field, value, path)), "file", where)
+        return Origin(path_text(path), toml_value(_public(field, value)), "file", where)
 
-    def _default(self, field: FieldInfo, path: KeyPath) -> Iterator[Origin]:
-        value = field.default_factory() if field.default is NODEFAULT else field.default
-        value = _derived_default(self.config, path) if value is None else value
+    def _default(self, field: Field, path: KeyPath) -> Iterator[Origin]:
+        value = _derived_default(self.config, path) if field.default is None else field.default
         if value is not None:
             yield Origin(
                 path_text(path), toml_value(list(value) if isinstance(value, tuple) else value), "default"
             )
 
 
-def _public(field: FieldInfo, value: Any, path: KeyPath) -> Any:
+def _public(field: Field, value: Any) -> Any:
     """Return a value without secrets. Texts with a checked form are public: of a secret they are a reference."""
     if isinstance(value, list):
-        return [_public(field, each, path) for each in value]
+        return [_public(field, each) for each in value]
     if isinstance(value, dict):
         return dict.fromkeys(value, HIDDEN)
     if not isinstance(value, str):
         return value
-    if "healthcheck" in path and field.name in _CHECK_KEYS:
-        return _public_check_text(value, field.name)
+    if field.key.public:
+        return value
+    if field.key.hide is not None or field.name in ("healthcheck", "parts"):
+        return hide_path(value)
     if field.name == "url" and "://" in value:  # the path of a webhook URL is often a secret
         parts = urlsplit(value)
         return f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}/..."
-    return HIDDEN if _is_free_text(field.type) and field.name not in _PUBLIC_TEXTS else value
+    return HIDDEN if _is_free_text(field.annotation) else value
 
 
 def _is_free_text(kind: Any) -> bool:
     if get_origin(kind) is Annotated and any(isinstance(mark, Parse | Require) for mark in get_args(kind)):
         return False
     return kind is str or any(map(_is_free_text, get_args(kind)))
-
-
-def _public_check_text(text: str, key: str) -> str:
-    try:
-        check = read_check(text, key if key in SCHEMES else "tcp")
-    except BadCheck:
-        return HIDDEN
-    return text if public_check(check) == check else describe_check(check)
 
 
 def _derived_default(config: Config, path: KeyPath) -> Any:

@@ -5,7 +5,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar, cast, get_args
+from typing import Any, TypeVar, cast
 
 import tomli
 
@@ -170,14 +170,8 @@ def _diagnostic(fault: validation.Fault) -> Diagnostic:
         key = path[-1]
         message = f'missing required key "{key}"{where}'
         return Diagnostic(message, fault.code, path=path, suggestion=f"add: {key} = ...")
+    if fault.code == "bad-healthcheck":
+        return Diagnostic(fault.message, fault.code, path=path, suggestion=fault.hint)
     message = f"{path_text(path)}: {fault.message}".replace("an object", "a table")
-    suggestion = did_you_mean(str(fault.given), map(str, fault.known)) if fault.known else ""
+    suggestion = did_you_mean(str(fault.given), map(str, fault.known)) if fault.known else fault.hint
     return Diagnostic(message, fault.code, path=path, suggestion=suggestion)
-
-
-def models_in(kind: Any) -> Iterator[type[Model]]:
-    """Yield the tables in a type annotation."""
-    if isinstance(kind, type) and issubclass(kind, Model):
-        yield kind
-    for inner in get_args(kind):
-        yield from models_in(inner)

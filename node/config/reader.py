@@ -16,7 +16,7 @@ from node.config.fields import Table
 from node.config.model import Config, Node, NodeSource
 from node.config.nodes import UnknownNode, build_nodes, check_nodes, choose, default_data_dir
 from node.config.parse import Draft, Source, find, normalize_newlines, parse_toml, read
-from node.config.schema import Root, ServiceTable, ZoneTable
+from node.config.schema import Root, ZoneTable, service_defaults
 from node.config.secret import NODE_PLACEHOLDER, Secret
 from node.config.services import build_services
 from node.config.toml import Index
@@ -95,7 +95,7 @@ def load_source(
         raft=root.raft,
         dns=root.dns,
         encryption=root.encryption,
-        health=root.health,
+        service_defaults=service_defaults(root.health, root.dns),
         checks=root.checks,
         egress=root.egress,
         api=root.api,
@@ -180,7 +180,7 @@ def localized(value: T, base: Path, node: str) -> T:
         changed = base / str(value).replace(NODE_PLACEHOLDER, node)
     elif isinstance(value, Secret):
         changed = value.localized(base, node)
-    elif isinstance(value, Table) and not isinstance(value, ZoneTable | ServiceTable):
+    elif isinstance(value, Table) and not isinstance(value, ZoneTable):
         fields = {key: localized(getattr(value, key), base, node) for key in value.__struct_fields__}
         changed = msgspec.structs.replace(value, **fields)
     elif isinstance(value, list):

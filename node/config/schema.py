@@ -3,7 +3,6 @@
 ``rules`` has the rules between keys. Defaults have the form of the file, so that they can be shown.
 """
 
-import json
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Annotated, Any, Literal, TypeAlias
 from urllib.parse import urlsplit
@@ -12,7 +11,6 @@ import msgspec
 from msgspec import Meta, field
 
 from node.addresses import parse_server, parse_url
-from node.config.check_tables import CheckTable, ShortCheck
 from node.config.errors import did_you_mean
 from node.config.fields import (
     AllowedEntry,
@@ -21,25 +19,16 @@ from node.config.fields import (
     BindAddress,
     ClientNetwork,
     Contact,
-    Count,
-    DomainName,
-    DurationMs,
-    FailbackText,
     FilePath,
-    FlapLimitTable,
     GrantEntry,
     HostPort,
     HttpsUrl,
-    IpAddress,
     KeyFile,
     KeyName,
-    Label,
     ListenAddress,
     NetworkEntry,
     NodeAddress,
-    NoFlapLimit,
     Off,
-    Percent,
     ScopeText,
     SecondaryEntry,
     SecretText,
@@ -48,23 +37,19 @@ from node.config.fields import (
     Table,
     Ttl,
     WebhookUrl,
-    Word,
     default_text,
 )
+from node.field_types import Duration, Label, Percent, Word
+from node.fields import Key, json_schemas
 from node.health.check import CredentialScope
-from node.health.service import ENDPOINTS_MAX, FALLBACKS_MAX, TAGS_MAX, WhenDown, canonical_address
-from node.health.verdict import Rule, read_rule
+from node.health.service import HealthSettings, Service, ServiceDefaults
 from node.logs import LogFormat, LogLevel
 from node.notify.notification import NAMES, Severity, matches
 from node.state.target_types import TARGET_TYPES, TargetType
-from node.validation import Listed, Parse, Require
+from node.validation import Faults, Listed, Parse, Require, read
 from node.zone.catalog import read_pattern
 from node.zone.class_map import canonical_network
-
-if TYPE_CHECKING:  # the type after parsing
-    RuleText: TypeAlias = Rule
-else:
-    RuleText = Annotated[str | int, Parse(read_rule)]
+from node.zone.field_types import DomainName
 
 EVENTS_MAX = 64
 
@@ -139,22 +124,36 @@ _RECEIVER_KEYS = {
 class NotifyTable(Table):
     """[[notify]]: a receiver of notifications."""
 
-    name: Word
-    type: Literal["webhook", "chat", "script", "mail"]
-    events: Annotated[list[EventPattern], Listed, Meta(min_length=1, max_length=EVENTS_MAX)] = default_text(
-        ["*"]
-    )
-    services: Annotated[list[ServicePattern], Listed, Meta(max_length=EVENTS_MAX)] = field(default_factory=list)
-    severity: Severity = "warning"
-    url: WebhookUrl | None = None
-    secret: SecretText | None = None
-    argv: Annotated[list[Annotated[str, Meta(min_length=1)]], Meta(min_length=1, max_length=64)] | None = None
-    server: MailServer | None = None
-    tls: Literal["starttls", "implicit", "none"] = "starttls"
-    user: str | None = None
-    password: SecretText | None = None
-    sender: Mailbox | None = None
-    to: Annotated[list[Mailbox], Listed, Meta(min_length=1, max_length=32)] | None = None
+    name: Annotated[Word, Key("unique name")]
+    type: Annotated[Literal["webhook", "chat", "script", "mail"], Key("kind of notification")]
+    events: Annotated[
+        list[EventPattern],
+        Listed,
+        Meta(min_length=1, max_length=EVENTS_MAX),
+        Key("event names, with the wildcards `*` and `?`; default: all"),
+    ] = default_text(["*"])
+    services: Annotated[
+        list[ServicePattern], Listed, Meta(max_length=EVENTS_MAX), Key("names of services; default: all")
+    ] = field(default_factory=list)
+    severity: Annotated[Severity, Key("lowest severity to send")] = "warning"
+    url: Annotated[
+        WebhookUrl | None, Key("URL of a webhook, or a reference to it; for `chat` always a reference")
+    ] = None
+    secret: Annotated[SecretText | None, Key("reference to the secret that signs webhooks")] = None
+    argv: Annotated[
+        Annotated[list[Annotated[str, Meta(min_length=1)]], Meta(min_length=1, max_length=64)] | None,
+        Key("program and arguments"),
+    ] = None
+    server: Annotated[MailServer | None, Key("mail server, `HOST:PORT`")] = None
+    tls: Annotated[
+        Literal["starttls", "implicit", "none"], Key("encryption of the connection to the mail server")
+    ] = "starttls"
+    user: Annotated[str | None, Key("user name at the mail server", public=True)] = None
+    password: Annotated[SecretText | None, Key("reference to the password")] = None
+    sender: Annotated[Mailbox | None, Key("sender address")] = None
+    to: Annotated[
+        Annotated[list[Mailbox], Listed, Meta(min_length=1, max_length=32)] | None, Key("recipient addresses")
+    ] = None
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Check the keys that depend on each other."""
@@ -168,59 +167,87 @@ class NotifyTable(Table):
 class ClusterTlsTable(Table):
     """``tls`` of [cluster]: certificates between nodes; ``{node}`` is the node's name."""
 
-    ca: FilePath
-    cert: FilePath
-    key: KeyFile
-    revoked: FilePath | None = None
+    ca: Annotated[FilePath, Key("certificate of the cluster's certificate authority (CA)")]
+    cert: Annotated[FilePath, Key("certificate of this node")]
+    key: Annotated[KeyFile, Key("reference to the certificate's key")]
+    revoked: Annotated[FilePath | None, Key("file with the serial numbers of revoked certificates")] = None
 
 
 class ClusterTable(Table):
     """[cluster]: settings of all nodes."""
 
-    name: Word = "cluster"
-    secret: SecretText | None = None
-    tls: ClusterTlsTable | None = None
+    name: Annotated[Word, Key("name of the cluster; nodes refuse connections from other clusters")] = "cluster"
+    secret: Annotated[
+        SecretText | None,
+        Key(
+            "secret shared by all nodes: 32 random bytes, as from `openssl rand -hex 32`; required outside loopback without `tls`"
+        ),
+    ] = None
+    tls: Annotated[ClusterTlsTable | None, Key("certificates of the nodes, created by `qdns init`")] = None
 
 
 class NodeTable(Table):
     """[[nodes]]: one member of the cluster."""
 
-    name: Word
-    raft: NodeAddress
-    api: ApiAddress | None = None
-    site: Label = ""
-    bind: BindAddress | None = None
-    role: Literal["voter", "replica"] = "voter"
+    name: Annotated[Word, Key("unique name; letters, digits, `-` and `_`")]
+    raft: Annotated[
+        NodeAddress,
+        Key(
+            "`HOST:PORT` of Raft, as the other nodes reach it; an IP address or a [host name](operations.md#host-names)"
+        ),
+    ]
+    api: Annotated[
+        ApiAddress | None, Key("URL of the HTTP API, as other nodes, `qdns` and browsers reach it")
+    ] = None
+    site: Annotated[Label, Key("location, shown beside the node's health votes")] = ""
+    bind: Annotated[
+        BindAddress | None,
+        Key("`IP:PORT` on which Raft listens; by default `raft`, with `0.0.0.0` for a host name"),
+    ] = None
+    role: Annotated[Literal["voter", "replica"], Key("a replica serves DNS and never votes")] = "voter"
 
 
 class RaftTable(Table):
     """[raft]: the replicated log."""
 
-    data_dir: FilePath | None = None
-    snapshot_every: Annotated[int, Meta(ge=100, le=10_000_000)] = 20_000
+    data_dir: Annotated[FilePath | None, Key("data directory; `{node}` stands for the node's name")] = None
+    snapshot_every: Annotated[int, Meta(ge=100, le=10_000_000), Key("log entries between two snapshots")] = (
+        20_000
+    )
 
 
 class CertificateTable(Table):
     """A certificate and its key."""
 
-    cert: FilePath
-    key: KeyFile
+    cert: Annotated[FilePath, Key("certificate chain")]
+    key: Annotated[KeyFile, Key("reference to the certificate's key")]
 
 
 class DnsTlsTable(CertificateTable):
     """``tls`` of [dns]: PEM files, read again when they change."""
 
-    transfer_ca: FilePath | None = None
+    transfer_ca: Annotated[
+        FilePath | None,
+        Key("CA of other name servers; with it, TLS clients need a certificate and transfers need TLS"),
+    ] = None
 
 
 class RateLimitTable(Table):
     """``rate_limit`` of [dns]: limit for UDP responses to a network without cookies."""
 
-    responses_per_second: Annotated[int, Meta(ge=1, le=1_000_000)] = 50
-    slip: Annotated[int, Meta(ge=0, le=100)] = 2
-    ipv4_prefix: Annotated[int, Meta(ge=1, le=32)] = 24
-    ipv6_prefix: Annotated[int, Meta(ge=1, le=128)] = 56
-    exempt: Annotated[list[NetworkEntry], Listed] = default_text(["127.0.0.0/8", "::1"])
+    responses_per_second: Annotated[
+        int, Meta(ge=1, le=1_000_000), Key("maximum responses per second for one network")
+    ] = 50
+    slip: Annotated[
+        int,
+        Meta(ge=0, le=100),
+        Key("send every Nth limited response truncated, so that clients retry over TCP; `0`: drop all"),
+    ] = 2
+    ipv4_prefix: Annotated[int, Meta(ge=1, le=32), Key("prefix length of one IPv4 network")] = 24
+    ipv6_prefix: Annotated[int, Meta(ge=1, le=128), Key("prefix length of one IPv6 network")] = 56
+    exempt: Annotated[list[NetworkEntry], Listed, Key("networks without a limit")] = default_text(
+        ["127.0.0.0/8", "::1"]
+    )
 
 
 _PRIVATE = ["127.0.0.0/8", "10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "::1", "fc00::/7"]
@@ -229,39 +256,102 @@ _PRIVATE = ["127.0.0.0/8", "10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "::1
 class DnsTable(Table):
     """[dns]: the DNS server."""
 
-    listen: Annotated[list[ListenAddress], Listed] | None = None
-    tls_listen: Annotated[list[ListenAddress], Listed] = field(default_factory=list)
-    tls: DnsTlsTable | None = None
-    default_ttl: Ttl = 5
-    udp_payload: Annotated[int, Meta(ge=512, le=4096)] = 1232
-    nsid: Label = "{node}"
-    version: Label = ""
-    client_subnet: bool = False
-    cookies: bool = True
-    cookie_secret: Annotated[list[SecretText], Listed, Meta(max_length=3)] = field(default_factory=list)
-    rate_limit: Off | RateLimitTable = default_text({})
-    allow_transfer: Annotated[list[AllowedEntry], Listed] = default_text(["127.0.0.0/8", "::1"])
-    allow_update: Annotated[list[AllowedEntry], Listed] | None = None
-    also_notify: Annotated[list[SecondaryEntry], Listed, Meta(max_length=256)] = field(default_factory=list)
-    serve_stale_for: DurationMs | None = None
-    udp_workers: Annotated[int, Meta(ge=0, le=64)] | Literal["auto"] = "auto"
-    reader: Literal["auto", "python", "native"] = "auto"
-    forward: Annotated[list[ServerAddress], Listed, Meta(max_length=8)] = field(default_factory=list)
-    forward_for: Annotated[list[ClientNetwork], Listed] = default_text(_PRIVATE)
+    listen: Annotated[
+        Annotated[list[ListenAddress], Listed] | None,
+        Key(
+            "addresses for UDP and TCP; `{address}` stands for the IP address in the node's `raft`; with a host name there, for that of `bind`"
+        ),
+    ] = None
+    tls_listen: Annotated[list[ListenAddress], Listed, Key("addresses for DNS over TLS (RFC 7858)")] = field(
+        default_factory=list
+    )
+    tls: Annotated[DnsTlsTable | None, Key("certificate for DNS over TLS")] = None
+    default_ttl: Annotated[Ttl, Key("TTL of services without their own TTL, in seconds")] = (
+        ServiceDefaults().ttl
+    )
+    udp_payload: Annotated[int, Meta(ge=512, le=4096), Key("maximum size of a response over UDP, in bytes")] = (
+        1232
+    )
+    nsid: Annotated[Label, Key("server identifier for clients that request it (RFC 5001)")] = "{node}"
+    version: Annotated[Label, Key("response to `version.bind CH TXT`; empty: refused")] = ""
+    client_subnet: Annotated[
+        bool, Key("EDNS Client Subnet (RFC 7871) decides about the [class of a client](classes.md)")
+    ] = False
+    cookies: Annotated[bool, Key("DNS cookies (RFC 7873, RFC 9018)")] = True
+    cookie_secret: Annotated[
+        list[SecretText],
+        Listed,
+        Meta(max_length=3),
+        Key(
+            "references to cookie secrets shared with other servers, newest first; default: derived from the cluster's secret, changed daily"
+        ),
+    ] = field(default_factory=list)
+    rate_limit: Annotated[Off | RateLimitTable, Key("response rate limit over UDP; `false`: none")] = (
+        default_text({})
+    )
+    allow_transfer: Annotated[
+        list[AllowedEntry], Listed, Key("networks and `key:NAME` that may transfer zones; one match is enough")
+    ] = default_text(["127.0.0.0/8", "::1"])
+    allow_update: Annotated[
+        Annotated[list[AllowedEntry], Listed] | None,
+        Key(
+            "networks and `key:NAME` that may send updates; if both are listed, both must match. Default: every key with a `grant`"
+        ),
+    ] = None
+    also_notify: Annotated[
+        list[SecondaryEntry],
+        Listed,
+        Meta(max_length=256),
+        Key("secondaries to notify of changes: `ADDRESS` or `ADDRESS key:NAME`"),
+    ] = field(default_factory=list)
+    serve_stale_for: Annotated[
+        Duration | None, Key("time a node without a majority continues to answer; default: no limit")
+    ] = None
+    udp_workers: Annotated[
+        Annotated[int, Meta(ge=0, le=64)] | Literal["auto"],
+        Key("number of worker processes for queries over UDP; `0`: the main process answers"),
+    ] = "auto"
+    reader: Annotated[
+        Literal["auto", "python", "native"],
+        Key("answer lookup of the workers: compiled (`native`) or Python; `auto`: compiled if available"),
+    ] = "auto"
+    forward: Annotated[
+        list[ServerAddress],
+        Listed,
+        Meta(max_length=8),
+        Key("resolvers for names outside the cluster's zones; default: such queries are refused"),
+    ] = field(default_factory=list)
+    forward_for: Annotated[list[ClientNetwork], Listed, Key("networks whose queries are forwarded")] = (
+        default_text(_PRIVATE)
+    )
 
 
 class EncryptionTable(Table):
     """[encryption]: secrets that encrypt other secrets in the replicated data."""
 
-    secret: Annotated[list[SecretText], Listed, Meta(max_length=3)] = field(default_factory=list)
+    secret: Annotated[
+        list[SecretText],
+        Listed,
+        Meta(max_length=3),
+        Key(
+            "references to the secrets of all nodes, newest first, at least 32 bytes; they encrypt secrets in the replicated data, such as the keys of signed zones"
+        ),
+    ] = field(default_factory=list)
 
 
 class ZoneDnssecTable(Table):
     """``dnssec`` of a zone; ``true`` is short for an empty table."""
 
-    nsec3: bool = False
-    algorithm: Literal["p256", "ed25519"] = "p256"
-    parent_servers: Annotated[list[ServerAddress], Listed, Meta(max_length=16)] = field(default_factory=list)
+    nsec3: Annotated[bool, Key("deny names with NSEC3 instead of NSEC")] = False
+    algorithm: Annotated[Literal["p256", "ed25519"], Key("algorithm of the key: ECDSA P-256 or Ed25519")] = (
+        "p256"
+    )
+    parent_servers: Annotated[
+        list[ServerAddress],
+        Listed,
+        Meta(max_length=16),
+        Key("servers that have the DS of the zone; default: the name servers of the parent zone"),
+    ] = field(default_factory=list)
 
 
 if TYPE_CHECKING:
@@ -273,18 +363,32 @@ else:
 class ZoneTable(Table):
     """[[zones]]: a zone that an empty cluster is seeded with."""
 
-    name: DomainName
-    nameservers: Annotated[list[DomainName], Meta(min_length=1, max_length=32)] | None = None
-    contact: Contact | None = None
-    default_ttl: Ttl | None = None
-    negative_ttl: Ttl | None = None
-    records: str | None = None
-    file: FilePath | None = None
-    dnssec: IsSigned | ZoneDnssecTable = default_text(False)
-    primary: Annotated[list[Annotated[str, Require(parse_server)]], Listed] = field(default_factory=list)
-    tsig: KeyName | None = None
-    tls: str | None = None
-    catalog: bool = False
+    name: Annotated[DomainName, Key("name of the zone")]
+    nameservers: Annotated[
+        Annotated[list[DomainName], Meta(min_length=1, max_length=32)] | None,
+        Key("NS records of the zone; default: the nodes in this file"),
+    ] = None
+    contact: Annotated[Contact | None, Key("mailbox in the SOA record, as a name or an e-mail address")] = None
+    default_ttl: Annotated[
+        Ttl | None, Key("TTL of records without their own TTL, in seconds; default: 3600")
+    ] = None
+    negative_ttl: Annotated[Ttl | None, Key("time resolvers may cache negative responses, in seconds")] = None
+    records: Annotated[
+        str | None, Key("records in zone file syntax, names relative to the zone", public=True)
+    ] = None
+    file: Annotated[FilePath | None, Key("zone file; replaces `records`")] = None
+    dnssec: Annotated[
+        IsSigned | ZoneDnssecTable,
+        Key("sign the zone, also if the cluster is not empty; see [DNSSEC](dnssec.md)"),
+    ] = default_text(False)
+    primary: Annotated[
+        list[Annotated[str, Require(parse_server)]],
+        Listed,
+        Key("servers to transfer the zone from; see [secondary zones](secondaries.md#secondary-zones)"),
+    ] = field(default_factory=list)
+    tsig: Annotated[KeyName | None, Key("key for transfers from the primaries")] = None
+    tls: Annotated[str | None, Key("name in the primaries' certificates; with it, transfers use TLS")] = None
+    catalog: Annotated[bool, Key("the zone is a catalog, and its members come from the same primaries")] = False
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Check that the records are in one place."""
@@ -318,90 +422,55 @@ ZonePattern = Annotated[str, Parse(read_pattern)]
 class CatalogTable(Table):
     """[[catalogs]]: a catalog zone, which tells secondaries which zones to serve."""
 
-    name: DomainName
-    zones: Annotated[list[ZonePattern], Listed] = default_text(["*"])
-    group: dict[ZonePattern, str] = field(default_factory=dict)
-    secondaries: Annotated[list[ServerAddress], Listed] = field(default_factory=list)
-
-
-class HealthTable(Table):
-    """[health]: defaults of services."""
-
-    interval: DurationMs = default_text("2s")
-    timeout: DurationMs = default_text("1s")
-    recheck: DurationMs = default_text("500ms")
-    rise: Count = 2
-    fall: Count = 3
-    fail_open: Percent = default_text("50%")
-    rule: RuleText = default_text("majority")
-    flap_limit: FlapLimitTable | None = None
-    failback: FailbackText = default_text("auto")
-
-
-class EndpointTable(Table):
-    """An endpoint; a string is short for ``address``."""
-
-    address: IpAddress
-    name: Label = ""
-    priority: Annotated[int, Meta(ge=1, le=1000)] | None = None
-    weight: Annotated[int, Meta(ge=0, lt=2**20)] = 1
-    probe_from: Annotated[list[Word], Listed] = field(default_factory=list)
-    probe_address: Annotated[str, Parse(lambda text: text and canonical_address(text))] = ""
-    site: Label = ""
-    tags: Annotated[list[Word], Listed, Meta(max_length=TAGS_MAX)] = field(default_factory=list)
-
-
-if TYPE_CHECKING:
-    ShortEndpoint: TypeAlias = EndpointTable
-else:
-    ShortEndpoint = Annotated[str, Parse(lambda text: EndpointTable(address=canonical_address(text)))]
-
-
-class ServiceTable(Table, kw_only=True):
-    """[[services]]: a name with health-checked addresses."""
-
-    fqdn: DomainName
-    zone: DomainName | None = None
-    ttl: Ttl | None = None
-    mode: Literal["active-active", "active-standby"] = "active-active"
-    interval: DurationMs | None = None
-    timeout: DurationMs | None = None
-    recheck: DurationMs | None = None
-    rise: Count | None = None
-    fall: Count | None = None
-    fail_open: Percent | None = None
-    rule: RuleText | None = None
-    min_voters: Annotated[int, Meta(ge=0, le=99)] = 0
-    when_down: WhenDown = "auto"
-    fallback: Annotated[list[IpAddress], Listed, Meta(max_length=FALLBACKS_MAX)] = field(default_factory=list)
-    min_up: Annotated[int, Meta(ge=0, le=ENDPOINTS_MAX)] = 0
-    max_answers: Annotated[int, Meta(ge=0, le=ENDPOINTS_MAX)] = 0
-    flap_limit: NoFlapLimit | FlapLimitTable | None = None
-    failback: FailbackText | None = None
-    ttl_min: Annotated[int, Meta(ge=0, le=604_800)] = 0
-    separate_families: bool = False
-    selection: Literal["all", "weighted", "weighted-one", "sticky", "site", "nearest"] = "all"
-    healthcheck: ShortCheck | CheckTable
-    endpoints: list[ShortEndpoint | EndpointTable]
+    name: Annotated[DomainName, Key("name of the catalog zone; see [secondaries](secondaries.md)")]
+    zones: Annotated[
+        list[ZonePattern],
+        Listed,
+        Key("patterns of the members' names; `!` excludes, and the last match decides"),
+    ] = default_text(["*"])
+    group: Annotated[dict[ZonePattern, str], Key("groups of members, by pattern")] = field(default_factory=dict)
+    secondaries: Annotated[
+        list[ServerAddress], Listed, Key("servers that get NOTIFY for the catalog and its members")
+    ] = field(default_factory=list)
 
 
 class ExecTable(Table):
     """[checks.exec.NAME]: a command for exec checks; exit code 0 is up, the first line of output is the evidence."""
 
-    argv: Annotated[list[Annotated[str, Meta(min_length=1)]], Meta(min_length=1, max_length=64)]
-    networks: Annotated[list[NetworkEntry], Listed] = field(default_factory=list)
+    argv: Annotated[
+        list[Annotated[str, Meta(min_length=1)]],
+        Meta(min_length=1, max_length=64),
+        Key("program and arguments, run without a shell; the environment has `QDNS_ADDRESS` and `QDNS_NAME`"),
+    ]
+    networks: Annotated[
+        list[NetworkEntry],
+        Listed,
+        Key("the only addresses that it checks; default: any, but only in checks of administrators"),
+    ] = field(default_factory=list)
 
 
 class CredentialsTable(Table):
     """[checks.credentials.NAME]: a password, token or client certificate for checks."""
 
-    services: Annotated[list[ServicePattern], Listed, Meta(min_length=1, max_length=EVENTS_MAX)]
-    user: Annotated[str, Meta(pattern=r"^[^:]+$")] | None = None
-    password: SecretText | None = None
-    token: SecretText | None = None
-    cert: FilePath | None = None
-    key: KeyFile | None = None
-    networks: Annotated[list[NetworkEntry], Listed] = field(default_factory=list)
+    services: Annotated[
+        list[ServicePattern],
+        Listed,
+        Meta(min_length=1, max_length=EVENTS_MAX),
+        Key("patterns of the services whose checks may use them"),
+    ]
+    user: Annotated[
+        Annotated[str, Meta(pattern=r"^[^:]+$")] | None,
+        Key("user name for HTTP Basic authentication", public=True),
+    ] = None
+    password: Annotated[SecretText | None, Key("reference to the user's password")] = None
+    token: Annotated[SecretText | None, Key("reference to a bearer token")] = None
+    cert: Annotated[FilePath | None, Key("client certificate with its chain, in PEM format")] = None
+    key: Annotated[KeyFile | None, Key("reference to the certificate's key")] = None
+    networks: Annotated[
+        list[NetworkEntry],
+        Listed,
+        Key("the only addresses that they are sent to; default: any, but only in checks of administrators"),
+    ] = field(default_factory=list)
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Check the keys that depend on each other."""
@@ -423,18 +492,44 @@ class CredentialsTable(Table):
 class ChecksTable(Table):
     """[checks]: settings for probes from this machine, never replicated."""
 
-    ca_file: FilePath | None = None
-    references: Annotated[list[ServerAddress], Listed, Meta(max_length=16)] = field(default_factory=list)
-    exec: dict[Word, ExecTable] = field(default_factory=dict)
-    credentials: dict[Word, CredentialsTable] = field(default_factory=dict)
+    ca_file: Annotated[
+        FilePath | None, Key("CA certificates for checks over TLS, in addition to the system's")
+    ] = None
+    references: Annotated[
+        list[ServerAddress],
+        Listed,
+        Meta(max_length=16),
+        Key("`ADDRESS:PORT` of servers that show whether this node has a network connection"),
+    ] = field(default_factory=list)
+    exec: Annotated[dict[Word, ExecTable], Key("programs for `exec` checks, by name")] = field(
+        default_factory=dict
+    )
+    credentials: Annotated[
+        dict[Word, CredentialsTable],
+        Key(
+            "[passwords, tokens and client certificates](health.md#passwords-and-client-certificates) for checks, by name"
+        ),
+    ] = field(default_factory=dict)
 
 
 class EgressTable(Table):
     """[egress]: where clients without the scope admin can make this node connect to."""
 
-    allow: Annotated[list[NetworkEntry], Listed] = field(default_factory=list)
-    deny: Annotated[list[NetworkEntry], Listed] = field(default_factory=list)
-    probe_share: Percent = default_text("10%")
+    allow: Annotated[
+        list[NetworkEntry],
+        Listed,
+        Key(
+            "networks that [limited clients](security.md#connections-for-limited-clients) may reach, even loopback; list the address of a node by itself"
+        ),
+    ] = field(default_factory=list)
+    deny: Annotated[
+        list[NetworkEntry],
+        Listed,
+        Key("networks that they may not reach; the longest prefix of `allow` and `deny` decides"),
+    ] = field(default_factory=list)
+    probe_share: Annotated[
+        Percent, Key("share of one processor for the checks that they define in one zone")
+    ] = 10
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Check the keys that depend on each other."""
@@ -454,19 +549,26 @@ _PUSH_KEYS = dict.fromkeys(TARGET_TYPES, "token! url") | {
 class PushTable(Table, kw_only=True):
     """[[push]]: a name server or DNS API that receives our records."""
 
-    name: Word | None = None
-    type: TargetType
-    server: ServerAddress | None = None
-    url: ApiUrl | None = None
-    token: SecretText | None = None
-    zones: Annotated[list[DomainName], Listed, Meta(min_length=1)]
-    records: Literal["services", "all"] = "services"
-    apex_ns: bool = False
-    ownership: Literal["addresses", "name"] = "addresses"
-    tsig: KeyName | None = None
-    fence: bool = False
-    min_interval: DurationMs = default_text("0s")
-    max_withdrawal: Percent = default_text("50%")
+    name: Annotated[Word | None, Key("name for display; default: type and server")] = None
+    type: Annotated[TargetType, Key("protocol or provider")]
+    server: Annotated[ServerAddress | None, Key("`ADDRESS:PORT` for `rfc2136`")] = None
+    url: Annotated[ApiUrl | None, Key("URL of the provider's API, if not the usual one")] = None
+    token: Annotated[SecretText | None, Key("reference to the provider's token")] = None
+    zones: Annotated[list[DomainName], Listed, Meta(min_length=1), Key("zones to push")]
+    records: Annotated[
+        Literal["services", "all"], Key("records to push: those of services, or whole zones", public=True)
+    ] = "services"
+    apex_ns: Annotated[bool, Key('with `records = "all"`: also push the NS records of the apex')] = False
+    ownership: Annotated[
+        Literal["addresses", "name"],
+        Key("records of a service's name that quorumdns manages at the target: its addresses, or all"),
+    ] = "addresses"
+    tsig: Annotated[KeyName | None, Key("name of the TSIG key for `rfc2136`")] = None
+    fence: Annotated[bool, Key("TXT record at the target that prevents outdated updates")] = False
+    min_interval: Annotated[Duration, Key("minimum time between two updates")] = 0
+    max_withdrawal: Annotated[
+        Percent, Key("maximum share of records to remove within a minute; more wait for `qdns push release`")
+    ] = 50
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Check the keys that depend on others."""
@@ -478,38 +580,48 @@ class PushTable(Table, kw_only=True):
 class TsigTable(Table, kw_only=True):
     """[[tsig]]: a TSIG key."""
 
-    name: KeyName
-    algorithm: Literal["hmac-sha1", "hmac-sha224", "hmac-sha256", "hmac-sha384", "hmac-sha512"] = "hmac-sha256"
-    secret: SecretText
-    grant: Annotated[list[GrantEntry], Listed] = field(default_factory=list)
-    transfer: bool = False
+    name: Annotated[KeyName, Key("name of the key, the same on both servers")]
+    algorithm: Annotated[
+        Literal["hmac-sha1", "hmac-sha224", "hmac-sha256", "hmac-sha384", "hmac-sha512"], Key("HMAC algorithm")
+    ] = "hmac-sha256"
+    secret: Annotated[SecretText, Key("reference to the secret in base64")]
+    grant: Annotated[list[GrantEntry], Listed, Key("allowed updates: `NAME-PATTERN [TYPE ...]`")] = field(
+        default_factory=list
+    )
+    transfer: Annotated[bool, Key("allow transfers of all zones, as `[dns] allow_transfer` does")] = False
 
 
 class TokenTable(Table):
     """[[api.tokens]]: a token for the HTTP API."""
 
-    name: Word
-    token: SecretText
-    scopes: Annotated[list[ScopeText], Listed, Meta(min_length=1)] = default_text(["admin"])
+    name: Annotated[Word, Key("name of the user, shown in events")]
+    token: Annotated[SecretText, Key("reference to the token")]
+    scopes: Annotated[
+        list[ScopeText], Listed, Meta(min_length=1), Key("permissions; see [HTTP API](api.md)")
+    ] = default_text(["admin"])
 
 
 class OidcRoleTable(Table):
     """[[api.oidc.roles]]: scopes for users with a claim."""
 
-    value: str
-    scopes: Annotated[list[ScopeText], Listed, Meta(min_length=1)]
-    claim: str = "groups"
+    value: Annotated[str, Key("value of the claim, with the wildcards `*` and `?`")]
+    scopes: Annotated[list[ScopeText], Listed, Meta(min_length=1), Key("permissions; see [HTTP API](api.md)")]
+    claim: Annotated[str, Key("name of the claim, for example `groups` or `email`")] = "groups"
 
 
 class OidcTable(Table):
     """[api.oidc]: log-in at an OpenID Connect provider."""
 
-    issuer: HttpsUrl
-    client_id: str
-    client_secret: SecretText
-    roles: Annotated[list[OidcRoleTable], Meta(min_length=1)]
-    user_claim: str = "preferred_username"
-    request_scope: str = "openid profile email"
+    issuer: Annotated[HttpsUrl, Key("URL of the provider")]
+    client_id: Annotated[str, Key("ID of the client that you registered there")]
+    client_secret: Annotated[SecretText, Key("reference to the secret of this client")]
+    roles: Annotated[
+        list[OidcRoleTable], Meta(min_length=1), Key("who gets which scopes; users without any cannot log in")
+    ]
+    user_claim: Annotated[str, Key("claim with the name of the user")] = "preferred_username"
+    request_scope: Annotated[str, Key("scopes to request from the provider; some need one more for groups")] = (
+        "openid profile email"
+    )
 
 
 class ApiTlsTable(CertificateTable):
@@ -518,64 +630,103 @@ class ApiTlsTable(CertificateTable):
     ``ca`` verifies the API certificates of the nodes; by default the system's CA certificates do.
     """
 
-    ca: FilePath | None = None
+    ca: Annotated[FilePath | None, Key("CA certificate that signed the nodes' API certificates")] = None
 
 
 class ApiTable(Table):
     """[api]: the HTTP API."""
 
-    listen: ListenAddress | None = None
-    socket: FilePath | None = None
-    tls: ApiTlsTable | None = None
-    tokens: list[TokenTable] = field(default_factory=list)
-    oidc: OidcTable | None = None
-    status_page: dict[str, DomainName] = field(default_factory=dict)
+    listen: Annotated[ListenAddress | None, Key("listen addresses, if different from the node's `api`")] = None
+    socket: Annotated[FilePath | None, Key("path of a Unix socket")] = None
+    tls: Annotated[ApiTlsTable | None, Key("certificate of the API")] = None
+    tokens: Annotated[
+        list[TokenTable], Key("tokens of this file, in addition to those created with `qdns token create`")
+    ] = field(default_factory=list)
+    oidc: Annotated[OidcTable | None, Key("OpenID Connect provider for the dashboard")] = None
+    status_page: Annotated[
+        dict[str, DomainName],
+        Key('services on the public page `/status`, by title: `{ "Web shop" = "www.example.org" }`'),
+    ] = field(default_factory=dict)
 
 
 class ClassTable(Table):
     """[[classes]]: clients that get the same answers."""
 
-    name: Word
-    networks: Annotated[list[Annotated[str, Parse(canonical_network)]], Listed] = field(default_factory=list)
-    sites: Annotated[list[Word], Listed] = field(default_factory=list)
+    name: Annotated[Word, Key("name of the [client class](classes.md)")]
+    networks: Annotated[
+        list[Annotated[str, Parse(canonical_network)]],
+        Listed,
+        Key("its own networks; they come before those of maps"),
+    ] = field(default_factory=list)
+    sites: Annotated[
+        list[Word], Listed, Key("sites of endpoints for the selection `nearest`, the nearest first")
+    ] = field(default_factory=list)
 
 
 class StatsdTable(Table):
     """[statsd]: a StatsD server, which gets metrics with the names of rrdnsd."""
 
-    server: HostPort
-    prefix: StatsdPrefix = ""
-    tags: Literal["none", "datadog"] = "none"
+    server: Annotated[HostPort, Key("`HOST:PORT` of the StatsD server")]
+    prefix: Annotated[StatsdPrefix, Key("prefix of all metric names")] = ""
+    tags: Annotated[Literal["none", "datadog"], Key("format of tags")] = "none"
 
 
 class LogTable(Table):
     """[log]: the log of the program."""
 
-    level: LogLevel = "info"
-    format: LogFormat = "auto"
+    level: Annotated[LogLevel, Key("lowest level to log")] = "info"
+    format: Annotated[
+        LogFormat, Key("`auto`: text on a terminal, journal fields under systemd, otherwise JSON")
+    ] = "auto"
 
 
 class Root(Table):
     """The whole file."""
 
-    cluster: ClusterTable = default_text({})
-    nodes: list[NodeTable] = field(default_factory=list)
-    raft: RaftTable = default_text({})
-    dns: DnsTable = default_text({})
-    encryption: EncryptionTable = default_text({})
-    zones: list[ZoneTable] = field(default_factory=list)
-    catalogs: list[CatalogTable] = field(default_factory=list)
-    health: HealthTable = default_text({})
-    checks: ChecksTable = default_text({})
-    egress: EgressTable = default_text({})
-    services: list[ServiceTable] = field(default_factory=list)
-    classes: list[ClassTable] = field(default_factory=list)
-    push: list[PushTable] = field(default_factory=list)
-    tsig: list[TsigTable] = field(default_factory=list)
-    api: ApiTable = default_text({})
-    notify: list[NotifyTable] = field(default_factory=list)
-    statsd: StatsdTable | None = None
-    log: LogTable = default_text({})
+    cluster: Annotated[ClusterTable, Key("settings of all nodes")] = default_text({})
+    nodes: Annotated[list[NodeTable], Key("members of the cluster")] = field(default_factory=list)
+    raft: Annotated[RaftTable, Key("the replicated log")] = default_text({})
+    dns: Annotated[DnsTable, Key("the DNS server")] = default_text({})
+    encryption: Annotated[EncryptionTable, Key("secrets that encrypt the secrets in the replicated data")] = (
+        default_text({})
+    )
+    zones: Annotated[list[ZoneTable], Key("zones")] = field(default_factory=list)
+    catalogs: Annotated[list[CatalogTable], Key("catalog zones")] = field(default_factory=list)
+    health: Annotated[HealthSettings, Key("defaults of services")] = default_text({})
+    checks: Annotated[ChecksTable, Key("settings for probes from this machine")] = default_text({})
+    egress: Annotated[EgressTable, Key("where limited clients can make this node connect to")] = default_text(
+        {}
+    )
+    services: Annotated[list[Service], Key("names with health-checked addresses")] = field(default_factory=list)
+    classes: Annotated[list[ClassTable], Key("clients that get the same answers")] = field(default_factory=list)
+    push: Annotated[list[PushTable], Key("name servers and DNS providers that receive the records")] = field(
+        default_factory=list
+    )
+    tsig: Annotated[list[TsigTable], Key("TSIG keys")] = field(default_factory=list)
+    api: Annotated[ApiTable, Key("the HTTP API")] = default_text({})
+    notify: Annotated[list[NotifyTable], Key("receivers of notifications")] = field(default_factory=list)
+    statsd: Annotated[StatsdTable | None, Key("a StatsD server")] = None
+    log: Annotated[LogTable, Key("the log of the program")] = default_text({})
+
+    @classmethod
+    def completed(cls, data: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Give the services the values of ``[health]`` and ``[dns] default_ttl``."""
+        services = data.get("services")
+        if not isinstance(services, list):
+            return data
+        # Errors in these tables are reported once, when they are read for themselves.
+        health = read(HealthSettings, data.get("health", {}), Faults()) or HealthSettings()
+        dns = read(DnsTable, data.get("dns", {}), Faults()) or DnsTable()
+        defaults = service_defaults(health, dns)
+        return {
+            **data,
+            "services": [defaults.fill(table) if isinstance(table, dict) else table for table in services],
+        }
+
+
+def service_defaults(health: HealthSettings, dns: DnsTable) -> ServiceDefaults:
+    """Return what services get for the keys that they leave out."""
+    return ServiceDefaults(**msgspec.structs.asdict(health), ttl=dns.default_ttl)
 
 
 DIALECT = "https://json-schema.org/draft/2020-12/schema"
@@ -583,11 +734,5 @@ DIALECT = "https://json-schema.org/draft/2020-12/schema"
 
 def config_schema() -> dict[str, Any]:
     """Return the JSON Schema of cluster.toml."""
-    schema = json.loads(json.dumps(msgspec.json.schema(Root)), object_hook=_allow_text)
-    return {"$schema": DIALECT, **schema, "title": "cluster.toml"}
-
-
-def _allow_text(schema: dict[str, Any]) -> dict[str, Any]:
-    """Allow a string for each list that accepts one; msgspec cannot express that."""
-    is_listed = (Listed.extra_json_schema or {}).items() <= schema.items()
-    return {**schema, "type": ["array", "string"]} if is_listed else schema
+    tables = json_schemas(Root)
+    return {"$schema": DIALECT, "$ref": "#/$defs/Root", "$defs": tables, "title": "cluster.toml"}

@@ -3,7 +3,8 @@
 import asyncio
 from dataclasses import dataclass
 
-from node.health.service import Check, Endpoint, Service
+from node.health.check import Check
+from node.health.service import Endpoint, Service
 from node.state.command import PutZone, ZoneSettings
 from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset

@@ -48,8 +48,8 @@ def compare(old: Config, new: Config) -> Difference:
         "api.tls": (old.api.tls and (old.api.tls.ca,), new.api.tls and (new.api.tls.ca,)),
         # These two decide when a silent node loses its votes; the others are copied to services.
         "health.interval": (
-            (old.health.interval, old.health.timeout),
-            (new.health.interval, new.health.timeout),
+            (old.service_defaults.interval_ms, old.service_defaults.timeout_ms),
+            (new.service_defaults.interval_ms, new.service_defaults.timeout_ms),
         ),
         "checks": (old.checks, new.checks),
         "egress": (old.egress, new.egress),

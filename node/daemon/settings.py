@@ -237,7 +237,7 @@ def node_settings(config: Config, environ: Mapping[str, str] = os.environ) -> No
 
     Raises ``StartError`` for unusable secrets and ``raft.errors.RaftError`` for unusable certificates.
     """
-    health, raft, statsd = config.health, config.raft, config.statsd
+    health, raft, statsd = config.service_defaults, config.raft, config.statsd
     found = reloaded(config, environ)
     tls = None if config.cluster.tls is None else tls_files(config.cluster.tls, environ)
     if tls is not None:
@@ -261,7 +261,7 @@ def node_settings(config: Config, environ: Mapping[str, str] = os.environ) -> No
         seed=config.seed(),
         dns=found.dns,
         leader_tasks=LeaderTaskSettings(
-            vote_lease_s=max(VOTE_LEASE_S_MIN, (3 * health.interval + health.timeout) / 1000)
+            vote_lease_s=max(VOTE_LEASE_S_MIN, (3 * health.interval_ms + health.timeout_ms) / 1000)
         ),
         api=found.api,
         api_url=config.node.api,

@@ -1,20 +1,39 @@
-"""Health checks as text, such as ``http://{}:80/health``, and the options of each kind.
+"""Health checks: their keys, their rules, and their form as a URL, such as ``http://{}:80/health``.
 
-``{}`` is the endpoint's address and must be the whole host. The configuration, the API and the command line
-all read checks here.
+``{}`` is the endpoint's address and must be the whole host.
 """
 
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from fnmatch import fnmatchcase
-from typing import Any, NamedTuple
+from typing import Annotated, Any, ClassVar, Literal, NamedTuple, Self, get_args
+from urllib.parse import quote
 
 import msgspec
 
-from node.health.service import CHECK_KINDS, PORTLESS_KINDS, Check, CheckKind, Part, check_problem
+from node.field_types import Duration, Word
+from node.fields import HIDDEN, BadKey, Inline, Key, Spec, Typed, find_problem, keys_of
+from node.validation import Require, Text
+from node.zone.field_types import NO_NAME, DomainName, RecordType
 from node.zone.name import BadName, Name, from_text, plain, to_text
 from node.zone.rrset import BadRdata, type_from_text, type_to_text
 
+PORTLESS_KINDS = ("icmp", "exec", "composite", "push")
+_TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
+"""A method or a header's name (RFC 9110 section 5.6.2)."""
+_HOST = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9._*-]+)(:[0-9]{1,5})?|[0-9A-Fa-f:.]+")
+"""A name or an address, perhaps with a port."""
+REQUEST_BODY_BYTES_MAX = 16 * 1024
+REQUEST_HEAD_CHARACTERS_MAX = 16 * 1024
+"""Of the method, path, host and headers of a check together."""
+TEXT_CHARACTERS_MAX = 64 * 1024
+STATUS_RANGES_MAX = 64
+PARTS_MAX = 8
+"""Of a composite check."""
+CheckKind = Literal["http", "https", "tcp", "tls", "dns", "udp", "icmp", "grpc", "exec", "composite", "push"]
+CHECK_KINDS: tuple[CheckKind, ...] = get_args(CheckKind)
+_DAY_MS = 86_400_000
+_URL_CHARACTERS = "".join(map(chr, range(33, 127)))
 _TEXT = re.compile(
     r"(?:(?P<scheme>[A-Za-z][A-Za-z0-9+.-]*)://)?(?P<host>\[[^\]]*\]|[^/?#:]*)(?::(?P<port>[^/?#]*))?(?P<rest>[/?#].*)?"
 )
@@ -36,22 +55,6 @@ SCHEMES: dict[str, CheckKind] = {
 EXAMPLES = 'write it like "http://{}:80/health" or "tcp://{}:5432"'
 
 
-HIDDEN = "(hidden)"
-"""Replaces a value that may be secret."""
-_PUBLIC = (
-    *(
-        "method",
-        "host",
-        "expect_status",
-        "verify",
-        "warn_expiry_days",
-        "query_name",
-        "query_type",
-        "expect_rcodes",
-    ),
-    *("tls", "grpc_service", "command", "min_passing", "lease_s", "follow_redirects", "credentials"),
-)
-"""Fields without secrets, besides kind and port."""
 _PUBLIC_WORDS = (
     "health healthz health-check healthcheck healthy live livez ready readyz alive ping status up ok"
 )
@@ -63,13 +66,271 @@ _PUBLIC_PATHS = frozenset(
 _USER_INFO = re.compile(r"//[^/\s\"]*@")
 
 
-class BadCheck(ValueError):
-    """An invalid check. ``key`` is the wrong field of ``Check``. Passwords of URLs are masked in the texts."""
+class BadCheck(BadKey):
+    """An invalid check. Passwords of URLs are masked in the texts."""
+
+    code = "bad-healthcheck"
 
     def __init__(self, message: str, key: str = "", suggestion: str = "") -> None:
-        self.key = key
-        self.suggestion = _USER_INFO.sub("//***@", suggestion)
-        super().__init__(_USER_INFO.sub("//***@", message))
+        super().__init__(_USER_INFO.sub("//***@", message), key, _USER_INFO.sub("//***@", suggestion))
+
+
+def _read_status(value: int | str) -> tuple[int, int]:
+    """Parse ``301`` or ``"200-299"``."""
+    match = re.fullmatch(r"([0-9]{3})(?:-([0-9]{3}))?", str(value))
+    if match is None:
+        raise ValueError(f'{value!r} is not an HTTP status; write 204 or "200-299"')
+    low, high = int(match[1]), int(match[2] or match[1])
+    if not 100 <= low <= high <= 599:
+        raise ValueError(f"{value!r}: HTTP status codes go from 100 to 599")
+    return low, high
+
+
+def _write_status(codes: tuple[int, int]) -> int | str:
+    low, high = codes
+    return low if low == high else f"{low}-{high}"
+
+
+def _read_min_passing(value: str | int) -> int:
+    if isinstance(value, str):
+        return 0 if value == "all" else 1
+    if not 1 <= value <= PARTS_MAX:
+        raise ValueError(f"must be all, any, or a number from 1 to {PARTS_MAX}")
+    return value
+
+
+def _require_method(text: str) -> None:
+    if not re.fullmatch(r"[A-Z][A-Z-]{0,15}", text):
+        raise ValueError("must be an HTTP method in capital letters, such as HEAD")
+
+
+def hide_path(text: str) -> str:
+    """Return the URL of a check without a path that may hold a secret; ``HIDDEN`` if it is no such URL."""
+    try:
+        check = read_check(text)
+    except BadCheck:
+        return HIDDEN
+    return text if is_public_path(check.path) else describe_check(check)
+
+
+StatusRange = Annotated[tuple[int, int], Text(_read_status, _write_status, int | str)]
+Headers = Annotated[tuple[tuple[str, str], ...], Text(lambda table: tuple(table.items()), dict, dict[str, str])]
+MinPassing = Annotated[int, Text(_read_min_passing, lambda count: count or "all", Literal["all", "any"] | int)]
+
+
+class TlsRequirements(Spec, frozen=True):
+    """``tls`` of a check: requirements for the certificate."""
+
+    verify: Annotated[bool, Key("verification of name and certificate chain", public=True)] = True
+    warn_expiry_ms: Annotated[
+        Duration,
+        Key(
+            "time before the certificate expires from which to warn; `0s`: never",
+            name="warn_expiry",
+            public=True,
+        ),
+    ] = 0
+
+
+class Check(Spec, frozen=True):
+    """How to probe an endpoint; intervals and timeouts belong to the service. A text is short for ``url`` or ``tcp``."""
+
+    # Exactly one of these keys, or ``parts``, says what is probed.
+    url: ClassVar[
+        Annotated[
+            str, Key("URL of any kind of check, such as `https://{}:443/health`", hide=hide_path, option=None)
+        ]
+    ]
+    tcp: ClassVar[
+        Annotated[str, Key("`{}:PORT`; passes if the connection is accepted", hide=hide_path, option=None)]
+    ]
+    dns: ClassVar[Annotated[str, Key("`{}:PORT` of a name server", hide=hide_path, option=None)]]
+    udp: ClassVar[Annotated[str, Key("`{}:PORT` of a UDP server", hide=hide_path, option=None)]]
+    grpc: ClassVar[
+        Annotated[str, Key("`{}:PORT` of a server with the gRPC health service", hide=hide_path, option=None)]
+    ]
+    icmp: ClassVar[Annotated[bool, Key("ping", option=None, public=True)]]
+    exec: ClassVar[Annotated[Word, Key("name of a program in `[checks.exec]`", option=None, public=True)]]
+    tls_key: ClassVar[
+        Annotated[
+            str | TlsRequirements,
+            Key(
+                "`{}:PORT` of a TLS server, or requirements for the certificate",
+                name="tls",
+                hide=hide_path,
+                option=None,
+            ),
+        ]
+    ]
+
+    kind: CheckKind
+    port: int
+    """0 where the kind has none: icmp, exec, composite, push."""
+    path: str = "/"
+    method: Annotated[str, Require(_require_method), Typed("METHOD"), Key("HTTP method", public=True)] = "GET"
+    host: Annotated[
+        str, Typed("NAME"), Key("name for the `Host` header and TLS; default: the service's name", public=True)
+    ] = ""
+    expect_status: Annotated[
+        tuple[StatusRange, ...],
+        Typed("CODES"),
+        Key("accepted HTTP status codes", min_length=1, max_length=STATUS_RANGES_MAX, public=True),
+    ] = ((200, 399),)
+    expect_body: Annotated[
+        str,
+        Typed("PATTERN"),
+        Key("regular expression that must match the body", max_length=TEXT_CHARACTERS_MAX),
+    ] = ""
+    """Searched in the first 256 KiB of the body."""
+    headers: Annotated[Headers, Key("additional HTTP headers", option=None)] = ()
+    verify: Annotated[bool, Key("verification of the certificate", public=True)] = True
+    send: Annotated[str, Key("data to send over TCP or UDP", max_length=TEXT_CHARACTERS_MAX)] = ""
+    expect: Annotated[
+        str, Key("text that the response must contain; for `dns`, a record", max_length=TEXT_CHARACTERS_MAX)
+    ] = ""
+    warn_expiry_days: int = 0
+    """Days before the certificate expires from which to warn (https, tls); 0 for never."""
+    query_name: Annotated[
+        DomainName, Key("name in the DNS query; default: the service's name", option=None, public=True)
+    ] = NO_NAME
+    query_type: Annotated[
+        RecordType, Key("type in the DNS query", ge=1, le=65_535, option=None, public=True)
+    ] = 1
+    expect_rcodes: Annotated[
+        tuple[int, ...], Typed("RCODE"), Key("accepted DNS response codes", min_length=1, public=True)
+    ] = (0,)
+    tls: bool = False
+    """Whether grpc goes over TLS."""
+    grpc_service: Annotated[str, Key("name of the gRPC service", name="service", option=None, public=True)] = ""
+    command: str = ""
+    """Name of a command in each node's configuration (exec)."""
+    parts: Annotated[tuple["Part", ...], Key("several checks in one", max_length=PARTS_MAX, option=None)] = ()
+    min_passing: Annotated[
+        MinPassing, Key("number of parts that must pass: `all`, `any` or a number", option=None, public=True)
+    ] = 0
+    """0 stands for all."""
+    lease_s: int = 60
+    """Seconds for which a heartbeat counts (push)."""
+    body: Annotated[str, Key("content of the HTTP request, at most 16 KiB", option=None)] = ""
+    follow_redirects: Annotated[bool, Key("follow redirects that stay on the endpoint", public=True)] = False
+    credentials: Annotated[
+        Word, Typed("NAME"), Key("name of a table in `[checks.credentials]`", public=True)
+    ] = ""
+
+    @staticmethod
+    def short_form(text: str) -> dict[str, Any]:
+        """Return the table for a URL, or for ``{}:PORT``."""
+        return {"url": text} if "://" in text else {"tcp": text}
+
+    @classmethod
+    def from_keys(cls, values: dict[str, Any]) -> "Check":  # type: ignore[override]
+        """Return the check that one key names, with the other keys as options. Raises ``BadCheck``."""
+        _refuse_hidden(values)
+        check = _pop_target(values)
+        options = {
+            field: value
+            for field, value in values.items()
+            if field == "tls_key" or value != getattr(_PLAIN, field)
+        }
+        for field in _IN_URL:
+            if field in options and getattr(check, field) not in (getattr(_PLAIN, field), options[field]):
+                raise BadCheck(f"the URL already sets {_key_of(field)}; remove one of them", _key_of(field))
+        requirements = options.pop("tls_key", TlsRequirements())
+        if not requirements.verify:
+            options["verify"] = False
+        if requirements.warn_expiry_ms:
+            options["warn_expiry_days"] = -(-requirements.warn_expiry_ms // _DAY_MS)
+        return with_options(check, options)
+
+    def to_keys(self) -> dict[str, Any]:
+        """Return the URL, and the options that it has no place for and that differ from their defaults."""
+        values: dict[str, Any] = {} if self.kind == "composite" else {"url": write_check(self)}
+        for field in self.__struct_fields__:
+            if field not in _IN_URL and getattr(self, field) != getattr(_PLAIN, field):
+                values[field] = getattr(self, field)
+        if self.warn_expiry_days:
+            values["tls_key"] = TlsRequirements(self.verify, self.warn_expiry_days * _DAY_MS)
+            values.pop("verify", None)
+        return values
+
+    def problems(self) -> Iterator[tuple[str, str]]:
+        """Check the fields that depend on the kind or on each other."""
+        problem = _check_problem(self)
+        if problem:
+            yield "", problem
+
+
+class Part(Spec, frozen=True):
+    """One check of a composite check."""
+
+    check: Annotated[Check, Inline]
+    must_pass: Annotated[bool, Key("the whole check fails if this part fails", public=True)] = False
+    observe_only: Annotated[bool, Key("result for display only", public=True)] = False
+
+    @staticmethod
+    def short_form(text: str) -> dict[str, Any]:
+        """Return the table for a URL, or for ``{}:PORT``."""
+        return Check.short_form(text)
+
+    @classmethod
+    def from_keys(cls, values: dict[str, Any]) -> Self:
+        """Return the part; all keys but its own are those of its check. Raises ``BadCheck``."""
+        own = {field: values.pop(field) for field in cls.__struct_fields__ if field in values}
+        return cls(Check.from_keys(values), **own)
+
+    def to_keys(self) -> dict[str, Any]:
+        """Return its own keys and those of its check."""
+        return super().to_keys() | self.check.to_keys()
+
+    def problems(self) -> Iterator[tuple[str, str]]:
+        """Check the part's check."""
+        problem = find_problem(self.check)
+        if problem:
+            yield "", problem
+
+
+_PLAIN = Check("tcp", 0)
+"""A check whose options have their defaults."""
+_IN_URL = ("grpc_service", "query_name", "query_type")
+"""Options that are a key, and can also be a part of the URL."""
+
+
+def _key_of(field: str) -> str:
+    """Return the key, or the path of keys, that sets a field."""
+    if field == "warn_expiry_days":
+        return "tls/warn_expiry"
+    return next((key.name for key in keys_of(Check).values() if key.attribute == field), field)
+
+
+def _refuse_hidden(values: Mapping[str, Any]) -> None:
+    """Refuse a check that a client has read without its secrets and sends back."""
+    texts = (*values.values(), *(value for _, value in values.get("headers", ())))
+    if HIDDEN in texts or values.get("url", "").endswith(f"/{HIDDEN}"):
+        raise BadCheck(f'"{HIDDEN}" stands for a secret; read the service with a token that may change it')
+
+
+def _pop_target(values: dict[str, Any]) -> Check:
+    """Remove the key that says what is probed, and return its check without options. Raises ``BadCheck``."""
+    targets = {key: values.pop(key) for key in ("url", "tcp", "dns", "udp", "grpc", "exec") if key in values}
+    if isinstance(values.get("tls_key"), str):
+        targets["tls"] = values.pop("tls_key")
+    if values.pop("icmp", False):
+        targets["icmp"] = "{}"
+    if "parts" in values:
+        targets["parts"] = ""
+    if len(targets) != 1:
+        wrong = f"has both {' and '.join(targets)}" if targets else "has no target"
+        raise BadCheck(f"the healthcheck {wrong}", suggestion='add: url = "http://{}:80/" or tcp = "{}:5432"')
+    ((key, text),) = targets.items()
+    if key == "parts":
+        return Check("composite", 0)
+    try:
+        check = read_check(text, "" if key == "url" else key)
+    except BadCheck as bad:
+        raise BadCheck(str(bad), key, bad.suggestion) from None
+    if key not in ("url", check.kind):
+        raise BadCheck(f'{key} = "{hide_path(text)}" is a check of kind {check.kind}; write it as url', key)
+    return check
 
 
 def read_check(text: str, kind: str = "tcp") -> Check:
@@ -126,30 +387,24 @@ def is_public_path(path: str) -> bool:
     return path in _PUBLIC_PATHS
 
 
-def public_check(check: Check) -> Check:
-    """Return the check without possible secrets: paths, headers, and texts that are sent or expected."""
-    options: dict[str, Any] = {field: getattr(check, field) for field in _PUBLIC}
-    options |= {field: HIDDEN for field in ("expect_body", "body", "send", "expect") if getattr(check, field)}
-    options["path"] = check.path if is_public_path(check.path) else f"/{HIDDEN}"
-    options["headers"] = tuple((name, HIDDEN) for name, _ in check.headers)
-    options["parts"] = tuple(
-        msgspec.structs.replace(part, check=public_check(part.check)) for part in check.parts
-    )
-    return Check(check.kind, check.port, **options)
-
-
 def describe_check(check: Check) -> str:
-    """Write the check in one line for events, logs and errors."""
-    return write_check(public_check(check))
+    """Write the check in one line without a secret path, for events, logs and errors."""
+    return write_check(_with_public_path(check))
+
+
+def _with_public_path(check: Check) -> Check:
+    path = check.path if is_public_path(check.path) else f"/{HIDDEN}"
+    parts = tuple(msgspec.structs.replace(part, check=_with_public_path(part.check)) for part in check.parts)
+    return msgspec.structs.replace(check, path=path, parts=parts)
 
 
 def _path(check: Check) -> str:
     if check.kind in ("http", "https"):
-        return check.path
+        return quote(check.path, safe=_URL_CHARACTERS, errors="replace")
     if check.kind == "grpc" and check.grpc_service:
         return f"/{check.grpc_service}"
     if check.kind == "dns":
-        name = plain(check.query_name) if check.query_name != Name(b"") else ""
+        name = plain(check.query_name) if check.query_name != NO_NAME else ""
         return f"/{name}?type={type_to_text(check.query_type)}"
     return ""
 
@@ -220,7 +475,7 @@ def _dns(_scheme: str, port: int, rest: str, text: str) -> Check:
     if query and not query.lower().startswith("type="):
         raise BadCheck(f'"{text}": a dns check asks like "dns://{{}}:53/www.example.org?type=AAAA"')
     try:
-        query_name = from_text(name) if name else Name(b"")
+        query_name = from_text(name) if name else NO_NAME
         return Check("dns", port, query_name=query_name, query_type=type_from_text(query[5:]) if query else 1)
     except (BadName, BadRdata) as error:
         raise BadCheck(f'"{text}": {error}') from None
@@ -260,40 +515,23 @@ def has_option(kind: str, option: str) -> bool:
     return option in ("kind", "port") or option in OPTIONS[kind]
 
 
-_OF_CHECK: Mapping[str, Callable[[Any], Any]] = {
-    "expect_status": lambda value: [list(each) for each in value],
-    "headers": dict,
-    "query_name": lambda value: plain(value) if value != Name(b"") else "",
-    "query_type": type_to_text,
-    "expect_rcodes": list,
-    "parts": lambda value: [_part_row(each) for each in value],
-}
-
-
-def check_row(check: Check) -> dict[str, Any]:
-    """Return the long form of a check, as the API shows and reads it."""
-    row: dict[str, Any] = {"kind": check.kind, "port": check.port}
-    for key in OPTIONS[check.kind]:
-        value = getattr(check, key)
-        row[key] = _OF_CHECK[key](value) if key in _OF_CHECK else value
-    return row
-
-
-def _part_row(part: Part) -> dict[str, Any]:
-    return check_row(part.check) | {"must_pass": part.must_pass, "observe_only": part.observe_only}
-
-
 def with_options(check: Check, options: Mapping[str, Any]) -> Check:
     """Return the check with these options set. Raises ``BadCheck`` with the option."""
     for option in options:
-        if not has_option(check.kind, option):
-            raise BadCheck(f"{option} has no meaning in a check of kind {check.kind}", option)
+        if has_option(check.kind, option):
+            continue
+        key = _key_of(option)
+        if check.kind == "composite":
+            raise BadCheck(f"{key} can only be set in a part", key)
+        if option == "min_passing":
+            raise BadCheck("min_passing needs parts: add parts, or remove min_passing", key)
+        raise BadCheck(f"{key} has no meaning in a check of kind {check.kind}", key)
     if "expect_body" in options:
         require_pattern(options["expect_body"])
     if "host" in options:
         options = {**options, "host": _ascii_host(options["host"])}
     made = msgspec.structs.replace(check, **options)
-    sentence = check_problem(made)
+    sentence = find_problem(made)
     if sentence:
         raise BadCheck(sentence)
     return made
@@ -324,11 +562,6 @@ class CredentialScope(NamedTuple):
         return None
 
 
-def composite_check(parts: Sequence[Part], min_passing: int) -> Check:
-    """Return a composite check that needs ``min_passing`` good parts, 0 for all. Raises ``BadCheck``."""
-    return with_options(Check("composite", 0), {"parts": tuple(parts), "min_passing": min_passing})
-
-
 def _ascii_host(text: str) -> str:
     """Return the host with A-labels (RFC 5890) and without a final dot. Raises ``BadCheck``."""
     name, colon, port = text.partition(":")
@@ -346,3 +579,64 @@ def require_pattern(text: str) -> None:
         re.compile(text)
     except (re.error, RecursionError, OverflowError) as error:
         raise BadCheck(f"expect_body is not a regular expression: {error}", "expect_body") from None
+
+
+def _check_problem(check: Check) -> str | None:
+    if check.kind == "composite":
+        return _parts_problem(check)
+    if check.parts or check.min_passing:
+        return "only a composite check has parts"
+    if check.kind in PORTLESS_KINDS:
+        if check.port:
+            return f"a check of kind {check.kind} has no port"
+    elif not 1 <= check.port <= 65_535:
+        return "the check's port must be between 1 and 65535"
+    if any(low > high or not 100 <= low <= 599 or high > 599 for low, high in check.expect_status):
+        return "expect_status holds codes from 100 to 599, each range from low to high"
+    texts = (check.path, check.method, check.host, *(part for pair in check.headers for part in pair))
+    if sum(map(len, texts)) > REQUEST_HEAD_CHARACTERS_MAX:
+        return f"the check's path and headers can have at most {REQUEST_HEAD_CHARACTERS_MAX // 1024} KiB"
+    if any(char in text for text in texts for char in "\r\n\x00"):
+        return "the check's path, method, host and headers cannot hold line breaks"
+    if not check.path.startswith("/") or "#" in check.path:
+        return "the check's path begins with / and has no #"
+    if check.host and not _HOST.fullmatch(check.host):
+        return f'"{check.host}" is not a host; write it like "www.example.org" or "www.example.org:8080"'
+    for token in (check.method, *(name for name, _ in check.headers)):
+        if not _TOKEN.fullmatch(token):
+            return f'"{token}" cannot be the method or the name of a header'
+    return _kind_problem(check)
+
+
+def _kind_problem(check: Check) -> str | None:
+    if (check.kind == "exec") != bool(check.command):
+        needs = check.kind == "exec"
+        return "an exec check needs the name of a command" if needs else "only an exec check has a command"
+    if not 0 <= check.warn_expiry_days <= 3650:
+        return "warn_expiry must be between 0 and 3650 days"
+    if not 1 <= check.lease_s <= 86_400:
+        return "the lease of heartbeats must be between 1 second and 1 day"
+    if len(check.body.encode("utf-8", "replace")) > REQUEST_BODY_BYTES_MAX:
+        return f"the check's body can have at most {REQUEST_BODY_BYTES_MAX // 1024} KiB"
+    if check.credentials and not _COMMAND.fullmatch(check.credentials):
+        return "credentials is the name of a table [checks.credentials.NAME], not the secret itself"
+    if any(not 0 <= rcode <= 15 for rcode in check.expect_rcodes):
+        return "an rcode is between 0 and 15"
+    return None
+
+
+def _parts_problem(check: Check) -> str | None:
+    if not 1 <= len(check.parts) <= PARTS_MAX:
+        return f"a composite check has 1 to {PARTS_MAX} parts"
+    if any(part.check.kind == "composite" for part in check.parts):
+        return "a composite check cannot be part of another"
+    if any(part.check.kind == "push" for part in check.parts):
+        return "heartbeats cannot be part of a composite check"
+    if any(part.must_pass and part.observe_only for part in check.parts):
+        return "a part that must pass cannot be there for observation only"
+    counted = sum(not part.observe_only for part in check.parts)
+    if not 0 <= check.min_passing <= counted or not counted:
+        return f"the composite check needs {check.min_passing} of {counted} parts that count"
+    if check.port:
+        return "a check of kind composite has no port"
+    return None

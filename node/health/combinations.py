@@ -4,24 +4,19 @@ A setting that has no effect is refused where an operator enters it: in the file
 """
 
 from collections.abc import Iterator, Mapping
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 
+from node.fields import keys_of
+from node.health.check import Check
 from node.health.selection import split_families
-from node.health.service import Check, Endpoint, Service
+from node.health.service import Endpoint, HealthSettings, Service
 from node.zone.name import ROOT
 from node.zone.rrset import rdata_from_input
 
-_DEFAULTS = Service(ROOT, ROOT, Check("icmp", 0), ())
 _WEIGHTED = ("weighted", "weighted-one", "sticky")
-_PROBE_SETTINGS = {
-    "interval": "interval_ms",
-    "timeout": "timeout_ms",
-    "recheck": "recheck_ms",
-    "rise": "rise",
-    "fall": "fall",
-}
+_PROBE_KEYS = ("interval", "timeout", "recheck", "rise", "fall")
 
 
 class Conflict(NamedTuple):
@@ -40,6 +35,14 @@ def with_priorities_by_order(service: Service) -> Service:
         for position, endpoint in enumerate(service.endpoints, 1)
     )
     return msgspec.structs.replace(service, endpoints=endpoints)
+
+
+def with_default_priorities(service: Service, written: Mapping[str, Any]) -> Service:
+    """Return the service with priorities by order, unless its written form gives an endpoint one."""
+    tables = (endpoint for endpoint in written["endpoints"] if isinstance(endpoint, dict))
+    if any(table.get("priority") is not None for table in tables):
+        return service
+    return with_priorities_by_order(service)
 
 
 def adapt_priorities(service: Service, before: Service) -> Service:
@@ -63,15 +66,12 @@ def next_priority(service: Service) -> int:
     return max((endpoint.priority for endpoint in service.endpoints), default=0) + 1
 
 
-def find_conflicts(
-    service: Service, voters: int, inherited: Mapping[str, object] | None = None
-) -> Iterator[Conflict]:
+def find_conflicts(service: Service, voters: int, defaults: HealthSettings) -> Iterator[Conflict]:
     """Yield the settings that have no effect, or with which the check cannot pass.
 
-    ``voters`` is the number of voting nodes. ``inherited`` has the defaults of ``[health]`` by field of ``Service``: they
-    are for all services, so they need not fit this one.
+    ``voters`` is the number of voting nodes. The ``defaults`` are for all services, so they need not fit this one.
     """
-    yield from _probe_conflicts(service, inherited or {})
+    yield from _probe_conflicts(service, defaults)
     yield from _vote_conflicts(service, voters)
     yield from _standby_conflicts(service)
     yield from _answer_conflicts(service)
@@ -121,11 +121,12 @@ def _standby_conflicts(service: Service) -> Iterator[Conflict]:
         yield Conflict("mode", f"{message}; give the standby a higher number")
 
 
-def _probe_conflicts(service: Service, inherited: Mapping[str, object]) -> Iterator[Conflict]:
+def _probe_conflicts(service: Service, defaults: HealthSettings) -> Iterator[Conflict]:
+    fields = (keys_of(HealthSettings)[key] for key in _PROBE_KEYS)
     given = [
-        key
-        for key, field in _PROBE_SETTINGS.items()
-        if getattr(service, field) != inherited.get(field, getattr(_DEFAULTS, field))
+        field.name
+        for field in fields
+        if getattr(service, field.attribute) != getattr(defaults, field.attribute)
     ]
     if service.check.kind == "push":
         for key in given:

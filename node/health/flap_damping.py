@@ -4,12 +4,16 @@ An endpoint on hold is up, but it is only published if nothing better is left. A
 a hold begins without an end. The leader sets the end (``ApplySchedule``) and ends the hold.
 """
 
+import re
 from collections.abc import Sequence
-from typing import Literal
+from typing import Annotated, Literal
 
 import msgspec
 
+from node.field_types import Duration, parse_duration_ms, typed_duration, write_duration
+from node.fields import Key, Spec, Typed, to_data
 from node.times import is_in_future
+from node.validation import Text
 
 FailbackKind = Literal["auto", "after", "manual"]
 HoldKind = Literal["flapping", "failback"]
@@ -17,12 +21,25 @@ CHANGES_MAX = 100
 TIME_MS_MAX = 7 * 86_400_000
 
 
-class FlapLimit(msgspec.Struct, frozen=True, omit_defaults=True):
-    """An endpoint with ``changes`` verdict changes within ``per_ms`` is held until it is steady for ``hold_ms``."""
+class FlapLimit(Spec, frozen=True):
+    """An endpoint whose verdict changes too often is held until it is steady."""
 
-    changes: int = 6
-    per_ms: int = 600_000
-    hold_ms: int = 300_000
+    changes: Annotated[
+        int, Key("number of changes within `per` that starts a hold", ge=2, le=CHANGES_MAX, public=True)
+    ] = 6
+    per_ms: Annotated[
+        Duration, Key("period in which changes are counted", name="per", ge=1_000, le=TIME_MS_MAX, public=True)
+    ] = 600_000
+    hold_ms: Annotated[
+        Duration,
+        Key(
+            "time without changes before the endpoint returns to DNS",
+            name="hold",
+            ge=1_000,
+            le=TIME_MS_MAX,
+            public=True,
+        ),
+    ] = 300_000
 
 
 class Failback(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -67,23 +84,50 @@ def allows_hold(hold: Hold, limit: FlapLimit | None, failback: Failback) -> bool
     return limit is not None if hold.kind == "flapping" else failback.kind != "auto"
 
 
-def read_failback(text: str, milliseconds: int | None) -> Failback:
-    """Parse ``auto``, ``manual``, or a duration that was parsed as ``milliseconds``. Raises ``ValueError``."""
-    if text in ("auto", "manual"):
-        return Failback("auto" if text == "auto" else "manual")
-    if milliseconds is None:
+def read_failback(text: str) -> Failback:
+    """Parse ``auto``, ``manual`` or a duration. Raises ``ValueError``."""
+    if text == "auto":
+        return Failback("auto")
+    if text == "manual":
+        return Failback("manual")
+    if not text[:1].isdigit():
         raise ValueError(f'"{text}" is no failback: auto, manual, or a time like 10m')
-    return Failback("after", milliseconds)
+    return Failback("after", parse_duration_ms(text))
 
 
-def flap_problem(limit: FlapLimit | None, failback: Failback) -> str | None:
-    """Return why the settings are invalid, or None."""
-    if (failback.kind == "after") != (failback.after_ms > 0) or failback.after_ms > TIME_MS_MAX:
-        return "failback is auto, manual, or after a time of at most 7 days"
-    if limit is None:
-        return None
-    if not 2 <= limit.changes <= CHANGES_MAX:
-        return f"flap_limit takes 2 to {CHANGES_MAX} changes"
-    if not 1_000 <= limit.per_ms <= TIME_MS_MAX or not 1_000 <= limit.hold_ms <= TIME_MS_MAX:
-        return "the times of flap_limit are between 1 second and 7 days"
-    return None
+def write_failback(failback: Failback) -> str:
+    """Write a failback as ``read_failback`` reads it."""
+    return write_duration(failback.after_ms) if failback.kind == "after" else failback.kind
+
+
+def is_valid_failback(failback: Failback) -> bool:
+    """Return whether it has a time if, and only if, it needs one."""
+    if failback.kind == "after":
+        return 0 < failback.after_ms <= TIME_MS_MAX
+    return failback.after_ms == 0
+
+
+def _read_limit(value: bool | FlapLimit) -> FlapLimit | None:
+    if value is True:
+        raise ValueError("must be false or a table, not true")
+    return value or None
+
+
+def _write_limit(limit: FlapLimit | None) -> object:
+    return False if limit is None else to_data(limit)
+
+
+def _typed_limit(text: str) -> object:
+    """Parse ``6/10m/5m`` or ``off``."""
+    if text == "off":
+        return False
+    match = re.fullmatch(r"([0-9]{1,6})/([^/]+)/([^/]+)", text)
+    if match is None:
+        raise ValueError(f'"{text}" is not a flap limit; write 6/10m/5m or off')
+    return {"changes": int(match[1]), "per": typed_duration(match[2]), "hold": typed_duration(match[3])}
+
+
+FlapLimitOrOff = Annotated[
+    FlapLimit | None, Text(_read_limit, _write_limit, bool | FlapLimit), Typed("CHANGES/PER/HOLD", _typed_limit)
+]
+FailbackText = Annotated[Failback, Text(read_failback, write_failback), Typed("WHEN", typed_duration)]

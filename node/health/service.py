@@ -1,18 +1,23 @@
-"""Services, endpoints, health checks and operator overrides, as commands and the State hold them.
+"""Services, endpoints and operator overrides, as commands and the State hold them.
 
 An operator's override comes before one set by an automation, and both before the votes. ``service_problem``
 validates a service when a command is applied; all other code relies on that.
 """
 
 import ipaddress
-import re
-from typing import Literal, get_args
+from collections.abc import Iterator, Mapping
+from typing import Annotated, Any, ClassVar, Literal, Self
 
 import msgspec
 
-from node.health.flap_damping import Failback, FlapLimit, flap_problem
-from node.health.verdict import Rule, rule_problem
-from node.zone.name import Name, is_wildcard, is_within
+from node.field_types import WORD, Duration, Label, Percent, Seconds, Word
+from node.fields import Key, Spec, Typed, find_problem, to_data
+from node.health.check import Check
+from node.health.flap_damping import Failback, FailbackText, FlapLimitOrOff, is_valid_failback
+from node.health.verdict import Rule, read_rule, rule_problem, write_rule
+from node.validation import Listed, Text
+from node.zone.field_types import NO_NAME, DomainName
+from node.zone.name import is_wildcard, is_within
 
 OverrideKind = Literal["drain", "up", "down"]
 
@@ -44,144 +49,20 @@ class Maintenance(msgspec.Struct, frozen=True, omit_defaults=True):
     active: bool = True
 
 
-PORTLESS_KINDS = ("icmp", "exec", "composite", "push")
 ENDPOINTS_MAX = 256
 FALLBACKS_MAX = 16
 TAGS_MAX = 16
-_TAG = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
-_TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
-"""A method or a header's name (RFC 9110 section 5.6.2)."""
-_HOST = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9._*-]+)(:[0-9]{1,5})?|[0-9A-Fa-f:.]+")
-"""A name or an address, perhaps with a port."""
-REQUEST_BODY_BYTES_MAX = 16 * 1024
-REQUEST_HEAD_CHARACTERS_MAX = 16 * 1024
-"""Of the method, path, host and headers of a check together."""
-TEXT_CHARACTERS_MAX = 64 * 1024
-STATUS_RANGES_MAX = 64
-PARTS_MAX = 8
-"""Of a composite check."""
+TTL_MAX = 604_800
+_DAY_MS = 86_400_000
 SelectionMode = Literal["all", "weighted", "weighted-one", "sticky", "site", "nearest"]
-CheckKind = Literal["http", "https", "tcp", "tls", "dns", "udp", "icmp", "grpc", "exec", "composite", "push"]
-CHECK_KINDS: tuple[CheckKind, ...] = get_args(CheckKind)
 Mode = Literal["active-active", "active-standby"]
 WhenDown = Literal["auto", "nodata", "all", "last_good", "fallback"]
 
-
-class Check(msgspec.Struct, frozen=True, omit_defaults=True):
-    """How to probe an endpoint; intervals and timeouts belong to the service."""
-
-    kind: CheckKind
-    port: int
-    """0 where the kind has none: icmp, exec, composite."""
-    path: str = "/"
-    method: str = "GET"
-    host: str = ""
-    """Host header and TLS server name; empty means the service's own name."""
-    expect_status: tuple[tuple[int, int], ...] = ((200, 399),)
-    expect_body: str = ""
-    """A regular expression searched in the first 256 KiB of the body; empty matches everything."""
-    headers: tuple[tuple[str, str], ...] = ()
-    verify: bool = True
-    send: str = ""
-    expect: str = ""
-    """Text that the response must contain (tcp, udp); for dns a record that the answers must contain."""
-    warn_expiry_days: int = 0
-    """Warn if the certificate expires within so many days (https, tls); 0 for never."""
-    query_name: Name = Name(b"")
-    """Name in the query of a dns check; empty for the service's own."""
-    query_type: int = 1
-    expect_rcodes: tuple[int, ...] = (0,)
-    tls: bool = False
-    """Whether grpc goes over TLS."""
-    grpc_service: str = ""
-    """Service name in the gRPC health request; empty for the whole server."""
-    command: str = ""
-    """Name of a command in each node's configuration (exec)."""
-    parts: tuple["Part", ...] = ()
-    """Checks of a composite check."""
-    min_passing: int = 0
-    """Number of parts of a composite check that must pass; 0 for all."""
-    lease_s: int = 60
-    """How long a heartbeat counts (push)."""
-    body: str = ""
-    """Content of the HTTP request."""
-    follow_redirects: bool = False
-    """Whether redirects that stay on the endpoint are followed."""
-    credentials: str = ""
-    """Name of a password, token or client certificate in each node's configuration."""
-
-
-class Part(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One check of a composite check."""
-
-    check: Check
-    must_pass: bool = False
-    """The composite check fails if this part fails."""
-    observe_only: bool = False
-    """The part does not count; its result is only shown."""
-
-
-class Endpoint(msgspec.Struct, frozen=True, omit_defaults=True):
-    """An address that can be published for the service."""
-
-    address: str
-    """Canonical text of an IPv4 or IPv6 address."""
-    name: str = ""
-    priority: int = 1
-    weight: int = 1
-    probe_from: tuple[str, ...] = ()
-    """Names of the nodes that probe it; empty means all."""
-    probe_address: str = ""
-    """Address to probe instead of the published one; empty for the same."""
-    site: str = ""
-    """Site of the endpoint, to be compared with the sites of nodes."""
-    tags: tuple[str, ...] = ()
-    """Labels by which operators select several endpoints."""
-
-    @property
-    def target(self) -> str:
-        """The address that is probed."""
-        return self.probe_address or self.address
-
-
-class Service(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A name, the addresses behind it, and the rules for publishing them."""
-
-    fqdn: Name
-    zone: Name
-    check: Check
-    endpoints: tuple[Endpoint, ...]
-    ttl: int = 5
-    interval_ms: int = 2000
-    timeout_ms: int = 1000
-    recheck_ms: int = 500
-    """Probe interval while the latest result differs from the node's vote."""
-    rise: int = 2
-    fall: int = 3
-    fail_open_percent: int = 50
-    """Publish all endpoints if a smaller share is up; 0 turns fail-open off."""
-    mode: Mode = "active-active"
-    rule: Rule = Rule()
-    """How votes become a verdict."""
-    when_down: WhenDown = "auto"
-    """What to publish when every endpoint is down. ``auto`` leaves it to fail-open; the others come before it."""
-    fallback: tuple[str, ...] = ()
-    """Addresses to publish when all endpoints are down and ``when_down`` is ``fallback``."""
-    min_up: int = 0
-    """Publish all endpoints if fewer are up, as with fail-open."""
-    max_answers: int = 0
-    """Publish at most so many endpoints, the best by priority and weight; 0 for all."""
-    flap_limit: FlapLimit | None = None
-    """Flap damping; None turns it off."""
-    failback: Failback = Failback()
-    ttl_min: int = 0
-    """TTL while an endpoint is undecided, down or changing; 0 for always ``ttl``."""
-    separate_families: bool = False
-    """Whether IPv4 and IPv6 endpoints are selected separately."""
-    selection: SelectionMode = "all"
-    """Which published addresses a response has: all in rotation, all in weighted random order, one by weight, always the
-    same one for a client's network, those at the node's site, or those at the site nearest to the client's class.
-    """
+# Headings in the form of a service.
+_ANSWERS = "Answers"
+_PROBES = "Probes"
+_VERDICTS = "Verdicts"
+_OUTAGES = "Outages"
 
 
 def canonical_address(text: str) -> str:
@@ -196,6 +77,331 @@ def canonical_address(text: str) -> str:
         # Python 3.12 and 3.13 write these differently, so nodes would not agree on the canonical text.
         raise ValueError(f"{text} stands for an IPv4 address; write {address.ipv4_mapped}")
     return str(address)
+
+
+Address = Annotated[str, Text(canonical_address, str), Typed("ADDRESS")]
+Simulated = object()
+"""In ``Annotated``: ``qdns service simulate`` can test other values of this key against past votes."""
+
+
+class Endpoint(Spec, frozen=True):
+    """An address that can be published for a service. A text is short for ``address``."""
+
+    address: Annotated[Address, Key("IPv4 or IPv6 address", is_id=True, public=True)]
+    name: Annotated[Label, Key("name for display", public=True)] = ""
+    priority: Annotated[
+        int,
+        Key(
+            "priority for `active-standby` and `max_answers`; `1` is the best. If no endpoint of an `active-standby` service has one, their order counts",
+            ge=1,
+            le=1000,
+            public=True,
+        ),
+    ] = 1
+    weight: Annotated[
+        int,
+        Key(
+            "weight for `selection`; endpoints with more weight come first if `max_answers` omits some",
+            ge=0,
+            le=2**20 - 1,
+            public=True,
+        ),
+    ] = 1
+    probe_from: Annotated[
+        tuple[Word, ...],
+        Listed,
+        Typed("NODE"),
+        Key("nodes that probe this endpoint; default: all", public=True),
+    ] = ()
+    probe_address: Annotated[
+        str,
+        Text(lambda text: text and canonical_address(text), str),
+        Typed("ADDRESS"),
+        Key("address to probe instead of `address`", public=True),
+    ] = ""
+    site: Annotated[Label, Typed("SITE"), Key('location for `selection = "site"`', public=True)] = ""
+    tags: Annotated[
+        tuple[Word, ...],
+        Listed,
+        Typed("TAG"),
+        Key(
+            "tags for commands on several endpoints, such as `qdns endpoint drain '*/tag:rack7'`",
+            max_length=TAGS_MAX,
+            option="--tag",
+            public=True,
+        ),
+    ] = ()
+
+    @property
+    def target(self) -> str:
+        """The address that is probed."""
+        return self.probe_address or self.address
+
+    @staticmethod
+    def short_form(text: str) -> dict[str, Any]:
+        """Return the table for an address."""
+        return {"address": text}
+
+    def problems(self) -> Iterator[tuple[str, str]]:
+        """Check the form of addresses and tags, which a log entry need not have."""
+        problem = _address_problem(self.address) or _address_problem(self.target)
+        if problem:
+            yield "", problem
+        if not all(map(WORD.fullmatch, self.tags)):
+            yield "", "a tag is 1 to 63 letters, digits, dots and hyphens"
+
+
+class HealthSettings(Spec, frozen=True, kw_only=True):
+    """[health]: how probes become verdicts. Each service has these keys too."""
+
+    interval_ms: Annotated[
+        Duration,
+        Key(
+            "time between two probes of an endpoint",
+            name="interval",
+            ge=100,
+            le=_DAY_MS,
+            group=_PROBES,
+            public=True,
+        ),
+    ] = 2000
+    timeout_ms: Annotated[
+        Duration,
+        Key(
+            "maximum duration of a probe",
+            name="timeout",
+            ge=10,
+            le=60_000,
+            option="--probe-timeout",
+            group=_PROBES,
+            public=True,
+        ),
+    ] = 1000
+    recheck_ms: Annotated[
+        Duration,
+        Simulated,
+        Key(
+            "time to the next probe after a changed result",
+            name="recheck",
+            ge=10,
+            le=_DAY_MS,
+            group=_PROBES,
+            public=True,
+        ),
+    ] = 500
+    rise: Annotated[
+        int,
+        Simulated,
+        Key("successful probes in a row before a node votes up", ge=1, le=100, group=_PROBES, public=True),
+    ] = 2
+    fall: Annotated[
+        int,
+        Simulated,
+        Key("failed probes in a row before a node votes down", ge=1, le=100, group=_PROBES, public=True),
+    ] = 3
+    fail_open_percent: Annotated[
+        Percent,
+        Simulated,
+        Key(
+            "minimum share of endpoints that are up; below it, all stay in DNS. `0%`: off",
+            name="fail_open",
+            ge=0,
+            le=100,
+            group=_OUTAGES,
+            public=True,
+        ),
+    ] = 50
+    rule: Annotated[
+        Rule,
+        Text(read_rule, write_rule, str | int),
+        Typed("RULE"),
+        Simulated,
+        Key(
+            "votes needed to withdraw an endpoint: `majority`, `any`, `all`, `regions`, a number, or a share such as `40%`",
+            group=_VERDICTS,
+            public=True,
+        ),
+    ] = Rule()
+    flap_limit: Annotated[
+        FlapLimitOrOff,
+        Simulated,
+        Key(
+            "hold an endpoint that changes too often, for example for 5m after 6 changes in 10m",
+            group=_VERDICTS,
+            public=True,
+        ),
+    ] = None
+    failback: Annotated[
+        FailbackText,
+        Simulated,
+        Key(
+            "return of recovered endpoints: `auto`, `manual`, or after a time such as `10m`",
+            group=_VERDICTS,
+            public=True,
+        ),
+    ] = Failback()
+
+    def problems(self) -> Iterator[tuple[str, str]]:
+        """Check the rule and the failback."""
+        problem = rule_problem(self.rule)
+        if problem:
+            yield "", problem
+        if not is_valid_failback(self.failback):
+            yield "failback", "must be auto, manual, or a time of at most 7 days"
+
+
+class ServiceDefaults(HealthSettings, frozen=True, kw_only=True):
+    """What a service gets for the keys that it leaves out: ``[health]`` and ``[dns] default_ttl``."""
+
+    ttl: Annotated[
+        Seconds, Key("TTL of the service's records, in seconds", ge=1, le=TTL_MAX, group=_ANSWERS, public=True)
+    ] = 5
+
+    def fill(self, written: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the written form of a service with these defaults."""
+        given = {name: value for name, value in written.items() if value is not None}
+        return to_data(self) | given
+
+
+class Service(ServiceDefaults, frozen=True):
+    """A name, the addresses behind it, and the rules for publishing them."""
+
+    fqdn: Annotated[DomainName, Key("name of the service", is_id=True, public=True)]
+    zone: Annotated[
+        DomainName,
+        Key("zone of the name; default: the longest matching zone", optional=True, group=_ANSWERS, public=True),
+    ]
+    check: Annotated[
+        Check,
+        Key(
+            "health check as a URL, as `{}:PORT` for TCP, or as a table; `{}` stands for the endpoint's address",
+            name="healthcheck",
+            option=None,
+        ),
+    ]
+    endpoints: Annotated[
+        tuple[Endpoint, ...],
+        Key("endpoints as addresses or tables", max_length=ENDPOINTS_MAX, option=None, public=True),
+    ]
+    mode: Annotated[
+        Mode,
+        Simulated,
+        Key(
+            "`active-standby` publishes only the best `priority` with an endpoint that is up",
+            group=_ANSWERS,
+            public=True,
+        ),
+    ] = "active-active"
+    selection: Annotated[
+        SelectionMode,
+        Key(
+            "published addresses that one answer contains; see [health checks](health.md#selection-of-addresses)",
+            group=_ANSWERS,
+            public=True,
+        ),
+    ] = "all"
+    max_answers: Annotated[
+        int,
+        Simulated,
+        Key(
+            "maximum number of addresses in an answer; `0`: no limit",
+            ge=0,
+            le=ENDPOINTS_MAX,
+            group=_ANSWERS,
+            public=True,
+        ),
+    ] = 0
+    ttl_min: Annotated[
+        Seconds,
+        Key(
+            "TTL while an endpoint is undecided, down or changing, in seconds; `0`: always `ttl`",
+            ge=0,
+            le=TTL_MAX,
+            group=_ANSWERS,
+            public=True,
+        ),
+    ] = 0
+    min_voters: ClassVar[
+        Annotated[
+            int,
+            Key(
+                "minimum number of votes for a decision; `0`: a majority",
+                ge=0,
+                le=99,
+                group=_VERDICTS,
+                public=True,
+            ),
+        ]
+    ] = 0
+    """Stored in ``rule``."""
+    when_down: Annotated[
+        WhenDown,
+        Key(
+            "answer if all endpoints are down; it comes before `fail_open`. `auto`: the `fallback` if there is one, else `fail_open` decides",
+            group=_OUTAGES,
+            public=True,
+        ),
+    ] = "auto"
+    fallback: Annotated[
+        tuple[Address, ...],
+        Listed,
+        Typed("ADDRESS"),
+        Key(
+            "addresses to publish if all endpoints are down",
+            max_length=FALLBACKS_MAX,
+            group=_OUTAGES,
+            public=True,
+        ),
+    ] = ()
+    min_up: Annotated[
+        int,
+        Simulated,
+        Key(
+            "minimum number of endpoints that are up; below it, all stay in DNS",
+            ge=0,
+            le=ENDPOINTS_MAX,
+            group=_OUTAGES,
+            public=True,
+        ),
+    ] = 0
+    separate_families: Annotated[
+        bool, Simulated, Key("separate fail-open decisions for IPv4 and IPv6", group=_OUTAGES, public=True)
+    ] = False
+
+    @classmethod
+    def from_keys(cls, values: dict[str, Any]) -> Self:
+        """Return the service. Without the key ``zone``, its zone is ``NO_NAME`` until the caller has looked it up."""
+        values.setdefault("zone", NO_NAME)
+        min_voters = values.pop("min_voters", 0)
+        values["rule"] = msgspec.structs.replace(values.get("rule", Rule()), min_voters=min_voters)
+        if values.get("fallback") and values.get("when_down", "auto") == "auto":
+            values["when_down"] = "fallback"
+        return cls(**values)
+
+    def to_keys(self) -> dict[str, Any]:
+        """Return the values with ``min_voters`` as a key of its own."""
+        return super().to_keys() | {"min_voters": self.rule.min_voters}
+
+    def problems(self) -> Iterator[tuple[str, str]]:
+        """Check the keys that depend on each other."""
+        yield from super().problems()
+        if self.selection != "all" and is_wildcard(self.fqdn):
+            yield "", "a wildcard is answered with all addresses"
+        if self.ttl_min > self.ttl:
+            yield "", "ttl_min must be between 0 and the ttl"
+        if self.when_down == "fallback" and not self.fallback:
+            yield "", "when_down = fallback needs fallback addresses"
+        if self.fallback and self.when_down != "fallback":
+            yield "", f"fallback has no effect with when_down = {self.when_down}; remove one of them"
+        for address in self.fallback:
+            if problem := _address_problem(address):
+                yield "", problem
+        for endpoint in self.endpoints:
+            if self.check.kind == "push" and (endpoint.probe_from or endpoint.probe_address):
+                yield (
+                    "",
+                    f"endpoint {endpoint.address} reports by itself: it has no probe_from and no probe_address",
+                )
 
 
 def find_endpoint(service: Service, address: str) -> Endpoint | None:
@@ -220,45 +426,12 @@ def _probe_settings(service: Service) -> tuple[Check, int, int, int]:
 
 
 def service_problem(service: Service) -> str | None:
-    """Return why the service is invalid, or None."""
-    addresses = [endpoint.address for endpoint in service.endpoints]
-    checks = (
-        (not is_within(service.fqdn, service.zone), "the service's name is not inside its zone"),
-        (len(addresses) > ENDPOINTS_MAX, f"a service can have at most {ENDPOINTS_MAX} endpoints"),
-        (len(set(addresses)) != len(addresses), "an address is listed twice"),
-        (not 1 <= service.ttl <= 604_800, "the ttl must be between 1 second and 7 days"),
-        (service.selection != "all" and is_wildcard(service.fqdn), "a wildcard is answered with all addresses"),
-        (not 0 <= service.ttl_min <= service.ttl, "ttl_min must be between 0 and the ttl"),
-        (not 100 <= service.interval_ms <= 86_400_000, "the interval must be between 100 ms and 1 day"),
-        (not 10 <= service.timeout_ms <= 60_000, "the timeout must be between 10 ms and 60 s"),
-        (not 10 <= service.recheck_ms <= 86_400_000, "the recheck must be between 10 ms and 1 day"),
-        (not 1 <= service.rise <= 100, "rise must be between 1 and 100"),
-        (not 1 <= service.fall <= 100, "fall must be between 1 and 100"),
-        (not 0 <= service.fail_open_percent <= 100, "fail_open must be between 0 and 100 percent"),
-    )
-    for error, sentence in checks:
-        if error:
-            return sentence
-    return (
-        rule_problem(service.rule)
-        or flap_problem(service.flap_limit, service.failback)
-        or check_problem(service.check)
-        or _endpoints_problem(service.endpoints)
-        or _push_problem(service)
-        or _fallback_problem(service)
-    )
-
-
-def _fallback_problem(service: Service) -> str | None:
-    if service.when_down == "fallback" and not service.fallback:
-        return "when_down = fallback needs fallback addresses"
-    if service.fallback and service.when_down != "fallback":
-        return f"fallback has no effect with when_down = {service.when_down}; remove one of them"
-    if len(service.fallback) > FALLBACKS_MAX:
-        return f"a service can have at most {FALLBACKS_MAX} fallback addresses"
-    if not 0 <= service.min_up <= ENDPOINTS_MAX or not 0 <= service.max_answers <= ENDPOINTS_MAX:
-        return f"min_up and max_answers must be between 0 and {ENDPOINTS_MAX}"
-    return next(filter(None, map(_address_problem, service.fallback)), None)
+    """Return why the service is invalid, or None. The file reports the first two problems with their own positions."""
+    if not is_within(service.fqdn, service.zone):
+        return "the service's name is not inside its zone"
+    if len({endpoint.address for endpoint in service.endpoints}) != len(service.endpoints):
+        return "an address is listed twice"
+    return find_problem(service)
 
 
 def _address_problem(text: str) -> str | None:
@@ -267,97 +440,3 @@ def _address_problem(text: str) -> str | None:
     except ValueError as error:
         return str(error)
     return None if canonical == text else f"the address {text} must be written {canonical}"
-
-
-def check_problem(check: Check) -> str | None:
-    """Return why the check is invalid, or None."""
-    if check.kind == "composite":
-        return _parts_problem(check)
-    if check.parts or check.min_passing:
-        return "only a composite check has parts"
-    if check.kind in PORTLESS_KINDS:
-        if check.port:
-            return f"a check of kind {check.kind} has no port"
-    elif not 1 <= check.port <= 65_535:
-        return "the check's port must be between 1 and 65535"
-    if len(check.expect_status) > STATUS_RANGES_MAX:
-        return f"expect_status can have at most {STATUS_RANGES_MAX} codes or ranges"
-    if any(low > high or not 100 <= low <= 599 or high > 599 for low, high in check.expect_status):
-        return "expect_status holds codes from 100 to 599, each range from low to high"
-    texts = (check.path, check.method, check.host, *(part for pair in check.headers for part in pair))
-    if sum(map(len, texts)) > REQUEST_HEAD_CHARACTERS_MAX:
-        return f"the check's path and headers can have at most {REQUEST_HEAD_CHARACTERS_MAX // 1024} KiB"
-    if any(char in text for text in texts for char in "\r\n\x00"):
-        return "the check's path, method, host and headers cannot hold line breaks"
-    if not check.path.startswith("/") or "#" in check.path:
-        return "the check's path begins with / and has no #"
-    if check.host and not _HOST.fullmatch(check.host):
-        return f'"{check.host}" is not a host; write it like "www.example.org" or "www.example.org:8080"'
-    for token in (check.method, *(name for name, _ in check.headers)):
-        if not _TOKEN.fullmatch(token):
-            return f'"{token}" cannot be the method or the name of a header'
-    return _kind_problem(check)
-
-
-def _kind_problem(check: Check) -> str | None:
-    if (check.kind == "exec") != bool(check.command):
-        needs = check.kind == "exec"
-        return "an exec check needs the name of a command" if needs else "only an exec check has a command"
-    checks = (
-        (not 0 <= check.warn_expiry_days <= 3650, "warn_expiry must be between 0 and 3650 days"),
-        (not 1 <= check.query_type <= 65_535, "the query type must be between 1 and 65535"),
-        (not 1 <= check.lease_s <= 86_400, "the lease of heartbeats must be between 1 second and 1 day"),
-        (
-            len(check.body.encode("utf-8", "replace")) > REQUEST_BODY_BYTES_MAX,
-            f"the check's body can have at most {REQUEST_BODY_BYTES_MAX // 1024} KiB",
-        ),
-        (
-            max(len(check.expect_body), len(check.send), len(check.expect)) > TEXT_CHARACTERS_MAX,
-            f"the check's expect_body, send and expect can each have at most {TEXT_CHARACTERS_MAX} characters",
-        ),
-        (
-            check.credentials and not _TAG.fullmatch(check.credentials),
-            "credentials is the name of a table [checks.credentials.NAME], not the secret itself",
-        ),
-        (not check.expect_rcodes, "at least one rcode must be expected"),
-        (any(not 0 <= rcode <= 15 for rcode in check.expect_rcodes), "an rcode is between 0 and 15"),
-    )
-    return next((sentence for error, sentence in checks if error), None)
-
-
-def _push_problem(service: Service) -> str | None:
-    if service.check.kind != "push":
-        return None
-    narrowed = next((each for each in service.endpoints if each.probe_from or each.probe_address), None)
-    if narrowed is None:
-        return None
-    return f"endpoint {narrowed.address} reports by itself: it has no probe_from and no probe_address"
-
-
-def _parts_problem(check: Check) -> str | None:
-    if not 1 <= len(check.parts) <= PARTS_MAX:
-        return f"a composite check has 1 to {PARTS_MAX} parts"
-    if any(part.check.kind == "composite" for part in check.parts):
-        return "a composite check cannot be part of another"
-    if any(part.check.kind == "push" for part in check.parts):
-        return "heartbeats cannot be part of a composite check"
-    if any(part.must_pass and part.observe_only for part in check.parts):
-        return "a part that must pass cannot be there for observation only"
-    counted = sum(not part.observe_only for part in check.parts)
-    if not 0 <= check.min_passing <= counted or not counted:
-        return f"the composite check needs {check.min_passing} of {counted} parts that count"
-    if check.port:
-        return "a check of kind composite has no port"
-    return next(filter(None, (check_problem(part.check) for part in check.parts)), None)
-
-
-def _endpoints_problem(endpoints: tuple[Endpoint, ...]) -> str | None:
-    for endpoint in endpoints:
-        problem = _address_problem(endpoint.address) or _address_problem(endpoint.target)
-        if problem:
-            return problem
-        if not 0 <= endpoint.weight < 2**20 or not 1 <= endpoint.priority <= 1000:
-            return f"endpoint {endpoint.address}: weight is 0 to 1048575, priority 1 to 1000"
-        if len(endpoint.tags) > TAGS_MAX or not all(map(_TAG.fullmatch, endpoint.tags)):
-            return f"endpoint {endpoint.address}: a tag is 1 to 63 letters, digits, dots and hyphens, at most {TAGS_MAX} of them"
-    return None

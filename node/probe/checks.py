@@ -10,7 +10,7 @@ from types import TracebackType
 
 import structlog
 
-from node.health.service import Check, Part
+from node.health.check import Check, Part
 from node.probe.credentials import REREAD_S, ClientCertificate, CredentialSource, CredentialStore
 from node.probe.datagram import probe_dns, probe_icmp, probe_udp
 from node.probe.exec import probe_exec

@@ -8,8 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
 
-from node.health.check import CredentialScope
-from node.health.service import Check
+from node.health.check import Check, CredentialScope
 from node.probe.result import ProbeFailed
 from node.zone.name import Name
 

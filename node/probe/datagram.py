@@ -7,7 +7,7 @@ import socket
 import struct
 from collections.abc import Callable, Iterator
 
-from node.health.service import Check
+from node.health.check import Check
 from node.probe.result import ProbeFailed, Progress
 from node.probe.shares import within_share
 from node.probe.tcp import explain_connect_error

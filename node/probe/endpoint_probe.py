@@ -7,7 +7,8 @@ from dataclasses import dataclass, field
 from itertools import count
 from typing import NamedTuple
 
-from node.health.service import Check, Service
+from node.health.check import Check
+from node.health.service import Service
 from node.health.verdict import ProbeStreak
 from node.probe.result import ProbeResult
 from node.probe.tls import RESUMED_S_MAX

@@ -7,7 +7,7 @@ message contains the serving status. A response without a message means an error
 import asyncio
 import struct
 
-from node.health.service import Check
+from node.health.check import Check
 from node.probe.http_request import authority
 from node.probe.result import ProbeFailed, Progress
 from node.probe.tcp import Exchange, run_exchange

@@ -5,7 +5,7 @@ import re
 from collections.abc import Callable
 from functools import lru_cache
 
-from node.health.service import Check
+from node.health.check import Check
 from node.probe.http_request import HttpRequest, describe_location, encode_request, follow_redirect
 from node.probe.http_response import HttpReader
 from node.probe.pattern import NotSearched, Patterns

@@ -6,8 +6,8 @@ from urllib.parse import SplitResult, quote, unquote, urljoin, urlsplit
 
 import msgspec
 
-from node.health.check import HIDDEN, is_public_path
-from node.health.service import Check
+from node.fields import HIDDEN
+from node.health.check import Check, is_public_path
 from node.probe.result import ProbeFailed
 
 _PRINTABLE = "".join(chr(code) for code in range(33, 127))

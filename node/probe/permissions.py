@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 
 from node.addresses import Network, is_in
 from node.egress import EgressPolicy
-from node.health.service import Check
+from node.health.check import Check
 
 
 @dataclass(frozen=True, slots=True)

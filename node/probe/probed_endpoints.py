@@ -5,7 +5,8 @@ import socket
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 
-from node.health.service import Check, Service
+from node.health.check import Check
+from node.health.service import Service
 from node.probe.endpoint_probe import EndpointProbe, ProbeConfig, config_of
 from node.probe.isolation import IsolationDetector
 from node.state.state import EndpointState, ServiceState, State

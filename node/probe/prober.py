@@ -11,7 +11,7 @@ from random import random as random_share
 
 import structlog
 
-from node.health.service import Check
+from node.health.check import Check
 from node.health.verdict import ProbeStreak, update_streak, wants_recheck
 from node.metrics.counters import ProbeSummary
 from node.probe import checks

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 
 from node.faults import Fault, faults
-from node.health.service import Check
+from node.health.check import Check
 from node.probe.endpoint_probe import EndpointProbe
 from node.zone.name import Name, plain
 

@@ -5,7 +5,7 @@ import errno
 import ssl
 from typing import cast
 
-from node.health.service import Check
+from node.health.check import Check
 from node.probe.result import ProbeFailed, Progress
 from node.probe.shares import EXHAUSTED
 from node.probe.tls import certificate_evidence, end_of_validity, expiry_warning

@@ -10,10 +10,10 @@ from typing import Any
 import msgspec
 
 from node.health import flap_damping
-from node.health.check import describe_check
+from node.health.check import Check, describe_check
 from node.health.flap_damping import Hold
 from node.health.selection import Selection, address_rrsets, select
-from node.health.service import Check, Endpoint, Service
+from node.health.service import Endpoint, Service
 from node.health.verdict import Rule, evaluate_votes, write_rule
 from node.state.draft import Draft
 from node.state.state import EndpointState, ServiceState, State

@@ -12,7 +12,7 @@ import msgspec
 from immutables import Map
 
 from node.health.flap_damping import Hold
-from node.health.service import Maintenance, Override, Service
+from node.health.service import Maintenance, Override, Service, ServiceDefaults
 from node.health.verdict import HealthVerdict
 from node.state.class_types import ClassMap, ClassRRset, ClassState
 from node.state.command import Member
@@ -484,6 +484,8 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
     members: tuple[Member, ...] = ()
     zones: "Map[Name, Zone]" = Map()
     services: "Map[Name, ServiceState]" = Map()
+    service_defaults: ServiceDefaults = ServiceDefaults()
+    """What a service from the API gets for the keys that it leaves out."""
     targets: "Map[str, Target]" = Map()
     target_indexes: "Map[str, int]" = Map()
     deliveries: "Map[str, Delivery]" = Map()

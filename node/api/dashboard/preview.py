@@ -16,6 +16,7 @@ from node.api.http_types import Handler, Proposal, Request
 from node.api.request_body import invalid_body
 from node.api.rows import Row, event_row
 from node.api.v1.bulk import change_row, state_after
+from node.fields import Spec, options
 from node.state.audit import read_changes
 from node.state.audit_log import find_entry
 from node.state.state import iter_events_after
@@ -52,6 +53,29 @@ def read_numbers(sent: Mapping[str, str], *fields: str) -> dict[str, int]:
     if wrong:
         raise invalid_body([(f"/{field}", f"{texts[field]} is not a whole number") for field in wrong])
     return {field: int(text) for field, text in texts.items()}
+
+
+def read_fields(sent: Mapping[str, str], spec: type[Spec], present: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the written form of an object with the fields of a form. Raises ``Problem``.
+
+    An empty field leaves its key out, so that it gets its default. Keys without a field in the form stay.
+    """
+    written = dict(present)
+    errors = []
+    for field in options(spec):
+        if field.name not in sent:
+            continue
+        written.pop(field.name, None)
+        text = sent[field.name].strip()
+        if not text:
+            continue
+        try:
+            written[field.name] = field.read_typed(text)
+        except ValueError as error:
+            errors.append((f"/{field.name}", str(error)))
+    if errors:
+        raise invalid_body(errors)
+    return written
 
 
 def read_scopes(sent: Mapping[str, str]) -> tuple[str, ...]:

@@ -4,15 +4,13 @@ from collections.abc import Mapping
 from shlex import quote
 from typing import Any
 
-from msgspec.structs import asdict
 from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.dashboard.layout import form, page, render_page, url_part
-from node.api.dashboard.preview import call_api, propose_or_preview, read_numbers
+from node.api.dashboard.preview import call_api, propose_or_preview, read_fields
 from node.api.dashboard.zones import read_field
 from node.api.http_types import Reply, Request
-from node.api.models import EndpointSettings, ServiceBody
 from node.api.names import read_name
 from node.api.problem_details import Problem
 from node.api.request_body import invalid_body
@@ -25,27 +23,11 @@ from node.api.v1.services import (
     put_endpoint,
     put_service,
 )
-from node.health.check import BadCheck, check_row, read_check
-from node.health.flap_damping import FlapLimit
-from node.health.verdict import Rule, read_rule, write_rule
+from node.fields import form_fields, options, to_data, write_typed
+from node.health.check import BadCheck, read_check, write_check
+from node.health.service import Endpoint, Service
 from node.text import split_list
 from node.zone.name import plain
-
-_NUMBERS = (
-    "ttl",
-    "interval_ms",
-    "timeout_ms",
-    "rise",
-    "fall",
-    "fail_open_percent",
-    "max_answers",
-    "ttl_min",
-    "min_up",
-    "failback_after_ms",
-)
-_WORDS = ("mode", "selection", "when_down", "failback")
-_IN_ONE_LINE = ("port", "path", "tls", "grpc_service", "query_name", "query_type", "command", "lease_s")
-"""Options of a check that its one-line form has."""
 
 
 @page("/new-service")
@@ -69,7 +51,8 @@ def _edit_page(context: ApiContext, request: Request, service: Row | None) -> Re
     )
     return render_page(
         "service_edit.html.j2", context, request, part="services", command=command, service=service,
-        rule=write_rule(Rule(**service["rule"]) if service else Rule()), usual_limit=FlapLimit(),
+        groups=form_fields(Service), endpoint_fields=options(Endpoint), write_typed=write_typed,
+        defaults=to_data(context.state().whole.service_defaults),
     )  # fmt: skip
 
 
@@ -118,53 +101,30 @@ def post_service_edit(context: ApiContext, request: Request) -> Reply:
 
 def _read_settings(sent: Mapping[str, str], row: Row) -> dict[str, Any]:
     """Return the definition of a service with the form's settings; all others stay. Raises ``Problem``."""
-    body = {key: row[key] for key in ServiceBody.__struct_fields__ if key in row}
-    body["endpoints"] = [
-        {key: each[key] for key in ("address", *EndpointSettings.__struct_fields__)}
-        for each in row.get("endpoints", ())
-    ]
-    body |= {key: sent[key] for key in _WORDS if sent.get(key)}
-    body |= {"fallback": split_list(sent["fallback"])} if "fallback" in sent else {}
-    return body | read_numbers(sent, *_NUMBERS) | _read_decision(sent) | {"check": _read_check(sent, row)}
-
-
-def _read_decision(sent: Mapping[str, str]) -> dict[str, Any]:
-    """Return the rule and the flap limit, if the form has them. Raises ``Problem``."""
-    numbers = read_numbers(sent, "min_voters", *FlapLimit.__struct_fields__)
-    min_voters, body = numbers.pop("min_voters", 0), dict[str, Any]()
-    if "rule" in sent:
-        try:
-            body["rule"] = asdict(read_rule(sent["rule"] or "majority", min_voters))
-        except ValueError as error:
-            raise invalid_body([("/rule", str(error))]) from None
-    if "changes" in sent:
-        body["flap_limit"] = numbers if numbers.get("changes") else None
-    return body
+    return read_fields(sent, Service, row.get("definition", {})) | {"healthcheck": _read_check(sent, row)}
 
 
 def _read_check(sent: Mapping[str, str], row: Row) -> dict[str, Any]:
-    """Return the check with the options that the form does not have. Raises ``Problem``."""
-    text, present = sent.get("check", ""), row.get("check", {})
-    if text == row.get("check_text"):
-        check = dict(present)
-    else:
+    """Return the form's check. While its kind stays, it keeps the options that the form does not have. Raises ``Problem``."""
+    text = sent.get("healthcheck", "")
+    check = dict(row["definition"]["healthcheck"]) if row else {}
+    if text != row.get("check_text"):
         try:
-            check = check_row(read_check(text))
+            typed = read_check(text)
         except BadCheck as error:
-            raise invalid_body([("/check", ": ".join(filter(None, (str(error), error.suggestion))))]) from None
-        if check["kind"] == present.get("kind"):
-            check = present | {key: check[key] for key in _IN_ONE_LINE if key in check}
-    if "expect_body" in check:
-        check["expect_body"] = sent.get("expect_body", "")
-    elif sent.get("expect_body"):
-        raise invalid_body([("/expect_body", f"a {check['kind']} check reads no page")])
+            raise invalid_body(
+                [("/healthcheck", ": ".join(filter(None, (str(error), error.suggestion))))]
+            ) from None
+        if "url" not in check or read_check(check["url"]).kind != typed.kind:
+            check = {}
+        check["url"] = write_check(typed)
+    check["expect_body"] = sent.get("expect_body", "")
+    if check["expect_body"] and not check.get("url", "").startswith("http"):
+        raise invalid_body([("/expect_body", "only an HTTP check reads a page")])
     return check
 
 
 def _read_endpoint(sent: Mapping[str, str], row: Row) -> dict[str, Any]:
     """Return the settings of an endpoint with those of the form. Raises ``Problem``."""
-    present: Row = next((each for each in row["endpoints"] if each["address"] == sent.get("address")), {})
-    body = {key: present[key] for key in EndpointSettings.__struct_fields__ if key in present}
-    body |= {"site": sent["site"]} if "site" in sent else {}
-    body |= {"tags": split_list(sent["tags"])} if "tags" in sent else {}
-    return body | {"name": sent.get("name", "")} | read_numbers(sent, "weight", "priority")
+    endpoints = {endpoint["address"]: endpoint for endpoint in row["definition"]["endpoints"]}
+    return read_fields(sent, Endpoint, endpoints.get(sent.get("address"), {}))

@@ -25,11 +25,11 @@ from node.api.models import BatchBody, Operation
 from node.api.problem_details import Problem, refusal_problem
 from node.api.request_body import read_model
 from node.api.routes import Route, find_route
-from node.api.rows import Row, definition_row, settings_row, source_definition
+from node.api.rows import Row, settings_row, source_definition
 from node.api.v1.catalogs import catalog_definition
 from node.api.v1.responses import write_response
 from node.api.zone_access import identity_on
-from node.health.service import Endpoint, Service
+from node.fields import Spec, hide_secrets, to_data
 from node.state import backup, snapshot
 from node.state import plan as wire
 from node.state.class_types import ClientClass
@@ -200,10 +200,9 @@ def change_row(each: PlanDifference) -> Row:
 
 
 def _hide_secrets(row: Row | None, value: Definition | None) -> None:
-    """Hide the secrets of a service's check: clients that may only read can ask for a plan."""
-    if row is not None and isinstance(value, Service):
-        public = definition_row(value, with_secrets=False)
-        row.update({key: public[key] for key in ("check", "check_text") if key in row})
+    """Hide the secrets of a service: clients that may only read can ask for a plan."""
+    if row is not None and isinstance(value, Spec):
+        row.update(hide_secrets(type(value), row))
 
 
 def _defined_row(value: Definition | None) -> Row | None:
@@ -218,9 +217,9 @@ def _defined_row(value: Definition | None) -> Row | None:
             return catalog_definition(value)
         case SecondaryZone():
             return source_definition(value)
-        case Service():
-            return _service_row(value)
-        case Endpoint() | ClientClass():
+        case Spec():
+            return to_data(value)
+        case ClientClass():
             return msgspec.structs.asdict(value)
         case Target():
             return _target_row(value)
@@ -229,12 +228,6 @@ def _defined_row(value: Definition | None) -> Row | None:
 def _record_row(rrset: RRset) -> Row:
     rdatas = [rdata_to_text(rrset.type, each) for each in rrset.rdatas]
     return {"ttl": rrset.ttl, "rdatas": rdatas, "disabled": rrset.disabled}
-
-
-def _service_row(service: Service) -> Row:
-    row = {"zone": plain(service.zone), "ttl": service.ttl, "mode": service.mode}
-    row |= definition_row(service, with_secrets=True)
-    return row | {"endpoints": [msgspec.structs.asdict(each) for each in service.endpoints]}
 
 
 def _target_row(target: Target) -> Row:

@@ -4,11 +4,11 @@ The probe history is that of this node. Query each node for the others.
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 from ipaddress import ip_address
-from typing import Annotated, Literal, cast
+from typing import Annotated, Any, cast
 
 import msgspec
 from msgspec import Meta
@@ -23,7 +23,6 @@ from node.api.http_types import (
     compute_if_large,
     json_response,
 )
-from node.api.models import EndpointSettings, RuleForm, ServiceBody, parse_rule
 from node.api.name_order import ROWS_PER_OBJECT
 from node.api.names import closest_zone, no_zone_problem, read_name
 from node.api.problem_details import Problem
@@ -35,20 +34,21 @@ from node.api.query_params import (
     read_flag,
     read_limit,
 )
-from node.api.request_body import Body, invalid_body, read_model
+from node.api.request_body import Body, invalid_body, read_data, read_model, read_object
 from node.api.routes import FLAG, SHORT_BYTES_MAX, VERDICT, Parameter, Route, name_parameter
 from node.api.rows import Row, definition_row, format_time, make_row, service_row
 from node.api.v1.responses import live_object_response, propose_write
+from node.fields import options, to_data
 from node.health.check import describe_check
 from node.health.combinations import (
     adapt_priorities,
     endpoint_conflicts,
     find_conflicts,
     next_priority,
+    with_default_priorities,
     with_priorities_by_order,
 )
-from node.health.flap_damping import Failback, FlapLimit
-from node.health.service import Endpoint, Service, canonical_address, find_endpoint, service_problem
+from node.health.service import Endpoint, Service, Simulated, canonical_address, find_endpoint, service_problem
 from node.state.command import BatchCommand, ChangeZone, DeleteEndpoint, DeleteService, PutEndpoint, PutService
 from node.state.command_types import DeleteRRset, Prerequisite
 from node.state.simulation import Comparison, Withdrawal, simulate
@@ -102,7 +102,7 @@ def get_service(context: ApiContext, request: Request) -> Response:
     "PUT",
     "/v1/services/{fqdn}",
     "services:write",
-    ServiceBody,
+    Service,
     query=(
         Parameter(
             "replace_records",
@@ -114,9 +114,8 @@ def get_service(context: ApiContext, request: Request) -> Response:
 def put_service(context: ApiContext, request: Request) -> Proposal:
     """Create or replace a service."""
     fqdn = read_name(request.values["fqdn"])
-    body = read_model(ServiceBody, request)
     state = context.state()
-    service = body.service(fqdn, _zone_of(state, fqdn, body.zone))
+    service = _read_service(state, fqdn, _with_file_keys(read_object(request)))
     known = state.services.get(fqdn)
     is_replacing = read_flag(request, "replace_records")
     records = _conflicting_records(state, service) if is_replacing and known is None else []
@@ -140,13 +139,36 @@ def put_service(context: ApiContext, request: Request) -> Proposal:
     return replace(proposal, command=command, can_replan=True)
 
 
+def _read_service(state: State, fqdn: Name, body: Row) -> Service:
+    """Return the service of a body, with the cluster's defaults for missing keys. Raises ``Problem``."""
+    written = {"fqdn": plain(fqdn), "endpoints": []} | state.whole.service_defaults.fill(body)
+    service = read_data(Service, written)
+    if service.fqdn != fqdn:
+        raise invalid_body([("/fqdn", "must be the name in the path")])
+    service = msgspec.structs.replace(service, zone=service.zone or _zone_of(state, fqdn))
+    return with_default_priorities(service, written)
+
+
+def _with_file_keys(body: Row) -> Row:
+    """Translate ``interval_ms``, ``timeout_ms`` and an HTTP ``check`` by kind, port and path, which scripts still send."""
+    for key in ("interval", "timeout"):
+        if f"{key}_ms" in body and key not in body:
+            body[key] = f"{body.pop(f'{key}_ms')}ms"
+    check = body.get("check")
+    if isinstance(check, dict) and check.get("kind") in ("http", "https") and "healthcheck" not in body:
+        url = f"{check.pop('kind')}://{{}}:{check.pop('port', '')}{check.pop('path', '/')}"
+        body["healthcheck"] = {"url": url} | body.pop("check")
+    return body
+
+
 def _refuse_conflicts(state: State, service: Service, before: Service | None) -> None:
     """Raise ``Problem`` for new settings without effect. Those that were there before do not block other changes."""
     if service_problem(service):
         return  # the command is refused with this more basic error
-    voters = len(state.members)
-    old = set() if before is None else set(find_conflicts(before, voters))
-    errors = [("", conflict.message) for conflict in find_conflicts(service, voters) if conflict not in old]
+    voters, defaults = len(state.members), state.whole.service_defaults
+    old = set() if before is None else set(find_conflicts(before, voters, defaults))
+    conflicts = find_conflicts(service, voters, defaults)
+    errors = [("", conflict.message) for conflict in conflicts if conflict not in old]
     if errors:
         raise invalid_body(errors)
 
@@ -200,28 +222,26 @@ def list_endpoints(context: ApiContext, request: Request) -> Response:
     return live_object_response(value, known.index, state.index)
 
 
-@Route("PUT", "/v1/services/{fqdn}/endpoints/{address}", "services:write", EndpointSettings)
+@Route("PUT", "/v1/services/{fqdn}/endpoints/{address}", "services:write", Endpoint)
 def put_endpoint(context: ApiContext, request: Request) -> Proposal:
     """Add or change an endpoint."""
     fqdn, address = read_name(request.values["fqdn"]), read_address(request)
     known = context.state().services.get(fqdn)
-    settings = read_model(EndpointSettings, request) if request.body else None
-    if known is None:  # the command is refused, unless a batch creates the service first
-        endpoint = (settings or EndpointSettings()).endpoint(address)
-    else:
-        endpoint = _changed_endpoint(known.service, address, settings)
+    body = read_object(request) if request.body else {}
+    endpoint = read_data(Endpoint, {"address": address} | body)
+    if endpoint.address != address:
+        raise invalid_body([("/address", "must be the address in the path")])
+    if known is not None:  # else the command is refused, unless a batch creates the service first
+        present = find_endpoint(known.service, address)
+        if present is not None and not request.body:
+            endpoint = present
+        elif body.get("priority") is None:  # it keeps its own: a new tag must not activate a standby
+            priority = next_priority(known.service) if present is None else present.priority
+            endpoint = msgspec.structs.replace(endpoint, priority=priority)
         errors = [("", conflict.message) for conflict in endpoint_conflicts(known.service, endpoint)]
-        if errors and settings is not None:
+        if errors and request.body:
             raise invalid_body(errors)
     return propose_write(context, request, PutEndpoint(fqdn, endpoint), partial(_show, fqdn))
-
-
-def _changed_endpoint(service: Service, address: str, settings: EndpointSettings | None) -> Endpoint:
-    """Return the endpoint with these settings. Without a priority it keeps its own: a new tag must not activate a standby."""
-    present = find_endpoint(service, address)
-    if present is None:
-        return (settings or EndpointSettings()).endpoint(address, next_priority(service))
-    return present if settings is None else settings.endpoint(address, present.priority)
 
 
 @Route("DELETE", "/v1/services/{fqdn}/endpoints/{address}", "services:write")
@@ -251,10 +271,8 @@ def find_service(state: State, text: str) -> ServiceState:
     return known
 
 
-def _zone_of(state: State, fqdn: Name, text: str | None) -> Name:
-    """Return the zone a service goes to: the one it names, or the longest of ours that holds it."""
-    if text is not None:
-        return read_name(text)
+def _zone_of(state: State, fqdn: Name) -> Name:
+    """Return the zone of a service that names none: the longest of ours that holds it. Raises ``Problem``."""
     zone = closest_zone(state, fqdn)
     if zone is not None:
         return zone.name
@@ -360,29 +378,19 @@ class SimulationBody(Body):
     """Settings that a service might have; what is left out is as it is."""
 
     since_s: Annotated[float, Meta(gt=0, le=SINCE_S_MAX, description="how far back to look")] = 3600
-    rise: int | None = None
-    fall: int | None = None
-    recheck_ms: int | None = None
-    rule: Annotated[RuleForm | None, Meta(examples=["any"])] = None
-    fail_open_percent: int | None = None
-    mode: Literal["active-active", "active-standby"] | None = None
-    min_up: int | None = None
-    max_answers: int | None = None
-    flap_limit: FlapLimit | None = None
-    failback: Literal["auto", "after", "manual"] | None = None
-    failback_after_ms: int = 0
-    separate_families: bool | None = None
+    settings: Annotated[
+        dict[str, Any], Meta(description="keys of a service", examples=[{"fall": 2, "rule": "any"}])
+    ] = msgspec.field(default_factory=dict)
+
+    def problems(self) -> Iterator[tuple[str, str]]:
+        """Refuse keys whose effect the past votes do not show."""
+        possible = [field.name for field in options(Service, Simulated)]
+        if not self.settings.keys() <= set(possible):
+            yield "settings", f"can only have the keys {', '.join(possible)}"
 
     def service(self, present: Service) -> Service:
-        """Return the service with these settings."""
-        changed = {key: value for key, value in msgspec.structs.asdict(self).items() if value is not None}
-        if self.rule is not None:
-            changed["rule"] = parse_rule(self.rule)
-        if self.failback is not None or self.failback_after_ms:
-            changed["failback"] = Failback(self.failback or present.failback.kind, self.failback_after_ms)
-        for key in ("since_s", "failback_after_ms"):
-            del changed[key]
-        return adapt_priorities(msgspec.structs.replace(present, **changed), present)
+        """Return the service with these settings. Raises ``Problem``."""
+        return adapt_priorities(read_data(Service, to_data(present) | self.settings), present)
 
 
 @Route(
@@ -398,9 +406,6 @@ async def post_simulation(context: ApiContext, request: Request) -> Response:
     known = find_service(state, request.values["fqdn"])
     body = read_model(SimulationBody, request)
     other = body.service(known.service)
-    wrong = service_problem(other)
-    if wrong is not None:
-        raise invalid_body([("", wrong)])
     _refuse_conflicts(state, other, known.service)
     now_ms = context.now_ms()
     since_ms = now_ms - round(body.since_s * 1000)

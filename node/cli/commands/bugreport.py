@@ -28,21 +28,18 @@ _SECRETS = (
 )
 """Second check: the keys below already exclude most secrets."""
 _PUBLIC = """
-active actor address apex_ns api applied_index at author automated behind_s blocked_by certificate changed_at changes check clock_ms
-clock_offset_s cluster code command commit_index config_hashes days_left delay_ms detail dns done_at election_timeout_ms
-endpoints ends_at error evidence expect_rcodes expect_status fail_open fail_open_percent failback failback_after_ms failed
-failures fall fallback fence flap_limit follow_redirects format fqdn from_at grpc_service health heartbeat_ms held hold hold_ms index
-interval_ms isolated kind lag_entries late late_percent latency_ms leader lease_s load maintenance max_answers
-max_withdrawal_percent member_role method min_interval_ms min_passing min_up min_voters mode must_pass name newest next node nodes number
-observe_only ok override own part parts per_ms plan port present priority probe_address probe_from probes problem problems
-published pushes query_name query_type quorum reads_format recheck_ms rise role round_trip_ms rrsets rule running selection
-separate_families serial server services severity since_at site stale stale_s started_at state state_digest subject tags target
-term text tls tries ttl ttl_min ttl_now type types until_at up verdict verify version votes wanted warn_expiry_days weight what
-when_down zone zones
-consistency differing is_repairing next_repair_s repair_error repaired_s sides skipped_index
+active actor address apex_ns api applied_index at author automated behind_s blocked_by certificate changed_at changes
+check clock_ms clock_offset_s cluster code command commit_index config_hashes consistency days_left delay_ms detail
+differing dns done_at election_timeout_ms endpoints ends_at error evidence fail_open failed failures fence format fqdn
+from_at health heartbeat_ms held hold index is_repairing isolated kind lag_entries late late_percent latency_ms leader
+lease_s load maintenance max_withdrawal_percent member_role min_interval_ms mode name newest next next_repair_s node
+nodes number ok override own part plan port present probes problem problems published pushes quorum reads_format
+repair_error repaired_s role round_trip_ms rrsets running serial server services severity sides since_at site
+skipped_index stale stale_s started_at state state_digest subject target term text tls tries ttl ttl_now type types
+until_at up verdict version votes wanted what zone zones
 """
 _PUBLIC_KEYS = frozenset(_PUBLIC.split())
-"""Keys of API responses without secrets. Paths, headers and texts of checks are not included."""
+"""Keys of the status that have no secrets. For the definition of an object, ``Key.public`` decides."""
 _COUNTS = frozenset({"answers", "data", "differing", "refusals"})
 """Keys of objects whose own keys are data."""
 _REMOVED = "(removed)"
@@ -169,6 +166,17 @@ def _events(session: Session) -> str:
     return "\n".join(json.dumps(without_secrets(row), ensure_ascii=False) for row in rows)
 
 
+def _services(session: Session) -> str:
+    from node.fields import hide_secrets
+    from node.health.service import Service
+
+    rows = [
+        without_secrets(row) | {"definition": hide_secrets(Service, row["definition"])}
+        for row in session.client.items("/v1/services")
+    ]
+    return _json(rows)
+
+
 def _metrics(session: Session) -> str:
     content = bytearray()
     session.client.download("/metrics", content.extend, content_type="text/plain")
@@ -179,7 +187,7 @@ PARTS: dict[str, Callable[[Session], str]] = {
     "version.json": _version,
     "configuration.txt": _configuration,
     "status.json": lambda session: _json(without_secrets(session.client.get("/v1/status", scope="all"))),
-    "services.json": lambda session: _json(without_secrets(list(session.client.items("/v1/services")))),
+    "services.json": _services,
     "push.json": lambda session: _json(without_secrets(list(session.client.items("/v1/push")))),
     "events.jsonl": _events,
     "metrics.txt": _metrics,

@@ -7,12 +7,12 @@ import click
 
 from node.cli import service_view
 from node.cli.api_address import segment
-from node.cli.commands.service_edit import ENDPOINT_KEYS
 from node.cli.errors import usage
 from node.cli.main import Group
 from node.cli.options import allow_empty_option, client_options, complete_services, for_option, reason_option
 from node.cli.output import Json, report
 from node.cli.session import Session
+from node.cli.spec_options import SpecCommand, given_keys, make_options
 
 _ADD = "qdns endpoint add www.example.org 192.0.2.12"
 
@@ -33,21 +33,16 @@ def list_endpoints(session: Session, fqdn: str | None) -> None:
     session.out.rows(rows, service_view.listed_columns(), lambda row: f"{row['service']}/{row['address']}")
 
 
-@endpoint.command("add", example=_ADD)
+def _endpoint_options() -> list[click.Option]:
+    from node.fields import options
+    from node.health.service import Endpoint
+
+    return make_options(options(Endpoint), show_defaults=False)
+
+
+@endpoint.command("add", cls=SpecCommand, load_options=_endpoint_options, example=_ADD)
 @click.argument("fqdn", shell_complete=complete_services)
 @click.argument("address")
-@click.option("--name", metavar="TEXT", help="Display name.")
-@click.option(
-    "--priority",
-    type=int,
-    metavar="N",
-    help="Priority in active-standby mode; 1 is the highest (after all others).",
-)
-@click.option("--weight", type=int, metavar="N", help="Weight for --selection weighted.")
-@click.option("--site", metavar="SITE", help="Site, for --selection site.")
-@click.option(
-    "--tag", "tags", multiple=True, metavar="TAG", help="Tag for drain and other commands; repeatable."
-)
 @reason_option
 @client_options
 def add_endpoint(
@@ -56,13 +51,14 @@ def add_endpoint(
     fqdn: str,
     address: str,
     reason: str,
-    **options: str | int | tuple[str, ...] | None,
+    **options: object,
 ) -> None:
     """Add or change an endpoint.
 
-    It is published until enough nodes vote down. An existing endpoint keeps the settings that you do not give.
+    It is published until enough nodes vote down. An existing endpoint keeps the settings that you do not give. In
+    active-standby mode, a new one without --priority is the last standby.
     """
-    body: Json | None = {key: value for key, value in options.items() if value not in (None, ())} or None
+    body: Json | None = given_keys(options) or None
     if body is not None:
         body = _present_settings(session, fqdn, address) | body
     reply = session.client.write("PUT", _path(fqdn, address), body, reason=reason)
@@ -76,9 +72,9 @@ def _present_settings(session: Session, fqdn: str, address: str) -> Json:
     except ValueError:
         return {}  # the API explains the error
     service = session.client.find(f"/v1/services/{segment(fqdn)}")
-    for row in service["endpoints"] if service else ():
+    for row in service["definition"]["endpoints"] if service else ():
         if row["address"] == canonical:
-            return {key: row[key] for key in ENDPOINT_KEYS if key in row and key != "address"}
+            return dict(row)
     return {}
 
 

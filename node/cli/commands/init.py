@@ -18,9 +18,9 @@ from node.cli.errors import ConfigFailure, usage
 from node.cli.main import Command
 from node.cli.options import NO_COLOR, VERBOSE, yes_option
 from node.cli.session import Session
-from node.config.fields import WORD
 from node.config.nodes import API_PORT, RAFT_PORT
 from node.config.toml import toml_value
+from node.field_types import WORD
 from node.text import pluralize
 
 if TYPE_CHECKING:

@@ -1,24 +1,19 @@
 """The command ``qdns service``."""
 
-import functools
-from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from node.cli import service_view, status_view, times
 from node.cli.api_address import segment
-from node.cli.check_options import check_options, pop_check
 from node.cli.commands.service_edit import edit
 from node.cli.errors import usage
 from node.cli.main import Command, Group
 from node.cli.options import (
     Duration,
-    Percent,
     allow_empty_option,
     client_options,
     complete_services,
-    flap_damping_body,
     for_option,
     reason_option,
     watch_option,
@@ -27,6 +22,7 @@ from node.cli.options import (
 from node.cli.output import Column, Json, Printer, confirm, report
 from node.cli.service_view import failover_line, maintenance_line
 from node.cli.session import Session
+from node.cli.spec_options import SpecCommand, given_keys, make_options
 from node.cli.status_view import split_replicas
 from node.cli.times import age_s, clock, parse, short_span
 from node.cli.watch import watch
@@ -128,82 +124,31 @@ def _start_field(text: str | None) -> Json:
         raise usage(str(error), "--from 2h, or --from 2026-11-22T22:00:00Z") from None
 
 
-_SETTINGS: tuple[tuple[str, dict[str, Any], str, str], ...] = (
-    ("--rise", {"type": int, "metavar": "N"}, "Successful probes before a node votes up", "2"),
-    ("--fall", {"type": int, "metavar": "N"}, "Failed probes before a node votes down", "3"),
-    (
-        "--fail-open",
-        {"type": Percent()},
-        "Minimum share of endpoints up; below it all stay published, 0% disables this",
-        "50%",
-    ),
-    (
-        "--mode",
-        {"type": click.Choice(("active-active", "active-standby"))},
-        "Publish all endpoints, or only the first one that is up",
-        "active-active",
-    ),
-    ("--recheck", {"type": Duration(), "metavar": "TIME"}, "Probe interval after a changed result", "500ms"),
-    (
-        "--rule",
-        {"metavar": "RULE"},
-        "Votes needed for down: majority, any, all, regions, a number of nodes, or 40%",
-        "majority",
-    ),
-    (
-        "--min-up",
-        {"type": int, "metavar": "N"},
-        "Minimum number of endpoints up; below it all stay published",
-        "no limit",
-    ),
-    ("--max-answers", {"type": int, "metavar": "N"}, "Maximum number of published addresses", "no limit"),
-    ("--separate-families", {"is_flag": True, "default": None}, "Separate decisions for IPv4 and IPv6", "off"),
-    (
-        "--flap-limit",
-        {"metavar": "N/TIME/TIME"},
-        "Flap damping: 6/10m/5m holds an endpoint for 5m after 6 changes in 10m",
-        "off",
-    ),
-    (
-        "--failback",
-        {"metavar": "WHEN"},
-        "Return of recovered endpoints: auto, manual, or after a time such as 10m",
-        "auto",
-    ),
-)
-"""Options of a service that can also be simulated: name, attributes, help and default."""
+def _simulated_options() -> list[click.Option]:
+    from node.fields import options
+    from node.health.service import Service, Simulated
 
-
-def _settings(function: Callable[..., Any], *, defaults: bool = True) -> Callable[..., Any]:
-    for name, attributes, text, default in reversed(_SETTINGS):
-        shown = f"{text} ({default})." if defaults else f"{text}."
-        function = click.option(name, help=shown, **attributes)(function)
-    return function
+    return make_options(options(Service, Simulated), show_defaults=False)
 
 
 _WORDS = {"same": "the same", "gone": "avoided", "new": "additional"}
 
 
 @click.command(
-    "simulate", cls=Command, example="qdns service simulate www.example.org --fall 2 --rule any --since 1h"
+    "simulate",
+    cls=SpecCommand,
+    load_options=_simulated_options,
+    example="qdns service simulate www.example.org --fall 2 --rule any --since 1h",
 )
 @click.argument("fqdn", shell_complete=complete_services)
 @click.option("--since", type=Duration(), default="1h", metavar="TIME", help="Period to test (1h).")
-@functools.partial(_settings, defaults=False)
 @client_options
 def simulate(session: Session, /, fqdn: str, since: float, **options: object) -> None:
     """Test other settings against past votes.
 
     Shows which withdrawals would have been different. Nothing is changed.
     """
-    body: Json = {"since_s": since} | flap_damping_body(options.pop("flap_limit"), options.pop("failback"))
-    for option, value in options.items():
-        if value is None:
-            continue
-        if option == "recheck":
-            body["recheck_ms"] = round(float(str(value)) * 1000)
-        else:
-            body["fail_open_percent" if option == "fail_open" else option] = value
+    body = {"since_s": since, "settings": given_keys(options)}
     reply = session.client.write("POST", f"/v1/services/{segment(fqdn)}/simulate", body)
     session.out.show(reply, show)
 
@@ -291,51 +236,23 @@ def _events(client: "Client", fqdn: str) -> list[Json]:
     return [each for each in found if service_view.is_about(each, fqdn)][-EVENTS_SHOWN:]
 
 
-@service.command("create", example=_CREATE)
+def _create_options() -> list[click.Option]:
+    from node.cli.check_options import check_options
+    from node.fields import options
+    from node.health.service import Service
+
+    check = click.Option(
+        ["--check"],
+        required=True,
+        metavar="URL",
+        help="Health check: http://{}:80/path, https, tcp://{}:5432, tls, udp, dns://{}:53/NAME?type=A, icmp://{}, grpc, exec://NAME or push://60s.",
+    )
+    return [check, *check_options(), *make_options(options(Service))]
+
+
+@service.command("create", cls=SpecCommand, load_options=_create_options, example=_CREATE)
 @click.argument("fqdn")
 @click.argument("addresses", nargs=-1, metavar="ADDRESS...")
-@click.option(
-    "--check",
-    required=True,
-    metavar="URL",
-    help="Health check: http://{}:80/path, https, tcp://{}:5432, tls, udp, dns://{}:53/NAME?type=A, icmp://{}, grpc, exec://NAME or push://60s.",
-)
-@check_options
-@click.option("--zone", help="Zone of the records (closest enclosing zone).")
-@click.option(
-    "--ttl", type=Duration(), metavar="TIME", help="TTL of the records (5s; with --replace the present TTL)."
-)
-@click.option(
-    "--ttl-min",
-    type=Duration(),
-    metavar="TIME",
-    help="TTL while an endpoint is undecided, down or changing (same as --ttl).",
-)
-@click.option("--interval", type=Duration(), metavar="TIME", help="Probe interval (2s).")
-@click.option("--probe-timeout", type=Duration(), metavar="TIME", help="Probe timeout (1s).")
-@_settings
-@click.option(
-    "--min-voters",
-    type=click.IntRange(0, 99),
-    metavar="N",
-    help="Minimum number of votes for a decision (majority of the nodes).",
-)
-@click.option(
-    "--when-down",
-    type=click.Choice(("nodata", "all", "last_good", "fallback")),
-    help="Records when all endpoints are down (the fallback if given, else --fail-open decides).",
-)
-@click.option(
-    "--fallback",
-    multiple=True,
-    metavar="ADDRESS",
-    help="Address to publish when all endpoints are down; repeatable.",
-)
-@click.option(
-    "--selection",
-    type=click.Choice(("all", "weighted", "weighted-one", "sticky", "site", "nearest")),
-    help="Addresses in a response: all, ordered by weight, one by weight, one per client, or those at the node's site (all).",
-)
 @click.option("--replace", is_flag=True, help="Replace the existing service or records of the name.")
 @reason_option
 @client_options
@@ -347,19 +264,21 @@ def create_service(
     check: str,
     replace: bool,
     reason: str,
-    **options: float | int | str | tuple[str, ...] | None,
+    **options: Any,
 ) -> None:
     """Create a service with its endpoints.
 
     Endpoints are published until enough nodes vote down. With --replace the existing records of the name become a service
-    in one step; without ADDRESS its present addresses become the endpoints.
+    in one step; without ADDRESS its present addresses become the endpoints, and without --ttl its TTL stays.
+
+    [health] and [dns] default_ttl of the cluster replace the defaults that are shown here.
     """
-    rule = _rule(options.pop("rule"), options.pop("min_voters"))
-    flap_damping = flap_damping_body(options.pop("flap_limit"), options.pop("failback"))
+    from node.cli.check_options import pop_check
+
     if replace and options["ttl"] is None:
         options["ttl"] = _present_ttl(session.client, fqdn)
-    check_form = pop_check(check, options)
-    body = {"check": check_form, "endpoints": list(addresses)} | _definition(options) | rule | flap_damping
+    body = {"healthcheck": pop_check(check, options), "endpoints": list(addresses)}
+    body |= given_keys(options)
     if replace:
         reply = session.client.write("PUT", f"{_path(fqdn)}?replace_records=true", body, reason=reason)
     else:
@@ -380,35 +299,6 @@ def _present_ttl(client: "Client", fqdn: str) -> int | None:
 
 def _path(fqdn: str) -> str:
     return f"/v1/services/{segment(fqdn)}"
-
-
-def _rule(text: Any, min_voters: Any) -> Json:
-    """Return the rule in the form of the API. Raises ``Failure``."""
-    if min_voters is None:
-        return {} if text is None else {"rule": text}
-    from node.health.verdict import read_rule
-
-    try:
-        rule = read_rule(text or "majority", min_voters)
-    except ValueError as error:
-        raise usage(str(error), "--rule 40% --min-voters 2") from None
-    return {"rule": {"kind": rule.kind, "number": rule.number, "min_voters": rule.min_voters}}
-
-
-def _definition(options: dict[str, float | int | str | tuple[str, ...] | None]) -> Json:
-    """Return the options of a service in the units of the API."""
-    times = {"interval": "interval_ms", "probe_timeout": "timeout_ms", "recheck": "recheck_ms"}
-    names = {"ttl": "ttl", "fail_open": "fail_open_percent", **times}
-    body: Json = {}
-    for option, value in options.items():
-        if value is None or value == ():
-            continue
-        key = names.get(option, option)
-        if isinstance(value, tuple):
-            body[key] = list(value)
-        else:
-            body[key] = round(float(value) * 1000) if option in times else value
-    return body | {key: int(body[key]) for key in ("ttl", "ttl_min") if key in body}
 
 
 @service.command("delete", example="qdns service delete www.example.org --yes")

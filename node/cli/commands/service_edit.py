@@ -74,7 +74,7 @@ def read_text(text: str) -> Json | None:
     except (ValueError, RecursionError) as error:
         raise BadText(f"invalid JSON: {error}") from None
     if not isinstance(value, dict):
-        raise BadText('a service must be a JSON object: { "check": ... }')
+        raise BadText('a service must be a JSON object: { "healthcheck": ... }')
     return value
 
 
@@ -160,15 +160,6 @@ def _no_constant(text: str) -> NoReturn:
     raise ValueError(f"{text} is not a JSON number")
 
 
-KEYS = (
-    *("zone", "check", "endpoints", "ttl", "interval_ms", "timeout_ms", "recheck_ms", "rise", "fall"),
-    *("fail_open_percent", "mode", "rule", "when_down", "fallback", "min_up", "max_answers"),
-    *("flap_limit", "failback", "failback_after_ms", "ttl_min", "separate_families", "selection"),
-)
-"""Keys of a service that ``PUT /v1/services/NAME`` accepts."""
-ENDPOINT_KEYS = ("address", "name", "priority", "weight", "probe_from", "probe_address", "site", "tags")
-
-
 @click.command("edit", cls=Command, example="EDITOR=nano qdns service edit www.example.org")
 @click.argument("fqdn", shell_complete=complete_services)
 @reason_option
@@ -206,7 +197,7 @@ class _ServiceEdit:
 
     @property
     def before(self) -> Json:
-        return definition(self.row)
+        return dict(self.row["definition"])
 
     def comments(self, errors: tuple[str, ...] = ()) -> list[str]:
         """Return the lines above the text."""
@@ -220,15 +211,6 @@ class _ServiceEdit:
         return self.session.client.write(
             "PUT", self.path, value, reason=self.reason, unchanged_since=self.row["index"]
         )
-
-
-def definition(row: Json) -> Json:
-    """Return the definition of a service in the form of the API."""
-    value = {key: row[key] for key in KEYS if key in row}
-    value["endpoints"] = [
-        {key: each[key] for key in ENDPOINT_KEYS if key in each} for each in value["endpoints"]
-    ]
-    return value
 
 
 def _edit(draft: EditedFile, editor: list[str], edited: _ServiceEdit, *, is_terminal: bool) -> Json | None:

@@ -24,7 +24,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from node.config.schema import CredentialsTable
 from node.config.secret import Secret
 from node.daemon.check_credentials import credential_sources
-from node.health.service import Check
+from node.health.check import Check
 from node.probe.checks import ProbeResources, run
 from node.zone.name import from_text
 from tests.live.interop.odd_http_servers import CASES, OTHER_HOST, PASSWORD, TOKEN, USER, Case

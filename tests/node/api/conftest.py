@@ -13,7 +13,8 @@ from node.api.app import ApiApp
 from node.api.context import ApiContext, Listener, PushChange
 from node.api.sockets import ApiSettings
 from node.dns.explain import explain, explain_at
-from node.health.service import Check, Endpoint, Service
+from node.health.check import Check
+from node.health.service import Endpoint, Service
 from node.state.command import (
     CastVotes,
     Command,

@@ -5,7 +5,8 @@ from functools import partial
 import pytest
 from msgspec.structs import replace
 
-from node.health.service import Check, Endpoint
+from node.health.check import Check
+from node.health.service import Endpoint
 from node.probe.permissions import CheckPermissions
 from node.state.command import Command, DeleteEndpoint, DeleteService, PutEndpoint, PutService
 from node.state.command_types import ApiToken, PutToken

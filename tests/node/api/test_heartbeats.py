@@ -5,7 +5,7 @@ from typing import Any
 
 import msgspec
 
-from node.health.service import Check
+from node.health.check import Check
 from node.state.command import Member, PutService
 from node.state.command_types import ApiToken, PutToken
 from node.zone.name import Name

@@ -9,7 +9,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.health.service import Check, Endpoint
+from node.health.check import Check
+from node.health.service import Endpoint
 from node.state.command import BatchCommand, ChangeZone, PutService, PutZone
 from node.state.command_types import PutRRset, PutTarget, Target
 from node.state.plan import DesiredState, encode

@@ -5,8 +5,7 @@ from typing import Any
 import pytest
 
 from node.cli.commands.record import COLUMNS, Record, note
-from node.health.check import check_row
-from node.health.service import Check
+from node.health.check import Check, check_row
 from tests.node.cli.conftest import Qdns, Serve
 from tests.node.cli.fake import scene
 

@@ -6,8 +6,8 @@ import pytest
 
 from node.config.errors import ConfigError
 from node.daemon.settings import node_settings
+from node.health.check import Check, Part
 from node.health.flap_damping import Failback, FlapLimit
-from node.health.service import Check, Part
 from node.health.verdict import Rule
 from node.zone.name import from_text
 from tests.node.config.helpers import MINIMAL, accepted, errors_of

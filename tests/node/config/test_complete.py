@@ -14,8 +14,9 @@ from node.config.fields import Secondary
 from node.config.reader import load
 from node.config.schema import ApiTlsTable, ZoneDnssecTable
 from node.config.secret import Secret
+from node.health.check import Check
 from node.health.selection import select
-from node.health.service import Check, Endpoint
+from node.health.service import Endpoint
 from node.validation import Faults, read
 from node.zone.name import from_text, to_text
 from node.zone.rrset import CNAME, MX, NS, SOA, TXT, A

@@ -3,7 +3,7 @@
 import pytest
 
 from node.addresses import is_any, is_loopback, join, parse_api_url, parse_endpoint
-from node.config.fields import parse_duration_ms, parse_percent
+from node.field_types import parse_duration_ms, parse_percent
 
 
 @pytest.mark.parametrize(

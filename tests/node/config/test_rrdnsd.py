@@ -11,7 +11,7 @@ from node.config.origin import dump_with_origin
 from node.config.parse import read
 from node.config.reader import load, loads
 from node.config.rrdnsd_convert import convert
-from node.health.service import Check
+from node.health.check import Check
 from tests.support.secrets import CLUSTER_SECRET
 
 SEED = Path(__file__).parent / "data" / "rrdnsd.json"

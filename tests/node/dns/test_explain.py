@@ -14,8 +14,9 @@ from node.dns.lookup import lookup
 from node.dns.query_types import Client, Send, View
 from node.dns.respond import respond
 from node.dns.selection import selection_rules
+from node.health.check import Check
 from node.health.flap_damping import Failback, FlapLimit
-from node.health.service import Check, Endpoint, Service
+from node.health.service import Endpoint, Service
 from node.health.verdict import Rule
 from node.state.command import (
     ChangeZone,

@@ -6,7 +6,8 @@ from node.dns.explain import explain
 from node.dns.lookup import lookup
 from node.dns.query_types import Client, RespondSettings, Send, Stream, View
 from node.dns.respond import respond
-from node.health.service import Check, Endpoint, Service
+from node.health.check import Check
+from node.health.service import Endpoint, Service
 from node.state.command import CastVotes, ChangeZone, DeleteService, HealthVote, PutService
 from node.state.command_types import DeleteRRset, PutRRset
 from node.zone.name import Name, from_text

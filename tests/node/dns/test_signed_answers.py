@@ -18,7 +18,8 @@ import pytest
 from node.dns.query_types import RespondSettings, Send, View
 from node.dns.respond import respond
 from node.dns.selection import selection_rules
-from node.health.service import Check, Endpoint, Service
+from node.health.check import Check
+from node.health.service import Endpoint, Service
 from node.state import signing
 from node.state.command import CastVotes, ChangeZone, Command, HealthVote, PutService
 from node.state.command_types import (

@@ -7,6 +7,8 @@ from hypothesis import strategies as st
 from node.health.check import (
     OPTIONS,
     BadCheck,
+    Check,
+    Part,
     composite_check,
     describe_check,
     public_check,
@@ -14,7 +16,6 @@ from node.health.check import (
     with_options,
     write_check,
 )
-from node.health.service import Check, Part
 from node.health.verdict import Rule, read_rule, write_rule
 from node.zone.name import from_text
 

@@ -11,8 +11,9 @@ from typing import Any
 import pytest
 
 from node.dns.explain import explain
+from node.health.check import Check
 from node.health.flap_damping import FlapLimit, read_failback
-from node.health.service import Check, Endpoint, Service
+from node.health.service import Endpoint, Service
 from node.health.verdict import read_rule
 from node.state.command import (
     CastVotes,

@@ -3,16 +3,8 @@
 import msgspec
 import pytest
 
-from node.health.service import (
-    CHECK_KINDS,
-    Check,
-    Endpoint,
-    Part,
-    Service,
-    canonical_address,
-    find_endpoint,
-    service_problem,
-)
+from node.health.check import CHECK_KINDS, Check, Part
+from node.health.service import Endpoint, Service, canonical_address, find_endpoint, service_problem
 from node.zone.name import from_text
 
 FQDN = from_text("www.example.test")

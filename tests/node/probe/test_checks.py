@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from node.health.service import Check, Part
+from node.health.check import Check, Part
 from node.probe.checks import Deadline, NodeTooBusy, ProbeResources, combine_results, run
 from node.probe.result import ProbeResult
 from node.zone.name import from_text

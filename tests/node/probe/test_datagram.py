@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 import dnslib
 import pytest
 
-from node.health.service import Check
+from node.health.check import Check
 from node.probe.checks import run
 from node.probe.datagram import open_datagram
 from node.zone.name import from_text

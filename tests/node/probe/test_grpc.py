@@ -8,7 +8,7 @@ import trustme
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.health.service import Check
+from node.health.check import Check
 from node.probe.checks import run
 from node.probe.grpc import GrpcReader, build_call
 from node.probe.result import ProbeFailed

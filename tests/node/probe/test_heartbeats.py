@@ -2,7 +2,7 @@
 
 import asyncio
 
-from node.health.service import Check
+from node.health.check import Check
 from node.state.command import CastVotes, ClearVotes
 from node.zone.name import from_text
 from tests.node.probe.test_prober import run_probers

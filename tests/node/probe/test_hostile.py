@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from node.health.service import Check
+from node.health.check import Check
 from node.probe.checks import ProbeResources, run
 from node.zone.name import from_text
 from tests.node.probe import faulty_servers

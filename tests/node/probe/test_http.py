@@ -10,7 +10,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from node.health.service import Check
+from node.health.check import Check
 from node.probe.checks import run
 from node.probe.http_request import HttpRequest, encode_request
 from node.probe.http_response import BODY_BYTES_MAX, HttpReader

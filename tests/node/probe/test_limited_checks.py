@@ -11,7 +11,7 @@ import pytest
 
 from node.egress import EgressPolicy
 from node.faults import faults
-from node.health.service import Check, Part
+from node.health.check import Check, Part
 from node.probe.checks import ProbeResources, run
 from node.probe.permissions import CheckPermissions
 from node.probe.prober import Prober, ProberSettings

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from node.health.service import Check
+from node.health.check import Check
 from node.probe import pattern
 from node.probe.checks import ProbeResources, run
 from node.probe.pattern import NotSearched, Patterns, PatternTooSlow, cannot_backtrack

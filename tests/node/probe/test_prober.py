@@ -7,7 +7,7 @@ from itertools import pairwise
 import msgspec
 import structlog
 
-from node.health.service import Check
+from node.health.check import Check
 from node.probe.prober import Prober, ProberSettings
 from node.state.command import CastVotes, ClearVotes, DeleteService, HealthVote
 from node.state.state import Refused

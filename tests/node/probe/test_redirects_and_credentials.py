@@ -12,7 +12,7 @@ import trustme
 from node.config.schema import CredentialsTable
 from node.config.secret import Secret
 from node.daemon.check_credentials import credential_sources
-from node.health.service import Check
+from node.health.check import Check
 from node.probe import checks
 from node.probe.checks import ProbeResources, run
 from node.probe.credentials import REREAD_S

@@ -6,7 +6,7 @@ import os
 
 import pytest
 
-from node.health.service import Check
+from node.health.check import Check
 from node.probe.checks import run
 from node.probe.result import Progress
 from node.probe.tcp import explain_connect_error, explain_os_error

@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 import trustme
 
-from node.health.service import Check
+from node.health.check import Check
 from node.probe.checks import ProbeResources, run, tls_name
 from node.probe.result import Progress
 from node.probe.tcp import explain_os_error

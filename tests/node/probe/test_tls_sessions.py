@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from node.health.service import Check, Part
+from node.health.check import Check, Part
 from node.probe import tls as sessions
 from node.probe.checks import ProbeResources, run
 from node.probe.tls import RESUMED_S_MAX

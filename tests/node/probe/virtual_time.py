@@ -4,7 +4,8 @@ import asyncio
 import selectors
 from collections.abc import Awaitable, Callable
 
-from node.health.service import Check, Endpoint, Service
+from node.health.check import Check
+from node.health.service import Endpoint, Service
 from node.probe import checks
 from node.probe.prober import Prober, ProberSettings
 from node.probe.result import ProbeResult

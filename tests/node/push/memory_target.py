@@ -5,7 +5,8 @@ import selectors
 from collections.abc import Collection, Coroutine, Mapping, Sequence
 from typing import Any, TypeVar
 
-from node.health.service import Check, Endpoint, Service
+from node.health.check import Check
+from node.health.service import Endpoint, Service
 from node.push.delivery import DeliveryResult, Found, Replacement
 from node.push.desired_rrsets import Key
 from node.push.errors import PushError

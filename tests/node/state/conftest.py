@@ -6,7 +6,8 @@ from typing import get_args
 import pytest
 from hypothesis import strategies as st
 
-from node.health.service import Check, Endpoint, Service
+from node.health.check import Check
+from node.health.service import Endpoint, Service
 from node.state.command import (
     CastVotes,
     ChangeZone,

@@ -10,7 +10,8 @@ from typing import Any
 
 import msgspec
 
-from node.health.service import Check, Endpoint, Part, Service
+from node.health.check import Check, Part
+from node.health.service import Endpoint, Service
 from node.state import snapshot
 from node.state.class_types import (
     ChangeClassRRset,

@@ -5,7 +5,8 @@ import zlib
 
 import pytest
 
-from node.health.service import Check, Endpoint, Service
+from node.health.check import Check
+from node.health.service import Endpoint, Service
 from node.state import snapshot
 from node.state.audit_log import find_entry
 from node.state.class_types import ChangeClassRRset, ClassMap, ClientClass, DeleteClass, PutClass, PutClassMap

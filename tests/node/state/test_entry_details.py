@@ -2,7 +2,8 @@
 
 import pytest
 
-from node.health.service import Check, Endpoint, Service
+from node.health.check import Check
+from node.health.service import Endpoint, Service
 from node.state.command import ChangeZone, ClearVotes, Command, DeleteService, PutEndpoint, PutService
 from node.state.command_types import ApplySchedule, EndpointKey, PutRRset, SetOverrides
 from node.state.entry_details import RECORDS_SHOWN_MAX, EntryDetails, entry_details

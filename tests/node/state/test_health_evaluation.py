@@ -6,8 +6,9 @@ import msgspec
 from hypothesis import given
 from hypothesis import strategies as st
 
+from node.health.check import Check
 from node.health.flap_damping import Failback, FlapLimit, Hold, changes_within, hold_duration_ms
-from node.health.service import Check, Endpoint, Service
+from node.health.service import Endpoint, Service
 from node.state.command import CastVotes, Entry, HealthVote, Member, PutService, Seed, encode
 from node.state.command_types import ApplySchedule
 from node.state.machine import apply

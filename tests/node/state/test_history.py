@@ -8,8 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from node.health.check import Check
 from node.health.flap_damping import Failback, FlapLimit
-from node.health.service import Check, Endpoint, Service
+from node.health.service import Endpoint, Service
 from node.health.verdict import Rule
 from node.state.command import (
     BatchCommand,

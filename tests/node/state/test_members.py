@@ -3,7 +3,8 @@
 import msgspec
 import pytest
 
-from node.health.service import Check, Endpoint, Service
+from node.health.check import Check
+from node.health.service import Endpoint, Service
 from node.state import services
 from node.state.command import CastVotes, Entry, HealthVote, Member, PutService, Seed
 from node.state.command_types import ApplySchedule

@@ -3,7 +3,8 @@
 import msgspec
 import pytest
 
-from node.health.service import Check, Endpoint, Service
+from node.health.check import Check
+from node.health.service import Endpoint, Service
 from node.state import overrides
 from node.state.command import Member, PutService, Seed
 from node.state.command_types import ApplySchedule, ClearOverrides, EndpointKey, SetMaintenance, SetOverrides

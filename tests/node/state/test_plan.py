@@ -8,7 +8,8 @@ import msgspec
 import pytest
 
 from node.config.reader import loads
-from node.health.service import Check, Endpoint, Service
+from node.health.check import Check
+from node.health.service import Endpoint, Service
 from node.state import plan as planning
 from node.state.command import (
     BatchCommand,

@@ -8,7 +8,8 @@ import msgspec
 import pytest
 from immutables import Map
 
-from node.health.service import Check, Endpoint, Service
+from node.health.check import Check
+from node.health.service import Endpoint, Service
 from node.state import signing, snapshot
 from node.state.command import (
     BatchCommand,

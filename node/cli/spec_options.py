@@ -1,0 +1,84 @@
+"""Options of a command that come from the keys of a ``Spec``."""
+
+from collections.abc import Callable, Iterable
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from node.cli.main import Command
+from node.cli.output import Json
+
+if TYPE_CHECKING:
+    from node.fields import Field
+
+
+class SpecCommand(Command):
+    """A command whose ``load_options`` is called only when the command is used: the structs are slow to import."""
+
+    def __init__(self, *args: Any, load_options: Callable[[], list[click.Option]], **attributes: Any) -> None:
+        super().__init__(*args, **attributes)
+        self._load_options: Callable[[], list[click.Option]] | None = load_options
+
+    def get_params(self, ctx: click.Context) -> list[click.Parameter]:
+        """Return the parameters, with the loaded options first."""
+        if self._load_options is not None:
+            self.params[:0] = self._load_options()
+            self._load_options = None
+        return super().get_params(ctx)
+
+
+class _Written(click.ParamType[Any]):
+    """Makes the written form of a key from the text of its option."""
+
+    name = "value"
+
+    def __init__(self, field: "Field") -> None:
+        self._field = field
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        """Read and check the text."""
+        from node.validation import Faults, read_value
+
+        try:
+            written = self._field.read_typed(value)
+        except ValueError as error:
+            self.fail(str(error), param, ctx)
+        faults = Faults()
+        read_value(self._field.readers, written, (), faults)
+        if faults:
+            self.fail(faults[0].message, param, ctx)
+        return written
+
+
+def make_options(fields: Iterable["Field"], *, show_defaults: bool = True) -> list[click.Option]:
+    """Return an option for each key. The command gets its value under the name of the key; see ``given_keys``."""
+    from node.fields import write_typed
+
+    options = []
+    for field in fields:
+        text = field.help + ("; repeatable" if field.is_list else "")
+        attributes: dict[str, Any]
+        if field.is_flag:
+            attributes = {"is_flag": True, "flag_value": not field.default, "default": None}
+            text = f"No {text[0].lower()}{text[1:]}" if field.default else text
+        elif field.choices:
+            attributes = {"type": click.Choice(field.choices)}
+        else:
+            attributes = {"type": _Written(field), "metavar": field.metavar, "multiple": field.is_list}
+        default = write_typed(field.default)
+        if show_defaults and default and not field.is_flag:
+            text += f" ({default})"
+        options.append(click.Option([field.flag, field.name], help=f"{text}.", **attributes))
+    return options
+
+
+def given_keys(values: dict[str, Any]) -> Json:
+    """Return the written form of the options that were given."""
+    written: Json = {}
+    for name, value in values.items():
+        if isinstance(value, tuple):  # a repeatable option: each use gives a list
+            for items in value:
+                written.setdefault(name, []).extend(items)
+        elif value is not None:
+            written[name] = value
+    return written

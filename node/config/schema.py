@@ -311,10 +311,6 @@ class DnsTable(Table):
         Annotated[int, Meta(ge=0, le=64)] | Literal["auto"],
         Key("number of worker processes for queries over UDP; `0`: the main process answers"),
     ] = "auto"
-    reader: Annotated[
-        Literal["auto", "python", "native"],
-        Key("answer lookup of the workers: compiled (`native`) or Python; `auto`: compiled if available"),
-    ] = "auto"
     forward: Annotated[
         list[ServerAddress],
         Listed,
@@ -595,10 +591,19 @@ class TokenTable(Table):
     """[[api.tokens]]: a token for the HTTP API."""
 
     name: Annotated[Word, Key("name of the user, shown in events")]
-    token: Annotated[SecretText, Key("reference to the token")]
+    token: Annotated[SecretText | None, Key("reference to the token")] = None
+    sha256: Annotated[
+        Annotated[str, Meta(pattern=r"^[0-9a-fA-F]{64}$")] | None,
+        Key("SHA-256 of the token in hexadecimal, in place of `token`: then the node does not have the token"),
+    ] = None
     scopes: Annotated[
         list[ScopeText], Listed, Meta(min_length=1), Key("permissions; see [HTTP API](api.md)")
     ] = default_text(["admin"])
+
+    def problems(self) -> Iterator[tuple[str, str]]:
+        """Check the keys that depend on each other."""
+        if (self.token is None) == (self.sha256 is None):
+            yield "", "set either token or sha256"
 
 
 class OidcRoleTable(Table):

@@ -3,17 +3,18 @@
 Additional records come from the same zone only.
 """
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import Enum
+from itertools import islice
 
 import msgspec
 
 from node.zone.name import (
+    LABEL_BYTES_MAX,
     NAME_BYTES_MAX,
     ROOT,
-    BadName,
     Name,
-    from_wire,
     is_within,
     iter_ancestors,
     wildcard_of,
@@ -128,7 +129,7 @@ ADDITIONAL_TARGETS_MAX = 32
 def addresses_for(zone: Zone, rrset: RRset, *, dnssec: bool) -> list[RRset]:
     """Return the addresses that the zone has for the targets of an RRset."""
     found: list[RRset] = []
-    for target in targets_of(rrset)[:ADDITIONAL_TARGETS_MAX]:
+    for target in islice(targets_of(rrset), ADDITIONAL_TARGETS_MAX):
         if not is_within(target, zone.name):
             continue
         location = locate(zone, target, A)
@@ -158,10 +159,11 @@ def glue_for(zone: Zone, servers: RRset) -> tuple[tuple[RRset, ...], list[RRset]
     """Return the required glue of a delegation, and optional addresses (RFC 9471)."""
     needed: list[RRset] = []
     optional: list[RRset] = []
-    for target in targets_of(servers):
-        if is_within(target, zone.name):
-            section = needed if is_within(target, servers.name) else optional
-            section += _glue(zone, target)
+    for number, target in enumerate(targets_of(servers)):
+        if is_within(target, servers.name):
+            needed += _glue(zone, target)
+        elif number < ADDITIONAL_TARGETS_MAX and is_within(target, zone.name):
+            optional += _glue(zone, target)
     return tuple(needed), optional
 
 
@@ -172,32 +174,34 @@ def _glue(zone: Zone, target: Name) -> list[RRset]:
     return [rrset for type_ in (A, AAAA) if (rrset := enabled_rrset(node, type_)) is not None]
 
 
-def targets_of(rrset: RRset) -> list[Name]:
-    """Return the unique target names in an RRset."""
+def targets_of(rrset: RRset) -> Iterator[Name]:
+    """Yield the unique target names in an RRset."""
     start = NAME_STARTS.get(rrset.type)
     if start is None:
-        return []
-    targets: dict[Name, None] = {}
+        return
+    targets: set[Name] = set()
     for rdata in rrset.rdatas:
-        try:
-            name = from_wire(_name_at(rdata, start))
-        except BadName:
+        name = _name_at(rdata, start)
+        if name is None:
             continue
         # RFC 9460 section 2.5.2: a SVCB record's "." means the owner, unless the record is an alias (priority 0).
         if name == ROOT and rrset.type in (SVCB, HTTPS):
             if rdata[:2] == b"\x00\x00":
                 continue
             name = rrset.name
-        targets[name] = None
-    return list(targets)
+        if name not in targets:
+            targets.add(name)
+            yield name
 
 
-def _name_at(rdata: bytes, start: int) -> bytes:
-    """Return the uncompressed name at an offset in an rdata."""
-    position = start
-    while position < len(rdata) and rdata[position]:
-        position += 1 + rdata[position]
-    return rdata[start : position + 1]
+def _name_at(rdata: bytes, start: int) -> Name | None:
+    """Return the uncompressed name at an offset in an rdata, in lower case; None if there is no valid one."""
+    position, end = start, min(len(rdata), start + NAME_BYTES_MAX)
+    while position < end and 0 < (length := rdata[position]) <= LABEL_BYTES_MAX:
+        position += 1 + length
+    if position >= end or rdata[position]:
+        return None
+    return Name(rdata[start : position + 1].lower())
 
 
 NAME_STARTS = {NS: 0, MX: 2, SRV: 6, SVCB: 2, HTTPS: 2}

@@ -14,12 +14,13 @@ from node.api.context import ApiContext, PeerAnswer
 from node.api.dashboard.charts import chart
 from node.api.dashboard.layout import form, page, redirect_after, render_page
 from node.api.dashboard.receivers import edit_target
-from node.api.http_types import Compute, Reply, Request, compute_if_large
+from node.api.http_types import Compute, Download, Reply, Request, compute_if_large
 from node.api.problem_details import Problem
 from node.api.query_params import read_count, read_limit
 from node.api.replication_history import STEP_S, STEPS, Lags, merge_lags, step_number
 from node.api.rows import Row, event_row, push_rows
 from node.api.v1 import push
+from node.api.v1.bulk import get_backup
 from node.api.v1.events import compute_explanation, entry_row, explanation_row, read_patterns
 from node.api.v1.nodes import (
     QUERY_HISTORY_PATH,
@@ -109,8 +110,10 @@ def _sum_counts(reports: Iterable[object]) -> list[tuple[str, int, float]]:
 
 
 @form("/cluster", "cluster:admin")
-async def post_transfer_leader(context: ApiContext, request: Request) -> Response:
-    """Transfer leadership to the node in the form."""
+async def post_cluster(context: ApiContext, request: Request) -> Response | Download:
+    """Transfer leadership to the node in the form, or download a backup: a link could not carry a confirmation."""
+    if request.form.get("action") == "backup":
+        return get_backup(context, request)
     request.values = {"name": request.form.get("node", "")}
     return RedirectResponse(f"/cluster?done={await change_nodes(context, request, 'lead')}", 303)
 

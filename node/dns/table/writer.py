@@ -1,15 +1,15 @@
 """Keeps the answer table equal to the zones.
 
 A change at a name affects the answers of that name, of names that depend on it, and of names above and below
-that appear or disappear. Each new block is published with a single store and a notice that lets readers drop
-cached answers. Then the old block is freed.
+that appear or disappear. Each new block is published with a single store. Then the old block is freed.
+
+A zone that cannot be written fails alone: the main process answers for it, and its next change writes it again.
 """
 
 import itertools
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from types import MappingProxyType
 from typing import Protocol
-from zlib import crc32
 
 import structlog
 
@@ -30,13 +30,20 @@ from node.dns.table.dependencies import (
     node_exists,
     soa_signatures,
 )
-from node.dns.table.heap import Heap, Slots
-from node.dns.table.render import Choices, RenderedNode, Renderer, names_with_lookups, node_flags
+from node.dns.table.heap import Heap, Slots, TableFull
+from node.dns.table.render import (
+    Choices,
+    RenderedNode,
+    Renderer,
+    names_with_lookups,
+    node_flags,
+    unprepared_zone,
+)
 from node.dns.zone_chain import ZoneChain, has_chain
 from node.faults import Fault, faults
 from node.state.state import Changed
 from node.zone.lease import LeaseKey
-from node.zone.name import Name, is_wildcard, is_within, to_text
+from node.zone.name import Name, is_within, plain, to_text
 from node.zone.name_tree import NameNode
 from node.zone.zone import Zone
 
@@ -44,6 +51,7 @@ logger = structlog.get_logger()
 
 _FAILURES_LOGGED_MAX = 10
 """Maximum number of log lines on names that cannot be rendered."""
+_ZONE_FAILED = "table_lacks_zone"
 
 Key = tuple[Name, Name]
 """Zone and name."""
@@ -109,6 +117,8 @@ class TableWriter:
         self._zones: dict[Name, Zone] = {}
         self._numbers: dict[Name, int] = {}
         self._next_number = 1
+        self._failed: dict[Name, tuple[Zone, Fault]] = {}
+        """Zones that could not be written. They have a row and a serial, but no names."""
         self._cells: dict[Name, int] = {}
         """Index of each zone's serial word; the word with the root of its chain follows."""
         self._chains: dict[Name, ChainWriter] = {}
@@ -117,6 +127,8 @@ class TableWriter:
         self._rows: dict[Name, bytes] = {}
         self._shown_rows = b""
         self.render_failures = 0
+        """Names that the main process answers for after an internal error."""
+        self._logged_failures = 0
         self._depends: dict[Key, frozenset[Name]] = {}
         self._dependents: dict[Name, set[Key]] = {}
         self._serials: dict[Key, frozenset[Name]] = {}
@@ -157,24 +169,24 @@ class TableWriter:
         """New delegations and DNAMEs of signed zones: they hide the names below before these lose their signatures."""
         for apex in self._candidates(zones, changed):
             before, after = self._zones.get(apex), zones.get(apex)
-            if before is after:
+            if after is (self._failed[apex][0] if apex in self._failed else before):
                 continue
             if after is None:
                 vanished.append(apex)
-            elif before is not None and begins_signing(before, after):
-                self._add_chain(before, after, changed, stale)
-                hidden.append(apex)
-            elif before is None or not has_same_traits(before, after):
+            elif before is None or not self._change_in_place(before, after, changed, stale, cuts, hidden):
                 rebuilt.append(apex)
-            elif self._change(before, after, changed, stale, cuts):
-                hidden.append(apex)
         for key in self._leases.keys() if changed is None else changed.leases:
             self._collect_leased(key, stale)
         if vanished or rebuilt:
             self._restructure(vanished, rebuilt, stale, pause)
         for apex, name in itertools.chain(cuts, stale):
             if apex in self._zones:
-                self._refresh(apex, name)
+                try:
+                    self._refresh(apex, name)
+                except TableFull:
+                    raise  # any zone may have filled it; a new table shows which one does not fit
+                except Exception as error:
+                    self._fail_zone(self._zones[apex], error, pause)
                 pause()
         for apex in (*hidden, *rebuilt):
             if apex in self._chains:
@@ -185,7 +197,7 @@ class TableWriter:
                 self._show_serial(self._zones[apex])
         if not self.heap.words[layout.WORD_CONSTANTS] and not self._is_withdrawn:
             self.heap.publish(layout.WORD_CONSTANTS, self.heap.put(self._constants))
-            self.heap.add_notice(layout.NOTICE_ALL)
+            self.heap.add_notice()
         self.heap.advance()
 
     def can_write_between(self, zones: Zones, changed: Changed | None, names_max: int) -> bool:
@@ -197,8 +209,12 @@ class TableWriter:
 
     def is_small(self, zones: Zones, changed: Changed | None, names_max: int) -> bool:
         """Say whether a change renders only a few names, without comparing whole zones."""
-        if self._cost(zones, changed) > names_max:
-            return False
+        try:
+            return self._cost(zones, changed) <= names_max and self._lists_all_changes(zones, changed)
+        except Exception:
+            return False  # ``publish`` meets the same error, and reports it for its zone
+
+    def _lists_all_changes(self, zones: Zones, changed: Changed | None) -> bool:
         pairs = ((self._zones.get(apex), zones.get(apex)) for apex in (changed.zones if changed else ()))
         return changed is None or all(
             before is None or after is None or lists_all_changes(changed, before, after)
@@ -228,6 +244,12 @@ class TableWriter:
         self._is_withdrawn = True
         self.heap.withdraw()
 
+    def report_failed_zones(self) -> None:
+        """Replace the problems that an earlier table has reported with those of this one."""
+        faults.end_all(_ZONE_FAILED)
+        for _, fault in self._failed.values():
+            faults.begin(fault, fault.subject)
+
     def is_wasteful(self, bytes_min: int) -> bool:
         """Say whether most of the memory is free blocks."""
         return self.heap.free_bytes > max(bytes_min, (self.heap.end - layout.HEAP_OFFSET) // 2)
@@ -236,8 +258,34 @@ class TableWriter:
 
     def _candidates(self, zones: Zones, changed: Changed | None) -> Iterable[Name]:
         if changed is None:
-            return dict.fromkeys((*self._zones, *zones))
+            return dict.fromkeys((*self._zones, *self._failed, *zones))
         return changed.zones
+
+    def _change_in_place(
+        self,
+        before: Zone,
+        after: Zone,
+        changed: Changed | None,
+        stale: dict[Key, None],
+        cuts: list[Key],
+        hidden: list[Name],
+    ) -> bool:
+        """Add a zone's change to the work of ``publish``; return False if the whole zone must be written again."""
+        try:
+            if begins_signing(before, after):
+                self._add_chain(before, after, changed, stale)
+                hidden.append(after.name)
+            elif not has_same_traits(before, after):
+                return False
+            elif self._change(before, after, changed, stale, cuts):
+                hidden.append(after.name)
+        except TableFull:
+            raise
+        except Exception as error:
+            self._log_failure(after.name, error)
+            self._zones[after.name] = before  # the table still has these names
+            return False
+        return True
 
     def _change(
         self, before: Zone, after: Zone, changed: Changed | None, stale: dict[Key, None], cuts: list[Key]
@@ -267,10 +315,9 @@ class TableWriter:
         has_new_soa = apex in affected and not is_same_soa(before, after)
         if has_new_soa:
             self._unsettled.add(apex)
-        if self._show_serial(after) or is_hidden:
-            self.heap.add_notice(layout.NOTICE_SERIAL, self._cells[apex].to_bytes(8, "little"))
+        self._show_serial(after)
         if has_new_soa:
-            self._rows[apex] = self._render_row(self._numbers[apex], after)
+            self._rows[apex] = self._renderer.zone(self._numbers[apex], after)
             self._show_zones()
             stale.update(dict.fromkeys(self._serial_users.get(apex, ())))
         return is_hidden
@@ -280,7 +327,7 @@ class TableWriter:
         apex = after.name
         self._chains[apex] = ChainWriter(self.heap, self._cells[apex] + 1)
         self._change(before, after, changed, stale, [])
-        self._rows[apex] = self._render_row(self._numbers[apex], after)
+        self._rows[apex] = self._renderer.zone(self._numbers[apex], after)
         self._show_zones()
         names = itertools.chain(names_with_lookups(after), self._class_names.get(self._numbers[apex], ()))
         stale.update(dict.fromkeys((apex, name) for name in names))
@@ -297,23 +344,27 @@ class TableWriter:
             yield chain_key(name, zone.name), self._renderer.proof(chain, node)
             pause()
 
-    def _show_serial(self, zone: Zone) -> bool:
-        """Publish a zone's serial with its signature; return whether one of them changed."""
-        cell, signatures = self._cells[zone.name], soa_signatures(zone)
+    def _show_serial(self, zone: Zone) -> None:
+        """Publish a zone's serial with its signature."""
+        signatures = soa_signatures(zone)
         data = b""
         if len(signatures) == 1 and zone.name not in self._unsettled:
             data = layout.SIGNATURE_HEAD.pack(len(signatures[0])) + signatures[0]
+        self._publish_serial(zone, data)
+
+    def _publish_serial(self, zone: Zone, data: bytes) -> None:
+        """``data`` is the block with the signature, or empty."""
+        cell = self._cells[zone.name]
         old = self.heap.words[cell]
         block = (old >> 32) * layout.UNIT_BYTES
         start = block + layout.BLOCK_HEAD.size
         shown = self.heap.buffer[start : start + len(data)] if block else b""
         if (old & 0xFFFF_FFFF, shown) == (zone.serial, data):
-            return False
+            return
         offset = self.heap.put(data) if data else 0
         self.heap.publish(cell, offset // layout.UNIT_BYTES << 32 | zone.serial)
         if block:
             self.heap.retire(block)
-        return True
 
     def _collect_leased(self, key: LeaseKey, stale: dict[Key, None]) -> None:
         """Collect newly leased names. A mark that is no longer needed may stay."""
@@ -339,7 +390,6 @@ class TableWriter:
         if before.stack != classes.stack:
             old = self.heap.words[layout.WORD_CLASSES]
             self.heap.publish(layout.WORD_CLASSES, self.heap.put(classes.stack))
-            self.heap.add_notice(layout.NOTICE_ALL)
             self.heap.retire(old)
         for key in sorted(classes.changed_since(before)):
             stale[key] = None
@@ -369,9 +419,16 @@ class TableWriter:
         for chain in chains:
             chain.hide()
         for apex in vanished:
-            del self._zones[apex], self._numbers[apex], self._rows[apex]
+            self._zones.pop(apex, None)
+            self._numbers.pop(apex, None)
+            del self._rows[apex]
+            self._end_failure(apex)
         for zone in [self._source[apex] for apex in rebuilt]:
-            self._build(zone, pause)
+            try:
+                self._build(zone, pause)
+                self._end_failure(zone.name)
+            except Exception as error:
+                self._fail_zone(zone, error, pause)
         self._show_zones()
         self._building.difference_update(vanished, rebuilt)
         for name in [
@@ -380,26 +437,63 @@ class TableWriter:
             stale.update(dict.fromkeys(self._dependents.get(name, ())))
             pause()
         for zone, number in gone:
-            for name in itertools.chain(zone.nodes, self._class_names.pop(number, ())):
-                if zone.name not in self._zones:
-                    self._marked.discard((zone.name, name))
-                self._delete(number, name)
-                pause()
+            self._delete_names(zone, number, pause)
         for chain in chains:
-            for block in chain.blocks():
-                self.heap.retire(block)
-                pause()
+            self._free_chain(chain, pause)
+
+    def _delete_names(self, zone: Zone, number: int, pause: Pause) -> None:
+        """Remove the names of a zone whose number readers no longer use."""
+        for name in itertools.chain(zone.nodes, self._class_names.pop(number, ())):
+            if zone.name not in self._zones:
+                self._marked.discard((zone.name, name))
+            self._delete(number, name)
+            pause()
+
+    def _free_chain(self, chain: ChainWriter, pause: Pause) -> None:
+        for block in chain.blocks():
+            self.heap.retire(block)
+            pause()
+
+    def _fail_zone(self, zone: Zone, error: Exception, pause: Pause) -> None:
+        """Leave a zone to the main process, report that, and free its memory. It reads none of the zone's records."""
+        apex, text = zone.name, plain(zone.name)
+        self._log_failure(apex, error)
+        cause = "it does not fit into the answer table"
+        if not isinstance(error, TableFull):
+            cause = 'an internal error happened; see "table.render_failed" in its log'
+        fault = Fault(_ZONE_FAILED, "warning", f"the zone {text} is answered slowly: {cause}", text)
+        faults.begin(fault, text)
+        self._failed[apex] = zone, fault
+        self._zones.pop(apex, None)
+        number, chain = self._numbers.pop(apex, None), self._chains.pop(apex, None)
+        if apex in self._cells:  # aliases in other zones may lead to this one's SOA
+            self._publish_serial(zone, b"")
+        self._rows[apex] = unprepared_zone(apex)
+        self._show_zones()
+        if chain is not None:
+            chain.hide()
+            self._free_chain(chain, pause)
+        if number is not None:
+            self._delete_names(zone, number, pause)
+
+    def _end_failure(self, apex: Name) -> None:
+        if self._failed.pop(apex, None) is not None:
+            faults.end(_ZONE_FAILED, plain(apex))
 
     def _build(self, zone: Zone, pause: Pause) -> None:
-        """Write all names of a zone under a new number, which no reader knows yet."""
+        """Write all names of a zone under a new number, which no reader knows yet.
+
+        Raises ``TableFull`` if they need more than half of the free space, so that one zone leaves some for the others.
+        """
+        available_bytes = self.heap.available_bytes // 2
         number = self._next_number
         self._next_number += 1
+        self._zones[zone.name] = zone
+        self._numbers[zone.name] = number
         cell = self._cells.get(zone.name)
         if cell is None:
             cell = self._cells[zone.name] = self.heap.allocate_zeroed(layout.UNIT_BYTES) >> 3
         self._show_serial(zone)
-        self._zones[zone.name] = zone
-        self._numbers[zone.name] = number
         self.slots.reserve(len(zone.nodes) - len(zone.nsec3_owners))
         of_classes = self.classes.below if (zone.name, zone.name) in self.classes else {}
         for name in itertools.chain(
@@ -408,9 +502,14 @@ class TableWriter:
             rendered = self._render(number, zone, name)
             self._register((zone.name, name), rendered)
             if rendered is not None:
+                available_bytes -= len(rendered.block)
+                if available_bytes < 0:
+                    raise TableFull(
+                        f"{plain(zone.name)} needs more than half of the free space in the answer table"
+                    )
                 self.slots.reserve(1)  # most owners of NSEC3 records have no other records
                 key = _node_key(number, name)
-                hash_ = crc32(key)
+                hash_ = self.slots.hash(number, name)
                 place, known = self.slots.find(key, hash_)
                 if not known:
                     self.slots.insert(place, hash_, self.heap.put(self._mark((zone.name, name), rendered)))
@@ -419,7 +518,7 @@ class TableWriter:
             chain = self._chains[zone.name] = ChainWriter(self.heap, cell + 1)
             owners = ((name, zone.nodes[name]) for name in ZoneChain(zone).owners)
             chain.update(self._proofs(zone, owners, pause))
-        self._rows[zone.name] = self._render_row(number, zone)
+        self._rows[zone.name] = self._renderer.zone(number, zone)
 
     def _render(self, number: int, zone: Zone, name: Name) -> RenderedNode | None:
         """Return a name's block; on an internal error ``respond`` answers for the name."""
@@ -429,24 +528,20 @@ class TableWriter:
             rendered = render_classes(self._renderer, self.classes, self._source, number, zone, name)
         except Exception as error:
             self._log_failure(name, error)
-            return self._renderer.unprepared_node(number, zone, name)
+            unprepared = self._renderer.unprepared_node(number, zone, name)
+            self.render_failures += 1
+            text = (
+                'some names are answered slowly after an internal error; see "table.render_failed" in its log'
+            )
+            faults.begin(Fault("table_incomplete", "warning", text))
+            return unprepared
         if rendered is not None and rendered.variants:
             self._class_names.setdefault(number, set()).add(name)
         return rendered
 
-    def _render_row(self, number: int, zone: Zone) -> bytes:
-        """Return a zone's row; on an internal error ``respond`` answers for the zone."""
-        try:
-            return self._renderer.zone(number, zone)
-        except Exception as error:
-            self._log_failure(zone.name, error)
-            return self._renderer.unprepared_zone(number, zone)
-
     def _log_failure(self, name: Name, error: Exception) -> None:
-        self.render_failures += 1
-        text = 'some names are answered slowly after an internal error; see "table.render_failed" in its log'
-        faults.begin(Fault("table_incomplete", "warning", text))
-        if self.render_failures <= _FAILURES_LOGGED_MAX:
+        self._logged_failures += 1
+        if self._logged_failures <= _FAILURES_LOGGED_MAX:
             logger.error("table.render_failed", name=to_text(name), exc_info=error)
 
     # --- showing ---------------------------------------------------------------------------------
@@ -458,43 +553,30 @@ class TableWriter:
         self._register((apex, name), rendered)
         self.slots.reserve(1)
         key = _node_key(number, name)
-        hash_ = crc32(key)
+        hash_ = self.slots.hash(number, name)
         place, old = self.slots.find(key, hash_)
         if rendered is None:
             self._marked.discard((apex, name))
             self._class_names.get(number, set()).discard(name)
-            if old:
-                self._remove(place, old, name)
+            self._delete(number, name)
             return
         block = self._mark((apex, name), rendered)
         if old and self.heap.buffer[old + 4 : old + 4 + len(block)] == block:
             return
         offset = self.heap.put(block)
         if old:
-            flags = self._flags(old, name)
             self.heap.publish(place, layout.slot_word(hash_, offset))
-            self._add_change_notice(name, flags, rendered.flags, is_new=False)
             self.heap.retire(old)
         else:
             self.slots.insert(place, hash_, offset)
-            self._add_change_notice(name, 0, rendered.flags, is_new=True)
-
-    def _remove(self, place: int, old: int, name: Name) -> None:
-        flags = self._flags(old, name)
-        self.slots.delete(place)
-        self._add_change_notice(name, flags, 0, is_new=True)
-        self.heap.retire(old)
 
     def _delete(self, number: int, name: Name) -> None:
-        """Remove a name of a zone that readers no longer use."""
+        """Remove a name's block, if it has one."""
         key = _node_key(number, name)
-        place, old = self.slots.find(key, crc32(key))
+        place, old = self.slots.find(key, self.slots.hash(number, name))
         if old:
             self.slots.delete(place)
             self.heap.retire(old)
-
-    def _flags(self, offset: int, name: Name) -> int:
-        return self.heap.buffer[offset + 9 + len(name)] & ~layout.NODE_LEASED
 
     def _show_zones(self) -> None:
         old = self.heap.words[layout.WORD_ZONES]
@@ -505,21 +587,12 @@ class TableWriter:
         if old and begin + len(rows) <= old + size and rows.startswith(before):  # no copy for each new zone
             self.heap.buffer[begin + len(before) : begin + len(rows)] = rows[len(before) :]
             self.heap.publish(old >> 3, len(self._rows) << 32 | size)
-            self.heap.add_notice(layout.NOTICE_ALL)
+            self.heap.add_notice()
             return
         self.heap.publish(layout.WORD_ZONES, self.heap.put(layout.ZONES_HEAD.pack(len(self._rows)) + rows))
-        self.heap.add_notice(layout.NOTICE_ALL)
+        self.heap.add_notice()
         if old:
             self.heap.retire(old)
-
-    def _add_change_notice(self, name: Name, before: int, after: int, *, is_new: bool) -> None:
-        """Tell readers which cached answers to drop."""
-        if before != after:
-            self.heap.add_notice(layout.NOTICE_ALL)
-        elif is_new or after or is_wildcard(name):
-            self.heap.add_notice(layout.NOTICE_SHAPE, name)
-        else:
-            self.heap.add_notice(layout.NOTICE_NAME, name)
 
     # --- who looked at what ----------------------------------------------------------------------
 

@@ -83,7 +83,7 @@ class BadKey(ValueError):
         self.suggestion = suggestion
 
 
-class Spec(Model, frozen=True, omit_defaults=True):  # type: ignore[misc]  # msgspec allows a frozen subclass
+class Spec(Model, msgspec.Struct, frozen=True, omit_defaults=True):
     """An object that operators define. ``problems`` has the rules between its keys."""
 
     @staticmethod
@@ -215,6 +215,7 @@ def write_typed(value: Any) -> str:
 @functools.cache
 def keys_of(model: type[Model]) -> Mapping[str, Field]:
     """Return the keys of a struct by name: its own in the order of declaration, then the inherited ones."""
+    assert issubclass(model, msgspec.Struct)
     annotations = get_type_hints(model, include_extras=True)
     stored = {field.name: field for field in msgspec.structs.fields(model)}
     keys: dict[str, Field] = {}

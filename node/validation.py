@@ -38,8 +38,10 @@ _LIMITS: Mapping[str, tuple[Callable[[Any, Any], object], str]] = {
 }
 
 
-class Model(msgspec.Struct):
-    """Data that ``read`` makes."""
+class Model:
+    """Mixed into a ``msgspec.Struct`` that ``read`` makes. It is no struct itself, so that these can be frozen or not."""
+
+    __slots__ = ()
 
     def problems(self) -> Iterable[tuple[str, str]]:
         """Return what is wrong although each key is right: the key, or an empty text for the whole, and a sentence."""

@@ -103,7 +103,7 @@ class Nodes:
         systems.wait_until(self._are_ready, "the nodes")
         for zone in ZONES:
             self.call("PUT", f"zones/{zone}", json={"nameservers": ["ns.example.net."]})
-            self.call("PUT", f"services/www.{zone}", json={"check": "push://1h", "endpoints": ENDPOINTS})
+            self.call("PUT", f"services/www.{zone}", json={"healthcheck": "push://1h", "endpoints": ENDPOINTS})
             for address in ENDPOINTS:
                 self._force(zone, address, "up")
         self.call("PUT", f"zones/{ZONES[1]}/dnssec", json={"nsec3": is_hashed})

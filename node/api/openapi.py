@@ -98,7 +98,7 @@ def describe(version: str) -> Schema:
         path = _VARIABLE.sub(r"{\1}", route.pattern)
         paths.setdefault(path, {})[route.method.lower()] = _operation(route)
     types = dict.fromkeys(each for route in documented for each in (route.body, *_types(route.returns)) if each)
-    specs = [kind for kind in types if issubclass(kind, Spec)]
+    specs: list[Any] = [kind for kind in types if issubclass(kind, Spec)]
     others = [kind for kind in types if kind not in specs]
     _, schemas = msgspec.json.schema_components(others, ref_template=_REFERENCE)
     for spec in specs:

@@ -18,7 +18,7 @@ from node.api.problem_details import Problem
 from node.validation import Fault, Faults
 
 
-class Body(validation.Model, forbid_unknown_fields=True):
+class Body(validation.Model, msgspec.Struct, forbid_unknown_fields=True):
     """A body of ``/v1``."""
 
     def __post_init__(self) -> None:

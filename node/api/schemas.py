@@ -486,7 +486,17 @@ class PlanChange(TypedDict):
 
     change: Literal["added", "changed", "removed", "left"]
     kind: Literal[
-        "zone", "catalog", "record", "service", "endpoint", "target", "class", "receiver", "tsig", "token"
+        "zone",
+        "catalog",
+        "record",
+        "service",
+        "endpoint",
+        "target",
+        "class",
+        "receiver",
+        "tsig",
+        "token",
+        "defaults",
     ]
     name: str
     before: Annotated[dict[str, Any] | None, msgspec.Meta(description="in the cluster")]

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, TypeAlias
 from urllib.parse import urlsplit
 
-from msgspec import Meta, field
+from msgspec import Meta, Struct, field
 
 from node.addresses import (
     Network,
@@ -28,7 +28,7 @@ from node.zone.name import Name, from_text, to_text
 ADDRESS_PLACEHOLDER = "{address}"
 
 
-class Table(Model, forbid_unknown_fields=True):
+class Table(Model, Struct, forbid_unknown_fields=True):
     """A table of cluster.toml."""
 
 

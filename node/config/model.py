@@ -126,4 +126,5 @@ class Config:
             classes=self.classes,
             catalogs=self.catalogs,
             secondary_zones=self.secondary_zones,
+            service_defaults=self.service_defaults,
         )

@@ -223,7 +223,7 @@ class Check(Spec, frozen=True):
         return {"url": text} if "://" in text else {"tcp": text}
 
     @classmethod
-    def from_keys(cls, values: dict[str, Any]) -> "Check":  # type: ignore[override]
+    def from_keys(cls, values: dict[str, Any]) -> "Check":
         """Return the check that one key names, with the other keys as options. Raises ``BadCheck``."""
         _refuse_hidden(values)
         check = _pop_target(values)
@@ -311,7 +311,9 @@ def _refuse_hidden(values: Mapping[str, Any]) -> None:
 
 def _pop_target(values: dict[str, Any]) -> Check:
     """Remove the key that says what is probed, and return its check without options. Raises ``BadCheck``."""
-    targets = {key: values.pop(key) for key in ("url", "tcp", "dns", "udp", "grpc", "exec") if key in values}
+    targets: dict[str, str] = {
+        key: values.pop(key) for key in ("url", "tcp", "dns", "udp", "grpc", "exec") if key in values
+    }
     if isinstance(values.get("tls_key"), str):
         targets["tls"] = values.pop("tls_key")
     if values.pop("icmp", False):

@@ -53,6 +53,7 @@ _OTHERS = (
     "class.records_changed",
     "cluster.format_raised",
     "cluster.seeded",
+    "cluster.defaults_changed",
     "dnssec.step_changed",
     "dnssec.unsigned",
     "endpoint.drained",

@@ -18,11 +18,20 @@ from typing import Any, Literal
 import msgspec
 
 from node.health.check import describe_check
-from node.health.service import Endpoint, Service
+from node.health.service import Endpoint, Service, ServiceDefaults
 from node.state.audit import catalog_definitions
 from node.state.class_types import ChangeClassRRset, ClassRRsetKey, ClientClass, DeleteClass, PutClass
 from node.state.classes import class_uses, describe_class, describe_key, find_class_rrset
-from node.state.command import ChangeZone, DeleteService, DeleteZone, PutService, PutZone, Step, ZoneSettings
+from node.state.command import (
+    ChangeZone,
+    DeleteService,
+    DeleteZone,
+    PutService,
+    PutZone,
+    SetServiceDefaults,
+    Step,
+    ZoneSettings,
+)
 from node.state.command_types import (
     Change,
     DeleteCatalog,
@@ -70,6 +79,7 @@ class DesiredState(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unkno
     catalogs: tuple[Catalog, ...] = ()
     secondary_zones: tuple[SecondaryZone, ...] = ()
     classes: tuple[ClientClass, ...] = ()
+    service_defaults: ServiceDefaults | None = None
 
 
 class PlanHeader(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -116,6 +126,7 @@ def decode(body: bytes, pause: Callable[[], None] = lambda: None) -> PlanRequest
         catalogs: list[Catalog] = []
         sources: list[SecondaryZone] = []
         classes: list[ClientClass] = []
+        service_defaults = None
         count = 0
         while line := lines.readline(LINE_BYTES_MAX + 1):
             pause()
@@ -131,6 +142,7 @@ def decode(body: bytes, pause: Callable[[], None] = lambda: None) -> PlanRequest
             services += part.services
             targets += part.targets
             classes += part.classes
+            service_defaults = part.service_defaults or service_defaults
         if count != header.parts:
             raise BadPlanRequest(f"it has {count} parts of {header.parts}")
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
@@ -150,6 +162,7 @@ def decode(body: bytes, pause: Callable[[], None] = lambda: None) -> PlanRequest
             classes=tuple(classes),
             catalogs=tuple(catalogs),
             secondary_zones=tuple(sources),
+            service_defaults=service_defaults,
         ),
         header.prune,
         header.plan,
@@ -177,6 +190,8 @@ def _parts(desired: DesiredState) -> Iterator[DesiredState]:
         yield DesiredState(targets=(target,))
     for definition in desired.classes:
         yield DesiredState(classes=(definition,))
+    if desired.service_defaults is not None:
+        yield DesiredState(service_defaults=desired.service_defaults)
 
 
 def _split_rrsets(rrsets: tuple[RRset, ...]) -> Iterator[tuple[RRset, ...]]:
@@ -196,7 +211,9 @@ _CHALLENGE = b"_acme-challenge"
 _VALUES_SHOWN_MAX = 4
 
 
-Definition = ZoneSettings | Catalog | SecondaryZone | RRset | Service | Endpoint | Target | ClientClass
+Definition = (
+    ZoneSettings | Catalog | SecondaryZone | RRset | Service | ServiceDefaults | Endpoint | Target | ClientClass
+)
 """Objects that a difference can be about."""
 
 
@@ -205,7 +222,17 @@ class PlanDifference(msgspec.Struct, frozen=True):
 
     change: Literal["added", "removed", "changed", "left"]
     kind: Literal[
-        "zone", "catalog", "record", "service", "endpoint", "target", "class", "receiver", "tsig", "token"
+        "zone",
+        "catalog",
+        "record",
+        "service",
+        "endpoint",
+        "target",
+        "class",
+        "receiver",
+        "tsig",
+        "token",
+        "defaults",
     ]
     name: str
     text: str = ""
@@ -303,6 +330,11 @@ class PlanBuilder:
         self.add("zone", plain(name), before, after, describe_changes(before, after) or text)
         self.steps.append(PutSecondary(after, known.index if known else 0) if after else DeleteZone(name))
 
+    def change_defaults(self, before: ServiceDefaults, after: ServiceDefaults) -> None:
+        """Add the change of the defaults of services."""
+        self.add("defaults", "services", before, after, describe_changes(before, after))
+        self.steps.append(SetServiceDefaults(after))
+
     def change_class(self, name: str, before: ClientClass | None, after: ClientClass | None) -> None:
         """Add the change of a client class."""
         text = describe_changes(before, after) if before or after is None else describe_class(after)
@@ -362,6 +394,7 @@ def make_plan(
     gone = _plan_unnamed_services(builder)
     for wanted in desired.zones:
         _plan_zone(builder, wanted)
+    _plan_defaults(builder)
     _plan_services(builder)
     builder.steps[:0] = gone
     _plan_targets(builder)
@@ -465,6 +498,14 @@ def _plan_unnamed_services(builder: PlanBuilder) -> list[Step]:
         for fqdn in sorted(services, key=sort_key)
         if fqdn not in named and not builder.keeps_unnamed("service", plain(fqdn), services[fqdn].service)
     ]
+
+
+def _plan_defaults(builder: PlanBuilder) -> None:
+    state, wanted = builder.state, builder.desired.service_defaults
+    if state is not state.whole:
+        return  # a file for some zones says nothing about the services of others
+    if wanted is not None and wanted != state.service_defaults:
+        builder.change_defaults(state.service_defaults, wanted)
 
 
 def _plan_services(builder: PlanBuilder) -> None:

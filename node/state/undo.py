@@ -173,6 +173,8 @@ def find_differences(entry: AuditEntry, pause: Callable[[], None]) -> tuple[Plan
             builder.change_source(*source)
         for catalog in changes.catalogs:
             builder.change_catalog(*catalog)
+        if changes.service_defaults is not None:
+            builder.change_defaults(*changes.service_defaults)
         for service in changes.services:
             builder.change_service(*service)
         for override in changes.overrides:
@@ -239,6 +241,15 @@ def plan_undo(state: State, entry: AuditEntry, pause: Callable[[], None]) -> Pla
         if ("push", name) in later:
             continue  # its present token works only with its present URL
         _undo(builder, "target", name, old, new, state.targets.get(name), partial(builder.change_target, name))
+    if changes.service_defaults is not None:
+        _undo(
+            builder,
+            "defaults",
+            "services",
+            *changes.service_defaults,
+            state.service_defaults,
+            builder.change_defaults,
+        )
     _undo_classes(builder, changes)
     _undo_secrets(builder, changes)
     for kind, name, _ in entry.events:

@@ -370,7 +370,7 @@ def _v1_services(draw: st.DrawFn, size: int) -> HttpRequest:
     zone = draw(_zones)
     path = f"/v1/services/{draw(_names(zone))}"
     addresses = [_VALUES["A"](number, "") for number in range(min(draw(_counts(size)), 256))]
-    body = {"check": "tcp://{}:80", "endpoints": addresses}
+    body = {"healthcheck": "tcp://{}:80", "endpoints": addresses}
     choices = (
         HttpRequest("PUT", path, body),
         HttpRequest("PUT", path, body | {"zone": zone}),

@@ -71,7 +71,7 @@ def _plan(context: ApiContext, request: Request, apex: Name) -> tuple[list[Step]
     """Return the commands for the zone and its service, and the State after them. Raises ``Problem``."""
     template, check, servers, addresses = (request.form.get(key, "") for key in _FIELDS)
     zone = {"nameservers": split_list(servers), "template": template}
-    service = {"check": check, "endpoints": split_list(addresses)}
+    service = {"healthcheck": check, "endpoints": split_list(addresses)}
     if addresses and not check:
         raise invalid_body([("/check", "enter a health check, such as http://{}:80/")])
     writes: list[tuple[Handler, str, dict[str, Any]]] = [(put_zone, plain(apex), zone)]

@@ -120,6 +120,7 @@ def _body(config: "Config", *, prune: bool, agreed: str = "") -> bytes:
             classes=config.classes,
             catalogs=config.catalogs,
             secondary_zones=config.secondary_zones,
+            service_defaults=config.service_defaults,
         ),
         prune=prune,
         plan=agreed,

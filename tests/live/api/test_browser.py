@@ -228,10 +228,10 @@ def test_drain_without_javascript(cluster: FakeCluster) -> None:
 def test_untouched_forms_change_nothing(cluster: FakeCluster) -> None:
     api = Node(cluster).api(cluster)
     service = {
-        "check": "tcp://{}:1",
+        "healthcheck": "tcp://{}:1",
         "endpoints": [{"address": "192.0.2.1", "site": "fra", "tags": ["a", "b"]}],
     }
-    rules = {"rule": "40%", "flap_limit": {"hold_ms": 9000}, "failback": "manual", "fallback": ["192.0.2.9"]}
+    rules = {"rule": "40%", "flap_limit": {"hold": "9s"}, "failback": "manual", "fallback": ["192.0.2.9"]}
     target = {"type": "rfc2136", "server": "127.0.0.1:1", "zones": ["a.test", "b.test"], "fence": True}
     api.put(f"/v1{SERVICE}", json=service | rules).raise_for_status()
     api.put("/v1/push/knot", json=target | {"min_interval": "5s", "ownership": "name"}).raise_for_status()

@@ -39,7 +39,7 @@ def call(node: Process, client: str, method: str, path: str, body: Any = None) -
 
 
 def put_service(node: Process, client: str, address: str, port: int) -> requests.Response:
-    body = {"check": f"tcp://{{}}:{port}", "endpoints": [address], "interval_ms": 200, "timeout_ms": 30_000}
+    body = {"healthcheck": f"tcp://{{}}:{port}", "endpoints": [address], "interval": "200ms", "timeout": "30s"}
     return call(node, client, "PUT", f"/v1/services/{client}.example.org", body)
 
 

@@ -69,7 +69,7 @@ def test_secrets_stay_hidden(api: Api) -> None:
     """Headers of a health check may be secrets."""
     service = {"endpoints": ["192.0.2.1"], "zone": "example.org"}
     for password in ("hunter1", "hunter2"):
-        check = {"kind": "http", "port": 80, "headers": {"Authorization": password}}
+        check = {"url": "http://{}:80", "headers": {"Authorization": password}}
         index = put(api, "/v1/services/secret.example.org", check=check, **service)
     shown = api.get("/v1/audit").text + api.get(f"/v1/audit/{index}/undo").text + api.get("/audit").text
     assert (True, False) == ("secret.example.org" in shown, "hunter" in shown)
@@ -78,18 +78,18 @@ def test_secrets_stay_hidden(api: Api) -> None:
 def test_undo_reports_later_changes(api: Api) -> None:
     """Fields that were not changed again get their former values."""
     definition = {
-        "check": "tcp://{}:80",
+        "healthcheck": "tcp://{}:80",
         "endpoints": ["192.0.2.1"],
         "zone": "example.org",
-        "interval_ms": 2000,
+        "interval": "2s",
     }
     path = "/v1/services/new.example.org"
     put(api, path, **definition, ttl=5)
     index = put(api, path, **definition, ttl=9)
-    put(api, path, **definition | {"interval_ms": 3000}, ttl=9)
+    put(api, path, **definition | {"interval": "3s"}, ttl=9)
     assert 200 == api.call("POST", f"/v1/audit/{index}/undo", json={}).status_code
     row = api.get(path).json()
-    assert (5, 3000) == (row["ttl"], row["interval_ms"])
+    assert (5, "3s") == (row["ttl"], row["definition"]["interval"])
     put(api, path, **definition, ttl=7)
     refused = api.call("POST", f"/v1/audit/{index}/undo", json={})
     assert (409, True) == (refused.status_code, "new.example.org: its ttl changed since" in refused.text)

@@ -201,11 +201,11 @@ def test_readers_see_no_secrets_of_checks(cluster: FakeCluster) -> None:
     """A token that only reads finds them in no answer, page, plan or event; what it read cannot be written back."""
     writer = with_token(cluster, "services:write")
     url, headers = "/v1/services/web.example.org", {"Authorization": "Basic hunter2"}
-    check = {"kind": "http", "port": 80, "path": "/?token=hunter2", "headers": headers}
-    body = {"zone": "example.org", "check": check, "endpoints": ["192.0.2.1"]}
-    writer.put(url, json=body | {"check": check | {"path": "/hunter2"}}, headers=bearer())
+    check = {"url": "http://{}:80/?token=hunter2", "headers": headers}
+    body = {"zone": "example.org", "healthcheck": check, "endpoints": ["192.0.2.1"]}
+    writer.put(url, json=body | {"healthcheck": check | {"url": "http://{}:80/hunter2"}}, headers=bearer())
     assert 200 == writer.put(url, json=body, headers=bearer()).status_code
-    assert headers == writer.get(url, headers=bearer()).json()["check"]["headers"]
+    assert headers == writer.get(url, headers=bearer()).json()["definition"]["healthcheck"]["headers"]
     reader = with_token(cluster, "read", "heartbeat")
     for path in (
         url,
@@ -219,8 +219,8 @@ def test_readers_see_no_secrets_of_checks(cluster: FakeCluster) -> None:
         assert (200, False) == (seen.status_code, "hunter2" in seen.text), path
     heard = reader.call("POST", f"{url}/endpoints/192.0.2.1/heartbeat", headers=bearer())
     assert (409, False) == (heard.status_code, "hunter2" in heard.text)
-    read = reader.get(url, headers=bearer()).json()["check"]
-    assert "stands for a secret" in writer.put(url, json=body | {"check": read}, headers=bearer()).text
+    read = reader.get(url, headers=bearer()).json()["definition"]["healthcheck"]
+    assert "stands for a secret" in writer.put(url, json=body | {"healthcheck": read}, headers=bearer()).text
 
 
 def test_log_in_with_too_many_fields(api: Api) -> None:

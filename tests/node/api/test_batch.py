@@ -37,7 +37,7 @@ def post(api: Api, *operations: dict[str, Any], **options: Any) -> Any:
 def test_one_entry(api: Api) -> None:
     """A zone, a record in it, a service and a drain come at one index, and the answer says which."""
     before = api.cluster.state.index
-    service = {"check": "http://{}/", "endpoints": ["192.0.2.1", "192.0.2.2"], "zone": "fresh.test"}
+    service = {"healthcheck": "http://{}/", "endpoints": ["192.0.2.1", "192.0.2.2"], "zone": "fresh.test"}
     answer = post(
         api,
         FRESH,

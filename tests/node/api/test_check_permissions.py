@@ -27,7 +27,7 @@ def _api(cluster: FakeCluster) -> Api:
 
 
 def body(*endpoints: object, **fields: object) -> dict[str, object]:
-    return {"check": "http://{}:80/health", "endpoints": list(endpoints), **fields}
+    return {"healthcheck": "http://{}:80/health", "endpoints": list(endpoints), **fields}
 
 
 @pytest.mark.parametrize(
@@ -46,7 +46,11 @@ def test_only_an_administrator_checks_a_forbidden_address(
 
 def test_tenant_cannot_redefine_the_probe_of_an_administrator(api: Api, cluster: FakeCluster) -> None:
     assert api.put(PATH, json=body("127.0.0.1"), headers=ADMIN).is_success
-    for change in ({"check": "http://{}:7380/health"}, {"check": "http://{}:80/x"}, {"interval_ms": 1500}):
+    for change in (
+        {"healthcheck": "http://{}:7380/health"},
+        {"healthcheck": "http://{}:80/x"},
+        {"interval": "1500ms"},
+    ):
         assert 403 == api.put(PATH, json=body("127.0.0.1", **change), headers=TENANT).status_code
     assert 403 == api.put(f"{PATH}/endpoints/127.0.0.2", json={}, headers=TENANT).status_code
     assert api.put(PATH, json=body("127.0.0.1", ttl=9), headers=TENANT).is_success

@@ -35,7 +35,7 @@ def commit(api: Api, path: str, *shown: str, **given: str) -> httpx.Response:
 
 
 def test_new_service(api: Api) -> None:
-    sent = {"fqdn": "new.example.org", "endpoints": "192.0.2.7 192.0.2.8", "check": "http://{}:80/health"}
+    sent = {"fqdn": "new.example.org", "endpoints": "192.0.2.7 192.0.2.8", "healthcheck": "http://{}:80/health"}
     commit(
         api,
         "/new-service",
@@ -52,10 +52,15 @@ def test_new_service(api: Api) -> None:
 def test_settings_of_a_service_keep_what_the_form_lacks(api: Api) -> None:
     api.put(
         "/v1/services/www.example.org",
-        json=definition(api) | {"check": {"kind": "http", "port": 80, "headers": {"X": "y"}}, "min_up": 1},
+        json=definition(api) | {"healthcheck": {"url": "http://{}:80", "headers": {"X": "y"}}, "min_up": 1},
     )
     commit(
-        api, EDIT, "check http://{}:80/ -&gt; http://{}:81/", action="settings", check="http://{}:81/", rise="4"
+        api,
+        EDIT,
+        "check http://{}:80/ -&gt; http://{}:81/",
+        action="settings",
+        healthcheck="http://{}:81/",
+        rise="4",
     )
     service = api.cluster.state.services[WWW].service
     assert (81, (("X", "y"),), 4, 1) == (
@@ -138,14 +143,14 @@ def test_token(api: Api) -> None:
 @pytest.mark.parametrize(
     ("path", "given", "sentence"),
     [
-        ("/new-service", {"fqdn": "x.example.org", "check": "http://192.0.2.1/"}, "{} must be the host"),
+        ("/new-service", {"fqdn": "x.example.org", "healthcheck": "http://192.0.2.1/"}, "{} must be the host"),
         (
             "/new-service",
-            {"fqdn": "x.example.org", "check": "tcp://{}:1", "ttl": "soon"},
-            "soon is not a whole number",
+            {"fqdn": "x.example.org", "healthcheck": "tcp://{}:1", "ttl": "soon"},
+            "is not a duration",
         ),
         (EDIT, {"action": "endpoint", "address": "192.0.2.300"}, "192.0.2.300"),
-        (EDIT, {"action": "settings", "check": "tcp://{}:1", "rise": "0"}, "rise"),
+        (EDIT, {"action": "settings", "healthcheck": "tcp://{}:1", "rise": "0"}, "rise"),
         (
             ZONE_EDIT,
             {"action": "settings", "nameservers": "", "default_ttl": "777"},
@@ -153,8 +158,8 @@ def test_token(api: Api) -> None:
         ),
         ("/tokens", {"name": "ci", "scopes": "reed"}, "reed"),
         ("/tokens", {"name": "ci", "scopes": "admin", "days": "9999"}, "enter 1 to 3650 days"),
-        (EDIT, {"action": "settings", "check": "tcp://{}:1", "rule": "most"}, "is no rule"),
-        (EDIT, {"action": "settings", "check": "tcp://{}:1", "changes": "777"}, "flap"),
+        (EDIT, {"action": "settings", "healthcheck": "tcp://{}:1", "rule": "most"}, "is no rule"),
+        (EDIT, {"action": "settings", "healthcheck": "tcp://{}:1", "flap_limit": "777"}, "is not a flap limit"),
         ("/services", {"action": "drain", "endpoints": "*/tag:none"}, "no endpoint matches"),
     ],
 )
@@ -185,11 +190,11 @@ def test_undo_of_tokens(api: Api) -> None:
 
 
 def test_rule_and_flap_limit(api: Api) -> None:
-    form = {"action": "settings", "check": "http://{}:80/", "per_ms": "60000"}
-    commit(api, EDIT, "rule majority -&gt; 40%", **form, rule="40%", min_voters="2", changes="4")
+    form = {"action": "settings", "healthcheck": "http://{}:80/"}
+    commit(api, EDIT, "rule majority -&gt; 40%", **form, rule="40%", min_voters="2", flap_limit="4/1m/5m")
     service = api.cluster.state.services[WWW].service
     assert (Rule("fraction", 40, 2), FlapLimit(4, 60_000)) == (service.rule, service.flap_limit)
-    commit(api, EDIT, **form, changes="")
+    commit(api, EDIT, **form, flap_limit="off")
     assert api.cluster.state.services[WWW].service.flap_limit is None
 
 
@@ -200,7 +205,7 @@ def test_drain_by_tag(api: Api) -> None:
 
 
 def test_manual_failback(api: Api) -> None:
-    commit(api, EDIT, action="settings", check="http://{}:80/", failback="manual")
+    commit(api, EDIT, action="settings", healthcheck="http://{}:80/", failback="manual")
     for is_up in (True, False, True):
         api.cluster.vote("192.0.2.10", is_up)
     assert "Publish again now" in api.get(SERVICE).text
@@ -246,7 +251,7 @@ def test_export_and_verification_of_the_audit_log(api: Api, monkeypatch: pytest.
 @pytest.mark.parametrize(
     ("path", "given"),
     [
-        ("/new-service", {"fqdn": "new.example.org", "check": "tcp://{}:81", "rule": "any"}),
+        ("/new-service", {"fqdn": "new.example.org", "healthcheck": "tcp://{}:81", "rule": "any"}),
         ("/new-zone", {"name": "new.test", "nameservers": "ns9.test"}),
         ("/zones/example.org", {"name": "new.example.org.", "type": "A", "rdatas": "192.0.2.99"}),
     ],

@@ -79,12 +79,15 @@ def test_push_check(cluster: FakeCluster) -> None:
     """In one line or in full; nobody probes, so there is nowhere to probe from."""
     here = Api(cluster)
     path = "/v1/services/jobs.example.org"
-    assert 200 == here.put(path, json={"check": "push://5m", "endpoints": ["192.0.2.1"]}).status_code
+    assert 200 == here.put(path, json={"healthcheck": "push://5m", "endpoints": ["192.0.2.1"]}).status_code
     read = here.get(path).json()
-    assert ({"kind": "push", "port": 0, "lease_s": 300}, "push://300s") == (read["check"], read["check_text"])
+    assert ({"url": "push://300s"}, "push://300s") == (
+        read["definition"]["healthcheck"],
+        read["check_text"],
+    )
     narrowed = [{"address": "192.0.2.1", "probe_from": ["ns1"]}]
     assert (
         "reports by itself"
-        in here.put(path, json={"check": "push://5m", "endpoints": narrowed}).json()["detail"]
+        in here.put(path, json={"healthcheck": "push://5m", "endpoints": narrowed}).json()["detail"]
     )
-    assert 422 == here.put(path, json={"check": "push://soon"}).status_code
+    assert 422 == here.put(path, json={"healthcheck": "push://soon"}).status_code

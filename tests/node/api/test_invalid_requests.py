@@ -72,14 +72,14 @@ def test_any_request_gets_a_response(data: st.DataObject) -> None:
 HOSTILE = [
     b'{"nameservers":["a"],"default_ttl":1' + b"0" * 30 + b"}",
     b'{"rdatas":["192.0.2.1"],"ttl":-1' + b"0" * 30 + b"}",
-    b'{"check":"tcp://{}:1","endpoints":[{"address":"192.0.2.1","weight":1' + b"0" * 40 + b"}]}",
+    b'{"healthcheck":"tcp://{}:1","endpoints":[{"address":"192.0.2.1","weight":1' + b"0" * 40 + b"}]}",
     b'{"rrsets":[{"name":"x.example.org.","type":"A","ttl":1'
     + b"0" * 30
     + b',"records":[{"content":"192.0.2.1"}]}]}',
     b'{"\\ud800":1}',
     b'{"nameservers":["\\uDfff"]}',
-    b'{"check":{"kind":"http","port":80,"headers":{"\\ud800":"x"}}}',
-    b'{"check":"http://{}:80/","endpoints":["\\ud800"]}',
+    b'{"healthcheck":{"kind":"http","port":80,"headers":{"\\ud800":"x"}}}',
+    b'{"healthcheck":"http://{}:80/","endpoints":["\\ud800"]}',
     '{"nameservers":["\\ud800"]}'.encode("utf-16"),
     b"[" * 1_000_000,
     b'{"a":' * 600_000,

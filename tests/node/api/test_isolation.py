@@ -183,7 +183,7 @@ def test_a_new_zone_takes_only_unused_names(name: str, type_: str, value: str, *
 
 def test_a_service_does_not_block_glue_in_the_zone_above() -> None:
     cluster = TenantCluster()
-    body = {"check": "tcp://{}:80", "endpoints": ["192.0.2.1"]}
+    body = {"healthcheck": "tcp://{}:80", "endpoints": ["192.0.2.1"]}
     assert cluster.send(HttpRequest("PUT", "/v1/services/ns.team.corp.test", body))
     accept(cluster, put_records("corp.test", "ns.team.corp.test", "A", "192.0.2.7"))
 

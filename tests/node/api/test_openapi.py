@@ -28,8 +28,8 @@ def test_complete(api: Api) -> None:
     put = described["paths"]["/v1/services/{fqdn}"]["put"]
     assert "Scope: `services:write`." == put["description"]
     schemas = described["components"]["schemas"]
-    check = schemas["ServiceBody"]["properties"]["check"]
-    assert [{"type": "string"}, {"$ref": "#/components/schemas/CheckBody"}] == check["anyOf"]
+    check = schemas["ServiceSpec"]["properties"]["healthcheck"]
+    assert [{"type": "string"}, {"$ref": "#/components/schemas/CheckSpec"}] == check["anyOf"]
 
 
 def test_references(api: Api) -> None:

@@ -4,9 +4,8 @@ import json
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
-from node.api.models import ServiceBody
-from node.validation import Faults, read
 from node.zone.name import from_text
 from tests.node.api.conftest import Api
 from tests.node.config.helpers import MINIMAL, accepted, errors_of
@@ -14,8 +13,8 @@ from tests.node.config.helpers import MINIMAL, accepted, errors_of
 PATH = "/v1/services/api.example.org"
 A, B, C, FALLBACK = "192.0.2.1", "192.0.2.2", "192.0.2.3", "198.51.100.1"
 STANDBY = {"mode": "active-standby"}
-BASE = {"check": "tcp://{}:80", "endpoints": [A, B]}
-PING = {"kind": "icmp"}
+BASE = {"healthcheck": "tcp://{}:80", "endpoints": [A, B]}
+PING = {"icmp": True}
 
 
 def second(**settings: Any) -> dict[str, Any]:
@@ -23,7 +22,7 @@ def second(**settings: Any) -> dict[str, Any]:
 
 
 def http(**options: Any) -> dict[str, Any]:
-    return {"check": {"kind": "http", "port": 80, **options}}
+    return {"healthcheck": {"url": "http://{}:80", **options}}
 
 
 # Settings, and the published addresses or a part of the error.
@@ -49,18 +48,18 @@ COMBINATIONS: list[tuple[dict[str, Any], list[str] | str]] = [
     ({"fallback": [FALLBACK, C], "max_answers": 1}, "more fallback addresses than max_answers"),
     ({"ttl": 30, "ttl_min": 30}, "ttl_min has no effect"),
     ({"ttl": 30, "ttl_min": 5}, [A, B]),
-    ({"recheck_ms": 3000}, "recheck has no effect"),
-    ({"interval_ms": 200, "timeout_ms": 100}, [A, B]),
-    ({"check": "push://60s"}, [A, B]),
-    ({"check": "push://60s", "rise": 5}, "rise has no effect on heartbeats"),
-    ({"check": "push://60s", "fall": 5}, "fall has no effect on heartbeats"),
-    ({"check": "push://60s", "interval_ms": 9000}, "interval has no effect on heartbeats"),
-    ({"check": "push://60s", "timeout_ms": 900}, "timeout has no effect on heartbeats"),
-    ({"check": "push://60s", "recheck_ms": 900}, "recheck has no effect on heartbeats"),
+    ({"recheck": "3s"}, "recheck has no effect"),
+    ({"interval": "200ms", "timeout": "100ms"}, [A, B]),
+    ({"healthcheck": "push://60s"}, [A, B]),
+    ({"healthcheck": "push://60s", "rise": 5}, "rise has no effect on heartbeats"),
+    ({"healthcheck": "push://60s", "fall": 5}, "fall has no effect on heartbeats"),
+    ({"healthcheck": "push://60s", "interval": "9s"}, "interval has no effect on heartbeats"),
+    ({"healthcheck": "push://60s", "timeout": "900ms"}, "timeout has no effect on heartbeats"),
+    ({"healthcheck": "push://60s", "recheck": "900ms"}, "recheck has no effect on heartbeats"),
     (http(method="HEAD", expect_body="ok"), "responses to HEAD have no body"),
-    (http(expect_status=[[204, 204]], expect_body="ok"), "204 or 304 have no body"),
-    (http(expect_status=[[100, 100]]), "no final status code"),
-    (http(expect_status=[[301, 302]], follow_redirects=True), "has only redirects"),
+    (http(expect_status=[204], expect_body="ok"), "204 or 304 have no body"),
+    (http(expect_status=[100]), "no final status code"),
+    (http(expect_status=["301-302"], follow_redirects=True), "has only redirects"),
     (http(body="ping"), "ignore the body of a GET request"),
     (http(body="ping", method="POST"), [A, B]),
     (http(body="x" * 16_385, method="POST"), "at most 16 KiB"),
@@ -68,11 +67,11 @@ COMBINATIONS: list[tuple[dict[str, Any], list[str] | str]] = [
     (http(host="a.test", headers={"Host": "b.test"}), "host has no effect"),
     (http(verify=False), "verify has no effect without TLS"),
     (http(verify=False, follow_redirects=True), [A, B]),
-    ({"check": {"kind": "grpc", "port": 1, "verify": False}}, "no effect without TLS"),
-    ({"check": {"kind": "tcp", "port": 1, "follow_redirects": True}}, "no meaning in a check of kind tcp"),
-    ({"check": {"kind": "dns", "port": 53, "expect": "www"}}, "not a record of the query's type"),
-    ({"check": {"kind": "composite", "parts": [PING, PING | {"must_pass": True}], "min_passing": 1}}, "the others have no effect"),
-    ({"check": "http://me:hunter2@{}/"}, "cannot hold a user or password"),
+    ({"healthcheck": {"url": "grpc://{}:1", "verify": False}}, "no effect without TLS"),
+    ({"healthcheck": {"url": "tcp://{}:1", "follow_redirects": True}}, "no meaning in a check of kind tcp"),
+    ({"healthcheck": {"url": "dns://{}:53", "expect": "www"}}, "not a record of the query's type"),
+    ({"healthcheck": {"parts": [PING, PING | {"must_pass": True}], "min_passing": 1}}, "the others have no effect"),
+    ({"healthcheck": "http://me:hunter2@{}/"}, "cannot hold a user or password"),
 ]  # fmt: skip
 IDS = [str(settings)[:100] for settings, _ in COMBINATIONS]
 
@@ -94,39 +93,20 @@ def toml_value(value: Any) -> str:
     return f"[{', '.join(map(toml_value, value))}]" if isinstance(value, list) else json.dumps(value)
 
 
-def file_check(check: Any) -> Any:
-    """Return a check of the API with the keys of the file."""
-    if isinstance(check, str):
-        return check
-    table = dict(check)
-    kind, port = table.pop("kind"), table.pop("port", 0)
-    if "expect_status" in table:
-        table["expect_status"] = [f"{low}-{high}" for low, high in table["expect_status"]]
-    if kind == "composite":
-        return table | {"parts": list(map(file_check, table["parts"]))}
-    return table | {"url": f"{kind}://{{}}" + (f":{port}" if port else "")}
-
-
 @pytest.mark.parametrize(("settings", "expected"), COMBINATIONS, ids=IDS)
-def test_file(settings: dict[str, Any], expected: list[str] | str) -> None:
+def test_file(api: Api, settings: dict[str, Any], expected: list[str] | str) -> None:
     lines = ["[[services]]", 'fqdn = "www.example.com"']
     for key, value in (BASE | settings).items():
-        if key == "check":
-            lines.append(f"healthcheck = {toml_value(file_check(value))}")
-        elif key.endswith("_ms"):
-            lines.append(f'{key.removesuffix("_ms")} = "{value}ms"')
-        else:
-            lines.append(f"{key} = {toml_value(value)}")
+        lines.append(f"{key} = {toml_value(value)}")
     text = MINIMAL + "\n".join(lines)
     if isinstance(expected, str):
         ((_, _, error),) = errors_of(text)
         assert expected in error
     else:
-        body = read(ServiceBody, BASE | settings, Faults())
-        assert body is not None
-        assert (
-            body.service(from_text("www.example.com"), from_text("example.com")) == accepted(text).services[0]
-        )
+        (service,) = accepted(text).services
+        api.put(PATH, json=BASE | settings)
+        stored = api.cluster.state.services[from_text("api.example.org")].service
+        assert service == replace(stored, fqdn=service.fqdn, zone=service.zone)
 
 
 def priorities(api: Api) -> list[int]:
@@ -151,7 +131,7 @@ def test_change_of_mode_adapts_priorities(api: Api) -> None:
 
 def test_records_become_standbys(api: Api) -> None:
     api.put("/v1/zones/example.org/rrsets/api.example.org/A", json={"rdatas": [A, B]})
-    api.put(f"{PATH}?replace_records=true", json={"check": "icmp://{}"} | STANDBY)
+    api.put(f"{PATH}?replace_records=true", json={"healthcheck": "icmp://{}"} | STANDBY)
     assert [1, 2] == priorities(api)
 
 
@@ -161,10 +141,10 @@ def test_records_become_standbys(api: Api) -> None:
         ("PUT", f"/endpoints/{B}", {"weight": 0}, "weight of 192.0.2.2 has no effect"),
         ("PUT", f"/endpoints/{B}", {"priority": 2}, "priority of 192.0.2.2 has no effect"),
         ("PUT", "", BASE | {"rule": 9}, "rule needs 9 votes"),
-        ("PUT", "", BASE | {"rule": {"min_voters": 9}}, "min_voters needs 9 votes"),
+        ("PUT", "", BASE | {"min_voters": 9}, "min_voters needs 9 votes"),
         ("PUT", "", BASE | second(probe_from=["ns1"]) | {"rule": 2}, "gets at most 1"),
-        ("POST", "/simulate", {"rule": 9}, "rule needs 9 votes"),
-        ("POST", "/simulate", {"failback_after_ms": 1000}, "failback is auto, manual, or after"),
+        ("POST", "/simulate", {"settings": {"rule": 9}}, "rule needs 9 votes"),
+        ("POST", "/simulate", {"settings": {"failback": "8d"}}, "must be auto, manual, or a time"),
     ],
 )
 def test_refused_changes(api: Api, method: str, path: str, body: dict[str, Any], message: str) -> None:

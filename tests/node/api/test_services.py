@@ -18,7 +18,7 @@ API = "/v1/services/api.example.org"
 
 def test_create_with_a_one_line_check(api: Api) -> None:
     """A service can be written with the check as one line and the endpoints as addresses."""
-    body = {"check": "https://{}:8443/health", "endpoints": ["192.0.2.1", "2001:DB8::1"], "ttl": 10}
+    body = {"healthcheck": "https://{}:8443/health", "endpoints": ["192.0.2.1", "2001:DB8::1"], "ttl": 10}
     assert 200 == api.put(API, json=body).status_code
     read = api.get(API).json()
     assert ("api.example.org", "example.org", ["A", "AAAA"], 10) == (
@@ -27,7 +27,7 @@ def test_create_with_a_one_line_check(api: Api) -> None:
         read["types"],
         read["ttl"],
     )
-    assert ("https", 8443, "/health") == tuple(read["check"][key] for key in ("kind", "port", "path"))
+    assert {"url": "https://{}:8443/health"} == read["definition"]["healthcheck"]
     assert "https://{}:8443/health" == read["check_text"]
     assert ["192.0.2.1", "2001:db8::1"] == read["published"]
     assert [("192.0.2.1", "undecided", True), ("2001:db8::1", "undecided", True)] == [
@@ -38,13 +38,16 @@ def test_create_with_a_one_line_check(api: Api) -> None:
 def test_create_with_long_forms(api: Api) -> None:
     """Check and endpoints can be tables that say everything."""
     body = {
-        "check": {"kind": "http", "port": 80, "headers": {"X-Probe": "1"}, "expect_status": [[200, 204]]},
+        "healthcheck": {"url": "http://{}:80", "headers": {"X-Probe": "1"}, "expect_status": ["200-204"]},
         "endpoints": [{"address": "192.0.2.1", "name": "blue", "priority": 2, "probe_from": ["ns1"]}],
         "mode": "active-standby",
     }
     api.put(API, json=body)
     read = api.get(API).json()
-    assert ({"X-Probe": "1"}, [[200, 204]]) == (read["check"]["headers"], read["check"]["expect_status"])
+    assert ({"X-Probe": "1"}, ["200-204"]) == (
+        read["definition"]["healthcheck"]["headers"],
+        read["definition"]["healthcheck"]["expect_status"],
+    )
     assert ("blue", 2, ["ns1"]) == tuple(
         read["endpoints"][0][key] for key in ("name", "priority", "probe_from")
     )
@@ -53,21 +56,23 @@ def test_create_with_long_forms(api: Api) -> None:
 @pytest.mark.parametrize(
     ("body", "pointer", "sentence"),
     [
-        ({"check": "ftp://{}:21"}, "/check", '"ftp" is not a scheme of a check'),
-        ({"check": "http://10.0.0.1:80/"}, "/check", "{} must be the host"),
-        ({"check": "{}"}, "/check", "has no port"),
-        ({"check": "tcp://{}:70000"}, "/check", "a port is a number"),
-        ({"check": "tcp://{}:80/x"}, "/check", "a tcp check has no path"),
-        ({"check": {"kind": "http"}}, "/check/port", "required"),
+        ({"healthcheck": "ftp://{}:21"}, "/healthcheck", '"ftp" is not a scheme of a check'),
+        ({"healthcheck": "http://10.0.0.1:80/"}, "/healthcheck", "{} must be the host"),
+        ({"healthcheck": "{}"}, "/healthcheck", "has no port"),
+        ({"healthcheck": "tcp://{}:70000"}, "/healthcheck", "a port is a number"),
+        ({"healthcheck": "tcp://{}:80/x"}, "/healthcheck", "a tcp check has no path"),
+        ({"healthcheck": {"method": "HEAD"}}, "/healthcheck", "has no target"),
         (
-            {"check": {"kind": "http", "port": 80, "expect_body": "("}},
-            "/check/expect_body",
+            {"healthcheck": {"url": "http://{}:80", "expect_body": "("}},
+            "/healthcheck/expect_body",
             "regular expression",
         ),
-        ({"check": "{}:80", "endpoints": ["300.1.1.1"]}, "/endpoints/0", "not an IPv4 or IPv6 address"),
-        ({"check": "{}:80", "endpoints": ["fe80::1%eth0"]}, "/endpoints/0", "zone index"),
-        ({"check": "{}:80", "intervall_ms": 5}, "/intervall_ms", "did you mean interval_ms?"),
-        ({}, "/check", "required"),
+        ({"healthcheck": "{}:80", "endpoints": ["300.1.1.1"]}, "/endpoints/0", "not an IPv4 or IPv6 address"),
+        ({"healthcheck": "{}:80", "endpoints": ["fe80::1%eth0"]}, "/endpoints/0", "zone index"),
+        ({"healthcheck": "{}:80", "intervall": "5s"}, "/intervall", "did you mean interval?"),
+        ({"healthcheck": "{}:80", "interval": "1ms"}, "/interval", "must be at least 100ms"),
+        ({"healthcheck": "{}:80", "fqdn": "other.example.org"}, "/fqdn", "the name in the path"),
+        ({}, "/healthcheck", "required"),
     ],
 )
 def test_errors_have_pointers(api: Api, body: object, pointer: str, sentence: str) -> None:
@@ -81,10 +86,10 @@ def test_errors_have_pointers(api: Api, body: object, pointer: str, sentence: st
 
 def test_conditions_are_checked_when_applied(api: Api) -> None:
     """What depends on the state is judged when the command is applied."""
-    refused = api.put(API, json={"check": "{}:80", "interval_ms": 1})
+    refused = api.put(API, json={"healthcheck": "{}:80", "zone": "example.net"})
     assert (422, "invalid") == (refused.status_code, refused.json()["code"])
-    assert "the interval must be between" in refused.json()["detail"]
-    refused = api.put("/v1/services/a.example.net", json={"check": "{}:80"})
+    assert "not inside its zone" in refused.json()["detail"]
+    refused = api.put("/v1/services/a.example.net", json={"healthcheck": "{}:80"})
     assert 422 == refused.status_code
     assert "none of this cluster's zones" in refused.json()["detail"]
 
@@ -92,8 +97,8 @@ def test_conditions_are_checked_when_applied(api: Api) -> None:
 def test_zone_of_others(api: Api) -> None:
     """A service of a zone that is not ours is only pushed, and keeps its zone when it is written again."""
     path = "/v1/services/a.example.net"
-    assert 200 == api.put(path, json={"check": "{}:80", "zone": "example.net"}).status_code
-    assert 200 == api.put(path, json={"check": "{}:81"}).status_code
+    assert 200 == api.put(path, json={"healthcheck": "{}:80", "zone": "example.net"}).status_code
+    assert 200 == api.put(path, json={"healthcheck": "{}:81"}).status_code
     assert "example.net" == api.get(path).json()["zone"]
 
 
@@ -136,7 +141,7 @@ def test_delete_and_conditions(api: Api) -> None:
 def test_lists(api: Api) -> None:
     """Services and zones are listed in canonical order, page by page."""
     for name in ("b", "a", "x.a"):
-        api.put(f"/v1/services/{name}.example.org", json={"check": "{}:80"})
+        api.put(f"/v1/services/{name}.example.org", json={"healthcheck": "{}:80"})
     first = api.get("/v1/services?limit=2").json()
     assert ["a.example.org", "x.a.example.org"] == [each["fqdn"] for each in first["items"]]
     rest = api.get(f"/v1/services?limit=2&after={first['next']}").json()
@@ -165,43 +170,44 @@ def test_zones(api: Api) -> None:
     [
         ("dns://{}:53/www.example.org?type=AAAA", "dns://{}:53/www.example.org?type=AAAA"),
         ("icmp://{}", "icmp://{}"),
-        ({"kind": "exec", "command": "queue"}, "exec://queue"),
-        ({"kind": "grpc", "port": 50051, "tls": True}, "grpcs://{}:50051"),
+        ({"exec": "queue"}, "exec://queue"),
+        ({"url": "grpcs://{}:50051", "service": "shop"}, "grpcs://{}:50051/shop"),
+        ({"url": "tls://{}:443", "tls": {"verify": False, "warn_expiry": "14d"}}, "tls://{}:443"),
         (
-            {"kind": "composite", "min_passing": 1, "parts": [{"kind": "icmp"}, {"kind": "tcp", "port": 22}]},
+            {"min_passing": 1, "parts": [{"icmp": True}, {"url": "tcp://{}:22"}]},
             "1 of: icmp://{}, tcp://{}:22",
         ),
     ],
 )
 def test_checks_round_trip(api: Api, check: object, text: str) -> None:
     """What is shown of a check is what makes the same check."""
-    assert 200 == api.put(API, json={"check": check}).status_code
+    assert 200 == api.put(API, json={"healthcheck": check}).status_code
     read = api.get(API).json()
     assert text == read["check_text"]
-    assert not api.put(API, json={"check": read["check"]}).json()["changed"]
+    assert not api.put(API, json={"healthcheck": read["definition"]["healthcheck"]}).json()["changed"]
 
 
 @pytest.mark.parametrize(
     ("check", "pointer", "sentence"),
     [
-        ({"kind": "tcp", "port": 1, "method": "HEAD"}, "/check/method", "no meaning in a check of kind tcp"),
-        ({"kind": "icmp", "port": 7}, "/check", "has no port"),
-        ({"kind": "composite", "parts": [{"kind": "tcp"}]}, "/check/parts/0/port", "required"),
-        ({"kind": "dns", "port": 53, "query_type": "NONSENSE"}, "/check/query_type", "not a record type"),
+        ({"url": "tcp://{}:1", "method": "HEAD"}, "/healthcheck/method", "no meaning in a check of kind tcp"),
+        ({"url": "icmp://{}:7"}, "/healthcheck/url", "has no port"),
+        ({"parts": [{"tcp": "{}"}]}, "/healthcheck/parts/0/tcp", "has no port"),
+        ({"url": "dns://{}:53", "query_type": "NONSENSE"}, "/healthcheck/query_type", "not a record type"),
     ],
 )
 def test_invalid_checks(api: Api, check: object, pointer: str, sentence: str) -> None:
     """Options belong to kinds."""
-    fault = api.put(API, json={"check": check}).json()["errors"][0]
+    fault = api.put(API, json={"healthcheck": check}).json()["errors"][0]
     assert (pointer, True) == (fault["pointer"], sentence in fault["message"])
 
 
 def test_rules(api: Api) -> None:
     """How votes become a verdict, in short and in full; fallback addresses mean when_down = fallback."""
-    body = {"check": "{}:80", "rule": "40%", "fallback": ["198.51.100.1"], "min_up": 1, "max_answers": 2}
+    body = {"healthcheck": "{}:80", "rule": "40%", "fallback": ["198.51.100.1"], "min_up": 1, "max_answers": 2}
     assert 200 == api.put(API, json=body).status_code
-    read = api.get(API).json()
-    assert ({"kind": "fraction", "number": 40, "min_voters": 0}, "fallback") == (
+    read = api.get(API).json()["definition"]
+    assert ("40%", "fallback") == (
         read["rule"],
         read["when_down"],
     )
@@ -211,20 +217,27 @@ def test_rules(api: Api) -> None:
 
 def test_failback(api: Api) -> None:
     """Flapping and failback are said, shown, and refused where they cannot be."""
-    body = {"check": "{}:80", "flap_limit": {"changes": 4}, "failback": "after", "failback_after_ms": 60_000}
+    body = {
+        "healthcheck": "{}:80",
+        "flap_limit": {"changes": 4},
+        "failback": "60s",
+    }
     assert 200 == api.put(API, json=body).status_code
-    read = api.get(API).json()
-    assert {"changes": 4, "per_ms": 600_000, "hold_ms": 300_000} == read["flap_limit"]
-    assert ("after", 60_000) == (read["failback"], read["failback_after_ms"])
+    read = api.get(API).json()["definition"]
+    assert {"changes": 4, "per": "10m", "hold": "5m"} == read["flap_limit"]
+    assert "1m" == read["failback"]
     assert not api.put(API, json=body | {"flap_limit": read["flap_limit"]}).json()["changed"]
-    assert "2 to 100 changes" in api.put(API, json=body | {"flap_limit": {"changes": 1}}).json()["detail"]
-    assert "auto, manual, or after" in api.put(API, json=body | {"failback": "manual"}).json()["detail"]
+    assert (
+        "changes must be at least 2"
+        in api.put(API, json=body | {"flap_limit": {"changes": 1}}).json()["detail"]
+    )
+    assert "auto, manual, or a time" in api.put(API, json=body | {"failback": "soon"}).json()["detail"]
 
 
 def test_ttl_min_and_separate_families(api: Api) -> None:
     """Both are said and shown; a low ttl above the other is refused."""
     body = {
-        "check": "{}:80",
+        "healthcheck": "{}:80",
         "endpoints": ["192.0.2.1"],
         "selection": "sticky",
         "ttl": 300,
@@ -233,19 +246,20 @@ def test_ttl_min_and_separate_families(api: Api) -> None:
     }
     assert 200 == api.put(API, json=body).status_code
     read = api.get(API).json()
-    assert (300, 10, 10, True) == tuple(read[key] for key in ("ttl", "ttl_min", "ttl_now", "separate_families"))
+    assert (300, 10) == (read["ttl"], read["ttl_now"])
+    assert (10, True) == (read["definition"]["ttl_min"], read["definition"]["separate_families"])
     assert "ttl_min must be" in api.put(API, json=body | {"ttl_min": 301}).json()["detail"]
 
 
 def test_simulation(api: Api) -> None:
     """The votes of the past under other settings, beside what they came to; nothing is written."""
-    api.put(API, json={"check": "{}:80", "endpoints": ["192.0.2.1", "192.0.2.2", "192.0.2.3"]})
+    api.put(API, json={"healthcheck": "{}:80", "endpoints": ["192.0.2.1", "192.0.2.2", "192.0.2.3"]})
     fqdn = from_text("api.example.org")
     api.cluster.vote("192.0.2.1", True, fqdn=fqdn)
     api.cluster.now_ms += 5_000
     api.cluster.vote("192.0.2.1", False, "ns1", fqdn=fqdn)
     index = api.cluster.state.index
-    found = api.call("POST", f"{API}/simulate", json={"rule": "any", "since_s": 60}).json()
+    found = api.call("POST", f"{API}/simulate", json={"settings": {"rule": "any"}, "since_s": 60}).json()
     assert (index, index, 0, 1) == (
         api.cluster.state.index,
         found["index"],
@@ -259,8 +273,8 @@ def test_simulation(api: Api) -> None:
         row["present"],
         row["other"]["reason"],
     )
-    assert 422 == api.call("POST", f"{API}/simulate", json={"fall": 0}).status_code
-    assert 422 == api.call("POST", f"{API}/simulate", json={"falls": 2}).status_code
+    assert 422 == api.call("POST", f"{API}/simulate", json={"settings": {"fall": 0}}).status_code
+    assert 422 == api.call("POST", f"{API}/simulate", json={"settings": {"ttl": 2}}).status_code
     assert 404 == api.call("POST", f"{API.replace('api.', 'no.')}/simulate", json={}).status_code
 
 
@@ -295,7 +309,7 @@ def test_replace_and_keep_records(api: Api) -> None:
 
     api.put(f"{entries}/A", json={"rdatas": ["192.0.2.1", "192.0.2.2"], "ttl": 300})
     api.put(f"{entries}/AAAA", json={"rdatas": ["2001:db8::1"]})
-    path, check = "/v1/services/old.example.org", {"check": "tcp://{}:80"}
+    path, check = "/v1/services/old.example.org", {"healthcheck": "tcp://{}:80"}
     refused = api.put(path, json=check | {"endpoints": ["192.0.2.1"]})
     assert (409, "let the service replace it: qdns service create --replace") == (
         refused.status_code, refused.json()["hint"],
@@ -325,13 +339,13 @@ def test_replace_disabled_records(api: Api) -> None:
     api.put(f"{records}/A", json={"rdatas": ["192.0.2.1"], "disabled": True})
     api.put(f"{records}/AAAA", json={"rdatas": ["2001:db8::1"]})
     path = "/v1/services/off.example.org"
-    assert 200 == api.put(f"{path}?replace_records=true", json={"check": "tcp://{}:80"}).status_code
+    assert 200 == api.put(f"{path}?replace_records=true", json={"healthcheck": "tcp://{}:80"}).status_code
     assert ["2001:db8::1"] == [each["address"] for each in api.get(path).json()["endpoints"]]
 
 
 def test_delete_service_without_addresses(api: Api) -> None:
     """What is not in DNS cannot stay there, and the service is not lost for it."""
-    api.put(API, json={"check": "tcp://{}:80"})
+    api.put(API, json={"healthcheck": "tcp://{}:80"})
     refused = api.call("DELETE", f"{API}?keep_records=true")
     assert (409, 200) == (refused.status_code, api.get(API).status_code)
     assert "has no address in DNS that could stay" in refused.json()["detail"]

@@ -47,7 +47,7 @@ TOKEN = "qdns_customer_1"
 OWN = bearer(TOKEN)
 MARKS = re.compile(r"covert|203\.0\.113\.")
 """Everything that the client must not see has one of these, and no request has."""
-CHECK = {"check": "tcp://{}:80", "endpoints": ["192.0.2.10"]}
+CHECK = {"healthcheck": "tcp://{}:80", "endpoints": ["192.0.2.10"]}
 
 
 def grant(cluster: FakeCluster, *scopes: str) -> None:
@@ -179,9 +179,12 @@ def test_a_template_must_be_readable(api: Api) -> None:
 
 @pytest.mark.parametrize("more", [(), ("read",)])
 def test_services_of_other_zones_stay(api: Api, more: tuple[str, ...]) -> None:
-    check = {"kind": "http", "port": 80, "headers": {"X": "password"}}
+    check = {"url": "http://{}:80", "headers": {"X": "password"}}
     grant(api.cluster, "write")
-    assert 200 == api.put("/v1/services/www.rival.test", json=CHECK | {"check": check}, headers=OWN).status_code
+    assert (
+        200
+        == api.put("/v1/services/www.rival.test", json=CHECK | {"healthcheck": check}, headers=OWN).status_code
+    )
     grant(api.cluster, "write zone=example.org", *more)
     before = api.cluster.state.services
     for name, zone in product(("www.rival.test", "new.rival.test", "a.b"), (None, "example.org", "rival.test")):

@@ -69,8 +69,8 @@ def test_doctor(node: Process, qdns: Qdns) -> None:
 @pytest.mark.live
 def test_bugreport_has_no_secrets(node: Process, qdns: Qdns, tmp_path: Path) -> None:
     path = tmp_path / "report.tar.gz"
-    check = {"kind": "tcp", "port": 9, "send": "AUTH sent-hunter2"}
-    body = {"zone": "example.org", "check": check, "endpoints": ["127.0.0.1"]}
+    check = {"url": "tcp://{}:9", "send": "AUTH sent-hunter2"}
+    body = {"zone": "example.org", "healthcheck": check, "endpoints": ["127.0.0.1"]}
     url, headers = (
         f"http://127.0.0.1:{node.api}/v1/services/tcp.example.org",
         {"Authorization": f"Bearer {TOKEN}"},

@@ -11,10 +11,9 @@ from typing import Any
 import pytest
 
 from node.api.http_types import encode
-from node.api.models import ServiceBody
-from node.api.names import read_name
 from node.api.v1.services import full_row
-from node.cli.commands.service_edit import TEXT_BYTES_MAX, definition
+from node.cli.commands.service_edit import TEXT_BYTES_MAX
+from node.health.service import Service
 from node.state.state import EndpointState, ServiceState
 from node.validation import Faults, read
 from tests.docs.commands import ROOT, blocks
@@ -290,8 +289,5 @@ def test_api_accepts_definition() -> None:
     for service in accepted(example).services:
         endpoints = tuple((each.address, EndpointState()) for each in service.endpoints)
         state = ServiceState(service, endpoints, (), fail_open=False, index=1)
-        value = definition(json.loads(encode(full_row(state))))
-        body = read(ServiceBody, value, Faults())
-        assert body is not None
-        assert set(ServiceBody.__struct_fields__) == set(value)
-        assert service == body.service(service.fqdn, read_name(body.zone or ""))
+        row = json.loads(encode(full_row(state)))
+        assert service == read(Service, row["definition"] | {"fqdn": row["fqdn"]}, Faults())

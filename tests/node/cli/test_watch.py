@@ -37,7 +37,7 @@ def test_change_is_shown_before_next_interval(tmp_path: Path) -> None:
 
             def has_new_service() -> bool:
                 number = len(requests.get(f"{url}/v1/services", timeout=30).json()["items"])
-                body = {"check": "tcp://{}:1", "endpoints": ["127.0.0.1"]}
+                body = {"healthcheck": "tcp://{}:1", "endpoints": ["127.0.0.1"]}
                 requests.put(f"{url}/v1/services/s{number}.example.org", json=body, timeout=30)
                 return "s0.example.org" in output.read_text()
 

@@ -5,7 +5,6 @@ from typing import Any
 import pytest
 
 from node.cli.commands.record import COLUMNS, Record, note
-from node.health.check import Check, check_row
 from tests.node.cli.conftest import Qdns, Serve
 from tests.node.cli.fake import scene
 
@@ -79,15 +78,15 @@ SENT: list[tuple[tuple[str, ...], str, str, Any]] = [
         "PUT",
         "/v1/services/new.example.com",
         {
-            "check": "tcp://{}:5432",
+            "healthcheck": "tcp://{}:5432",
             "endpoints": ["192.0.2.1"],
             "zone": "example.com",
             "ttl": 60,
-            "interval_ms": 500,
-            "timeout_ms": 200,
+            "interval": "500ms",
+            "timeout": "0.2s",
             "rise": 1,
             "fall": 2,
-            "fail_open_percent": 0,
+            "fail_open": "0%",
             "mode": "active-standby",
         },
     ),
@@ -108,8 +107,13 @@ SENT: list[tuple[tuple[str, ...], str, str, Any]] = [
         "PUT",
         "/v1/services/new.example.com",
         {
-            "check": check_row(Check("http", 80, "/up", "POST", follow_redirects=True, credentials="shop"))
-            | {"headers": {"Accept": "text/plain"}},
+            "healthcheck": {
+                "url": "http://{}:80/up",
+                "method": "POST",
+                "follow_redirects": True,
+                "credentials": "shop",
+                "headers": {"Accept": "text/plain"},
+            },
             "endpoints": ["192.0.2.1"],
         },
     ),
@@ -117,13 +121,13 @@ SENT: list[tuple[tuple[str, ...], str, str, Any]] = [
         ("service", "create", "www.example.net", "--check", "icmp://{}", "--replace"),
         "PUT",
         "/v1/services/www.example.net?replace_records=true",
-        {"check": "icmp://{}", "endpoints": [], "ttl": 300},
+        {"healthcheck": "icmp://{}", "endpoints": [], "ttl": 300},
     ),
     (
         ("service", "create", "old.example.com", "--check", "icmp://{}", "--replace"),
         "PUT",
         "/v1/services/old.example.com?replace_records=true",
-        {"check": "icmp://{}", "endpoints": []},
+        {"healthcheck": "icmp://{}", "endpoints": []},
     ),
     (
         ("service", "delete", "old.example.com", "--keep-records", "--yes"),
@@ -136,9 +140,9 @@ SENT: list[tuple[tuple[str, ...], str, str, Any]] = [
         "PUT",
         "/v1/services/new.example.com",
         {
-            "check": "icmp://{}",
+            "healthcheck": "icmp://{}",
             "endpoints": ["192.0.2.1"],
-            "rule": {"kind": "majority", "number": 0, "min_voters": 2},
+            "min_voters": 2,
         },
     ),
     (
@@ -149,9 +153,10 @@ SENT: list[tuple[tuple[str, ...], str, str, Any]] = [
         "PUT",
         "/v1/services/new.example.com",
         {
-            "check": "icmp://{}",
+            "healthcheck": "icmp://{}",
             "endpoints": ["192.0.2.1"],
-            "rule": {"kind": "fraction", "number": 40, "min_voters": 0},
+            "rule": "40%",
+            "min_voters": 0,
         },
     ),
     (
@@ -162,18 +167,17 @@ SENT: list[tuple[tuple[str, ...], str, str, Any]] = [
         "PUT",
         "/v1/services/new.example.com",
         {
-            "check": "icmp://{}",
+            "healthcheck": "icmp://{}",
             "endpoints": ["192.0.2.1"],
-            "flap_limit": {"changes": 6, "per_ms": 600_000, "hold_ms": 300_000},
-            "failback": "after",
-            "failback_after_ms": 90_000,
+            "flap_limit": {"changes": 6, "per": "10m", "hold": "5m"},
+            "failback": "90s",
         },
     ),
     (
         ("service", "create", "new.example.com", "192.0.2.1", "--check", "icmp://{}", "--rule", "any"),
         "PUT",
         "/v1/services/new.example.com",
-        {"check": "icmp://{}", "endpoints": ["192.0.2.1"], "rule": "any"},
+        {"healthcheck": "icmp://{}", "endpoints": ["192.0.2.1"], "rule": "any"},
     ),
     (
         (

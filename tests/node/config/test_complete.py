@@ -8,8 +8,6 @@ import msgspec
 import pytest
 
 from node.addresses import host_of
-from node.api.models import ServiceBody
-from node.cli.options import Percent
 from node.config.fields import Secondary
 from node.config.reader import load
 from node.config.schema import ApiTlsTable, ZoneDnssecTable
@@ -17,7 +15,6 @@ from node.config.secret import Secret
 from node.health.check import Check
 from node.health.selection import select
 from node.health.service import Endpoint
-from node.validation import Faults, read
 from node.zone.name import from_text, to_text
 from node.zone.rrset import CNAME, MX, NS, SOA, TXT, A
 from tests.node.config.helpers import MINIMAL, SERVICE, accepted, write_certificate
@@ -304,12 +301,9 @@ def test_name_servers_ignore_case():
 
 
 @pytest.mark.parametrize("percent", [0, 20, 100])
-def test_fail_open_percent_in_file_api_and_cli(percent):
+def test_fail_open_is_the_share_of_endpoints_up(percent):
     (service,) = accepted(MINIMAL + SERVICE + f'fail_open = "{percent}%"\n').services
-    assert percent == service.fail_open_percent == Percent().convert(f"{percent}%", None, None)
-    body = read(ServiceBody, {"check": "icmp://{}", "fail_open_percent": percent}, Faults())
-    assert body is not None
-    assert percent == body.fail_open_percent
+    assert percent == service.fail_open_percent
     addresses = [f"192.0.2.{number}" for number in range(10)]
     with_endpoints = msgspec.structs.replace(service, endpoints=tuple(map(Endpoint, addresses)))
     for up in range(1, 10):

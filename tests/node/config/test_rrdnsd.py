@@ -164,11 +164,11 @@ def test_invalid_json(tmp_path, text):
 def test_converted_file_is_equivalent():
     converted = convert(read(SEED))
     reloaded, direct = loads(converted.text, {}, "n1"), load(SEED, {})
-    assert (direct.nodes, direct.services, direct.targets, direct.health, direct.shared_hashes) == (
+    assert (direct.nodes, direct.services, direct.targets, direct.service_defaults, direct.shared_hashes) == (
         reloaded.nodes,
         reloaded.services,
         reloaded.targets,
-        reloaded.health,
+        reloaded.service_defaults,
         reloaded.shared_hashes,
     )
     assert "127.0.0.1:3333" == converted.local_node

@@ -29,5 +29,5 @@ def test_invalid_files(text: str) -> None:
 
 def test_defaults_have_format_of_file() -> None:
     tables = SCHEMA["$defs"]
-    assert "2s" == tables["HealthTable"]["properties"]["interval"]["default"]
+    assert "2s" == tables["HealthSettings"]["properties"]["interval"]["default"]
     assert ["127.0.0.0/8", "::1"] == tables["DnsTable"]["properties"]["allow_transfer"]["default"]

@@ -4,14 +4,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from node.fields import hide_secrets, to_data
 from node.health.check import (
     OPTIONS,
     BadCheck,
     Check,
     Part,
-    composite_check,
     describe_check,
-    public_check,
     read_check,
     with_options,
     write_check,
@@ -85,10 +84,18 @@ def test_options_of_kinds() -> None:
 
 
 def test_composite() -> None:
-    check = composite_check([Part(read_check("{}:22")), Part(read_check("icmp://{}"))], 1)
+    check = Check(
+        "composite",
+        0,
+        parts=(
+            Part(read_check("{}:22")),
+            Part(read_check("icmp://{}")),
+        ),
+        min_passing=1,
+    )
     assert "1 of: tcp://{}:22, icmp://{}" == write_check(check)
     with pytest.raises(BadCheck):
-        composite_check([Part(read_check("{}:22"))], 2)
+        Check("composite", 0, parts=(Part(read_check("{}:22")),), min_passing=2)
 
 
 def test_text_of_rules() -> None:
@@ -100,15 +107,27 @@ def test_text_of_rules() -> None:
             read_rule(wrong)
 
 
+def public_check(check: Check) -> dict[str, object]:
+    return hide_secrets(Check, to_data(check))
+
+
 def test_public_check_has_no_secrets() -> None:
     http = Check("http", 80, "/?token=hunter2", headers=(("Cookie", "s=hunter2"),), expect_body="hunter2")
     tcp = Check("tcp", 6379, send="AUTH hunter2", expect="hunter2")
-    composite = composite_check([Part(http), Part(tcp)], 0)
+    composite = Check(
+        "composite",
+        0,
+        parts=(
+            Part(http),
+            Part(tcp),
+        ),
+        min_passing=0,
+    )
     assert "hunter2" not in repr(public_check(composite))
     assert "http://{}:80/(hidden)" == describe_check(http)
-    assert (("Cookie", "(hidden)"),) == public_check(http).headers
+    assert {"Cookie": "(hidden)"} == public_check(http)["headers"]
     usual = Check("https", 443, "/healthz", expect_status=((200, 200),))
-    assert usual == public_check(usual)
+    assert to_data(usual) == public_check(usual)
 
 
 def test_messages_hide_passwords() -> None:

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from node.dns.explain import explain
+from node.field_types import typed_duration
 from node.health.check import Check
 from node.health.flap_damping import FlapLimit, read_failback
 from node.health.service import Endpoint, Service
@@ -97,8 +98,7 @@ class Player(TimedState):
             elif key == "flaps":
                 fields["flap_limit"] = FlapLimit(*(int(each) for each in value.split("/")))
             elif key == "failback":
-                milliseconds = int(value) * 1000 if value.isdigit() else None
-                fields[key] = read_failback(value, milliseconds)
+                fields[key] = read_failback(typed_duration(value))
             elif key == "fallback":
                 fields |= {"fallback": (value,), "when_down": "fallback"}
             else:

@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from node.health.check import Check, Part
-from node.health.service import Endpoint, Service
+from node.health.service import Endpoint, Service, ServiceDefaults
 from node.state import snapshot
 from node.state.class_types import (
     ChangeClassRRset,
@@ -47,6 +47,7 @@ from node.state.command import (
     RestorePieces,
     Seed,
     SetFormat,
+    SetServiceDefaults,
     StageImport,
     StartRestore,
     ZoneSettings,
@@ -215,6 +216,7 @@ COMMANDS: tuple[Command, ...] = (
     ReportNode("ns3", False, "ns3 is down"),
     UpdateTimers((Confirmation(ZONE, 9, 1, 5_000),), (ZONE,)),
     PutQuota(Quota("zone", "example.org", (("records", 10),))),
+    SetServiceDefaults(ServiceDefaults(ttl=30, interval_ms=10_000)),
 )
 ENTRIES = tuple(
     Entry(command, 1_700_000_000_000 + number, "actor", "reason", RequestId("client", number, b"\x01" * 8, 4))
@@ -261,6 +263,7 @@ HISTORY: tuple[Command, ...] = (
     PutCatalog(Catalog(from_text("catalog.invalid"), ("*",))),
     PutSecondary(SecondaryZone(from_text("example.net"), ("192.0.2.53:53",))),
     PutQuota(Quota("client", "ci", (("writes_per_s", 10),))),
+    SetServiceDefaults(ServiceDefaults(fall=5)),
 )
 """A log that leads to a State with something of everything."""
 

@@ -30,7 +30,7 @@ class Difference:
         return bool(self.restart or self.reload or self.apply)
 
 
-_DNS_RESTART = ("listen", "tls_listen", "udp_workers", "reader")
+_DNS_RESTART = ("listen", "tls_listen", "udp_workers")
 
 
 def compare(old: Config, new: Config) -> Difference:

@@ -193,9 +193,7 @@ class Check(Spec, frozen=True):
     query_name: Annotated[
         DomainName, Key("name in the DNS query; default: the service's name", option=None, public=True)
     ] = NO_NAME
-    query_type: Annotated[
-        RecordType, Key("type in the DNS query", ge=1, le=65_535, option=None, public=True)
-    ] = 1
+    query_type: Annotated[RecordType, Key("type in the DNS query", option=None, public=True)] = 1
     expect_rcodes: Annotated[
         tuple[int, ...], Typed("RCODE"), Key("accepted DNS response codes", min_length=1, public=True)
     ] = (0,)
@@ -616,6 +614,8 @@ def _kind_problem(check: Check) -> str | None:
         return "an exec check needs the name of a command" if needs else "only an exec check has a command"
     if not 0 <= check.warn_expiry_days <= 3650:
         return "warn_expiry must be between 0 and 3650 days"
+    if not 1 <= check.query_type <= 65_535:
+        return "the query type must be between 1 and 65535"
     if not 1 <= check.lease_s <= 86_400:
         return "the lease of heartbeats must be between 1 second and 1 day"
     if len(check.body.encode("utf-8", "replace")) > REQUEST_BODY_BYTES_MAX:

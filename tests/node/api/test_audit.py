@@ -70,7 +70,7 @@ def test_secrets_stay_hidden(api: Api) -> None:
     service = {"endpoints": ["192.0.2.1"], "zone": "example.org"}
     for password in ("hunter1", "hunter2"):
         check = {"url": "http://{}:80", "headers": {"Authorization": password}}
-        index = put(api, "/v1/services/secret.example.org", check=check, **service)
+        index = put(api, "/v1/services/secret.example.org", healthcheck=check, **service)
     shown = api.get("/v1/audit").text + api.get(f"/v1/audit/{index}/undo").text + api.get("/audit").text
     assert (True, False) == ("secret.example.org" in shown, "hunter" in shown)
 

@@ -113,7 +113,9 @@ def test_administrator_does_not_add_an_unlimited_endpoint_to_the_check_of_a_tena
     cluster.do(PutService(service("127.0.0.1", "203.0.113.1", fqdn=APP)))
     cluster.do(DeleteEndpoint(APP, "127.0.0.1"), actor="tenant")
     removed_at = cluster.state.index
-    assert api.put(PATH, json=body("203.0.113.1", check="http://{}:7380/v1/backup"), headers=TENANT).is_success
+    assert api.put(
+        PATH, json=body("203.0.113.1", healthcheck="http://{}:7380/v1/backup"), headers=TENANT
+    ).is_success
     undo_as_administrator(api, removed_at)
     assert "127.0.0.1" in cluster.state.services[APP].limited
 

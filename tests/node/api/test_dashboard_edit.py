@@ -150,7 +150,7 @@ def test_token(api: Api) -> None:
             "is not a duration",
         ),
         (EDIT, {"action": "endpoint", "address": "192.0.2.300"}, "192.0.2.300"),
-        (EDIT, {"action": "settings", "healthcheck": "tcp://{}:1", "rise": "0"}, "rise"),
+        (EDIT, {"action": "settings", "healthcheck": "tcp://{}:1", "rise": "0"}, "must be at least 1"),
         (
             ZONE_EDIT,
             {"action": "settings", "nameservers": "", "default_ttl": "777"},

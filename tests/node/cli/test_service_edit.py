@@ -94,7 +94,7 @@ def test_edit(editor: Editor, qdns: Qdns, serve: Serve) -> None:
         sent.headers["if-match"],
         sent.headers["qdns-reason"],
     )
-    assert definition(scene("degraded")[f"GET {PATH}"]) | {"fall": 5} == sent.body
+    assert scene("degraded")[f"GET {PATH}"]["definition"] | {"fall": 5} == sent.body
     assert [] == editor.drafts_left()
 
 

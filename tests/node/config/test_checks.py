@@ -104,7 +104,7 @@ def test_flap_limit_and_failback() -> None:
     assert [FlapLimit(4), None, FlapLimit(6, 600_000, 60_000)] == [each.flap_limit for each in service_]
     after = Failback("after", 600_000)
     assert [after, after, Failback("manual")] == [each.failback for each in service_]
-    assert "is not a duration" in errors_of(service('"{}:1"', 'failback = "soon"\n'))[0][2]
+    assert "is no failback" in errors_of(service('"{}:1"', 'failback = "soon"\n'))[0][2]
 
 
 def test_ttl_min_and_separate_families() -> None:
@@ -156,7 +156,7 @@ def test_paths_of_credentials_belong_to_the_node() -> None:
         ('"http://me:hunter2@{}/"', "", "cannot hold a user or password"),
         ('"http://me:a/hunter2@{}/"', "", "cannot hold a user or password"),
         ('"me:hunter2@{}:80"', "", "cannot hold a user or password"),
-        ('{ parts = ["https://{}/"], tls = { verify = false } }', "", "tls can only be set in a part"),
+        ('{ parts = ["https://{}/"], tls = { verify = false } }', "", "verify can only be set in a part"),
         ('{ url = "grpc://{}:1/a", service = "b" }', "", "the URL already sets service"),
         ('{ url = "dns://{}/a.test", query_name = "b.test" }', "", "the URL already sets query_name"),
     ],

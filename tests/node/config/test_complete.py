@@ -67,17 +67,17 @@ def test_addresses_of_nodes(complete):
 
 def test_durations_and_percentages(complete):
     config, _ = complete
-    health = config.health
+    health = config.service_defaults
     assert 5000 == config.raft.snapshot_every
     assert Path("/var/lib/quorumdns") == config.data_dir
     assert (7, 1400) == (config.dns.default_ttl, config.dns.udp_payload)
     assert (5000, 2000, 1000, 3, 4, 40) == (
-        health.interval,
-        health.timeout,
-        health.recheck,
+        health.interval_ms,
+        health.timeout_ms,
+        health.recheck_ms,
         health.rise,
         health.fall,
-        health.fail_open,
+        health.fail_open_percent,
     )
     assert ("warning", "json") == (config.log.level, config.log.format)
 

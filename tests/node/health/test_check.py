@@ -95,7 +95,7 @@ def test_composite() -> None:
     )
     assert "1 of: tcp://{}:22, icmp://{}" == write_check(check)
     with pytest.raises(BadCheck):
-        Check("composite", 0, parts=(Part(read_check("{}:22")),), min_passing=2)
+        with_options(check, {"min_passing": 3})
 
 
 def test_text_of_rules() -> None:

@@ -1,0 +1,76 @@
+"""A service has the same keys, units and defaults in the file and in the API."""
+
+import tomli
+
+from node.health.service import Service, ServiceDefaults
+from node.state.command import SetServiceDefaults
+from node.state.plan import DesiredState, encode
+from node.state.state import Refused
+from node.zone.name import from_text
+from tests.node.api.conftest import Api, FakeCluster
+from tests.node.config.helpers import MINIMAL, accepted
+
+PATH = "/v1/services/new.example.org"
+PLAIN = {"healthcheck": "tcp://{}:80", "endpoints": ["192.0.2.1"]}
+DEFAULTS = '[dns]\ndefault_ttl = 30\n[health]\ninterval = "10s"\nfall = 5\nflap_limit = { changes = 4 }\n'
+
+
+def stored(api: Api, fqdn: str = "new.example.org") -> Service:
+    return api.cluster.state.services[from_text(fqdn)].service
+
+
+def test_api_takes_the_table_of_the_file(api: Api) -> None:
+    table = """
+        fqdn = "www.example.com"
+        zone = "example.com"
+        interval = "10s"
+        fail_open = "20%"
+        failback = "5m"
+        healthcheck = { url = "https://{}/health", expect_status = [204], tls = { warn_expiry = "14d" } }
+        endpoints = ["192.0.2.1", { address = "192.0.2.2", tags = "rack7" }]
+    """
+    (in_file,) = accepted(f"{MINIMAL}[[services]]{table}").services
+    assert 200 == api.put("/v1/services/www.example.com", json=tomli.loads(table)).status_code
+    assert in_file == stored(api, "www.example.com")
+    shown = api.get("/v1/services/www.example.com").json()["definition"]
+    assert ("10s", "20%", "5m") == (shown["interval"], shown["fail_open"], shown["failback"])
+
+
+def test_seeded_defaults_apply_to_the_api_and_the_form() -> None:
+    cluster = FakeCluster()
+    cluster.do(accepted(MINIMAL + DEFAULTS).seed())
+    api = Api(cluster)
+    assert 200 == api.put("/v1/services/new.example.com", json=PLAIN | {"fall": 4}).status_code
+    service = stored(api, "new.example.com")
+    assert (30, 10_000, 4) == (service.ttl, service.interval_ms, service.fall)
+    assert service.flap_limit is not None
+    assert 'placeholder="10s"' in api.get("/new-service").text
+    api.put("/v1/services/new.example.com", json=PLAIN | {"flap_limit": False})
+    assert stored(api, "new.example.com").flap_limit is None
+
+
+def test_apply_changes_the_defaults_and_undo_restores_them(api: Api) -> None:
+    request = encode(DesiredState(service_defaults=accepted(MINIMAL + DEFAULTS).service_defaults))
+    changes = api.call("POST", "/v1/plan", content=request).json()["changes"]
+    (change,) = [change for change in changes if change["kind"] == "defaults"]
+    assert ("2s", "10s") == (change["before"]["interval"], change["after"]["interval"])
+    index = api.call("POST", "/v1/apply", content=request).json()["index"]
+    assert not api.call("POST", "/v1/apply", content=request).json()["changed"]
+    api.put(PATH, json=PLAIN)
+    assert 200 == api.call("POST", f"/v1/audit/{index}/undo", json={}).status_code
+    assert ServiceDefaults() == api.cluster.state.service_defaults
+    assert (30, 10_000) == (stored(api).ttl, stored(api).interval_ms)
+
+
+def test_invalid_defaults_are_refused_when_applied(cluster: FakeCluster) -> None:
+    result = cluster.do(SetServiceDefaults(ServiceDefaults(interval_ms=1)))
+    assert isinstance(result, Refused)
+    assert "interval must be at least 100ms" in result.detail
+
+
+def test_http_check_by_kind_and_times_in_milliseconds(api: Api) -> None:
+    check = {"kind": "http", "port": 81, "path": "/up", "method": "POST"}
+    assert 200 == api.put(PATH, json={"check": check, "interval_ms": 3000, "timeout_ms": 1900}).status_code
+    service = stored(api)
+    assert (81, "/up", "POST") == (service.check.port, service.check.path, service.check.method)
+    assert (3000, 1900) == (service.interval_ms, service.timeout_ms)

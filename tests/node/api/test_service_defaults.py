@@ -12,7 +12,8 @@ from tests.node.config.helpers import MINIMAL, accepted
 
 PATH = "/v1/services/new.example.org"
 PLAIN = {"healthcheck": "tcp://{}:80", "endpoints": ["192.0.2.1"]}
-DEFAULTS = '[dns]\ndefault_ttl = 30\n[health]\ninterval = "10s"\nfall = 5\nflap_limit = { changes = 4 }\n'
+DEFAULTS = 'default_ttl = 30\n[health]\ninterval = "10s"\nfall = 5\nflap_limit = { changes = 4 }\n'
+"""Follows the table [dns] at the end of ``MINIMAL``."""
 
 
 def stored(api: Api, fqdn: str = "new.example.org") -> Service:

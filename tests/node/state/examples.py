@@ -124,7 +124,20 @@ _RRSET = RRset(WWW, 1, 60, (b"\xc0\x00\x02\x01", b"\xc0\x00\x02\x02"), "a commen
 _PART = Part(Check("tcp", 22, send="a", expect="b"), must_pass=True)
 _CHECK = Check("https", 443, "/health", "HEAD", "host.test", ((200, 299),), "ok", (("X-A", "b"),), verify=False)
 _ENDPOINT = Endpoint("192.0.2.1", "one", 2, 3, ("ns1",), "198.51.100.1")
-_SERVICE = Service(WWW, ZONE, _CHECK, (_ENDPOINT,), 7, 3000, 500, 250, 3, 4, 75, "active-standby")
+_SERVICE = Service(
+    WWW,
+    ZONE,
+    _CHECK,
+    (_ENDPOINT,),
+    "active-standby",
+    ttl=7,
+    interval_ms=3000,
+    timeout_ms=500,
+    recheck_ms=250,
+    rise=3,
+    fall=4,
+    fail_open_percent=75,
+)
 _COMPOSITE = Service(
     WWW, ZONE, Check("composite", 0, parts=(_PART,), min_passing=1), (Endpoint("2001:db8::1"),)
 )

@@ -75,8 +75,9 @@ def with_invalid_name(value: Any, type_: Any) -> Iterator[Any]:
             for other in with_invalid_name(each, types[0 if ... in types else number]):
                 yield (*value[:number], other, *value[number + 1 :])
     elif isinstance(value, msgspec.Struct):
-        for field, hint in get_type_hints(type(value)).items():
-            for other in with_invalid_name(getattr(value, field), hint):
+        hints = get_type_hints(type(value))
+        for field in value.__struct_fields__:
+            for other in with_invalid_name(getattr(value, field), hints[field]):
                 yield msgspec.structs.replace(value, **{field: other})
     elif type_ is Name:
         yield Name(b"\x05ab")

@@ -116,7 +116,7 @@ def test_no_differences_with_complete_file(tmp_path: Path) -> None:
         (
             file_with(services=(service("www", "192.0.2.10", "192.0.2.12", ttl=10, rise=3),)),
             [
-                "~ service www.example.org ttl 5 -> 10, rise 2 -> 3",
+                "~ service www.example.org rise 2 -> 3, ttl 5 -> 10",
                 "- endpoint www.example.org/192.0.2.11",
                 "+ endpoint www.example.org/192.0.2.12",
             ],

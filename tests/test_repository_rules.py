@@ -111,5 +111,5 @@ def test_documented_paths_exist() -> None:
 def test_documented_layers_match_the_import_rules() -> None:
     tools = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]
     (contract,) = [rule for rule in tools["importlinter"]["contracts"] if rule.get("containers") == ["node"]]
-    rows = re.findall(r"^\| \d \| (.+?) \|", (ROOT / "docs" / "architecture.md").read_text(), re.MULTILINE)
+    rows = re.findall(r"^\| \d+ \| (.+?) \|", (ROOT / "docs" / "architecture.md").read_text(), re.MULTILINE)
     assert contract["layers"] == [" | ".join(re.findall(r"\w+", row)) for row in rows]

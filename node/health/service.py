@@ -226,7 +226,7 @@ class HealthSettings(Spec, frozen=True, kw_only=True):
         FlapLimitOrOff,
         Simulated,
         Key(
-            "hold an endpoint that changes too often, for example for 5m after 6 changes in 10m",
+            "limit on changes of an endpoint; in `qdns` and forms, `6/10m/5m` holds it for 5m after 6 changes in 10m",
             group=_VERDICTS,
             public=True,
         ),

@@ -25,7 +25,11 @@ def understood(words: list[str]) -> str:
             return str(error)
         assert command is not None
         group, context = command, click.Context(command, parent=context, info_name=command.name)
-    known = {option for param in group.params for option in (*param.opts, *param.secondary_opts)}
+    known = {
+        option
+        for param in group.get_params(click.Context(group))
+        for option in (*param.opts, *param.secondary_opts)
+    }
     common = {option for param in cli.params for option in param.opts} | {"-h", "--help"}
     asked = {word.partition("=")[0] for word in words if word.startswith("--") and len(word) > 2}
     unknown = sorted(asked - known - common)

@@ -51,7 +51,7 @@ def test_event_has_changes_of_definition() -> None:
     cluster.do(PutService(other))
     event = newest(cluster, "service.changed")
     assert (
-        f"ttl 5 -> 7, rule majority -> any; 192.0.2.9 added; {THREE} removed; {ONE}: weight 1 -> 3"
+        f"rule majority -> any, ttl 5 -> 7; 192.0.2.9 added; {THREE} removed; {ONE}: weight 1 -> 3"
         == event.text
     )
     cluster.do(PutService(msgspec.structs.replace(other, endpoints=endpoints[::-1])))

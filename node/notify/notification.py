@@ -77,6 +77,7 @@ _OTHERS = (
     "push.refreshed",
     "push.resumed",
     "push.succeeded",
+    "quota.changed",
     "receiver.changed",
     "receiver.created",
     "receiver.deleted",

@@ -212,9 +212,14 @@ def write_typed(value: Any) -> str:
     return "" if value is None else str(value)
 
 
-@functools.cache
 def keys_of(model: type[Model]) -> Mapping[str, Field]:
     """Return the keys of a struct by name: its own in the order of declaration, then the inherited ones."""
+    struct: type = model  # mypy does not see that a class is hashable
+    return _find_keys(struct)
+
+
+@functools.cache
+def _find_keys(model: type) -> Mapping[str, Field]:
     assert issubclass(model, msgspec.Struct)
     annotations = get_type_hints(model, include_extras=True)
     stored = {field.name: field for field in msgspec.structs.fields(model)}

@@ -55,6 +55,7 @@ class Model:
     @classmethod
     def readers(cls) -> "Readers":
         """Return the functions that read it."""
+        assert issubclass(cls, msgspec.Struct)
         return {dict: functools.partial(_model, cls)}
 
 

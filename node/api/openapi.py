@@ -12,6 +12,7 @@ from node.api.context import ApiContext
 from node.api.http_types import PROBLEM, Compute, Request, json_response
 from node.api.problem_details import render_problem
 from node.api.routes import KEY_CHARACTERS_MAX, ROUTES, Route
+from node.api.schemas import SPEC_IN_ROW
 from node.fields import Spec, json_schemas, keys_of
 
 Schema = dict[str, Any]
@@ -103,8 +104,8 @@ def describe(version: str) -> Schema:
     _, schemas = msgspec.json.schema_components(others, ref_template=_REFERENCE)
     for spec in specs:
         schemas |= _spec_schemas(spec)
-    # The row of an endpoint has the keys of its definition beside its status.
-    schemas["Endpoint"]["properties"] |= schemas["EndpointSpec"]["properties"]
+    for row, spec in SPEC_IN_ROW.items():
+        schemas[row.__name__]["properties"] |= schemas[f"{spec.__name__}Spec"]["properties"]
     return {
         "openapi": "3.1.0",
         "info": {"title": "quorumdns", "version": version, "license": {"name": "Apache-2.0"}},

@@ -13,6 +13,8 @@ from node.api.http_types import Request
 from node.api.names import read_name
 from node.api.problem_details import Problem, outcome_problem
 from node.api.routes import LIMIT_MAX
+from node.api.schemas import SPEC_IN_ROW
+from node.fields import keys_of
 from node.text import PATTERN_CHARACTERS_MAX, Glob
 from node.zone.name import Name, plain, sort_key
 from node.zone.zone import sort_names
@@ -121,7 +123,10 @@ def list_page(request: Request, items: Sequence[Row], key: str) -> Row:
 def _read_fields(request: Request) -> list[str] | None:
     if "fields" not in request.query:
         return None
-    known = get_type_hints(get_args(request.route.returns)[0])
+    (row,) = get_args(request.route.returns)
+    known = list(get_type_hints(row))
+    if row in SPEC_IN_ROW:
+        known += keys_of(SPEC_IN_ROW[row])
     fields = list(dict.fromkeys(each.strip() for each in request.query["fields"].split(",")))
     for each in fields:
         if each not in known:

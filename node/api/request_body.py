@@ -95,7 +95,7 @@ def _line_and_column(body: bytes, position: int) -> str:
 def _message(fault: Fault) -> str:
     if fault.hint:
         return f"{fault.message}; {fault.hint}"
-    if not fault.path and fault.code == "wrong-type":
+    if not fault.path and fault.message.startswith(("must ", "has ")):  # other messages have a subject
         return f"the body {fault.message}"
     if fault.code != "unknown-key":
         return fault.message + (f"; it can be {', '.join(map(str, fault.known))}" if fault.known else "")

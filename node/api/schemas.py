@@ -4,6 +4,8 @@ from typing import Annotated, Any, Literal, NotRequired, TypedDict
 
 import msgspec
 
+from node.fields import Spec
+from node.health.service import Endpoint as EndpointSpec
 from node.state.service_explanation import EndpointExplanation, Line
 from node.state.state import SigningStep
 
@@ -640,6 +642,10 @@ class Endpoint(TypedDict):
     withdrawn_votes: list[WithdrawnVote]
     override: Override | None
     hold: Hold | None
+
+
+SPEC_IN_ROW: dict[type, type[Spec]] = {Endpoint: EndpointSpec}
+"""Rows that have the keys of a ``Spec`` beside their own."""
 
 
 class ServiceSummary(TypedDict):

@@ -71,6 +71,7 @@ def compare(old: Config, new: Config) -> Difference:
     apply = {
         "zones": ((old.zones, old.secondary_zones), (new.zones, new.secondary_zones)),
         "catalogs": (old.catalogs, new.catalogs),
+        "defaults of services": (old.service_defaults, new.service_defaults),
         "services": (old.services, new.services),
         "push": (old.targets, new.targets),
         "classes": (old.classes, new.classes),

@@ -233,7 +233,9 @@ _SECTIONS = ("cluster", "raft", "dns", "api", "log", "checks")
 def test_compare_reports_every_setting():
     config = accepted(MINIMAL)
     plain_fields = [
-        each.name for each in fields(Config) if each.name not in (*_ORIGINS, *_SECTIONS, "node", "health")
+        each.name
+        for each in fields(Config)
+        if each.name not in (*_ORIGINS, *_SECTIONS, "node", "service_defaults")
     ]
     changed = {name: replace(config, **{name: ("other",)}) for name in plain_fields}
     for section in _SECTIONS:

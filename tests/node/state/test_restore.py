@@ -8,6 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.cluster.restore import ENTRY_BYTES
+from node.health.service import ServiceDefaults
 from node.push.desired_rrsets import latest_change_index
 from node.state import machine, snapshot
 from node.state.backup import PIECE_BYTES, pieces_for_log
@@ -25,6 +26,7 @@ from node.state.command import (
     RestorePieces,
     Seed,
     SetFormat,
+    SetServiceDefaults,
     StartRestore,
 )
 from node.state.command_types import LeaseRequest, PutRRset, PutTarget, ReportPush, Target
@@ -337,7 +339,7 @@ def test_all_fields_of_state_are_handled() -> None:
     }
     not_restored |= {"receivers", "evaluate_from", "older_events"}
     of_cluster = {"seeded", "members", "restoring", "restored"}
-    restored = {"zones", "serial_policies", "catalogs", "secondary_zones", "services"}
+    restored = {"zones", "serial_policies", "catalogs", "secondary_zones", "services", "service_defaults"}
     restored |= {"classes", "class_maps", "class_rrsets", "quotas", "usage"}
     restored |= {
         "targets",
@@ -351,6 +353,12 @@ def test_all_fields_of_state_are_handled() -> None:
         "sealed",
     }
     assert not_restored | of_cluster | restored == set(State.__struct_fields__)
+
+
+def test_defaults_of_services_are_restored() -> None:
+    before = seeded()
+    before.do(SetServiceDefaults(ServiceDefaults(ttl=30, fall=5)))
+    assert ServiceDefaults(ttl=30, fall=5) == restore(before.state).state.service_defaults
 
 
 def test_serial_policies_are_restored() -> None:

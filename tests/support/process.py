@@ -59,7 +59,7 @@ class Process:
 
     def __enter__(self) -> Self:
         words = [sys.executable, "-m", "node", "run", "-c", str(self.folder / "cluster.toml")]
-        environ = {**os.environ, "PYTHONPATH": str(Path.cwd())}
+        environ = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[2])}
         with (self.folder / "log").open("wb") as log:
             self.process = subprocess.Popen(words, stdout=log, stderr=log, cwd=self.folder, env=environ)
         try:

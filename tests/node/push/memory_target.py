@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 from node.health.check import Check
 from node.health.service import Endpoint, Service
-from node.push.delivery import DeliveryResult, Found, Replacement
+from node.push.delivery import DeliveryResult, Replacement, ServerRRsets
 from node.push.desired_rrsets import Key
 from node.push.errors import PushError
 from node.push.pusher import Pusher
@@ -169,7 +169,7 @@ class MemoryClient:
             raise PushError("permanent", "no-zone", "the server does not hold the zone", scope="zone")
         return self.server.number
 
-    async def read(self, zone: Name, keys: Collection[Key]) -> Found:
+    async def read(self, zone: Name, keys: Collection[Key]) -> ServerRRsets:
         await self._delay()
         self.server.reads += len(keys)
         return {key: self.server.rrsets[key] for key in keys if key in self.server.rrsets}

@@ -55,6 +55,7 @@ from node.state.command import (
 )
 from node.state.command_types import (
     AddRdatas,
+    AddTokenSession,
     AddUserToken,
     ApiToken,
     ApplySchedule,
@@ -67,6 +68,7 @@ from node.state.command_types import (
     DeleteUser,
     EndHolds,
     EndpointKey,
+    EndTokenSession,
     HoldPush,
     KeepSignatures,
     LeaseRequest,
@@ -229,6 +231,8 @@ COMMANDS: tuple[Command, ...] = (
     ReportNode("ns3", False, "ns3 is down"),
     UpdateTimers((Confirmation(ZONE, 9, 1, 5_000),), (ZONE,)),
     PutQuota(Quota("zone", "example.org", (("records", 10),))),
+    AddTokenSession(b"\x01" * 32, b"\x02" * 32, 5),
+    EndTokenSession(b"\x01" * 32),
     SetServiceDefaults(ServiceDefaults(ttl=30, interval_ms=10_000)),
 )
 ENTRIES = tuple(

@@ -55,7 +55,7 @@ class Node:
                 stdout=log,
                 stderr=log,
                 cwd=folder,
-                env={**os.environ, "PYTHONPATH": str(Path.cwd()), "NO_COLOR": "1"},
+                env={**os.environ, "PYTHONPATH": str(Path(__file__).parents[3]), "NO_COLOR": "1"},
             )
 
     def stop(self) -> int:
@@ -96,7 +96,7 @@ def qdns(node: Node, *words: str) -> "subprocess.CompletedProcess[str]":
         capture_output=True,
         text=True,
         timeout=60,
-        env={**os.environ, "QDNS_API": node.url, "NO_COLOR": "1", "PYTHONPATH": str(Path.cwd())},
+        env={**os.environ, "QDNS_API": node.url, "NO_COLOR": "1", "PYTHONPATH": str(Path(__file__).parents[3])},
     )
 
 

@@ -20,6 +20,7 @@ from dataclasses import replace
 from functools import lru_cache
 from urllib.parse import urlsplit
 
+from node.api.authorization import missing_scope
 from node.api.context import ApiContext
 from node.api.http_types import LOCAL, Identity, Request
 from node.api.problem_details import Problem, outcome_problem
@@ -29,7 +30,7 @@ from node.api.token_sessions import find_token_session, hash_secret
 from node.api.zone_access import identity_on
 from node.state.command_types import ApiToken, RecordTokenUses
 from node.state.state import Accepted
-from node.state.token_scopes import zones_of
+from node.state.token_scopes import Need, zones_of
 from node.state.tokens import DAYS_APART_MAX, find_token
 from node.state.users import token_rights
 from raft.proposal import Committed
@@ -147,7 +148,7 @@ def require_scope(identity: Identity, scope: str) -> None:
     if identity == LOCAL_READER:
         detail = "this node is starting and does not know the API tokens yet"
         raise Problem("not_ready", detail, "ask another node, or come over the Unix socket")
-    raise Problem("forbidden", f"the token {identity.name} lacks the scope {scope}")
+    raise missing_scope(identity, Need(scope))
 
 
 def require_same_zones(context: ApiContext, request: Request) -> None:

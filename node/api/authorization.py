@@ -66,7 +66,15 @@ def require_allowed(identity: Identity, command: Command, state: State) -> None:
         return
     for need in needed_scopes(command, state):
         if not allows(identity.scopes, need):
-            raise Problem("forbidden", f"the token {identity.name} lacks the scope {need}")
+            raise missing_scope(identity, need)
+
+
+def missing_scope(identity: Identity, need: Need) -> Problem:
+    """Return the refusal of a client that lacks a scope, in the words in which an administrator grants it."""
+    client = f"the {'user' if identity.user else 'token'} {identity.name}"
+    if need.word == "cluster:admin":
+        return Problem("forbidden", f"{client} lacks the scope admin", "ask an administrator to do this")
+    return Problem("forbidden", f"{client} lacks the scope {need}", "an administrator can grant it")
 
 
 def needed_scopes(command: Command, state: State) -> Iterable[Need]:

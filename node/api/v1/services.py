@@ -15,6 +15,7 @@ from msgspec import Meta
 from starlette.responses import Response
 
 from node.api import schemas
+from node.api.authorization import missing_scope
 from node.api.context import ApiContext, ProbeInterval
 from node.api.http_types import (
     Proposal,
@@ -289,7 +290,7 @@ def post_heartbeat(context: ApiContext, request: Request) -> Response:
     text = plain(service.fqdn)
     need = Need("heartbeat", service.zone, service.fqdn)
     if not allows(request.identity.scopes, need):
-        raise Problem("forbidden", f"the token {request.identity.name} lacks the scope {need}")
+        raise missing_scope(request.identity, need)
     endpoint = dict(known.endpoints).get(address)
     if endpoint is None:
         raise Problem("not_found", f"{text} has no endpoint {address}", "qdns endpoint list")

@@ -13,6 +13,7 @@ from uuid import uuid4
 from starlette.responses import Response
 
 from node.api import schemas
+from node.api.authorization import missing_scope
 from node.api.cancellation import raise_if_cancelled
 from node.api.context import ApiContext
 from node.api.http_types import (
@@ -373,8 +374,7 @@ def require_zone_scope(request: Request) -> None:
 def require_any_scope(identity: Identity, apex: Name) -> None:
     """Refuse a client that may change nothing in a zone. Raises ``Problem``."""
     if not includes_in_zone(identity.scopes, "records:write", apex):
-        need = Need("records:write", apex)
-        raise Problem("forbidden", f"the token {identity.name} lacks the scope {need}")
+        raise missing_scope(identity, Need("records:write", apex))
 
 
 @Route(

@@ -67,10 +67,8 @@ def test_requires_admin(kept: Api) -> None:
     kept.put("/v1/tokens/ci", json=body("write"), headers=bearer(ADMIN))
     for method, path in (("GET", "/v1/tokens"), ("PUT", "/v1/tokens/x"), ("DELETE", "/v1/tokens/admin")):
         refused = kept.call(method, path, json=body("admin"), headers=bearer(SECRET))
-        assert (403, "the token ci lacks the scope cluster:admin") == (
-            refused.status_code,
-            refused.json()["detail"],
-        )
+        assert (403, "the token ci lacks the scope admin") == (refused.status_code, refused.json()["detail"])
+        assert "ask an administrator to do this" == refused.json()["hint"]
 
 
 def test_first_token_is_admin(api: Api) -> None:
@@ -196,6 +194,7 @@ def test_a_refusal_names_the_scope(kept: Api) -> None:
     )
     scope = "records:write zone=example.org name=www.example.org type=MX"
     assert f"the token ci lacks the scope {scope}" == refused.json()["detail"]
+    assert "an administrator can grant it" == refused.json()["hint"]
     kept.put("/v1/tokens/ci", json=body(scope), headers=bearer(ADMIN))
     again = kept.put(
         RECORD.format("www.example.org", "MX"), json={"rdatas": ["1 a.test."]}, headers=bearer(SECRET)

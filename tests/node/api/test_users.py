@@ -60,7 +60,9 @@ def test_sessions_act_as_their_user(users: Api) -> None:
     written = users.put(RECORD, json={"rdatas": ["192.0.2.1"]}, headers=bearer(secret))
     assert (200, "alice") == (written.status_code, users.cluster.entries[-1].actor)
     users.cluster.do(PutUser("alice", ("read",)))
-    assert 403 == users.put(RECORD, json={"rdatas": ["192.0.2.2"]}, headers=bearer(secret)).status_code
+    refused = users.put(RECORD, json={"rdatas": ["192.0.2.2"]}, headers=bearer(secret))
+    assert 403 == refused.status_code
+    assert refused.json()["detail"].startswith("the user alice lacks the scope records:write")
     users.cluster.now_ms += 12 * 3_600_000
     assert 401 == users.get("/v1/status", headers=bearer(secret)).status_code
 

@@ -183,7 +183,7 @@ def _dict(values: Readers, value: dict[str, Any], path: Path, faults: Faults) ->
 def _marked(reader: Reader, marks: tuple[Any, ...]) -> Reader:
     """Return a reader that also checks the limits of ``msgspec.Meta`` and what ``Parse`` and ``Require`` say."""
     limits = [
-        (is_within, limit, words)
+        (is_within, limit, words, name == "max_length")
         for mark in marks
         for name, (is_within, words) in _LIMITS.items()
         if (limit := getattr(mark, name, None)) is not None
@@ -196,9 +196,10 @@ def _marked(reader: Reader, marks: tuple[Any, ...]) -> Reader:
         found = reader(value, path, faults)
         if found is INVALID:
             return INVALID
-        for is_within, limit, words in limits:
+        for is_within, limit, words, shows_length in limits:
             if not is_within(value, limit):
-                faults.append(Fault(path, f"must {words} {limit}"))
+                length = f", not {len(value)}" if shows_length else ""
+                faults.append(Fault(path, f"must {words} {limit}{length}"))
                 return INVALID
         try:
             for step in steps:

@@ -282,3 +282,9 @@ def test_openapi_describes_key(api: Api) -> None:
         for method in methods
         if path.startswith("/v1/") and method != "get" and (method, path) not in ALONE
     } == named
+
+
+def test_refusal_of_a_long_list_names_its_length(api: Api) -> None:
+    rdatas = [f"10.0.{number // 256}.{number % 256}" for number in range(1200)]
+    refused = api.put("/v1/zones/example.org/rrsets/a.example.org/A", json={"rdatas": rdatas})
+    assert "/rdatas must have a length of at most 1000, not 1200" == refused.json()["detail"]

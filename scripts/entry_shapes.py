@@ -7,7 +7,8 @@ from collections.abc import Callable, Iterable
 from ipaddress import IPv4Address
 from itertools import chain
 
-from node.health.service import Check, Endpoint, Service
+from node.health.check import Check
+from node.health.service import Endpoint, Service
 from node.state.class_types import ChangeClassRRset, ClientClass, PutClass
 from node.state.command import (
     BatchCommand,

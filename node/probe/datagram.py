@@ -8,7 +8,7 @@ import struct
 from collections.abc import Callable
 
 from node.dns_client import BadResponse, Response, build_query, read_response, with_random_id
-from node.health.service import Check
+from node.health.check import Check
 from node.probe.result import ProbeFailed, Progress
 from node.probe.shares import within_share
 from node.probe.tcp import explain_connect_error

@@ -114,11 +114,11 @@ class SecondaryMonitor:
         self._rest = self._rest or list(self._state().zones)
         fresh = await self.survey(self._rest, name_servers=False)
         del self._rest[: len(fresh)]
-        warnings = {}
+        warnings: dict[str, str] = {}
         for lags in again.values():
             warnings |= {lag.secondary: lag.warning for lag in lags if lag.warning}
         # One zone for each secondary is enough to confirm its problem.
-        suspects = {}
+        suspects: dict[str, Name] = {}
         for name, lags in (fresh | again).items():
             suspects |= {lag.secondary: name for lag in lags if lag.warning}
         self.warnings = sorted(warnings.values())[:WARNINGS_MAX]

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 import structlog.testing
 
-from node.dns.table import layout, writer
+from node.dns.table import dependencies, layout, writer
 from node.dns.table.render import Renderer
 from node.faults import faults
 from node.state.state import Changed
@@ -71,9 +71,9 @@ def break_for_bad_zone(patches: pytest.MonkeyPatch, owner: object, name: str) ->
 @pytest.mark.parametrize(
     "functions",
     [
-        [(writer, "soa_signatures")],
-        [(writer, "has_same_traits"), (writer, "has_chain")],
-        [(writer, "changed_nodes"), (Renderer, "zone")],
+        [(dependencies, "soa_signatures")],
+        [(dependencies, "has_same_traits"), (writer, "has_chain")],
+        [(dependencies, "changed_nodes"), (Renderer, "zone")],
         [(Renderer, "node"), (Renderer, "unprepared_node")],
     ],
     ids=["serial", "chain", "row", "name"],

@@ -46,16 +46,6 @@ from node.zone.name import Name, iter_ancestors
 from node.zone.rrset import KEY_TYPES
 
 _RECORDS = "records:write"
-_ServiceCommand = (
-    PutService
-    | DeleteService
-    | PutEndpoint
-    | DeleteEndpoint
-    | SetOverrides
-    | ClearOverrides
-    | EndHolds
-    | SetMaintenance
-)
 
 
 def require_allowed(identity: Identity, command: Command, state: State) -> None:
@@ -122,19 +112,12 @@ def required_scopes(command: Command, state: State) -> Iterable[Need]:
             return (Need("cluster:admin"),)
 
 
-def _service_zones(command: _ServiceCommand, state: State) -> list[Name | None]:
+def _service_zones(command: Command, state: State) -> list[Name | None]:
     """Return the zones in which the services of a command are or would be; None if that is unknown."""
-    match command:
-        case PutService():
-            zone, known = command.service.zone, state.services.get(command.service.fqdn)
-            return [zone] if known is None else [zone, known.service.zone]
-        case SetOverrides():
-            fqdns = [each.fqdn for each in (*command.endpoints, *command.cleared)]
-        case ClearOverrides() | EndHolds():
-            fqdns = [each.fqdn for each in command.endpoints]
-        case _:
-            fqdns = [command.fqdn]
-    return [_zone_of(state, fqdn) for fqdn in fqdns] or [None]
+    if isinstance(command, PutService):
+        zone, present = command.service.zone, state.services.get(command.service.fqdn)
+        return [zone] if present is None else [zone, present.service.zone]
+    return [_zone_of(state, fqdn) for fqdn in command.own_services()] or [None]
 
 
 def _zone_of(state: State, fqdn: Name) -> Name | None:

@@ -9,7 +9,7 @@ from node.api.context import ApiContext
 from node.api.http_types import Identity
 from node.api.problem_details import Problem
 from node.health.service import Service, redefined_endpoints
-from node.state.command import BatchCommand, Command, DeleteService, PutEndpoint, PutService, Step
+from node.state.command import BatchCommand, Command, DeleteService, PutEndpoint, PutService
 from node.state.state import State
 from node.zone.name import Name, plain
 
@@ -18,13 +18,7 @@ def with_author(identity: Identity, command: Command) -> Command:
     """Return the command with its changes of services marked, if the client is limited."""
     if identity.has_scope("cluster:admin"):
         return command
-    if isinstance(command, BatchCommand):
-        return replace(command, steps=tuple(map(_marked_step, command.steps)))
-    return replace(command, is_limited=True) if isinstance(command, PutService | PutEndpoint) else command
-
-
-def _marked_step(step: Step) -> Step:
-    return replace(step, is_limited=True) if isinstance(step, PutService | PutEndpoint) else step
+    return command.from_limited_client()
 
 
 def require_permitted_checks(context: ApiContext, identity: Identity, command: Command, state: State) -> None:

@@ -19,28 +19,12 @@ from node.api.dashboard.login import find_user_by_password
 from node.api.http_types import Request
 from node.api.problem_details import Problem
 from node.api.token_sessions import hash_secret
-from node.state.class_types import ClassCommand
 from node.state.command import BatchCommand, Command
-from node.state.command_types import (
-    AddUserToken,
-    DeleteSealed,
-    DeleteTarget,
-    DeleteUser,
-    RevokeToken,
-    RevokeUserTokens,
-    RollKey,
-    SignZone,
-)
-from node.state.secondary_types import RequestRefresh
 from node.state.state import State, UserState
 
 HEADER = "qdns-confirmation"
 COOKIE = "qdns_confirmed"
 COOKIE_S = 300
-_GivesNoAccess = (
-    RevokeToken | RevokeUserTokens | DeleteUser | DeleteSealed | DeleteTarget | RequestRefresh | ClassCommand
-)
-"""All other commands of administrators need a confirmation, so a new one cannot be forgotten."""
 logger = structlog.get_logger()
 
 Method = Literal["password", "token", "oidc"]
@@ -67,10 +51,8 @@ def gives_access(command: Command, state: State) -> bool:
     """Return whether a command can let somebody read or change data after the session has ended."""
     if isinstance(command, BatchCommand):
         return any(gives_access(step, state) for step in command.steps)
-    if isinstance(command, AddUserToken | SignZone | RollKey):  # the sender may know the key
-        return True
-    if isinstance(command, _GivesNoAccess):
-        return False
+    if command.gives_access is not None:
+        return command.gives_access
     return any(need.word == "cluster:admin" for need in needed_scopes(command, state))
 
 

@@ -15,8 +15,7 @@ import msgspec
 from node.state.audit import is_audited, make_entry
 from node.state.audit_log import with_entry
 from node.state.class_types import ClassRRset
-from node.state.command import BatchCommand, ChangeZone, CommitImport, DeleteZone, Entry, PutZone, StageImport
-from node.state.command_types import SignZone
+from node.state.command import BatchCommand, ChangeZone, CommitImport, Entry
 from node.state.history import make_undo
 from node.state.state import (
     EVENTS_MAX,
@@ -55,8 +54,6 @@ COMPARED_RRSETS_MAX = 100_000
 
 CHANGED_NAMES_MAX = 500
 """Names of signed zones that one entry may change. Signing them takes up to 0.2 s, and no heartbeats are sent meanwhile."""
-_LIMITED = (BatchCommand, ChangeZone, CommitImport, DeleteZone, PutZone, SignZone, StageImport)
-"""Other commands are never refused for that: they change services and leases, or are small."""
 
 REPEATED_EVENTS_MAX = 100
 _RECORD_EVENTS = frozenset({"zone.changed", "lease.granted", "lease.expired", "class.records_changed"})
@@ -100,7 +97,7 @@ class Draft:
         self._services: dict[Name, None] = {}
         self._leases: dict[LeaseKey, None] = {}
         self._later: dict[Name, dict[tuple[Name, int], Replacement]] = {}
-        self._names_left = CHANGED_NAMES_MAX if isinstance(entry.command, _LIMITED) else inf
+        self._names_left = CHANGED_NAMES_MAX if entry.command.has_signing_limit else inf
         self._refusal: Refused | None = None
         """Why the entry cannot be, whatever its command comes to."""
 

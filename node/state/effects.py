@@ -10,41 +10,14 @@ A new zone also takes names from the zone above it. That needs rights to the zon
 """
 
 from collections.abc import Collection, Iterator
-from typing import Any
 
 from node.state.command import (
     BatchCommand,
-    CastVotes,
     ChangeZone,
-    ClearVotes,
-    CommitImport,
-    DeleteEndpoint,
-    DeleteService,
-    DeleteZone,
-    ExpireLeases,
-    PutEndpoint,
-    PutService,
-    PutZone,
-    RestorePieces,
-    Seed,
-)
-from node.state.command_types import (
-    ApplySchedule,
-    ClearOverrides,
-    DeleteCatalog,
-    EndHolds,
-    KeepSignatures,
-    NoteDs,
-    PutCatalog,
-    RollKey,
-    SetMaintenance,
-    SetOverrides,
-    SignZone,
-    UnsignZone,
-    WithdrawVotes,
+    Command,
 )
 from node.state.draft import Draft, signal_name
-from node.state.secondary_types import FinishRefresh, FollowCatalog, PromoteZone, PutSecondary
+from node.state.secondary_types import FollowCatalog
 from node.state.state import Refused, State, zone_above
 from node.state.zones import find_hiding_rrset
 from node.zone.name import Name, is_within, iter_ancestors, parent, plain
@@ -52,15 +25,13 @@ from node.zone.name_tree import NO_NODE
 from node.zone.rrset import CDNSKEY, CDS, DS, GENERATED_TYPES, NS, type_to_text
 from node.zone.zone import Zone
 
-_FOR_ALL_ZONES = (Seed, RestorePieces, ApplySchedule, ClearVotes)
-"""Only nodes propose these, and they are about the whole cluster."""
 _SIGNAL_LABEL = b"\x07_signal"
 
 
 def refuse_foreign_changes(draft: Draft) -> Refused | None:
     """Refuse an entry that changed or hid records of a zone that its command is not for."""
     command = draft.entry.command
-    if not draft.changed_zones or isinstance(command, _FOR_ALL_ZONES):
+    if not draft.changed_zones or command.is_for_all_zones:
         return None
     if isinstance(command, ChangeZone) and not draft.created and [*draft.changed_zones] == [command.zone]:
         return None  # the usual write
@@ -77,55 +48,22 @@ def refuse_foreign_changes(draft: Draft) -> Refused | None:
     return None
 
 
-def _iter_own_zones(draft: Draft, command: Any) -> Iterator[Name]:
-    """Yield the zones that a command is for. A kind of command that is missing here cannot change any zone."""
-    match command:
-        case ChangeZone() | PutZone() | DeleteZone() | CommitImport() | FinishRefresh() | PromoteZone():
-            yield command.zone
-        case SignZone() | RollKey() | UnsignZone() | NoteDs() | KeepSignatures():
-            yield command.zone
-        case BatchCommand():
-            for step in command.steps:
-                yield from _iter_own_zones(draft, step)
-        case ExpireLeases():
-            yield from (grant.key.zone for grant in command.grants)
-        case PutCatalog():
-            yield command.catalog.name
-        case DeleteCatalog():
-            yield command.name
-        case PutSecondary():
-            yield command.source.name
-        case FollowCatalog():
-            yield from (name for name in command.members if _is_member(draft, command.zone, name))
-        case PutService():
-            yield from (command.service.zone, *_zones_of_services(draft, [command.service.fqdn]))
-        case _:
-            yield from _zones_of_services(draft, _service_names(command))
+def _iter_own_zones(draft: Draft, command: Command) -> Iterator[Name]:
+    """Yield the zones that a command is for. A command that declares none cannot change any zone."""
+    if isinstance(command, BatchCommand):
+        for step in command.steps:
+            yield from _iter_own_zones(draft, step)
+    elif isinstance(command, FollowCatalog):
+        yield from (name for name in command.members if _is_member(draft, command.zone, name))
+    yield from command.own_zones()
+    # These are the zones from before the entry. A batch names those of its new services itself.
+    services = draft.base.services
+    yield from (services[fqdn].service.zone for fqdn in command.own_services() if fqdn in services)
 
 
 def _is_member(draft: Draft, catalog: Name, name: Name) -> bool:
     versions = (draft.base.secondary_zones.get(name), draft.state.secondary_zones.get(name))
     return any(version is not None and version.catalog == catalog for version in versions)
-
-
-def _service_names(command: Any) -> list[Name]:
-    match command:
-        case DeleteService() | PutEndpoint() | DeleteEndpoint() | SetMaintenance():
-            return [command.fqdn]
-        case CastVotes() | WithdrawVotes():
-            return [vote.fqdn for vote in command.votes]
-        case SetOverrides():
-            return [endpoint.fqdn for endpoint in (*command.endpoints, *command.cleared)]
-        case ClearOverrides() | EndHolds():
-            return [endpoint.fqdn for endpoint in command.endpoints]
-        case _:
-            return []
-
-
-def _zones_of_services(draft: Draft, fqdns: list[Name]) -> set[Name]:
-    """Return the zones that these services had before the entry. A batch names those of its new services itself."""
-    services = draft.base.services
-    return {services[fqdn].service.zone for fqdn in fqdns if fqdn in services}
 
 
 def _may_change(draft: Draft, zone: Name) -> bool:

@@ -5,6 +5,8 @@ from typing import Literal
 
 import msgspec
 
+from node.state.command_base import BaseCommand
+
 QuotaKind = Literal["zone", "client"]
 
 ALL = "*"
@@ -41,7 +43,7 @@ class Quota(msgspec.Struct, frozen=True, omit_defaults=True):
         return self.kind, self.name
 
 
-class PutQuota(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="op", tag="put-quota"):
+class PutQuota(BaseCommand, frozen=True):
     """Replace a quota; one without limits is deleted."""
 
     quota: Quota

@@ -10,11 +10,11 @@ from typing import NamedTuple
 
 from node.state.class_types import ChangeClassRRset
 from node.state.classes import iter_class_rrsets
-from node.state.command import BatchCommand, ChangeZone, CommitImport, PutEndpoint, PutService, PutZone
+from node.state.command import BatchCommand
+from node.state.command_base import applies
 from node.state.command_types import SignZone
 from node.state.draft import Draft
 from node.state.quota_types import ALL, DEFAULTS, LIMIT_MAX, PutQuota, Quota, QuotaKind
-from node.state.secondary_types import FinishRefresh
 from node.state.state import Refused, Result, State, is_catalog
 from node.zone.budget import charge, scan
 from node.zone.name import Name, plain
@@ -26,21 +26,6 @@ NAME_BYTES = 64
 """Counted for each name. One record with 100 labels makes 100 names."""
 SIGNED_RRSET_BYTES = 300
 """About what signing adds for an RRset: its signature, and an NSEC or NSEC3 record with its own."""
-
-_CHECKED = frozenset(
-    {
-        BatchCommand,
-        ChangeClassRRset,
-        ChangeZone,
-        CommitImport,
-        FinishRefresh,
-        PutEndpoint,
-        PutService,
-        PutZone,
-        SignZone,
-    }
-)
-"""Other commands are never refused for a quota: failover, new signatures and restores must work in a full zone."""
 
 
 class Excess(NamedTuple):
@@ -76,6 +61,7 @@ def quota_problem(quota: Quota) -> str | None:
     return None
 
 
+@applies(PutQuota)
 def put_quota(draft: Draft, command: PutQuota) -> Result:
     """Replace a quota. It stays when its zone is deleted: else the zone's client could get rid of it."""
     quota, quotas = command.quota, draft.state.quotas
@@ -171,7 +157,7 @@ def _count_class_records(state: State, zones: Collection[Name]) -> Usage:
 
 def refuse_excess(draft: Draft) -> Refused | None:
     """Refuse an entry that lets a zone grow beyond its quota."""
-    if type(draft.entry.command) not in _CHECKED:
+    if not draft.entry.command.has_quota:
         return None
     for zone, before, after in _iter_growth(draft):
         excess = find_excess(draft.state, zone, before, after)

@@ -6,7 +6,7 @@ of its maps (``immutables``) is not part of the State: sort before iterating whe
 
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
-from typing import Literal
+from typing import Any, Literal, get_args, get_origin, get_type_hints
 
 import msgspec
 from immutables import Map
@@ -694,3 +694,9 @@ def entry_time_ms(state: State, index: int) -> int:
 def _event_key(state: State, number: int) -> tuple[int, float]:
     event = state.events[number]
     return event.index, event.number
+
+
+TABLES: dict[str, tuple[Any, ...]] = {
+    field: get_args(hint) for field, hint in get_type_hints(State).items() if get_origin(hint) is Map
+}
+"""The maps of the State by field, each with the types of its keys and values."""

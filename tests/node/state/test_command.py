@@ -10,7 +10,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.state.command import (
-    FORMATS,
     BadCommand,
     BatchCommand,
     ClearVotes,
@@ -21,6 +20,7 @@ from node.state.command import (
     decode,
     encode,
 )
+from node.state.command_base import HANDLERS, command_classes
 from node.state.command_types import DeleteTarget
 from node.state.machine import bad_name
 from node.zone.name import Name
@@ -48,7 +48,7 @@ def test_any_bytes_decode_or_raise_bad_command(position: int, flip: int, other: 
 
 
 def test_entry_has_format_of_its_command(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(FORMATS, ClearVotes, 2)
+    monkeypatch.setattr(ClearVotes, "since_format", 2)
     old, new = encode(ENTRY), encode(Entry(ClearVotes("ns1"), 0))
     assert (1, 2) == (old[0], new[0])
     assert ENTRY == decode(old, 1) == decode(old, 2)
@@ -60,7 +60,7 @@ def test_entry_has_format_of_its_command(monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 def test_batch_has_newest_format_of_its_steps(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(FORMATS, DeleteTarget, 2)
+    monkeypatch.setattr(DeleteTarget, "since_format", 2)
     assert [1, 2] == [
         encode(Entry(BatchCommand(steps), 0))[0]
         for steps in ((DeleteZone(ZONE),), (DeleteZone(ZONE), DeleteTarget("t")))
@@ -86,3 +86,8 @@ def with_invalid_name(value: Any, type_: Any) -> Iterator[Any]:
 def test_all_names_of_commands_are_checked(command: Command) -> None:
     for bad in with_invalid_name(command, type(command)):
         assert bad_name(bad) is not None, bad
+
+
+def test_every_command_can_be_decoded_and_applied() -> None:
+    """A module with commands must be imported by ``command``, and one with their functions by ``machine``."""
+    assert set(command_classes()) == set(get_args(Command)) == set(HANDLERS)

@@ -12,7 +12,7 @@ import pytest
 from node.cluster.cluster import Cluster, Machine
 from node.cluster.leader_tasks import LeaderTasks, LeaderTaskSettings
 from node.state import machine, snapshot
-from node.state.command import FORMATS, ClearVotes, Command, Entry, Member, PutZone, Seed, SetFormat, encode
+from node.state.command import ClearVotes, Command, Entry, Member, PutZone, Seed, SetFormat, encode
 from node.state.command_formats import newest_read, nodes_blocking_upgrade, unsupported_reason
 from node.state.node_tags import NodeTags
 from node.state.state import Accepted, Refused, State
@@ -34,7 +34,7 @@ PUT_ZONE = PutZone(ZONE, SETTINGS)
 @pytest.fixture(name="later", autouse=True)
 def _later(monkeypatch: pytest.MonkeyPatch) -> None:
     """Pretend that PutZone came with format 2."""
-    monkeypatch.setitem(FORMATS, PutZone, 2)
+    monkeypatch.setattr(PutZone, "since_format", 2)
 
 
 class TestApply:

@@ -40,5 +40,13 @@ def test_golden_state() -> None:
 def test_golden_state_has_all_kinds_of_rows() -> None:
     pieces = msgspec.msgpack.decode(GOLDEN_STATE.read_bytes())["snapshot"]
     kinds = {msgspec.msgpack.decode(piece)[0] for piece in pieces}
-    kinds.add("audit-summaries")  # the golden log would need more than 10,000 entries
-    assert {*snapshot.ROWS, "rrsets", "import", "import-rrsets", "request-counters"} <= kinds
+    assert {
+        *snapshot.ROW_TABLES,
+        "audit",
+        "node-requests",
+        "client-requests",
+        "rrsets",
+        "import",
+        "import-rrsets",
+        "request-counters",
+    } <= kinds

@@ -8,7 +8,8 @@ from ipaddress import IPv4Address
 from itertools import chain
 
 from node.health.service import Check, Endpoint, Service
-from node.state.class_types import ChangeClassRRset, ClientClass, PutClass
+from node.state.class_types import ChangeClassRRset, ClientClass
+from node.state.classes import CLASS
 from node.state.command import (
     BatchCommand,
     ChangeZone,
@@ -34,13 +35,13 @@ from node.state.command_types import (
     LeaseRequest,
     Prerequisite,
     PutRRset,
-    PutTarget,
     RemoveRdatas,
     SetOverrides,
     SignZone,
     Target,
 )
 from node.state.machine import apply_entry
+from node.state.push_targets import TARGET
 from node.state.staging import stage_changes
 from node.state.state import Refused, State
 from node.zone.keys import Keyring
@@ -53,7 +54,7 @@ SETTINGS = ZoneSettings((from_text("ns1.example.net"),), from_text("hostmaster.e
 KEYRING = Keyring(bytes(range(32)))
 NOW_S = 1_900_000_000
 _KEY = KEYRING.new_key(ZONE)
-_TARGET = PutTarget(Target("target", "rfc2136", "192.0.2.53:53", records="all"))
+_TARGET = TARGET.put(Target("target", "rfc2136", "192.0.2.53:53", records="all"))
 _HTTPS = 65
 
 Shape = Callable[[int], list[Command]]
@@ -250,7 +251,7 @@ def class_records(size: int) -> list[Command]:
     key = (ZONE, _name(0), MX, "office")
     additions = (AddRdatas(_mail_servers(_name(0), 1, 999)),) * size
     full = ChangeClassRRset(key, (PutRRset(_full_rrsets(1)[0]),))
-    return [PutClass(ClientClass("office")), full, ChangeClassRRset(key, additions)]
+    return [CLASS.put(ClientClass("office")), full, ChangeClassRRset(key, additions)]
 
 
 # --- batches, zones and imports -------------------------------------------------------------------

@@ -219,7 +219,7 @@ def _find_by_hash(context: ApiContext, digest: bytes, user_name: str) -> Identit
         if hmac.compare_digest(digest.hex(), token.sha256.lower()):
             found = Identity(token.name, token.scopes)
     for known in context.state().whole.tokens.values():
-        each = known.token
+        each = known.spec
         if hmac.compare_digest(digest, each.sha256) and (not each.expires_ms or now_ms < each.expires_ms):
             found = Identity(each.name, each.scopes, is_from_log=True)
     return found or _find_user_identity(context, user_name, digest)
@@ -227,7 +227,7 @@ def _find_by_hash(context: ApiContext, digest: bytes, user_name: str) -> Identit
 
 def _find_user_identity(context: ApiContext, user_name: str, digest: bytes) -> Identity | None:
     user = context.state().whole.users.get(user_name)
-    for token in (each.token for each in user.tokens) if user is not None else ():
+    for token in (each.spec for each in user.tokens) if user is not None else ():
         is_current = not token.expires_ms or context.now_ms() < token.expires_ms
         if user is None or not is_current or not hmac.compare_digest(digest, token.sha256):
             continue

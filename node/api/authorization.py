@@ -7,6 +7,7 @@ from collections.abc import Container, Iterable, Iterator
 
 from node.api.http_types import Identity
 from node.api.problem_details import Problem
+from node.state.all_kinds import KINDS
 from node.state.class_types import ChangeClassRRset
 from node.state.command import (
     BatchCommand,
@@ -27,9 +28,11 @@ from node.state.command_types import (
     AddUserToken,
     ClearOverrides,
     ControlPush,
+    Delete,
     DeleteRRset,
     EndHolds,
     NoteDs,
+    Put,
     PutRRset,
     PutUser,
     RevokeUserTokens,
@@ -83,6 +86,8 @@ def required_scopes(command: Command, state: State) -> Iterable[Need]:
     match command:
         case RecordRefusal():
             return ()
+        case Put() | Delete():
+            return (Need(KINDS[command.kind].write_scope),)
         case ChangeClassRRset():
             return (Need(_RECORDS, *command.key[:3]),)
         case ChangeZone():

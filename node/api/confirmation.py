@@ -19,7 +19,9 @@ from node.api.dashboard.login import find_user_by_password
 from node.api.http_types import Request
 from node.api.problem_details import Problem
 from node.api.token_sessions import hash_secret
+from node.state.all_kinds import KINDS
 from node.state.command import BatchCommand, Command
+from node.state.command_types import Delete, Put
 from node.state.state import State, UserState
 
 HEADER = "qdns-confirmation"
@@ -51,6 +53,8 @@ def gives_access(command: Command, state: State) -> bool:
     """Return whether a command can let somebody read or change data after the session has ended."""
     if isinstance(command, BatchCommand):
         return any(gives_access(step, state) for step in command.steps)
+    if isinstance(command, Put | Delete):
+        return command.verb in KINDS[command.kind].needs_confirmation
     if command.gives_access is not None:
         return command.gives_access
     return any(need.word == "cluster:admin" for need in needed_scopes(command, state))

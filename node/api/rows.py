@@ -18,7 +18,8 @@ from node.state.command import ZoneSettings
 from node.state.command_types import SealedKind, Target
 from node.state.health_evaluation import current_selection
 from node.state.notification_progress import ReceiverStatus
-from node.state.push_targets import PushProgress, describe_delivery
+from node.state.push_targets import TARGET, PushProgress, describe_delivery
+from node.state.sealed_tables import SEALED_KINDS
 from node.state.secondary_types import SecondaryZone
 from node.state.secondary_zones import expiry_ms
 from node.state.state import (
@@ -105,7 +106,7 @@ def source_row(state: State, name: Name) -> Row | None:
     if known is None:
         return None
     return make_row(
-        schemas.ZoneSource, known, **source_definition(known.source), catalog=known.catalog and plain(known.catalog),
+        schemas.ZoneSource, known, **source_definition(known.spec), catalog=known.catalog and plain(known.catalog),
         is_pending=bool(known.requested), refreshed_at=format_time(known.refreshed_ms), next_at=format_time(known.due_ms),
         expires_at=None if known.status == "empty" else format_time(expiry_ms(state, known)),
     )  # fmt: skip
@@ -223,7 +224,7 @@ def definition_row(service: Service, *, with_secrets: bool) -> Row:
 def push_rows(context: ApiContext) -> list[Row]:
     """Show every push target."""
     state, progress = context.state(), {each.target: each for each in context.pushes()}
-    return [push_row(state, state.targets[name], progress.get(name)) for name in sorted(state.targets)]
+    return [push_row(state, state.targets[name].spec, progress.get(name)) for name in sorted(state.targets)]
 
 
 def push_row(state: State, target: Target, progress: PushProgress | None) -> Row:
@@ -260,7 +261,7 @@ def push_row(state: State, target: Target, progress: PushProgress | None) -> Row
             make_row(schemas.Attempt, each, node=node, at=format_time(each.at_ms))
             for node, each in delivery.attempts
         ],
-        index=state.target_indexes.get(target.name, 0),
+        index=TARGET.index_of(state, target.name),
     )
 
 
@@ -295,8 +296,7 @@ def _receiver_row(context: ApiContext, receiver: ReceiverStatus, problem: str) -
 
 def sealed_index(context: ApiContext, kind: SealedKind, name: str) -> int:
     """Return the log index at which a receiver or TSIG key of the cluster last changed; 0 if it is in the file."""
-    table = context.state().sealed.get((kind, name))
-    return 0 if table is None or context.is_in_file(kind, name) else table.index
+    return 0 if context.is_in_file(kind, name) else SEALED_KINDS[kind].index_of(context.state(), name)
 
 
 def newest_event_rows(state: State, count: int, is_wanted: Callable[[Event], bool]) -> list[Row]:

@@ -487,9 +487,7 @@ class PlanChange(TypedDict):
     """A difference between the cluster and what is wanted."""
 
     change: Literal["added", "changed", "removed", "left"]
-    kind: Literal[
-        "zone", "catalog", "record", "service", "endpoint", "target", "class", "receiver", "tsig", "token"
-    ]
+    kind: Annotated[str, msgspec.Meta(description="zone, record, service, endpoint, target, class and so on")]
     name: str
     before: Annotated[dict[str, Any] | None, msgspec.Meta(description="in the cluster")]
     after: Annotated[dict[str, Any] | None, msgspec.Meta(description="as wanted")]

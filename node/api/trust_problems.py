@@ -49,7 +49,7 @@ def find_token_problems(state: State, in_file: Sequence[Token], now_ms: int) -> 
 
     A cluster without admin tokens is administered over the Unix socket.
     """
-    ends = [each.token.expires_ms for each in state.tokens.values() if is_administrator(each.token)]
+    ends = [each.spec.expires_ms for each in state.tokens.values() if is_administrator(each.spec)]
     in_file_too = any(allows(each.scopes, Need("cluster:admin")) for each in in_file)
     if not ends or has_administrator(state) or in_file_too:
         return

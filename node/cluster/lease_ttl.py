@@ -333,7 +333,7 @@ class LeaseAwareZones:
             hidden = [
                 name
                 for name, each in state.secondary_zones.items()
-                if each.status != "loaded" or each.source.is_catalog
+                if each.status != "loaded" or each.spec.is_catalog
             ]
             self._unserved = {
                 name: self._unserved.get(name) or Zone(name, 0) for name in (*state.catalogs, *hidden)

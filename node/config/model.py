@@ -25,9 +25,10 @@ from node.config.schema import (
 )
 from node.config.secret import Secret
 from node.health.service import Service
+from node.state.all_kinds import KINDS
 from node.state.class_types import ClientClass
 from node.state.command import Member, PutZone, Seed
-from node.state.command_types import Target
+from node.state.command_types import Put, Target
 from node.state.secondary_types import SecondaryZone
 from node.zone.catalog import Catalog
 from node.zone.name import Name, from_text
@@ -119,12 +120,13 @@ class Config:
     def seed(self) -> Seed:
         """Return the command that seeds an empty cluster."""
         members = tuple(Member(each.name, each.raft, each.api, each.site) for each in self.nodes)
-        return Seed(
-            members,
-            self.zones,
-            self.services,
-            self.targets,
-            classes=self.classes,
-            catalogs=self.catalogs,
-            secondary_zones=self.secondary_zones,
-        )
+        return Seed(members, self.zones, self.services, self.objects)
+
+    @property
+    def objects(self) -> tuple[Put, ...]:
+        """The commands that create the plain objects of the file."""
+        commands: list[Put] = []
+        for kind in KINDS.values():
+            if kind.in_file:
+                commands += map(kind.put, getattr(self, kind.table))
+        return tuple(commands)

@@ -17,7 +17,9 @@ from node.config.parse import Draft
 from node.config.schema import CatalogTable, PushTable, ZoneTable
 from node.config.toml import Path as KeyPath
 from node.health.service import Service
-from node.state.class_types import ClientClass, PutClass
+from node.state.catalogs import CATALOG
+from node.state.class_types import ClientClass
+from node.state.classes import CLASS
 from node.state.command import (
     ENTRY_BYTES_MAX,
     Entry,
@@ -29,9 +31,11 @@ from node.state.command import (
     ZoneSettings,
     encode,
 )
-from node.state.command_types import PutCatalog, PutTarget, Target
+from node.state.command_types import Put, Target
 from node.state.machine import apply_entry
-from node.state.secondary_types import PutSecondary, SecondaryZone
+from node.state.push_targets import TARGET
+from node.state.secondary_types import SecondaryZone
+from node.state.secondary_zones import SECONDARY_ZONE
 from node.state.state import Refused, State
 from node.state.zone_settings import nameservers_of, settings_of
 from node.zone.catalog import Catalog
@@ -250,10 +254,14 @@ def check_seed(
     steps: list[tuple[Step, KeyPath]] = [
         *((zone.command, zone.path) for zone in zones),
         *((PutService(service), path) for service, path in services),
-        *((PutTarget(target), path) for target, path in targets),
-        *((PutClass(each), path) for each, path in build_classes(draft)),
-        *((PutSecondary(source_of(table)), path) for path, table in draft.tables("zones") if table.primary),
-        *((PutCatalog(catalog_of(table)), path) for path, table in draft.tables("catalogs")),
+        *((TARGET.put(target), path) for target, path in targets),
+        *((CLASS.put(each), path) for each, path in build_classes(draft)),
+        *(
+            (SECONDARY_ZONE.put(source_of(table)), path)
+            for path, table in draft.tables("zones")
+            if table.primary
+        ),
+        *((CATALOG.put(catalog_of(table)), path) for path, table in draft.tables("catalogs")),
     ]
     for step, path in steps:
         applied = apply_entry(state, state.index + 1, Entry(step, at_ms=0))
@@ -261,7 +269,8 @@ def check_seed(
         if isinstance(applied.result, Refused):
             draft.error(path, applied.result.detail, code="refused", suggestion=applied.result.hint)
     commands = tuple(zone.command for zone in zones)
-    seed = Seed(members, commands, tuple(each for each, _ in services), tuple(each for each, _ in targets))
+    objects = tuple(step for step, _ in steps if isinstance(step, Put))
+    seed = Seed(members, commands, tuple(each for each, _ in services), objects)
     size = len(encode(Entry(seed, at_ms=0)))
     if size > ENTRY_BYTES_MAX:
         biggest = max(zones, key=lambda each: len(msgspec.msgpack.encode(each.command)), default=None)

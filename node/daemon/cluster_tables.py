@@ -30,7 +30,8 @@ from node.notify.settings import Chat, Receiver
 from node.push.pusher import Pusher
 from node.push.settings import TsigSecret, token_key
 from node.state.command_types import SealedKind, SealedTable, Target, purpose
-from node.state.sealed_tables import ABOUT_CHARACTERS_MAX
+from node.state.push_targets import TARGET
+from node.state.sealed_tables import ABOUT_CHARACTERS_MAX, SEALED_KINDS
 from node.state.state import State
 from node.tls import client_context
 from node.zone.keys import CannotDecrypt
@@ -81,7 +82,8 @@ class ClusterTables:
     def state_changed(self) -> None:
         """Use the tables of the newest State."""
         state = self._cluster.state
-        if state.sealed is not self._seen.sealed or state.targets is not self._seen.targets:
+        has_new_secrets = any(kind.rows(state) is not kind.rows(self._seen) for kind in SEALED_KINDS.values())
+        if has_new_secrets or state.targets is not self._seen.targets:
             self._apply()
 
     def _apply(self) -> None:
@@ -91,7 +93,10 @@ class ClusterTables:
         tokens: dict[tuple[str, str, str], str] = {}
         tables: list[TsigTable] = []
         unreadable = {}
-        for key, sealed in sorted(self._seen.sealed.items()):
+        sealed_tables: dict[tuple[SealedKind, str], SealedTable] = {}
+        for sealed_kind, kind in SEALED_KINDS.items():
+            sealed_tables |= {(sealed_kind, name): row.spec for name, row in kind.rows(self._seen).items()}
+        for key, sealed in sorted(sealed_tables.items()):
             if self.is_in_file(*key):
                 continue
             try:
@@ -102,7 +107,7 @@ class ClusterTables:
                     case NotifyTable() as table:
                         receivers[table.name] = receiver_of(table, {})
                     case token:
-                        tokens[token_key(self._cluster.state.targets[sealed.name])] = token
+                        tokens[token_key(self._cluster.state.targets[sealed.name].spec)] = token
             except (CannotDecrypt, SecretError, Problem) as error:
                 unreadable[key] = str(error)
                 if key not in self.unreadable:
@@ -119,9 +124,10 @@ class ClusterTables:
         keyring = self._cluster.keyring
         if sealed.kind != "push":
             return _read_sealed(
-                sealed.kind, msgspec.json.decode(keyring.decrypt(purpose(*sealed.key), sealed.sealed))
+                sealed.kind,
+                msgspec.json.decode(keyring.decrypt(purpose(sealed.kind, sealed.name), sealed.sealed)),
             )
-        target = self._cluster.state.targets.get(sealed.name)
+        target = TARGET.find(self._cluster.state, sealed.name)
         if target is None:
             raise CannotDecrypt("there is no such push target")
         return keyring.decrypt(_purpose_of_token(target), sealed.sealed).decode()
@@ -187,7 +193,7 @@ class ClusterTables:
 
         Without a token, the present one stays if it is for the same URL. Raises ``Problem``.
         """
-        token, old = data.get("token"), self._cluster.state.targets.get(data["name"])
+        token, old = data.get("token"), TARGET.find(self._cluster.state, data["name"])
         keeps = token is None and old is not None and bool(old.token)
         table = _read(PushTable, {**data, "token": _PLACEHOLDER} if keeps else data)
         target = target_of(table, data["name"])
@@ -209,12 +215,13 @@ class ClusterTables:
 def _servers_with_key(state: State, name: str) -> dict[tuple[str, str], Name]:
     """Return one zone of each server that gets requests with a key, by address and name for TLS."""
     servers = {
-        (primary, each.source.tls): zone
+        (primary, each.spec.tls): zone
         for zone, each in state.secondary_zones.items()
-        if each.source.tsig == name
-        for primary in each.source.primaries
+        if each.spec.tsig == name
+        for primary in each.spec.primaries
     }
-    for target in state.targets.values():
+    for row in state.targets.values():
+        target = row.spec
         if target.server and target.tsig.lower().rstrip(".") == name:
             zones = target.zones or [each.service.zone for each in state.services.values()] or state.zones
             servers[target.server, ""] = min(zones, default=ROOT)

@@ -124,7 +124,7 @@ class ProblemMonitor:
         state = context.state()
         if self._pushes_index != state.index:
             self._pushes = [
-                PushProgress(name, desired_index(state, target)) for name, target in state.targets.items()
+                PushProgress(name, desired_index(state, row.spec)) for name, row in state.targets.items()
             ]
             self._pushes_index = state.index
         return find_own_problems(replace(context, pushes=lambda: self._pushes), answers)

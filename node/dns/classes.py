@@ -235,11 +235,7 @@ class ClassViews:
                 view,
                 stack=compile_stack(state.classes, state.class_maps),
                 numbers={name: each.number for name, each in state.classes.items()},
-                orders={
-                    each.number: each.definition.sites
-                    for each in state.classes.values()
-                    if each.definition.sites
-                },
+                orders={each.number: each.spec.sites for each in state.classes.values() if each.spec.sites},
             )
         if before.class_rrsets is not state.class_rrsets:
             view = replace(

@@ -14,6 +14,7 @@ import msgspec
 
 from node.health import selection
 from node.state.command_types import Target
+from node.state.push_targets import TARGET
 from node.state.state import Delivery, ServiceState, State, is_catalog
 from node.zone.name import Name, iter_ancestors
 from node.zone.rrset import AAAA, NS, A, RRset
@@ -54,7 +55,7 @@ class ZonePlan(msgspec.Struct, frozen=True):
 def latest_change_index(state: State, target: Target) -> int:
     """Return the log index of the latest change that affects the target; at least the delivered one."""
     delivery = state.deliveries.get(target.name, Delivery())
-    indexes = [delivery.applied_index, delivery.refresh_index, state.target_indexes.get(target.name, 0)]
+    indexes = [delivery.applied_index, delivery.refresh_index, TARGET.index_of(state, target.name)]
     indexes += [each.index for each in delivery.removed_records]
     indexes += [service_change_index(each) for each in _services(state, target)]
     indexes += [zone_change_index(zone) for zone in _whole_zones(state, target)]

@@ -39,7 +39,7 @@ from node.push.settings import PusherSettings
 from node.push.withdrawal_limit import Withdrawals
 from node.state.command import Command
 from node.state.command_types import HoldPush, RecordFailure, ReportPush, Target
-from node.state.push_targets import FAILURES_MAX, PushProgress, failure_text
+from node.state.push_targets import FAILURES_MAX, TARGET, PushProgress, failure_text
 from node.state.state import Accepted, Delivery, Refused, State
 from node.tasks import start_task
 from node.text import pluralize
@@ -116,7 +116,7 @@ class Pusher:
         for name in [name for name in self._schedules if name not in targets]:
             self._remove_target(name)
         for name in sorted(targets):
-            self._add_target(targets[name])
+            self._add_target(targets[name].spec)
         for wake in self._wakes.values():
             wake.set()
 
@@ -144,7 +144,7 @@ class Pusher:
 
         Raises ``PushError`` if the target cannot be read.
         """
-        found = self._state().targets.get(target)
+        found = TARGET.find(self._state(), target)
         if found is None:
             return None
         async with self._attempt_slots:
@@ -158,9 +158,9 @@ class Pusher:
     def progress(self) -> tuple[PushProgress, ...]:
         state = self._state()
         found = []
-        for name, target in sorted(state.targets.items()):
+        for name in sorted(state.targets):
             since = self._schedules[name].behind_since if name in self._schedules else None
-            goal = desired_index(state, target)
+            goal = desired_index(state, state.targets[name].spec)
             found.append(PushProgress(name, goal, 0.0 if since is None else _now() - since))
         return tuple(found)
 

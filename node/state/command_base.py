@@ -97,8 +97,8 @@ def applies(*commands: type[BaseCommand]) -> Callable[[F], F]:
     return register
 
 
-def names_in(struct: msgspec.Struct) -> dict[Name, None]:
-    """Return the different domain names in a struct, which are found by the type ``Name`` of its fields."""
+def names_in(struct: object) -> dict[Name, None]:
+    """Return the different domain names in a struct or key, which are found by the type ``Name`` of its fields."""
     names: dict[Any, None] = {}
     values: list[Any] = [struct]
     # The list grows while it is read. Recursion could raise, as a client chooses how deeply checks are nested.
@@ -108,7 +108,8 @@ def names_in(struct: msgspec.Struct) -> dict[Name, None]:
         elif type(value) is tuple:
             values += value
         else:
-            for field, default in _fields_with_names(type(value)):
+            struct_type: type = type(value)
+            for field, default in _fields_with_names(struct_type):
                 inner = getattr(value, field)
                 if inner != default:  # an optional name is empty by default
                     values.append(inner)
@@ -126,6 +127,10 @@ def _fields_with_names(struct: type) -> list[tuple[str, object]]:
 
 
 def _can_hold_names(hint: Any) -> bool:
-    if hint is Name or (isinstance(hint, type) and issubclass(hint, msgspec.Struct)):
+    if (
+        hint is Name
+        or isinstance(hint, TypeVar)
+        or (isinstance(hint, type) and issubclass(hint, msgspec.Struct))
+    ):
         return True
     return any(map(_can_hold_names, get_args(hint)))

@@ -12,11 +12,9 @@ from typing import Any
 
 import msgspec
 
-from node.state.audit import is_audited, make_entry
-from node.state.audit_log import with_entry
 from node.state.class_types import ClassRRset
 from node.state.command import BatchCommand, ChangeZone, CommitImport, Entry
-from node.state.history import make_undo
+from node.state.former_values import make_undo
 from node.state.state import (
     EVENTS_MAX,
     Accepted,
@@ -249,8 +247,8 @@ class Draft:
             return
         followers = [
             name
-            for name, target in scan(targets, 1).items()
-            if target.covers(zone) and (target.records == "all" or not only_all)
+            for name, row in scan(targets, 1).items()
+            if row.spec.covers(zone) and (row.spec.records == "all" or not only_all)
         ]
         if not followers or is_catalog(self.state, zone):
             return
@@ -261,7 +259,9 @@ class Draft:
         charge(len(removed_records) + len(removed) * (1 + len(followers)) // 2)
         for name in followers:
             pushed = [
-                record for record in removed if not targets[name].leaves_out(zone, record.name, record.type)
+                record
+                for record in removed
+                if not targets[name].spec.leaves_out(zone, record.name, record.type)
             ]
             if pushed or is_over:
                 after = _add_removed_records(deliveries.get(name, Delivery()), pushed, is_over=is_over)
@@ -405,7 +405,10 @@ class Draft:
         self.update(imports=imports.delete(id_) if staged is None else imports.set(id_, staged))
 
     def finish(self, result: Result) -> Applied:
-        """Return the new State with its events, or the old one if the command was refused."""
+        """Return the new State with its events, or the old one if the command was refused.
+
+        The audit entry is still missing: see ``node.state.audit.with_audit_entry``.
+        """
         if self._refusal is not None and not isinstance(result, Refused):
             result = self._refusal
         if isinstance(result, Refused):
@@ -424,9 +427,6 @@ class Draft:
             imports=self.state.imports is not self.base.imports,
             digests=tuple(self._digests),
         )
-        if is_audited(self.entry.command, self._events):
-            entry = make_entry(self.base, self.state, changed, self.entry)
-            self.update(audit=with_entry(self.state.audit, entry))
         self.update(index=self.index, **self._event_fields())
         return Applied(self.state, result, changed)
 

@@ -11,11 +11,13 @@ A new zone also takes names from the zone above it. That needs rights to the zon
 
 from collections.abc import Collection, Iterator
 
+from node.state.all_kinds import KINDS, read_command
 from node.state.command import (
     BatchCommand,
     ChangeZone,
     Command,
 )
+from node.state.command_types import Delete, Put
 from node.state.draft import Draft, signal_name
 from node.state.secondary_types import FollowCatalog
 from node.state.state import Refused, State, zone_above
@@ -55,6 +57,9 @@ def _iter_own_zones(draft: Draft, command: Command) -> Iterator[Name]:
             yield from _iter_own_zones(draft, step)
     elif isinstance(command, FollowCatalog):
         yield from (name for name in command.members if _is_member(draft, command.zone, name))
+    elif isinstance(command, Put | Delete) and KINDS[command.kind].is_zone:
+        _, name, _ = read_command(command)
+        yield name
     yield from command.own_zones()
     # These are the zones from before the entry. A batch names those of its new services itself.
     services = draft.base.services

@@ -7,99 +7,16 @@ Notes say what is no longer known. Ended leases and the records on push targets 
 """
 
 from collections.abc import Collection, Iterable, Mapping
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 from immutables import Map
 
-from node.health.service import Endpoint
-from node.state.command import Member
-from node.state.state import EndpointState, Event, ServiceState, State, newest_events, oldest_event_number
+from node.state.former_values import Undo, read_undo, undo_service
+from node.state.state import Event, State, newest_events, oldest_event_number
 from node.state.zone_view import ZoneView, update_view
 from node.zone.name import Name, from_text
 from node.zone.zone import Zone, zone_at
-
-UNDO_BYTES_MAX = 32 * 1024
-"""Limit for the former values of one service: events hold them, so longer ones are dropped."""
-
-
-class _FormerService(msgspec.Struct, frozen=True, omit_defaults=True):
-    fqdn: Name
-    fields: dict[str, msgspec.Raw] = {}
-    """Former values of changed fields. Of endpoints only those between equal ones: (equal before, equal after, rest)."""
-    is_new: bool = False
-    is_lost: bool = False
-
-
-class _Undo(msgspec.Struct, frozen=True, omit_defaults=True):
-    services: tuple[_FormerService, ...] = ()
-    members: tuple[Member, ...] | None = None
-    """None if they were the same."""
-
-
-_encode = msgspec.msgpack.Encoder().encode
-_read_undo = msgspec.msgpack.Decoder(_Undo).decode
-_read_field = {
-    field.name: msgspec.msgpack.Decoder(field.type).decode for field in msgspec.structs.fields(ServiceState)
-} | {
-    "endpoints": msgspec.msgpack.Decoder(tuple[int, int, tuple[tuple[str, EndpointState], ...]]).decode,
-    "definitions": msgspec.msgpack.Decoder(tuple[int, int, tuple[Endpoint, ...]]).decode,
-}
-
-
-def make_undo(before: State, after: State, fqdns: Iterable[Name]) -> bytes:
-    """Return the former values of the members and of these services; empty if none differs."""
-    pairs = [(fqdn, before.services.get(fqdn), after.services.get(fqdn)) for fqdn in fqdns]
-    services = tuple(_former_service(fqdn, old, new) for fqdn, old, new in pairs if old is not new)
-    members = None if before.members == after.members else before.members
-    return _encode(_Undo(services, members)) if services or members is not None else b""
-
-
-def _former_service(fqdn: Name, old: ServiceState | None, new: ServiceState | None) -> _FormerService:
-    if old is None:
-        return _FormerService(fqdn, is_new=True)
-    fields: dict[str, Any] = {}
-    for name in ServiceState.__struct_fields__:
-        value = getattr(old, name)
-        if new is None or (value is not getattr(new, name) and value != getattr(new, name)):
-            fields[name] = value
-    if "endpoints" in fields:
-        fields["endpoints"] = _different_part(old.endpoints, new.endpoints if new else ())
-    if "service" in fields:
-        fields["service"] = msgspec.structs.replace(old.service, endpoints=())
-        fields["definitions"] = _different_part(old.service.endpoints, new.service.endpoints if new else ())
-    encoded = {name: msgspec.Raw(_encode(value)) for name, value in fields.items()}
-    if sum(len(memoryview(value)) for value in encoded.values()) > UNDO_BYTES_MAX:
-        return _FormerService(fqdn, is_lost=True)
-    return _FormerService(fqdn, encoded)
-
-
-def _different_part(old: tuple[Any, ...], new: tuple[Any, ...]) -> tuple[int, int, tuple[Any, ...]]:
-    first = _common_length(old, new)
-    last = _common_length(old[first:][::-1], new[first:][::-1])
-    return first, last, old[first : len(old) - last]
-
-
-def _common_length(one: tuple[Any, ...], two: tuple[Any, ...]) -> int:
-    pairs = enumerate(zip(one, two, strict=False))
-    return next((number for number, (left, right) in pairs if left != right), min(len(one), len(two)))
-
-
-def _undo_service(now: ServiceState | None, former: _FormerService) -> ServiceState | None:
-    if former.is_new:
-        return None
-    fields: dict[str, Any] = {name: _read_field[name](value) for name, value in former.fields.items()}
-    if "endpoints" in fields:
-        fields["endpoints"] = _put_back(now.endpoints if now else (), fields["endpoints"])
-    if "service" in fields:
-        endpoints = _put_back(now.service.endpoints if now else (), fields.pop("definitions"))
-        fields["service"] = msgspec.structs.replace(fields["service"], endpoints=endpoints)
-    return msgspec.structs.replace(now, **fields) if now else ServiceState(**fields)
-
-
-def _put_back(now: tuple[Any, ...], part: tuple[int, int, tuple[Any, ...]]) -> tuple[Any, ...]:
-    first, last, between = part
-    return (*now[:first], *between, *now[len(now) - last :])
 
 
 class HistoryUnavailable(ValueError):
@@ -154,7 +71,7 @@ def state_at(state: State, index: int, fqdns: Collection[Name] | None = None) ->
         if event.index <= index:
             break
         later.append(event)
-        undo = _read_undo(event.undo) if event.undo else _Undo()
+        undo = read_undo(event.undo) if event.undo else Undo()
         members = members if undo.members is None else undo.members
         for former in undo.services:
             if former.fqdn in notes or (fqdns is not None and former.fqdn not in fqdns):
@@ -164,7 +81,7 @@ def state_at(state: State, index: int, fqdns: Collection[Name] | None = None) ->
                     f"its state before index {event.index} is unknown: the one after it is shown",
                 )
                 continue
-            past = _undo_service(services.get(former.fqdn), former)
+            past = undo_service(services.get(former.fqdn), former)
             if past is None:
                 services.pop(former.fqdn, None)
             else:

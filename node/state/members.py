@@ -5,6 +5,7 @@ from typing import Literal
 import msgspec
 
 from node.state import services
+from node.state.audit import with_audit_entry
 from node.state.command import Entry, Member, Seed
 from node.state.draft import Draft
 from node.state.state import Applied, Learner, State
@@ -66,7 +67,7 @@ def change_members(
     if _names(members) != _names(state.members):
         services.update_voters(draft, ROOT)
         draft.make_later_changes()
-    return draft.finish(draft.accepted())
+    return with_audit_entry(state, draft.finish(draft.accepted()), draft.entry)
 
 
 def _member(members: dict[str, Member], node: ClusterNode) -> Member:

@@ -19,26 +19,20 @@ import msgspec
 
 from node.health.check import describe_check
 from node.health.service import Endpoint, Service
-from node.state.audit import catalog_definitions
-from node.state.class_types import ChangeClassRRset, ClassRRsetKey, ClientClass, DeleteClass, PutClass
-from node.state.classes import class_uses, describe_class, describe_key, find_class_rrset
-from node.state.command import ChangeZone, DeleteService, DeleteZone, PutService, PutZone, Step, ZoneSettings
+from node.state import kinds
+from node.state.all_kinds import KINDS, read_command
+from node.state.class_types import ChangeClassRRset, ClassRRsetKey
+from node.state.classes import describe_key, find_class_rrset
+from node.state.command import ChangeZone, DeleteService, DeleteZone, PutService, PutZone, Step
 from node.state.command_types import (
     Change,
-    DeleteCatalog,
     DeleteRRset,
-    DeleteTarget,
     Prerequisite,
-    PutCatalog,
+    Put,
     PutRRset,
-    PutTarget,
-    Target,
 )
 from node.state.health_evaluation import describe_changes
-from node.state.secondary_types import (
-    PutSecondary,
-    SecondaryZone,
-)
+from node.state.secondary_zones import SECONDARY_ZONE
 from node.state.signing import is_kept, own_rrset
 from node.state.state import (
     State,
@@ -46,7 +40,6 @@ from node.state.state import (
 )
 from node.state.zone_settings import apex_rrsets, settings_of, zone_settings
 from node.text import pluralize
-from node.zone.catalog import Catalog
 from node.zone.lease import SUBTREE
 from node.zone.name import Name, iter_ancestors, iter_labels, plain, sort_key
 from node.zone.rrset import AAAA, NS, SOA, TXT, A, RRset, is_same, rdata_to_text, type_to_text
@@ -62,14 +55,11 @@ class BadPlanRequest(ValueError):
 
 
 class DesiredState(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """Zones, services and push targets; a zone without RRsets says nothing about its records."""
+    """Zones, services and plain objects; a zone without RRsets says nothing about its records."""
 
     zones: tuple[PutZone, ...] = ()
     services: tuple[Service, ...] = ()
-    targets: tuple[Target, ...] = ()
-    catalogs: tuple[Catalog, ...] = ()
-    secondary_zones: tuple[SecondaryZone, ...] = ()
-    classes: tuple[ClientClass, ...] = ()
+    objects: tuple[Put, ...] = ()
 
 
 class PlanHeader(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -95,7 +85,10 @@ class PlanRequest(msgspec.Struct, frozen=True):
 @functools.cache
 def schema_digest() -> str:
     """Return a digest of the schema; programs understand each other if it is equal."""
-    return hashlib.blake2b(msgspec.json.encode(msgspec.json.schema(DesiredState)), digest_size=8).hexdigest()
+    structs = [DesiredState, *(kind.spec for kind in KINDS.values() if kind.in_file)]
+    return hashlib.blake2b(
+        msgspec.json.encode(msgspec.json.schema_components(structs)), digest_size=8
+    ).hexdigest()
 
 
 def encode(desired: DesiredState, *, prune: bool = False, plan: str = "") -> bytes:
@@ -112,10 +105,7 @@ def decode(body: bytes, pause: Callable[[], None] = lambda: None) -> PlanRequest
         zones: dict[bytes, PutZone] = {}
         rrsets: dict[bytes, list[RRset]] = {}
         services: list[Service] = []
-        targets: list[Target] = []
-        catalogs: list[Catalog] = []
-        sources: list[SecondaryZone] = []
-        classes: list[ClientClass] = []
+        objects: list[Put] = []
         count = 0
         while line := lines.readline(LINE_BYTES_MAX + 1):
             pause()
@@ -126,11 +116,12 @@ def decode(body: bytes, pause: Callable[[], None] = lambda: None) -> PlanRequest
             for zone in part.zones:
                 zones.setdefault(zone.zone, zone)
                 rrsets.setdefault(zone.zone, []).extend(zone.rrsets)
-            catalogs += part.catalogs
-            sources += part.secondary_zones
+            for command in part.objects:
+                kind, _, _ = read_command(command)
+                if not kind.in_file:
+                    raise BadPlanRequest(f"a file cannot define a {kind.noun}")
             services += part.services
-            targets += part.targets
-            classes += part.classes
+            objects += part.objects
         if count != header.parts:
             raise BadPlanRequest(f"it has {count} parts of {header.parts}")
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
@@ -142,18 +133,8 @@ def decode(body: bytes, pause: Callable[[], None] = lambda: None) -> PlanRequest
     zones_with_rrsets = tuple(
         msgspec.structs.replace(zone, rrsets=tuple(rrsets[name])) for name, zone in zones.items()
     )
-    return PlanRequest(
-        DesiredState(
-            zones_with_rrsets,
-            tuple(services),
-            tuple(targets),
-            classes=tuple(classes),
-            catalogs=tuple(catalogs),
-            secondary_zones=tuple(sources),
-        ),
-        header.prune,
-        header.plan,
-    )
+    desired = DesiredState(zones_with_rrsets, tuple(services), tuple(objects))
+    return PlanRequest(desired, header.prune, header.plan)
 
 
 def _read_header(line: bytes) -> PlanHeader:
@@ -167,16 +148,10 @@ def _parts(desired: DesiredState) -> Iterator[DesiredState]:
     for zone in desired.zones:
         for rrsets in _split_rrsets(zone.rrsets):
             yield DesiredState(zones=(msgspec.structs.replace(zone, rrsets=rrsets),))
-    for catalog in desired.catalogs:
-        yield DesiredState(catalogs=(catalog,))
-    for source in desired.secondary_zones:
-        yield DesiredState(secondary_zones=(source,))
     for service in desired.services:
         yield DesiredState(services=(service,))
-    for target in desired.targets:
-        yield DesiredState(targets=(target,))
-    for definition in desired.classes:
-        yield DesiredState(classes=(definition,))
+    for command in desired.objects:
+        yield DesiredState(objects=(command,))
 
 
 def _split_rrsets(rrsets: tuple[RRset, ...]) -> Iterator[tuple[RRset, ...]]:
@@ -196,17 +171,16 @@ _CHALLENGE = b"_acme-challenge"
 _VALUES_SHOWN_MAX = 4
 
 
-Definition = ZoneSettings | Catalog | SecondaryZone | RRset | Service | Endpoint | Target | ClientClass
-"""Objects that a difference can be about."""
+Definition = msgspec.Struct
+"""The settings of a zone, an RRset, a service, an endpoint, or the spec of a plain object."""
 
 
 class PlanDifference(msgspec.Struct, frozen=True):
     """One difference; ``left`` is an object that only the cluster has and that stays."""
 
     change: Literal["added", "removed", "changed", "left"]
-    kind: Literal[
-        "zone", "catalog", "record", "service", "endpoint", "target", "class", "receiver", "tsig", "token"
-    ]
+    kind: str
+    """``zone``, ``record``, ``service``, ``endpoint``, or the label of a ``Kind``."""
     name: str
     text: str = ""
     """The change, for people."""
@@ -214,6 +188,13 @@ class PlanDifference(msgspec.Struct, frozen=True):
     """Definition in the cluster, or None."""
     after: Definition | None = None
     """Definition in the file, or None."""
+
+
+def change_word(before: object, after: object) -> Literal["added", "removed", "changed"]:
+    """Return what happens to an object, which is None where it does not exist."""
+    if before is None:
+        return "added"
+    return "removed" if after is None else "changed"
 
 
 class TooManyDifferences(ValueError):
@@ -251,8 +232,7 @@ class PlanBuilder:
     def add(
         self, kind: Any, name: str, before: Definition | None, after: Definition | None, text: str = ""
     ) -> None:
-        change: Any = "added" if before is None else "removed" if after is None else "changed"
-        self.append(PlanDifference(change, kind, name, text, before, after))
+        self.append(PlanDifference(change_word(before, after), kind, name, text, before, after))
 
     def keeps_unnamed(self, kind: Any, name: str, present: Definition | None) -> bool:
         """Add an object that the file does not name; return whether it stays."""
@@ -288,27 +268,22 @@ class PlanBuilder:
         if changes:
             self.steps.append(ChangeZone(zone, tuple(changes), tuple(required)))
 
-    def change_catalog(self, name: Name, before: Catalog | None, after: Catalog | None) -> None:
-        """Add the change of a catalog. A deletion needs no force here: people confirm it with the plan."""
-        known = self.state.catalogs.get(name)
-        index = known.index if known else 0
-        text = f"zones {' '.join(after.zones)}" if after else "secondaries may delete its members"
-        self.add("catalog", plain(name), before, after, describe_changes(before, after) or text)
-        self.steps.append(PutCatalog(after, index) if after else DeleteCatalog(name, index, force=True))
-
-    def change_source(self, name: Name, before: SecondaryZone | None, after: SecondaryZone | None) -> None:
-        """Add the change of a secondary zone. Its step is refused for a zone that is the cluster's own."""
-        known = self.state.secondary_zones.get(name)
-        text = f"from {' '.join(after.primaries)}" if after else ""
-        self.add("zone", plain(name), before, after, describe_changes(before, after) or text)
-        self.steps.append(PutSecondary(after, known.index if known else 0) if after else DeleteZone(name))
-
-    def change_class(self, name: str, before: ClientClass | None, after: ClientClass | None) -> None:
-        """Add the change of a client class."""
-        text = describe_changes(before, after) if before or after is None else describe_class(after)
-        self.add("class", name, before, after, text)
-        index = self.state.classes[name].index if name in self.state.classes else 0
-        self.steps.append(DeleteClass(name, index) if after is None else PutClass(after, index))
+    def change_object(self, change: kinds.Change[Any]) -> None:
+        """Add the change of a plain object, with the step that makes it."""
+        kind, before, after = change.kind, change.before, change.after
+        if kind.has_secret:
+            texts = dict.fromkeys(kind.describe(spec) for spec in (before, after) if spec is not None)
+            self.append(PlanDifference(change_word(before, after), kind.label, change.name, " -> ".join(texts)))
+        elif after is None:
+            self.add(kind.label, change.name, before, None, kind.deletion_warning)
+        else:
+            text = describe_changes(before, after) or kind.describe(after)
+            self.add(kind.label, change.name, before, after, text)
+        index = kind.index_of(self.state, change.key)
+        if after is None:
+            self.steps.append(kind.delete(change.key, index, force=bool(kind.deletion_warning)))
+        else:
+            self.steps.append(kind.put(after, index))
 
     def change_class_rrset(self, key: ClassRRsetKey, before: RRset | None, after: RRset | None) -> None:
         """Add the change of an RRset of a client class."""
@@ -364,14 +339,13 @@ def make_plan(
         _plan_zone(builder, wanted)
     _plan_services(builder)
     builder.steps[:0] = gone
-    _plan_targets(builder)
-    _plan_classes(builder)
-    sources = {name: each.source for name, each in state.secondary_zones.items()}  # a catalog may adopt one
-    for source in desired.secondary_zones:
-        if sources.get(source.name) != source:
-            builder.change_source(source.name, sources.get(source.name), source)
-    _plan_unnamed_zones(builder)
-    _plan_catalogs(builder)
+    wanted_specs: dict[str, dict[Any, Any]] = {name: {} for name, kind in KINDS.items() if kind.in_file}
+    for command in desired.objects:
+        kind, key, spec = read_command(command)
+        wanted_specs[kind.name][key] = spec
+    _plan_unnamed_zones(builder, wanted_specs[SECONDARY_ZONE.name])
+    for name, specs in wanted_specs.items():
+        _plan_objects(builder, KINDS[name], specs)
     return builder.finish()
 
 
@@ -434,23 +408,14 @@ def _is_from_operator(builder: PlanBuilder, zone: Name, rrset: RRset) -> bool:
     return not builder.is_leased(zone, rrset)
 
 
-def _plan_unnamed_zones(builder: PlanBuilder) -> None:
+def _plan_unnamed_zones(builder: PlanBuilder, secondary_zones: Iterable[Name]) -> None:
     named = {each.zone for each in builder.desired.zones} | set(builder.state.catalogs)
-    named |= {each.name for each in builder.desired.secondary_zones}
+    named |= set(secondary_zones)
     named |= {name for name, each in builder.state.secondary_zones.items() if each.catalog is not None}
     for name in sorted(builder.state.zones, key=sort_key):
         settings = zone_settings(builder.state.zones[name])
         if name not in named and not builder.keeps_unnamed("zone", plain(name), settings):
             builder.steps.append(DeleteZone(name))
-
-
-def _plan_catalogs(builder: PlanBuilder) -> None:
-    present, wanted = catalog_definitions(builder.state), {each.name: each for each in builder.desired.catalogs}
-    for name in sorted({*present, *wanted}, key=sort_key):
-        if name not in wanted and not builder.prune:
-            builder.keeps_unnamed("catalog", plain(name), present[name])
-        elif present.get(name) != wanted.get(name):
-            builder.change_catalog(name, present.get(name), wanted.get(name))
 
 
 # --- services -------------------------------------------------------------------------------------
@@ -496,37 +461,24 @@ def _add_endpoint(builder: PlanBuilder, name: str, before: Endpoint | None, afte
         builder.add("endpoint", name, before, after, describe_changes(before, after))
 
 
-# --- push targets ---------------------------------------------------------------------------------
+# --- plain objects --------------------------------------------------------------------------------
 
 
-def _plan_targets(builder: PlanBuilder) -> None:
+def _plan_objects(builder: PlanBuilder, kind: kinds.Kind[Any], wanted: Mapping[Any, Any]) -> None:
+    """Compare the objects of one kind with their specs in the file, by key."""
     state = builder.state
-    for wanted in builder.desired.targets:
-        present = state.targets.get(wanted.name)
-        if present == wanted:
-            continue
-        index = state.target_indexes.get(wanted.name, 0) if present is not None else 0
-        text = wanted.server or wanted.url if present is None else describe_changes(present, wanted)
-        builder.add("target", wanted.name, present, wanted, text)
-        builder.steps.append(PutTarget(wanted, index))
-    named = {each.name for each in builder.desired.targets}
-    for name in sorted(state.targets):
-        if name not in named and not builder.keeps_unnamed("target", name, state.targets[name]):
-            builder.steps.append(DeleteTarget(name, state.target_indexes.get(name, 0)))
-
-
-def _plan_classes(builder: PlanBuilder) -> None:
-    """A file has no maps and no records of classes, so it need not name the classes that these use."""
-    present = {name: each.definition for name, each in builder.state.classes.items()}
-    for wanted in builder.desired.classes:
-        before = present.pop(wanted.name, None)
-        if before != wanted:
-            builder.change_class(wanted.name, before, wanted)
-    if builder.state is not builder.state.whole:
-        return  # a file for some zones says nothing about classes
-    for name in sorted(present.keys() - class_uses(builder.state).keys()):
-        if not builder.keeps_unnamed("class", name, present[name]):
-            builder.steps.append(DeleteClass(name, builder.state.classes[name].index))
+    for key, spec in wanted.items():
+        present = kind.find(state, key)
+        if present != spec:
+            builder.change_object(kinds.Change(kind, key, present, spec))
+    if state is not state.whole:
+        return  # a file for some zones says nothing about the objects of the whole cluster
+    for key in sorted(set(kind.rows(state)).difference(wanted, kind.implicit(state))):
+        deletion = kinds.Change(kind, key, kind.find(state, key), None)
+        if builder.prune:
+            builder.change_object(deletion)
+        else:
+            builder.keeps_unnamed(kind.label, deletion.name, deletion.before)
 
 
 # --- texts ----------------------------------------------------------------------------------------

@@ -1,11 +1,9 @@
-"""Quotas of zones and clients: their limits, their defaults, and the command that sets them."""
+"""Quotas of zones and clients: their limits and their defaults."""
 
 from collections.abc import Mapping
 from typing import Literal
 
 import msgspec
-
-from node.state.command_base import BaseCommand
 
 QuotaKind = Literal["zone", "client"]
 
@@ -41,9 +39,3 @@ class Quota(msgspec.Struct, frozen=True, omit_defaults=True):
     def key(self) -> tuple[QuotaKind, str]:
         """Its key in the State."""
         return self.kind, self.name
-
-
-class PutQuota(BaseCommand, frozen=True):
-    """Replace a quota; one without limits is deleted."""
-
-    quota: Quota

@@ -6,16 +6,17 @@ above its quota can always shrink. ``node.state.write_rates`` has the quotas of 
 
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping
+from dataclasses import replace
 from typing import NamedTuple
 
 from node.state.class_types import ChangeClassRRset
 from node.state.classes import iter_class_rrsets
 from node.state.command import BatchCommand
-from node.state.command_base import applies
 from node.state.command_types import SignZone
 from node.state.draft import Draft
-from node.state.quota_types import ALL, DEFAULTS, LIMIT_MAX, PutQuota, Quota, QuotaKind
-from node.state.state import Refused, Result, State, is_catalog
+from node.state.kinds import Edit, Kind, store
+from node.state.quota_types import ALL, DEFAULTS, LIMIT_MAX, Quota, QuotaKind
+from node.state.state import Refused, State, is_catalog
 from node.zone.budget import charge, scan
 from node.zone.name import Name, plain
 from node.zone.zone import Zone
@@ -61,23 +62,29 @@ def quota_problem(quota: Quota) -> str | None:
     return None
 
 
-@applies(PutQuota)
-def put_quota(draft: Draft, command: PutQuota) -> Result:
-    """Replace a quota. It stays when its zone is deleted: else the zone's client could get rid of it."""
-    quota, quotas = command.quota, draft.state.quotas
-    problem = quota_problem(quota)
-    if problem is not None:
-        return draft.refused("invalid", problem)
-    if quota == quotas.get(quota.key, Quota(*quota.key)):
-        return draft.accepted()
-    if quota.key not in quotas and len(quotas) >= QUOTAS_MAX:
-        return draft.refused(
-            "conflict", f"there are {QUOTAS_MAX} quotas, which is the limit", "qdns quota list"
-        )
-    draft.update(quotas=quotas.set(quota.key, quota) if quota.limits else quotas.delete(quota.key))
-    text = ", ".join(f"{limit} {value}" for limit, value in quota.limits)
-    draft.add_event("quota.changed", f"{quota.kind} {quota.name}", text or "the defaults apply")
-    return draft.accepted()
+def _apply(draft: Draft, edit: Edit[Quota]) -> None:
+    """Delete a quota that has no limits. It stays when its zone is deleted: else the zone's client could get rid of it."""
+    if edit.after is not None and not edit.after.limits:
+        edit = replace(edit, after=None)
+    store(draft, edit)
+
+
+QUOTA = Kind(
+    name="quota",
+    noun="quota",
+    spec=Quota,
+    table="quotas",
+    key=lambda quota: quota.key,
+    count_max=QUOTAS_MAX,
+    list_command="qdns quota list",
+    describe=lambda quota: ", ".join(f"{limit} {value}" for limit, value in quota.limits),
+    problem=quota_problem,
+    apply=_apply,
+    read_scope="cluster:admin",
+    write_scope="cluster:admin",
+    in_batch=(),
+    deletion_text="the defaults apply",
+)
 
 
 def limits_of(state: State, kind: QuotaKind, name: str) -> dict[str, int]:
@@ -86,7 +93,7 @@ def limits_of(state: State, kind: QuotaKind, name: str) -> dict[str, int]:
     for key in ((kind, ALL), (kind, name)):
         quota = state.whole.quotas.get(key)
         if quota is not None:
-            limits.update(quota.limits)
+            limits.update(quota.spec.limits)
     return limits
 
 

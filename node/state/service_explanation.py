@@ -339,7 +339,7 @@ def delivery_lines(state: State, service_state: ServiceState) -> Iterator[Line]:
     """Explain the progress of the service's push targets."""
     index = max(service_state.index, service_state.published_index)
     for name in sorted(state.targets):
-        if not state.targets[name].covers(service_state.service.zone):
+        if not state.targets[name].spec.covers(service_state.service.zone):
             continue
         delivery = state.deliveries.get(name, Delivery())
         plan = delivery.applied_index

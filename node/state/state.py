@@ -16,7 +16,7 @@ from node.health.service import Maintenance, Override, Service
 from node.health.verdict import HealthVerdict
 from node.state.class_types import ClassMap, ClassRRset, ClassState
 from node.state.command import Member
-from node.state.command_types import ApiToken, RecordFailure, SealedKind, SealedTable, Target
+from node.state.command_types import ApiToken, RecordFailure, Row, SealedTable, Target
 from node.state.quota_types import Quota, QuotaKind
 from node.state.secondary_types import SecondaryState
 from node.state.shares import Shares
@@ -197,17 +197,21 @@ class Lease(msgspec.Struct, frozen=True, array_like=True):
     """Log index at which it was first granted."""
 
 
-class TokenState(msgspec.Struct, frozen=True, omit_defaults=True):
+class TokenState(Row[ApiToken], frozen=True):
     """An API token in the log."""
 
-    token: ApiToken
-    index: int
-    """Log index at which it last changed."""
-    at_ms: int = 0
-    actor: str = ""
-    """The author of the last change."""
     used_day: int = 0
     """The last day on which it was used, in days since 1970-01-01 UTC; 0 if unknown."""
+
+
+class User(msgspec.Struct, frozen=True):
+    """What defines a user: the fields of ``UserState`` without sessions and times."""
+
+    name: str
+    scopes: tuple[str, ...]
+    password: str
+    subject: str
+    tokens: tuple[ApiToken, ...]
 
 
 class UserState(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -226,6 +230,12 @@ class UserState(msgspec.Struct, frozen=True, omit_defaults=True):
     at_ms: int = 0
     actor: str = ""
     """The author of that change."""
+
+    @property
+    def spec(self) -> User:
+        """The definition, as a ``Row`` has it."""
+        tokens = tuple(row.spec for row in self.tokens if row.spec.scopes)
+        return User(self.name, self.scopes, self.password, self.subject, tokens)
 
 
 SigningStep = Literal["signing", "signed", "publish", "replace-ds", "resign", "retire", "withdraw-ds", "unsign"]
@@ -302,13 +312,6 @@ class ZoneSigning(msgspec.Struct, frozen=True, omit_defaults=True):
         elif self.wants_ds and self.time_s >= self.ds_from_s:
             records[CDS], records[CDNSKEY] = (self.ds_key.ds(zone),), (self.ds_key.dnskey,)
         return records
-
-
-class CatalogState(msgspec.Struct, frozen=True):
-    """A catalog, and the log index at which its definition last changed."""
-
-    catalog: Catalog
-    index: int
 
 
 class StagedImport(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -484,8 +487,7 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
     members: tuple[Member, ...] = ()
     zones: "Map[Name, Zone]" = Map()
     services: "Map[Name, ServiceState]" = Map()
-    targets: "Map[str, Target]" = Map()
-    target_indexes: "Map[str, int]" = Map()
+    targets: "Map[str, Row[Target]]" = Map()
     deliveries: "Map[str, Delivery]" = Map()
     vote_epochs: "Map[str, int]" = Map()
     """How often each node's votes were cleared; see ``CastVotes``."""
@@ -497,11 +499,11 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
     imports: "Map[str, StagedImport]" = Map()
     serial_policies: "Map[Name, Policy]" = Map()
     """Zones with a policy other than ``increment``."""
-    catalogs: "Map[Name, CatalogState]" = Map()
+    catalogs: "Map[Name, Row[Catalog]]" = Map()
     """Zones that the cluster generates from its list of zones."""
     secondary_zones: "Map[Name, SecondaryState]" = Map()
     """Zones that the cluster transfers from other name servers."""
-    quotas: "Map[tuple[QuotaKind, str], Quota]" = Map()
+    quotas: "Map[tuple[QuotaKind, str], Row[Quota]]" = Map()
     node_requests: ResultCache = ResultCache()
     """Results of the nodes' own requests."""
     client_requests: ResultCache = ResultCache()
@@ -524,8 +526,10 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
     classes: "Map[str, ClassState]" = Map()
     class_maps: "Map[str, ClassMap]" = Map()
     class_rrsets: "Map[Name, tuple[ClassRRset, ...]]" = Map()
-    sealed: "Map[tuple[SealedKind, str], SealedTable]" = Map()
-    """Notification receivers and TSIG keys, without those in configuration files."""
+    sealed_receivers: "Map[str, Row[SealedTable]]" = Map()
+    tsig_keys: "Map[str, Row[SealedTable]]" = Map()
+    push_tokens: "Map[str, Row[SealedTable]]" = Map()
+    """These three tables are encrypted. They lack the receivers, keys and tokens of configuration files."""
 
     @property
     def whole(self) -> "State":
@@ -586,7 +590,7 @@ def is_signed_elsewhere(state: State, zone: Zone) -> bool:
 def is_catalog(state: State, name: Name) -> bool:
     """Return whether a zone is a catalog, of this cluster or of another server."""
     return name in state.catalogs or (
-        name in state.secondary_zones and state.secondary_zones[name].source.is_catalog
+        name in state.secondary_zones and state.secondary_zones[name].spec.is_catalog
     )
 
 

@@ -15,36 +15,30 @@ from msgspec.structs import replace
 from node.health.service import Endpoint, Maintenance, Override, Service, find_endpoint
 from node.state.audit import (
     AuditedChanges,
-    audited_table,
-    catalog_definitions,
+    object_changes,
     read_changes,
-    source_definitions,
     zone_definition,
 )
-from node.state.class_types import ChangeClassRRset, DeleteClass, PutClass
-from node.state.classes import describe_key, find_class_rrset, iter_class_rrsets
+from node.state.class_types import ChangeClassRRset
+from node.state.classes import CLASS, describe_key, find_class_rrset, iter_class_rrsets
 from node.state.command import ChangeZone, DeleteService, DeleteZone, PutService, PutZone, Step
 from node.state.command_types import (
-    ApiToken,
     ClearOverrides,
+    Delete,
     DeleteRRset,
-    DeleteSealed,
-    DeleteTarget,
     EndpointKey,
-    PutSealed,
-    PutTarget,
-    PutToken,
-    RevokeToken,
-    SealedKind,
-    SealedTable,
+    Put,
     SetMaintenance,
     SetOverrides,
-    Target,
 )
 from node.state.health_evaluation import describe_changes
+from node.state.kinds import Change
 from node.state.overrides import OVERRIDE_TEXTS
 from node.state.plan import Plan, PlanDifference, TooManyDifferences, add_service, record_name
+from node.state.push_targets import TARGET
 from node.state.record_changes import Pair, RecordPlanBuilder
+from node.state.sealed_tables import PUSH_TOKEN
+from node.state.secondary_zones import SECONDARY_ZONE
 from node.state.signing import is_kept
 from node.state.state import AuditEntry, State
 from node.text import pluralize
@@ -107,36 +101,12 @@ class _ChangeBuilder(RecordPlanBuilder):
         from_ms, until_ms = (after.from_ms, after.until_ms) if after else (0, 0)
         self.steps.append(SetMaintenance(fqdn, after is not None, from_ms, until_ms))
 
-    def change_target(self, name: str, before: Target | None, after: Target | None) -> None:
-        self.add("target", name, before, after, describe_changes(before, after))
-        index = self.state.target_indexes.get(name, 0)
-        self.steps.append(DeleteTarget(name, index) if after is None else PutTarget(after, index))
-
-    def change_table(
-        self, key: tuple[SealedKind, str], before: SealedTable | None, after: SealedTable | None
-    ) -> None:
-        (kind, name), present = key, self.state.sealed.get(key)
-        index = 0 if present is None else present.index
-        if kind != "push":
-            self._add_texts(kind, name, *(each.about if each else None for each in (before, after)))
-        elif after is None:
-            return  # the token goes with its target
-        elif before is not None:
-            self.append(PlanDifference("changed", "target", name, "its token"))
-        self.steps.append(DeleteSealed(kind, name, index) if after is None else PutSealed(after, index))
-
-    def change_token(self, name: str, before: ApiToken | None, after: ApiToken | None) -> None:
-        self._add_texts("token", name, *("; ".join(each.scopes) if each else None for each in (before, after)))
-        index = self.state.tokens[name].index if name in self.state.tokens else 0
-        step = RevokeToken(name, index) if after is None else PutToken(after, index)
-        self.steps.append(replace(step, keeps_administrator=True))
-
-    def _add_texts(self, kind: Any, name: str, before: str | None, after: str | None) -> None:
-        """Add a difference of an object with secrets, by its descriptions alone."""
-        change: Any = "added" if before is None else "removed" if after is None else "changed"
-        self.append(
-            PlanDifference(change, kind, name, " -> ".join(dict.fromkeys(filter(None, (before, after)))))
-        )
+    def change_object(self, change: Change[Any]) -> None:
+        """Add the change of a plain object. The token of a push target comes and goes with its target."""
+        if change.kind is not PUSH_TOKEN or None not in (change.before, change.after):
+            super().change_object(change)
+        elif change.after is not None:
+            self.steps.append(PUSH_TOKEN.put(change.after, 0))
 
     def finish(self) -> Plan:
         """Return the plan, with its steps in an order in which they are possible."""
@@ -147,7 +117,7 @@ class _ChangeBuilder(RecordPlanBuilder):
 def _rank(step: Step) -> int:
     """Records make way for a service, and a service needs its zone."""
     match step:
-        case DeleteService() | PutClass() | ChangeClassRRset(changes=(DeleteRRset(),)):
+        case DeleteService() | Put(kind=CLASS.name) | ChangeClassRRset(changes=(DeleteRRset(),)):
             return 0
         case PutZone(if_index=0):
             return 1
@@ -155,7 +125,7 @@ def _rank(step: Step) -> int:
             return 2
         case PutService():
             return 3
-        case DeleteZone() | DeleteClass():
+        case DeleteZone() | Delete(kind=CLASS.name | SECONDARY_ZONE.name):
             return 5
         case _:
             return 4
@@ -169,26 +139,16 @@ def find_differences(entry: AuditEntry, pause: Callable[[], None]) -> tuple[Plan
             builder.change_zone(*zone)
         for apex, pairs in _by_zone(changes).items():
             builder.change_records(apex, pairs)
-        for source in changes.sources:
-            builder.change_source(*source)
-        for catalog in changes.catalogs:
-            builder.change_catalog(*catalog)
         for service in changes.services:
             builder.change_service(*service)
         for override in changes.overrides:
             builder.change_override(*override)
         for maintenance in changes.maintenance:
             builder.change_maintenance(*maintenance)
-        for target in changes.targets:
-            builder.change_target(*target)
-        for definition in changes.classes:
-            builder.change_class(*definition)
+        for change in object_changes(changes):
+            builder.change_object(change)
         for rrset in changes.class_rrsets:
             builder.change_class_rrset(*rrset)
-        for table in changes.tables:
-            builder.change_table(*table)
-        for token in changes.tokens:
-            builder.change_token(*token)
         _keep_missing(builder, entry, changes)
     return tuple(builder.differences)
 
@@ -226,21 +186,8 @@ def plan_undo(state: State, entry: AuditEntry, pause: Callable[[], None]) -> Pla
     services = _undo_services(builder, changes)
     builder.managed = services.keys() & state.services.keys()
     _undo_zones(builder, changes, entry.index, {each.zone for each in services.values()})
-    for apex, was, became in changes.catalogs:
-        present = catalog_definitions(state).get(apex)
-        _undo(builder, "catalog", plain(apex), was, became, present, partial(builder.change_catalog, apex))
-    sources = source_definitions(state)
-    for apex, before, after in changes.sources:
-        _undo(
-            builder, "zone", plain(apex), before, after, sources.get(apex), partial(builder.change_source, apex)
-        )
-    later = {key for key, *tables in changes.tables if audited_table(state.sealed.get(key)) not in tables}
-    for name, old, new in changes.targets:
-        if ("push", name) in later:
-            continue  # its present token works only with its present URL
-        _undo(builder, "target", name, old, new, state.targets.get(name), partial(builder.change_target, name))
-    _undo_classes(builder, changes)
-    _undo_secrets(builder, changes)
+    _undo_objects(builder, object_changes(changes))
+    _undo_class_rrsets(builder, changes)
     for kind, name, _ in entry.events:
         if kind == "tsig.changed":
             builder.keep("tsig", name, "former versions of a key are not kept")
@@ -248,15 +195,8 @@ def plan_undo(state: State, entry: AuditEntry, pause: Callable[[], None]) -> Pla
     return builder.finish()
 
 
-def _undo_classes(builder: _ChangeBuilder, changes: AuditedChanges) -> None:
+def _undo_class_rrsets(builder: _ChangeBuilder, changes: AuditedChanges) -> None:
     state = builder.state
-    mapped = {name for each in state.class_maps.values() for name in each.classes}
-    for name, old, new in changes.classes:
-        present = state.classes[name].definition if name in state.classes else None
-        if old is None and name in mapped:
-            builder.keep("class", name, "it is in a map")
-        else:
-            _undo(builder, "class", name, old, new, present, partial(builder.change_class, name))
     zones = {step.zone for step in builder.steps if isinstance(step, PutZone)}
     for key, was, became in changes.class_rrsets:
         known, change = find_class_rrset(state, key), partial(builder.change_class_rrset, key)
@@ -266,26 +206,43 @@ def _undo_classes(builder: _ChangeBuilder, changes: AuditedChanges) -> None:
             builder.keep("record", describe_key(key), "its zone was deleted")
 
 
-def _undo_secrets(builder: _ChangeBuilder, changes: AuditedChanges) -> None:
-    """Undo changes of receivers, keys and tokens, each as a whole."""
-    kept = {
-        ("push", each.name) for each in builder.differences if (each.change, each.kind) == ("left", "target")
-    }
-    for key, old, new in changes.tables:
-        table = audited_table(builder.state.sealed.get(key))
-        if key in kept or table == old:
+def _undo_objects(builder: _ChangeBuilder, changes: list[Change[Any]]) -> None:
+    """Undo the changes of plain objects.
+
+    A push token works only with the URL that it was made for. So a target and its token are undone together or not at all.
+    """
+    kept_targets = set()
+    for change in changes:
+        if change.kind is PUSH_TOKEN and _present(builder.state, change) not in (change.before, change.after):
+            builder.keep(TARGET.label, change.name, "it was changed since")
+            kept_targets.add(change.key)
+    for change in changes:
+        if change.kind in (TARGET, PUSH_TOKEN) and change.key in kept_targets:
             continue
-        if table == new:
-            builder.change_table(key, table, old)
-        else:
-            builder.keep("target" if key[0] == "push" else key[0], key[1], "it was changed since")
-    for name, was, became in changes.tokens:
-        known = builder.state.tokens.get(name)
-        token = known.token if known else None
-        if token == became:
-            builder.change_token(name, token, was)
-        elif token != was:
-            builder.keep("token", name, "it was changed since" if token else "it was revoked since")
+        try:
+            _undo_object(builder, change)
+        except _ChangedSince as error:
+            builder.keep(change.kind.label, change.name, str(error))
+            if change.kind is TARGET:
+                kept_targets.add(change.key)
+
+
+def _undo_object(builder: _ChangeBuilder, change: Change[Any]) -> None:
+    """Add the change that undoes one, if any is needed. Raises ``_ChangedSince``."""
+    kind, present = change.kind, _present(builder.state, change)
+    if obstacle := kind.undo_obstacle(change, builder.state):
+        raise _ChangedSince(obstacle)
+    if kind.has_secret and present not in (change.before, change.after):
+        raise _ChangedSince(f"it was {kind.deletion_verb if present is None else 'changed'} since")
+    wanted = _undone(change.before, change.after, present)
+    if wanted != present:
+        builder.change_object(Change(kind, change.key, present, wanted))
+
+
+def _present(state: State, change: Change[Any]) -> Any:
+    """Return the present spec of a changed object in the form of the audit log, or None."""
+    spec = change.kind.find(state, change.key)
+    return None if spec is None else change.kind.redact(spec)
 
 
 def _undo(

@@ -1,14 +1,15 @@
 """The State as a client sees it that may read only some zones.
 
-A view begins empty and gets what belongs to these zones. So a new field of the State stays hidden until it is added here.
+A view begins empty and gets what belongs to these zones. So a new field of the State stays hidden until it is added here,
+or until its ``Kind`` has a ``view``.
 """
 
 from collections.abc import Callable
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from immutables import Map
-from msgspec.structs import replace
 
+from node.state.all_kinds import KINDS
 from node.state.audit_log import find_entry
 from node.state.state import AuditEntry, AuditLog, Event, State
 from node.zone.name import Name, to_text
@@ -40,14 +41,12 @@ def update_view(view: ZoneView, state: State) -> ZoneView:
         services = Map({fqdn: each for fqdn, each in state.services.items() if each.service.zone in zones})
     if state.leases is not old.leases:
         leases = Map({key: each for key, each in state.leases.items() if key.zone in zones})
-    classes, class_rrsets = view.classes, view.class_rrsets
-    if state.classes is not old.classes:  # records need their names, but their networks may be private
-        classes = Map(
-            {
-                name: replace(each, definition=replace(each.definition, networks=()))
-                for name, each in state.classes.items()
-            }
-        )
+    objects: dict[str, Any] = {}
+    for kind in KINDS.values():
+        if kind.view is not None:
+            is_unchanged = kind.rows(state) is kind.rows(old)
+            objects[kind.table] = kind.rows(view) if is_unchanged else kind.view(kind.rows(state), zones)
+    class_rrsets = view.class_rrsets
     if state.class_rrsets is not old.class_rrsets:
         own = {
             name: tuple(each for each in rrsets if each.zone in zones)
@@ -70,15 +69,14 @@ def update_view(view: ZoneView, state: State) -> ZoneView:
         members=state.members,
         learners=state.learners,
         zones=_select(state.zones, zones),
-        secondary_zones=_select(state.secondary_zones, zones),
         signing=_select(state.signing, zones),
         serial_policies=_select(state.serial_policies, zones),
         services=services,
         leases=leases,
-        classes=classes,
         class_rrsets=class_rrsets,
         events=events,
         events_next=events_next,
+        **objects,
     )
 
 

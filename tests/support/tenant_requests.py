@@ -23,13 +23,16 @@ from node.dns.access import Access
 from node.dns.server.refresher import Refresher
 from node.dns.server.transfer_client import IncomingTransfer
 from node.dns.update import BadUpdate, read_update
-from node.state import plan
-from node.state.class_types import ClientClass, PutClass
+from node.state import plan, secondary_zones
+from node.state.catalogs import CATALOG
+from node.state.class_types import ClientClass
+from node.state.classes import CLASS
 from node.state.command import Command, ExpireLeases, LeasePeriod, PutZone, Seed, ZoneSettings
-from node.state.command_types import ApiToken, PutCatalog, PutToken, SignZone
-from node.state.secondary_types import PutSecondary, SecondaryZone
+from node.state.command_types import ApiToken, SignZone
+from node.state.secondary_types import SecondaryZone
 from node.state.signing import signing_work
 from node.state.state import Accepted, State
+from node.state.tokens import TOKEN
 from node.zone.catalog import Catalog
 from node.zone.grant import grant_from_text
 from node.zone.keys import ALGORITHMS
@@ -212,7 +215,7 @@ class TenantCluster(FakeCluster):
 @cache
 def _first_state() -> State:
     cluster = FakeCluster(now_ms=NOW_MS - 1000 * _DAY_S)
-    commands: list[Command] = [Seed(SEED.members), PutClass(ClientClass("office", ("10.0.0.0/8",)))]
+    commands: list[Command] = [Seed(SEED.members), CLASS.put(ClientClass("office", ("10.0.0.0/8",)))]
     for zone, lines in OTHER_ZONES.items():
         apex = from_text(zone)
         commands.append(PutZone(apex, _SETTINGS, tuple(_read_line(apex, line) for line in lines)))
@@ -222,11 +225,16 @@ def _first_state() -> State:
     commands += [PutZone(from_text(zone), _SETTINGS) for zone in OWN_ZONES[:2]]
     primaries = ("192.0.2.53:53",)
     commands += [
-        PutSecondary(SecondaryZone(from_text(SECONDARY_ZONE), primaries)),
-        PutSecondary(SecondaryZone(from_text(FOLLOWED_CATALOG), primaries, is_catalog=True)),
-        PutCatalog(Catalog(from_text(OWN_CATALOG), ("*",))),
-        PutToken(
-            ApiToken(ACTOR, bytes.fromhex(digest_of(_TOKEN)), tuple(f"write zone={zone}" for zone in OWN_ZONES))
+        secondary_zones.SECONDARY_ZONE.put(SecondaryZone(from_text(SECONDARY_ZONE), primaries)),
+        secondary_zones.SECONDARY_ZONE.put(
+            SecondaryZone(from_text(FOLLOWED_CATALOG), primaries, is_catalog=True)
+        ),
+        CATALOG.put(Catalog(from_text(OWN_CATALOG), ("*",))),
+        TOKEN.put(
+            ApiToken(
+                ACTOR, bytes.fromhex(digest_of(_TOKEN)), tuple(f"write zone={zone}" for zone in OWN_ZONES)
+            ),
+            force=True,
         ),
     ]
     for command in commands:

@@ -19,7 +19,8 @@ from node.api.v1.tokens import has_no_other_way
 from node.api.v1.users import user_rows
 from node.passwords import hash_password, password_problem
 from node.state.command import Command
-from node.state.command_types import DeleteUser, PutUser, RevokeUserTokens
+from node.state.command_types import Delete, PutUser, RevokeUserTokens
+from node.state.users import USER
 
 PATH = "/account"
 
@@ -29,15 +30,15 @@ def get_account(context: ApiContext, request: Request) -> Response:
     """Show the own sessions, and the users."""
     identity, state = request.identity, context.state()
     user = state.users.get(identity.user)
-    sessions = [each for each in user.tokens if not each.token.scopes] if user is not None else []
+    sessions = [each for each in user.tokens if not each.spec.scopes] if user is not None else []
     return render_page(
         "account.html.j2", context, request, part="account", command="qdns user list",
         user=identity.user, scopes=identity.scopes,
         has_password=user is not None and bool(user.password),
         sessions=[
-            {"started_at": format_time(each.at_ms), "ends_at": format_time(each.token.expires_ms)}
+            {"started_at": format_time(each.at_ms), "ends_at": format_time(each.spec.expires_ms)}
             for each in reversed(sessions)
-            if each.token.expires_ms > context.now_ms()
+            if each.spec.expires_ms > context.now_ms()
         ],
         users=user_rows(context) if identity.has_scope("cluster:admin") else [],
     )  # fmt: skip
@@ -58,7 +59,7 @@ def post_account(context: ApiContext, request: Request) -> Reply:
             return Compute(partial(_put_user, context, request), kind="passwords")
         case "delete-user":
             guarded = has_no_other_way(context, request)
-            return _preview(context, request, DeleteUser(sent.get("user", ""), keeps_administrator=guarded))
+            return _preview(context, request, USER.delete(sent.get("user", ""), force=not guarded))
         case action:
             raise Problem("bad_request", f"{action!r} is no action of this page")
 
@@ -97,14 +98,15 @@ def _put_user(context: ApiContext, request: Request) -> Proposal | Response:
     )
 
 
-def _preview(context: ApiContext, request: Request, command: PutUser | DeleteUser) -> Proposal | Response:
-    known = context.state().users.get(command.name)
-    verb = "delete" if isinstance(command, DeleteUser) else "change" if known else "create"
+def _preview(context: ApiContext, request: Request, command: PutUser | Delete) -> Proposal | Response:
+    name = request.form.get("user", "")
+    known = context.state().users.get(name)
+    verb = "delete" if isinstance(command, Delete) else "change" if known else "create"
     before = known.scopes if known else ()
-    after = () if isinstance(command, DeleteUser) else command.scopes or before
+    after = () if isinstance(command, Delete) else command.scopes or before
     return propose_or_preview(
         context, request, Proposal(command, write_response), part="account", next_path=PATH,
-        title=f"{verb.capitalize()} user {command.name}", command=f"qdns user {verb} {quote(command.name)}",
+        title=f"{verb.capitalize()} user {name}", command=f"qdns user {verb} {quote(name)}",
         details=[*(f"-{each}" for each in before if each not in after), *(f"+{each}" for each in after if each not in before)],
         no_undo="The cluster keeps no former passwords and sessions.",
     )  # fmt: skip

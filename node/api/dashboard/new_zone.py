@@ -2,7 +2,7 @@
 
 import json
 from dataclasses import replace
-from typing import Any, cast
+from typing import Any
 
 from starlette.responses import Response
 
@@ -86,7 +86,7 @@ def _plan(context: ApiContext, request: Request, apex: Name) -> tuple[list[Step]
         assert isinstance(proposal, Proposal)
         state = state_after(state, proposal.command, request, context)
         command = proposal.command
-        steps += command.steps if isinstance(command, BatchCommand) else [cast("Step", command)]
+        steps += command.steps if isinstance(command, BatchCommand) else [command]
     if check and not state.services[read_name(f"www.{plain(apex)}")].service.endpoints:
         raise invalid_body([("/endpoints", "enter the addresses of www")])
     return steps, state

@@ -24,6 +24,7 @@ from node.api.v1.notify import delete_notify, put_notify
 from node.api.v1.push import delete_push, put_push
 from node.api.v1.tsig import delete_tsig, put_tsig, tsig_rows
 from node.state.command_types import SealedKind, purpose
+from node.state.sealed_tables import SEALED_KINDS
 from node.text import split_list
 from node.zone.keys import CannotDecrypt
 
@@ -61,7 +62,7 @@ def _call(context: ApiContext, request: Request, put: Handler, delete: Handler, 
 
 def _decrypt(context: ApiContext, kind: SealedKind, name: str) -> Row:
     """Return the body that made a receiver or TSIG key, with its secrets. Raises ``Problem``."""
-    table = context.state().sealed.get((kind, name))
+    table = SEALED_KINDS[kind].find(context.state(), name)
     if table is None:
         raise Problem("not_found", f"the cluster has no {kind} {name}")
     try:

@@ -117,7 +117,7 @@ def _add_details(context: ApiContext, services: list[Row], status: Row) -> None:
         service["pushes"] = [
             each
             for each in status["pushes"]
-            if each["target"] in state.targets and state.targets[each["target"]].covers(zone)
+            if each["target"] in state.targets and state.targets[each["target"]].spec.covers(zone)
         ]
 
 

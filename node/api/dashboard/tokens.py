@@ -19,7 +19,8 @@ from node.api.request_body import invalid_body
 from node.api.rows import DAY_MS
 from node.api.v1.responses import write_response
 from node.api.v1.tokens import delete_token, has_no_other_way, put_token, token_rows
-from node.state.command_types import AddUserToken, PutToken
+from node.state.command_types import AddUserToken
+from node.state.tokens import TOKEN
 
 SECRET_BYTES = 24
 DAY_S = 86_400
@@ -102,8 +103,6 @@ def _change(context: ApiContext, request: Request, name: str) -> Proposal:
     known = context.state().tokens.get(name)
     if known is None:
         raise Problem("not_found", f"there is no token {name}")
-    token = msgspec.structs.replace(known.token, scopes=read_scopes(request.form))
+    token = msgspec.structs.replace(known.spec, scopes=read_scopes(request.form))
     index = read_numbers(request.form, "index").get("index", known.index)
-    return Proposal(
-        PutToken(token, index, keeps_administrator=has_no_other_way(context, request)), write_response
-    )
+    return Proposal(TOKEN.put(token, index, force=not has_no_other_way(context, request)), write_response)

@@ -8,7 +8,6 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from datetime import UTC, datetime
-from typing import cast, get_args
 from uuid import uuid4
 
 import msgspec
@@ -30,15 +29,19 @@ from node.api.rows import Row, definition_row, settings_row, source_definition
 from node.api.v1.catalogs import catalog_definition
 from node.api.v1.responses import write_response
 from node.api.zone_access import identity_on
-from node.health.service import Endpoint, Service
+from node.health.service import Service
 from node.state import backup, snapshot
 from node.state import plan as wire
-from node.state.class_types import ClientClass
-from node.state.command import ENTRY_BYTES_MAX, BatchCommand, Command, Entry, PutService, Step, ZoneSettings
-from node.state.command_types import DeleteSealed, PutCatalog, PutTarget, PutToken, RevokeToken, Target
+from node.state.all_kinds import KINDS
+from node.state.command import ENTRY_BYTES_MAX, BatchCommand, Command, Entry, Step, ZoneSettings
+from node.state.command_types import (
+    Delete,
+    Put,
+    Target,
+)
 from node.state.machine import apply_entry, bad_name, over_budget_hint
 from node.state.plan import Definition, Plan, PlanDifference, TooManyDifferences, make_plan
-from node.state.secondary_types import PutSecondary, SecondaryZone
+from node.state.secondary_types import SecondaryZone
 from node.state.staging import split_steps
 from node.state.state import Accepted, Applied, Refused, State
 from node.state.token_scopes import whole_zones
@@ -77,8 +80,11 @@ def get_backup(context: ApiContext, request: Request) -> Download:
     )
 
 
-_STEPS = tuple(each for each in get_args(Step) if each not in (DeleteSealed, PutToken, RevokeToken))
-"""Not these: some of their changes cannot be undone, so an undo would restore only a part of the batch."""
+def _fits_in_batch(command: Command) -> bool:
+    """Some changes of plain objects cannot be undone, so an undo would restore only a part of the batch."""
+    if isinstance(command, Put | Delete):
+        return command.verb in KINDS[command.kind].in_batch
+    return command.is_step
 
 
 @Route("POST", "/v1/batch", "read", BatchBody, body_bytes_max=ENTRY_BYTES_MAX, is_heavy=True)
@@ -134,9 +140,9 @@ def _step(context: ApiContext, request: Request, operation: Operation) -> Step:
         body=body,
     )
     reply = route.handler(context, alone)
-    if not isinstance(reply, Proposal) or not isinstance(reply.command, _STEPS):
+    if not isinstance(reply, Proposal) or not _fits_in_batch(reply.command):
         raise alone_only
-    return cast("Step", reply.command)
+    return reply.command
 
 
 def state_after(state: State, command: Command, request: Request, context: ApiContext) -> State:
@@ -238,10 +244,10 @@ def _defined_row(value: Definition | None) -> Row | None:
             return source_definition(value)
         case Service():
             return _service_row(value)
-        case Endpoint() | ClientClass():
-            return msgspec.structs.asdict(value)
         case Target():
             return _target_row(value)
+        case _:
+            return msgspec.structs.asdict(value)
 
 
 def _record_row(rrset: RRset) -> Row:
@@ -323,17 +329,8 @@ def _read(request: Request) -> wire.PlanRequest:
         asked = wire.decode(request.body, raise_if_cancelled)
     except wire.BadPlanRequest as error:
         raise Problem("invalid", f"the body cannot be used: {error}") from None
-    for command in (*asked.desired.zones, *_as_steps(asked.desired)):
+    for command in (*asked.desired.zones, *asked.desired.services):
         wrong = bad_name(command)
         if wrong is not None:
             raise Problem("invalid", f"{wrong[:20].hex()} is not a name in its canonical form")
     return asked
-
-
-def _as_steps(desired: wire.DesiredState) -> list[object]:
-    return [
-        *map(PutSecondary, desired.secondary_zones),
-        *map(PutCatalog, desired.catalogs),
-        *map(PutService, desired.services),
-        *map(PutTarget, desired.targets),
-    ]

@@ -19,8 +19,7 @@ from node.api.routes import FLAG, Parameter, Route
 from node.api.rows import Row
 from node.api.schemas import Index
 from node.api.v1.responses import live_object_response, propose_write
-from node.state.catalogs import members_of
-from node.state.command_types import DeleteCatalog, PutCatalog
+from node.state.catalogs import CATALOG, members_of
 from node.state.secondary_lag import SecondaryLag
 from node.state.state import State
 from node.zone import catalog as catalog_zone
@@ -81,14 +80,14 @@ def put_catalog(context: ApiContext, request: Request) -> Proposal:
         tuple(zip(read_each("group", catalog_zone.read_pattern, body.group), body.group.values(), strict=True)),
         read_each("secondaries", parse_server, body.secondaries),
     )
-    return propose_write(context, request, PutCatalog(catalog, force=body.force), partial(_show, name))
+    return propose_write(context, request, CATALOG.put(catalog, force=body.force), partial(_show, name))
 
 
 @Route("DELETE", "/v1/catalogs/{name}", "cluster:admin", query=(Parameter("force", FLAG, "also with members"),))
 def delete_catalog(context: ApiContext, request: Request) -> Proposal:
     """Delete a catalog; its members stay zones of the cluster."""
     name = read_name(request.values["name"])
-    command = DeleteCatalog(name, force=request.query.get("force") == "true")
+    command = CATALOG.delete(name, force=request.query.get("force") == "true")
     return propose_write(context, request, command, partial(_show, name))
 
 
@@ -144,7 +143,7 @@ def _show(name: Name, state: State) -> Row | None:
     members, serial = sorted(map(plain, members_of(state, name))), state.zones[name].serial
     return {
         "name": plain(name),
-        **catalog_definition(known.catalog),
+        **catalog_definition(known.spec),
         "members": members,
         "serial": serial,
         "index": known.index,

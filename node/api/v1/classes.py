@@ -30,11 +30,10 @@ from node.state.class_types import (
     ClassRRset,
     ClassRRsetKey,
     ClientClass,
-    DeleteClass,
     DeleteClassMap,
-    PutClass,
     PutClassMap,
 )
+from node.state.classes import CLASS
 from node.state.command_types import Change, DeleteRRset, PutRRset
 from node.state.state import State
 from node.text import Glob
@@ -125,7 +124,7 @@ def class_rows(state: State) -> list[Row]:
     counts = Counter(each.class_name for each in classes.iter_class_rrsets(state))
     return [
         {
-            **msgspec.structs.asdict(state.classes[name].definition),
+            **msgspec.structs.asdict(state.classes[name].spec),
             "maps": sorted(each.name for each in state.class_maps.values() if name in each.classes),
             "rrsets": counts[name],
             "index": state.classes[name].index,
@@ -164,7 +163,7 @@ def get_class(context: ApiContext, request: Request) -> Response:
 def put_class(context: ApiContext, request: Request) -> Proposal:
     """Create or replace a client class."""
     name, body = request.values["class"], read_model(ClassBody, request)
-    command = PutClass(ClientClass(name, tuple(body.networks), tuple(body.sites)))
+    command = CLASS.put(ClientClass(name, tuple(body.networks), tuple(body.sites)))
     return propose_write(context, request, command, lambda state: _named(class_rows(state), name))
 
 
@@ -172,7 +171,7 @@ def put_class(context: ApiContext, request: Request) -> Proposal:
 def delete_class(context: ApiContext, request: Request) -> Proposal:
     """Delete a client class that has no records and is in no map."""
     name = request.values["class"]
-    return propose_write(context, request, DeleteClass(name), lambda state: _named(class_rows(state), name))
+    return propose_write(context, request, CLASS.delete(name), lambda state: _named(class_rows(state), name))
 
 
 def read_client(text: str) -> str:
@@ -195,7 +194,7 @@ def client_row(state: State, text: str) -> ClientRow:
     match = classes.match_client(state, address)
     return {
         "address": address,
-        "class_name": match.known.definition.name if match.known else None,
+        "class_name": match.known.spec.name if match.known else None,
         "network": match.network,
         "map": match.map or None,
         "text": f"{address} is in {match.describe()}",

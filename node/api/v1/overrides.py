@@ -313,7 +313,7 @@ def post_refresh(context: ApiContext, request: Request) -> Response:
     names = [
         name
         for name in sorted(state.targets)
-        if state.targets[name].covers(known.service.zone) and context.refresh_target(name)
+        if state.targets[name].spec.covers(known.service.zone) and context.refresh_target(name)
     ]
     return json_response({"service": plain(known.service.fqdn), "targets": names}, state.index)
 

@@ -17,7 +17,9 @@ from node.api.routes import Route
 from node.api.rows import Row, push_row, push_rows
 from node.api.v1.responses import live_object_response, propose_write, require_not_in_file
 from node.state.command import BatchCommand
-from node.state.command_types import ControlPush, DeleteTarget, PutSealed, PutTarget, Target
+from node.state.command_types import ControlPush, Target
+from node.state.push_targets import TARGET
+from node.state.sealed_tables import PUSH_TOKEN
 from node.state.state import State
 from node.zone.name import plain
 from node.zone.rrset import RRset, rdata_to_text, type_to_text
@@ -35,7 +37,7 @@ def get_push(context: ApiContext, request: Request) -> Response:
     state, target = context.state(), find_target(context, request)
     progress = next((each for each in context.pushes() if each.target == target.name), None)
     return live_object_response(
-        push_row(state, target, progress), state.target_indexes.get(target.name, 0), state.index
+        push_row(state, target, progress), TARGET.index_of(state, target.name), state.index
     )
 
 
@@ -69,7 +71,7 @@ def put_push(context: ApiContext, request: Request) -> Proposal:
     target, token = context.push_target(
         {"name": name, **{key: each for key, each in body.items() if each is not None}}
     )
-    command = PutTarget(target) if token is None else BatchCommand((PutTarget(target), PutSealed(token)))
+    command = TARGET.put(target) if token is None else BatchCommand((TARGET.put(target), PUSH_TOKEN.put(token)))
     return propose_write(context, request, command, partial(_show, name))
 
 
@@ -77,7 +79,7 @@ def put_push(context: ApiContext, request: Request) -> Proposal:
 def delete_push(context: ApiContext, request: Request) -> Proposal:
     """Delete a push target; its records stay on the server."""
     name = find_target(context, request).name
-    return propose_write(context, request, DeleteTarget(name), partial(_show, name))
+    return propose_write(context, request, TARGET.delete(name), partial(_show, name))
 
 
 @Route("POST", "/v1/push/{name}/pause", "services:write")
@@ -113,14 +115,14 @@ def control_push(
 
 
 def _show(name: str, state: State) -> Row | None:
-    target = state.targets.get(name)
+    target = TARGET.find(state, name)
     return None if target is None else push_row(state, target, None)
 
 
 def find_target(context: ApiContext, request: Request) -> Target:
     """Return the push target that the path names. Raises ``Problem``."""
     name = request.values["name"]
-    target = context.state().targets.get(name)
+    target = TARGET.find(context.state(), name)
     if target is None:
         raise Problem("not_found", f"there is no push target {name}", "qdns push list")
     return target

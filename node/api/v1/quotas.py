@@ -16,8 +16,8 @@ from node.api.request_body import Body, read_model
 from node.api.routes import Route
 from node.api.rows import Row
 from node.api.v1.responses import write_response
-from node.state.quota_types import ALL, LIMIT_MAX, PutQuota, Quota, QuotaKind
-from node.state.quotas import limits_of
+from node.state.quota_types import ALL, LIMIT_MAX, Quota, QuotaKind
+from node.state.quotas import QUOTA, limits_of
 from node.state.state import State
 from node.state.write_rates import client_of
 from node.zone.name import plain
@@ -96,10 +96,10 @@ def _client_name(request: Request) -> str:
 
 def _propose(kind: QuotaKind, name: str, body: Body) -> Proposal:
     limits = sorted((limit, value) for limit, value in asdict(body).items() if value is not None)
-    return Proposal(PutQuota(Quota(kind, name, tuple(limits))), write_response)
+    return Proposal(QUOTA.put(Quota(kind, name, tuple(limits))), write_response)
 
 
 def _row(state: State, kind: QuotaKind, name: str) -> Row:
-    own = state.quotas.get((kind, name), Quota(kind, name))
+    own = QUOTA.find(state, (kind, name)) or Quota(kind, name)
     limits = limits_of(state, kind, name)
     return {"id": f"{kind}s/{name}", "kind": kind, "name": name, "limits": limits, "own": dict(own.limits)}

@@ -12,7 +12,8 @@ from node.api.problem_details import Problem, refusal_problem
 from node.api.request_body import Body, is_unchanged, read_condition
 from node.api.rows import Row
 from node.state.command import BatchCommand, Command
-from node.state.command_types import DeleteSealed, PutSealed, SealedKind
+from node.state.command_types import SealedKind
+from node.state.sealed_tables import SEALED_KINDS
 from node.state.state import Accepted, Refused, State
 
 
@@ -49,13 +50,15 @@ def put_table(context: ApiContext, request: Request, kind: SealedKind, body: Bod
     data = {key: value for key, value in msgspec.to_builtins(body).items() if value is not None}
     table = context.seal(kind, {**data, "name": request.values["name"]})
     require_not_in_file(context, kind, table.name)
-    return propose_write(context, request, PutSealed(table), partial(_show_table, table.key))
+    return propose_write(
+        context, request, SEALED_KINDS[kind].put(table), partial(_show_table, kind, table.name)
+    )
 
 
 def delete_table(context: ApiContext, request: Request, kind: SealedKind, name: str) -> Proposal:
     """Delete a receiver or TSIG key. Raises ``Problem``."""
     require_not_in_file(context, kind, name)
-    return propose_write(context, request, DeleteSealed(kind, name), partial(_show_table, (kind, name)))
+    return propose_write(context, request, SEALED_KINDS[kind].delete(name), partial(_show_table, kind, name))
 
 
 def require_not_in_file(context: ApiContext, kind: SealedKind, name: str) -> None:
@@ -65,9 +68,9 @@ def require_not_in_file(context: ApiContext, kind: SealedKind, name: str) -> Non
         raise Problem("conflict", detail, "change the file on all nodes and reload them")
 
 
-def _show_table(key: tuple[SealedKind, str], state: State) -> Row | None:
-    table = state.sealed.get(key)
-    return None if table is None else {"name": table.name, "text": table.about, "index": table.index}
+def _show_table(kind: SealedKind, name: str, state: State) -> Row | None:
+    stored = SEALED_KINDS[kind].rows(state).get(name)
+    return None if stored is None else {"name": name, "text": stored.spec.about, "index": stored.index}
 
 
 def write_response(_state: State, accepted: Accepted, **more: object) -> Response:

@@ -15,7 +15,8 @@ from node.api.routes import FLAG, Parameter, Route
 from node.api.rows import source_row
 from node.api.v1.catalogs import read_each
 from node.api.v1.responses import propose_write, write_response
-from node.state.secondary_types import PromoteZone, PutSecondary, RequestRefresh, SecondaryZone
+from node.state.secondary_types import PromoteZone, RequestRefresh, SecondaryZone
+from node.state.secondary_zones import SECONDARY_ZONE
 from node.zone.name import plain
 
 
@@ -37,7 +38,9 @@ def put_source(context: ApiContext, request: Request) -> Proposal:
     if body.tsig and key not in {each.name for each in context.tsig_keys()}:
         raise invalid_body([("/tsig", f"there is no TSIG key {key[:80]}; create it: qdns tsig create")])
     primaries = read_each("primaries", partial(parse_server, is_tls=bool(body.tls)), body.primaries)
-    command = PutSecondary(SecondaryZone(name, primaries, key, body.tls, body.is_catalog), replace=body.replace)
+    command = SECONDARY_ZONE.put(
+        SecondaryZone(name, primaries, key, body.tls, body.is_catalog), force=body.replace
+    )
     return propose_write(context, request, command, partial(source_row, name=name))
 
 

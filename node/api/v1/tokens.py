@@ -15,10 +15,10 @@ from node.api.routes import Route
 from node.api.rows import Row, format_day, format_time
 from node.api.sockets import UNIX
 from node.api.v1.responses import live_object_response, propose_write
-from node.state.command_types import ApiToken, PutToken, RevokeToken, RevokeUserTokens
+from node.state.command_types import ApiToken, Delete, RevokeUserTokens
 from node.state.state import State, TokenState
 from node.state.token_scopes import Need, allows
-from node.state.tokens import find_token
+from node.state.tokens import TOKEN, find_token
 
 _ADMIN = Need("cluster:admin")
 
@@ -34,10 +34,10 @@ def token_rows(context: ApiContext) -> list[Row]:
     """Show the cluster's tokens, those of users, then those of this node's configuration."""
     state = context.state()
     of_users = (
-        _row(context, f"{name}/{each.token.name}", each)
+        _row(context, f"{name}/{each.spec.name}", each)
         for name in sorted(state.users)
         for each in state.users[name].tokens
-        if each.token.scopes
+        if each.spec.scopes
     )
     return [
         *(_row(context, name, state.tokens[name]) for name in sorted(state.tokens)),
@@ -64,7 +64,7 @@ def put_token(context: ApiContext, request: Request) -> Proposal:
     token = ApiToken(
         name, bytes.fromhex(body.sha256), tuple(" ".join(each.split()) for each in body.scopes), expires_ms
     )
-    command = PutToken(token, keeps_administrator=has_no_other_way(context, request))
+    command = TOKEN.put(token, force=not has_no_other_way(context, request))
     return propose_write(context, request, command, partial(_show, context, name))
 
 
@@ -72,11 +72,9 @@ def put_token(context: ApiContext, request: Request) -> Proposal:
 def delete_token(context: ApiContext, request: Request) -> Proposal:
     """Revoke a token."""
     name, known = _known(context.state(), request)
-    command: RevokeToken | RevokeUserTokens = RevokeToken(
-        name, keeps_administrator=has_no_other_way(context, request)
-    )
+    command: Delete | RevokeUserTokens = TOKEN.delete(name, force=not has_no_other_way(context, request))
     if "/" in name:
-        command = RevokeUserTokens(name.partition("/")[0], (known.token.name,))
+        command = RevokeUserTokens(name.partition("/")[0], (known.spec.name,))
     return propose_write(context, request, command, partial(_show, context, name))
 
 
@@ -100,7 +98,7 @@ def _show(context: ApiContext, name: str, state: State) -> Row | None:
 
 
 def _row(context: ApiContext, name: str, known: TokenState) -> Row:
-    token = known.token
+    token = known.spec
     return {
         "name": name,
         "scopes": list(token.scopes),

@@ -15,8 +15,9 @@ from node.api.routes import Route
 from node.api.rows import Row, format_time
 from node.api.v1.responses import live_object_response, propose_write
 from node.api.v1.tokens import has_no_other_way
-from node.state.command_types import DeleteUser, PutUser, RevokeUserTokens
+from node.state.command_types import PutUser, RevokeUserTokens
 from node.state.state import State, UserState
+from node.state.users import USER
 
 
 @Route("GET", "/v1/users", "cluster:admin", returns=list[schemas.User])
@@ -54,7 +55,7 @@ def put_user(context: ApiContext, request: Request) -> Proposal:
 def delete_user(context: ApiContext, request: Request) -> Proposal:
     """Delete a user with the sessions and tokens."""
     name = _known(context.state(), request).name
-    command = DeleteUser(name, keeps_administrator=has_no_other_way(context, request))
+    command = USER.delete(name, force=not has_no_other_way(context, request))
     return propose_write(context, request, command, partial(_show, context, name))
 
 
@@ -83,7 +84,7 @@ def _row(context: ApiContext, user: UserState) -> Row:
         "name": user.name,
         "scopes": list(user.scopes),
         "password": bool(user.password),
-        "sessions": sum(not each.token.scopes and each.token.expires_ms > now_ms for each in user.tokens),
+        "sessions": sum(not each.spec.scopes and each.spec.expires_ms > now_ms for each in user.tokens),
         "changed_at": format_time(user.at_ms),
         "changed_by": user.actor,
         "index": user.index,

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator
 from datetime import UTC, datetime
 from itertools import islice
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, BinaryIO
+from typing import TYPE_CHECKING, BinaryIO
 
 import click
 
@@ -27,7 +27,9 @@ from node.cli.times import grouped
 
 if TYPE_CHECKING:
     from node.state.backup import BackupHeader, BackupReader
-    from node.state.snapshot import SnapshotSummary, StateDifference
+    from node.state.comparison import Difference
+    from node.state.snapshot import SnapshotSummary
+    from node.state.state import State
 
 Fetch = Callable[[Callable[[bytes], object]], object]
 """Passes the pieces of a backup to a function. Raises ``Failure``."""
@@ -230,7 +232,6 @@ def _error_printer(session: Session) -> Printer:
 LINES = 100
 TEXT_CHARACTERS_MAX = 160
 _SIGNS = {"added": "+", "removed": "-", "changed": "~"}
-_NOUNS = {"zone": "zones", "rrset": "RRsets", "service": "services", "target": "push targets"}
 
 
 @click.command(cls=Command, example="qdns restore /var/backups/quorumdns/today.qdns --dry-run")
@@ -256,7 +257,7 @@ def restore(session: Session, file: Path, dry_run: bool, lines: int, node: str |
     if not dry_run:
         raise _refusal(file)
     with fetch_temporary(backup_fetch(session, node, stale=stale)) as current:
-        return _compare(session, file, header, set(survey.state.services), current, lines)
+        return _compare(session, file, header, survey.state, current, lines)
 
 
 def _refusal(file: Path) -> Failure:
@@ -273,16 +274,16 @@ def _refusal(file: Path) -> Failure:
 
 
 def _compare(
-    session: Session, file: Path, header: "BackupHeader", services: set[Any], current: BinaryIO, lines: int
+    session: Session, file: Path, header: "BackupHeader", saved: "State", current: BinaryIO, lines: int
 ) -> int:
     from node.state.backup import BackupReader
-    from node.state.snapshot import state_differences
+    from node.state.comparison import compare
 
     running = BackupReader(current)
-    known = services | set(running.survey().state.services)
+    present = running.survey().state
     current.seek(0)
     with open_backup(file) as backup:
-        found = state_differences(BackupReader(current).pieces(), backup.pieces(), known)
+        found = compare(present, saved, BackupReader(current).pieces(), backup.pieces())
         shown = list(islice(found, lines))
         counts: Counter[tuple[str, str]] = Counter((each.kind, each.change) for each in shown)
         counts.update((each.kind, each.change) for each in found)
@@ -298,7 +299,7 @@ def _write(
     file: Path,
     header: "BackupHeader",
     running: "BackupHeader",
-    shown: list["StateDifference"],
+    shown: list["Difference"],
     counts: "Counter[tuple[str, str]]",
 ) -> None:
     out = session.out
@@ -312,7 +313,7 @@ def _write(
     out.line("; ".join(_summaries(counts)) if counts else "no differences")
 
 
-def _values(each: "StateDifference") -> str:
+def _values(each: "Difference") -> str:
     texts = [_cut(text) for text in (each.before, each.after) if text]
     return " -> ".join(texts)
 
@@ -322,29 +323,29 @@ def _cut(text: str) -> str:
 
 
 def _summaries(counts: "Counter[tuple[str, str]]") -> Iterable[str]:
-    from node.state.snapshot import CHANGES, KINDS
+    from node.state.comparison import CHANGES, PLURALS
 
-    for kind in KINDS:
+    for kind in PLURALS:
         parts = [f"{grouped(counts[kind, change])} {change}" for change in CHANGES if counts[kind, change]]
         if parts:
-            yield f"{_NOUNS[kind]}: {', '.join(parts)}"
+            yield f"{PLURALS[kind]}: {', '.join(parts)}"
 
 
 def _document(
     file: Path,
     header: "BackupHeader",
     running: "BackupHeader",
-    shown: list["StateDifference"],
+    shown: list["Difference"],
     counts: "Counter[tuple[str, str]]",
 ) -> dict[str, object]:
     import msgspec
 
-    from node.state.snapshot import CHANGES, KINDS
+    from node.state.comparison import CHANGES, PLURALS
 
     return {
         "backup": {"file": str(file), **_head(header)},
         "cluster": _head(running),
-        "counts": {kind: {change: counts[kind, change] for change in CHANGES} for kind in KINDS},
+        "counts": {kind: {change: counts[kind, change] for change in CHANGES} for kind in PLURALS},
         "differences": [msgspec.to_builtins(each) for each in shown],
         "more": counts.total() - len(shown),
     }

@@ -112,18 +112,7 @@ def request_plan(session: Session, path: str, body: Json | bytes) -> Json:
 def _body(config: "Config", *, prune: bool, agreed: str = "") -> bytes:
     from node.state.plan import DesiredState, encode
 
-    return encode(
-        DesiredState(
-            config.zones,
-            config.services,
-            config.targets,
-            classes=config.classes,
-            catalogs=config.catalogs,
-            secondary_zones=config.secondary_zones,
-        ),
-        prune=prune,
-        plan=agreed,
-    )
+    return encode(DesiredState(config.zones, config.services, config.objects), prune=prune, plan=agreed)
 
 
 def _has_changes(found: Json) -> bool:

@@ -85,7 +85,7 @@ def configured_targets(state: State, name: Name, settings: NotifySettings) -> di
     """Return ``also_notify`` and the secondaries of the zone's catalog. A zone that is unknown or not loaded has none."""
     if name not in state.zones or not is_loaded(state, name):
         return {}
-    catalog = state.catalogs[name].catalog if name in state.catalogs else catalog_of(state, name)
+    catalog = state.catalogs[name].spec if name in state.catalogs else catalog_of(state, name)
     return _read_addresses(settings.also) | _read_addresses(catalog.secondaries if catalog else ())
 
 

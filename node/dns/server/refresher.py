@@ -188,13 +188,13 @@ class Refresher:
 
     def _with_confirmation(self, secondary: SecondaryState) -> SecondaryState:
         """Return a zone with the timers that it will have when the log has its last refresh."""
-        confirmation, due_ms = self._confirmed.get(secondary.source.name, (None, 0))
+        confirmation, due_ms = self._confirmed.get(secondary.spec.name, (None, 0))
         if confirmation is None or not is_news(self._state(), confirmation):
             return secondary
         return replace(secondary, refreshed_ms=confirmation.at_ms, checked_ms=confirmation.at_ms, due_ms=due_ms)
 
     def _due_ms(self, secondary: SecondaryState) -> int:
-        return self._confirmed.get(secondary.source.name, (None, secondary.due_ms))[1]
+        return self._confirmed.get(secondary.spec.name, (None, secondary.due_ms))[1]
 
     def _start_due(self, tasks: asyncio.TaskGroup) -> None:
         """Start the zones that were checked longest ago. A check in the future is from a wrong clock."""
@@ -215,7 +215,7 @@ class Refresher:
         ]
         counts = Counter(primary for primary, _ in self._running.values())
         for known in sorted(map(self._with_confirmation, due), key=lambda each: each.checked_ms):
-            name, primary = known.source.name, known.source.primaries[0]
+            name, primary = known.spec.name, known.spec.primaries[0]
             if (
                 counts[primary] < TRANSFERS_PER_PRIMARY_MAX
                 and len(self._running) < TRANSFERS_MAX
@@ -252,7 +252,7 @@ class Refresher:
         name, known = result.zone, state.secondary_zones[result.zone]
         transfer = await self._ask_primaries(state, known)
         changes, has_news = transfer.iter_changes(), transfer.has_version
-        if known.source.is_catalog:  # members first: a new leader repeats the transfer and finds the rest
+        if known.spec.is_catalog:  # members first: a new leader repeats the transfer and finds the rest
             listed = await asyncio.to_thread(list, changes)
             members, problem = await asyncio.to_thread(_plan_members, state, known, listed)
             for first in range(0, len(members), MEMBERS_PER_ENTRY):
@@ -295,7 +295,7 @@ class Refresher:
     async def _ask_primaries(self, state: State, known: SecondaryState) -> IncomingTransfer:
         """Return the first newer version, or else an answer with our serial. Raises ``TransferFailed``."""
         same, problems = None, []
-        for primary in known.source.primaries:
+        for primary in known.spec.primaries:
             try:
                 transfer = await self._ask(state, known, primary)
             except TransferFailed as error:
@@ -314,7 +314,7 @@ class Refresher:
         return same
 
     async def _ask(self, state: State, known: SecondaryState, primary: str) -> IncomingTransfer:
-        source, zone = known.source, state.zones[known.source.name]
+        source, zone = known.spec, state.zones[known.spec.name]
         key = (
             next((each for name, each in self._keys().items() if plain(name) == source.tsig), None)
             if source.tsig
@@ -338,18 +338,18 @@ class Refresher:
 
 def _client_of(secondary: SecondaryState) -> str:
     """Return the name under which the transfers of a zone have their quota of writes."""
-    return f"primary:{host_of(secondary.source.primaries[0])}"
+    return f"primary:{host_of(secondary.spec.primaries[0])}"
 
 
 def _force_hint(known: SecondaryState) -> str:
-    return f"if that is intended: qdns zone refresh {plain(known.source.name)} --force"
+    return f"if that is intended: qdns zone refresh {plain(known.spec.name)} --force"
 
 
 def _plan_members(
     state: State, known: SecondaryState, changes: list[Change]
 ) -> tuple[list[tuple[Name, bytes]], str]:
     """Return the members of a catalog that change, with their labels, and which are left out. Raises ``TransferFailed``."""
-    zone = state.zones[known.source.name]
+    zone = state.zones[known.spec.name]
     replacements = (
         Replacement(each.name, each.type, None)
         if isinstance(each, DeleteRRset)
@@ -370,7 +370,7 @@ def _plan_members(
     left_out = []
     enclosing = enclosing_names(state, zone.name) if wanted != present else {}
     for name, label in sorted(wanted.items() - present.items()):
-        problem = member_problem(state, known.source, name, enclosing)
+        problem = member_problem(state, known.spec, name, enclosing)
         if problem is None:
             members.append((name, label))
         elif new_owner(zone, label) is None:

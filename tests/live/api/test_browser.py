@@ -21,11 +21,11 @@ from node.state.command_types import (
     ApiToken,
     EndpointKey,
     PutRRset,
-    PutToken,
     ReportPush,
     SetOverrides,
     SignZone,
 )
+from node.state.tokens import TOKEN
 from node.zone.name import from_text
 from node.zone.rrset import make_rrset
 from tests.node.api.conftest import KEYRING, SEED, WWW, ZONE, FakeCluster
@@ -264,7 +264,9 @@ def test_accessibility_of_every_page(cluster: FakeCluster) -> None:
         "records:write zone=example.org name=**.lab.example.org type=A,AAAA",
     )
     for name, scopes in (("admin", ("admin",)), ("ci-of-the-laboratory", (scope, "acme"))):
-        cluster.do(PutToken(ApiToken(name, hashlib.sha256(f"{secret}{name}".encode()).digest(), scopes)))
+        cluster.do(
+            TOKEN.put(ApiToken(name, hashlib.sha256(f"{secret}{name}".encode()).digest(), scopes), force=True)
+        )
     headers = {"Authorization": f"Bearer {secret}admin"}
     errors: list[str] = []
     found: list[str] = []

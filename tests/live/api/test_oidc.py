@@ -9,7 +9,8 @@ import pytest
 
 from node.api.context import OidcSettings
 from node.api.server import ApiServer
-from node.state.command_types import ApiToken, PutToken
+from node.state.command_types import ApiToken
+from node.state.tokens import TOKEN
 from tests.live.api.test_browser import CHROMIUM, page_of, run_in_thread
 from tests.node.api.conftest import SEED, FakeCluster
 from tests.support.ports import free_ports
@@ -45,7 +46,7 @@ def test_log_in() -> None:
     """The session has the scopes of the user's groups; who is in none of them cannot log in."""
     cluster, errors = FakeCluster(), []
     cluster.do(SEED)
-    cluster.do(PutToken(ApiToken("admin", bytes(32), ("admin",))))
+    cluster.do(TOKEN.put(ApiToken("admin", bytes(32), ("admin",))))
     issuer = f"http://localhost:{free_ports(1)[0]}"
     roles = (("groups", "dns*", ("records:write zone=example.org",)),)
     settings = OidcSettings(issuer, "quorumdns", SECRET, "openid profile", "preferred_username", roles)

@@ -11,7 +11,8 @@ import pytest
 from node.push.pusher import Pusher
 from node.push.settings import PusherSettings, TsigSecret
 from node.state.command import ChangeZone, Command
-from node.state.command_types import DeleteRRset, PutRRset, PutTarget
+from node.state.command_types import DeleteRRset, Put, PutRRset
+from node.state.push_targets import TARGET
 from raft.proposal import Committed, Outcome
 from tests.node.push.memory_target import (
     TXT,
@@ -129,7 +130,7 @@ def test_push_of_a_whole_zone(server: NameServer) -> None:
 
     async def main() -> None:
         log = Log(
-            PutTarget(target(records="all", server=server.address, tsig=KEY_NAME)), zones=True, nodes=["ns1"]
+            TARGET.put(target(records="all", server=server.address, tsig=KEY_NAME)), zones=True, nodes=["ns1"]
         )
         pusher = pusher_of(log)
         log.listeners.append(pusher.state_changed)
@@ -148,8 +149,8 @@ def test_push_of_a_whole_zone(server: NameServer) -> None:
 def test_push_of_apex_ns(server: NameServer) -> None:
     """Ours join those of the server, and replace them once we own the name."""
 
-    def put_target(**settings: Any) -> PutTarget:
-        return PutTarget(target(records="all", server=server.address, tsig=KEY_NAME, **settings))
+    def put_target(**settings: Any) -> Put:
+        return TARGET.put(target(records="all", server=server.address, tsig=KEY_NAME, **settings))
 
     async def until_servers_are(*names: str) -> None:
         await until(lambda: server.ask("example.org", "NS") == sorted(names), f"NS are {names}", 30)

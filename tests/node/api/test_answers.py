@@ -14,16 +14,16 @@ from node.api.context import PushChange, TsigKey
 from node.api.routes import ROUTES
 from node.api.v1.classes import RRSET_PATH
 from node.health.flap_damping import FlapLimit
-from node.state.class_types import ChangeClassRRset, ClientClass, PutClass
+from node.state.catalogs import CATALOG
+from node.state.class_types import ChangeClassRRset, ClientClass
+from node.state.classes import CLASS
 from node.state.command import ChangeZone, PutService
 from node.state.command_types import (
     ApiToken,
     EndpointKey,
     HoldPush,
     LeaseRequest,
-    PutCatalog,
     PutRRset,
-    PutToken,
     PutUser,
     ReportPush,
     SealedTable,
@@ -35,6 +35,7 @@ from node.state.notification_progress import ReceiverStatus
 from node.state.plan import DesiredState, encode
 from node.state.secondary_lag import SecondaryLag
 from node.state.state import Receiver
+from node.state.tokens import TOKEN
 from node.zone.catalog import Catalog
 from node.zone.lease import LeaseKey
 from node.zone.name import from_text
@@ -94,14 +95,14 @@ def _full() -> Api:
         ChangeZone(ZONE, (PutRRset(leased), PutRRset(record("a"))), leases=wishes),
         PutService(steady),
         put_map("regions", eu="198.51.100.0/24"),
-        PutClass(ClientClass("office", ("192.0.2.0/24",))),
+        CLASS.put(ClientClass("office", ("192.0.2.0/24",))),
         ChangeClassRRset((ZONE, record("a").name, A, "office"), (PutRRset(record("a")),)),
         SetOverrides((EndpointKey(WWW, "192.0.2.10"),), "drain", NOW_MS + 60_000),
         SetMaintenance(steady.fqdn, True),
         ReportPush("knot", "ns1", 1, ok=False, detail="timed out"),
         HoldPush("knot", "ns1", 1, ZONE, 7, 8),
-        PutToken(ApiToken("admin", b"\x01" * 32, ("admin",))),
-        PutCatalog(Catalog(from_text("catalog.invalid"), ("*",))),
+        TOKEN.put(ApiToken("admin", b"\x01" * 32, ("admin",))),
+        CATALOG.put(Catalog(from_text("catalog.invalid"), ("*",))),
         PutUser("alice", ("read",)),
     ):
         cluster.do(command)

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from node.api.v1 import audit
-from node.state.command_types import PutToken, RevokeToken
+from node.state.command_types import Delete, Put
 from tests.node.api.conftest import Api, FakeCluster
 from tests.node.api.test_dashboard import hidden
 from tests.node.api.test_page import text
@@ -118,7 +118,7 @@ def test_revoked_tokens_stay_revoked(api: Api) -> None:
     index = api.call("DELETE", "/v1/tokens/ci", headers=bearer(ADMIN)).json()["index"]
     refused = api.get(f"/v1/audit/{index}/undo", headers=bearer(ADMIN))
     assert (409, True) == (refused.status_code, "token.revoked cannot be undone" in refused.text)
-    assert {PutToken, RevokeToken} <= {type(entry.command) for entry in api.cluster.entries}
+    assert {Put, Delete} <= {type(entry.command) for entry in api.cluster.entries}
 
 
 def test_verification(api: Api) -> None:

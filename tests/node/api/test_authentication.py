@@ -10,7 +10,8 @@ import pytest
 
 from node.api.authentication import is_local_host, is_loopback
 from node.api.context import ADDRESSES_MAX, ATTEMPTS_MAX, WINDOW_S, LoginAttempts, Token
-from node.state.command_types import ApiToken, PutToken
+from node.state.command_types import ApiToken
+from node.state.tokens import TOKEN
 from tests.node.api.conftest import Api, FakeCluster
 
 SECRET = "qdns_ci_0123456789"
@@ -100,7 +101,7 @@ def test_loopback_is_trusted_while_there_is_no_token(cluster: FakeCluster) -> No
     assert 401 == api.put(PATH, json=BODY).status_code
     api.context = replace(api.context, tokens=())
     assert 200 == api.put(PATH, json=BODY).status_code
-    cluster.do(PutToken(ApiToken("admin", hashlib.sha256(SECRET.encode()).digest(), ("admin",))))
+    cluster.do(TOKEN.put(ApiToken("admin", hashlib.sha256(SECRET.encode()).digest(), ("admin",))))
     assert 401 == api.put(PATH, json=BODY).status_code
     assert 200 == api.put(PATH, json=BODY, headers=bearer()).status_code
 

@@ -8,7 +8,8 @@ from msgspec.structs import replace
 from node.health.service import Check, Endpoint
 from node.probe.permissions import CheckPermissions
 from node.state.command import Command, DeleteEndpoint, DeleteService, PutEndpoint, PutService
-from node.state.command_types import ApiToken, PutToken
+from node.state.command_types import ApiToken
+from node.state.tokens import TOKEN
 from node.zone.name import from_text
 from tests.node.api.conftest import ZONE, Api, FakeCluster, service
 from tests.node.api.test_tokens import bearer, digest_of
@@ -21,7 +22,7 @@ TENANT, ADMIN = bearer("qdns_tenant_1"), bearer("qdns_admin_1")
 @pytest.fixture(name="api")
 def _api(cluster: FakeCluster) -> Api:
     for name, scope in (("admin", "admin"), ("tenant", "write zone=example.org")):
-        cluster.do(PutToken(ApiToken(name, bytes.fromhex(digest_of(f"qdns_{name}_1")), (scope,))))
+        cluster.do(TOKEN.put(ApiToken(name, bytes.fromhex(digest_of(f"qdns_{name}_1")), (scope,)), force=True))
     return Api(cluster, check_refusal=partial(CheckPermissions().refusal, is_limited=True))
 
 

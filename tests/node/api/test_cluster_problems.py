@@ -6,7 +6,8 @@ from node.api.cluster_status import build_status
 from node.api.context import Token
 from node.api.rows import DAY_MS
 from node.api.trust_problems import EXPIRY_DAYS, find_token_problems
-from node.state.command_types import ApiToken, PutToken
+from node.state.command_types import ApiToken
+from node.state.tokens import TOKEN
 from tests.node.api.conftest import NOW_MS, FakeCluster
 
 READER, ADMIN = ("read",), ("admin",)
@@ -33,7 +34,7 @@ def test_last_admin_token_expires(
 ) -> None:
     """The last end that counts is told of, soon enough as a warning; no sentence names a token."""
     for number, (scopes, end_ms) in enumerate(tokens):
-        cluster.do(PutToken(ApiToken(f"secret-{number}", number.to_bytes(32), scopes, end_ms)))
+        cluster.do(TOKEN.put(ApiToken(f"secret-{number}", number.to_bytes(32), scopes, end_ms), force=True))
     file_tokens = [Token("file", "00" * 32, scopes) for scopes in in_file]
     told = list(find_token_problems(cluster.state, file_tokens, NOW_MS))
     assert found == [(each["code"], each["severity"]) for each in told]
@@ -42,7 +43,7 @@ def test_last_admin_token_expires(
 
 def test_status_reports_token_expiry(cluster: FakeCluster) -> None:
     """It stands among the problems of the status, with what to do; the doctor passes these on."""
-    cluster.do(PutToken(ApiToken("boss", b"\x01" * 32, ADMIN, NOW_MS + DAY_MS)))
+    cluster.do(TOKEN.put(ApiToken("boss", b"\x01" * 32, ADMIN, NOW_MS + DAY_MS), force=True))
     (problem,) = [
         each for each in build_status(cluster.context(), {})["problems"] if each["code"] == "administrator_ends"
     ]

@@ -8,10 +8,10 @@ import pytest
 from node.api.cluster_status import build_status, local_row, peer_tokens
 from node.api.context import PeerAnswer
 from node.metrics.counters import ProbeSummary
-from node.state.command_types import DeleteTarget, ReportPush, WithdrawnVote, WithdrawVotes
+from node.state.command_types import ReportPush, WithdrawnVote, WithdrawVotes
 from node.state.node_tags import NodeTags
 from node.state.notification_progress import ReceiverStatus
-from node.state.push_targets import PushProgress
+from node.state.push_targets import TARGET, PushProgress
 from node.state.state import Receiver
 from tests.node.api.conftest import NOW_MS, WWW, Api, FakeCluster, Peer
 
@@ -256,7 +256,7 @@ def test_index_of_a_status_is_that_of_its_content(cluster: FakeCluster) -> None:
     index = cluster.state.index
 
     def apply_entry() -> tuple[ReceiverStatus, ...]:
-        cluster.do(DeleteTarget("knot"))
+        cluster.do(TARGET.delete("knot"))
         return ()
 
     answer = Api(cluster, receivers=apply_entry).get("/v1/status")

@@ -19,9 +19,12 @@ from node.notify.settings import Webhook
 from node.push.settings import PusherSettings, TsigSecret
 from node.state import snapshot
 from node.state.command import encode
-from node.state.command_types import DeleteTarget, PutSealed, PutTarget, SealedTable, Target
+from node.state.command_types import SealedTable, Target
 from node.state.notification_progress import RECEIVERS_MAX, ReceiverStatus
-from node.state.secondary_types import PutSecondary, SecondaryZone
+from node.state.push_targets import TARGET
+from node.state.sealed_tables import RECEIVER, TSIG_KEY
+from node.state.secondary_types import SecondaryZone
+from node.state.secondary_zones import SECONDARY_ZONE
 from node.state.state import Accepted, Refused
 from node.zone.keys import NO_KEYRING, Keyring
 from node.zone.name import from_text
@@ -94,9 +97,9 @@ def test_tsig_key(cluster: FakeCluster) -> None:
         *snapshot.dump(cluster.state),
     ]
     assert not any(secret in each for each in seen for secret in (SECRET.encode(), b"nobody knows"))
-    cluster.do(PutTarget(Target("far", "rfc2136", server="192.0.2.53:53", tsig="Dyn.")))
+    cluster.do(TARGET.put(Target("far", "rfc2136", server="192.0.2.53:53", tsig="Dyn.")))
     assert 409 == api.call("DELETE", "/v1/tsig/dyn").status_code
-    cluster.do(DeleteTarget("far"))
+    cluster.do(TARGET.delete("far"))
     assert 200 == api.call("DELETE", "/v1/tsig/dyn").status_code
     assert ({}, {}) == (second.dns.settings.respond.keys, second.pusher.settings.tsig)
 
@@ -170,11 +173,11 @@ def test_receiver(cluster: FakeCluster) -> None:
 def test_number_of_receivers_is_limited(cluster: FakeCluster) -> None:
     """Else they would push the progress of each other out of the State without end."""
     for number in range(RECEIVERS_MAX):
-        cluster.do(PutSealed(SealedTable("receiver", f"r{number}", b"x")))
-    cluster.do(PutSealed(SealedTable("receiver", "r0", b"y")))
-    assert b"y" == cluster.state.sealed["receiver", "r0"].sealed
-    assert isinstance(cluster.do(PutSealed(SealedTable("receiver", "more", b"x"))), Refused)
-    assert isinstance(cluster.do(PutSealed(SealedTable("tsig", "more", b"x"))), Accepted)
+        cluster.do(RECEIVER.put(SealedTable("receiver", f"r{number}", b"x")))
+    cluster.do(RECEIVER.put(SealedTable("receiver", "r0", b"y")))
+    assert b"y" == cluster.state.sealed_receivers["r0"].spec.sealed
+    assert isinstance(cluster.do(RECEIVER.put(SealedTable("receiver", "more", b"x"))), Refused)
+    assert isinstance(cluster.do(TSIG_KEY.put(SealedTable("tsig", "more", b"x"))), Accepted)
 
 
 def test_push_target(cluster: FakeCluster) -> None:
@@ -191,14 +194,16 @@ def test_push_target(cluster: FakeCluster) -> None:
     assert tokens == node.pusher.settings.tokens
     refused = api.put("/v1/push/far", json={**without_token, "url": "https://evil.test"})
     assert (422, "/token") == (refused.status_code, refused.json()["errors"][0]["pointer"])
-    moved = msgspec.structs.replace(cluster.state.targets["far"], url="https://evil.test")
-    cluster.do(PutTarget(moved))  # as qdns apply does
+    moved = msgspec.structs.replace(cluster.state.targets["far"].spec, url="https://evil.test")
+    cluster.do(TARGET.put(moved))  # as qdns apply does
     assert {} == node.pusher.settings.tokens
     assert ("push", "far") in node.tables.unreadable
     assert not any(b"hidden" in each for each in (*map(encode, cluster.entries), *snapshot.dump(cluster.state)))
     assert 409 == Node(cluster, tokens=tokens).api(cluster).put("/v1/push/far", json=target).status_code
     assert 200 == api.call("DELETE", "/v1/push/far").status_code
-    assert 0 == len(cluster.state.sealed)
+    assert 0 == len(cluster.state.push_tokens) + len(cluster.state.sealed_receivers) + len(
+        cluster.state.tsig_keys
+    )
 
 
 def test_pages(cluster: FakeCluster) -> None:
@@ -245,10 +250,12 @@ def test_pages(cluster: FakeCluster) -> None:
         "zones": "example.org example.net",
     }
     commit(api, "/push", "example.net", **target)
-    assert 2 == len(cluster.state.targets["far"].zones)
+    assert 2 == len(cluster.state.targets["far"].spec.zones)
     for path, name in (("/push", "far"), ("/notify", "ops"), ("/tsig", "xfr")):
         commit(api, path, "Delete", action="delete", name=name)
-    assert 0 == len(cluster.state.sealed)
+    assert 0 == len(cluster.state.push_tokens) + len(cluster.state.sealed_receivers) + len(
+        cluster.state.tsig_keys
+    )
 
 
 @pytest.mark.parametrize(
@@ -282,7 +289,7 @@ def test_former_tsig_keys_are_gone(cluster: FakeCluster) -> None:
     assert 303 == send(api, f"/undo/{api.put('/v1/tsig/dyn', json=KEY).json()['index']}").status_code
     assert {} == node.pusher.settings.tsig
     api.put("/v1/tsig/dyn", json=KEY)
-    sealed = cluster.state.sealed["tsig", "dyn"].sealed
+    sealed = cluster.state.tsig_keys["dyn"].spec.sealed
     commit(api, "/tsig", "removed: transfer", "There is no undo", action="change", name="dyn")
     assert node.pusher.settings.tsig == {"dyn": TsigSecret("hmac-sha256", SECRET)}
     commit(api, "/tsig", "There is no undo", action="delete", name="dyn")
@@ -340,9 +347,9 @@ def test_tsig_key_is_tested_with_its_servers(cluster: FakeCluster, secret: str, 
             ScriptedServer(signed).running() as target,
             ScriptedServer(lambda wire, _: reply(wire)).running() as primary,
         ):
-            cluster.do(PutTarget(Target("far", "rfc2136", target, tsig="Dyn.")))
-            cluster.do(PutTarget(Target("other", "rfc2136", "127.0.0.1:1", tsig="other")))
-            cluster.do(PutSecondary(SecondaryZone(from_text("new.test"), (primary,), "dyn")))
+            cluster.do(TARGET.put(Target("far", "rfc2136", target, tsig="Dyn.")))
+            cluster.do(TARGET.put(Target("other", "rfc2136", "127.0.0.1:1", tsig="other")))
+            cluster.do(SECONDARY_ZONE.put(SecondaryZone(from_text("new.test"), (primary,), "dyn")))
             rows = (await client.post("/v1/tsig/Dyn./test")).json()["servers"]
             assert {target: secret == SECRET, primary: False} == {each["server"]: each["ok"] for each in rows}
             page = (await client.post("/tsig", data=form)).text

@@ -5,7 +5,8 @@ from typing import Any
 import pytest
 
 from node.api.context import ATTEMPTS_MAX
-from node.state.command_types import ApiToken, PutToken, PutUser
+from node.state import tokens
+from node.state.command_types import ApiToken, PutUser
 from tests.node.api.conftest import Api, FakeCluster
 from tests.node.api.test_cluster_tables import Node
 from tests.node.api.test_dashboard import hidden
@@ -17,7 +18,7 @@ TOKEN = {"sha256": "ab" * 32, "scopes": ["admin"]}
 
 @pytest.fixture(name="api")
 def _api(cluster: FakeCluster) -> Api:
-    cluster.do(PutToken(ApiToken("admin", bytes.fromhex(digest_of(ADMIN)), ("admin",))))
+    cluster.do(tokens.TOKEN.put(ApiToken("admin", bytes.fromhex(digest_of(ADMIN)), ("admin",))))
     cluster.do(PutUser("alice", ("admin",), password_hash()))
     return Node(cluster).api(cluster)
 

@@ -122,12 +122,12 @@ def test_token(api: Api) -> None:
     found = re.search(r">(qdns_first_[0-9a-f]{32,})<", page.text)
     assert found is not None
     assert "no-store" == page.headers["cache-control"]
-    assert hashlib.sha256(found[1].encode()).digest() == api.cluster.state.tokens["first"].token.sha256
+    assert hashlib.sha256(found[1].encode()).digest() == api.cluster.state.tokens["first"].spec.sha256
     headers = bearer(found[1])
     form = fields(api.get("/tokens", headers=headers))
     created = form | {"name": "ci", "scopes": "read\nacme", "days": "30", "step": "commit"}
     assert 200 == api.call("POST", "/tokens", data=created, headers=headers).status_code
-    assert ("read", "acme") == api.cluster.state.tokens["ci"].token.scopes
+    assert ("read", "acme") == api.cluster.state.tokens["ci"].spec.scopes
     preview = api.call("POST", "/tokens", data=form | {"name": "ci", "action": "revoke"}, headers=headers)
     assert "ci" in api.cluster.state.tokens
     assert "There is no undo" in preview.text
@@ -171,13 +171,13 @@ def test_undo_of_tokens(api: Api) -> None:
     api.client_address = "unix:root"
     for name in ("first", "ci"):
         send(api, "/tokens", name=name, scopes="admin", step="commit")
-    created, token = api.cluster.state.index, api.cluster.state.tokens["ci"].token
+    created, token = api.cluster.state.index, api.cluster.state.tokens["ci"].spec
     commit(api, "/tokens", "token ci admin -&gt; read", action="change", name="ci", scopes="read")
     commit(api, "/tokens", action="change", name="ci", scopes="acme")
     assert 409 == api.call("POST", f"/v1/audit/{created + 1}/undo", json={}).status_code
     for index in (created + 2, created + 1):
         assert 303 == send(api, f"/undo/{index}").status_code
-    assert token == api.cluster.state.tokens["ci"].token
+    assert token == api.cluster.state.tokens["ci"].spec
     assert 303 == send(api, f"/undo/{created}").status_code
     for index in (created + 1, api.cluster.state.index):
         assert 409 == api.call("POST", f"/v1/audit/{index}/undo", json={}).status_code

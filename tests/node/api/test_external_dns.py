@@ -7,7 +7,8 @@ import pytest
 
 from node.api.context import Token
 from node.state.command import PutZone
-from node.state.secondary_types import PutSecondary, SecondaryZone
+from node.state.secondary_types import SecondaryZone
+from node.state.secondary_zones import SECONDARY_ZONE
 from node.zone.name import from_text
 from tests.node.api.conftest import Api, FakeCluster
 from tests.node.state import conftest as states
@@ -101,7 +102,7 @@ def test_read_only_zones_block_no_others(api: Api, cluster: FakeCluster) -> None
         "signed.test.", "RRSIG", "SOA 13 2 60 20400101000000 20200101000000 1 signed.test. AAAA"
     )
     cluster.do(PutZone(signature.name, states.SETTINGS, (signature,)))
-    cluster.do(PutSecondary(SecondaryZone(from_text("org"), ("127.0.0.1:1",))))
+    cluster.do(SECONDARY_ZONE.put(SecondaryZone(from_text("org"), ("127.0.0.1:1",))))
     apex = rrset("example.org", "A", "192.0.2.1")
     assert ([], 204) == (
         adjust(api, rrset("app.signed.test", "A", "192.0.2.1")),

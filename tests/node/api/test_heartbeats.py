@@ -7,7 +7,8 @@ import msgspec
 
 from node.health.service import Check
 from node.state.command import Member, PutService
-from node.state.command_types import ApiToken, PutToken
+from node.state.command_types import ApiToken
+from node.state.tokens import TOKEN
 from node.zone.name import Name
 from tests.node.api.conftest import WWW, Api, FakeCluster, service
 
@@ -23,7 +24,7 @@ def api(cluster: FakeCluster, *scopes: str, **fields: Any) -> tuple[Api, list[tu
         return address == "192.0.2.1"
 
     digest = hashlib.sha256(SECRET.encode()).digest()
-    cluster.do(PutToken(ApiToken("jobs", digest, scopes)))
+    cluster.do(TOKEN.put(ApiToken("jobs", digest, scopes), force=True))
     definition = service("192.0.2.1", "192.0.2.2", fail_open_percent=0)
     cluster.do(PutService(msgspec.structs.replace(definition, check=Check("push", 0, lease_s=30), **fields)))
     return Api(cluster, record_heartbeat=hear), heard

@@ -12,9 +12,10 @@ from node.dns.lookup import lookup, zone_for
 from node.state import audit_log, classes, deduplication, draft, leases, secondary_zones
 from node.state.class_types import ChangeClassRRset
 from node.state.command import ChangeZone, Command, PutZone, RequestId, StageImport
-from node.state.command_types import LeaseRequest, PutRRset, PutTarget, Target
+from node.state.command_types import LeaseRequest, PutRRset, Target
 from node.state.draft import Draft
-from node.state.secondary_types import PutSecondary, SecondaryZone
+from node.state.push_targets import TARGET
+from node.state.secondary_types import SecondaryZone
 from node.state.secondary_zones import followed_members
 from node.state.state import Accepted, Refused, State
 from node.zone.lease import LeaseKey
@@ -190,14 +191,14 @@ def test_a_service_does_not_block_glue_in_the_zone_above() -> None:
 
 def test_an_administrator_allows_a_member_inside_another_zone() -> None:
     cluster, catalog = TenantCluster(), from_text(FOLLOWED_CATALOG)
-    accept(cluster, PutTarget(Target("knot", "rfc2136", "192.0.2.54:53", (from_text("pushed.example"),))))
+    accept(cluster, TARGET.put(Target("knot", "rfc2136", "192.0.2.54:53", (from_text("pushed.example"),))))
     members = ("partner.corp.test", "pushed.example", "test")
     assert cluster.send(catalog_transfer(*members))
     assert [] == followed_members(cluster.state, catalog)
     problem = cluster.state.secondary_zones[catalog].problem
     assert all(why in problem for why in ("it is inside corp.test", "a push target has it", "it contains"))
-    primaries = cluster.state.secondary_zones[catalog].source.primaries
-    accept(cluster, PutSecondary(SecondaryZone(from_text(members[0]), primaries)))
+    primaries = cluster.state.secondary_zones[catalog].spec.primaries
+    accept(cluster, secondary_zones.SECONDARY_ZONE.put(SecondaryZone(from_text(members[0]), primaries)))
     assert cluster.send(catalog_transfer(*members))
     assert [members[0]] == [plain(name) for name in followed_members(cluster.state, catalog)]
 
@@ -277,7 +278,10 @@ def test_a_catalog_leaves_room_for_other_secondary_zones(monkeypatch: pytest.Mon
     cluster, members = TenantCluster(), [f"z{number}.example" for number in range(59)]
     assert cluster.send(catalog_transfer(*members[:58]))
     assert not cluster.send(catalog_transfer(*members))
-    accept(cluster, PutSecondary(SecondaryZone(from_text("other.example"), ("192.0.2.54:53",))))
+    accept(
+        cluster,
+        secondary_zones.SECONDARY_ZONE.put(SecondaryZone(from_text("other.example"), ("192.0.2.54:53",))),
+    )
 
 
 def test_abandoned_imports_of_a_zone_replace_each_other() -> None:
@@ -301,7 +305,7 @@ def test_a_busy_zone_leaves_the_removed_records_of_others(monkeypatch: pytest.Mo
     """A push target would keep such a record for ever."""
     monkeypatch.setattr(draft, "REMOVED_RECORDS_MAX", 10)
     cluster = TenantCluster()
-    accept(cluster, PutTarget(Target("knot", "rfc2136", "192.0.2.54:53", (CORP, TENANT), records="all")))
+    accept(cluster, TARGET.put(Target("knot", "rfc2136", "192.0.2.54:53", (CORP, TENANT), records="all")))
     accept(cluster, put_records("corp.test", "mail.corp.test", "A", "192.0.2.1"))
     accept(cluster, *(put_records("tenant.test", "a.tenant.test", "TXT", f"t{number}") for number in range(30)))
     removed = cluster.state.deliveries["knot"].removed_records

@@ -15,7 +15,8 @@ from joserfc import jwk, jwt
 from node.api.context import OidcSettings
 from node.api.dashboard.oidc import REQUESTS_MAX, read_user
 from node.api.problem_details import Problem
-from node.state.command_types import ApiToken, PutToken, PutUser
+from node.state.command_types import ApiToken, PutUser
+from node.state.tokens import TOKEN
 from tests.node.api.conftest import Api, FakeCluster
 
 KEY = jwk.ECKey.generate_key("P-256", {"kid": "1"})
@@ -77,7 +78,7 @@ def _provider() -> Iterator[Provider]:
 @pytest.fixture(name="api")
 def _api(cluster: FakeCluster, provider: Provider) -> Api:
     provider.key, provider.header = KEY, {"alg": "ES256", "kid": "1"}
-    cluster.do(PutToken(ApiToken("admin", bytes(32), ("admin",))))
+    cluster.do(TOKEN.put(ApiToken("admin", bytes(32), ("admin",))))
     settings = OidcSettings(provider.issuer, "qdns", "secret", "openid", "preferred_username", ROLES)
     return Api(cluster, oidc=lambda: settings)
 

@@ -11,15 +11,16 @@ import pytest
 
 from node.health.service import Check, Endpoint
 from node.state.command import BatchCommand, ChangeZone, PutService, PutZone
-from node.state.command_types import PutRRset, PutTarget, Target
+from node.state.command_types import PutRRset, Target
 from node.state.plan import DesiredState, encode
+from node.state.push_targets import TARGET
 from node.zone.name import from_text
 from tests.node.api.conftest import SEED, ZONE, Api, FakeCluster
 from tests.node.api.test_tokens import ADMIN, SECRET, bearer, body
 from tests.node.state.test_plan import record
 
 GOLDEN = Path(__file__).parent.parent.parent / "golden" / "plan-v1.json"
-FILE = DesiredState(SEED.zones, SEED.services, SEED.targets)
+FILE = DesiredState(SEED.zones, SEED.services, SEED.objects)
 WIDER = msgspec.structs.replace(FILE, zones=(msgspec.structs.replace(SEED.zones[0], rrsets=(record("a"),)),))
 
 
@@ -62,7 +63,7 @@ def test_every_kind_of_change(api: Api) -> None:
         ChangeZone(ZONE, (PutRRset(record("b")), PutRRset(record("old", 16, '"x"')))),
         PutZone(other, settings),
         PutService(gone),
-        PutTarget(Target("gone", "powerdns", url="https://pdns.test", token="pdns")),
+        TARGET.put(Target("gone", "powerdns", url="https://pdns.test", token="pdns")),
     ):
         api.cluster.do(command)
     first, second = SEED.services[0].endpoints[:2]
@@ -77,7 +78,7 @@ def test_every_kind_of_change(api: Api) -> None:
     desired = DesiredState(
         (PutZone(ZONE, msgspec.structs.replace(settings, negative_ttl=9), records),),
         (changed, new),
-        (Target("new", "rfc2136", "192.0.2.53:53", (ZONE,), tsig="k"), msgspec.structs.replace(SEED.targets[0], fence=True)),
+        (TARGET.put(Target("new", "rfc2136", "192.0.2.53:53", (ZONE,), tsig="k")), TARGET.put(msgspec.structs.replace(TARGET.decode_spec(SEED.objects[0].spec), fence=True))),
     )  # fmt: skip
     found = {
         "plan": post(api, "/v1/plan", desired).json()["changes"],
@@ -113,7 +114,9 @@ def test_a_large_change_takes_effect_with_the_last_entry(api: Api) -> None:
         PutZone(new, settings, tuple(record(f"r{number}.new.test.") for number in range(count))),
     )
     desired = DesiredState(
-        (*SEED.zones, *zones), SEED.services, (*SEED.targets, Target("new", "rfc2136", "192.0.2.53:53"))
+        (*SEED.zones, *zones),
+        SEED.services,
+        (*SEED.objects, TARGET.put(Target("new", "rfc2136", "192.0.2.53:53"))),
     )
     first = len(api.cluster.entries)
     assert 200 == post(api, "/v1/apply", desired).status_code

@@ -4,7 +4,8 @@ import pytest
 
 from node.api.context import PushChange
 from node.api.problem_details import Problem
-from node.state.command_types import PutTarget, Target
+from node.state.command_types import Target
+from node.state.push_targets import TARGET
 from node.zone.rrset import RRset
 from tests.node.api.conftest import WWW, ZONE, Api
 
@@ -13,7 +14,7 @@ HELD = RRset(WWW, 1, 60, (b"\xc0\x00\x02\x01",))
 
 @pytest.fixture
 def far(cluster):
-    cluster.do(PutTarget(Target("far", "rfc2136", "192.0.2.53:53", (ZONE,), fence=True)))
+    cluster.do(TARGET.put(Target("far", "rfc2136", "192.0.2.53:53", (ZONE,), fence=True)))
     return cluster
 
 
@@ -65,7 +66,7 @@ def test_diff_says_what_is_left_out(cluster, apex_ns: bool, note: str) -> None:
     async def diff(_name: str) -> tuple[()]:
         return ()
 
-    cluster.do(PutTarget(Target("far", "rfc2136", "192.0.2.53:53", (ZONE,), "all", apex_ns=apex_ns)))
+    cluster.do(TARGET.put(Target("far", "rfc2136", "192.0.2.53:53", (ZONE,), "all", apex_ns=apex_ns)))
     api = Api(cluster, push_diff=diff)
     assert note in api.get("/v1/push/far/diff").json()["note"]
     assert note in api.get("/push/far/diff").text

@@ -7,7 +7,8 @@ import pytest
 
 from node.api.routes import ROUTES
 from node.state.command import ChangeZone, PutService, PutZone
-from node.state.command_types import EndpointKey, PutRRset, PutTarget, SetOverrides, Target
+from node.state.command_types import EndpointKey, PutRRset, SetOverrides, Target
+from node.state.push_targets import TARGET
 from node.zone.name import from_text
 from tests.node.api.conftest import SEED, SETTINGS, ZONE, Api, FakeCluster, service
 from tests.node.api.test_answers import filled
@@ -27,7 +28,7 @@ def _api() -> Api:
         PutService(service("192.0.2.20", fqdn=EMPTY)),
         ChangeZone(ZONE, (PutRRset(record("on")), PutRRset(off))),
         SetOverrides((EndpointKey(EMPTY, "192.0.2.20"),), "drain", allow_empty=True),
-        PutTarget(Target("pdns", "powerdns", url="https://pdns.test")),
+        TARGET.put(Target("pdns", "powerdns", url="https://pdns.test")),
     ):
         cluster.do(command)
     cluster.vote("192.0.2.11", False)

@@ -7,8 +7,10 @@ from typing import Any
 import httpx
 import pytest
 
-from node.state.command_types import ApiToken, PutToken
-from node.state.quota_types import PutQuota, Quota
+from node.state.command_types import ApiToken
+from node.state.quota_types import Quota
+from node.state.quotas import QUOTA
+from node.state.tokens import TOKEN
 from tests.node.api.conftest import ZONE, Api
 
 RRSET = "/v1/zones/example.org/rrsets/a.example.org/TXT"
@@ -46,7 +48,9 @@ def _tokens(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.api.dispatch.time", SimpleNamespace(monotonic=lambda: 0.0))
     for name, scope in (("admin", "admin"), ("tenant", "records:write zone=example.org")):
         api.cluster.do(
-            PutToken(ApiToken(name, hashlib.sha256(f"secret-of-{name}".encode()).digest(), (scope,)))
+            TOKEN.put(
+                ApiToken(name, hashlib.sha256(f"secret-of-{name}".encode()).digest(), (scope,)), force=True
+            )
         )
 
 
@@ -75,7 +79,7 @@ def send_many(api: Api, name: str, method: str, path: str, options: dict[str, An
 
 @pytest.mark.parametrize(("method", "path", "options"), WRITES)
 def test_write_rate(api: Api, method: str, path: str, options: dict[str, Any]) -> None:
-    api.cluster.do(PutQuota(Quota("client", "*", (("writes_per_s", 1),))))
+    api.cluster.do(QUOTA.put(Quota("client", "*", (("writes_per_s", 1),))))
     responses = send_many(api, "tenant", method, path, options)
     assert all(response.is_success for response in responses[:9])
     status = 503 if "external-dns" in path else 429
@@ -85,7 +89,7 @@ def test_write_rate(api: Api, method: str, path: str, options: dict[str, Any]) -
 
 
 def test_large_write_succeeds_and_the_next_waits(api: Api) -> None:
-    api.cluster.do(PutQuota(Quota("client", "tenant", (("writes_per_s", 1),))))
+    api.cluster.do(QUOTA.put(Quota("client", "tenant", (("writes_per_s", 1),))))
     responses = send_many(api, "tenant", "PUT", FILE, {"content": f"{HEAD}$GENERATE 1-1500 h$ A 192.0.2.1\n"})
     assert [200, 429] == [response.status_code for response in responses[:2]]
 
@@ -100,6 +104,6 @@ def test_large_write_succeeds_and_the_next_waits(api: Api) -> None:
 def test_generate_is_refused_before_it_is_expanded(api: Api, name: str, text: str) -> None:
     """The records are invalid, which nobody finds out."""
     if name == "admin":
-        api.cluster.do(PutQuota(Quota("zone", "example.org", (("records", 999_999),))))
+        api.cluster.do(QUOTA.put(Quota("zone", "example.org", (("records", 999_999),))))
     refused = api.put(FILE, content=HEAD + "$GENERATE 1-1000000 h$ A nonsense\n", headers=token(name))
     assert (403, True) == (refused.status_code, text in refused.text)

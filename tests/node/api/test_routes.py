@@ -9,8 +9,9 @@ import pytest
 from node.api.http_types import SAFE_METHODS, Proposal
 from node.api.routes import ROUTES
 from node.state.command import ChangeZone, DeleteZone, RecordRefusal
-from node.state.command_types import ApiToken, DeleteRRset, PutToken
+from node.state.command_types import ApiToken, DeleteRRset
 from node.state.state import State
+from node.state.tokens import TOKEN
 from node.zone.name import from_text
 from raft.proposal import NotCommitted, Unknown
 from tests.node.api.conftest import ZONE, Api, FakeCluster
@@ -249,7 +250,7 @@ def test_makes_entry_matches_handler() -> None:
 )
 def test_no_entry_for_refused_actions(cluster: FakeCluster, scope: str, path: str) -> None:
     """With a key, too, a request that changes nothing leaves nothing in the log."""
-    cluster.do(PutToken(ApiToken("ci", hashlib.sha256(b"secret").digest(), (scope,))))
+    cluster.do(TOKEN.put(ApiToken("ci", hashlib.sha256(b"secret").digest(), (scope,)), force=True))
     before = cluster.state.index
     headers = {**KEY, "Authorization": "Bearer secret"}
     assert Api(cluster).call("POST", path, json={}, headers=headers).status_code in (403, 404, 422)
@@ -259,7 +260,7 @@ def test_no_entry_for_refused_actions(cluster: FakeCluster, scope: str, path: st
 @pytest.mark.parametrize(("scope", "entries"), [("read", 0), ("records:write", 1)])
 def test_no_entry_for_refused_readers(cluster: FakeCluster, scope: str, entries: int) -> None:
     """A refusal is kept with its key only for those who could have written."""
-    cluster.do(PutToken(ApiToken("ci", hashlib.sha256(b"secret").digest(), (scope,))))
+    cluster.do(TOKEN.put(ApiToken("ci", hashlib.sha256(b"secret").digest(), (scope,)), force=True))
     before = cluster.state.index
     headers = {**KEY, "Authorization": "Bearer secret"}
     batch = {"operations": [{"method": "DELETE", "path": "/v1/nothing"}]}

@@ -20,7 +20,8 @@ from node.api.context import Token
 from node.api.server import ApiServer
 from node.api.sockets import ApiError, ApiSettings
 from node.state.command import CastVotes, Command, DeleteEndpoint, HealthVote, Member, PutService, PutZone
-from node.state.command_types import ApiToken, PutToken, RevokeToken
+from node.state.command_types import ApiToken
+from node.state.tokens import TOKEN
 from node.zone.name import from_text
 from node.zone.rrset import TXT, make_rrset
 from raft.proposal import Outcome
@@ -298,15 +299,15 @@ def test_stream(cluster: FakeCluster) -> None:
 def test_revoked_token_ends_stream_and_waits(cluster: FakeCluster, ends: str) -> None:
     """Nothing is told any more to whoever showed a token that is no longer good."""
     digest = hashlib.sha256(b"secret").digest()
-    cluster.do(PutToken(ApiToken("ci", digest, ("read",), cluster.now_ms + 60_000)))
-    cluster.do(PutToken(ApiToken("admin", bytes(32), ("admin",))))
+    cluster.do(TOKEN.put(ApiToken("ci", digest, ("read",), cluster.now_ms + 60_000), force=True))
+    cluster.do(TOKEN.put(ApiToken("admin", bytes(32), ("admin",))))
     headers = {"Authorization": "Bearer secret"}
 
     def end() -> None:
         if ends == "taken back":
-            cluster.do(RevokeToken("ci"))
+            cluster.do(TOKEN.delete("ci"))
         elif ends == "made less":
-            cluster.do(PutToken(ApiToken("ci", digest, ("heartbeat",))))
+            cluster.do(TOKEN.put(ApiToken("ci", digest, ("heartbeat",)), force=True))
         else:
             cluster.now_ms += 60_000
         cluster.do(DeleteEndpoint(WWW, "192.0.2.10"))

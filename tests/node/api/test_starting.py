@@ -5,8 +5,9 @@ from typing import Any
 
 import pytest
 
-from node.state.command_types import ApiToken, PutToken, RevokeToken
+from node.state.command_types import ApiToken
 from node.state.state import State
+from node.state.tokens import TOKEN
 from raft.proposal import NotCommitted, Outcome
 from tests.node.api.conftest import Api, FakeCluster
 from tests.node.api.test_tokens import ADMIN, SECRET, bearer, body, digest_of
@@ -68,8 +69,8 @@ def test_status_and_linearizable_reads(early: Api) -> None:
     assert 404 == early.get("/v1/nothing").status_code
 
 
-ADMINISTRATOR = PutToken(ApiToken("admin", bytes.fromhex(digest_of(ADMIN)), ("admin",)))
-NARROW = PutToken(ApiToken("ci", bytes.fromhex(digest_of(SECRET)), ("records:write",)))
+ADMINISTRATOR = TOKEN.put(ApiToken("admin", bytes.fromhex(digest_of(ADMIN)), ("admin",)))
+NARROW = TOKEN.put(ApiToken("ci", bytes.fromhex(digest_of(SECRET)), ("records:write",)), force=True)
 RECORD = "/v1/zones/example.org/rrsets/a.example.org/A"
 BODY = {"rdatas": ["192.0.2.1"]}
 
@@ -132,9 +133,9 @@ def test_revoked_token_on_node_that_was_away(
     """A token that was taken back meanwhile brings nothing into the log, one that is still good does."""
     for command in (ADMINISTRATOR, NARROW):
         cluster.do(command)
-    away = Behind(cluster, RevokeToken("ci"), **replica)
+    away = Behind(cluster, TOKEN.delete("ci"), **replica)
     refused = away.api.call(method, path, json=given, headers=bearer(SECRET))
-    assert (401, RevokeToken("ci")) == (refused.status_code, cluster.entries[-1].command)
+    assert (401, TOKEN.delete("ci")) == (refused.status_code, cluster.entries[-1].command)
     cluster.replica = replace(cluster.replica, **replica)
     assert 200 == away.api.call(method, path, json=given, headers=bearer(ADMIN)).status_code
     assert "admin" == cluster.entries[-1].actor
@@ -146,7 +147,7 @@ def test_new_token_closes_loopback(cluster: FakeCluster, replica: dict[str, Any]
     away = Behind(cluster, ADMINISTRATOR, **replica)
     refused = away.api.call("POST", "/v1/batch", json=BATCH)
     assert (401, ADMINISTRATOR) == (refused.status_code, cluster.entries[-1].command)
-    cluster.do(RevokeToken("admin"))
+    cluster.do(TOKEN.delete("admin"))
     cluster.replica = replace(cluster.replica, **replica)
     assert 200 == away.api.call("POST", "/v1/batch", json=BATCH).status_code
 

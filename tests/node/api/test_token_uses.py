@@ -10,7 +10,8 @@ import pytest
 from node.api.authentication import TokenUses
 from node.api.http_types import Identity
 from node.api.rows import DAY_MS
-from node.state.command_types import ApiToken, PutToken, RecordTokenUses, RevokeToken
+from node.state.command_types import ApiToken, RecordTokenUses
+from node.state.tokens import TOKEN
 from raft.proposal import Unknown
 from tests.node.api.conftest import NOW_MS, Api, FakeCluster
 from tests.node.api.test_page import text
@@ -26,7 +27,7 @@ def _used(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[Fak
     """A cluster with two tokens, whose nodes note a use at once."""
     monkeypatch.setattr("node.api.authentication.TokenUses.__init__.__defaults__", ((0.0, 0.0),))
     for name, secret, scope in (("admin", ADMIN, "admin"), ("ci", SECRET, "read")):
-        cluster.do(PutToken(ApiToken(name, bytes.fromhex(digest_of(secret)), (scope,))))
+        cluster.do(TOKEN.put(ApiToken(name, bytes.fromhex(digest_of(secret)), (scope,)), force=True))
     return cluster
 
 
@@ -105,7 +106,7 @@ def test_recorded_by_other_node(used: FakeCluster) -> None:
         await uses._task
         used.now_ms += DAY_MS
         uses.record(CI)
-        used.do(RevokeToken("ci"))
+        used.do(TOKEN.delete("ci"))
         await uses._task
 
     asyncio.run(go())

@@ -6,7 +6,8 @@ from typing import Any
 import pytest
 
 from node.api.context import Token
-from node.state.command_types import ApiToken, PutToken
+from node.state.command_types import ApiToken
+from node.state.tokens import TOKEN
 from tests.node.api.conftest import Api, FakeCluster
 
 SECRET = "qdns_ci_" + "5" * 64
@@ -31,7 +32,7 @@ def bearer(secret: str) -> dict[str, str]:
 @pytest.fixture(name="kept")
 def _kept(cluster: FakeCluster) -> Api:
     """An API of a cluster that has an administrator's token."""
-    cluster.do(PutToken(ApiToken("admin", bytes.fromhex(digest_of(ADMIN)), ("admin",))))
+    cluster.do(TOKEN.put(ApiToken("admin", bytes.fromhex(digest_of(ADMIN)), ("admin",))))
     return Api(cluster)
 
 
@@ -79,7 +80,7 @@ def test_first_token_is_admin(api: Api) -> None:
     assert 409 == api.put("/v1/tokens/ci", json=body("admin", expires_in_s=60)).status_code
     assert 200 == api.put("/v1/tokens/admin", json=body("admin", secret=ADMIN)).status_code
     assert 401 == api.get("/v1/status").status_code
-    api.cluster.do(PutToken(ApiToken("other", b"\x00" * 32, ("read",))))
+    api.cluster.do(TOKEN.put(ApiToken("other", b"\x00" * 32, ("read",)), force=True))
     refused = api.call("DELETE", "/v1/tokens/admin", headers=bearer(ADMIN))
     assert (409, "conflict") == (refused.status_code, refused.json()["code"])
     api.client_address = "unix:root"

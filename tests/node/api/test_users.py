@@ -14,7 +14,8 @@ from node.api.authorization import require_allowed
 from node.api.context import ATTEMPTS_MAX
 from node.api.problem_details import Problem
 from node.passwords import hash_password
-from node.state.command_types import AddUserToken, ApiToken, PutToken, PutUser
+from node.state.command_types import AddUserToken, ApiToken, PutUser
+from node.state.tokens import TOKEN
 from tests.node.api.conftest import Api, FakeCluster
 from tests.node.api.test_tokens import ADMIN, bearer, digest_of
 
@@ -30,7 +31,7 @@ def password_hash() -> str:
 @pytest.fixture(name="users")
 def _users(cluster: FakeCluster) -> Api:
     """An API of a cluster with an administrator's token and the user alice."""
-    cluster.do(PutToken(ApiToken("admin", bytes.fromhex(digest_of(ADMIN)), ("admin",))))
+    cluster.do(TOKEN.put(ApiToken("admin", bytes.fromhex(digest_of(ADMIN)), ("admin",))))
     cluster.do(PutUser("alice", ("records:write zone=example.org",), password_hash()))
     return Api(cluster)
 

@@ -15,22 +15,23 @@ from node.api.dispatch import Dispatcher
 from node.api.http_types import EventStream, Request
 from node.api.routes import ROUTES, Route, find_route
 from node.api.zone_access import ZONE_PATHS
-from node.state import draft
-from node.state.class_types import ChangeClassRRset, ClientClass, PutClass
+from node.state import draft, tokens
+from node.state.catalogs import CATALOG
+from node.state.class_types import ChangeClassRRset, ClientClass
+from node.state.classes import CLASS
 from node.state.command import BatchCommand, ChangeZone, DeleteService, DeleteZone, PutService, PutZone
 from node.state.command_types import (
     ApiToken,
-    PutCatalog,
     PutRRset,
-    PutTarget,
-    PutToken,
     PutUser,
     SignZone,
     Target,
 )
 from node.state.notification_progress import ReceiverStatus
 from node.state.plan import DesiredState, encode
-from node.state.secondary_types import PutSecondary, SecondaryZone
+from node.state.push_targets import TARGET
+from node.state.secondary_types import SecondaryZone
+from node.state.secondary_zones import SECONDARY_ZONE
 from node.state.staging import ENTRY_RRSETS_MAX
 from node.state.state import Accepted, newest_events
 from node.state.token_scopes import covers
@@ -51,7 +52,7 @@ CHECK = {"check": "tcp://{}:80", "endpoints": ["192.0.2.10"]}
 
 
 def grant(cluster: FakeCluster, *scopes: str) -> None:
-    cluster.do(PutToken(ApiToken("customer", bytes.fromhex(digest_of(TOKEN)), scopes)))
+    cluster.do(tokens.TOKEN.put(ApiToken("customer", bytes.fromhex(digest_of(TOKEN)), scopes), force=True))
 
 
 def record(zone: Name, label: str, address: bytes = bytes((203, 0, 113, 1))) -> ChangeZone:
@@ -73,9 +74,9 @@ def _api(cluster: FakeCluster) -> Api:
         BatchCommand((record(OTHER, "covert-a"), record(ZONE, "a", bytes(4)))),
         BatchCommand((DeleteService(from_text("covert", OTHER)), record(ZONE, "b", bytes(4)))),
         SignZone(unknown, KEYRING.new_key(unknown), NOW_MS // 1000),
-        PutTarget(Target("covert", "rfc2136", "203.0.113.3:53", (ZONE, unknown))),
+        TARGET.put(Target("covert", "rfc2136", "203.0.113.3:53", (ZONE, unknown))),
         PutUser("covert", ("read",)),
-        PutClass(ClientClass("office", ("203.0.113.0/24",))),
+        CLASS.put(ClientClass("office", ("203.0.113.0/24",))),
         ChangeClassRRset((OTHER, from_text("www", OTHER), A, "office"), record(OTHER, "www").changes),
     ):
         assert isinstance(cluster.do(command), Accepted)
@@ -246,14 +247,14 @@ def test_networks_of_classes_stay_hidden(api: Api) -> None:
 
 def test_only_administrators_delete_secondary_zones(api: Api) -> None:
     """Others could create the zone again, and so take it over."""
-    api.cluster.do(PutSecondary(SecondaryZone(from_text("new.test"), ("127.0.0.1:1",))))
+    api.cluster.do(SECONDARY_ZONE.put(SecondaryZone(from_text("new.test"), ("127.0.0.1:1",))))
     for scope, status in (("write zone=new.test", 403), ("admin", 200)):
         grant(api.cluster, scope)
         assert status == api.call("DELETE", "/v1/zones/new.test", headers=OWN).status_code
 
 
 def test_undo_of_a_zone_in_a_catalog(api: Api) -> None:
-    api.cluster.do(PutCatalog(Catalog(from_text("covert.invalid"), ("*",))))
+    api.cluster.do(CATALOG.put(Catalog(from_text("covert.invalid"), ("*",))))
     api.cluster.do(PutZone(from_text("new.test"), SETTINGS))
     grant(api.cluster, "write zone=new.test")
     index = api.call("DELETE", "/v1/zones/new.test", headers=OWN).json()["index"]

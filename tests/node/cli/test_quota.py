@@ -6,8 +6,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.state.command_types import ApiToken, PutToken
-from node.state.quota_types import PutQuota, Quota
+from node.state.command_types import ApiToken
+from node.state.quota_types import Quota
+from node.state.quotas import QUOTA
+from node.state.tokens import TOKEN
 from tests.node.api.conftest import FakeCluster
 from tests.node.cli.conftest import RunCommands
 
@@ -35,8 +37,8 @@ def test_writes_wait_for_the_quota(
     pauses: list[int] = []
     monkeypatch.setattr("node.cli.client.time", SimpleNamespace(sleep=pauses.append))
     monkeypatch.setattr("node.api.dispatch.time", SimpleNamespace(monotonic=lambda: sum(pauses)))
-    cluster.do(PutToken(ApiToken("ci", hashlib.sha256(b"secret").digest(), ("write",))))
-    cluster.do(PutQuota(Quota("client", "ci", (("writes_per_s", 1),))))
+    cluster.do(TOKEN.put(ApiToken("ci", hashlib.sha256(b"secret").digest(), ("write",)), force=True))
+    cluster.do(QUOTA.put(Quota("client", "ci", (("writes_per_s", 1),))))
     (tmp_path / "token").write_text("secret")
     (tmp_path / "token").chmod(0o600)
     (tmp_path / "zone").write_text("@ SOA ns1 host 9 1 1 1 1\n@ NS ns1\nnew A 192.0.2.1\n")

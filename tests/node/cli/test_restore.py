@@ -5,8 +5,12 @@ from pathlib import Path
 
 import pytest
 
+from node.state.class_types import ClientClass
+from node.state.classes import CLASS
 from node.state.command import ChangeZone
-from node.state.command_types import DeleteRRset, PutRRset, PutTarget, Target
+from node.state.command_types import ApiToken, DeleteRRset, PutRRset, PutUser, Target
+from node.state.push_targets import TARGET
+from node.state.tokens import TOKEN
 from node.zone.name import from_text
 from tests.node.cli.conftest import Qdns, Serve, require_golden
 from tests.node.cli.test_backup import backup
@@ -31,7 +35,7 @@ def later_backup() -> bytes:
     cluster.do(ChangeZone(ZONE, (PutRRset(rrset("b", "A", "192.0.2.1")),)))
     cluster.do(ChangeZone(ZONE, (DeleteRRset(from_text("c", ZONE), 1),)))
     cluster.do(ChangeZone(ZONE, (PutRRset(rrset("d", "TXT", "x" * 255, "y" * 255)),)))
-    cluster.do(PutTarget(Target("knot", "rfc2136", "192.0.2.53:53")))
+    cluster.do(TARGET.put(Target("knot", "rfc2136", "192.0.2.53:53")))
     return backup_of(cluster.state)
 
 
@@ -49,6 +53,23 @@ def test_dry_run(qdns: Qdns, serve: Serve, path: Path) -> None:
     assert (12, "") == (result.code, result.err)
     require_golden("restore_dry_run", result.out)
     assert "/v1/backup?consistency=leader" == node.requests[-1].target
+
+
+def test_dry_run_reports_a_class_a_token_and_a_user(qdns: Qdns, serve: Serve, tmp_path: Path) -> None:
+    cluster = seeded()
+    (tmp_path / "prod.qdns").write_bytes(backup_of(cluster.state))
+    cluster.do(CLASS.put(ClientClass("office", ("10.0.0.0/8",))))
+    cluster.do(TOKEN.put(ApiToken("boss", b"\x01" * 32, ("admin",))))
+    cluster.do(PutUser("alice", ("read",)))
+    serve(backup(backup_of(cluster.state)))
+    result = qdns("restore", "prod.qdns", "--dry-run")
+    assert 12 == result.code
+    assert [
+        "- office  1 own network",
+        "- boss  admin",
+        "- alice  read",
+        "classes: 1 removed; tokens: 1 removed; users: 1 removed",
+    ] == result.out.splitlines()[2:]
 
 
 def test_lines_option(qdns: Qdns, serve: Serve, path: Path) -> None:

@@ -227,7 +227,12 @@ def test_secrets_are_read_on_demand(complete):
 def test_seed(complete):
     config, _ = complete
     seed = config.seed()
-    assert (3, 2, 3, 2) == (len(seed.members), len(seed.zones), len(seed.services), len(seed.targets))
+    assert (3, 2, 3, 2) == (
+        len(seed.members),
+        len(seed.zones),
+        len(seed.services),
+        sum(command.kind == "target" for command in seed.objects),
+    )
     assert ("ns1", "10.0.0.1:7300", "https://10.0.0.1:7380", "fra") == (
         seed.members[0].name,
         seed.members[0].raft,

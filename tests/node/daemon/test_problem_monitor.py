@@ -19,7 +19,7 @@ from node.faults import INTERNAL_ERROR_S, Fault, Faults, faults
 from node.notify.notification import Notification
 from node.notify.problems import START_ROUNDS
 from node.notify.settings import NotifierSettings, Receiver, Webhook
-from node.state.command_types import DeleteTarget
+from node.state.push_targets import TARGET
 from node.tasks import log_loop_error, start_task
 from tests.node.api.conftest import SEED, FakeCluster
 from tests.node.api.test_cluster_status import decided, peers
@@ -41,7 +41,7 @@ def _start_without_faults(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 def cluster() -> FakeCluster:
     cluster = FakeCluster()
     cluster.do(SEED)
-    cluster.do(DeleteTarget("knot"))
+    cluster.do(TARGET.delete("knot"))
     return decided(cluster)
 
 

@@ -34,12 +34,12 @@ from node.state.command_types import (
     EndpointKey,
     LeaseRequest,
     PutRRset,
-    PutTarget,
     SetMaintenance,
     SetOverrides,
     Target,
 )
 from node.state.history import HistoryUnavailable
+from node.state.push_targets import TARGET
 from node.state.service_explanation import Explanation
 from node.state.snapshot import dump, load
 from node.state.state import Applied, State
@@ -80,7 +80,7 @@ class Cluster(TimedState):
         self.do(
             ChangeZone(ZONE, (put_rrset("short.example.org", TXT, '"x"'),), leases=(LeaseRequest(key, 90),))
         )
-        self.do(PutTarget(Target("knot", "rfc2136", "192.0.2.53:53", (ZONE,))))
+        self.do(TARGET.put(Target("knot", "rfc2136", "192.0.2.53:53", (ZONE,))))
         check = fields.pop("check", Check("tcp", 80))
         self.do(PutService(Service(WWW, ZONE, check, tuple(map(Endpoint, ADDRESSES)), **fields)))
 

@@ -33,7 +33,8 @@ from node.dns.tsig import Key
 from node.dns.update import BadUpdate, read_update
 from node.state.command import ChangeZone, PutZone
 from node.state.command_types import KeepSignatures, PutRRset, SignZone
-from node.state.quota_types import PutQuota, Quota
+from node.state.quota_types import Quota
+from node.state.quotas import QUOTA
 from node.state.zone_settings import zone_settings
 from node.zone.grant import grant_from_text
 from node.zone.keys import NO_KEYRING, Keyring
@@ -561,7 +562,7 @@ def test_repr_of_key_has_no_secret() -> None:
 
 def test_update_beyond_the_quota_of_the_zone() -> None:
     log = new_log()
-    log.apply(PutQuota(Quota("zone", "example", (("records", 1),))))
+    log.apply(QUOTA.put(Quota("zone", "example", (("records", 1),))))
     rcode, text = send_update(log, lambda u: u.add("new", 60, "A", "192.0.2.9"))
     assert (dns.rcode.REFUSED, True) == (rcode, "its quota is 1; an administrator can raise it" in text)
 
@@ -571,7 +572,7 @@ def test_updates_beyond_the_quota_of_the_key(monkeypatch: pytest.MonkeyPatch) ->
         "node.dns.server.dns_server.time", SimpleNamespace(time=time.time, monotonic=lambda: 0.0)
     )
     log = new_log()
-    log.apply(PutQuota(Quota("client", "tsig:all", (("writes_per_s", 1),))))
+    log.apply(QUOTA.put(Quota("client", "tsig:all", (("writes_per_s", 1),))))
 
     async def run() -> list[int]:
         view = msgspec.structs.replace(log.view(), state=log.state)

@@ -21,9 +21,9 @@ from node.state.command import (
     ZoneSettings,
     encode,
 )
-from node.state.command_types import PutTarget, Target
+from node.state.command_types import Target
 from node.state.machine import apply
-from node.state.push_targets import describe_delivery
+from node.state.push_targets import TARGET, describe_delivery
 from node.state.state import Applied, Delivery, State
 from node.zone.name import Name, from_text
 from node.zone.rrset import RRset, make_rrset, rdata_from_text, type_from_text
@@ -101,7 +101,7 @@ def with_target(*texts: str, **fields: Any) -> Log:
     """Return a log with one service and one target."""
     from node.state.command import PutService
 
-    return Log(PutService(service(*texts)), PutTarget(target(**fields)))
+    return Log(PutService(service(*texts)), TARGET.put(target(**fields)))
 
 
 def replaced_or_raise(delivered: DeliveryResult) -> tuple[Replacement, ...]:

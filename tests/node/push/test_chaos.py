@@ -7,7 +7,7 @@ import pytest
 
 from node.health.service import Endpoint
 from node.state.command import DeleteEndpoint, PutEndpoint, PutService
-from node.state.command_types import PutTarget
+from node.state.push_targets import TARGET
 from node.state.rendezvous import rendezvous_order
 from node.zone.name import Name, from_text
 from node.zone.rrset import make_rrset
@@ -35,7 +35,7 @@ class World:
     def __init__(self, seed: int) -> None:
         self.rng = random.Random(seed)
         texts = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
-        self.log = Log(*(PutService(service(*texts, fqdn=name)) for name in NAMES), PutTarget(target()))
+        self.log = Log(*(PutService(service(*texts, fqdn=name)) for name in NAMES), TARGET.put(target()))
         self.server = MemoryServer()
         self.nodes = PusherNodes(self.log, self.server)
         self.changes = 0

@@ -29,11 +29,10 @@ from node.state.command_types import (
     DeleteRRset,
     EndpointKey,
     PutRRset,
-    PutTarget,
     ReportPush,
     SetOverrides,
 )
-from node.state.push_targets import describe_delivery
+from node.state.push_targets import TARGET, describe_delivery
 from node.state.rendezvous import rendezvous_order
 from node.state.state import Delivery, PushAttempt
 from node.zone.name import from_text, to_text
@@ -56,7 +55,7 @@ from tests.node.push.memory_target import (
 
 
 def desired_of(log: Log, since: int = 0, name: str = "far") -> dict[Any, DesiredRRset]:
-    plans = desired_rrsets(log.state, log.state.targets[name], since)
+    plans = desired_rrsets(log.state, log.state.targets[name].spec, since)
     return {desired.key: desired for plan in plans for desired in plan.rrsets}
 
 
@@ -82,15 +81,15 @@ def test_removed_address_family_is_desired_empty() -> None:
 
 def test_deleted_service_is_desired_empty_until_report() -> None:
     log = with_target("192.0.2.1")
-    log.do(ReportPush("far", "ns1", latest_change_index(log.state, log.state.targets["far"]), True))
+    log.do(ReportPush("far", "ns1", latest_change_index(log.state, log.state.targets["far"].spec), True))
     log.do(DeleteService(WWW))
-    goal = latest_change_index(log.state, log.state.targets["far"])
+    goal = latest_change_index(log.state, log.state.targets["far"].spec)
     assert log.state.index == goal
     assert addresses("192.0.2.1") == desired_of(log)[(WWW, A)].known
     assert () == desired_of(log)[(WWW, A)].rdatas
     log.do(ReportPush("far", "ns1", goal, True))
     assert {} == desired_of(log)
-    assert goal == latest_change_index(log.state, log.state.targets["far"])
+    assert goal == latest_change_index(log.state, log.state.targets["far"].spec)
 
 
 def test_kept_records_of_deleted_service_stay_on_target() -> None:
@@ -103,14 +102,16 @@ def test_kept_records_of_deleted_service_stay_on_target() -> None:
 @pytest.mark.parametrize("own", ["addresses", "name"])
 @pytest.mark.parametrize("records", ["all", "services"])
 def test_kept_records_are_never_removed(records: str, own: str) -> None:
-    service_and_target = PutService(service("192.0.2.1")), PutTarget(target(records=records, ownership=own))
+    service_and_target = PutService(service("192.0.2.1")), TARGET.put(target(records=records, ownership=own))
     log = Log(*service_and_target, zones=True)
     since = log.state.index
     log.do(DeleteService(WWW, keep_records=True))
     present = make_rrset(WWW, A, 5, addresses("192.0.2.1"))
     for desired in (desired_of(log), desired_of(log, since)):
         desired_ = desired.get((WWW, A))
-        assert desired_ is None or replacement(desired_, present, log.state.targets["far"].ownership) is None
+        assert (
+            desired_ is None or replacement(desired_, present, log.state.targets["far"].spec.ownership) is None
+        )
 
 
 def test_recreated_service_knows_former_addresses() -> None:
@@ -129,24 +130,24 @@ def test_zones_of_target() -> None:
 
 def test_unrelated_entries_make_no_new_plan() -> None:
     log = with_target("192.0.2.1")
-    goal = latest_change_index(log.state, log.state.targets["far"])
-    log.do(PutTarget(target("another")), ReportPush("far", "ns2", 1, False, "silent"))
-    assert goal == latest_change_index(log.state, log.state.targets["far"])
+    goal = latest_change_index(log.state, log.state.targets["far"].spec)
+    log.do(TARGET.put(target("another")), ReportPush("far", "ns2", 1, False, "silent"))
+    assert goal == latest_change_index(log.state, log.state.targets["far"].spec)
     log.do(PutEndpoint(WWW, Endpoint("192.0.2.7")))
-    assert log.state.index == latest_change_index(log.state, log.state.targets["far"])
+    assert log.state.index == latest_change_index(log.state, log.state.targets["far"].spec)
 
 
 def test_all_records_except_soa_and_apex_ns() -> None:
-    log = Log(PutTarget(target(records="all")), zones=True)
+    log = Log(TARGET.put(target(records="all")), zones=True)
     log.do(ChangeZone(ZONE, (PutRRset(rrset("mail", "MX", "10 mx.example.net.")),)))
     log.do(ChangeZone(ZONE, (PutRRset(rrset("sub", "NS", "ns.example.net.")),)))
     keys = desired_of(log).keys()
     assert {(from_text("mail", ZONE), 15), (from_text("sub", ZONE), NS)} == keys
     assert (ZONE, SOA) not in keys
-    assert log.state.index == latest_change_index(log.state, log.state.targets["far"])
-    log.do(ReportPush("far", "ns1", latest_change_index(log.state, log.state.targets["far"]), True))
+    assert log.state.index == latest_change_index(log.state, log.state.targets["far"].spec)
+    log.do(ReportPush("far", "ns1", latest_change_index(log.state, log.state.targets["far"].spec), True))
     log.do(ChangeZone(ZONE, (DeleteRRset(from_text("mail", ZONE), 15),)))
-    assert log.state.index == latest_change_index(log.state, log.state.targets["far"])
+    assert log.state.index == latest_change_index(log.state, log.state.targets["far"].spec)
     gone = desired_of(log)[(from_text("mail", ZONE), 15)]
     assert ((), 1) == (gone.rdatas, len(gone.known))
     assert [gone] == [each for each in desired_of(log, log.state.index - 1).values() if not each.rdatas]
@@ -154,7 +155,7 @@ def test_all_records_except_soa_and_apex_ns() -> None:
 
 @pytest.mark.parametrize("apex_ns", [True, False])
 def test_apex_ns_on_request(apex_ns: bool) -> None:
-    log = Log(PutTarget(target(records="all", apex_ns=apex_ns)), zones=True)
+    log = Log(TARGET.put(target(records="all", apex_ns=apex_ns)), zones=True)
     old, new = rrset("@", "NS", "old.example.net."), rrset("@", "NS", "new.example.net.")
     log.do(ChangeZone(ZONE, (PutRRset(old),)))
     log.do(ChangeZone(ZONE, (PutRRset(new),)))
@@ -163,14 +164,14 @@ def test_apex_ns_on_request(apex_ns: bool) -> None:
     if apex_ns:
         assert new.rdatas == desired[ZONE, NS].rdatas
         assert old.rdatas[0] in desired[ZONE, NS].known
-        log.do(PutTarget(target(records="all")))
+        log.do(TARGET.put(target(records="all")))
         assert not desired_of(log)
 
 
 def sync(log: Log) -> dict[Any, RRset]:
     """Apply the desired records to an empty target, and report that."""
     present = apply_desired({}, desired_of(log))
-    log.do(ReportPush("far", "ns1", latest_change_index(log.state, log.state.targets["far"]), True))
+    log.do(ReportPush("far", "ns1", latest_change_index(log.state, log.state.targets["far"].spec), True))
     return present
 
 
@@ -184,7 +185,7 @@ REMOVAL = DeleteRRset(from_text("static1", ZONE), A)
 )
 def test_records_removed_during_outage(removal: tuple[Command, ...]) -> None:
     """Also after more changes than the zone's history has."""
-    log = Log(PutTarget(target(records="all")), zones=True)
+    log = Log(TARGET.put(target(records="all")), zones=True)
     log.do(*step("static", 1), *step("static", 2))
     present = sync(log)
     log.do(*removal)
@@ -196,12 +197,12 @@ def test_records_removed_during_outage(removal: tuple[Command, ...]) -> None:
 
 def test_deleted_zone_stays_on_target() -> None:
     """When the zone is created again, the target loses what the new zone does not have."""
-    log = Log(PutTarget(target(records="all")), zones=True)
+    log = Log(TARGET.put(target(records="all")), zones=True)
     log.do(*step("static", 1), *step("static", 2))
     present = sync(log)
     log.do(DeleteZone(ZONE))
     assert present == apply_desired(present, desired_of(log))
-    log.do(PutTarget(target("another")), PutZone(ZONE, SETTINGS), *step("static", 2))
+    log.do(TARGET.put(target("another")), PutZone(ZONE, SETTINGS), *step("static", 2))
     assert [from_text("static2", ZONE)] == [name for name, _ in apply_desired(present, desired_of(log))]
     sync(log)
     assert () == log.state.deliveries["far"].removed_records
@@ -210,7 +211,7 @@ def test_deleted_zone_stays_on_target() -> None:
 def test_too_many_removed_records_make_target_partial(monkeypatch: pytest.MonkeyPatch) -> None:
     """Until an operator refreshes it."""
     monkeypatch.setattr("node.state.draft.REMOVED_RECORDS_MAX", 4)
-    log = Log(PutTarget(target(records="all")), zones=True)
+    log = Log(TARGET.put(target(records="all")), zones=True)
     for number in range(6):
         log.do(ChangeZone(ZONE, (PutRRset(rrset("busy", "TXT", str(number))),)))
     sync(log)
@@ -223,7 +224,7 @@ def test_too_many_removed_records_make_target_partial(monkeypatch: pytest.Monkey
 def test_import_into_large_zone_makes_target_partial(monkeypatch: pytest.MonkeyPatch) -> None:
     """A comparison would take longer than an election timeout."""
     monkeypatch.setattr("node.state.draft.REMOVED_RECORDS_MAX", 2)
-    log = Log(PutTarget(target(records="all")), zones=True)
+    log = Log(TARGET.put(target(records="all")), zones=True)
     log.do(*step("static", 1), *step("static", 2), *step("static", 3))
     for limit, is_forgotten in ((100, False), (3, True)):
         monkeypatch.setattr("node.state.draft.COMPARED_RRSETS_MAX", limit)
@@ -235,11 +236,11 @@ def test_import_into_large_zone_makes_target_partial(monkeypatch: pytest.MonkeyP
 def test_too_large_zone_is_omitted() -> None:
     import msgspec
 
-    log = Log(PutTarget(target(records="all")), zones=True)
+    log = Log(TARGET.put(target(records="all")), zones=True)
     large = msgspec.structs.replace(log.state.zones[ZONE], rrset_count=100_001)
     state = msgspec.structs.replace(log.state, zones=log.state.zones.set(ZONE, large))
-    assert (ZONE,) == too_large(state, state.targets["far"])
-    assert () == desired_rrsets(state, state.targets["far"])
+    assert (ZONE,) == too_large(state, state.targets["far"].spec)
+    assert () == desired_rrsets(state, state.targets["far"].spec)
 
 
 steps = st.lists(
@@ -250,9 +251,9 @@ steps = st.lists(
 
 @given(before=steps, after=steps, records=st.sampled_from(["services", "all"]))
 def test_incremental_plan_gives_same_records(before: Any, after: Any, records: str) -> None:
-    log = Log(PutService(service("192.0.2.1")), PutTarget(target(records=records)), zones=True)
+    log = Log(PutService(service("192.0.2.1")), TARGET.put(target(records=records)), zones=True)
     apply_steps(log, before)
-    plan = latest_change_index(log.state, log.state.targets["far"])
+    plan = latest_change_index(log.state, log.state.targets["far"].spec)
     present = apply_desired({}, desired_of(log))
     apply_steps(log, after)
     assert apply_desired({}, desired_of(log)) == apply_desired(present, desired_of(log, plan))
@@ -343,4 +344,4 @@ def test_drained_endpoint_is_not_desired() -> None:
     index = log.state.index
     assert addresses("192.0.2.2") == desired_of(log)[(WWW, A)].rdatas
     log.do(SetOverrides((EndpointKey(WWW, "192.0.2.2"),), "up"))
-    assert index == latest_change_index(log.state, log.state.targets["far"])
+    assert index == latest_change_index(log.state, log.state.targets["far"].spec)

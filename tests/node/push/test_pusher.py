@@ -14,8 +14,9 @@ from node.push.errors import PushError
 from node.push.pusher import Pusher
 from node.push.settings import PusherSettings, TsigSecret
 from node.state.command import Command, DeleteService, PutEndpoint, PutService, PutZone
-from node.state.command_types import DeleteTarget, PutTarget, ReportPush
+from node.state.command_types import ReportPush
 from node.state.draft import REMOVED_RECORDS_MAX
+from node.state.push_targets import TARGET
 from node.state.rendezvous import rendezvous_order
 from node.zone.name import from_text
 from raft.proposal import Committed, NotCommitted, Outcome
@@ -331,9 +332,9 @@ def test_lost_report_is_repeated() -> None:
 def test_new_and_deleted_targets() -> None:
     async def scenario(nodes: PusherNodes) -> None:
         await until(nodes.is_synced, "synced")
-        nodes.log.do(PutTarget(target("second")))
+        nodes.log.do(TARGET.put(target("second")))
         await until(lambda: nodes.log.delivered("second") > 0, "the second synced")
-        nodes.log.do(DeleteTarget("far"), DeleteTarget("second"))
+        nodes.log.do(TARGET.delete("far"), TARGET.delete("second"))
         nodes.log.vote("192.0.2.1", up=False)
         await asyncio.sleep(30)
         assert () == nodes.pushers[FIRST].progress()
@@ -355,7 +356,7 @@ def test_new_server_of_target_gets_all_records() -> None:
             ).client_for(node)
         nodes.log.vote("192.0.2.1", up=False)
         await asyncio.sleep(0.005)
-        nodes.log.do(PutTarget(target(server="192.0.2.54:53")))
+        nodes.log.do(TARGET.put(target(server="192.0.2.54:53")))
         assert await until(lambda: other.rdatas() and other.rdatas(SHOP), "filled") < 1
 
     run_pushers(scenario, with_two_services())

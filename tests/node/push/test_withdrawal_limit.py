@@ -7,7 +7,8 @@ import pytest
 
 from node.push.withdrawal_limit import WINDOW_S, Withdrawals
 from node.state.command import DeleteService, PutService
-from node.state.command_types import ControlPush, HoldPush, PutTarget
+from node.state.command_types import ControlPush, HoldPush
+from node.state.push_targets import TARGET
 from node.state.state import Accepted, Delivery, Refused
 from node.zone.name import from_text
 from tests.node.push.memory_target import (
@@ -34,7 +35,7 @@ ADDRESSES = ("192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4")
 class ObservedLog:
     """A log whose state is observed at chosen times."""
 
-    log: Log = field(default_factory=lambda: Log(PutService(service(*ADDRESSES)), PutTarget(target())))
+    log: Log = field(default_factory=lambda: Log(PutService(service(*ADDRESSES)), TARGET.put(target())))
     withdrawals: Withdrawals = field(default_factory=Withdrawals)
 
     def put(self, *addresses: str, at_s: float) -> None:
@@ -89,7 +90,7 @@ def test_withdrawals_after_full_comparison(observed):
 
 
 def test_small_zone_has_no_limit():
-    observed = ObservedLog(Log(PutService(service(*ADDRESSES[:3])), PutTarget(target())))
+    observed = ObservedLog(Log(PutService(service(*ADDRESSES[:3])), TARGET.put(target())))
     observed.withdrawals.observe(observed.log.state, None, 0.0)
     observed.put(at_s=1.0)
     assert None is observed.withdrawals.check_zone(ZONE, 1, 0, 1.0)
@@ -99,7 +100,7 @@ def test_small_zone_has_no_limit():
 
 
 def test_released_hold_is_not_repeated():
-    log = Log(PutService(service(*ADDRESSES)), PutTarget(target()))
+    log = Log(PutService(service(*ADDRESSES)), TARGET.put(target()))
     hold = HoldPush("far", "ns1", log.state.index, ZONE, 3, 4)
     log.do(hold)
     assert log.state.deliveries["far"].held.startswith("3 of 4 service records of example.org.")
@@ -113,7 +114,7 @@ def test_released_hold_is_not_repeated():
 
 
 def test_control_push_events():
-    log = Log(PutTarget(target()))
+    log = Log(TARGET.put(target()))
     before = log.state.events_next
     log.do(ControlPush("far", "pause"), ControlPush("far", "pause"), ControlPush("far", "resume"))
     kinds = [log.state.events[n].kind for n in range(before, log.state.events_next)]
@@ -127,7 +128,7 @@ def test_control_push_events():
 
 def test_mass_withdrawal_waits_for_release():
     async def scenario() -> None:
-        log = Log(PutService(service(*ADDRESSES)), PutTarget(target(withdrawal_percent_max=50)))
+        log = Log(PutService(service(*ADDRESSES)), TARGET.put(target(withdrawal_percent_max=50)))
         server = MemoryServer()
         async with PusherNodes(log, server).running() as team:
             await until(
@@ -148,7 +149,7 @@ def test_mass_withdrawal_waits_for_release():
 
 def test_paused_target():
     async def scenario() -> None:
-        log = Log(PutService(service(*ADDRESSES)), PutTarget(target()))
+        log = Log(PutService(service(*ADDRESSES)), TARGET.put(target()))
         server = MemoryServer()
         async with PusherNodes(log, server).running():
             await until(
@@ -167,7 +168,7 @@ def test_paused_target():
 
 def test_refresh_command():
     async def scenario() -> None:
-        log = Log(PutService(service(*ADDRESSES)), PutTarget(target()))
+        log = Log(PutService(service(*ADDRESSES)), TARGET.put(target()))
         server = MemoryServer()
         async with PusherNodes(log, server).running():
             await until(

@@ -26,12 +26,12 @@ from node.state.command_types import (
     DeleteRRset,
     NotificationOutcome,
     PutRRset,
-    PutTarget,
     ReportNotification,
     ReportPush,
     Target,
 )
 from node.state.machine import apply
+from node.state.push_targets import TARGET
 from node.state.state import Applied, State
 from node.zone.keys import NO_KEYRING, Keyring
 from node.zone.name import Name, from_text
@@ -106,7 +106,7 @@ COMMANDS: st.SearchStrategy[Command] = st.one_of(
     st.builds(ClearVotes, _NODES),
     st.builds(lambda k: PutService(service(*(f"192.0.2.{each}" for each in range(1, k)))), st.integers(1, 4)),
     st.just(DeleteService(WWW)),
-    st.builds(lambda n: PutTarget(Target(n, "rfc2136", "192.0.2.53:53")), st.sampled_from(["t1", "t2"])),
+    st.builds(lambda n: TARGET.put(Target(n, "rfc2136", "192.0.2.53:53")), st.sampled_from(["t1", "t2"])),
     st.builds(
         ReportNotification,
         st.sampled_from(["r1", "r2"]),

@@ -12,15 +12,16 @@ import msgspec
 
 from node.health.service import Check, Endpoint, Part, Service
 from node.state import snapshot
+from node.state.all_kinds import KINDS
+from node.state.catalogs import CATALOG
 from node.state.class_types import (
     ChangeClassRRset,
     ClassMap,
     ClientClass,
-    DeleteClass,
     DeleteClassMap,
-    PutClass,
     PutClassMap,
 )
+from node.state.classes import CLASS
 from node.state.command import (
     FORMAT,
     BatchCommand,
@@ -58,11 +59,7 @@ from node.state.command_types import (
     ApplySchedule,
     ClearOverrides,
     ControlPush,
-    DeleteCatalog,
     DeleteRRset,
-    DeleteSealed,
-    DeleteTarget,
-    DeleteUser,
     EndHolds,
     EndpointKey,
     HoldPush,
@@ -70,11 +67,7 @@ from node.state.command_types import (
     LeaseRequest,
     NoteDs,
     Prerequisite,
-    PutCatalog,
     PutRRset,
-    PutSealed,
-    PutTarget,
-    PutToken,
     PutUser,
     RecordFailure,
     RecordTokenUses,
@@ -82,7 +75,6 @@ from node.state.command_types import (
     ReportNode,
     ReportNotification,
     ReportPush,
-    RevokeToken,
     RevokeUserTokens,
     RollKey,
     SealedTable,
@@ -95,18 +87,23 @@ from node.state.command_types import (
     WithdrawVotes,
 )
 from node.state.machine import apply
-from node.state.quota_types import PutQuota, Quota
+from node.state.push_targets import TARGET
+from node.state.quota_types import Quota
+from node.state.quotas import QUOTA
+from node.state.sealed_tables import PUSH_TOKEN, RECEIVER, TSIG_KEY
 from node.state.secondary_types import (
     Confirmation,
     FinishRefresh,
     FollowCatalog,
     PromoteZone,
-    PutSecondary,
     RequestRefresh,
     SecondaryZone,
     UpdateTimers,
 )
+from node.state.secondary_zones import SECONDARY_ZONE
 from node.state.state import State
+from node.state.tokens import TOKEN
+from node.state.users import USER
 from node.zone.catalog import Catalog
 from node.zone.keys import Keyring
 from node.zone.lease import LeaseKey
@@ -133,14 +130,14 @@ _ZONE_KEY = KEYRING.import_key(ZONE, "Algorithm: 13 (ECDSAP256SHA256)\nPrivateKe
 _MEMBER = Member("ns1", "192.0.2.11:7300", "http://192.0.2.11:7380", "fra")
 
 _CLASSES = (
-    PutClass(ClientClass("office", ("10.0.0.0/8",), ("fra",)), 0),
+    CLASS.put(ClientClass("office", ("10.0.0.0/8",), ("fra",)), 0),
     PutClassMap(
         ClassMap("regions", ("eu",), bytes.fromhex("789c6366800346206602928c0c580000011b0009"), "world.csv"), 0
     ),
     ChangeClassRRset((ZONE, WWW, 1, "office"), (PutRRset(rrset("www", "A", "10.0.0.5")),), 0),
 )
 COMMANDS: tuple[Command, ...] = (
-    Seed((_MEMBER,), (PutZone(ZONE, _SETTINGS, (_RRSET,), 1),), (_SERVICE,), (_TARGET,)),
+    Seed((_MEMBER,), (PutZone(ZONE, _SETTINGS, (_RRSET,), 1),), (_SERVICE,), (TARGET.put(_TARGET),)),
     PutZone(ZONE, _SETTINGS, (_RRSET,), 0),
     DeleteZone(ZONE, 7),
     ChangeZone(
@@ -161,8 +158,8 @@ COMMANDS: tuple[Command, ...] = (
     ClearVotes("ns2"),
     ExpireLeases((LeasePeriod(_KEY, 6),)),
     ReportPush("knot", "ns1", 8, ok=False, detail="timed out"),
-    PutTarget(_TARGET, 9),
-    DeleteTarget("knot", 10),
+    TARGET.put(_TARGET, 9),
+    TARGET.delete("knot", 10),
     SetFormat(1),
     StartRestore("f11e", (_MEMBER,), 1, 65_536, "prod at index 7"),
     RestorePieces("f11e", 3, (b"\x92\xa3end\xa0", b"\x00\xff")),
@@ -178,12 +175,12 @@ COMMANDS: tuple[Command, ...] = (
     HoldPush("knot", "ns1", 9, ZONE, 7, 8),
     SetOverrides((EndpointKey(WWW, "192.0.2.1"),), "down", cleared=(EndpointKey(WWW, "192.0.2.2"),)),
     ReportNotification("ops", "ns1", "failed", 7, "HTTP 503"),
-    PutToken(ApiToken("ci", b"\x01" * 32, ("records:write zone=example.org", "acme"), 5), 9),
-    RevokeToken("ci", 10),
+    TOKEN.put(ApiToken("ci", b"\x01" * 32, ("records:write zone=example.org", "acme"), 5), 9, force=True),
+    TOKEN.delete("ci", 10),
     EndHolds((EndpointKey(WWW, "192.0.2.1"),)),
     BatchCommand((PutZone(ZONE, _SETTINGS), DeleteService(WWW, 2))),
-    PutToken(ApiToken("ci", b"\x01" * 32, ("admin",)), 9, keeps_administrator=True),
-    RevokeToken("ci", 10, keeps_administrator=True),
+    TOKEN.put(ApiToken("ci", b"\x01" * 32, ("admin",)), 9),
+    TOKEN.delete("ci", 10),
     RecordTokenUses(20_000, ("ci", "gone")),
     WithdrawVotes("ns1", (WithdrawnVote(WWW, "192.0.2.1", "not tried for 7 s"),), 5),
     RecordTokenUses(20_000, ("ci",), corrects=True),
@@ -194,26 +191,28 @@ COMMANDS: tuple[Command, ...] = (
     KeepSignatures(ZONE, 1_700_000_000, 7, (WWW,), complete=True, longest_ttl=60, valid_until_s=1_701_000_000),
     ReportPush("knot", "ns1", 8, ok=True, failures=(RecordFailure(ZONE, WWW, 1, "refused", "why"),), failed=1),
     PutUser("alice", ("write",), "hash", if_index=9, keeps_administrator=True),
-    DeleteUser("alice", 10, keeps_administrator=True),
+    USER.delete("alice", 10),
     AddUserToken(
         "alice", ApiToken("0a1b", b"\x01" * 32, (), 5), 9, PutUser("alice", ("read",), subject="issuer 1")
     ),
     RevokeUserTokens("alice", ("0a1b",)),
-    PutSealed(SealedTable("receiver", "ops", b"encrypted", "webhook hooks.example.net", 3), 4),
-    DeleteSealed("tsig", "ns-xfr", 5),
-    PutCatalog(Catalog(WWW, ("*", "!a.*"), (("b.*", "group"),), ("192.0.2.53:53",)), 6, force=True),
-    DeleteCatalog(WWW, 7, force=True),
-    PutSecondary(SecondaryZone(ZONE, ("192.0.2.53:853",), "key", "ns.test", is_catalog=True), 8, replace=True),
+    RECEIVER.put(SealedTable("receiver", "ops", b"encrypted", "webhook hooks.example.net"), 4),
+    TSIG_KEY.delete("ns-xfr", 5),
+    CATALOG.put(Catalog(WWW, ("*", "!a.*"), (("b.*", "group"),), ("192.0.2.53:53",)), 6, force=True),
+    CATALOG.delete(WWW, 7, force=True),
+    SECONDARY_ZONE.put(
+        SecondaryZone(ZONE, ("192.0.2.53:853",), "key", "ns.test", is_catalog=True), 8, force=True
+    ),
     PromoteZone(ZONE, 9),
     RequestRefresh((ZONE,), force=True),
     FinishRefresh(ZONE, 9, 1, 2, (PutRRset(_RRSET),), "id", "why"),
     FollowCatalog(ZONE, 9, 1, (WWW,), (b"label",)),
     *_CLASSES,
     DeleteClassMap("regions", 3),
-    DeleteClass("office", 2),
+    CLASS.delete("office", 2),
     ReportNode("ns3", False, "ns3 is down"),
     UpdateTimers((Confirmation(ZONE, 9, 1, 5_000),), (ZONE,)),
-    PutQuota(Quota("zone", "example.org", (("records", 10),))),
+    QUOTA.put(Quota("zone", "example.org", (("records", 10),))),
 )
 ENTRIES = tuple(
     Entry(command, 1_700_000_000_000 + number, "actor", "reason", RequestId("client", number, b"\x01" * 8, 4))
@@ -246,20 +245,22 @@ HISTORY: tuple[Command, ...] = (
     WithdrawVotes("ns2", (WithdrawnVote(WWW, "192.0.2.2", "not tried for 7 s"),)),
     ClearVotes("ns1"),
     SetOverrides((EndpointKey(WWW, "192.0.2.3"),), "drain"),
-    PutTarget(Target("knot", "rfc2136", "192.0.2.53:53", (ZONE,))),
+    TARGET.put(Target("knot", "rfc2136", "192.0.2.53:53", (ZONE,))),
     ReportPush("knot", "ns1", 4, ok=True),
     DeleteEndpoint(WWW, "192.0.2.3"),
     ReportNotification("ops", "ns1", "started"),
-    PutToken(ApiToken("ci", b"\x01" * 32, ("admin",))),
+    TOKEN.put(ApiToken("ci", b"\x01" * 32, ("admin",))),
     PutUser("alice", ("write",)),
     AddUserToken("alice", ApiToken("0a1b", b"\x02" * 32, (), 5_000)),
     AddUserToken("alice", ApiToken("laptop", b"\x03" * 32, ("read",))),
     SignZone(ZONE, _ZONE_KEY, 1_700_000_000),
-    PutSealed(SealedTable("tsig", "ns-xfr", b"encrypted", "hmac-sha256 transfer")),
+    TSIG_KEY.put(SealedTable("tsig", "ns-xfr", b"encrypted", "hmac-sha256 transfer")),
+    RECEIVER.put(SealedTable("receiver", "ops", b"encrypted", "webhook hooks.example.net")),
+    PUSH_TOKEN.put(SealedTable("push", "knot", b"encrypted")),
     *_CLASSES,
-    PutCatalog(Catalog(from_text("catalog.invalid"), ("*",))),
-    PutSecondary(SecondaryZone(from_text("example.net"), ("192.0.2.53:53",))),
-    PutQuota(Quota("client", "ci", (("writes_per_s", 10),))),
+    CATALOG.put(Catalog(from_text("catalog.invalid"), ("*",))),
+    SECONDARY_ZONE.put(SecondaryZone(from_text("example.net"), ("192.0.2.53:53",))),
+    QUOTA.put(Quota("client", "ci", (("writes_per_s", 10),))),
 )
 """A log that leads to a State with something of everything."""
 
@@ -288,6 +289,8 @@ def command_fields() -> dict[str, list[str]]:
                 visit(each, path)
 
     visit(msgspec.inspect.type_info(Command), "")
+    for kind in KINDS.values():
+        visit(msgspec.inspect.type_info(kind.spec), f"put.{kind.name}")
     return fields_by_name
 
 

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from node.push.desired_rrsets import zones_of
 from node.state import backup, snapshot
 from node.state.audit_log import find_entry
-from node.state.catalogs import members_of
+from node.state.catalogs import CATALOG, members_of
 from node.state.command import (
     BatchCommand,
     ChangeZone,
@@ -20,7 +20,7 @@ from node.state.command import (
     StageImport,
     StartRestore,
 )
-from node.state.command_types import DeleteCatalog, PutCatalog, PutRRset, SignZone, Target
+from node.state.command_types import PutRRset, Row, SignZone, Target
 from node.state.plan import DesiredState, decode, encode, make_plan
 from node.state.secondary_lag import Serial, find_lag
 from node.state.state import Accepted, Refused, State
@@ -66,8 +66,8 @@ _STEPS = st.one_of(
     _ZONES.map(lambda zone: PutZone(zone, SETTINGS)),
     _ZONES.map(lambda zone: ChangeZone(zone, (), create=SETTINGS)),
     _ZONES.map(DeleteZone),
-    st.builds(lambda name, zones: PutCatalog(Catalog(name, zones), force=True), _NAMES, _PATTERNS),
-    _NAMES.map(lambda name: DeleteCatalog(name, force=True)),
+    st.builds(lambda name, zones: CATALOG.put(Catalog(name, zones), force=True), _NAMES, _PATTERNS),
+    _NAMES.map(lambda name: CATALOG.delete(name, force=True)),
 )
 
 
@@ -77,9 +77,7 @@ def test_a_catalog_lists_each_selected_zone_once(entries: list[list[Command]]) -
     for steps in entries:
         state = cluster.do(BatchCommand(tuple(steps))).state
         for name, known in state.catalogs.items():
-            selected = {
-                zone for zone in state.zones if zone not in state.catalogs and known.catalog.selects(zone)
-            }
+            selected = {zone for zone in state.zones if zone not in state.catalogs and known.spec.selects(zone)}
             assert selected == set(members_of(state, name))
             listed = [zone for zone, _ in iter_members(state.zones[name])]
             assert len(listed) == len(set(listed) & set(state.zones))
@@ -87,7 +85,7 @@ def test_a_catalog_lists_each_selected_zone_once(entries: list[list[Command]]) -
 
 def test_a_zone_that_is_created_again_has_another_label(cluster: Cluster) -> None:
     accept(
-        cluster, PutCatalog(ALL), StageImport("id", SHOP, 0, (), create=SETTINGS), CommitImport("id", SHOP, 1)
+        cluster, CATALOG.put(ALL), StageImport("id", SHOP, 0, (), create=SETTINGS), CommitImport("id", SHOP, 1)
     )
     before = members_of(cluster.state, ONE)
     group = cluster.state.zones[ONE].get(from_text(f"group.{before[SHOP].decode()}.zones", ONE), TXT)
@@ -98,9 +96,9 @@ def test_a_zone_that_is_created_again_has_another_label(cluster: Cluster) -> Non
 
 
 def test_a_moved_zone_keeps_its_label(cluster: Cluster) -> None:
-    accept(cluster, PutCatalog(ALL), PutZone(SHOP, SETTINGS))
-    label, rest = members_of(cluster.state, ONE)[SHOP], PutCatalog(Catalog(ONE, ("*", "!shop.*")))
-    accept(cluster, BatchCommand((PutCatalog(Catalog(TWO, ("shop.*",))), rest)))
+    accept(cluster, CATALOG.put(ALL), PutZone(SHOP, SETTINGS))
+    label, rest = members_of(cluster.state, ONE)[SHOP], CATALOG.put(Catalog(ONE, ("*", "!shop.*")))
+    accept(cluster, BatchCommand((CATALOG.put(Catalog(TWO, ("shop.*",))), rest)))
     assert ({SHOP: label}, TWO) == (members_of(cluster.state, TWO), new_owner(cluster.state.zones[ONE], label))
     accept(cluster, rest)
     assert [ZONE] == list(dict(iter_members(cluster.state.zones[ONE])))
@@ -112,40 +110,40 @@ _WRITE = ChangeZone(ONE, (PutRRset(rrset("a.one.invalid.", "TXT", "a")),))
 @pytest.mark.parametrize(
     ("command", "words"),
     [
-        (PutCatalog(Catalog(TWO, ("two.invalid",))), "its own member"),
-        (PutCatalog(Catalog(WWW, ("*",))), "the service www"),
-        (PutCatalog(Catalog(TWO, ("*.org",))), "would be in the catalogs one.invalid and two.invalid"),
-        (PutCatalog(Catalog(ZONE, ("*",))), "is a zone"),
-        (PutCatalog(Catalog(TWO, ("*.net",))), "match no zone"),
-        (PutCatalog(Catalog(ONE, ("*.net",))), "would delete 1 of 1"),
-        (PutCatalog(Catalog(ONE, ("*",), (), ("0.0.0.0:53",))), "IP address"),
-        (DeleteCatalog(ONE), "lists 1 zone"),
+        (CATALOG.put(Catalog(TWO, ("two.invalid",))), "its own member"),
+        (CATALOG.put(Catalog(WWW, ("*",))), "the service www"),
+        (CATALOG.put(Catalog(TWO, ("*.org",))), "would be in the catalogs one.invalid and two.invalid"),
+        (CATALOG.put(Catalog(ZONE, ("*",))), "is a zone"),
+        (CATALOG.put(Catalog(TWO, ("*.net",))), "match no zone"),
+        (CATALOG.put(Catalog(ONE, ("*.net",))), "would delete 1 of 1"),
+        (CATALOG.put(Catalog(ONE, ("*",), (), ("0.0.0.0:53",))), "IP address"),
+        (CATALOG.delete(ONE), "lists 1 zone"),
         (DeleteZone(ONE), "is a catalog"),
         (PutZone(ONE, SETTINGS), "is a catalog"),
         (_WRITE, "is a catalog"),
-        (BatchCommand((PutCatalog(ALL), _WRITE)), "is a catalog"),
+        (BatchCommand((CATALOG.put(ALL), _WRITE)), "is a catalog"),
     ],
 )
 def test_refusals(cluster: Cluster, command: Command, words: str) -> None:
-    accept(cluster, PutCatalog(ALL))
+    accept(cluster, CATALOG.put(ALL))
     assert words in refusal(cluster, command)
 
 
 def test_a_signed_zone_does_not_delegate_a_catalog(cluster: Cluster) -> None:
     cluster.keyring, name = KEYRING, from_text("catalog", ZONE)
-    accept(cluster, SignZone(ZONE, _ZONE_KEY, 1_700_000_000), PutCatalog(Catalog(name, ("*",))))
+    accept(cluster, SignZone(ZONE, _ZONE_KEY, 1_700_000_000), CATALOG.put(Catalog(name, ("*",))))
     assert cluster.state.zones[ZONE].node(name) is None
 
 
 def test_plan_backup_and_undo(cluster: Cluster) -> None:
-    desired = decode(encode(DesiredState(catalogs=(ALL,)))).desired
+    desired = decode(encode(DesiredState(objects=(CATALOG.put(ALL),)))).desired
     accept(cluster, BatchCommand(make_plan(cluster.state, desired).steps))
     assert () == make_plan(cluster.state, desired).steps
     assert DeleteZone(ONE) not in make_plan(cluster.state, desired, prune=True).steps
     for state in (restored(cluster.state), snapshot.load(snapshot.dump(cluster.state))):
-        assert ALL == state.catalogs[ONE].catalog
+        assert ALL == state.catalogs[ONE].spec
         assert list(members_of(cluster.state, ONE).items()) == list(iter_members(state.zones[ONE]))
-    for command in (DeleteCatalog(ONE, force=True), PutZone(SHOP, SETTINGS)):
+    for command in (CATALOG.delete(ONE, force=True), PutZone(SHOP, SETTINGS)):
         accept(cluster, command)
         undo_last(cluster)
         assert [ZONE] == list(members_of(cluster.state, ONE))
@@ -163,7 +161,7 @@ def test_plan_backup_and_undo(cluster: Cluster) -> None:
     ],
 )
 def test_lag(cluster: Cluster, serial: Serial, now_s: int, expected: object) -> None:
-    accept(cluster, PutCatalog(ALL), PutZone(SHOP, SETTINGS))
+    accept(cluster, CATALOG.put(ALL), PutZone(SHOP, SETTINGS))
     cluster.do(ChangeZone(SHOP, (PutRRset(rrset("shop.example.", "TXT", "a")),)), 100_000)
     lag = find_lag(cluster.state, SHOP, "192.0.2.53:53", serial, 1000 * now_s)
     assert expected == (lag.state, lag.behind_s, bool(lag.warning))
@@ -171,6 +169,6 @@ def test_lag(cluster: Cluster, serial: Serial, now_s: int, expected: object) -> 
 
 def test_push_targets_get_no_catalog() -> None:
     cluster, target = seeded(), Target("all", "rfc2136", "127.0.0.1:1", records="all")
-    cluster.state = replace(cluster.state, targets=cluster.state.targets.set(target.name, target))
-    accept(cluster, PutCatalog(ALL), PutZone(SHOP, SETTINGS), DeleteZone(SHOP))
+    cluster.state = replace(cluster.state, targets=cluster.state.targets.set(target.name, Row(target, 1)))
+    accept(cluster, CATALOG.put(ALL), PutZone(SHOP, SETTINGS), DeleteZone(SHOP))
     assert {ZONE} == {ZONE, ONE} & set(zones_of(cluster.state, target))

@@ -8,8 +8,8 @@ import pytest
 from node.health.service import Check, Endpoint, Service
 from node.state import snapshot
 from node.state.audit_log import find_entry
-from node.state.class_types import ChangeClassRRset, ClassMap, ClientClass, DeleteClass, PutClass, PutClassMap
-from node.state.classes import iter_class_rrsets, match_client
+from node.state.class_types import ChangeClassRRset, ClassMap, ClientClass, PutClassMap
+from node.state.classes import CLASS, iter_class_rrsets, match_client
 from node.state.command import (
     BatchCommand,
     ChangeZone,
@@ -60,7 +60,7 @@ def with_classes(*more: Command) -> Cluster:
     cluster = seeded()
     cluster.keyring = KEYRING
     for command in (
-        PutClass(ClientClass("office", ("10.0.0.0/8", "198.51.100.128/25"))),
+        CLASS.put(ClientClass("office", ("10.0.0.0/8", "198.51.100.128/25"))),
         put_map("regions", eu="198.51.100.0/24 2001:db8::/32", us="203.0.113.0/24 10.1.0.0/16 2001:db8::8/126"),
         ChangeZone(ZONE, (PutRRset(rrset("mail", "A", "192.0.2.25")),)),
         for_class("office", "mail", "A", "10.0.0.25"),
@@ -72,7 +72,7 @@ def with_classes(*more: Command) -> Cluster:
 
 def contents(state: State) -> object:
     return (
-        {each.definition for each in state.classes.values()},
+        {each.spec for each in state.classes.values()},
         {(each.name, each.classes, each.data) for each in state.class_maps.values()},
         {each.key: each.rrset for each in iter_class_rrsets(state)},
     )
@@ -95,13 +95,16 @@ def test_own_networks_come_first_then_maps_by_name() -> None:
 @pytest.mark.parametrize(
     ("commands", "text"),
     [
-        ([PutClass(ClientClass("lab", ("10.0.0.0/8",)))], "both classes lab and office"),
-        ([PutClass(ClientClass("lab", ("10.0.0.1/8",)))], "write 10.0.0.0/8"),
-        ([PutClass(ClientClass("a.b"))], "is not a name"),
-        ([BatchCommand(tuple(PutClass(ClientClass(f"c{each}")) for each in range(248)))], "at most 250"),
+        ([CLASS.put(ClientClass("lab", ("10.0.0.0/8",)))], "both classes lab and office"),
+        ([CLASS.put(ClientClass("lab", ("10.0.0.1/8",)))], "write 10.0.0.0/8"),
+        ([CLASS.put(ClientClass("a.b"))], "is not a name"),
+        (
+            [BatchCommand(tuple(CLASS.put(ClientClass(f"c{each}")) for each in range(248)))],
+            "there are 250 classes",
+        ),
         ([PutClassMap(ClassMap("bad", ("eu",), b"x"))], "damaged"),
-        ([DeleteClass("office")], "it has records"),
-        ([DeleteClass("eu")], "in the map regions"),
+        ([CLASS.delete("office")], "it has records"),
+        ([CLASS.delete("eu")], "in the map regions"),
         ([for_class("lab", "a", "A", "10.0.0.1")], "no class lab"),
         ([for_class("eu", "sub", "NS", "ns")], "the same for all"),
         ([for_class("eu", "www", "CNAME", "a")], "CNAME for some"),
@@ -131,9 +134,9 @@ def test_snapshot_and_backup_have_classes() -> None:
 @pytest.mark.parametrize(
     "command",
     [
-        PutClass(ClientClass("office", sites=("fra",))),
-        BatchCommand((PutClass(ClientClass("lab")), for_class("lab", "a", "TXT", "x"))),
-        BatchCommand((for_class("office", "mail", "A"), DeleteClass("office"))),
+        CLASS.put(ClientClass("office", sites=("fra",))),
+        BatchCommand((CLASS.put(ClientClass("lab")), for_class("lab", "a", "TXT", "x"))),
+        BatchCommand((for_class("office", "mail", "A"), CLASS.delete("office"))),
         BatchCommand((DeleteService(WWW), DeleteZone(ZONE))),
     ],
 )
@@ -147,9 +150,13 @@ def test_undo(command: Command) -> None:
 
 
 def test_plan_moves_a_network_and_prunes_only_unused_classes() -> None:
-    cluster = with_classes(PutClass(ClientClass("old")))
+    cluster = with_classes(CLASS.put(ClientClass("old")))
     desired = decode(
-        encode(DesiredState(classes=(ClientClass("lab", ("10.0.0.0/8",)), ClientClass("office"))))
+        encode(
+            DesiredState(
+                objects=(CLASS.put(ClientClass("lab", ("10.0.0.0/8",))), CLASS.put(ClientClass("office")))
+            )
+        )
     ).desired
     cluster.do(BatchCommand(make_plan(cluster.state, desired, prune=True).steps))
     assert {"eu", "us", "lab", "office"} == set(cluster.state.classes)

@@ -21,8 +21,9 @@ from node.state.command import (
     encode,
 )
 from node.state.command_base import HANDLERS, command_classes
-from node.state.command_types import DeleteTarget
+from node.state.command_types import Delete
 from node.state.machine import bad_name
+from node.state.push_targets import TARGET
 from node.zone.name import Name
 from tests.node.state.conftest import ZONE
 from tests.node.state.examples import COMMANDS, GOLDEN
@@ -60,10 +61,10 @@ def test_entry_has_format_of_its_command(monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 def test_batch_has_newest_format_of_its_steps(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(DeleteTarget, "since_format", 2)
+    monkeypatch.setattr(Delete, "since_format", 2)
     assert [1, 2] == [
         encode(Entry(BatchCommand(steps), 0))[0]
-        for steps in ((DeleteZone(ZONE),), (DeleteZone(ZONE), DeleteTarget("t")))
+        for steps in ((DeleteZone(ZONE),), (DeleteZone(ZONE), TARGET.delete("t")))
     ]
 
 

@@ -6,7 +6,8 @@ from node.state import leases, snapshot
 from node.state.command import ChangeZone, DeleteZone, ExpireLeases, LeasePeriod, PutService
 from node.state.command_types import AddRdatas, DeleteRRset, LeaseRequest, Prerequisite, PutRRset, RemoveRdatas
 from node.state.leases import LEASE_S_MAX, LEASES_MAX
-from node.state.quota_types import PutQuota, Quota
+from node.state.quota_types import Quota
+from node.state.quotas import QUOTA
 from node.state.state import Accepted, Lease, Refused
 from node.state.zone_settings import zone_settings
 from node.zone.lease import LeaseKey
@@ -224,7 +225,7 @@ def test_service_below_lease_is_refused(cluster: Cluster) -> None:
 def test_number_of_leases_is_limited(cluster: Cluster) -> None:
     names = [from_text(f"h{number}.example.org") for number in range(LEASES_MAX)]
     requests = tuple(LeaseRequest(LeaseKey(ZONE, name), 30) for name in names)
-    cluster.do(PutQuota(Quota("zone", "*", (("leases", 2 * LEASES_MAX),))))
+    cluster.do(QUOTA.put(Quota("zone", "*", (("leases", 2 * LEASES_MAX),))))
     cluster.do(ChangeZone(ZONE, (), leases=requests))
     assert LEASES_MAX == len(cluster.state.leases)
     refused = cluster.do(put_with_lease(30)).result

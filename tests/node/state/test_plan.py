@@ -22,9 +22,10 @@ from node.state.command import (
     Seed,
     ZoneSettings,
 )
-from node.state.command_types import AddRdatas, LeaseRequest, PutRRset, PutTarget, Target
+from node.state.command_types import AddRdatas, LeaseRequest, PutRRset, Target
 from node.state.machine import apply_entry
 from node.state.plan import BadPlanRequest, DesiredState, TooManyDifferences, decode, encode, make_plan
+from node.state.push_targets import TARGET
 from node.state.state import Accepted, State
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
@@ -59,9 +60,9 @@ def apply_all(state: State, *commands: Command, actor: str = "ci") -> State:
 FILE = DesiredState(
     (PutZone(ZONE, SETTINGS, (record("a"), record("mail", TXT, '"x"'), record("mx", MX, "1 Mail"))),),
     (service(),),
-    (Target("knot", "rfc2136", "192.0.2.53:53", (ZONE,)),),
+    (TARGET.put(Target("knot", "rfc2136", "192.0.2.53:53", (ZONE,))),),
 )
-SEEDED = apply_all(State(), Seed((Member("ns1"),), FILE.zones, FILE.services, FILE.targets))
+SEEDED = apply_all(State(), Seed((Member("ns1"),), FILE.zones, FILE.services, FILE.objects))
 
 
 def lines(state: State, desired: DesiredState, *, prune: bool = False) -> list[str]:
@@ -86,7 +87,7 @@ def test_no_differences_with_complete_file(tmp_path: Path) -> None:
         (tmp_path / each.name).write_bytes(each.read_bytes())
     environ = {"LOCAL_NODE": "ns3"}
     config = loads((folder / "complete.toml").read_text(), environ, base=tmp_path)
-    desired = DesiredState(config.zones, config.services, config.targets)
+    desired = DesiredState(config.zones, config.services, config.objects)
     state = apply_all(State(), config.seed())
     assert [] == lines(state, decode(encode(desired)).desired)
 
@@ -129,7 +130,7 @@ def test_no_differences_with_complete_file(tmp_path: Path) -> None:
             ["~ service www.example.org options of check"],
         ),
         (
-            file_with(targets=(Target("knot", "rfc2136", "192.0.2.54:53", (ZONE,)),)),
+            file_with(objects=(TARGET.put(Target("knot", "rfc2136", "192.0.2.54:53", (ZONE,))),)),
             ["~ target knot server 192.0.2.53:53 -> 192.0.2.54:53"],
         ),
     ],
@@ -172,7 +173,7 @@ def test_prune() -> None:
         SEEDED,
         PutZone(other, SETTINGS, (make_rrset(from_text("x.other.test"), A, 5, [b"\x01\x02\x03\x04"]),)),
         PutService(msgspec.structs.replace(service(), fqdn=from_text("www.other.test"), zone=other)),
-        PutTarget(Target("pdns", "powerdns", url="https://pdns.test")),
+        TARGET.put(Target("pdns", "powerdns", url="https://pdns.test")),
     )
     expected = [
         "! service www.other.test created by ci",
@@ -239,14 +240,14 @@ def random_file(seed: int) -> DesiredState:
     )
     new_zone: Name = from_text("fresh.test")
     zones = (PutZone(ZONE, SETTINGS, records), *((PutZone(new_zone, SETTINGS),) if rng.random() < 0.5 else ()))
-    targets = (Target("t", "rfc2136", "192.0.2.53:53", (ZONE,)),) if rng.random() < 0.5 else ()
+    targets = (TARGET.put(Target("t", "rfc2136", "192.0.2.53:53", (ZONE,))),) if rng.random() < 0.5 else ()
     return DesiredState(zones, services, targets)
 
 
 @pytest.mark.parametrize("seed", range(60))
 def test_no_differences_after_applying_plan(seed: int) -> None:
     before, desired = random_file(seed), random_file(seed + 1000)
-    state = apply_all(State(), Seed((Member("ns1"),), before.zones, before.services, before.targets))
+    state = apply_all(State(), Seed((Member("ns1"),), before.zones, before.services, before.objects))
     plan = make_plan(state, desired, prune=True)
     if plan.steps:
         state = apply_all(state, BatchCommand(plan.steps))

@@ -4,7 +4,8 @@ import pytest
 
 from node.health.service import Endpoint
 from node.state import snapshot
-from node.state.class_types import ChangeClassRRset, ClientClass, PutClass
+from node.state.class_types import ChangeClassRRset, ClientClass
+from node.state.classes import CLASS
 from node.state.command import (
     BatchCommand,
     CastVotes,
@@ -19,9 +20,9 @@ from node.state.command import (
     PutZone,
     StageImport,
 )
-from node.state.command_types import DeleteRRset, LeaseRequest, PutRRset, SignZone
-from node.state.quota_types import ALL, PutQuota, Quota
-from node.state.quotas import NAME_BYTES, zone_limits, zone_usage
+from node.state.command_types import DeleteRRset, LeaseRequest, Put, PutRRset, SignZone
+from node.state.quota_types import ALL, Quota
+from node.state.quotas import NAME_BYTES, QUOTA, zone_limits, zone_usage
 from node.state.state import Refused, State
 from node.state.write_rates import WriteRates
 from node.state.zone_import import ZONE_IMPORTS_MAX
@@ -33,11 +34,11 @@ from tests.node.state.examples import _ZONE_KEY, KEYRING
 from tests.node.state.test_catalogs import SHOP, accept, restored
 
 HOST = from_text("host", ZONE)
-OFFICE = PutClass(ClientClass("office", ("192.0.2.0/24",)))
+OFFICE = CLASS.put(ClientClass("office", ("192.0.2.0/24",)))
 
 
-def quota(name: str = plain(ZONE), **limits: int) -> PutQuota:
-    return PutQuota(Quota("zone", name, tuple(sorted(limits.items()))))
+def quota(name: str = plain(ZONE), **limits: int) -> Put:
+    return QUOTA.put(Quota("zone", name, tuple(sorted(limits.items()))))
 
 
 def puts(prefix: str, count: int) -> tuple[PutRRset, ...]:
@@ -123,13 +124,14 @@ def test_usage_and_quotas_survive_snapshots_and_backups(cluster: Cluster) -> Non
     cluster.keyring = KEYRING
     accept(cluster, ChangeZone(ZONE, puts("a", 5)), quota(records=50))
     copy = restored(cluster.state)
-    assert (zone_usage(cluster.state, ZONE), cluster.state.quotas) == (zone_usage(copy, ZONE), copy.quotas)
+    assert zone_usage(cluster.state, ZONE) == zone_usage(copy, ZONE)
+    assert [] == list(QUOTA.changes(cluster.state, copy))
     accept(cluster, SignZone(ZONE, _ZONE_KEY, 1_700_000_000), ChangeZone(ZONE, puts("b", 5)))
     for is_sorted in (True, False):
         state = snapshot.load(snapshot.dump(cluster.state, is_sorted=is_sorted))
-        assert (zone_usage(cluster.state, ZONE), cluster.state.quotas) == (
+        assert (zone_usage(cluster.state, ZONE), QUOTA.find(cluster.state, ("zone", plain(ZONE)))) == (
             zone_usage(state, ZONE),
-            state.quotas,
+            QUOTA.find(state, ("zone", plain(ZONE))),
         )
 
 

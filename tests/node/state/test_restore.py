@@ -27,7 +27,8 @@ from node.state.command import (
     SetFormat,
     StartRestore,
 )
-from node.state.command_types import LeaseRequest, PutRRset, PutTarget, ReportPush, Target
+from node.state.command_types import LeaseRequest, PutRRset, ReportPush, Target
+from node.state.push_targets import TARGET
 from node.state.state import Accepted, Delivery, Refused, RemovedRecord, State
 from node.zone.keys import NO_KEYRING, Keyring
 from node.zone.lease import LeaseKey
@@ -77,7 +78,7 @@ def test_restored_state(history: list[Command], size: int) -> None:
         assert contents(zone) == contents(after.zones[name])
         assert (zone.serial + STEP) == after.zones[name].serial
         assert zone.rrset_count == after.zones[name].rrset_count
-    assert dict(before.state.targets) == dict(after.targets)
+    assert [] == list(TARGET.changes(before.state, after))
     for fqdn, service_ in before.state.services.items():
         restored = after.services[fqdn]
         assert (service_.service, service_.published, service_.fail_open, service_.retired) == (
@@ -96,7 +97,7 @@ def test_restored_state(history: list[Command], size: int) -> None:
 @given(st.integers(0, 12))
 def test_restart_during_restore(count: int) -> None:
     before = seeded()
-    before.do(PutTarget(Target("t1", "rfc2136")))
+    before.do(TARGET.put(Target("t1", "rfc2136")))
     before.do(ChangeZone(ZONE, (PutRRset(rrset("x", "A", "192.0.2.7")),)))
     cluster = Cluster()
     cluster.do(START)
@@ -115,7 +116,7 @@ def test_restart_during_restore(count: int) -> None:
 
 def test_state_is_empty_until_last_piece() -> None:
     before = seeded()
-    before.do(PutTarget(Target("t1", "rfc2136")))
+    before.do(TARGET.put(Target("t1", "rfc2136")))
     cluster = Cluster()
     cluster.do(START)
     for part in parts(pieces(before.state)):
@@ -232,7 +233,7 @@ def test_serial_wraps() -> None:
 
 def test_removed_records_of_targets_are_restored() -> None:
     before = seeded()
-    before.do(PutTarget(Target("t1", "rfc2136")))
+    before.do(TARGET.put(Target("t1", "rfc2136")))
     before.do(DeleteService(WWW))
     after = restore(before.state).state
     removed = after.deliveries["t1"].removed_records
@@ -243,7 +244,7 @@ def test_removed_records_of_targets_are_restored() -> None:
 
 def test_pieces_fit_into_log_entries() -> None:
     before = seeded()
-    before.do(PutTarget(Target("t1", "rfc2136", records="all")))
+    before.do(TARGET.put(Target("t1", "rfc2136", records="all")))
     removed = tuple(RemovedRecord(9, ZONE, WWW, 16, number.to_bytes(60_000)) for number in range(120))
     deliveries = before.state.deliveries.set("t1", Delivery(removed_records=removed, paused=True))
     state = msgspec.structs.replace(before.state, deliveries=deliveries)
@@ -256,14 +257,14 @@ def test_pieces_fit_into_log_entries() -> None:
 def test_changes_after_restore_are_pushed() -> None:
     """Log indexes of the old cluster are larger."""
     before = seeded()
-    before.do(PutTarget(Target("t1", "rfc2136", fence=True)))
+    before.do(TARGET.put(Target("t1", "rfc2136", fence=True)))
     for up in (False, True) * 20:
         for node in ("ns1", "ns2"):
             before.do(CastVotes(node, (HealthVote(WWW, "192.0.2.1", up),)))
     plan = before.state.index
     before.do(ReportPush("t1", "ns1", plan, ok=True))
     cluster = restore(before.state)
-    target = cluster.state.targets["t1"]
+    target = cluster.state.targets["t1"].spec
     assert latest_change_index(cluster.state, target) <= cluster.state.index < plan
     for node in ("a", "b"):
         cluster.do(CastVotes(node, (HealthVote(WWW, "192.0.2.2", False),)))
@@ -341,14 +342,15 @@ def test_all_fields_of_state_are_handled() -> None:
     restored |= {"classes", "class_maps", "class_rrsets", "quotas"}
     restored |= {
         "targets",
-        "target_indexes",
         "deliveries",
         "leases",
         "tokens",
         "users",
         "signing",
         "audit",
-        "sealed",
+        "sealed_receivers",
+        "tsig_keys",
+        "push_tokens",
     }
     assert not_restored | of_cluster | restored == set(State.__struct_fields__)
 

@@ -21,7 +21,8 @@ from node.state.command import (
     PutZone,
     Seed,
 )
-from node.state.command_types import DeleteRRset, Prerequisite, PutRRset, PutTarget, Target
+from node.state.command_types import DeleteRRset, Prerequisite, PutRRset, Target
+from node.state.push_targets import TARGET
 from node.state.state import Accepted, Refused
 from node.zone.name import Name, from_text
 from node.zone.rrset import AAAA, A, make_rrset
@@ -224,7 +225,7 @@ def test_invalid_names_are_refused(cluster: Cluster, bad: bytes) -> None:
         PutEndpoint(name, Endpoint("192.0.2.1")),
         DeleteEndpoint(name, "192.0.2.1"),
         CastVotes("ns1", (HealthVote(name, "192.0.2.1", True),)),
-        PutTarget(Target("t", "rfc2136", zones=(name,))),
+        TARGET.put(Target("t", "rfc2136", zones=(name,))),
     )
     for command in commands:
         before = cluster.state

@@ -40,7 +40,6 @@ from node.state.command_types import (
     LeaseRequest,
     NoteDs,
     PutRRset,
-    PutTarget,
     RollKey,
     SignZone,
     Target,
@@ -49,6 +48,7 @@ from node.state.command_types import (
 from node.state.draft import CHANGED_NAMES_MAX
 from node.state.history import state_at
 from node.state.plan import DesiredState, make_plan
+from node.state.push_targets import TARGET
 from node.state.signing import DELEGATIONS_MAX, SIGNED_NAMES_MAX, own_rrset, signing_work
 from node.state.state import Accepted, Refused
 from node.state.undo import plan_undo
@@ -699,11 +699,11 @@ def test_keys_of_knot_dns_are_read(pem: str) -> None:
 def test_push_targets_and_plans_ignore_generated_records() -> None:
     """A target signs its zone itself, and no configuration lists signatures."""
     cluster = signed()
-    cluster.do(PutTarget(Target("knot", "rfc2136", "192.0.2.53:53", (ZONE,), "all")))
+    cluster.do(TARGET.put(Target("knot", "rfc2136", "192.0.2.53:53", (ZONE,), "all")))
     cluster.do(
         ChangeZone(ZONE, (DeleteRRset(from_text("host", ZONE), A), PutRRset(rrset("new", "A", "192.0.2.1"))))
     )
-    target = cluster.state.targets["knot"]
+    target = cluster.state.targets["knot"].spec
     for since in (0, cluster.state.index - 1):
         (plan,) = desired_rrsets(cluster.state, target, since)
         assert {each.type for each in plan.rrsets} == {A}

@@ -14,7 +14,8 @@ from node.state.command import (
     StageImport,
 )
 from node.state.command_types import DeleteRRset, LeaseRequest, PutRRset, RollKey, SignZone, UnsignZone
-from node.state.secondary_types import FinishRefresh, PutSecondary, SecondaryZone
+from node.state.secondary_types import FinishRefresh, SecondaryZone
+from node.state.secondary_zones import SECONDARY_ZONE
 from node.state.signing import SIGNED_NAMES_MAX, signing_work
 from node.state.staging import PART_CHANGES, stage_changes
 from node.state.state import Accepted, Refused
@@ -59,7 +60,7 @@ def test_parts_may_end_between_ns_and_ds() -> None:
 def test_stray_ds_does_not_stop_transfers() -> None:
     """Nobody here could remove it, and the zone would expire."""
     cluster = Cluster()
-    accept(cluster, PutSecondary(SecondaryZone(ZONE, ("127.0.0.1:53",)), replace=True))
+    accept(cluster, SECONDARY_ZONE.put(SecondaryZone(ZONE, ("127.0.0.1:53",)), force=True))
     accept(cluster, FinishRefresh(ZONE, cluster.state.index, cluster.zone.serial, 9, (PutRRset(SUB_DS),)))
     assert cluster.zone.get(SUB, DS) == SUB_DS
 

@@ -5,11 +5,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.state import snapshot
+from node.state import comparison, snapshot
 from node.state.command import CastVotes, ChangeZone, ClearVotes, Command, DeleteService, HealthVote, PutZone
-from node.state.command_types import PutRRset, PutTarget, Target
+from node.state.command_types import PutRRset, Target
 from node.state.machine import apply
-from node.state.snapshot import BadState, StateDifference, digest, dump, load, state_differences
+from node.state.push_targets import TARGET
+from node.state.snapshot import BadState, digest, dump, load
 from node.state.state import State
 from node.zone.name import from_text
 from node.zone.rrset import RRSIG, SOA, TXT, A, RRset
@@ -17,9 +18,8 @@ from tests.node.state.conftest import COMMANDS, SETTINGS, WWW, ZONE, rrset, seed
 from tests.node.state.test_restore import restore
 
 
-def compare(before: State, after: State) -> list[StateDifference]:
-    managed = {*before.services, *after.services}
-    return list(state_differences(snapshot.dump(before), snapshot.dump(after), managed))
+def compare(before: State, after: State) -> list[comparison.Difference]:
+    return list(comparison.compare(before, after, dump(before), dump(after)))
 
 
 def comparable(state: State, managed: set[bytes]) -> dict[tuple[object, ...], object]:
@@ -31,7 +31,7 @@ def comparable(state: State, managed: set[bytes]) -> dict[tuple[object, ...], ob
             if each.type != SOA and not (each.type in (1, 28) and each.name in managed):
                 result["rrset", name, each.name, each.type] = each
     result |= {("service", fqdn): each.service for fqdn, each in state.services.items()}
-    return result | {("target", name): each for name, each in state.targets.items()}
+    return result | {("target", name): each.spec for name, each in state.targets.items()}
 
 
 @given(st.lists(COMMANDS, max_size=15), st.lists(COMMANDS, max_size=15))
@@ -72,7 +72,7 @@ def test_texts_of_differences() -> None:
     second.do(ChangeZone(ZONE, (PutRRset(rrset("a", "A", "192.0.2.2", "192.0.2.3", ttl=5)),)))
     first.do(ChangeZone(ZONE, (PutRRset(msgspec.structs.replace(rrset("b", "TXT", "x"), disabled=True)),)))
     second.do(PutZone(from_text("new.test"), SETTINGS))
-    second.do(PutTarget(Target("knot", "rfc2136", "192.0.2.53:53")))
+    second.do(TARGET.put(Target("knot", "rfc2136", "192.0.2.53:53")))
     second.do(DeleteService(WWW))
     differences = [
         (each.change, each.name, each.before, each.after) for each in compare(first.state, second.state)
@@ -80,7 +80,7 @@ def test_texts_of_differences() -> None:
     assert ("changed", "a.example.org. A", "60 192.0.2.1", "5 192.0.2.2, 192.0.2.3") in differences
     assert ("removed", "b.example.org. TXT", '60 "x" (disabled)', "") in differences
     assert ("added", "new.test. NS", "", "3600 ns1.example.org.") in differences
-    assert ("added", "knot", "", "rfc2136 192.0.2.53:53") in differences
+    assert ("added", "knot", "", "192.0.2.53:53") in differences
     service = "http port 80, active-active, ttl 5: 192.0.2.1 192.0.2.2 192.0.2.3"
     assert ("removed", "www.example.org.", service, "") in differences
 
@@ -141,7 +141,7 @@ def test_digest_of_different_states() -> None:
     for command in (
         CastVotes("ns1", (HealthVote(WWW, "192.0.2.1", False),)),
         ChangeZone(ZONE, (PutRRset(rrset("x", "A", "192.0.2.1")),)),
-        PutTarget(Target("t", "rfc2136")),
+        TARGET.put(Target("t", "rfc2136")),
         ClearVotes("ns1"),
     ):
         cluster.do(command)

@@ -6,12 +6,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.state.command import Entry
-from node.state.command_types import ApiToken, PutToken, RecordTokenUses, RevokeToken
+from node.state.command_types import ApiToken, Delete, Put, RecordTokenUses
 from node.state.machine import apply_entry
 from node.state.snapshot import digest, dump, load
 from node.state.state import Accepted, Refused, State
 from node.state.token_scopes import WORDS, BadScope, Need, allows, read_scope
-from node.state.tokens import DAY_MAX, TOKENS_MAX
+from node.state.tokens import DAY_MAX, TOKEN, TOKENS_MAX
 from node.zone.name import from_text
 
 SCOPES = st.one_of(
@@ -25,16 +25,16 @@ SCOPES = st.one_of(
 )
 
 
-def apply_command(
-    state: State, command: PutToken | RevokeToken | RecordTokenUses
-) -> tuple[State, Accepted | Refused]:
+def apply_command(state: State, command: Put | Delete | RecordTokenUses) -> tuple[State, Accepted | Refused]:
     applied = apply_entry(state, state.index + 1, Entry(command, 7, "admin"))
     return applied.state, applied.result
 
 
 @given(st.text(max_size=70), st.binary(max_size=33), st.lists(SCOPES, max_size=18), st.integers())
 def test_any_token_is_accepted_or_refused(name: str, digest: bytes, scopes: list[str], expires_ms: int) -> None:
-    state, result = apply_command(State(), PutToken(ApiToken(name, digest, tuple(scopes), expires_ms)))
+    state, result = apply_command(
+        State(), TOKEN.put(ApiToken(name, digest, tuple(scopes), expires_ms), force=True)
+    )
     assert isinstance(result, Accepted) == bool(state.tokens)
     for scope in scopes if isinstance(result, Accepted) else ():
         read_scope(scope)
@@ -65,12 +65,14 @@ def test_scope_conditions() -> None:
 def test_number_of_tokens_is_limited() -> None:
     state = State()
     for number in range(TOKENS_MAX):
-        state, _ = apply_command(state, PutToken(ApiToken(f"t{number}", number.to_bytes(32), ("read",))))
-    state, result = apply_command(state, PutToken(ApiToken("more", b"\xff" * 32, ("read",))))
+        state, _ = apply_command(
+            state, TOKEN.put(ApiToken(f"t{number}", number.to_bytes(32), ("read",)), force=True)
+        )
+    state, result = apply_command(state, TOKEN.put(ApiToken("more", b"\xff" * 32, ("read",)), force=True))
     assert (TOKENS_MAX, "conflict") == (len(state.tokens), getattr(result, "code", None))
-    state, result = apply_command(state, PutToken(ApiToken("t1", (1).to_bytes(32), ("write",))))
+    state, result = apply_command(state, TOKEN.put(ApiToken("t1", (1).to_bytes(32), ("write",)), force=True))
     assert isinstance(result, Accepted)
-    state, result = apply_command(state, RevokeToken("t1"))
+    state, result = apply_command(state, TOKEN.delete("t1"))
     assert isinstance(result, Accepted)
     assert "t1" not in state.tokens
 
@@ -83,22 +85,22 @@ def state_with(**tokens: tuple[str, ...]) -> State:
     state = State()
     for number, (name, scopes) in enumerate(tokens.items()):
         token = ApiToken(name, number.to_bytes(32), scopes, 9 if name.startswith("e") else 0)
-        state, _ = apply_command(state, PutToken(token))
+        state, _ = apply_command(state, TOKEN.put(token, force=True))
     return state
 
 
-def demote(name: str) -> PutToken:
+def demote(name: str) -> Put:
     """Return the command that makes a token read-only."""
-    return PutToken(ApiToken(name, b"\xff" * 32, READER), keeps_administrator=True)
+    return TOKEN.put(ApiToken(name, b"\xff" * 32, READER))
 
 
-def with_expiry(name: str) -> PutToken:
+def with_expiry(name: str) -> Put:
     """Return the command that makes an admin token expire."""
-    return PutToken(ApiToken(name, b"\xff" * 32, ADMIN, 9), keeps_administrator=True)
+    return TOKEN.put(ApiToken(name, b"\xff" * 32, ADMIN, 9))
 
 
-def revoke(name: str) -> RevokeToken:
-    return RevokeToken(name, keeps_administrator=True)
+def revoke(name: str) -> Delete:
+    return TOKEN.delete(name)
 
 
 @pytest.mark.parametrize(
@@ -106,7 +108,7 @@ def revoke(name: str) -> RevokeToken:
     [
         ({}, demote("a"), False),
         ({}, with_expiry("a"), False),
-        ({}, PutToken(ApiToken("a", b"\xff" * 32, ADMIN), keeps_administrator=True), True),
+        ({}, TOKEN.put(ApiToken("a", b"\xff" * 32, ADMIN)), True),
         ({"a": ADMIN}, revoke("a"), True),
         ({"a": ADMIN}, demote("a"), False),
         ({"a": ADMIN}, with_expiry("a"), False),
@@ -125,7 +127,7 @@ def revoke(name: str) -> RevokeToken:
     ],
 )
 def test_last_admin_token_cannot_be_removed(
-    tokens: dict[str, tuple[str, ...]], command: PutToken | RevokeToken, is_accepted: bool
+    tokens: dict[str, tuple[str, ...]], command: Put | Delete, is_accepted: bool
 ) -> None:
     """Unless no other token exists, so that loopback has access."""
     before = state_with(**tokens)
@@ -134,7 +136,7 @@ def test_last_admin_token_cannot_be_removed(
     if isinstance(result, Refused):
         assert ("conflict", before.tokens) == (result.code, after.tokens)
         assert "qdns token create" in result.hint
-    _, other = apply_command(before, msgspec.structs.replace(command, keeps_administrator=False))
+    _, other = apply_command(before, msgspec.structs.replace(command, force=True))
     assert isinstance(other, Accepted)
 
 
@@ -155,7 +157,7 @@ def test_concurrent_revocation_and_creation() -> None:
 
 
 def test_day_of_last_use() -> None:
-    state, _ = apply_command(State(), PutToken(ApiToken("ci", b"\x01" * 32, ("admin",))))
+    state, _ = apply_command(State(), TOKEN.put(ApiToken("ci", b"\x01" * 32, ("admin",))))
     before = state.tokens["ci"]
     state, result = apply_command(state, RecordTokenUses(20_000, ("gone", "ci")))
     assert isinstance(result, Accepted)
@@ -168,7 +170,7 @@ def test_day_of_last_use() -> None:
 
 
 def test_future_day_of_last_use_is_corrected() -> None:
-    state, _ = apply_command(State(), PutToken(ApiToken("ci", b"\x01" * 32, ("admin",))))
+    state, _ = apply_command(State(), TOKEN.put(ApiToken("ci", b"\x01" * 32, ("admin",))))
     state, _ = apply_command(state, RecordTokenUses(30_000, ("ci",)))
     for day, corrects, expected in (
         (20_000, False, 30_000),
@@ -181,17 +183,17 @@ def test_future_day_of_last_use_is_corrected() -> None:
 
 
 def test_new_secret_resets_last_use() -> None:
-    state, _ = apply_command(State(), PutToken(ApiToken("ci", b"\x01" * 32, ("admin",))))
+    state, _ = apply_command(State(), TOKEN.put(ApiToken("ci", b"\x01" * 32, ("admin",))))
     state, _ = apply_command(state, RecordTokenUses(20_000, ("ci",)))
-    state, _ = apply_command(state, PutToken(ApiToken("ci", b"\x01" * 32, ("read",))))
+    state, _ = apply_command(state, TOKEN.put(ApiToken("ci", b"\x01" * 32, ("read",)), force=True))
     assert 20_000 == state.tokens["ci"].used_day
-    state, _ = apply_command(state, PutToken(ApiToken("ci", b"\x02" * 32, ("read",))))
+    state, _ = apply_command(state, TOKEN.put(ApiToken("ci", b"\x02" * 32, ("read",)), force=True))
     assert 0 == state.tokens["ci"].used_day
 
 
 @given(st.integers(-(2**63), 2**63 - 1), st.lists(st.text(max_size=5), max_size=5))
 def test_any_day_of_use_is_accepted_or_refused(day: int, names: list[str]) -> None:
-    state, _ = apply_command(State(), PutToken(ApiToken("ci", b"\x01" * 32, ("admin",))))
+    state, _ = apply_command(State(), TOKEN.put(ApiToken("ci", b"\x01" * 32, ("admin",))))
     state, result = apply_command(state, RecordTokenUses(day, ("ci", *names)))
     assert isinstance(result, Accepted) == (0 < day <= DAY_MAX)
     read = load(dump(state))

@@ -19,8 +19,9 @@ from node.state.command import (
     PutService,
     PutZone,
 )
-from node.state.command_types import DeleteRRset, DeleteTarget, PutRRset
+from node.state.command_types import DeleteRRset, PutRRset
 from node.state.plan import Plan
+from node.state.push_targets import TARGET
 from node.state.state import Refused, State
 from node.state.undo import plan_undo
 from node.zone.name import from_text
@@ -36,7 +37,7 @@ CHANGES = st.one_of(
     st.just(BatchCommand((DeleteService(WWW), DeleteZone(ZONE)))),
     st.just(PutZone(ZONE, SETTINGS, serial_policy="date")),
     st.just(PutZone(ZONE, msgspec.structs.replace(SETTINGS, nameservers=(WWW,), negative_ttl=9))),
-    st.just(DeleteTarget("t1")),
+    st.just(TARGET.delete("t1")),
     st.builds(
         lambda last: BatchCommand(
             (ChangeZone(ZONE, (DeleteRRset(WWW, 255),)), PutService(service(f"192.0.2.{last}")))
@@ -65,7 +66,7 @@ def definitions(state: State) -> dict[str, Any]:
             for address, override in each.overrides
         },
         "maintenance": {each.service.fqdn for each in services if each.maintenance},
-        "targets": dict(state.targets),
+        "targets": {name: row.spec for name, row in state.targets.items()},
     }
 
 

@@ -3,22 +3,21 @@
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from node.passwords import hash_password, is_password
 from node.state.command import Command, Entry
 from node.state.command_types import (
     AddUserToken,
     ApiToken,
-    DeleteUser,
-    PutToken,
     PutUser,
-    RevokeToken,
     RevokeUserTokens,
 )
 from node.state.machine import apply_entry
 from node.state.snapshot import digest, dump, load
 from node.state.state import Accepted, Refused, State
-from node.state.users import SESSIONS_MAX, USER_TOKENS_MAX, token_rights
+from node.state.tokens import TOKEN
+from node.state.users import SESSIONS_MAX, USER, USER_TOKENS_MAX, token_rights
 
 HASH = f"$argon2id$v=19$m=19456,t=2,p=1${'a' * 22}${'b' * 43}"
 
@@ -48,7 +47,7 @@ def _state() -> State:
 
 
 def names(state: State) -> list[str]:
-    return [each.token.name for each in state.users["alice"].tokens]
+    return [each.spec.name for each in state.users["alice"].tokens]
 
 
 def test_password_hash() -> None:
@@ -81,7 +80,7 @@ def test_session_has_present_rights(state: State) -> None:
     )
     state = run(state, PutUser("alice", ("read",)))
     user = state.users["alice"]
-    assert [("read",), ("read",)] == [token_rights(user, each.token) for each in user.tokens]
+    assert [("read",), ("read",)] == [token_rights(user, each.spec) for each in user.tokens]
     assert (state.users, digest(state)) == ((loaded := load(dump(state))).users, digest(loaded))
 
 
@@ -123,7 +122,7 @@ def test_log_in_depends_on_version_of_user(state: State) -> None:
     assert "precondition" == refusal(changed, AddUserToken("alice", token("1"), index))
 
 
-ADMIN = PutToken(ApiToken("admin", b"\x01" * 32, ("admin",)), keeps_administrator=True)
+ADMIN = TOKEN.put(ApiToken("admin", b"\x01" * 32, ("admin",)))
 
 
 @pytest.mark.parametrize(
@@ -131,22 +130,20 @@ ADMIN = PutToken(ApiToken("admin", b"\x01" * 32, ("admin",)), keeps_administrato
     [
         ([], PutUser("alice", ("read",), HASH)),
         ([], PutUser("alice", ("admin",))),
-        ([PutUser("alice", ("admin",), HASH), PutUser("bob", ("read",))], DeleteUser("alice")),
+        ([PutUser("alice", ("admin",), HASH), PutUser("bob", ("read",))], USER.delete("alice")),
         ([PutUser("alice", ("admin",), HASH)], PutUser("alice", ("read",))),
         ([PutUser("alice", ("admin",), HASH)], PutUser("alice", password="")),
-        ([ADMIN, PutUser("alice", ("read",), HASH)], RevokeToken("admin")),
+        ([ADMIN, PutUser("alice", ("read",), HASH)], TOKEN.delete("admin")),
     ],
 )
 def test_last_administrator_stays(before: list[Command], command: Any) -> None:
     state = run(State(), *before)
-    guarded = type(command)(
-        **{each: getattr(command, each) for each in command.__struct_fields__} | {"keeps_administrator": True}
-    )
+    guarded = replace(command, keeps_administrator=True) if isinstance(command, PutUser) else command
     assert "conflict" == refusal(state, guarded)
-    run(run(state, ADMIN, PutToken(ApiToken("second", b"\x02" * 32, ("admin",)))), guarded)
+    run(run(state, ADMIN, TOKEN.put(ApiToken("second", b"\x02" * 32, ("admin",)))), guarded)
 
 
 def test_names_are_unique(state: State) -> None:
     """Events name users and tokens, so one name means one of them."""
-    assert "conflict" == refusal(state, PutToken(ApiToken("alice", b"\x01" * 32, ("read",))))
+    assert "conflict" == refusal(state, TOKEN.put(ApiToken("alice", b"\x01" * 32, ("read",)), force=True))
     assert "conflict" == refusal(run(state, ADMIN), PutUser("admin", ("read",)))

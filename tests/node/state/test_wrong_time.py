@@ -10,8 +10,6 @@ from node.state.command_types import (
     KeepSignatures,
     NoteDs,
     PutRRset,
-    PutTarget,
-    PutToken,
     PutUser,
     ReportPush,
     RollKey,
@@ -21,10 +19,10 @@ from node.state.command_types import (
     Target,
 )
 from node.state.overrides import due_services
-from node.state.push_targets import describe_delivery
+from node.state.push_targets import TARGET, describe_delivery
 from node.state.signing_time import DOUBT_S
 from node.state.state import Refused, State
-from node.state.tokens import has_future_tokens
+from node.state.tokens import TOKEN, has_future_tokens
 from node.zone.name import from_text
 from node.zone.rrset import CDS, DS, RRSIG
 from node.zone.signer import VALIDITY_S
@@ -181,13 +179,13 @@ def test_tokens_and_sessions_last_as_long_as_was_asked_for() -> None:
         State(),
         PutUser("alice", ("admin",), HASH),
         AddUserToken("alice", token("session", expires_ms=AHEAD_MS + MINUTE_MS)),
-        PutToken(token("ci", "read", expires_ms=AHEAD_MS + MINUTE_MS)),
+        TOKEN.put(token("ci", "read", expires_ms=AHEAD_MS + MINUTE_MS), force=True),
         at_ms=AHEAD_MS,
     )
     assert has_future_tokens(state, NOW_MS)
     state = run(state, ApplySchedule(NOW_MS))
     tokens = (state.tokens["ci"], *state.users["alice"].tokens)
-    assert [NOW_MS + MINUTE_MS] * 2 == [known.token.expires_ms for known in tokens]
+    assert [NOW_MS + MINUTE_MS] * 2 == [known.spec.expires_ms for known in tokens]
     assert not has_future_tokens(state, NOW_MS)
 
 
@@ -200,7 +198,7 @@ def test_a_login_in_the_future_deletes_no_token() -> None:
 
 def test_a_push_in_the_future_does_not_hide_a_failure() -> None:
     cluster = seeded()
-    cluster.do(PutTarget(Target("bind", "rfc2136")))
+    cluster.do(TARGET.put(Target("bind", "rfc2136")))
     index = cluster.state.index
     cluster.do(ReportPush("bind", "ns1", index - 1, True), AHEAD_MS)
     cluster.do(ReportPush("bind", "ns2", index, False, "refused"), NOW_MS)

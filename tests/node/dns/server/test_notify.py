@@ -14,7 +14,8 @@ from node.dns.server.secondary_monitor import SecondaryMonitor
 from node.dns.sockets import ListenAddress
 from node.dns.tsig import Key
 from node.egress import EgressPolicy
-from node.state.state import CatalogState, State
+from node.state.command_types import Row
+from node.state.state import State
 from node.zone.catalog import Catalog
 from node.zone.name import Name, from_text
 from node.zone.zone import Zone
@@ -226,7 +227,7 @@ def test_catalog_is_notified_before_its_members() -> None:
     other = from_text("other.")
 
     async def test(notifier: Notifier, secondary: Secondary) -> None:
-        catalog = CatalogState(Catalog(other, ("*",), secondaries=notifier.settings.also), 1)
+        catalog = Row(Catalog(other, ("*",), secondaries=notifier.settings.also), 1)
         notifier.settings = NotifySettings(name_servers=False)
         notifier.state = lambda: State(zones=Map(ZONES), catalogs=Map({other: catalog}))
         notifier.zones_changed([EXAMPLE, other])

@@ -17,7 +17,9 @@ from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.server.refresher import Refresher
 from node.dns.server.transfer_client import IncomingTransfer, TransferFailed
 from node.state import snapshot
-from node.state.class_types import ChangeClassRRset, ClientClass, PutClass
+from node.state.catalogs import CATALOG
+from node.state.class_types import ChangeClassRRset, ClientClass
+from node.state.classes import CLASS
 from node.state.command import (
     BatchCommand,
     ChangeZone,
@@ -28,17 +30,16 @@ from node.state.command import (
     PutZone,
     StageImport,
 )
-from node.state.command_types import DeleteRRset, LeaseRequest, PutCatalog, PutRRset, SignZone
+from node.state.command_types import DeleteRRset, LeaseRequest, PutRRset, SignZone
 from node.state.plan import DesiredState, decode, encode, make_plan
 from node.state.secondary_types import (
     FinishRefresh,
     PromoteZone,
-    PutSecondary,
     RequestRefresh,
     SecondaryState,
     SecondaryZone,
 )
-from node.state.secondary_zones import followed_members
+from node.state.secondary_zones import SECONDARY_ZONE, followed_members
 from node.zone.catalog import Catalog
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
@@ -96,7 +97,7 @@ class Pair:
         return self.ours.state.secondary_zones[zone]
 
     def follow(self, catalog: Name) -> SecondaryState:
-        accept(self.ours, PutSecondary(replace(self.source, name=catalog, is_catalog=True)))
+        accept(self.ours, SECONDARY_ZONE.put(replace(self.source, name=catalog, is_catalog=True)))
         return self.refresh(catalog)
 
     def is_equal(self) -> bool:
@@ -106,7 +107,7 @@ class Pair:
 @pytest.fixture(name="pair")
 def _pair() -> Pair:
     pair = Pair()
-    accept(pair.ours, PutSecondary(pair.source))
+    accept(pair.ours, SECONDARY_ZONE.put(pair.source))
     assert ("loaded", True) == (pair.refresh().status, pair.is_equal())
     return pair
 
@@ -166,7 +167,7 @@ def test_what_happens_during_a_transfer_counts(pair: Pair) -> None:
     result = FinishRefresh(SHOP, pair.ours.state.index, 1, 1)
     accept(pair.ours, RequestRefresh((SHOP,)), result)
     assert pair.ours.state.secondary_zones[SHOP].requested
-    for command in (PutSecondary(replace(pair.source, tsig="")), PromoteZone(SHOP)):
+    for command in (SECONDARY_ZONE.put(replace(pair.source, tsig="")), PromoteZone(SHOP)):
         accept(pair.ours, command)
         assert "changed during" in refusal(pair.ours, result)
 
@@ -174,7 +175,7 @@ def test_what_happens_during_a_transfer_counts(pair: Pair) -> None:
 def test_only_transfers_write_until_the_zone_is_promoted(pair: Pair) -> None:
     write = ChangeZone(SHOP, (put("new"),))
     for_class = ChangeClassRRset((SHOP, put("new").rrset.name, TXT, "office"), write.changes)
-    accept(pair.ours, PutClass(ClientClass("office")))
+    accept(pair.ours, CLASS.put(ClientClass("office")))
     for command in (
         write,
         for_class,
@@ -187,10 +188,10 @@ def test_only_transfers_write_until_the_zone_is_promoted(pair: Pair) -> None:
     ):
         assert "is a secondary zone" in refusal(pair.ours, command)
     accept(pair.ours, PromoteZone(SHOP), write)
-    assert "own zone" in refusal(pair.ours, PutSecondary(pair.source))
+    assert "own zone" in refusal(pair.ours, SECONDARY_ZONE.put(pair.source))
     accept(pair.ours, for_class)
-    assert "client classes" in refusal(pair.ours, PutSecondary(pair.source, replace=True))
-    assert "the service" in refusal(pair.ours, PutSecondary(replace(pair.source, name=ZONE), replace=True))
+    assert "client classes" in refusal(pair.ours, SECONDARY_ZONE.put(pair.source, force=True))
+    assert "the service" in refusal(pair.ours, SECONDARY_ZONE.put(replace(pair.source, name=ZONE), force=True))
 
 
 def test_plan_backup_and_undo(pair: Pair) -> None:
@@ -198,11 +199,11 @@ def test_plan_backup_and_undo(pair: Pair) -> None:
     for copy in (restored(state), snapshot.load(snapshot.dump(state))):
         assert (state.zones[SHOP].digest, pair.source) == (
             copy.zones[SHOP].digest,
-            copy.secondary_zones[SHOP].source,
+            copy.secondary_zones[SHOP].spec,
         )
-    desired = decode(encode(DesiredState(secondary_zones=(pair.source,)))).desired
+    desired = decode(encode(DesiredState(objects=(SECONDARY_ZONE.put(pair.source),)))).desired
     accept(pair.ours, DeleteZone(SHOP))
-    assert (PutSecondary(pair.source, 0),) == make_plan(pair.ours.state, desired).steps
+    assert (SECONDARY_ZONE.put(pair.source, 0),) == make_plan(pair.ours.state, desired).steps
     undo_last(pair.ours)
     assert () == make_plan(pair.ours.state, desired).steps
     assert "never transferred" in refusal(pair.ours, PromoteZone(SHOP))
@@ -249,7 +250,7 @@ def test_catalog_adds_and_deletes_only_its_own_members() -> None:
     accept(
         pair.primary,
         *(PutZone(each, SETTINGS) for each in (*many, from_text("mail", ZONE))),
-        PutCatalog(Catalog(ONE, ("*",))),
+        CATALOG.put(Catalog(ONE, ("*",))),
     )
     assert (
         "left out: mail.example.org (it is inside example.org), example.org (it exists already)"
@@ -257,7 +258,7 @@ def test_catalog_adds_and_deletes_only_its_own_members() -> None:
     )
     assert sorted([*many, SHOP]) == followed_members(pair.ours.state, ONE)
     assert "comes from the catalog" in refusal(pair.ours, DeleteZone(SHOP))
-    accept(pair.primary, PutCatalog(Catalog(ONE, ("shop.*",)), force=True))
+    accept(pair.primary, CATALOG.put(Catalog(ONE, ("shop.*",)), force=True))
     assert "deletes 120 of 121" in pair.refresh(ONE).problem
     accept(pair.ours, RequestRefresh((ONE,), force=True))
     pair.refresh(ONE)
@@ -271,13 +272,14 @@ def test_catalog_adds_and_deletes_only_its_own_members() -> None:
 
 
 def test_member_starts_again_and_moves(pair: Pair) -> None:
-    accept(pair.primary, PutCatalog(Catalog(ONE, ("shop.*",))))
+    accept(pair.primary, CATALOG.put(Catalog(ONE, ("shop.*",))))
     pair.follow(ONE)
     accept(pair.primary, DeleteZone(SHOP), PutZone(SHOP, SETTINGS))
     pair.refresh(ONE)
     assert (ONE, True) == (pair.refresh().catalog, pair.is_equal())
     accept(
-        pair.primary, BatchCommand((PutCatalog(Catalog(ONE, ("none",))), PutCatalog(Catalog(TWO, ("shop.*",)))))
+        pair.primary,
+        BatchCommand((CATALOG.put(Catalog(ONE, ("none",))), CATALOG.put(Catalog(TWO, ("shop.*",))))),
     )
     assert "is in the catalog one.invalid" in pair.follow(TWO).problem
     assert ["", "", ""] == [pair.refresh(each).problem for each in (ONE, TWO, ONE)]
@@ -290,7 +292,7 @@ def test_zone_without_version_is_no_catalog() -> None:
 
 def test_a_zone_that_expired_by_a_wrong_clock_is_served_again() -> None:
     pair = Pair()
-    accept(pair.ours, PutSecondary(pair.source))
+    accept(pair.ours, SECONDARY_ZONE.put(pair.source))
     pair.refresh()
     assert "expired" == pair.refresh(now_s=10**8, is_up=False).status
     assert "loaded" == pair.refresh(now_s=2, is_up=False).status
@@ -298,7 +300,7 @@ def test_a_zone_that_expired_by_a_wrong_clock_is_served_again() -> None:
 
 def test_a_refresh_in_the_future_does_not_postpone_the_expiry() -> None:
     pair = Pair()
-    accept(pair.ours, PutSecondary(pair.source))
+    accept(pair.ours, SECONDARY_ZONE.put(pair.source))
     pair.refresh(now_s=10**9)
     assert "loaded" == pair.refresh(now_s=2, is_up=False).status
     assert "expired" == pair.refresh(now_s=10**8, is_up=False).status

@@ -14,11 +14,12 @@ from node.dns.query_types import Client, RespondSettings, View
 from node.dns.respond import respond
 from node.dns.server import transfer_client
 from node.dns.server.transfer_client import IncomingTransfer, TransferFailed, Unreachable, receive
+from node.state.catalogs import CATALOG
 from node.state.command import ChangeZone, DeleteZone, PutZone
-from node.state.command_types import PutCatalog, PutRRset
+from node.state.command_types import PutRRset
 from node.state.plan import DesiredState, make_plan
 from node.state.secondary_types import RequestRefresh
-from node.state.secondary_zones import member_problem
+from node.state.secondary_zones import SECONDARY_ZONE, member_problem
 from node.zone.catalog import Catalog
 from node.zone.zone import Replacement, Zone, with_serial, with_served_rrsets
 from tests.node.dns.server.test_refresher import KEY, Pair, _pair, put, view_of  # noqa: F401 - a fixture
@@ -91,9 +92,9 @@ def test_disabled_delegation_gives_no_names_to_a_catalog(pair: Pair) -> None:
 
 
 def test_catalog_cannot_block_plans_by_listing_a_configured_zone(pair: Pair) -> None:
-    accept(pair.primary, PutCatalog(Catalog(ONE, ("shop.*",))))
+    accept(pair.primary, CATALOG.put(Catalog(ONE, ("shop.*",))))
     pair.follow(ONE)
-    assert () == make_plan(pair.ours.state, DesiredState(secondary_zones=(pair.source,))).steps
+    assert () == make_plan(pair.ours.state, DesiredState(objects=(SECONDARY_ZONE.put(pair.source),))).steps
 
 
 @pytest.mark.parametrize(
@@ -106,7 +107,7 @@ def test_catalog_cannot_block_plans_by_listing_a_configured_zone(pair: Pair) -> 
 )
 def test_catalog_needs_the_client_certificate(question: str, transport: str, rcode: int) -> None:
     cluster = Pair().primary
-    accept(cluster, PutCatalog(Catalog(ONE, ("*",))))
+    accept(cluster, CATALOG.put(Catalog(ONE, ("*",))))
     state, settings = cluster.state, RespondSettings(access=Access(transfers_need_tls=True))
     view = View(state.zones.set(ONE, Zone(ONE, 0)), True, "ns1", settings, state.zones, state=state)
     packet = dns.message.make_query(*question.split()).to_wire()

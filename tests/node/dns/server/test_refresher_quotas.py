@@ -7,8 +7,9 @@ from collections.abc import Awaitable, Callable
 
 from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.server.refresher import CONFIRMATIONS_S, GRACE_S, Refresher
+from node.state.catalogs import CATALOG
 from node.state.command import ChangeZone, Command
-from node.state.command_types import DeleteRRset, PutCatalog
+from node.state.command_types import DeleteRRset
 from node.state.quotas import zone_usage
 from node.state.secondary_types import RequestRefresh
 from node.zone.catalog import Catalog
@@ -119,7 +120,7 @@ def test_large_transfer_ends_before_the_log_gets_any_of_it(pair: Pair) -> None:
 
 def test_members_share_the_quota_of_their_catalog() -> None:
     pair = Pair()
-    accept(pair.primary, PutCatalog(Catalog(ONE, ("*",))))
+    accept(pair.primary, CATALOG.put(Catalog(ONE, ("*",))))
     pair.follow(ONE)
     accept(pair.ours, quota(plain(ONE), records=zone_usage(pair.ours.state, ONE)["records"] + 19))
     assert f"{plain(ONE)} would have" in pair.refresh().problem

@@ -1,0 +1,73 @@
+"""The list of all kinds of plain objects, and what works on all of them; see ``node.state.kinds``."""
+
+from collections.abc import Iterator
+from typing import Any
+
+from node.state.catalogs import CATALOG
+from node.state.classes import CLASS
+from node.state.command_base import applies, names_in
+from node.state.command_types import Delete, Put
+from node.state.draft import Draft
+from node.state.kinds import DECODING_ERRORS, Change, Kind, delete_object, put_object
+from node.state.push_targets import TARGET
+from node.state.quotas import QUOTA
+from node.state.sealed_tables import PUSH_TOKEN, RECEIVER, TSIG_KEY
+from node.state.secondary_zones import SECONDARY_ZONE
+from node.state.state import Result, State
+from node.state.tokens import TOKEN
+from node.state.users import USER
+from node.zone.name import is_canonical
+
+_IN_ORDER: tuple[Kind[Any], ...] = (
+    TARGET,
+    PUSH_TOKEN,
+    CLASS,
+    SECONDARY_ZONE,
+    CATALOG,
+    RECEIVER,
+    TSIG_KEY,
+    TOKEN,
+    USER,
+    QUOTA,
+)
+KINDS = {kind.name: kind for kind in _IN_ORDER}
+"""The kinds by name. Seeds, plans and undo keep this order, so a key is deleted after the target that uses it."""
+
+
+def changes(before: State, after: State) -> Iterator[Change[Any]]:
+    """Yield the plain objects whose specs differ between two States."""
+    for kind in _IN_ORDER:
+        if getattr(before, kind.table) is not getattr(after, kind.table):  # this runs for every write
+            yield from kind.changes(before, after)
+
+
+def read_command(command: Put | Delete) -> tuple[Kind[Any], Any, Any]:
+    """Return the kind, the key and the spec of a command; a ``Delete`` has no spec. Raises ``ValueError``."""
+    kind = KINDS.get(command.kind)
+    if kind is None:
+        raise ValueError(f"there is no kind of object {command.kind[:40]!r}")
+    try:
+        if isinstance(command, Put):
+            spec = kind.decode_spec(command.spec)
+            key, names = kind.key(spec), names_in(spec)
+        else:
+            spec, key = None, kind.decode_key(command.key)
+            names = names_in(key)
+    except DECODING_ERRORS as error:
+        raise ValueError(f"this is not a {kind.noun}: {error}") from None
+    for name in names:
+        if not is_canonical(name):
+            raise ValueError(f"{name[:20].hex()} is not a name in its canonical form")
+    return kind, key, spec
+
+
+@applies(Put, Delete)
+def put_or_delete(draft: Draft, command: Put | Delete) -> Result:
+    """Create, replace or delete a plain object."""
+    try:
+        kind, key, spec = read_command(command)
+    except ValueError as error:
+        return draft.refused("invalid", str(error))
+    if spec is None:
+        return delete_object(draft, kind, key, command.if_index, force=command.force)
+    return put_object(draft, kind, spec, command.if_index, force=command.force)

@@ -1,0 +1,231 @@
+"""Kinds of plain objects, such as catalogs and tokens, and the changes of such objects.
+
+An object is a struct, its *spec*, in a ``Row`` of a table of the State. Its ``Kind`` gives it the commands ``Put`` and
+``Delete``, events, the audit log, undo, plans, the comparison with a backup, and its scopes.
+``node.state.all_kinds`` lists the kinds. Zones, RRsets, services, leases and signing have their own commands.
+"""
+
+from collections.abc import Callable, Collection, Iterator
+from dataclasses import dataclass
+from operator import attrgetter
+from typing import Any, Generic, Literal, TypeVar
+
+import msgspec
+from immutables import Map
+
+from node.state.command_types import Delete, Put, Row
+from node.state.draft import Draft
+from node.state.state import TABLES, Refused, Result, State
+from node.state.zones import check_index
+from node.zone.name import Name, plain, to_text
+
+S = TypeVar("S", bound=msgspec.Struct)
+Verb = Literal["put", "delete"]
+
+_encode = msgspec.msgpack.Encoder().encode
+
+
+@dataclass(frozen=True)
+class Change(Generic[S]):
+    """The spec of an object before and after; None where the object does not exist."""
+
+    kind: "Kind[S]"
+    key: Any
+    before: S | None
+    after: S | None
+
+    @property
+    def name(self) -> str:
+        """The name of the object, for people."""
+        return key_text(self.key)
+
+
+@dataclass(frozen=True)
+class Edit(Change[S]):
+    """A change that a command asks for. Its specs may be equal."""
+
+    force: bool = False
+
+
+def store(draft: Draft, edit: Edit[Any], **row_fields: Any) -> None:
+    """Write or delete the row and add the event, unless nothing changes.
+
+    ``row_fields`` are the further fields of a kind that has a subclass of ``Row``.
+    """
+    kind = edit.kind
+    if edit.before == edit.after:
+        return
+    write_row(draft, edit, **row_fields)
+    subject = to_text(edit.key) if isinstance(edit.key, bytes) else edit.name
+    if edit.after is None:
+        text = kind.deletion_text or kind.describe(edit.before)
+        draft.add_event(f"{kind.name}.{kind.deletion_verb}", subject, text)
+    else:
+        verb = "created" if edit.before is None else "changed"
+        draft.add_event(f"{kind.name}.{verb}", subject, kind.describe(edit.after))
+
+
+def write_row(draft: Draft, edit: Edit[Any], **row_fields: Any) -> None:
+    """Write or delete the row without an event."""
+    kind, rows = edit.kind, edit.kind.rows(draft.state)
+    if edit.after is None:
+        rows = rows.delete(edit.key)
+    else:
+        row_type = TABLES[kind.table][1]
+        row = row_type(edit.after, draft.index, draft.entry.at_ms, draft.entry.actor, **row_fields)
+        rows = rows.set(edit.key, row)
+    draft.update(**{kind.table: rows})
+
+
+@dataclass(frozen=True, kw_only=True, eq=False)
+class Kind(Generic[S]):
+    """The rules for one kind of object."""
+
+    name: str
+    """The word for it in commands and events."""
+    noun: str
+    """The words for one object in messages."""
+    spec: type[S]
+    table: str
+    """The field of the State that maps keys to rows."""
+    key: Callable[[S], Any] = attrgetter("name")
+    count_max: int | None
+    """None if ``apply`` enforces a limit."""
+    list_command: str
+    """The hint for a client that names an unknown object."""
+    describe: Callable[[S], str]
+    """Return a short text for events and plans. It never has a secret."""
+    problem: Callable[[S], str | None]
+    """Return why a spec is invalid in any State, or None."""
+    apply: Callable[[Draft, Edit[S]], Refused | None] = store
+    """Refuse a valid edit that conflicts with the State, or ``store`` it and carry out what follows from it."""
+    restore: Callable[[dict[Any, Any], State, int], dict[Any, Any]] | None = None
+    """Check and adapt valid rows of a backup, given the content so far and the log index. Raises ``ValueError``."""
+
+    # Who may do what.
+    read_scope: str
+    write_scope: str
+    view: "Callable[[Map[Any, Any], frozenset[Name]], Map[Any, Any]] | None" = None
+    """Return the rows that a client of these zones sees. Without this function it sees none."""
+    needs_confirmation: tuple[Verb, ...] = ("put", "delete")
+    """These commands can give access that outlives a session; see ``BaseCommand.gives_access``."""
+    in_batch: tuple[Verb, ...] = ("put", "delete")
+    """Clients may combine these commands with others. Leave out those that cannot always be undone."""
+    is_zone: bool = False
+    """The key is the name of a zone that the commands may change; see ``node.state.effects``."""
+
+    # Events and plans.
+    deletion_verb: str = "deleted"
+    deletion_text: str = ""
+    """The text of the event, in place of the description."""
+    deletion_warning: str = ""
+    """Plans show this and then delete by force, as people confirm the plan."""
+    shown_as: str = ""
+    """The word for it in plans, if that is not ``name``."""
+    in_file: bool = False
+    """``cluster.toml`` can define such objects; ``Config`` has them under the name of the table."""
+    implicit: Callable[[State], Collection[Any]] = lambda _state: ()
+    """Return the keys of the objects that a plan neither reports nor deletes if the file lacks them."""
+
+    # The audit log and undo.
+    has_secret: bool = False
+    """Plans show only the description, and undo never merges two versions."""
+    can_undo: Callable[[Change[S], State, State], bool] = lambda _change, _before, _after: True
+    """Return whether the audit log may keep a change between two States."""
+    redact: Callable[[S], S] = lambda spec: spec
+    """Return the spec as the audit log keeps it."""
+    undo_obstacle: Callable[[Change[S], State], str | None] = lambda _change, _state: None
+    """Return why a change cannot be undone in this State, or None."""
+
+    @property
+    def label(self) -> str:
+        """The word for it in plans."""
+        return self.shown_as or self.name
+
+    @property
+    def plural(self) -> str:
+        """The words for several objects."""
+        return f"{self.noun}es" if self.noun.endswith("s") else f"{self.noun}s"
+
+    def rows(self, state: State) -> "Map[Any, Row[S]]":
+        """Return its table."""
+        rows: Map[Any, Row[S]] = getattr(state, self.table)
+        return rows
+
+    def find(self, state: State, key: Any) -> S | None:
+        """Return the spec of an object, or None."""
+        row = self.rows(state).get(key)
+        return None if row is None else row.spec
+
+    def index_of(self, state: State, key: Any) -> int:
+        """Return the log index of an object's last change; 0 if it does not exist."""
+        row = self.rows(state).get(key)
+        return 0 if row is None else row.index
+
+    def put(self, spec: S, if_index: int | None = None, *, force: bool = False) -> Put:
+        """Return the command that creates or replaces an object."""
+        return Put(self.name, _encode(spec), if_index, force)
+
+    def delete(self, key: Any, if_index: int | None = None, *, force: bool = False) -> Delete:
+        """Return the command that deletes an object."""
+        return Delete(self.name, _encode(key), if_index, force)
+
+    def decode_spec(self, data: bytes) -> S:
+        """Decode a spec. Raises one of ``DECODING_ERRORS``."""
+        return msgspec.msgpack.decode(data, type=self.spec)
+
+    def decode_key(self, data: bytes) -> Any:
+        """Decode a key. Raises one of ``DECODING_ERRORS``."""
+        return msgspec.msgpack.decode(data, type=TABLES[self.table][0])
+
+    def changes(self, before: State, after: State) -> Iterator[Change[S]]:
+        """Yield the objects whose specs differ between two States, in the order of their keys."""
+        old, new = self.rows(before), self.rows(after)
+        if old is new:
+            return
+        # States share unchanged rows, so few specs have to be compared.
+        touched = [key for key in {*old, *new} if old.get(key) is not new.get(key)]
+        for key in sorted(touched):
+            change = Change(self, key, self.find(before, key), self.find(after, key))
+            if change.before != change.after:
+                yield change
+
+    def not_found(self, draft: Draft, key: Any) -> Refused:
+        """Refuse a command about an unknown object."""
+        return draft.refused("not-found", f"there is no {self.noun} {key_text(key)[:100]}", self.list_command)
+
+
+DECODING_ERRORS = (msgspec.DecodeError, ValueError, RecursionError)
+
+
+def key_text(key: Any) -> str:
+    """Return a key for people. It is a domain name, a text, or a tuple of texts."""
+    if isinstance(key, bytes):
+        return plain(Name(key))
+    return key if isinstance(key, str) else " ".join(key)
+
+
+def put_object(
+    draft: Draft, kind: Kind[S], spec: S, if_index: int | None = None, *, force: bool = False
+) -> Result:
+    """Create or replace an object. Its domain names must be canonical."""
+    key = kind.key(spec)
+    before = kind.find(draft.state, key)
+    if problem := kind.problem(spec):
+        return draft.refused("invalid", problem)
+    if refusal := check_index(draft, if_index, kind.index_of(draft.state, key)):
+        return refusal
+    if before is None and kind.count_max is not None and len(kind.rows(draft.state)) >= kind.count_max:
+        detail = f"there are {kind.count_max} {kind.plural}, which is the limit"
+        return draft.refused("conflict", detail, kind.list_command)
+    return kind.apply(draft, Edit(kind, key, before, spec, force)) or draft.accepted()
+
+
+def delete_object(draft: Draft, kind: Kind[S], key: Any, if_index: int | None, *, force: bool) -> Result:
+    """Delete an object."""
+    before = kind.find(draft.state, key)
+    if before is None:
+        return kind.not_found(draft, key)
+    if refusal := check_index(draft, if_index, kind.index_of(draft.state, key)):
+        return refusal
+    return kind.apply(draft, Edit(kind, key, before, None, force)) or draft.accepted()

@@ -1,0 +1,246 @@
+"""What holds for every kind of plain object. A new kind needs only an entry in ``EXAMPLES``."""
+
+from dataclasses import dataclass
+from typing import Any
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from node.api.authorization import require_allowed
+from node.api.confirmation import gives_access
+from node.api.http_types import Identity
+from node.api.problem_details import Problem
+from node.state import snapshot
+from node.state.all_kinds import KINDS, changes
+from node.state.audit_log import find_entry
+from node.state.backup import pieces_for_log
+from node.state.class_types import ClientClass
+from node.state.command import (
+    BatchCommand,
+    Command,
+    Entry,
+    Member,
+    PutZone,
+    RestorePieces,
+    Seed,
+    StartRestore,
+    ZoneSettings,
+    encode,
+)
+from node.state.command_types import ApiToken, Delete, Put, PutUser, SealedTable, Target
+from node.state.comparison import compare
+from node.state.kinds import Kind, key_text
+from node.state.machine import apply
+from node.state.plan import DesiredState, Plan, make_plan
+from node.state.quota_types import Quota
+from node.state.secondary_types import SecondaryZone
+from node.state.state import Accepted, Applied, Refused, State, User
+from node.state.undo import find_differences, plan_undo
+from node.state.zone_view import ZoneView, update_view
+from node.zone.catalog import Catalog
+from node.zone.name import Name, from_text
+
+
+@dataclass(frozen=True)
+class Example:
+    """A spec, other values for some of its fields, and what its kind does not do."""
+
+    spec: Any
+    other_values: dict[str, Any]
+    cannot_undo: tuple[str, ...] = ()
+    """Some of ``create``, ``change`` and ``delete``."""
+    is_hidden: bool = True
+    """Whether a client of another zone sees nothing of it."""
+
+    @property
+    def other_spec(self) -> Any:
+        return replace(self.spec, **self.other_values)
+
+
+EXAMPLES = {
+    "catalog": Example(Catalog(from_text("catalog.invalid"), ("*",)), {"secondaries": ("192.0.2.53:53",)}),
+    "class": Example(ClientClass("office", ("10.0.0.0/8",)), {"sites": ("fra",)}, is_hidden=False),
+    "push-token": Example(
+        SealedTable("push", "cloud", b"one"),
+        {"sealed": b"two"},
+        cannot_undo=("create", "delete"),  # it comes and goes with its target
+    ),
+    "quota": Example(Quota("client", "ci", (("writes_per_s", 5),)), {"limits": (("writes_per_s", 6),)}),
+    "receiver": Example(SealedTable("receiver", "ops", b"one", "webhook"), {"sealed": b"two"}),
+    "secondary-zone": Example(SecondaryZone(from_text("example.net"), ("192.0.2.53:53",)), {"tsig": "key"}),
+    "target": Example(Target("knot", "rfc2136", "192.0.2.53:53"), {"fence": True}),
+    "token": Example(
+        ApiToken("ci", b"\x01" * 32, ("read",)), {"sha256": b"\x02" * 32}, cannot_undo=("change", "delete")
+    ),
+    "tsig": Example(
+        SealedTable("tsig", "key", b"one", "hmac-sha256"), {"sealed": b"two"}, cannot_undo=("change", "delete")
+    ),
+    "user": Example(
+        User("alice", ("read",), "", "", ()), {"scopes": ("write",)}, cannot_undo=("create", "change", "delete")
+    ),
+}
+ZONE = PutZone(from_text("example.org"), ZoneSettings((from_text("ns.test"),), from_text("host.test")))
+MEMBERS = (Member("ns1"),)
+for_all_kinds = pytest.mark.parametrize("kind", KINDS.values(), ids=KINDS)
+
+
+def attempt(state: State, command: Command) -> Applied:
+    return apply(state, state.index + 1, encode(Entry(command, 1_000, "alice")))
+
+
+def run(state: State, *commands: Command) -> State:
+    for command in commands:
+        applied = attempt(state, command)
+        assert isinstance(applied.result, Accepted), applied.result
+        state = applied.state
+    return state
+
+
+def refusal(state: State, command: Command) -> str:
+    result = attempt(state, command).result
+    assert isinstance(result, Refused)
+    return result.code
+
+
+def put(kind: Kind[Any], spec: Any, if_index: int | None = None) -> Command:
+    if isinstance(spec, User):  # users keep their own command
+        return PutUser(spec.name, spec.scopes, if_index=if_index)
+    return kind.put(spec, if_index)
+
+
+EMPTY = run(State(), Seed(MEMBERS, (ZONE,)), KINDS["token"].put(ApiToken("admin", bytes(32), ("admin",))))
+
+
+def life_of(kind: Kind[Any]) -> dict[str, tuple[State, State]]:
+    """Return the States before and after the example is created, changed and deleted."""
+    example = EXAMPLES[kind.name]
+    created = run(EMPTY, put(kind, example.spec))
+    changed = run(created, put(kind, example.other_spec))
+    deleted = run(changed, kind.delete(kind.key(example.spec), force=True))
+    return {"create": (EMPTY, created), "change": (created, changed), "delete": (changed, deleted)}
+
+
+def specs(kind: Kind[Any], state: State) -> dict[Any, Any]:
+    return {key: row.spec for key, row in kind.rows(state).items()}
+
+
+def carry_out(state: State, plan: Plan) -> State:
+    return run(state, BatchCommand(plan.steps)) if plan.steps else state
+
+
+def test_every_kind_has_an_example() -> None:
+    assert set(KINDS) == set(EXAMPLES)
+
+
+@for_all_kinds
+def test_create_list_change_delete(kind: Kind[Any]) -> None:
+    example = EXAMPLES[kind.name]
+    key = kind.key(example.spec)
+    versions = [(None, example.spec), (example.spec, example.other_spec), (example.other_spec, None)]
+    for (before, after), (old, new) in zip(life_of(kind).values(), versions, strict=True):
+        assert new == specs(kind, after).get(key)
+        assert [(kind, key, old, new)] == [
+            (change.kind, change.key, change.before, change.after) for change in changes(before, after)
+        ]
+        if new is not None:
+            row = kind.rows(after)[key]
+            assert (after.index, 1_000, "alice") == (row.index, row.at_ms, row.actor)
+            assert Accepted(after.index + 1, changed=False) == attempt(after, put(kind, new)).result
+
+
+@for_all_kinds
+def test_conditions(kind: Kind[Any]) -> None:
+    example = EXAMPLES[kind.name]
+    key = kind.key(example.spec)
+    assert "not-found" == refusal(EMPTY, kind.delete(key))
+    assert "precondition" == refusal(EMPTY, put(kind, example.spec, 1))
+    state = run(EMPTY, put(kind, example.spec, 0))
+    assert "precondition" == refusal(state, put(kind, example.other_spec, 0))
+    assert "precondition" == refusal(state, kind.delete(key, 1, force=True))
+    run(state, put(kind, example.other_spec, state.index))
+
+
+@for_all_kinds
+@pytest.mark.parametrize("data", [b"", b"\xc1", b"\x80", b"\xa1\xff", b"\xc4\x03\x05ab", b"\x91" * 5_000])
+def test_invalid_bytes_are_refused(kind: Kind[Any], data: bytes) -> None:
+    assert "invalid" == refusal(EMPTY, Put(kind.name, data))
+    assert refusal(EMPTY, Delete(kind.name, data)) in ("invalid", "not-found")
+
+
+def test_unknown_kind_is_refused() -> None:
+    assert "invalid" == refusal(EMPTY, Put("unknown", b"\x80"))
+
+
+def test_names_in_specs_are_checked() -> None:
+    target = Target("knot", "rfc2136", "192.0.2.53:53", zones=(Name(b"\x05ab"),))
+    assert "invalid" == refusal(EMPTY, KINDS["target"].put(target))
+
+
+@for_all_kinds
+def test_snapshot_backup_and_restore(kind: Kind[Any]) -> None:
+    _, state = life_of(kind)["change"]
+    assert kind.rows(state) == kind.rows(snapshot.load(snapshot.dump(state)))
+    pieces = tuple(pieces_for_log(snapshot.dump(state)))
+    restored = run(State(), StartRestore("sum", MEMBERS, 1, 1_000), RestorePieces("sum", 0, pieces))
+    assert specs(kind, state) == specs(kind, restored)
+    assert {restored.index} == {row.index for row in kind.rows(restored).values()}
+
+
+@for_all_kinds
+def test_comparison_of_backups(kind: Kind[Any]) -> None:
+    name = key_text(kind.key(EXAMPLES[kind.name].spec))
+    for word, states in zip(("added", "changed", "removed"), life_of(kind).values(), strict=True):
+        summaries = [snapshot.summarize(snapshot.dump(state)).state for state in states]
+        differences = compare(*summaries, *map(snapshot.dump, states))
+        [own] = [difference for difference in differences if difference.kind == kind.name]
+        assert (word, name) == (own.change, own.name)
+        assert own.before != own.after
+
+
+@for_all_kinds
+@pytest.mark.parametrize("action", ["create", "change", "delete"])
+def test_audit_and_undo(kind: Kind[Any], action: str) -> None:
+    before, after = life_of(kind)[action]
+    entry = find_entry(after.audit, after.index)
+    if action in EXAMPLES[kind.name].cannot_undo:
+        assert entry is not None or kind.name == "push-token"
+        assert entry is None or () == plan_undo(after, entry, lambda: None).steps
+        return
+    assert entry is not None
+    [difference] = find_differences(entry, lambda: None)
+    assert kind.label == difference.kind
+    assert not kind.has_secret or (None, None) == (difference.before, difference.after)
+    assert specs(kind, before) == specs(kind, carry_out(after, plan_undo(after, entry, lambda: None)))
+
+
+@pytest.mark.parametrize("name", [name for name, kind in KINDS.items() if kind.in_file])
+def test_seed_and_plan(name: str) -> None:
+    kind, example = KINDS[name], EXAMPLES[name]
+    state = run(State(), Seed(MEMBERS, (ZONE,), objects=(kind.put(example.spec),)))
+    assert [example.spec] == list(specs(kind, state).values())
+    desired = DesiredState((ZONE,), objects=(kind.put(example.other_spec),))
+    state = carry_out(state, make_plan(state, desired))
+    assert [example.other_spec] == list(specs(kind, state).values())
+    assert () == make_plan(state, desired).differences
+    assert ["left"] == [difference.change for difference in make_plan(state, DesiredState((ZONE,))).differences]
+    assert {} == specs(kind, carry_out(state, make_plan(state, DesiredState((ZONE,)), prune=True)))
+
+
+@for_all_kinds
+def test_refusal_without_the_scope(kind: Kind[Any]) -> None:
+    spec = EXAMPLES[kind.name].spec
+    commands = (put(kind, spec), kind.delete(kind.key(spec)))
+    for command in (*commands, BatchCommand(commands)):
+        require_allowed(Identity("ci", (kind.write_scope,)), command, EMPTY)
+        with pytest.raises(Problem, match="lacks the scope"):
+            require_allowed(Identity("ci", ("read", "write")), command, EMPTY)
+    assert gives_access(commands[0], EMPTY) or not kind.has_secret
+
+
+@for_all_kinds
+def test_clients_of_other_zones(kind: Kind[Any]) -> None:
+    _, state = life_of(kind)["create"]
+    view = update_view(ZoneView(readable=frozenset({ZONE.zone})), state)
+    assert EXAMPLES[kind.name].is_hidden == (not kind.rows(view))
+    assert msgspec.msgpack.encode(EXAMPLES[kind.name].spec) not in msgspec.msgpack.encode(dict(kind.rows(view)))

@@ -33,8 +33,7 @@ from node.api.service_problems import find_service_problems, unsettled_services
 from node.api.signing_problems import find_signing_problems
 from node.api.trust_problems import find_token_problems, find_trust_problems
 from node.api.zone_problems import find_record_faults
-from node.state.state import State
-from node.state.zone_view import ZoneView
+from node.state.state import State, ZoneView
 from node.text import DIVERGED_TEXT
 from raft.status import RaftStatus
 

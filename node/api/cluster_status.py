@@ -25,8 +25,7 @@ from node.metrics.counters import ProbeSummary
 from node.state.command import Member
 from node.state.command_formats import newest_read, nodes_blocking_upgrade
 from node.state.node_tags import decode
-from node.state.state import State, is_served
-from node.state.zone_view import ZoneView
+from node.state.state import State, ZoneView, is_served
 from node.zone.name import plain
 from node.zone.zone import sort_names
 from raft.status import CertificateStatus, PeerStatus, RaftStatus

@@ -18,9 +18,9 @@ from node.api.context import ApiContext
 from node.api.http_types import Identity, Request
 from node.api.problem_details import Problem
 from node.api.routes import Route
-from node.state.state import State
+from node.state.state import State, ZoneView
 from node.state.token_scopes import without_zones, zones_of
-from node.state.zone_view import ZoneView, update_view
+from node.state.zone_view import update_view
 
 VIEWS_MAX = 256
 _PATHS = {

@@ -7,8 +7,7 @@ from datetime import UTC, datetime
 from itertools import islice
 
 from node.faults import Fault
-from node.state.state import State, is_served, parent_zone
-from node.state.zone_view import ZoneView
+from node.state.state import State, ZoneView, is_served, parent_zone
 from node.zone.delegation_signer import matches_no_key
 from node.zone.name import Name, plain
 from node.zone.rrset import DS, NS, RRSIG

@@ -13,8 +13,8 @@ import msgspec
 from immutables import Map
 
 from node.state.former_values import Undo, read_undo, undo_service
-from node.state.state import Event, State, newest_events, oldest_event_number
-from node.state.zone_view import ZoneView, update_view
+from node.state.state import Event, State, ZoneView, newest_events, oldest_event_number
+from node.state.zone_view import update_view
 from node.zone.name import Name, from_text
 from node.zone.zone import Zone, zone_at
 

@@ -11,8 +11,7 @@ from collections.abc import Iterator
 from immutables import Map
 from msgspec.structs import replace
 
-from node.state.state import Event, State, newest_events
-from node.state.zone_view import ZoneView
+from node.state.state import Event, State, ZoneView, newest_events
 from node.zone.name import to_text
 
 OLDER_EVENTS_MAX = 10_000

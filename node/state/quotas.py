@@ -180,7 +180,7 @@ def _iter_amounts(
             yield class_rrset.zone, "bytes", sum(map(len, rdatas))
     for secondary in filter(None, map(state.secondary_zones.get, secondaries)):
         if secondary.catalog is not None:  # else its primary could add thousands of full zones
-            for limit, amount in zone_size(state.zones.get(secondary.source.name)).items():
+            for limit, amount in zone_size(state.zones.get(secondary.spec.name)).items():
                 yield secondary.catalog, limit, amount
 
 

@@ -541,6 +541,18 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
         return self
 
 
+class ZoneView(State, frozen=True):
+    """Some zones with their services, leases and events. The events are numbered without gaps; see ``node.state.zone_view``."""
+
+    source: State = State()
+    readable: frozenset[Name] = frozenset()
+
+    @property
+    def whole(self) -> State:
+        """The State that this is a view of."""
+        return self.source
+
+
 class Changed(msgspec.Struct, frozen=True, omit_defaults=True):
     """What an entry changed, for components that follow the State."""
 

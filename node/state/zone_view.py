@@ -11,22 +11,10 @@ from immutables import Map
 
 from node.state.all_kinds import KINDS
 from node.state.audit_log import find_entry
-from node.state.state import AuditEntry, AuditLog, Event, State
+from node.state.state import AuditEntry, AuditLog, Event, State, ZoneView
 from node.zone.name import Name, to_text
 
 T = TypeVar("T")
-
-
-class ZoneView(State, frozen=True):
-    """Some zones with their services, leases and events. The events are numbered without gaps."""
-
-    source: State = State()
-    readable: frozenset[Name] = frozenset()
-
-    @property
-    def whole(self) -> State:
-        """The State that this is a view of."""
-        return self.source
 
 
 def update_view(view: ZoneView, state: State) -> ZoneView:

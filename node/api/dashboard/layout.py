@@ -24,8 +24,8 @@ from node.api.http_types import LOCAL, Proposal, Request, index_headers
 from node.api.problem_details import Problem
 from node.api.routes import Route
 from node.api.rows import Row, event_row
-from node.state.state import State, iter_events_after
-from node.state.zone_view import ZoneView, find_readable_entry
+from node.state.state import State, ZoneView, iter_events_after
+from node.state.zone_view import find_readable_entry
 from node.zone.keys import CannotDecrypt, Keyring
 
 if TYPE_CHECKING:

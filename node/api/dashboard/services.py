@@ -23,8 +23,7 @@ from node.api.rows import Row, newest_event_rows, service_row
 from node.api.v1 import overrides
 from node.api.v1.services import SPANS, find_service, full_row, probe_interval_rows
 from node.health.verdict import quorum
-from node.state.state import Event, ServiceState
-from node.state.zone_view import ZoneView
+from node.state.state import Event, ServiceState, ZoneView
 from node.text import split_list
 from node.zone.name import plain, to_text
 

@@ -33,9 +33,9 @@ from node.state.push_targets import TARGET
 from node.state.secondary_types import SecondaryZone
 from node.state.secondary_zones import SECONDARY_ZONE
 from node.state.staging import ENTRY_RRSETS_MAX
-from node.state.state import Accepted, newest_events
+from node.state.state import Accepted, ZoneView, newest_events
 from node.state.token_scopes import covers
-from node.state.zone_view import ZoneView, update_view
+from node.state.zone_view import update_view
 from node.zone.catalog import Catalog
 from node.zone.name import Name, from_text
 from node.zone.rrset import A, make_rrset

@@ -35,9 +35,9 @@ from node.state.machine import apply
 from node.state.plan import DesiredState, Plan, make_plan
 from node.state.quota_types import Quota
 from node.state.secondary_types import SecondaryZone
-from node.state.state import Accepted, Applied, Refused, State, User
+from node.state.state import Accepted, Applied, Refused, State, User, ZoneView
 from node.state.undo import find_differences, plan_undo
-from node.state.zone_view import ZoneView, update_view
+from node.state.zone_view import update_view
 from node.zone.catalog import Catalog
 from node.zone.name import Name, from_text
 

@@ -6,8 +6,8 @@ from node.state.command import ChangeZone, PutZone
 from node.state.command_types import PutRRset
 from node.state.older_events import iter_kept_events
 from node.state.snapshot import dump, load
-from node.state.state import newest_events
-from node.state.zone_view import ZoneView, update_view
+from node.state.state import ZoneView, newest_events
+from node.state.zone_view import update_view
 from node.zone.name import from_text
 from tests.node.state.conftest import SETTINGS, ZONE, Cluster, rrset
 

@@ -28,7 +28,7 @@ from node.state.command import (
 )
 from node.state.command_types import Target
 from node.state.machine import apply
-from node.state.push_targets import PushProgress
+from node.state.push_targets import TARGET, PushProgress
 from node.state.snapshot import digest
 from node.state.state import State
 from node.zone.keys import Keyring
@@ -265,7 +265,7 @@ SEED = Seed(
     ),
     (PutZone(ZONE, SETTINGS),),
     (service("192.0.2.10", "192.0.2.11", "2001:db8::12"),),
-    (Target("knot", "rfc2136", "127.0.0.1:5300", (ZONE,)),),
+    (TARGET.put(Target("knot", "rfc2136", "127.0.0.1:5300", (ZONE,))),),
 )
 """Three nodes, one zone, one service, one push target."""
 

@@ -176,8 +176,8 @@ def test_prune() -> None:
         TARGET.put(Target("pdns", "powerdns", url="https://pdns.test")),
     )
     expected = [
-        "! service www.other.test created by ci",
         "! target pdns created by ci",
+        "! service www.other.test created by ci",
         "! zone other.test created by ci",
     ]
     assert expected == lines(state, FILE)

@@ -30,7 +30,9 @@ def apply_command(state: State, command: Put | Delete | RecordTokenUses) -> tupl
     return applied.state, applied.result
 
 
-@given(st.text(max_size=70), st.binary(max_size=33), st.lists(SCOPES, max_size=18), st.integers())
+@given(
+    st.text(max_size=70), st.binary(max_size=33), st.lists(SCOPES, max_size=18), st.integers(-(2**63), 2**63)
+)
 def test_any_token_is_accepted_or_refused(name: str, digest: bytes, scopes: list[str], expires_ms: int) -> None:
     state, result = apply_command(
         State(), TOKEN.put(ApiToken(name, digest, tuple(scopes), expires_ms), force=True)

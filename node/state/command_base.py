@@ -11,6 +11,7 @@ from typing import Any, ClassVar, Self, TypeVar, get_args, get_type_hints
 
 import msgspec
 
+from node.zone.budget import charge
 from node.zone.name import Name
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -106,6 +107,7 @@ def names_in(struct: object) -> dict[Name, None]:
         if type(value) is bytes:
             names[value] = None
         elif type(value) is tuple:
+            charge(len(value) // 2)  # before the work, so that a huge command is refused early
             values += value
         else:
             struct_type: type = type(value)

@@ -26,6 +26,8 @@ from node.zone.rdata_formats import format_problem
 
 A, NS, CNAME, SOA, PTR, MX, TXT, AAAA, SRV, DNAME = 1, 2, 5, 6, 12, 15, 16, 28, 33, 39
 CAA, ANY, HIP = 257, 255, 55
+_APL = 42
+"""Its list may be empty."""
 DS, RRSIG, NSEC, DNSKEY, NSEC3, NSEC3PARAM, CDS, CDNSKEY = 43, 46, 47, 48, 50, 51, 59, 60
 
 GENERATED_TYPES = frozenset({RRSIG, NSEC, NSEC3})
@@ -196,8 +198,11 @@ _NAME_FINDERS: dict[int, Callable[[bytes], tuple[int, int]]] = {
 """The same for types where it depends on the record: NAPTR, IPSECKEY, HIP, AMTRELAY."""
 
 
-def rrset_problem(rrset: RRset) -> str | None:
+def rrset_problem(rrset: RRset, *, is_stored: bool = False) -> str | None:
     """Return why the RRset cannot be stored, or None.
+
+    ``is_stored``: it comes from a snapshot or a backup. It may then have a ``hashing_problem``, which must not keep the
+    other zones from loading. Queries ignore such a record.
 
     Does not use dnspython: nodes with different versions of it must agree.
     """
@@ -215,7 +220,7 @@ def rrset_problem(rrset: RRset) -> str | None:
         return error
     charge(comparison_steps(rrset.type, rrset.rdatas))
     for rdata in rrset.rdatas:
-        error = rdata_problem(rrset.type, rdata)
+        error = rdata_problem(rrset.type, rdata, is_stored=is_stored)
         if error is not None:
             return error
     return None
@@ -260,11 +265,11 @@ def hashing_problem(parameters: bytes) -> str | None:
     return None
 
 
-def rdata_problem(type_: int, rdata: bytes) -> str | None:
-    """Return why the bytes are not valid data of the type, or None."""
+def rdata_problem(type_: int, rdata: bytes, *, is_stored: bool = False) -> str | None:
+    """Return why the bytes are not valid data of the type, or None. See ``rrset_problem`` for ``is_stored``."""
     if len(rdata) > RDATA_BYTES_MAX:
         return f"a record has {len(rdata)} bytes, {RDATA_BYTES_MAX} are allowed"
-    if type_ == NSEC3PARAM and (problem := hashing_problem(rdata)):
+    if type_ == NSEC3PARAM and not is_stored and (problem := hashing_problem(rdata)):
         return problem
     length = _FIXED_SIZES.get(type_)
     if length is not None and len(rdata) != length:
@@ -423,9 +428,17 @@ def rdata_to_text(type_: int, rdata: bytes, origin: Name | None = None) -> str:
         parsed = dns.rdata.from_wire(
             dns.rdataclass.IN, dns.rdatatype.RdataType.make(type_), rdata, 0, len(rdata)
         )
-        return parsed.to_text(origin=library_origin, relativize=library_origin is not None)
+        text = parsed.to_text(origin=library_origin, relativize=library_origin is not None)
     except (dns.exception.DNSException, ValueError):
-        return f"\\# {len(rdata)} {rdata.hex()}".rstrip()
+        return _generic_text(rdata)
+    # The last field is empty, as in a TLSA without a digest: dnspython writes that, but cannot read it.
+    lacks_field = text.endswith(" ") or (not text and type_ != _APL)
+    return _generic_text(rdata) if lacks_field else text
+
+
+def _generic_text(rdata: bytes) -> str:
+    """Write record data as for an unknown type (RFC 3597 section 5)."""
+    return f"\\# {len(rdata)} {rdata.hex()}".rstrip()
 
 
 def rdata_from_wire(type_: int, message: bytes, start: int, length: int) -> bytes:

@@ -176,9 +176,9 @@ def test_prune() -> None:
         TARGET.put(Target("pdns", "powerdns", url="https://pdns.test")),
     )
     expected = [
-        "! target pdns created by ci",
         "! service www.other.test created by ci",
         "! zone other.test created by ci",
+        "! target pdns created by ci",
     ]
     assert expected == lines(state, FILE)
     assert () == make_plan(state, FILE).steps

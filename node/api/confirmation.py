@@ -14,15 +14,18 @@ import structlog
 
 from node.api.authentication import read_cookie, request_secret, too_many_logins
 from node.api.authorization import needed_scopes
+from node.api.check_permissions import has_privileged_probe
 from node.api.context import ApiContext
 from node.api.dashboard.login import find_user_by_password
-from node.api.http_types import Request
+from node.api.http_types import Identity, Request
 from node.api.problem_details import Problem
-from node.api.token_sessions import hash_secret
+from node.api.token_sessions import find_token_session, hash_secret
 from node.state.all_kinds import KINDS
 from node.state.command import BatchCommand, Command
 from node.state.command_types import Delete, Put
 from node.state.state import State, UserState
+from node.state.tokens import TOKEN
+from node.state.users import USER
 
 HEADER = "qdns-confirmation"
 COOKIE = "qdns_confirmed"
@@ -49,10 +52,20 @@ class Unconfirmed(Problem):
         self.is_wrong = is_wrong
 
 
-def gives_access(command: Command, state: State) -> bool:
+def gives_access(context: ApiContext, identity: Identity, command: Command) -> bool:
     """Return whether a command can let somebody read or change data after the session has ended."""
-    if isinstance(command, BatchCommand):
-        return any(gives_access(step, state) for step in command.steps)
+    state = context.state().whole
+    if identity.has_scope("cluster:admin") and has_privileged_probe(context, command, state):
+        return True
+    steps = command.steps if isinstance(command, BatchCommand) else (command,)
+    deletions = [step for step in steps if isinstance(step, Delete) and step.kind in (TOKEN.name, USER.name)]
+    deleted = {KINDS[step.kind].decode_key(step.key) for step in deletions}
+    if deleted and not context.tokens and deleted >= {*state.tokens, *state.users}:
+        return True  # then all clients on the machine are administrators, and so are those of a reverse proxy
+    return any(_step_gives_access(step, state) for step in steps)
+
+
+def _step_gives_access(command: Command, state: State) -> bool:
     if isinstance(command, Put | Delete):
         return command.verb in KINDS[command.kind].needs_confirmation
     if command.gives_access is not None:
@@ -75,7 +88,7 @@ def missing_confirmation(context: ApiContext, request: Request) -> Method | None
 def require_confirmation(context: ApiContext, request: Request, command: Command | None = None) -> None:
     """Refuse a session without a confirmation, unless the command gives no access. Raises ``Unconfirmed``."""
     method = missing_confirmation(context, request)
-    if method is not None and (command is None or gives_access(command, context.state().whole)):
+    if method is not None and (command is None or gives_access(context, request.identity, command)):
         raise Unconfirmed(method)
 
 
@@ -96,8 +109,8 @@ def confirm(context: ApiContext, request: Request, secret: str) -> None:
     if method == "password":
         is_right = find_user_by_password(context, request, request.identity.user, secret) is not None
     else:
-        token_sha256 = context.token_sessions.find_token(request_secret(request) or "", context.now_ms())
-        is_right = hmac.compare_digest(hash_secret(secret), token_sha256 or b"")
+        session = find_token_session(context, request_secret(request) or "")
+        is_right = session is not None and hmac.compare_digest(hash_secret(secret), session.token_sha256)
     if not is_right:
         attempts.add(request.network, now_s)
         logger.warning("login.failed", client=request.client, path=request.path)

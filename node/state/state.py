@@ -214,6 +214,15 @@ class User(msgspec.Struct, frozen=True):
     tokens: tuple[ApiToken, ...]
 
 
+class TokenSession(msgspec.Struct, frozen=True):
+    """A session of the dashboard that began with a token. It has the rights that the token has now."""
+
+    sha256: bytes
+    """Of the session's secret."""
+    token_sha256: bytes
+    expires_ms: int
+
+
 class UserState(msgspec.Struct, frozen=True, omit_defaults=True):
     """A user in the log."""
 
@@ -524,6 +533,8 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
     """Notification receivers by name."""
     tokens: "Map[str, TokenState]" = Map()
     """API tokens by name, without those of users and in configuration files."""
+    token_sessions: "Map[bytes, TokenSession]" = Map()
+    """By the SHA-256 of their secret."""
     users: "Map[str, UserState]" = Map()
     signing: "Map[Name, ZoneSigning]" = Map()
     """Zones that the cluster signs."""

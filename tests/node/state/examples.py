@@ -54,6 +54,7 @@ from node.state.command import (
 )
 from node.state.command_types import (
     AddRdatas,
+    AddTokenSession,
     AddUserToken,
     ApiToken,
     ApplySchedule,
@@ -62,6 +63,7 @@ from node.state.command_types import (
     DeleteRRset,
     EndHolds,
     EndpointKey,
+    EndTokenSession,
     HoldPush,
     KeepSignatures,
     LeaseRequest,
@@ -213,6 +215,8 @@ COMMANDS: tuple[Command, ...] = (
     ReportNode("ns3", False, "ns3 is down"),
     UpdateTimers((Confirmation(ZONE, 9, 1, 5_000),), (ZONE,)),
     QUOTA.put(Quota("zone", "example.org", (("records", 10),))),
+    AddTokenSession(b"\x01" * 32, b"\x02" * 32, 5),
+    EndTokenSession(b"\x01" * 32),
 )
 ENTRIES = tuple(
     Entry(command, 1_700_000_000_000 + number, "actor", "reason", RequestId("client", number, b"\x01" * 8, 4))

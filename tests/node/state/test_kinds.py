@@ -8,7 +8,6 @@ import pytest
 from msgspec.structs import replace
 
 from node.api.authorization import require_allowed
-from node.api.confirmation import gives_access
 from node.api.http_types import Identity
 from node.api.problem_details import Problem
 from node.state import snapshot
@@ -235,7 +234,7 @@ def test_refusal_without_the_scope(kind: Kind[Any]) -> None:
         require_allowed(Identity("ci", (kind.write_scope,)), command, EMPTY)
         with pytest.raises(Problem, match="lacks the scope"):
             require_allowed(Identity("ci", ("read", "write")), command, EMPTY)
-    assert gives_access(commands[0], EMPTY) or not kind.has_secret
+    assert "put" in kind.needs_confirmation or not kind.has_secret
 
 
 @for_all_kinds

@@ -21,8 +21,8 @@ from node.state.command_types import (
     EndHolds,
     EndpointKey,
     LeaseRequest,
+    Put,
     PutRRset,
-    PutTarget,
     SetOverrides,
     Target,
 )
@@ -49,7 +49,7 @@ def put_addresses(names: list[Name]) -> ChangeZone:
     return ChangeZone(ZONE, tuple(PutRRset(RRset(name, A, 60, (bytes(4),))) for name in names))
 
 
-def put_target(name: str) -> PutTarget:
+def put_target(name: str) -> Put:
     return TARGET.put(Target(name, "rfc2136", f"192.0.2.{len(name)}:53", records="all"))
 
 

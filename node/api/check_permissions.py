@@ -10,7 +10,8 @@ from msgspec.structs import replace
 from node.api.context import ApiContext
 from node.api.http_types import Identity
 from node.api.problem_details import Problem
-from node.health.service import Check, Endpoint, Service, redefined_endpoints
+from node.health.check import Check
+from node.health.service import Endpoint, Service, redefined_endpoints
 from node.state.command import BatchCommand, Command, DeleteService, PutEndpoint, PutService
 from node.state.state import State
 from node.zone.name import Name, plain

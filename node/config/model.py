@@ -14,7 +14,6 @@ from node.config.schema import (
     DnsTable,
     EgressTable,
     EncryptionTable,
-    HealthTable,
     LogTable,
     NotifyTable,
     RaftTable,
@@ -24,7 +23,7 @@ from node.config.schema import (
     ZoneDnssecTable,
 )
 from node.config.secret import Secret
-from node.health.service import Service
+from node.health.service import Service, ServiceDefaults
 from node.state.all_kinds import KINDS
 from node.state.class_types import ClientClass
 from node.state.command import Member, PutZone, Seed
@@ -75,7 +74,7 @@ class Config:
     raft: RaftTable
     dns: DnsTable
     encryption: EncryptionTable
-    health: HealthTable
+    service_defaults: ServiceDefaults
     checks: ChecksTable
     egress: EgressTable
     api: ApiTable
@@ -120,7 +119,7 @@ class Config:
     def seed(self) -> Seed:
         """Return the command that seeds an empty cluster."""
         members = tuple(Member(each.name, each.raft, each.api, each.site) for each in self.nodes)
-        return Seed(members, self.zones, self.services, self.objects)
+        return Seed(members, self.zones, self.services, self.objects, self.service_defaults)
 
     @property
     def objects(self) -> tuple[Put, ...]:

@@ -54,6 +54,9 @@ def compare(
     yield from _compare_zones(_zone_rows(pieces_before, service_names), _zone_rows(pieces_after, service_names))
     yield from _compare_tables("zone", _serial_policies(before), _serial_policies(after), str)
     yield from _compare_tables("service", _services(before), _services(after), _service_text)
+    if before.service_defaults != after.service_defaults:
+        old, new = before.service_defaults, after.service_defaults
+        yield _difference("service", "defaults of services", old, new, lambda _defaults: "")
     yield from _compare_tables("rrset", _class_rrsets(before), _class_rrsets(after), _rrset_text)
     yield from _compare_tables(
         "class-map", _class_maps(before), _class_maps(after), lambda loaded: loaded.source

@@ -18,12 +18,20 @@ from typing import Any, Literal
 import msgspec
 
 from node.health.check import describe_check
-from node.health.service import Endpoint, Service
+from node.health.service import Endpoint, Service, ServiceDefaults
 from node.state import kinds
 from node.state.all_kinds import KINDS, read_command
 from node.state.class_types import ChangeClassRRset, ClassRRsetKey
 from node.state.classes import describe_key, find_class_rrset
-from node.state.command import ChangeZone, DeleteService, DeleteZone, PutService, PutZone, Step
+from node.state.command import (
+    ChangeZone,
+    DeleteService,
+    DeleteZone,
+    PutService,
+    PutZone,
+    SetServiceDefaults,
+    Step,
+)
 from node.state.command_types import (
     Change,
     DeleteRRset,
@@ -60,6 +68,7 @@ class DesiredState(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unkno
     zones: tuple[PutZone, ...] = ()
     services: tuple[Service, ...] = ()
     objects: tuple[Put, ...] = ()
+    service_defaults: ServiceDefaults | None = None
 
 
 class PlanHeader(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -106,6 +115,7 @@ def decode(body: bytes, pause: Callable[[], None] = lambda: None) -> PlanRequest
         rrsets: dict[bytes, list[RRset]] = {}
         services: list[Service] = []
         objects: list[Put] = []
+        service_defaults = None
         count = 0
         while line := lines.readline(LINE_BYTES_MAX + 1):
             pause()
@@ -122,6 +132,7 @@ def decode(body: bytes, pause: Callable[[], None] = lambda: None) -> PlanRequest
                     raise BadPlanRequest(f"a file cannot define a {kind.noun}")
             services += part.services
             objects += part.objects
+            service_defaults = part.service_defaults or service_defaults
         if count != header.parts:
             raise BadPlanRequest(f"it has {count} parts of {header.parts}")
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
@@ -133,7 +144,7 @@ def decode(body: bytes, pause: Callable[[], None] = lambda: None) -> PlanRequest
     zones_with_rrsets = tuple(
         msgspec.structs.replace(zone, rrsets=tuple(rrsets[name])) for name, zone in zones.items()
     )
-    desired = DesiredState(zones_with_rrsets, tuple(services), tuple(objects))
+    desired = DesiredState(zones_with_rrsets, tuple(services), tuple(objects), service_defaults)
     return PlanRequest(desired, header.prune, header.plan)
 
 
@@ -152,6 +163,8 @@ def _parts(desired: DesiredState) -> Iterator[DesiredState]:
         yield DesiredState(services=(service,))
     for command in desired.objects:
         yield DesiredState(objects=(command,))
+    if desired.service_defaults is not None:
+        yield DesiredState(service_defaults=desired.service_defaults)
 
 
 def _split_rrsets(rrsets: tuple[RRset, ...]) -> Iterator[tuple[RRset, ...]]:
@@ -285,6 +298,11 @@ class PlanBuilder:
         else:
             self.steps.append(kind.put(after, index))
 
+    def change_defaults(self, before: ServiceDefaults, after: ServiceDefaults) -> None:
+        """Add the change of the defaults of services."""
+        self.add("defaults", "services", before, after, describe_changes(before, after))
+        self.steps.append(SetServiceDefaults(after))
+
     def change_class_rrset(self, key: ClassRRsetKey, before: RRset | None, after: RRset | None) -> None:
         """Add the change of an RRset of a client class."""
         self.add(
@@ -337,6 +355,7 @@ def make_plan(
     gone = _plan_unnamed_services(builder)
     for wanted in desired.zones:
         _plan_zone(builder, wanted)
+    _plan_defaults(builder)
     _plan_services(builder)
     builder.steps[:0] = gone
     wanted_specs: dict[str, dict[Any, Any]] = {name: {} for name, kind in KINDS.items() if kind.in_file}
@@ -430,6 +449,14 @@ def _plan_unnamed_services(builder: PlanBuilder) -> list[Step]:
         for fqdn in sorted(services, key=sort_key)
         if fqdn not in named and not builder.keeps_unnamed("service", plain(fqdn), services[fqdn].service)
     ]
+
+
+def _plan_defaults(builder: PlanBuilder) -> None:
+    state, wanted = builder.state, builder.desired.service_defaults
+    if state is not state.whole:
+        return  # a file for some zones says nothing about the services of others
+    if wanted is not None and wanted != state.service_defaults:
+        builder.change_defaults(state.service_defaults, wanted)
 
 
 def _plan_services(builder: PlanBuilder) -> None:

@@ -139,6 +139,8 @@ def find_differences(entry: AuditEntry, pause: Callable[[], None]) -> tuple[Plan
             builder.change_zone(*zone)
         for apex, pairs in _by_zone(changes).items():
             builder.change_records(apex, pairs)
+        if changes.service_defaults is not None:
+            builder.change_defaults(*changes.service_defaults)
         for service in changes.services:
             builder.change_service(*service)
         for override in changes.overrides:
@@ -188,6 +190,15 @@ def plan_undo(state: State, entry: AuditEntry, pause: Callable[[], None]) -> Pla
     _undo_zones(builder, changes, entry.index, {each.zone for each in services.values()})
     _undo_objects(builder, object_changes(changes))
     _undo_class_rrsets(builder, changes)
+    if changes.service_defaults is not None:
+        _undo(
+            builder,
+            "defaults",
+            "services",
+            *changes.service_defaults,
+            state.service_defaults,
+            builder.change_defaults,
+        )
     for kind, name, _ in entry.events:
         if kind == "tsig.changed":
             builder.keep("tsig", name, "former versions of a key are not kept")

@@ -10,7 +10,8 @@ from typing import Any
 
 import msgspec
 
-from node.health.service import Check, Endpoint, Part, Service
+from node.health.check import Check, Part
+from node.health.service import Endpoint, Service, ServiceDefaults
 from node.state import snapshot
 from node.state.all_kinds import KINDS
 from node.state.catalogs import CATALOG
@@ -47,6 +48,7 @@ from node.state.command import (
     RestorePieces,
     Seed,
     SetFormat,
+    SetServiceDefaults,
     StageImport,
     StartRestore,
     ZoneSettings,
@@ -121,7 +123,20 @@ _RRSET = RRset(WWW, 1, 60, (b"\xc0\x00\x02\x01", b"\xc0\x00\x02\x02"), "a commen
 _PART = Part(Check("tcp", 22, send="a", expect="b"), must_pass=True)
 _CHECK = Check("https", 443, "/health", "HEAD", "host.test", ((200, 299),), "ok", (("X-A", "b"),), verify=False)
 _ENDPOINT = Endpoint("192.0.2.1", "one", 2, 3, ("ns1",), "198.51.100.1")
-_SERVICE = Service(WWW, ZONE, _CHECK, (_ENDPOINT,), 7, 3000, 500, 250, 3, 4, 75, "active-standby")
+_SERVICE = Service(
+    WWW,
+    ZONE,
+    _CHECK,
+    (_ENDPOINT,),
+    "active-standby",
+    ttl=7,
+    interval_ms=3000,
+    timeout_ms=500,
+    recheck_ms=250,
+    rise=3,
+    fall=4,
+    fail_open_percent=75,
+)
 _COMPOSITE = Service(
     WWW, ZONE, Check("composite", 0, parts=(_PART,), min_passing=1), (Endpoint("2001:db8::1"),)
 )
@@ -217,6 +232,7 @@ COMMANDS: tuple[Command, ...] = (
     QUOTA.put(Quota("zone", "example.org", (("records", 10),))),
     AddTokenSession(b"\x01" * 32, b"\x02" * 32, 5),
     EndTokenSession(b"\x01" * 32),
+    SetServiceDefaults(ServiceDefaults(ttl=30, interval_ms=10_000)),
 )
 ENTRIES = tuple(
     Entry(command, 1_700_000_000_000 + number, "actor", "reason", RequestId("client", number, b"\x01" * 8, 4))
@@ -265,6 +281,7 @@ HISTORY: tuple[Command, ...] = (
     CATALOG.put(Catalog(from_text("catalog.invalid"), ("*",))),
     SECONDARY_ZONE.put(SecondaryZone(from_text("example.net"), ("192.0.2.53:53",))),
     QUOTA.put(Quota("client", "ci", (("writes_per_s", 10),))),
+    SetServiceDefaults(ServiceDefaults(fall=5)),
 )
 """A log that leads to a State with something of everything."""
 

@@ -81,9 +81,7 @@ def test_a_refusal_does_not_depend_on_the_order_of_targets(monkeypatch: pytest.M
     monkeypatch.setattr(budget, "LIMITED_STEPS_MAX", 80)
     results = []
     for names in (("a", "bb"), ("bb", "a")):
-        targets: Any = {
-            name: state.targets[name].spec for name in names
-        }  # a Map has the order of its node's hashes
+        targets: Any = {name: state.targets[name] for name in names}  # a Map has the order of its node's hashes
         results.append(apply_limited(replace(state, targets=targets), DeleteZone(ZONE)).result)
     assert isinstance(results[0], Refused)
     assert results[0] == results[1]

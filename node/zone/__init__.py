@@ -1,1 +1,1 @@
-"""DNS DATA. Pure: names, RRsets, serials, zones."""
+"""DNS data without I/O: names, RRsets, serials, zones, zone files and signatures."""

@@ -22,9 +22,9 @@ from math import inf
 from typing import Self, TypeVar
 
 LIMITED_STEPS_MAX = 200_000
-"""For an entry of a client with limited rights."""
+"""Maximum steps for an entry of a client with limited rights."""
 ADMIN_STEPS_MAX = 10_000_000
-"""For an entry of a client that may write everything."""
+"""Maximum steps for an entry of a client that may write everything."""
 _SCANNED_PER_STEP = 4
 
 _Items = TypeVar("_Items", bound=Sized)
@@ -78,13 +78,13 @@ def describe_excess(steps: int, limit: int) -> str:
 
 
 def can_afford(steps: int) -> bool:
-    """Return whether so many steps are left, for work that can be left out or done later."""
+    """Return whether the budget has these steps left, for work that can be left out or done later."""
     budget = _current.get()
     return budget is None or budget.steps + steps <= budget.limit
 
 
 def try_charge(steps: int) -> bool:
-    """Count steps if so many are left; return whether they were."""
+    """Count the steps if the budget has them left, and return whether it had."""
     budget = _current.get()
     if budget is None:
         return True

@@ -21,14 +21,14 @@ Row = tuple[int, RRset]
 
 
 class ZonePart(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """The parts of a zone add up to it."""
+    """Some nodes, some owners or the totals of a zone. All parts together make up the zone."""
 
     nodes: list[NameNode] = []
-    """Their RRsets have their names."""
+    """Nodes with RRsets, which hold the name. Empty non-terminals have none, so ``empty_nodes`` has it as a key."""
     empty_nodes: dict[Name, NameNode] = {}
     nsec_owners: list[Name] = []
     nsec3_nodes: list[NameNode] = []
-    """In canonical order, and not in ``nodes``."""
+    """The owners of NSEC3 records, in canonical order. They are not in ``nodes``."""
     rrset_count: int = 0
     record_count: int = 0
     byte_count: int = 0
@@ -38,11 +38,12 @@ def iter_parts(zone: Zone, names_max: int) -> Iterator[ZonePart]:
     """Yield the parts of a zone; nodes come before the list of owners."""
     main, nsec3 = split_trees(zone.nodes)
     items = iter(main.items())
-    while some := list(islice(items, names_max)):
-        nodes = [node for _, node in some if node.name]
-        yield ZonePart(
-            nodes, {name: node for name, node in some if not node.name} if len(nodes) < len(some) else {}
-        )
+    while batch := list(islice(items, names_max)):
+        nodes = [node for _, node in batch if node.name]
+        empty_nodes = {}
+        if len(nodes) < len(batch):
+            empty_nodes = {name: node for name, node in batch if not node.name}
+        yield ZonePart(nodes, empty_nodes)
     hashed = nsec3.iter_nodes()
     while nodes := list(islice(hashed, names_max)):
         yield ZonePart(nsec3_nodes=nodes)
@@ -70,7 +71,7 @@ class ZoneBuilder:
         self._former = split_trees(former)[0]
         self._nodes = self._former.mutate()
         self._names: set[Name] = set()
-        """Only needed with a former version."""
+        """The names in the parts so far, if there is a former version. ``finish`` removes its other names."""
         self._count = self._records = self._bytes = 0
         self._nsec_owners: list[Name] = []
         self._nsec3 = NO_NSEC3
@@ -81,6 +82,7 @@ class ZoneBuilder:
         added.update(part.empty_nodes)
         if self._former:
             self._names.update(added)
+            # An unchanged node keeps its former object, so both versions share it.
             added = {name: node for name, node in added.items() if self._former.get(name) != node}
         self._nodes.update(added)
         self._count += part.rrset_count
@@ -99,7 +101,7 @@ class ZoneBuilder:
 
     def finish(self) -> Zone:
         """Return the zone."""
-        if self._zone.nodes:
+        if self._zone.nodes:  # add_rrsets has built it
             return self._zone
         for name in self._former:
             if name not in self._names:

@@ -33,12 +33,17 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
     def selects(self, zone: Name) -> bool:
         """Return whether the patterns include a zone."""
         text = plain(zone)
-        matches = (each for each in reversed(self.zones) if _glob(each.removeprefix("!")).matches(text))
-        return not next(matches, "!").startswith("!")
+        for pattern in reversed(self.zones):
+            if _glob(pattern.removeprefix("!")).matches(text):
+                return not pattern.startswith("!")
+        return False
 
     def group_of(self, zone: Name) -> str:
         """Return the group of a member; empty for none."""
-        return next((group for each, group in reversed(self.groups) if _glob(each).matches(plain(zone))), "")
+        for pattern, group in reversed(self.groups):
+            if _glob(pattern).matches(plain(zone)):
+                return group
+        return ""
 
 
 def read_pattern(text: str) -> str:
@@ -71,10 +76,10 @@ def iter_members(catalog: Zone) -> Iterator[tuple[Name, bytes]]:
 
 def read_members(catalog: Zone) -> dict[Name, bytes]:
     """Return the members of another server's catalog. Raises ``ValueError`` if it is broken (section 5.1)."""
-    wanted = version_rrset(catalog.name)
-    version = catalog.get(wanted.name, TXT)
-    if version is None or version.rdatas != wanted.rdatas:
-        raise ValueError(f'it needs the one record {plain(wanted.name)} TXT "2"')
+    expected = version_rrset(catalog.name)
+    version = catalog.get(expected.name, TXT)
+    if version is None or version.rdatas != expected.rdatas:
+        raise ValueError(f'it needs the one record {plain(expected.name)} TXT "2"')
     members: dict[Name, bytes] = {}
     labels = set()
     for name, label in iter_members(catalog):

@@ -1,5 +1,6 @@
 """Zone checks, as in ``named-checkzone``."""
 
+import struct
 from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from functools import cached_property
 from itertools import chain
@@ -7,12 +8,15 @@ from itertools import chain
 from node.zone.name import ROOT, Name, is_within, iter_ancestors, iter_labels, parent, to_text
 from node.zone.rrset import (
     AAAA,
+    BESIDE_CNAME,
     CNAME,
     DNAME,
     DS,
     MX,
     NS,
+    NSEC,
     NSEC3,
+    RRSIG,
     SOA,
     SRV,
     TXT,
@@ -28,16 +32,16 @@ from node.zone.zone import free_gradually
 FINDINGS_MAX = 1_000
 SIGNATURES_MAX = 10_000
 """Limit of verified signatures unless the caller allows more: 1 to 2 s of work."""
-_BESIDE_CNAME = frozenset({CNAME, 46, 47, 50, 25})
-_DELEGATION_TYPES = frozenset({NS, 43, 46, 47, 50})
-"""NS, DS, RRSIG, NSEC, NSEC3: records of the parent at a delegation (RFC 4035 section 2)."""
+_DELEGATION_TYPES = frozenset({NS, DS, RRSIG, NSEC, NSEC3})
+"""The records of the parent at a delegation (RFC 4035 section 2)."""
 _ADDRESS_TYPES = frozenset({A, AAAA, CNAME})
 _WILDCARD = b"\x01*"
-_STEPS_MAX = 16
+_ALIASES_MAX = 16
+"""Maximum number of CNAME records that the search for a loop follows."""
 _HOST_BYTES = bytes((*range(33), *b"-0123456789abcdefghijklmnopqrstuvwxyz"))
 _DAY_S = 86_400
 NEGATIVE_TTL_MAX_S = 300
-"""Of signed zones: resolvers also deny names that they never asked for (RFC 8198)."""
+"""The longest negative TTL that suits a signed zone: resolvers also deny names that they never asked for (RFC 8198)."""
 
 
 def check_zone(
@@ -80,7 +84,7 @@ def iter_signing_findings(rrsets: Iterable[RRset], origin: Name) -> Iterator[Fin
             soa = rrset
     if soa is None:
         return
-    expire, minimum = (int.from_bytes(soa.rdatas[0][at:][:4], "big") for at in (-8, -4))
+    _, _, expire, minimum = _soa_times(soa)
     negative_ttl = min(soa.ttl, minimum)
     if negative_ttl > NEGATIVE_TTL_MAX_S:
         text = f"resolvers deny new names for up to {negative_ttl} s (RFC 8198); use a negative TTL of 60 s"
@@ -109,17 +113,19 @@ def _missing_dot(name: Name, zone: Name, names: Container[Name]) -> str | None:
     """Return a warning if the name seems to be one of another zone, or to contain this zone's name twice."""
     if zone == ROOT or not is_within(name, zone) or name == zone:
         return None
+    # In the zone example.com, "mail.example.net" without its dot is mail.example.net.example.com.
     meant = Name(name[: -len(zone)] + ROOT)
-    is_doubled = is_within(meant, zone)
-    if not is_doubled and (name in names or len(list(iter_labels(meant))) < 2 or _is_known(name, zone, names)):
-        return None
+    if not is_within(meant, zone):
+        is_single_label = len(list(iter_labels(meant))) < 2
+        if is_single_label or name in names or _has_existing_ancestor(name, zone, names):
+            return None
     return f"{to_text(name)} is probably {to_text(meant)} without its final dot"
 
 
-def _is_known(name: Name, zone: Name, names: Container[Name]) -> bool:
-    """Return whether a name between this one and the apex exists."""
-    between = (each for each in iter_ancestors(name) if len(each) > len(zone))
-    return any(each in names or b"\x01*" + each in names for each in between)
+def _has_existing_ancestor(name: Name, zone: Name, names: Container[Name]) -> bool:
+    """Return whether a name between this one and the apex exists, or has a wildcard."""
+    between = (ancestor for ancestor in iter_ancestors(name) if len(ancestor) > len(zone))
+    return any(ancestor in names or _WILDCARD + ancestor in names for ancestor in between)
 
 
 class _ZoneCheck:
@@ -191,7 +197,7 @@ class _ZoneCheck:
             text = _missing_dot(name, self.origin, self.names)
             if text is not None:
                 yield Finding("warning", name, 0, text)
-        others = [type_to_text(type_) for type_ in sorted(types) if type_ not in _BESIDE_CNAME]
+        others = [type_to_text(type_) for type_ in sorted(types) if type_ not in BESIDE_CNAME]
         if CNAME in types and others and name != self.origin:
             yield Finding("error", name, CNAME, f"is beside {', '.join(others)} (RFC 1034 section 3.6.2)")
         if DS in types and NS not in types:
@@ -232,25 +238,26 @@ class _ZoneCheck:
                     yield Finding("warning", name, type_, "is at a delegation and is never served")
             yield from self._servers(types[NS], cut)
             return
-        is_name_cut = DNAME in self.names[cut] and NS not in self.names[cut]
+        is_dname = DNAME in self.names[cut] and NS not in self.names[cut]
         for type_ in sorted(types):
-            if is_name_cut or type_ not in (A, AAAA) or not self._is_glue(name):
-                what = "DNAME" if is_name_cut else "delegation"
+            if is_dname or type_ not in (A, AAAA) or name not in self._server_names:
+                what = "DNAME" if is_dname else "delegation"
                 text = f"lies below the {what} {to_text(cut)} and is never answered"
-                if is_name_cut:  # RFC 6672 section 2.4
+                if is_dname:  # RFC 6672 section 2.4
                     text += "; secondaries with Knot DNS or NSD refuse the zone"
                 yield Finding("warning", name, type_, text)
 
     def _serves(self, cut: Name, name: Name) -> bool:
         return any(rdata.lower() == name for rdata in self.names[cut][NS].rdatas)
 
-    def _is_glue(self, name: Name) -> bool:
-        return name in self._server_names
-
     @cached_property
     def _server_names(self) -> set[Name]:
-        rrsets = (types[NS] for types in self.names.values() if NS in types)
-        return {Name(rdata.lower()) for rrset in rrsets for rdata in rrset.rdatas}
+        """The targets of all NS records. Their addresses below a delegation are glue."""
+        servers: set[Name] = set()
+        for types in self.names.values():
+            if NS in types:
+                servers.update(Name(rdata.lower()) for rdata in types[NS].rdatas)
+        return servers
 
     def _servers(self, servers: RRset, cut: Name) -> Iterator[Finding]:
         for target in _targets_of(servers):
@@ -264,7 +271,7 @@ class _ZoneCheck:
 
     def _targets(self, rrset: RRset) -> Iterator[Finding]:
         for target in _targets_of(rrset):
-            if target != b"\0" and self._is_inside(target):
+            if target != ROOT and self._is_inside(target):
                 yield from self._target(rrset, target)
 
     def _target(self, rrset: RRset, target: Name) -> Iterator[Finding]:
@@ -287,7 +294,7 @@ class _ZoneCheck:
 
     def _is_loop(self, name: Name) -> bool:
         seen = set()
-        for _ in range(_STEPS_MAX):
+        for _ in range(_ALIASES_MAX):
             alias = self.names.get(name, {}).get(CNAME)
             if alias is None:
                 return False
@@ -306,7 +313,7 @@ class _ZoneCheck:
             return self.names.get(name, {})
         for ancestor in iter_ancestors(name):
             if ancestor in self._existing:
-                return self.names.get(Name(b"\x01*" + ancestor))
+                return self.names.get(Name(_WILDCARD + ancestor))
         return None
 
     @cached_property
@@ -326,7 +333,10 @@ class _ZoneCheck:
 
 
 def _targets_of(rrset: RRset) -> list[Name]:
-    return [name for rdata in rrset.rdatas for name in names_in(rrset.type, rdata)]
+    targets = []
+    for rdata in rrset.rdatas:
+        targets += names_in(rrset.type, rdata)
+    return targets
 
 
 def _is_host(name: Name) -> bool:
@@ -335,10 +345,14 @@ def _is_host(name: Name) -> bool:
     return all(label.replace(b"-", b"a").isalnum() for label in iter_labels(name))
 
 
+def _soa_times(soa: RRset) -> tuple[int, ...]:
+    """Return refresh, retry, expire and minimum, in seconds."""
+    return struct.unpack(">4I", soa.rdatas[0][-16:])
+
+
 def _soa_findings(soa: RRset) -> Iterator[Finding]:
     """Compare an SOA's times (RFC 1912 section 2.2, RFC 2308 section 5)."""
-    times = soa.rdatas[0][-16:]
-    refresh, retry, expire, negative = (int.from_bytes(times[at : at + 4], "big") for at in range(0, 16, 4))
+    refresh, retry, expire, negative = _soa_times(soa)
     if retry >= refresh:
         yield Finding("warning", soa.name, SOA, f"retry ({retry} s) is not shorter than refresh ({refresh} s)")
     if expire <= refresh + retry:

@@ -23,6 +23,7 @@ LAYER_BYTES_MAX = 16 * 2**20
 WIDTHS = (4, 16)
 """Bytes of an IPv4 and of an IPv6 address."""
 _STEP = 16
+"""``StackSearch`` keeps one of this many addresses as a sample."""
 _SPLIT = {width: [struct.Struct(f"{width}s" * count).unpack for count in range(_STEP + 2)] for width in WIDTHS}
 
 Range = tuple[int, int, int, int]
@@ -56,11 +57,12 @@ def network_range(network: ipaddress.IPv4Network | ipaddress.IPv6Network, number
 
 def make_layer(ranges: Iterable[Range]) -> bytes:
     """Return a layer; a range inside another one wins. Raises ``ValueError`` for other overlaps of two classes."""
-    ordered = sorted(ranges, key=lambda each: (each[1], -each[2]))
+    # By first address, and the longer range first: so a range comes before those inside it.
+    ordered = sorted(ranges, key=lambda range_: (range_[1], -range_[2]))
     parts = []
     for width in WIDTHS:
         starts, numbers = bytearray(), bytearray()
-        for start, number in _boundaries([each for each in ordered if each[0] == width]).items():
+        for start, number in _boundaries([range_ for range_ in ordered if range_[0] == width]).items():
             if start < 1 << 8 * width and (not numbers or numbers[-1] != number):
                 starts += start.to_bytes(width)
                 numbers.append(number)
@@ -70,20 +72,23 @@ def make_layer(ranges: Iterable[Range]) -> bytes:
 
 def _boundaries(ordered: list[Range]) -> dict[int, int]:
     """Return the class from each address on at which a range begins or ends, in ascending order."""
-    found = {0: 0}
-    around = [(-1, 2**130, 0)]
+    class_from = {0: 0}
+    # A stack of the ranges that contain the current address, the innermost last. Its bottom is a range of class 0 that
+    # never ends. The extra range in the loop begins after all addresses, and so ends all that are still open.
+    enclosing = [(-1, 2**130, 0)]
     for width, first, end, number in (*ordered, (0, 2**129, 2**129, 0)):
-        while around[-1][1] <= first:
-            ended = around.pop()[1]
-            found[ended] = around[-1][2]
-        while end > around[-1][1] or (first, end) == around[-1][:2]:
-            if around.pop()[2] != number:
+        while enclosing[-1][1] <= first:
+            ended = enclosing.pop()[1]
+            class_from[ended] = enclosing[-1][2]
+        # Ranges that overlap in part, or are equal, must have the same class: neither is the inner one.
+        while end > enclosing[-1][1] or (first, end) == enclosing[-1][:2]:
+            if enclosing.pop()[2] != number:
                 raise ValueError(
                     f"the addresses from {ipaddress.ip_address(first.to_bytes(width))} on are in two classes"
                 )
-        around.append((first, end, number))
-        found[first] = number
-    return found
+        enclosing.append((first, end, number))
+        class_from[first] = number
+    return class_from
 
 
 def _iter_parts(data: Bytes, position: int, layers: int = 1) -> Iterator[tuple[int, int, int, int]]:
@@ -110,12 +115,12 @@ def decompress_layer(data: bytes) -> bytes:
 
 
 def is_sorted(layer: bytes) -> bool:
-    """Say whether the addresses of a layer ascend. It takes a while."""
-    return all(
-        earlier < later
-        for width, starts, numbers, _ in _iter_parts(layer, 0)
-        for earlier, later in pairwise(layer[at : at + width] for at in range(starts, numbers, width))
-    )
+    """Return whether the addresses of a layer ascend. It takes a while."""
+    for width, starts, numbers, _ in _iter_parts(layer, 0):
+        addresses = (layer[at : at + width] for at in range(starts, numbers, width))
+        if any(earlier >= later for earlier, later in pairwise(addresses)):
+            return False
+    return True
 
 
 def count_ranges(layer: bytes) -> int:
@@ -143,8 +148,8 @@ class StackSearch:
         self._stack = stack
         self._parts: dict[int, list[tuple[int, int, list[bytes]]]] = {width: [] for width in WIDTHS}
         for width, starts, numbers, _ in _iter_parts(stack, position + 1, stack[position : position + 1][0]):
-            some = [stack[at : at + width] for at in range(starts, numbers, _STEP * width)]
-            self._parts[width].append((starts, numbers, some))
+            samples = [stack[at : at + width] for at in range(starts, numbers, _STEP * width)]
+            self._parts[width].append((starts, numbers, samples))
 
     def find(self, address: bytes) -> tuple[int, int]:
         """Return the class of an address (4 or 16 bytes), and its scope.
@@ -154,12 +159,15 @@ class StackSearch:
         """
         stack, width, value = self._stack, len(address), int.from_bytes(address)
         number, closest = 0, 1 << 8 * width  # the bits in which the closest address outside the range differs
-        for starts, numbers, some in self._parts[width]:
-            first = (bisect_right(some, address, 1) - 1) * _STEP
+        for starts, numbers, samples in self._parts[width]:
+            # Search the samples, then the 17 addresses from one sample to the next.
+            first = (bisect_right(samples, address, 1) - 1) * _STEP
             at = starts + first * width
             data = stack[at : min(at + (_STEP + 1) * width, numbers)]
             near = _SPLIT[width][len(data) // width](data)
             after = bisect_right(near, address, 1)
+            # The scope must exclude the address before the range and the one after it. XOR has its highest bit where
+            # two addresses first differ: 10.0.0.5 and 10.0.1.0 differ in bit 24, so the scope is at least /24.
             if first + after > 1:
                 closest = min(closest, value ^ int.from_bytes(near[after - 1]) - 1)
             if after < len(near):

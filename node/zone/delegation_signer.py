@@ -15,4 +15,7 @@ def matches_no_key(zone: Zone, ds_rdatas: Iterable[bytes]) -> bool:
     usable = [rdata for rdata in ds_rdatas if rdata[3] in DS_DIGESTS]
     keys = zone.get(zone.name, DNSKEY)
     dnskeys = () if keys is None or keys.disabled else keys.rdatas
-    return bool(usable) and not any(is_ds_of(zone.name, key, rdata) for key in dnskeys for rdata in usable)
+    for dnskey in dnskeys:
+        if any(is_ds_of(zone.name, dnskey, rdata) for rdata in usable):
+            return False
+    return bool(usable)

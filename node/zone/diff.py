@@ -6,7 +6,7 @@ from heapq import nsmallest
 import msgspec
 
 from node.zone.name import Name, sort_key
-from node.zone.rrset import SOA, RRset, is_same
+from node.zone.rrset import NS, SOA, RRset, is_same
 from node.zone.zone import Zone, soa_with_serial
 from node.zone.zone_file import iter_lines
 
@@ -64,7 +64,7 @@ def _gone(
         if number % 1000 == 0:
             pause()
         for rrset in node.rrsets:
-            is_own = name == zone.name and rrset.type in (SOA, 2)
+            is_own = name == zone.name and rrset.type in (SOA, NS)
             if (name, rrset.type) not in present and not is_own and not is_left_alone(name, rrset.type):
                 gone.append(RRsetDifference(rrset, None))
     return gone
@@ -79,17 +79,19 @@ def _is_alike(old: RRset | None, new: RRset, *, is_signed: bool) -> bool:
 def iter_diff_lines(differences: Iterable[RRsetDifference], origin: Name, count_max: int) -> Iterator[str]:
     """Yield lines as ``diff`` does, for the first ``count_max`` RRsets by name."""
     # Sorting a million names at once would stop all other threads.
-    for difference in nsmallest(
-        count_max, differences, key=lambda each: (sort_key(each.place[0]), each.place[1])
-    ):
+    for difference in nsmallest(count_max, differences, key=_canonical_order):
         before, after = _lines(difference.before, origin), _lines(difference.after, origin)
         yield from (f"- {line}" for line in before if line not in after)
         yield from (f"+ {line}" for line in after if line not in before)
 
 
+def _canonical_order(difference: RRsetDifference) -> tuple[tuple[bytes, ...], int]:
+    name, type_ = difference.place
+    return sort_key(name), type_
+
+
 def _lines(rrset: RRset | None, origin: Name) -> list[str]:
     if rrset is None:
         return []
-    return [
-        line for text in list(iter_lines((rrset,), origin, whole_names=True))[1:] for line in text.splitlines()
-    ]
+    _origin_line, records = iter_lines((rrset,), origin, whole_names=True)
+    return records.splitlines()

@@ -66,8 +66,11 @@ class PlainReader:
             return None
         owner_text, ttl, type_text, data, comment = match.groups()
         reader = self._of_type.get(type_text.upper())
-        rdata = reader[1](data.rstrip(" \t")) if reader is not None else None
-        if reader is None or rdata is None:
+        if reader is None:
+            return None
+        type_, read_rdata = reader
+        rdata = read_rdata(data.rstrip(" \t"))
+        if rdata is None:
             return None
         owner = None
         if owner_text is not None:
@@ -76,7 +79,7 @@ class PlainReader:
                 return None
             owner = Name(wire.lower())
         text = comment[1:].strip() if comment else ""
-        return PlainRecord(owner, int(ttl) if ttl else None, reader[0], rdata, text)
+        return PlainRecord(owner, int(ttl) if ttl else None, type_, rdata, text)
 
     def _name(self, text: str) -> bytes | None:
         if text not in self._names:
@@ -160,6 +163,7 @@ def plain_text(type_: int, rdata: bytes, origin: Name | None) -> str | None:
     if type_ == A:
         return ".".join(map(str, rdata)) if len(rdata) == 4 else None
     if type_ == AAAA:
+        # Addresses that begin with ten zero bytes are left to dnspython, which may write them as ::ffff:192.0.2.1.
         return str(IPv6Address(rdata)) if len(rdata) == 16 and any(rdata[:10]) else None
     if type_ in (NS, CNAME, PTR, DNAME):
         return _name_text(rdata, origin)

@@ -17,7 +17,7 @@ class Grant:
 
     pattern: tuple[bytes, ...]
     types: frozenset[int]
-    """Empty for every type."""
+    """The types that may be changed. An empty set allows all."""
 
     def __str__(self) -> str:
         """Return the text that ``grant_from_text`` reads."""
@@ -41,9 +41,9 @@ class Grant:
         place = self.pattern.index(b"**")
         front, end = self.pattern[:place], self.pattern[place + 1 :]
         rest = labels[len(front) :]
-        return (
-            len(rest) >= len(end) and _fits(labels[:place], front) and _fits(rest[len(rest) - len(end) :], end)
-        )
+        if len(rest) < len(end):
+            return False
+        return _fits(labels[:place], front) and _fits(rest[len(rest) - len(end) :], end)
 
 
 def _fits(labels: tuple[bytes, ...], pattern: tuple[bytes, ...]) -> bool:

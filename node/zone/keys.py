@@ -29,10 +29,10 @@ SECRET_BYTES_MIN: Final = 32
 _ID_BYTES: Final = 8
 _PRIVATE_BYTES: Final = 32
 _NONCE: Final = bytes(12)
-"""Each encryption key of a private key has one plaintext: it is derived from the public key."""
+"""A fixed nonce is safe for private keys: each has an encryption key of its own, derived from its public key."""
 _CSK_FLAGS: Final = 257
 _SIGNERS_MAX: Final = 10_000
-"""Decrypted keys in memory."""
+"""Maximum number of decrypted keys in memory."""
 _NO_SECRET: Final = "[encryption] secret is missing in its configuration"  # noqa: S105
 _OTHER_SECRET: Final = "[encryption] secret is not the one of the other nodes, or lacks a former one"  # noqa: S105
 
@@ -41,7 +41,7 @@ _EXAMPLE_SIGNATURE: Final = bytes.fromhex(
     "efd48b2aacb6a8fd1140dd9cd45e81d69d2c877b56aaf991c34d0ea84eaf3716"
     "f7cb1c942d657c41d436c7a1b6e29f65f3e900dbb9aff4064dc4ab2f843acda8"
 )
-"""Of the text "sample", from RFC 6979 appendix A.2.5."""
+"""The example key's signature of the text "sample", from RFC 6979 appendix A.2.5."""
 
 _P256_KEY: Final = re.compile(
     rb"\x2a\x86\x48\xce\x3d\x03\x01\x07\x04.{1,3}\x30.\x02\x01\x01\x04([\x01-\x21])", re.DOTALL
@@ -71,7 +71,7 @@ class ZoneKey(msgspec.Struct, frozen=True, array_like=True):
 
     algorithm: int
     public: bytes
-    """As in the DNSKEY."""
+    """The public key, as the DNSKEY has it."""
     encrypted: bytes
     """The ID of the secret, and the encrypted private key."""
 
@@ -156,12 +156,10 @@ class Keyring:
         """Encrypt a secret that only ``decrypt`` with the same purpose returns. Raises ``CannotDecrypt``."""
         if not self._secrets:
             raise CannotDecrypt(_NO_SECRET)
-        secret_id, nonce = next(iter(self._secrets)), ChaCha20Poly1305.generate_key()[: len(_NONCE)]
-        return (
-            bytes.fromhex(secret_id)
-            + nonce
-            + self._secret_cipher(secret_id, purpose).encrypt(nonce, secret, None)
-        )
+        secret_id = next(iter(self._secrets))
+        nonce = ChaCha20Poly1305.generate_key()[: len(_NONCE)]  # random, as one purpose may have many secrets
+        ciphertext = self._secret_cipher(secret_id, purpose).encrypt(nonce, secret, None)
+        return bytes.fromhex(secret_id) + nonce + ciphertext
 
     def decrypt(self, purpose: bytes, encrypted: bytes) -> bytes:
         """Return the secret. Raises ``CannotDecrypt``."""
@@ -278,11 +276,12 @@ def _sign_function(private: PrivateKey) -> Sign:
     algorithm = ec.ECDSA(Prehashed(hashes.SHA256()), deterministic_signing=True)  # hashlib is faster
 
     def sign(data: bytes) -> bytes:
-        signature = private.sign(
-            hashlib.sha256(data).digest(), algorithm
-        )  # DER: two numbers after their lengths
-        end = 4 + signature[3]
-        return signature[4:end][-32:].rjust(32, b"\0") + signature[end + 2 :][-32:].rjust(32, b"\0")
+        der = private.sign(hashlib.sha256(data).digest(), algorithm)
+        # DER is 0x30, a length, and then twice 0x02, a length and a number. A number may have a leading zero byte, or
+        # be short. DNSSEC wants exactly 32 bytes of each (RFC 6605 section 4).
+        r_end = 4 + der[3]
+        r, s = der[4:r_end], der[r_end + 2 :]
+        return r[-32:].rjust(32, b"\0") + s[-32:].rjust(32, b"\0")
 
     return sign
 
@@ -333,7 +332,9 @@ def _read_gnutls(text: str) -> PrivateKey | None:
     match = _P256_KEY.search(data)
     if match is None:
         return None
-    private = ec.derive_private_key(int.from_bytes(data[match.end() :][: match[1][0]], "big"), ec.SECP256R1())
+    number = data[match.end() : match.end() + match[1][0]]
+    private = ec.derive_private_key(int.from_bytes(number, "big"), ec.SECP256R1())
+    # The file has the public key, too. That proves that the right bytes were taken.
     return private if _key_bytes(private)[1] in data else None
 
 

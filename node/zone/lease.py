@@ -29,12 +29,16 @@ class LeaseKey(msgspec.Struct, frozen=True, array_like=True, order=True):
         """Return whether the lease is on this RRset or one of its records."""
         if zone != self.zone:
             return False
-        return (name, type_) == (self.name, self.type) if self.type else is_within(name, self.name)
+        if self.type == SUBTREE:
+            return is_within(name, self.name)
+        return (name, type_) == (self.name, self.type)
 
     def applies_to(self, rrset: RRset | None) -> bool:
         """Return whether the RRset exists, with the record of this lease."""
-        if rrset is None or not self.rdata:
-            return rrset is not None
+        if rrset is None:
+            return False
+        if not self.rdata:
+            return True
         charge(len(rrset.rdatas) // 32)
         return self.rdata in rrset.rdatas or self.rdata in comparable_rdatas(rrset.type, rrset.rdatas)
 
@@ -44,5 +48,5 @@ def without_record(rrset: RRset | None, rdata: bytes) -> RRset | None:
     if rrset is None or not rdata:
         return None
     charge_comparison(rrset.type, rrset.rdatas)
-    left = tuple(each for each in rrset.rdatas if lowercase_names(rrset.type, each) != rdata)
-    return msgspec.structs.replace(rrset, rdatas=left) if left else None
+    remaining = tuple(record for record in rrset.rdatas if lowercase_names(rrset.type, record) != rdata)
+    return msgspec.structs.replace(rrset, rdatas=remaining) if remaining else None

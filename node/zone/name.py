@@ -138,6 +138,7 @@ def is_within(name: Name, ancestor: Name) -> bool:
     """Return whether ``name`` is ``ancestor`` or below it."""
     if not name.endswith(ancestor):
         return False
+    # The same bytes may also end a label, which can hold any byte. So the ancestor must begin where a label does.
     position, start = 0, len(name) - len(ancestor)
     while position < start:
         position += 1 + name[position]
@@ -158,6 +159,7 @@ def is_wildcard(name: Name) -> bool:
 
 def sort_key(name: Name) -> tuple[bytes, ...]:
     """Return a key that sorts names in canonical DNS order (RFC 4034 section 6.1)."""
+    # The labels from the right: www.example.com has the key (b"com", b"example", b"www").
     end = 1 + name[0]
     return (*_parent_key(name[end:]), name[1:end]) if end > 1 else ()
 
@@ -179,8 +181,10 @@ def _split(text: str) -> tuple[list[bytes], bool]:
     """Split text into labels; return also whether it ended with a dot."""
     if not text.isascii():
         return _split_international(text)
-    if "\\" not in text and all(simple := text.removesuffix(".").encode().split(b".")):
-        return simple, text.endswith(".")
+    if "\\" not in text:
+        plain_labels = text.removesuffix(".").encode().split(b".")
+        if all(plain_labels):  # the loop below reports an empty one
+            return plain_labels, text.endswith(".")
     labels: list[bytes] = []
     label = bytearray()
     position = 0
@@ -234,7 +238,12 @@ def _unescape(text: str, position: int) -> tuple[int, int]:
 def _label_text(label: bytes) -> str:
     if _PLAIN.fullmatch(label):
         return label.decode()
-    return "".join(
-        f"\\{chr(byte)}" if byte in _SPECIAL else chr(byte) if 33 <= byte <= 126 else f"\\{byte:03d}"
-        for byte in label
-    )
+    return "".join(map(_byte_text, label))
+
+
+def _byte_text(byte: int) -> str:
+    if byte in _SPECIAL:
+        return f"\\{chr(byte)}"
+    if 33 <= byte <= 126:
+        return chr(byte)
+    return f"\\{byte:03d}"

@@ -20,6 +20,8 @@ def _hash(name: bytes, iterations: int, salt: bytes) -> bytes:
 def hash_label(name: bytes, iterations: int, salt: bytes) -> bytes:
     """Return the first label of the owner of a name's NSEC3 record."""
     bits = int.from_bytes(_hash(name, iterations, salt), "big")
+    # Base32 in five steps: 160 bits become 2 groups of 80, then 4 of 40, and at last 32 of 5 bits, one in each byte.
+    # Adding x * (2**n - 1) to a number moves its bits x up by n places.
     for upper_halves, distance in _SPLITS:
         bits += (bits & upper_halves) * distance
     return bits.to_bytes(32, "big").translate(_LETTERS)

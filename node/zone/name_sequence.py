@@ -68,10 +68,14 @@ class SortedNames(ABC, Generic[T]):
 
     def _block_of(self, name: Name) -> int:
         """Return the number of the block to which a name belongs, whether it is there or not."""
+        # A name before all others belongs to the first block.
         return (bisect_right(self._blocks, _cached_key(name), key=_first_key) or 1) - 1
 
     def _before(self, number: int, position: int) -> Name:
-        return self._names(number)[position - 1] if position else self._names(number - 1)[-1]
+        """Return the name before a position in a block."""
+        if position:
+            return self._names(number)[position - 1]
+        return self._names(number - 1)[-1]  # before block 0 comes block -1, which closes the ring
 
     def at_or_before(self, name: Name) -> Name:
         """Return the name if it is in the sequence, else the one before it."""
@@ -95,12 +99,17 @@ class SortedNames(ABC, Generic[T]):
         number = self._block_of(name)
         block = self._names(number)
         position = bisect_right(block, _cached_key(name), key=_cached_key)
-        return block[position] if position < len(block) else self._names((number + 1) % len(self._blocks))[0]
+        if position < len(block):
+            return block[position]
+        return self._names((number + 1) % len(self._blocks))[0]
 
     def links_after(self, added: Collection[Name], removed: Collection[Name]) -> dict[Name, Name]:
         """Return, in order, the names that would have another next name after this change, each with that name."""
         changed, gone = {*added, *removed}, set(removed)
         _charge_searches(changed)
+        # Only the changed names and their neighbours matter. With a, c, e, g, adding d and removing e, the small ring is
+        # c, d, e, g. Without e it gives the links c -> d and d -> g. Its link g -> c is not real, and is left out because
+        # neither of the two has changed.
         ring = sorted(changed.union(self._neighbours(changed)), key=_cached_key)
         owners = {name for name, next_ in _with_next(ring) if name in changed or next_ in changed}
         kept = [name for name in ring if name not in gone]
@@ -108,12 +117,15 @@ class SortedNames(ABC, Generic[T]):
 
     def _neighbours(self, names: Collection[Name]) -> Iterator[Name]:
         """Yield the names before and after these, once for all that are in the same gap."""
-        ordered, position = sorted(names, key=_cached_key) if self else [], 0
+        if not self:
+            return
+        ordered = sorted(names, key=_cached_key)
+        position = 0
         while position < len(ordered):
             name = ordered[position]
             after = self.after(name)
             yield from (*self.before_each([name]), after)
-            if _cached_key(after) <= _cached_key(name):
+            if _cached_key(after) <= _cached_key(name):  # the ring has wrapped: the other names are in this gap
                 return
             position = bisect_left(ordered, _cached_key(after), position, key=_cached_key)
 
@@ -124,14 +136,13 @@ class SortedNames(ABC, Generic[T]):
         if not added and not removed:
             return self
         _charge_searches((*added, *removed))
-        edits: dict[int, tuple[list[Name], list[Name]]] = {}
-        for which, names in enumerate((added, removed)):
-            for number, part in self._by_block(names):
-                edits.setdefault(number, ([], []))[which].extend(part)
+        added_by_block = dict(self._by_block(added))
+        removed_by_block = dict(self._by_block(removed))
         blocks, count = list(self._blocks), self._count
-        for number in sorted(edits, reverse=True):
+        # From the end, because a block that is split or emptied changes the numbers of those after it.
+        for number in sorted(added_by_block.keys() | removed_by_block.keys(), reverse=True):
             old = self._names(number) if self else ()
-            new = _edit(old, *edits[number])
+            new = _edit(old, added_by_block.get(number, []), removed_by_block.get(number, []))
             count += len(new) - len(old)
             blocks[number : number + 1] = [
                 Block(sort_key(part[0]), content_of(number, part)) for part in _split(new, self.BLOCK_NAMES)
@@ -152,7 +163,7 @@ class SortedNames(ABC, Generic[T]):
 
 
 class NameSequence(SortedNames[tuple[Name, ...]]):
-    """Names and nothing else."""
+    """Sorted names without other data. A block is a tuple of them."""
 
     __slots__ = ()
 
@@ -179,9 +190,9 @@ def _edit(block: Sequence[Name], added: list[Name], removed: list[Name]) -> list
     """Return the block's names after a change; ``added`` are in order."""
     names, position = list(block), 0
     for name in removed:
-        found = bisect_left(names, _cached_key(name), key=_cached_key)
-        if names[found : found + 1] == [name]:
-            del names[found]
+        place = bisect_left(names, _cached_key(name), key=_cached_key)
+        if names[place : place + 1] == [name]:
+            del names[place]
     if not names or (added and _cached_key(names[-1]) < _cached_key(added[0])):  # zones are signed in order
         return names + added
     for name in added:
@@ -192,6 +203,7 @@ def _edit(block: Sequence[Name], added: list[Name], removed: list[Name]) -> list
 
 
 def _split(names: list[Name], usual: int) -> Iterator[list[Name]]:
+    """Yield the names as one block, as blocks of the usual size if they are twice as many, or nothing if there are none."""
     size = len(names) if len(names) < 2 * usual else usual
     for begin in range(0, len(names), size or 1):
         yield names[begin : begin + size]

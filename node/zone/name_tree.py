@@ -4,6 +4,15 @@ A name without RRsets but with names below it is an empty non-terminal (RFC 4592
 direct children, so that it exists as long as it has any. Disabled RRsets stay in the zone but are not served; a second
 count has the children that responses may show.
 
+The tree has no pointers: it is a map from each name to its node, and a name's parent is the name without its first
+label. With records at example.com and a.b.example.com only:
+
+    example.com        SOA, NS    1 child
+    b.example.com      nothing    1 child     an empty non-terminal: NODATA, not NXDOMAIN
+    a.b.example.com    A          0 children
+
+Deleting the A record removes both lower names. Disabling it keeps them, but makes them invisible.
+
 Owners of NSEC3 records are in a second tree, as in BIND and Knot DNS. It is sorted, and takes half the memory.
 """
 
@@ -51,7 +60,10 @@ class NameNode(msgspec.Struct, frozen=True, array_like=True, gc=False):
         if not self.packed:
             return plain
         rrsets = (*plain, *_unpack(self.name, self.packed).values())
-        return tuple(sorted(rrsets, key=_rrset_type)) if plain and plain[-1].type > RRSIG else rrsets
+        # Packed types are RRSIG or higher, so most names are in order already. HTTPS and CAA, for example, are higher still.
+        if plain and plain[-1].type > RRSIG:
+            return tuple(sorted(rrsets, key=_rrset_type))
+        return rrsets
 
     @property
     def exists(self) -> bool:
@@ -70,8 +82,10 @@ class NameNode(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     def get(self, type_: int) -> RRset | None:
         """Return the RRset of this type, or None."""
-        if self.packed and type_ in _PACKED_TYPES and (found := _unpack(self.name, self.packed).get(type_)):
-            return found
+        if self.packed and type_ in _PACKED_TYPES:
+            unpacked = _unpack(self.name, self.packed).get(type_)
+            if unpacked is not None:
+                return unpacked
         for rrset in self.plain:
             if rrset.type == type_:
                 return rrset
@@ -85,7 +99,7 @@ def node_steps(node: NameNode) -> int:
 
 _FEW_TYPES = 4
 _NSEC3_STEPS = 40
-"""To decode and encode the block of a name."""
+"""Steps to decode and encode the block of a name in the ``Nsec3Tree``."""
 _rrset_type = attrgetter("type")
 _PACKED_TYPES = frozenset({RRSIG, NSEC, NSEC3})
 _encode = msgspec.msgpack.Encoder().encode
@@ -103,6 +117,7 @@ def _with_packed(node: NameNode) -> NameNode:
     """
     plain, packed = [], []
     for rrset in node.plain:
+        # The packed form has no room for a comment or for ``disabled``.
         if rrset.type in _PACKED_TYPES and not (rrset.comment or rrset.disabled):
             packed.append(rrset)
         elif rrset.type == SOA:
@@ -113,7 +128,7 @@ def _with_packed(node: NameNode) -> NameNode:
 
 
 def _packed_node(node: NameNode, plain: tuple[RRset, ...], packed: list[RRset]) -> NameNode:
-    data = _to_bytes([(each.type, each.ttl, each.rdatas) for each in packed])
+    data = _to_bytes([(rrset.type, rrset.ttl, rrset.rdatas) for rrset in packed])
     name = _NO_NAME if plain else node.name or packed[0].name
     return NameNode(plain, node.children, node.index, node.visible_children, data, name)
 
@@ -137,7 +152,7 @@ class Nsec3Tree(SortedNames[bytes]):
     def __init__(self) -> None:
         super().__init__()
         self._lengths: frozenset[int] = frozenset()
-        """All hashes are equally long. So a search for most other names decodes no block."""
+        """The lengths of the owners. All hashes are equally long, so a search for most other names decodes no block."""
 
     def _names(self, number: int) -> tuple[Name, ...]:
         return tuple(_decode_block(self._blocks[number].content))
@@ -253,7 +268,9 @@ def differing_names(old: Nodes, new: Nodes) -> Collection[Name]:
 class TreeEditor:
     """Collects changes of a zone's names, and applies them to the large map at once.
 
-    A thousand changes below one name change that name only once.
+    ``put`` changes the node of its own name, and only notes what that means for the parent. ``finish`` then updates the
+    parents, so a thousand changes below one name change that name only once. ``removed`` and ``added`` list the RRsets
+    for the zone's history and digest.
     """
 
     def __init__(self, apex: Name, former: Nodes) -> None:
@@ -268,7 +285,7 @@ class TreeEditor:
         self._children: dict[Name, int] = {}
         """Changes of the number of direct children, by parent."""
         self._visible: dict[Name, int] = {}
-        """The same for visible children."""
+        """Changes of the number of visible children, by parent."""
 
     def get(self, name: Name) -> NameNode:
         """Return the changed node of a name; its children are counted at the end."""
@@ -296,19 +313,26 @@ class TreeEditor:
             elif name != self._apex:
                 self._new_names.append(name)
             return
+        # Adding or replacing a plain RRset leaves the packed bytes alone. Any other change unpacks them, and ``finish``
+        # packs them again: for example, the last plain RRset may go, and with it the node's only copy of its name.
         stays_packed = rrset is not None and type_ not in _PACKED_TYPES and bool(before.plain)
-        rrsets = _replace_type(before.plain if stays_packed else before.rrsets, type_, rrset)
-        packed = before.packed if stays_packed else b""
+        if stays_packed:
+            rrsets, packed = _replace_type(before.plain, type_, rrset), before.packed
+        else:
+            rrsets, packed = _replace_type(before.rrsets, type_, rrset), b""
         after = NameNode(rrsets, before.children, index if rrsets else 0, before.visible_children, packed)
         self._touched[name] = after
         is_alike = old is not None and rrset is not None and old.disabled == rrset.disabled
-        if not (is_alike or before.visible_children):  # else it exists and is visible as before
+        # The parent is not affected if an RRset only got other data, or if visible children keep this name anyway.
+        if not (is_alike or before.visible_children):
+            # The difference of two truth values is 1 if the name appeared, -1 if it disappeared, else 0.
             self._count(name, after.exists - before.exists, after.is_visible - before.is_visible)
 
     def put_generated(self, name: Name, signatures: RRset | None, type_: int, denial: RRset | None) -> None:
         """Put the RRSIG records of a name and its NSEC or NSEC3, like two calls of ``put``."""
         before = self.get(name)
         plain = before.plain
+        # The shortcut below needs a new name, or a visible one without generated RRsets among the plain ones.
         is_usual = before is NO_NODE or (plain and plain[-1].type < RRSIG and not plain[0].disabled)
         if before.packed or not is_usual or signatures is None or name == self._apex:
             self.put(name, type_, denial)
@@ -324,6 +348,7 @@ class TreeEditor:
 
     def keep_name(self, name: Name) -> None:
         """Make a name exist even without RRsets, like an empty non-terminal."""
+        # The name counts a child that does not exist.
         self._children[name] = self._children.get(name, 0) + 1
         self._visible[name] = self._visible.get(name, 0) + 1
 
@@ -339,6 +364,7 @@ class TreeEditor:
             self._visible[above] = self._visible.get(above, 0) + visible
 
     def _parents_of_new(self) -> Iterable[tuple[Name, int]]:
+        """Return the parents of the new names, each with the number of its new children."""
         if len(self._new_names) <= 1:
             return [(parent(name), 1) for name in self._new_names]
         return Counter([Name(name[1 + name[0] :]) for name in self._new_names]).items()
@@ -363,6 +389,7 @@ class TreeEditor:
             self._touched[name] = after
             if name == self._apex:
                 return
+            # Only a name that appears or disappears changes its parent. So a second child ends the loop here.
             children, visible = after.exists - before.exists, after.is_visible - before.is_visible
             name = parent(name)
 
@@ -374,19 +401,11 @@ class TreeEditor:
             self._update_parents(name, children, 0)
         for name, visible in self._visible.items():
             self._update_parents(name, 0, visible)
-        touched, gone = self._touched, []
-        charge(2 * len(touched))
-        for name, node in touched.items():
-            if node.packed:
-                continue
-            if not node.plain and node.children <= 0:
-                gone.append(name)
-            elif node.plain and node.plain[-1].type >= RRSIG:
-                touched[name] = _with_packed(node)
-                if touched[name] is not node:
-                    charge(node_steps(touched[name]))
+        touched = self._touched
+        gone = self._pack_touched()
         main, nsec3 = split_trees(self._former)
         if self._has_nsec3:
+            # A name is in the tree that fits its new node: it moves when it gets or loses its NSEC3 record.
             owners = {name: node for name, node in touched.items() if _owns_nsec3(node)}
             others = [name for name in touched if name not in owners and name not in main]
             charge(_NSEC3_STEPS * len(owners) + _NSEC3_STEPS // 4 * len(others))
@@ -395,9 +414,26 @@ class TreeEditor:
         if gone:
             charge(2 * len(gone))
         self._former = join_trees(_update(main, touched, gone), nsec3)
-        for done in (self._touched, self._new_names, self._children, self._visible):
-            done.clear()
+        for changes in (self._touched, self._new_names, self._children, self._visible):
+            changes.clear()
         return self._former
+
+    def _pack_touched(self) -> list[Name]:
+        """Pack the generated RRsets of the changed nodes. Return the names that no longer exist."""
+        touched, gone = self._touched, []
+        charge(2 * len(touched))
+        for name, node in touched.items():
+            if node.packed:
+                continue
+            if not node.plain and node.children <= 0:
+                gone.append(name)
+            elif (
+                node.plain and node.plain[-1].type >= RRSIG
+            ):  # sorted by type, and RRSIG is the lowest packed one
+                touched[name] = _with_packed(node)
+                if touched[name] is not node:
+                    charge(node_steps(touched[name]))
+        return gone
 
 
 def _owns_nsec3(node: NameNode) -> bool:
@@ -419,7 +455,9 @@ def _update(
 def _replace_type(rrsets: tuple[RRset, ...], type_: int, rrset: RRset | None) -> tuple[RRset, ...]:
     """Return the RRsets, sorted by type, with this one replaced or removed."""
     middle = () if rrset is None else (rrset,)
-    for place, each in enumerate(rrsets):
-        if each.type >= type_:
-            return rrsets[:place] + middle + rrsets[place + (each.type == type_) :]
+    for place, present in enumerate(rrsets):
+        if present.type == type_:
+            return rrsets[:place] + middle + rrsets[place + 1 :]
+        if present.type > type_:
+            return rrsets[:place] + middle + rrsets[place:]
     return rrsets + middle

@@ -4,7 +4,6 @@ Record data is stored as uncompressed wire bytes (RFC 3597). dnspython converts 
 does not use dnspython: all nodes must agree on its result, whatever version of the library they have.
 """
 
-import functools
 import itertools
 import re
 from collections import Counter
@@ -27,29 +26,32 @@ from node.zone.rdata_formats import format_problem
 A, NS, CNAME, SOA, PTR, MX, TXT, AAAA, SRV, DNAME = 1, 2, 5, 6, 12, 15, 16, 28, 33, 39
 CAA, ANY, HIP = 257, 255, 55
 _APL = 42
-"""Its list may be empty."""
+"""The list in an APL record may be empty."""
+_KEY, _OPT, _NID, _L64 = 25, 41, 104, 106
 DS, RRSIG, NSEC, DNSKEY, NSEC3, NSEC3PARAM, CDS, CDNSKEY = 43, 46, 47, 48, 50, 51, 59, 60
 
 GENERATED_TYPES = frozenset({RRSIG, NSEC, NSEC3})
 """The types that only a signer writes."""
 KEY_TYPES = frozenset({DNSKEY, CDS, CDNSKEY})
-"""RRsets at the apex that all keys sign. Who adds a key can sign the zone, even after his own access has ended."""
+"""RRsets at the apex that all keys sign. Whoever adds a key can sign the zone, even after their access has ended."""
+BESIDE_CNAME = GENERATED_TYPES | {CNAME, _KEY}
+"""The types that a name with a CNAME may have (RFC 4035 section 2.5)."""
 
 TTL_MAX = 2**31 - 1
 DEFAULT_TTL = 3600
-"""Of new records in a zone without its own default. Services change faster and have their own."""
+"""The TTL in seconds of new records in a zone without its own default. Services change faster and have their own."""
 RDATA_BYTES_MAX = 65_535
 RDATAS_MAX = 1_000
 MESSAGE_BYTES_MAX = 65_535
 _HEADER_AND_QUESTION_BYTES = 16
-"""Of a DNS message, without the name in the question."""
+"""Size of the header and the question of a DNS message, without the name in the question."""
 _RECORD_HEAD_BYTES = 12
-"""Of a record in a message: a pointer to its name, type, class, TTL and length."""
+"""Size of a record in a message without its data: a pointer to its name, type, class, TTL and length."""
 STRING_BYTES_MAX = 255
 NSEC3_ITERATIONS_MAX = 50
-"""As in BIND 9.20. Each negative response repeats them, and many resolvers do not verify more (RFC 9276 section 3.2)."""
+"""BIND 9.20 has the same limit of iterations. Each negative response repeats them, and many resolvers do not verify more (RFC 9276 section 3.2)."""
 NSEC3_SALT_BYTES_MAX = 32
-"""With this salt an iteration still hashes a single block of SHA-1."""
+"""With a salt of this length, an iteration still hashes a single block of SHA-1."""
 _TEXT_TYPES = frozenset({TXT, 56, 99, 258, 261, 262})
 """TXT, NINFO, SPF, AVC, RESINFO, WALLET: only strings."""
 _NAME_ONLY_TYPES = {7: 1, 8: 1, 9: 1, 14: 2}
@@ -81,6 +83,7 @@ def unique_rdatas(type_: int, rdatas: "tuple[bytes, ...] | list[bytes]") -> tupl
     """Return each record once, sorted by bytes. Records that differ only in the case of names are equal."""
     charge_comparison(type_, rdatas)
     if type_ in _NAMES_IN_RDATA and len(rdatas) > 1:
+        # Reversed, so that the first of several spellings is written last and stays.
         rdatas = list({lowercase_names(type_, rdata): rdata for rdata in reversed(rdatas)}.values())
     return tuple(sorted(set(rdatas)))
 
@@ -150,11 +153,13 @@ def comparable_rdatas(type_: int, rdatas: Collection[bytes]) -> frozenset[bytes]
 
 def is_same(left: RRset | None, right: RRset | None) -> bool:
     """Return whether two RRsets are equal, ignoring the case of names in their records."""
-    if left == right or left is None or right is None or left.type not in _NAMES_IN_RDATA:
-        return left == right
-    return msgspec.structs.replace(left, rdatas=()) == msgspec.structs.replace(
-        right, rdatas=()
-    ) and comparable_rdatas(left.type, left.rdatas) == comparable_rdatas(right.type, right.rdatas)
+    if left == right:
+        return True
+    if left is None or right is None or left.type not in _NAMES_IN_RDATA:
+        return False
+    if msgspec.structs.replace(left, rdatas=()) != msgspec.structs.replace(right, rdatas=()):
+        return False
+    return comparable_rdatas(left.type, left.rdatas) == comparable_rdatas(right.type, right.rdatas)
 
 
 def _find_naptr_name(rdata: bytes) -> tuple[int, int]:
@@ -188,14 +193,14 @@ LP; PX; SRV; DSYNC; SIG, RRSIG; and those of ``_NAME_FINDERS``.
 _SIGNED_IN_LOWER_CASE = frozenset(
     {NS, 3, 4, CNAME, SOA, 7, 8, 9, PTR, 14, MX, 17, 18, 21, 24, 26, 30, 35, 36, SRV, DNAME}
 )
-"""In other types the case of names counts."""
+"""The types whose names are signed in lower case. In other types, signatures cover the case of names."""
 _NAME_FINDERS: dict[int, Callable[[bytes], tuple[int, int]]] = {
     35: _find_naptr_name,
     45: lambda rdata: (3, int(rdata[1:2] == b"\3")),
     55: _find_hip_servers,
     260: lambda rdata: (2, int(rdata[1:2] in (b"\3", b"\x83"))),
 }
-"""The same for types where it depends on the record: NAPTR, IPSECKEY, HIP, AMTRELAY."""
+"""Functions that return the start and the number of names, where these depend on the record: NAPTR, IPSECKEY, HIP, AMTRELAY."""
 
 
 def rrset_problem(rrset: RRset, *, is_stored: bool = False) -> str | None:
@@ -208,7 +213,7 @@ def rrset_problem(rrset: RRset, *, is_stored: bool = False) -> str | None:
     """
     if len(rrset.rdatas) == 1 and len(rrset.rdatas[0]) == _FIXED_SIZES.get(rrset.type):
         return _ttl_problem(rrset.ttl)  # fast path for addresses
-    if not 1 <= rrset.type <= 65_535 or rrset.type == 41 or 128 <= rrset.type <= 255:
+    if not 1 <= rrset.type <= 65_535 or rrset.type == _OPT or 128 <= rrset.type <= 255:  # RFC 6895 section 3.1
         return f"{type_to_text(rrset.type)} is not a type that a zone can hold"
     error = _ttl_problem(rrset.ttl)
     if error is not None:
@@ -218,7 +223,7 @@ def rrset_problem(rrset: RRset, *, is_stored: bool = False) -> str | None:
     error = size_problem(rrset)
     if error is not None:
         return error
-    charge(comparison_steps(rrset.type, rrset.rdatas))
+    charge_comparison(rrset.type, rrset.rdatas)
     for rdata in rrset.rdatas:
         error = rdata_problem(rrset.type, rdata, is_stored=is_stored)
         if error is not None:
@@ -289,7 +294,7 @@ def type_from_text(text: str) -> int:
         raise BadRdata(f"{text!r} is not a record type") from None
 
 
-@functools.lru_cache(maxsize=1024)
+@lru_cache(maxsize=1024)
 def type_to_text(type_: int) -> str:
     """Write a type as its mnemonic, or as ``TYPEnnn``."""
     try:
@@ -340,7 +345,7 @@ class RecordReader(dns.tokenizer.Tokenizer):
             if any(len(string) > STRING_BYTES_MAX for string in strings):
                 self.notes.append(f"a string of more than {STRING_BYTES_MAX} bytes is stored as several")
             return b"".join(map(_character_strings, strings)), self.get_eol_as_token().comment or ""
-        if type_ in (104, 106) and first.value != "\\#":
+        if type_ in (_NID, _L64) and first.value != "\\#":
             return self._read_ilnp(), self.get_eol_as_token().comment or ""
         if type_ in _NAME_ONLY_TYPES and first.value != "\\#":
             names = [self.get_name(origin).to_wire() or b"" for _ in range(_NAME_ONLY_TYPES[type_])]
@@ -353,9 +358,9 @@ class RecordReader(dns.tokenizer.Tokenizer):
     def _read_ilnp(self) -> bytes:
         """Parse NID or L64 (RFC 6742). dnspython needs leading zeros, which BIND does not write."""
         preference, groups = self.get_uint16(), self.get_identifier().split(":")
-        if len(groups) != 4 or not all(1 <= len(each) <= 4 for each in groups):
+        if len(groups) != 4 or not all(1 <= len(group) <= 4 for group in groups):
             raise ValueError("expecting four groups of hexadecimal digits")
-        return preference.to_bytes(2, "big") + b"".join(bytes.fromhex(each.zfill(4)) for each in groups)
+        return preference.to_bytes(2, "big") + b"".join(bytes.fromhex(group.zfill(4)) for group in groups)
 
 
 class _InputReader(RecordReader):

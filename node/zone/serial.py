@@ -8,6 +8,8 @@ Policy = Literal["increment", "unixtime", "date", "keep"]
 
 MODULUS = 2**32
 _HALF = 2**31
+_YEAR_10000_MS = 253_402_300_800_000
+"""The first time that ``datetime`` cannot hold, in milliseconds since 1970 UTC."""
 
 
 def add(serial: int, increment: int) -> int:
@@ -28,11 +30,13 @@ def next_serial(serial: int, policy: Policy, at_ms: int, given: int | None = Non
     ``at_ms`` is the entry's time, in milliseconds since 1970 UTC. ``given`` is the serial that came with the change, for
     ``keep``.
     """
-    wanted: int | None = None
+    preferred: int | None = None
     if policy == "unixtime":
-        wanted = at_ms // 1000 % MODULUS
-    elif policy == "date" and 0 <= at_ms < 253_402_300_800_000:
-        wanted = int(f"{datetime.fromtimestamp(at_ms // 1000, UTC):%Y%m%d}00") % MODULUS
+        preferred = at_ms // 1000 % MODULUS
+    elif policy == "date" and 0 <= at_ms < _YEAR_10000_MS:
+        preferred = int(f"{datetime.fromtimestamp(at_ms // 1000, UTC):%Y%m%d}00") % MODULUS
     elif policy == "keep" and given is not None and 0 <= given < MODULUS:
-        wanted = given
-    return wanted if wanted is not None and is_newer(wanted, serial) else add(serial, 1)
+        preferred = given
+    if preferred is not None and is_newer(preferred, serial):
+        return preferred
+    return add(serial, 1)

@@ -4,6 +4,7 @@ import base64
 import warnings
 from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, datetime
+from itertools import chain
 from typing import Literal, NamedTuple
 
 import dns.exception
@@ -39,7 +40,7 @@ _KEYS_OF_TAG_MAX = 4
 _SIGNATURES_TRIED_MAX = 8
 """Resolvers also try few keys with the same tag, and few signatures of an RRset (CVE-2023-50387)."""
 _PAUSE_SIGNATURES = 10
-"""These take about 2 ms."""
+"""Number of signatures that are verified between two pauses, in about 2 ms."""
 
 
 Level = Literal["error", "warning"]
@@ -69,7 +70,7 @@ class SignatureCheck:
         self._cuts = {name for name, types in names.items() if NS in types and name != origin}
         self._hiding = self._cuts | {name for name, types in names.items() if DNAME in types}
         self._keys: dict[int, list[dns.rdata.Rdata]] = {}
-        """By key tag."""
+        """The DNSKEY records by key tag."""
         self._ends: list[tuple[int, Name, int]] = []
         """For each RRset the latest end of a signature, with name and type."""
 
@@ -123,9 +124,9 @@ class SignatureCheck:
                 count += 1
                 if count % _PAUSE_SIGNATURES == 0:
                     pause()
-                wrong = self._signature_problem(rrset, types.get(RRSIG))
-                if wrong is not None:
-                    yield Finding("error", name, type_, wrong)
+                problem = self._signature_problem(rrset, types.get(RRSIG))
+                if problem is not None:
+                    yield Finding("error", name, type_, problem)
 
     def _signature_problem(self, rrset: RRset, signatures: RRset | None) -> str | None:
         """Return why no signature of an RRset is valid."""
@@ -133,8 +134,10 @@ class SignatureCheck:
 
         covering = rrset.type.to_bytes(2, "big")
         rdatas = [rdata for rdata in (signatures.rdatas if signatures else ()) if rdata[:2] == covering]
-        wrong = "there is no signature of it"
-        for rdata in sorted(rdatas, key=lambda each: each[8:12], reverse=True)[:_SIGNATURES_TRIED_MAX]:
+        problem = "there is no signature of it"
+        # The latest end first. Each signature is verified at its own begin, so that ``_times`` can report all expired
+        # ones in one finding.
+        for rdata in sorted(rdatas, key=lambda record: record[8:12], reverse=True)[:_SIGNATURES_TRIED_MAX]:
             signature = _library_rdata(RRSIG, rdata)
             tag = int.from_bytes(rdata[16:18], "big")
             keys = self._keys.get(tag, [])[:_KEYS_OF_TAG_MAX]
@@ -148,27 +151,26 @@ class SignatureCheck:
                     policy=dns.dnssec.allow_all_policy,
                 )
             except (dns.exception.DNSException, ValueError) as error:
-                wrong = f"its signature by the key {tag} is not valid: {error}"
+                problem = f"its signature by the key {tag} is not valid: {error}"
                 continue
             if begin_s > self._now_s:
-                wrong = f"its signature is not valid before {_date(begin_s)}"
+                problem = f"its signature is not valid before {_date(begin_s)}"
                 continue
             self._ends.append((end_s, rrset.name, rrset.type))
             return None
-        return wrong
+        return problem
 
     def _times(self) -> Iterator[Finding]:
         """Yield one finding for all expired signatures, and one if others expire soon."""
-        ended = [each for each in self._ends if each[0] < self._now_s]
+        ended = [end for end in self._ends if end[0] < self._now_s]
         if ended:
             end_s, name, type_ = min(ended)
             text = f"its signature ended on {_date(end_s)}"
             more = f", and those of {len(ended) - 1} other RRsets" if len(ended) > 1 else ""
             yield Finding("error", name, type_, f"{text}{more}; sign the zone again")
-        end_s, name, type_ = min(
-            (each for each in self._ends if each not in ended), default=(2**32, Name(b""), 0)
-        )
-        if end_s < self._now_s + SOON_S:
+        ending = [end for end in self._ends if self._now_s <= end[0] < self._now_s + SOON_S]
+        if ending:
+            end_s, name, type_ = min(ending)
             yield Finding("warning", name, type_, f"its signature ends on {_date(end_s)}; sign the zone again")
 
     # --- denial of existence ----------------------------------------------------------------------
@@ -209,7 +211,7 @@ class SignatureCheck:
         own = {
             name: types for name, types in signed.items() if NSEC3 not in types or types.keys() - {NSEC3, RRSIG}
         }
-        existing = dict.fromkeys(each for name in own for each in self._up_to_origin(name))
+        existing = dict.fromkeys(chain.from_iterable(map(self._up_to_origin, own)))  # with empty non-terminals
         surplus: set[Name | None] = set(owners)
         for number, name in enumerate(existing):
             if number % 1000 == 0:
@@ -221,6 +223,7 @@ class SignatureCheck:
                 types = self._types_at(name, own.get(name, {}))
                 yield from _bitmap_problem(name, NSEC3, _read_nsec3(denial)[1], types)
             elif not is_opt_out or (name in own and (name not in self._cuts or DS in own[name])):
+                # With opt-out, only empty non-terminals and delegations without DS may lack one (RFC 5155 section 7.1).
                 yield Finding("error", name, NSEC3, _NO_DENIAL)
         for owner in owners:
             if owner in surplus:
@@ -243,8 +246,13 @@ def _bitmap_problem(name: Name, type_: int, bitmap: bytes, expected: set[int]) -
             listed |= {window * 256 + at * 8 + bit for bit in range(8) if bits & 0x80 >> bit}
         bitmap = bitmap[2 + length :]
     if listed != expected:
-        texts = [" ".join(map(type_to_text, sorted(each))) or "nothing" for each in (listed, expected)]
-        yield Finding("error", name, type_, f"it lists {texts[0]}, and the name has {texts[1]}")
+        yield Finding(
+            "error", name, type_, f"it lists {_types_text(listed)}, and the name has {_types_text(expected)}"
+        )
+
+
+def _types_text(types: set[int]) -> str:
+    return " ".join(map(type_to_text, sorted(types))) or "nothing"
 
 
 def _read_nsec3(rrset: RRset) -> tuple[bytes, bytes]:

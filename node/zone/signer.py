@@ -1,11 +1,23 @@
 """Sign a zone: RRSIG records (RFC 4034), and NSEC or NSEC3 records (RFC 5155) for denial of existence.
 
 All nodes make the same bytes: they depend on the zone, its keys and its signing time only.
+
+A change is signed in the same version of the zone, in four steps (``Signer._sign_changes``):
+
+1. Find the affected names: the changed ones, those that a delegation or DNAME now hides or reveals, and with NSEC3 the
+   names above them.
+2. Make their NSEC or NSEC3 records, and those of the names before them in the chain.
+3. Plan the signatures of each name. A valid signature of an unchanged RRset stays.
+4. Compute all new signatures, and put them into the tree.
+
+The code reads RRSIG records by offset (RFC 4034 section 3.1). Numbers are big-endian, so their bytes compare as they do:
+
+    0:2 covered type    2 algorithm    3 labels    4:8 TTL    8:12 end    12:16 begin    16:18 key tag    18: signer
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import lru_cache
-from itertools import islice
+from itertools import chain, islice
 from math import inf
 from operator import attrgetter
 from struct import Struct
@@ -83,17 +95,20 @@ _NSEC3_HEAD: Final = b"\x01\x00\x00\x00\x00\x14"
 
 SIGNATURE_STEPS: Final = 60
 SIGNATURES_PER_NAME: Final = 4
-"""A name that needs more counts as several."""
+"""A name that needs more new signatures than this counts as several names."""
 _SEARCHED_PER_NAME: Final = 5_000
-"""To search so many names takes as long as to sign one."""
+"""Number of names that can be searched in the time that it takes to sign one."""
 
 _PARAMETERS_READ_MAX = 8
-"""Queries read so many NSEC3PARAM records of a zone. It has two while its salt changes."""
+"""Maximum number of NSEC3PARAM records that a query reads. A zone has two while its salt changes."""
 
 
 def read_parameters(parameters: RRset | None) -> tuple[int, bytes] | None:
     """Return iterations and salt of an NSEC3PARAM (section 4.2); algorithm 1 is the only one."""
-    for rdata in () if parameters is None else parameters.rdatas[:_PARAMETERS_READ_MAX]:
+    if parameters is None:
+        return None
+    for rdata in parameters.rdatas[:_PARAMETERS_READ_MAX]:
+        # Algorithm, flags, two bytes of iterations, the length of the salt, and the salt.
         if len(rdata) >= 5 and rdata[0] == 1 and len(rdata) == 5 + rdata[4] and not hashing_problem(rdata):
             return int.from_bytes(rdata[2:4], "big"), rdata[5:]
     return None
@@ -147,6 +162,7 @@ class Signer:
         self._active = self._keys[active : active + 1]
         self._begin_s = time_s - CLOCK_ERROR_S
         self._last_end_s = min(max(time_s, ahead_s), time_s + _EXTRA_S_MAX) + VALIDITY_S
+        # The limits of a signature that may stay, as bytes that compare with its fields.
         self._latest_begin = time_s.to_bytes(4, "big")
         self._latest_end = (self._last_end_s + EXCESS_S).to_bytes(4, "big")
         self._renewed_end = (time_s + RENEWAL_S).to_bytes(4, "big")
@@ -163,6 +179,7 @@ class Signer:
         return signatures
 
     def _keys_for(self, rrset: RRset) -> tuple[_Key, ...]:
+        # In a roll-over the parent's DS may name either key, so each must sign the DNSKEY records.
         return self._keys if rrset.type in KEY_TYPES and rrset.name == self._zone else self._active
 
     def _prepare(self, key: _Key, rrset: RRset) -> _Unsigned:
@@ -170,6 +187,7 @@ class Signer:
         name, type_, ttl = rrset.name, rrset.type, rrset.ttl
         charge(SIGNATURE_STEPS + covering_steps(rrset))
         labels = len(sort_key(name)) - (name[:2] == b"\x01*")  # a wildcard's asterisk does not count
+        # A checksum in place of a random number, so that all nodes get the same end.
         end_s = self._last_end_s - crc32(name + type_.to_bytes(2, "big")) % SPREAD_S
         head = _HEAD.pack(type_, key.algorithm, labels, ttl, end_s, self._begin_s, key.tag) + self._zone
         return head, key.sign, _covered_bytes(head, rrset)
@@ -196,26 +214,31 @@ class Signer:
         is_changed = editor.removed or editor.added
         if not is_changed and all(self.is_current(zone, name) for name in renewed):
             return zone
+        # Ask before set_serial adds the SOA. A new SOA from the change itself may alter the TTL of all NSEC records.
         keeps_chain = not renewed and _has_new_data_only(editor)
         next_serial = add(zone.serial, 1) if serial is None else serial
         set_serial(zone, editor, next_serial)
         if not (keeps_chain and self._replace_signatures(editor)):
-            names = dict.fromkeys((zone.name, *(each.name for each in replacements)))
+            names = dict.fromkeys((zone.name, *(replacement.name for replacement in replacements)))
             self._sign_changes(zone, editor, names, renewed=renewed)
         return next_version(zone, editor, next_serial, index, expired)
 
     def _replace_signatures(self, editor: TreeEditor) -> bool:
-        """Sign the editor's new RRsets if the old ones all had signatures, else return False."""
+        """Sign the editor's new RRsets in place of the old ones: the fast path for a change of record data.
+
+        Return False, and leave the editor as it is, if an old RRset had no signature or a name has several changes.
+        """
         pending: dict[Name, _Pending] = {}
         for rrset in editor.added:
-            present, covering = editor.get(rrset.name).get(RRSIG), rrset.type.to_bytes(2, "big")
+            present = editor.get(rrset.name).get(RRSIG)
+            covering = rrset.type.to_bytes(2, "big")
             if present is None or rrset.name in pending:
                 return False
             kept = [rdata for rdata in present.rdatas if rdata[:2] != covering]
-            if len(kept) == len(present.rdatas):
+            if len(kept) == len(present.rdatas):  # glue, the NS of a delegation, or not signed yet
                 return False
             pending[rrset.name] = present, kept, [self._prepare(key, rrset) for key in self._keys_for(rrset)]
-        self._count(len(pending) - 1)
+        self._count(len(pending) - 1)  # the apex does not count
         for signatures in _complete(pending.values()):
             editor.put(signatures.name, RRSIG, signatures)
         return True
@@ -232,11 +255,11 @@ class Signer:
     ) -> Zone:
         """Return the signed zone with other RRsets, like ``node.zone.zone.with_served_rrsets``."""
         editor = TreeEditor(zone.name, zone.nodes)
-        for each in replacements:
-            editor.put(each.name, each.type, each.rrset)
+        for replacement in replacements:
+            editor.put(replacement.name, replacement.type, replacement.rrset)
         for name in kept:
             editor.keep_name(name)
-        names = dict.fromkeys((*(each.name for each in replacements), *kept))
+        names = dict.fromkeys((*(replacement.name for replacement in replacements), *kept))
         self._sign_changes(zone, editor, names, empty=kept)
         return with_edits(zone, editor)
 
@@ -266,12 +289,15 @@ class Signer:
             charge(20 + len(name) // 2 + 4 * node_steps(nodes.get(name, NO_NODE)))
         own = {name: self._own_rrsets(nodes, name) for name in names}
         denials = self._denials(before, nodes, own, empty)
+        # ``denials`` also has names that did not change: the one before a new name, and with NSEC3 the hashed owners.
         pending: dict[Name, _Pending] = {}
         for name in own | denials:
-            if name not in denials:
+            if name not in denials:  # put_generated would remove a record that it does not get
                 denials[name] = nodes.get(name, NO_NODE).get(self._denial_type)
-            rrsets = self._signed(name, own[name] if name in own else self._own_rrsets(nodes, name))
-            if (denial := denials[name]) is not None:
+            rrsets = own[name] if name in own else self._own_rrsets(nodes, name)
+            rrsets = self._signed(name, rrsets)
+            denial = denials[name]
+            if denial is not None:
                 rrsets = [*rrsets, denial]
             if rrsets:
                 pending[name] = self._plan_signatures(before.nodes.get(name, NO_NODE), rrsets)
@@ -283,30 +309,43 @@ class Signer:
         """Add the names below a new or removed delegation or DNAME, and for NSEC3 the names above."""
         names = dict.fromkeys(touched)
         self._count(len(names) - 1 or 1)  # the apex changes with each other name
-        # Without children before or after, all names below are in this change.
-        tops = tuple(
-            name
-            for name in names
-            if (old := before.get(name, NO_NODE)).children
-            and (new := after.get(name, NO_NODE)).children
-            and self._hides(old, name) != self._hides(new, name)
-        )
-        if tops:
-            self._count(len(after) // _SEARCHED_PER_NAME)
-            charge(len(after) * (8 + len(tops)) // 64)
-            ends = [each for each in after if each.endswith(tops)]  # much faster than is_within()
-            charge(len(ends) * len(tops) // 4 + sum(map(len, ends)) // 20)
-            below = [each for each in ends if any(is_within(each, top) for top in tops)]
-            self._count(len(below))
-            names |= dict.fromkeys(sorted(below))
+        cuts = tuple(name for name in names if self._has_changed_cut(before, after, name))
+        if cuts:
+            names |= dict.fromkeys(self._names_below(after, cuts))
         if self._is_hashed:
+            # Empty non-terminals have an NSEC3, too (RFC 5155 section 7.1). They come and go with the names below.
             charge(sum(map(len, names)) // 6)
-            above = {each: None for name in names for each in self._names_above(name) if each not in names}
+            above: dict[Name, None] = {}
+            for name in names:
+                for ancestor in self._names_above(name):
+                    if ancestor not in names:
+                        above[ancestor] = None
             self._count(len(above) // 2)  # most have only an NSEC3
             names |= above
         return names
 
+    def _has_changed_cut(self, before: Nodes, after: Nodes, name: Name) -> bool:
+        """Return whether a new or removed delegation or DNAME at this name hides or reveals unchanged names."""
+        # Without children before or after, all names below are in this change.
+        old = before.get(name, NO_NODE)
+        if not old.children:
+            return False
+        new = after.get(name, NO_NODE)
+        return bool(new.children) and self._hides(old, name) != self._hides(new, name)
+
+    def _names_below(self, nodes: Nodes, cuts: tuple[Name, ...]) -> list[Name]:
+        """Return the names at and below the cuts. A node does not list its children, so this searches the whole zone."""
+        self._count(len(nodes) // _SEARCHED_PER_NAME)
+        charge(len(nodes) * (8 + len(cuts)) // 64)
+        # endswith() is much faster than is_within(), but may match in the middle of a label.
+        candidates = [name for name in nodes if name.endswith(cuts)]
+        charge(len(candidates) * len(cuts) // 4 + sum(map(len, candidates)) // 20)
+        below = [name for name in candidates if any(is_within(name, cut) for cut in cuts)]
+        self._count(len(below))
+        return sorted(below)  # the order of the map differs by node
+
     def _count(self, names: int) -> None:
+        """Take names from ``names_left``. Raises ``TooManyNames``."""
         self.names_left -= names
         if self.names_left < 0:
             raise TooManyNames
@@ -324,13 +363,15 @@ class Signer:
         return False
 
     def _is_hidden(self, nodes: Nodes, name: Name) -> bool:
+        """Return whether a name is below a delegation or a DNAME. Such a name, like glue, is not signed."""
         if name == self._zone:
             return False
         above = Name(name[1 + name[0] :])
-        if nodes is not self._last_parent[0] or above != self._last_parent[1]:
+        last_nodes, last_parent, hides = self._last_parent
+        if nodes is not last_nodes or above != last_parent:
             hides = self._hides(nodes.get(above, NO_NODE), above) or self._is_hidden(nodes, above)
             self._last_parent = nodes, above, hides
-        return self._last_parent[2]
+        return hides
 
     def _own_rrsets(self, nodes: Nodes, name: Name) -> list[RRset]:
         """Return the RRsets of a name without generated and hidden ones; of a delegation only NS and DS."""
@@ -351,13 +392,14 @@ class Signer:
         """Return the RRSIG records of a name; valid ones of unchanged RRsets stay."""
         present = before.get(RRSIG)
         usable = self._usable_signatures(present) if present else {}
-        unchanged = {rrset.type: rrset for rrset in before.plain} if usable else {}
+        former = {rrset.type: rrset for rrset in before.plain} if usable else {}
         kept, new = [], []
         for rrset in rrsets:
             for key in self._keys_for(rrset):
-                is_unchanged = rrset == (unchanged.get(rrset.type) or before.get(rrset.type))
-                if is_unchanged and (rdata := usable.get(rrset.type.to_bytes(2, "big") + key.id)):
-                    kept.append(rdata)
+                is_unchanged = rrset == (former.get(rrset.type) or before.get(rrset.type))
+                signature = usable.get(rrset.type.to_bytes(2, "big") + key.id) if is_unchanged else None
+                if signature:
+                    kept.append(signature)
                 else:
                     new.append(self._prepare(key, rrset))
         if len(new) >= SIGNATURES_PER_NAME:
@@ -366,9 +408,12 @@ class Signer:
 
     def _usable_signatures(self, signatures: RRset | None) -> dict[bytes, bytes]:
         """Return the signatures that have begun and need no renewal, by type and key."""
+        if signatures is None:
+            return {}
+        # The key is covered type, algorithm and key tag: two bytes of a type followed by ``_Key.id``.
         return {
             rdata[:3] + rdata[16:18]: rdata
-            for rdata in (() if signatures is None else signatures.rdatas)
+            for rdata in signatures.rdatas
             if self._renewed_end <= rdata[8:12] <= self._latest_end and rdata[12:16] <= self._latest_begin
         }
 
@@ -387,17 +432,22 @@ class Signer:
         signed, signatures = self._signed(name, rrsets), zone.get(name, RRSIG)
         if signed and signatures is None:
             return False
-        if self._bitmap(zone.nodes, name, rrsets, is_empty=False) is not None and (owner := self._owner(name)):
+        needs_denial = self._bitmap(zone.nodes, name, rrsets, is_empty=False) is not None
+        owner = self._owner(name) if needs_denial else None
+        if owner is not None:
             present = zone.get(owner, self._denial_type)
             if present is None or present.ttl != self._denial_ttl(zone.nodes):
                 return False
+        # A hashed owner is a name of the zone, too: the signature of an NSEC3 is checked when its owner is.
         denial = zone.get(name, self._denial_type)
+        if denial is not None:
+            signed = [*signed, denial]
         usable = self._usable_signatures(signatures)
-        return all(
-            rrset.type.to_bytes(2, "big") + key.id in usable
-            for rrset in (*signed, *((denial,) if denial else ()))
-            for key in self._keys_for(rrset)
-        )
+        for rrset in signed:
+            for key in self._keys_for(rrset):
+                if rrset.type.to_bytes(2, "big") + key.id not in usable:
+                    return False
+        return True
 
     # --- denial of existence ----------------------------------------------------------------------
 
@@ -415,16 +465,20 @@ class Signer:
         new = [owner for owner, bitmap in bitmaps.items() if bitmap is not None and old[owner] is None]
         gone = [owner for owner, bitmap in bitmaps.items() if bitmap is None and old[owner] is not None]
         owners = before.nsec3_owners if self._is_hashed else before.nsec_owners
+        # With the chain a -> c, a new name b gives the links a -> b and b -> c.
         links = owners.links_after(new, gone)
         ttl = self._denial_ttl(after)
         denials: dict[Name, RRset | None] = dict.fromkeys(gone)
         for owner in dict.fromkeys((*bitmaps, *links)):
             present = old[owner] if owner in old else before.get(owner, type_)
-            next_, bitmap = self._split(present) if present is not None else (b"", b"")
-            wanted = bitmaps.get(owner, bitmap)
-            if wanted is not None:
-                next_ = self._encode_next(links[owner]) if owner in links else next_
-                denials[owner] = RRset(owner, type_, ttl, (next_ + wanted,))
+            # A record has two parts, the next owner and the types. Each stays unless this change has a new one.
+            next_, old_bitmap = self._split(present) if present is not None else (b"", b"")
+            bitmap = bitmaps.get(owner, old_bitmap)
+            if bitmap is None:
+                continue
+            if owner in links:
+                next_ = self._encode_next(links[owner])
+            denials[owner] = RRset(owner, type_, ttl, (next_ + bitmap,))
         return denials
 
     def _denial_ttl(self, nodes: Nodes) -> int:
@@ -442,20 +496,24 @@ class Signer:
         types = [rrset.type for rrset in own]
         if not self._is_hashed:
             return _encode_types((*types, RRSIG, NSEC)) if types or is_empty else None
-        if not types and not is_empty:  # above other names?
+        if not types and not is_empty:  # an empty non-terminal has an NSEC3 without types
             node = nodes.get(name, NO_NODE)
             return b"" if node.visible_children > 0 and not self._is_hidden(nodes, name) else None
+        # An NSEC3 is at another owner, so it does not list itself. A delegation without DS has no RRSIG either.
         return _encode_types((*types, RRSIG) if self._signed(name, own) else tuple(types))
 
     def _encode_next(self, owner: Name) -> bytes:
         if not self._is_hashed:
             return owner
+        # The first label is the hash in base32hex, whose digits are those of int() with base 32.
         return _NSEC3_HEAD + int(owner[1:33], 32).to_bytes(20, "big")
 
     def _split(self, denial: RRset) -> tuple[bytes, bytes]:
         """Return the record data up to the next owner, and the types."""
-        rdata, end = denial.rdatas[0], 26
-        if not self._is_hashed:
+        rdata = denial.rdatas[0]
+        if self._is_hashed:
+            end = len(_NSEC3_HEAD) + 20
+        else:
             end = 1
             while rdata[end - 1]:
                 end += 1 + rdata[end - 1]
@@ -467,16 +525,18 @@ def _complete(pending: Collection[_Pending]) -> list[RRset]:
 
     All signatures are made in one loop: the tables of the curve and other work push each other out of the processor's caches.
     """
-    made = iter([head + sign(data) for _, _, new in pending for head, sign, data in new])
+    unsigned = chain.from_iterable([new for _, _, new in pending])
+    signatures = iter([head + sign(data) for head, sign, data in unsigned])
+    # The signatures are in the order of the names, so each name takes as many as it asked for.
     return [
-        RRset(model.name, RRSIG, model.ttl, tuple(sorted([*kept, *islice(made, len(new))])))
+        RRset(model.name, RRSIG, model.ttl, tuple(sorted([*kept, *islice(signatures, len(new))])))
         for model, kept, new in pending
     ]
 
 
 def _covered_bytes(head: bytes, rrset: RRset) -> bytes:
     """Return what a signature covers (RFC 4034 section 3.1.8.1); ``head`` is its record data without the signature."""
-    owner = rrset.name + head[:2] + b"\x00\x01" + head[4:8]
+    owner = rrset.name + head[:2] + b"\x00\x01" + head[4:8]  # name, type, class IN, TTL
     return head + b"".join([owner + len(rdata).to_bytes(2, "big") + rdata for rdata in canonical_rdatas(rrset)])
 
 
@@ -494,12 +554,13 @@ def sign_like(model: bytes, rrset: RRset, zone: Name, key: ZoneKey, sign: Sign) 
 
 def has_signed(key: ZoneKey, rrset: RRset, signatures: RRset | None) -> bool:
     """Return whether one of these RRSIG records is the key's signature of an RRset at the apex, whenever it ends."""
+    rdatas = () if signatures is None else signatures.rdatas
     start = rrset.type.to_bytes(2, "big") + bytes((key.algorithm,))
-    end = 18 + len(rrset.name)
-    scan(() if signatures is None else signatures.rdatas, 4 * SIGNATURE_STEPS + covering_steps(rrset))
+    end = 18 + len(rrset.name)  # at the apex, the owner is the signer
+    scan(rdatas, 4 * SIGNATURE_STEPS + covering_steps(rrset))
     return any(
         key.verifies(rdata[end:], _covered_bytes(rdata[:18] + rrset.name, rrset))
-        for rdata in (() if signatures is None else signatures.rdatas)
+        for rdata in rdatas
         if rdata.startswith(start) and rdata[16:18] == key.tag.to_bytes(2, "big")
     )
 
@@ -507,7 +568,7 @@ def has_signed(key: ZoneKey, rrset: RRset, signatures: RRset | None) -> bool:
 def _has_new_data_only(editor: TreeEditor) -> bool:
     """Return whether names, types and TTLs stay, as when an endpoint fails. Then NSEC and NSEC3 records stay, too."""
     shapes = list(map(_shape, editor.added))
-    return shapes == list(map(_shape, editor.removed)) and SOA not in [each.type for each in editor.added]
+    return shapes == list(map(_shape, editor.removed)) and SOA not in [rrset.type for rrset in editor.added]
 
 
 def _is_stale(node: NameNode) -> bool:
@@ -521,6 +582,8 @@ def _is_stale(node: NameNode) -> bool:
 def _encode_types(types: tuple[int, ...]) -> bytes:
     """Return the type bitmap (RFC 4034 section 4.1.2)."""
     windows: dict[int, bytearray] = {}
+    # The high byte of a type selects a window, and the low byte a bit in it, from the left. A (1) and MX (15) are
+    # window 0 with the bytes 0x40 and 0x01.
     for type_ in sorted(types):
         bits = windows.setdefault(type_ >> 8, bytearray())
         position = (type_ & 0xFF) >> 3

@@ -24,7 +24,7 @@ from node.zone.rrset import CNAME, GENERATED_TYPES, MX, NS, NSEC, RRSIG, SOA, SR
 T = TypeVar("T")
 
 BLOCK: Final = 32
-"""About the square root of the longest history."""
+"""Number of elements in a block of a history: about the square root of the longest one."""
 
 
 class SharedHistory(Sequence[T]):
@@ -39,7 +39,7 @@ class SharedHistory(Sequence[T]):
         given = tuple(elements)
         whole = len(given) - len(given) % BLOCK
         self._blocks = tuple(given[begin : begin + BLOCK] for begin in range(0, whole, BLOCK))
-        """Each of ``BLOCK`` elements, but for the first, which may be shorter."""
+        """Every block has ``BLOCK`` elements, except that the first may be shorter."""
         self._last = given[whole:]
         self._count = len(given)
 
@@ -48,8 +48,9 @@ class SharedHistory(Sequence[T]):
         after: SharedHistory[T] = SharedHistory.__new__(SharedHistory)
         blocks, last = self._without(gone) if gone else (self._blocks, self._last)
         last = (*last, element)
-        is_full = len(last) == BLOCK
-        after._blocks, after._last = ((*blocks, last), ()) if is_full else (blocks, last)
+        if len(last) == BLOCK:
+            blocks, last = (*blocks, last), ()
+        after._blocks, after._last = blocks, last
         after._count = self._count - gone + 1
         return after
 
@@ -100,7 +101,7 @@ class SharedHistory(Sequence[T]):
         return hash(tuple(self))
 
     def __repr__(self) -> str:
-        return f"Chain({list(self)!r})"
+        return f"SharedHistory({list(self)!r})"
 
 
 STEP = 1_000
@@ -121,7 +122,7 @@ HISTORY_DELTAS_MAX = 1_000
 HISTORY_RRSETS_MAX = 10_000
 _HISTORY_BYTES_PER_RRSET = 2_000
 REFERENCE_BYTES = 256
-"""Counted for an RRset whose answers repeat the records of other names, as that of a CNAME does."""
+"""Bytes that are counted for an RRset whose answers repeat the records of other names, as that of a CNAME does."""
 _REFERRING_TYPES = frozenset({CNAME, NS, MX, SRV})
 _RECORD_HEAD_BYTES = 10
 _DIGEST_MODULUS = 2**128
@@ -237,8 +238,9 @@ def put_all(editor: TreeEditor, replacements: Iterable[Replacement], index: int)
 
     Conditions on a name hold when only its signatures change, so it keeps its index then.
     """
-    for each in replacements:
-        editor.put(each.name, each.type, each.rrset, None if each.type in GENERATED_TYPES else index)
+    for replacement in replacements:
+        new_index = None if replacement.type in GENERATED_TYPES else index
+        editor.put(replacement.name, replacement.type, replacement.rrset, new_index)
 
 
 def with_served_rrsets(zone: Zone, replacements: Iterable[Replacement], kept: Iterable[Name] = ()) -> Zone:
@@ -247,8 +249,8 @@ def with_served_rrsets(zone: Zone, replacements: Iterable[Replacement], kept: It
     The names ``kept`` exist even without records.
     """
     editor = TreeEditor(zone.name, zone.nodes)
-    for each in replacements:
-        editor.put(each.name, each.type, each.rrset)
+    for replacement in replacements:
+        editor.put(replacement.name, replacement.type, replacement.rrset)
     for name in kept:
         editor.keep_name(name)
     return with_edits(zone, editor)
@@ -329,6 +331,7 @@ def _measure(rrsets: list[RRset]) -> tuple[int, int]:
 
 
 def _change_owners(owners: NameSequence, removed: list[RRset], added: list[RRset]) -> NameSequence:
+    """Return the owners of NSEC records after a change. A replaced record is in both lists, and its owner stays."""
     if NSEC not in map(_type_of, removed + added):
         return owners
     gone = {rrset.name for rrset in removed if rrset.type == NSEC and not rrset.disabled}
@@ -361,6 +364,7 @@ def set_serial(zone: Zone, editor: TreeEditor, serial: int) -> None:
     is_changed = id(current) in map(id, editor.added)  # by this entry
     editor.put(zone.name, SOA, soa)  # without an index: conditions on the apex must still hold
     if soa != current and is_changed:
+        # The editor now lists the entry's SOA as added and as removed. No version had it, so IXFR must not show it.
         for rrsets in (editor.removed, editor.added):
             rrsets[:] = [rrset for rrset in rrsets if rrset is not current]
 
@@ -379,6 +383,7 @@ def next_version(
     while gone < count and (size > HISTORY_RRSETS_MAX or count - gone >= HISTORY_DELTAS_MAX):
         size -= delta_size(history[gone])
         gone += 1
+    # A change that is too large alone leaves no history, and secondaries get the whole zone.
     is_kept = size <= HISTORY_RRSETS_MAX
     return msgspec.structs.replace(
         with_edits(zone, editor),

@@ -20,6 +20,7 @@ import msgspec
 from node.zone.fast_records import PlainReader
 from node.zone.name import Name, from_wire, is_within, relative_text, to_text
 from node.zone.rrset import (
+    BESIDE_CNAME,
     CNAME,
     NS,
     RRSIG,
@@ -129,7 +130,6 @@ PAUSE_CHARACTERS = 4_096
 """A longer entry takes as long as many lines."""
 PROBLEMS_MAX = 100
 INCLUDE_DEPTH_MAX = 8
-_BESIDE_CNAME = frozenset({CNAME, 46, 47, 50, 25})
 _IGNORED_TYPES = {
     "WINS": "Windows asks a WINS server here",
     "WINSR": "Windows asks a WINS server here",
@@ -185,7 +185,7 @@ def parse(
     parser.read(text, file, depth=0)
     contents = parser.contents()
     if parser.problems:
-        problems = sorted(parser.problems, key=lambda each: (each.place.file != file, each.place.line))
+        problems = sorted(parser.problems, key=lambda problem: (problem.place.file != file, problem.place.line))
         raise BadZoneFile(problems, None if parser.is_incomplete else contents)
     return contents
 
@@ -328,7 +328,8 @@ class _ZoneFileParser:
             except (dns.exception.DNSException, ValueError):
                 self.is_incomplete = True  # the next records may be of the same name
                 raise
-        ttl, class_, head = None, None, 1 if owner is not None else 0
+        ttl = class_ = None
+        head = 0 if owner is None else 1  # the number of words before the data
         while True:
             token = reader.get()
             if token.is_eol_or_eof() and owner is None and head == 0:
@@ -338,8 +339,8 @@ class _ZoneFileParser:
             head += 1
             if ttl is None and token.value[0].isdigit():
                 ttl = self._limited(dns.ttl.from_text(token.value))
-            elif class_ is None and (found := _class_of(token.value)) is not None:
-                class_ = found
+            elif class_ is None and (stated_class := _class_of(token.value)) is not None:
+                class_ = stated_class
             else:
                 break
         if token.value.upper() in _IGNORED_TYPES:
@@ -375,7 +376,8 @@ class _ZoneFileParser:
         return self.last_ttl
 
     def _add(self, owner: Name | None, stated_ttl: int | None, type_: int, rdata: bytes, comment: str) -> None:
-        is_doubled = owner == self.zone[:-1] + self.zone != self.zone
+        # "example.com SOA" without the final dot means example.com.example.com. The root cannot be doubled.
+        is_doubled = owner == self.zone[:-1] + self.zone and owner != self.zone
         if type_ == SOA and is_doubled and self.origin == dnspython_name(self.zone):
             self._add_warning("its name has no final dot: it is taken for the zone's own", owner, type_)
             owner = self.zone
@@ -419,9 +421,9 @@ class _ZoneFileParser:
             if group.comment or group.disabled:
                 comment = group.comment[:COMMENT_CHARACTERS_MAX]
                 rrset = RRset(name, type_, rrset.ttl, rrset.rdatas, comment, group.disabled)
-            error = rrset_problem(rrset) or (
-                type_ == SOA and name != self.zone and "an SOA is only allowed at the top"
-            )
+            error = rrset_problem(rrset)
+            if error is None and type_ == SOA and name != self.zone:
+                error = "an SOA is only allowed at the top"
             if error:
                 self._add_problem(f"{to_text(name)} {type_to_text(type_)}: {error}", group.place)
                 continue
@@ -446,8 +448,10 @@ class _ZoneFileParser:
 
     def _check_cnames(self) -> None:
         beside: dict[Name, list[str]] = {name: [] for name, type_ in self.groups if type_ == CNAME}
-        for name, type_ in self.groups if beside else ():
-            if name in beside and type_ not in _BESIDE_CNAME:
+        if not beside:
+            return
+        for name, type_ in self.groups:
+            if name in beside and type_ not in BESIDE_CNAME:
                 beside[name].append(type_to_text(type_))
         for name, others in beside.items():
             if others:
@@ -504,7 +508,7 @@ def _shorten_entry(entry: str) -> str:
 
 
 ENTRIES_MAX = 100_000
-"""Some tools sort the records by name, so that the SOA is not the first."""
+"""Maximum number of entries in which to search for the SOA. Some tools sort by name, so that it is not the first."""
 
 
 def find_soa_owner(text: str) -> str | None:
@@ -531,7 +535,10 @@ def find_soa_owner(text: str) -> str | None:
 
 def _find_type(words: list[str]) -> str:
     """Return the first word that is neither a TTL nor a class."""
-    return next((each for word in words if not (each := word.upper())[0].isdigit() and each != "IN"), "")
+    for word in map(str.upper, words):
+        if not word[0].isdigit() and word != "IN":
+            return word
+    return ""
 
 
 def _complete_name(name: str, origin: str | None) -> str | None:

@@ -1,4 +1,4 @@
-"""Splits zone files into entries (RFC 1035 section 5.1), and expands ``$GENERATE``."""
+"""Split zone files into entries (RFC 1035 section 5.1), and expand ``$GENERATE``."""
 
 import re
 from collections.abc import Iterator
@@ -8,8 +8,9 @@ DISABLED = "; qdns-disabled: "
 """Prefix of a disabled record; other programs read a comment. It has our name, as people also write "; disabled: "."""
 
 ENTRY_CHARACTERS_MAX = 512 * 1024
-"""Enough for the longest record with every byte escaped, and some comments."""
+"""Maximum length of an entry: enough for the longest record with every byte escaped, and some comments."""
 _NO_STRUCTURE = re.compile(r'\\.|"(?:[^"\\]|\\.)*"?|;.*')
+"""An escape, a quoted string or a comment. Parentheses in them do not join lines."""
 
 
 def iter_entries(text: str | TextIO) -> Iterator[tuple[int, str]]:
@@ -40,11 +41,9 @@ def iter_entries(text: str | TextIO) -> Iterator[tuple[int, str]]:
 
 def without_comments(entry: str) -> str:
     """Return an entry in one line, without comments."""
-    return (
-        _NO_STRUCTURE.sub(lambda match: "" if match[0][0] == ";" else match[0], entry)
-        .replace("\n", " ")
-        .strip()
-    )
+    # Strings and escapes are matched and put back, so that a semicolon in them starts no comment.
+    text = _NO_STRUCTURE.sub(lambda match: "" if match[0][0] == ";" else match[0], entry)
+    return text.replace("\n", " ").strip()
 
 
 def _lines(text: str | TextIO) -> Iterator[str]:
@@ -91,7 +90,8 @@ def read_generate(directive: str) -> tuple[int, Iterator[str]]:
     if (stop - start) // step >= GENERATED_MAX:
         raise ValueError(f"these are more than {GENERATED_MAX} records: split the range")
     quoted = _QUOTED.fullmatch(words[3])  # in BIND the data is one word, which may be quoted
-    owner, record = words[2], quoted[1] + quoted[2] if quoted else words[3]
+    owner = words[2]
+    record = quoted[1] + quoted[2] if quoted else words[3]
     numbers = range(start, stop + 1, step)
     return len(numbers), (
         f"{_fill_template(owner, number)} {_fill_template(record, number)}" for number in numbers
@@ -121,5 +121,7 @@ def _format_number(number: int, form: str | None) -> str:
     value &= 0xFFFFFFFF  # as C writes a negative number
     if base not in "nN":
         return f"{value:0{width}{base}}"
-    digits = f"{value:0{max(1, (width + 1) // 2)}{'x' if base == 'n' else 'X'}}"
+    # Nibbles, as in ip6.arpa: 0x1a becomes "a.1". The width includes the dots, so an even one ends with a dot.
+    digit_count = max(1, (width + 1) // 2)
+    digits = format(value, f"0{digit_count}{'x' if base == 'n' else 'X'}")
     return ".".join(reversed(digits)) + ("." if width == 2 * len(digits) else "")

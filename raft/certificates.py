@@ -28,7 +28,7 @@ _BACKDATED: Final = dt.timedelta(hours=1)
 _COMMON_NAME_LENGTH_MAX: Final = 64
 _EARLIEST: Final = dt.datetime(1950, 1, 1, tzinfo=dt.UTC)
 _NO_EXPIRY: Final = dt.datetime(9999, 12, 31, 23, 59, 59, tzinfo=dt.UTC)
-"""RFC 5280 section 4.1.2.5"""
+"""The end of a certificate that never expires (RFC 5280 section 4.1.2.5)."""
 
 
 class BadCertificate(Exception):
@@ -154,10 +154,10 @@ def read_identity(certificate: x509.Certificate) -> NodeIdentity:
         uris = names.get_values_for_type(x509.UniformResourceIdentifier)
     except (x509.ExtensionNotFound, ValueError):
         raise BadCertificate("it has no alternative name") from None
-    found = [each for each in map(_parse, uris) if each is not None]
-    if len(found) != 1:
-        raise BadCertificate(f"it names {len(found)} nodes in raft:// addresses and must name one")
-    return found[0]
+    identities = [identity for identity in map(_parse, uris) if identity is not None]
+    if len(identities) != 1:
+        raise BadCertificate(f"it names {len(identities)} nodes in raft:// addresses and must name one")
+    return identities[0]
 
 
 def is_issued_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:

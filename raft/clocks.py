@@ -17,7 +17,7 @@ from raft.member_tracker import MemberTracker, by_name
 from raft.pysyncobj_adapter import Message, Node, now_s
 
 AGREEMENT_S: Final = 30.0
-"""Clocks that differ by at most so much agree."""
+"""Maximum difference in seconds between clocks that agree."""
 OFFSET_S_MAX: Final = 5.0
 """A clock that is further from those of the majority is wrong, and its node uses their time."""
 
@@ -69,6 +69,7 @@ class Clocks:
         """
         earliest_s, latest_s = clock_ms / 1000 - now_s(), (clock_ms + 1) / 1000 - asked_s
         before_s = self._origins_s.get(node, self._origins_s[self._own])
+        # Keep the former origin if the reading allows it. Otherwise take the nearest one that it allows.
         self._origins_s[node] = max(earliest_s, min(before_s, latest_s))
 
     def compare(self) -> ClockStatus:
@@ -77,9 +78,10 @@ class Clocks:
         self._note_reading(self._own, wall_clock_ms(), asked_s)
         origins_s, own_s = self._origins_s, self._origins_s[self._own]
         voters = self._members.voters | ({self._own} if self._members.is_voter else set())
-        known_s = sorted(origins_s[node] for node in voters if node in origins_s)
+        voters_origins_s = sorted(origins_s[node] for node in voters if node in origins_s)
         majority = len(voters) // 2 + 1
-        closest_s = _closest(known_s, majority)
+        # With clocks at 0, +1 and +900 s, the closest majority is 0 and +1. The third node then uses their time.
+        closest_s = _closest(voters_origins_s, majority)
         is_agreed = bool(closest_s) and closest_s[-1] - closest_s[0] <= AGREEMENT_S
         if is_agreed:
             is_right = closest_s[0] - OFFSET_S_MAX <= own_s <= closest_s[-1] + OFFSET_S_MAX

@@ -25,16 +25,17 @@ from raft.state_machine import BadSnapshot, StateMachine
 logger = structlog.get_logger()
 
 TRAILING_ENTRIES = 2_000
-"""Maximum number, and"""
+"""Maximum number of entries before the snapshot's end that stay in the log for slow followers."""
 TRAILING_BYTES = 16 * 1024 * 1024
-"""maximum size of the entries before the snapshot's end that stay in the log for slow followers."""
+"""Maximum size of the entries before the snapshot's end that stay in the log for slow followers."""
 SENDING_BYTES = 64 * 1024 * 1024
 """Maximum size of the entries that stay in the log for a follower that catches up, or receives the snapshot before them."""
 APPLIED_BYTES = 16 * 1024 * 1024
 """Take a snapshot after entries of this total size, however few: a restart applies them again."""
 QUIET_BYTES = 1024 * 1024
+"""An idle node takes a snapshot after entries of this total size."""
 QUIET_S = 10.0
-"""After so many bytes, take one as soon as nothing was applied for so long."""
+"""Seconds without an applied entry after which a node counts as idle."""
 REST_S_MIN, REST_S_MAX = 0.002, 0.02
 
 
@@ -81,11 +82,11 @@ class Compaction:
 
     def load(self) -> None:
         """Restore the newest snapshot, and check that no entry is missing between it and the log. Raises ``RaftError``."""
-        found = self._store.read() if self._store is not None else None
-        if found is None:
+        snapshot = self._store.read() if self._store is not None else None
+        if snapshot is None:
             self._check_joins(1)
             return
-        meta, pieces = found
+        meta, pieces = snapshot
         self._restore(meta, pieces)
         self._check_joins(meta.last_index)
         self._restore_log(meta, self._engine.log.reset_at_start)  # the snapshot may have filled the disk
@@ -164,9 +165,9 @@ class Compaction:
         previous_term, last_term = engine.term_at(last - 1), engine.term_at(last)
         assert previous_term is not None
         assert last_term is not None
-        held = self._members.log.at(last)
+        membership = self._members.log.at(last)
         names = tuple(member.name for member in self._members.log.current.members)
-        encoded = encode_membership(held) if held is not None else b""
+        encoded = encode_membership(membership) if membership is not None else b""
         meta = SnapshotMeta(last, last_term, last - 1, previous_term, names, encoded)
         self._applied_bytes = 0
         store = self._store
@@ -183,12 +184,13 @@ class Compaction:
         self._members.log.compact(last)
         position = self._cut_position(last)
         if position > 0:
+            # The worker copies the rest of the journal. The Raft thread then adds only what was appended meanwhile.
             index = self._engine.base_index + position
             self._start(self._engine.log.prepare_cut(position), lambda _: self._cut_before(index))
 
     def _cut_position(self, last: int) -> int:
         """Return the first log position to keep."""
-        end = max(0, last - 1 - self._engine.base_index)
+        end = max(0, last - 1 - self._engine.base_index)  # the snapshot's last two entries always stay
         position, size = end, 0
         while position > 0 and end - position < TRAILING_ENTRIES and size < TRAILING_BYTES:
             position -= 1
@@ -199,7 +201,9 @@ class Compaction:
         """Yield where connected followers go on in the log, now or after their snapshot, if that is not too far before ``end``."""
         engine = self._engine
         followers = self._halts.working_peers
-        indexes = [engine.match_index.get(node, 0) for node in followers] if engine.role == LEADER else []
+        indexes = []
+        if engine.role == LEADER:
+            indexes = [engine.match_index.get(node, 0) for node in followers]
         if self._snapshot_sender is not None:
             indexes += self._snapshot_sender.last_indexes
         for index in indexes:

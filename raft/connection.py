@@ -22,17 +22,17 @@ HANDSHAKE_MAX_S: Final = 3.0
 BACKLOG_BYTES_MAX: Final = 64 * 1024 * 1024
 """A connection with more unsent bytes is closed."""
 _UNSENT_BYTES: Final = 64 * 1024
-"""Bulk messages wait while more is not sent, here and in the kernel. A link of 10 Mbit/s sends so much in 50 ms, and
-heartbeats wait for it."""
+"""Bulk messages wait while more bytes than this are unsent, here or in the kernel. Heartbeats wait behind these bytes:
+50 ms on a link of 10 Mbit/s."""
 
 _MESSAGE: Final = b"\0"
 _PING: Final = b"\1"
 _USE: Final = b"\2"
 _REFUSED: Final = b"\3"
 PART_RECEIVED: Final = {"type": "part_received"}
-"""The owner gets this instead of a message while a long one arrives,"""
+"""The owner gets this instead of a message while a long one arrives."""
 _PART_EVERY_S: Final = 0.05
-"""at most so often."""
+"""Minimum seconds between two ``PART_RECEIVED``."""
 
 
 class ConnectionOwner(Protocol):

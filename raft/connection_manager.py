@@ -63,9 +63,8 @@ class Listener:
                 self._loop.call_later(_PAUSE_S, self._resume)
                 return
             accepted.setblocking(False)
-            accepted.setsockopt(
-                socket.IPPROTO_TCP, socket.TCP_NODELAY, 1
-            )  # asyncio sets it only for dialled ones
+            # asyncio sets this only for dialled connections.
+            accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             self._on_accept(accepted, socket_address(address))
 
 

@@ -19,7 +19,7 @@ RETRY_MIN_S: Final = 1.0
 RETRY_MAX_S: Final = 30.0
 """The time between two tries doubles up to this if the disk fails again soon, such as at each snapshot."""
 STABLE_S: Final = 60.0
-"""A disk that has worked for so long is tried after ``RETRY_MIN_S`` again."""
+"""Seconds that a disk must work until the time between two tries is ``RETRY_MIN_S`` again."""
 
 
 class DiskRecovery:

@@ -156,12 +156,16 @@ class Driver:
     def _store_commit_index(self) -> None:
         """Call it before an entry is applied: no client may see an entry that a restart would hide."""
         engine = self.core.engine
-        if self._commit_file is not None and (term := engine.term_at(engine.commit_index)) is not None:
+        if self._commit_file is None:
+            return
+        term = engine.term_at(engine.commit_index)
+        if term is not None:
             self._commit_file.write(engine.commit_index, term)
 
     def _note_refusal(self, name: str, refusal: Refusal) -> None:
         """Remember why a node and this one cannot connect."""
         self._refusals[name] = refusal.reason
+        # Only a member of a cluster refuses like this, so this node must not bootstrap another one.
         if refusal.by_peer and refusal.code in MEMBER_CODES:
             self.core.members.cluster_exists = True
         if refusal.code == "initial-members" and not refusal.by_peer:
@@ -365,8 +369,8 @@ class Driver:
         self._status_s, self._status_of = now, key
         for node in core.members.connected:
             self._refusals.pop(str(node.id), None)
-        known = {str(node.id) for node in core.members.voters | core.members.learners}
-        refusals = tuple((name, reason) for name, reason in self._refusals.items() if name in known)
+        member_names = {str(node.id) for node in core.members.voters | core.members.learners}
+        refusals = tuple((name, reason) for name, reason in self._refusals.items() if name in member_names)
         repair = RepairStatus() if self.repair is None else self.repair.status
         self.status = self._status_builder.build(
             self.compaction.index,

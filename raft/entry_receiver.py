@@ -72,12 +72,11 @@ class EntryReceiver:
         engine = self._engine
         previous, term = message["prevLogIdx"], message["prevLogTerm"]
         if previous < engine.base_index:
-            previous, term = (
-                engine.base_index,
-                engine.log[0][2],
-            )  # compacted entries are committed, so they match
+            # Compacted entries are committed, so they match the leader's.
+            _, previous, term = engine.log[0]
         entries = deque(entry for entry in message["entries"] if entry[1] > previous)
         if engine.term_at(previous) == term:
+            # Entries with the same index and term are equal, and so are all entries before them (Raft §5.3).
             while entries and engine.term_at(previous + 1) == entries[0][2]:
                 _, previous, term = entries.popleft()
         return message | {"prevLogIdx": previous, "prevLogTerm": term, "entries": entries}
@@ -86,6 +85,8 @@ class EntryReceiver:
         """Let PySyncObj append the entries or reject them, and track the memberships among them."""
         engine, previous = self._engine, message["prevLogIdx"]
         matches = engine.term_at(previous) == message["prevLogTerm"]
+        # Nothing is new, and this log is longer. Its later entries may be those of a former leader, so they are
+        # neither acknowledged nor committed.
         if matches and not message["entries"] and previous < engine.last_index:
             self._receive_keeping_log(node, message, previous)
             return
@@ -132,6 +133,7 @@ class EntryReceiver:
         """Guard: PySyncObj goes back one entry per round trip. Return the start of the conflicting term."""
         engine = self._engine
         conflicting_term = engine.term_at(index)
+        # With the terms 1 1 2 2 2 at the indexes 1 to 5, a conflict at 5 sends the leader back to 3 at once.
         while index > engine.commit_index + 1 and engine.term_at(index - 1) == conflicting_term:
             index -= 1
         return max(index, engine.base_index + 1)

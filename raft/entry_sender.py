@@ -61,13 +61,14 @@ class EntrySender:
         """The latest round that a read waits for."""
         self._acknowledged_rounds: dict[Node, int] = {}
         self._rejected_rounds: dict[Node, int] = {}
-        """The latest round when a follower's next index was decreased."""
+        """The round in which each follower's next index was last decreased."""
         self._wants_reply = True
         """False in a round that only tells the commit index."""
         self._announced_index = 0
         """The commit index that followers get. A lower one than the leader's is always safe."""
         self._announced_s = -inf
         self._awaited_index = 0
+        """The last entry that another node waits for. Commit indexes up to it are announced without delay."""
         self._inflight: dict[Node, deque[tuple[int, int]]] = {}
         """Last index and size of each unacknowledged message."""
         self._blocked: set[Node] = set()
@@ -107,7 +108,7 @@ class EntrySender:
     def is_round_acknowledged(self, number: int) -> bool:
         """Return whether this round was sent, and a majority has acknowledged it or a later one."""
         members = self._members
-        heard = sum(1 for node in members.voters if self._acknowledged_rounds.get(node, 0) >= number)
+        heard = sum(self._acknowledged_rounds.get(node, 0) >= number for node in members.voters)
         return number <= self.round and heard + members.is_voter >= members.majority
 
     @property
@@ -130,6 +131,7 @@ class EntrySender:
         heartbeat_due_s = engine.heartbeat_due_s
         is_heartbeat = now >= heartbeat_due_s
         self._wants_reply = is_heartbeat or any(self.can_send_to(node) for node in recipients)
+        # A round may have only the new commit index. Followers do not reply to it, as the leader would learn nothing.
         if now >= self._announcement_due_s:
             self._announced_index, self._announced_s = engine.commit_index, now
         elif not self._wants_reply:
@@ -221,12 +223,15 @@ class EntrySender:
         engine = self._engine
         next_index = engine.next_index[node]
         engine.receive(node, message)
+        # With 1 to 9 sent and 3 acknowledged, the library would go on with 4. Go on with 10.
         engine.next_index[node] = max(next_index, engine.match_index[node] + 1)
         if message["success"] and self.snapshot_sender is not None:
             self.snapshot_sender.note_match(node, message["next_node_idx"] - 1)
 
     def _on_rejection(self, node: Node, message: Message) -> None:
         """Guard: the follower rejects each message in flight, and PySyncObj goes back for each."""
+        # Messages that left before the leader went back are rejected for the same reason. Their rejections only count
+        # as a sign of life.
         is_first = message["round"] > self._rejected_rounds.get(node, 0)
         index = min(message["next_node_idx"], self._engine.next_index[node])
         self._engine.receive(node, message | {"reset": is_first, "next_node_idx": index, "success": False})
@@ -250,5 +255,8 @@ class EntrySender:
     def sync_counted_entries(self) -> None:
         """Guard: PySyncObj counts the leader in a majority for entries that are not on its disk yet."""
         highest_match = max(self._engine.match_index.values(), default=0)
+        # Only an entry that a follower has acknowledged can be committed, unless the leader alone is a majority. Of
+        # three voters, the leader and one follower commit an entry. If the leader then lost it in a power failure, it
+        # could form a majority with the third voter, and the entry would be gone.
         if self._members.majority == 1 or highest_match > self.durable_index:
             self._engine.log.sync()

@@ -64,13 +64,18 @@ def _open(settings: RaftSettings) -> tuple[WalJournal, Membership, int]:
         )
     journal = WalJournal(settings.data_dir / "journal", settings.cluster, settings.node)
     try:
-        found = SnapshotStore(settings.data_dir / "snapshot", settings.cluster).read()
-        meta = found[0] if found is not None else None
-        if meta is not None:
+        snapshot = SnapshotStore(settings.data_dir / "snapshot", settings.cluster).read()
+        membership, snapshot_index = initial_membership(settings), 0
+        if snapshot is not None:
+            meta = snapshot[0]
             _reset_log(journal, meta)
-        held = [decode_membership(meta.membership)] if meta is not None and meta.membership else []
-        held += [decode_membership(command) for command, _, _ in journal[:] if command[:1] == MEMBERSHIP]
-        return journal, held[-1] if held else initial_membership(settings), meta.last_index if meta else 0
+            snapshot_index = meta.last_index
+            if meta.membership:
+                membership = decode_membership(meta.membership)
+        for command, _, _ in journal[:]:  # the newest membership counts, committed or not
+            if command[:1] == MEMBERSHIP:
+                membership = decode_membership(command)
+        return journal, membership, snapshot_index
     except BaseException:
         journal.close()
         raise

@@ -134,6 +134,7 @@ class RequestDeadlines:
     def _clean_up(self) -> None:
         self._due = [due for due in self._due if not due[2].done()]
         heapq.heapify(self._due)
+        # Most requests end long before their deadline. Doubling the limit keeps the cost per request constant.
         self._clean_up_at = max(_CLEAN_UP_FROM, 2 * len(self._due))
 
     def _set_timer(self) -> None:
@@ -169,19 +170,19 @@ class PendingEntries:
 
     def applied(self, index: int, term: int, result: object) -> None:
         """Resolve the requests that wait for this index."""
-        for expected, future in self.by_index.pop(index, ()):
-            if expected == term:
+        for expected_term, future in self.by_index.pop(index, ()):
+            if expected_term == term:
                 future.set_result(Committed(index, result))
-            elif expected == 0:
+            elif expected_term == 0:
                 future.set_result(Committed(index, None))
             else:
                 future.set_result(NotCommitted("no-leader", "another leader's entry replaced this one"))
 
     def snapshot_installed(self, index: int) -> None:
         """Resolve the requests whose entries a snapshot replaced."""
-        for passed in [each for each in self.by_index if each <= index]:
-            for expected, future in self.by_index.pop(passed):
-                if expected == 0:
+        for passed in [awaited for awaited in self.by_index if awaited <= index]:
+            for expected_term, future in self.by_index.pop(passed):
+                if expected_term == 0:
                     future.set_result(Committed(passed, None))
                 else:
                     future.set_result(Unknown("a snapshot replaced the entry"))
@@ -196,11 +197,11 @@ class PendingEntries:
 
     def _end(self, index: int, outcome: Outcome) -> None:
         """Resolve writes; reads continue to wait under any leader."""
-        for later in [each for each in self.by_index if each >= index]:
+        for later in [awaited for awaited in self.by_index if awaited >= index]:
             waiting = self.by_index.pop(later)
-            for expected, future in waiting:
-                if expected != 0:
+            for expected_term, future in waiting:
+                if expected_term != 0:
                     future.set_result(outcome)
-            left = [(expected, future) for expected, future in waiting if not future.done()]
+            left = [(expected_term, future) for expected_term, future in waiting if not future.done()]
             if left:
                 self.by_index[later] = left

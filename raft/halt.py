@@ -50,9 +50,11 @@ class Halts:
 
     def announce(self, applied_index: int, to: Node | None = None) -> None:
         """Tell one node, or all, if this one has halted. Its pings tell them when that is over."""
-        if self.reason:
-            for node in by_name(self._members.connected) if to is None else (to,):
-                self._outbox.send(node, {"type": "halted", "index": applied_index, "reason": self.reason})
+        if not self.reason:
+            return
+        recipients = by_name(self._members.connected) if to is None else [to]
+        for node in recipients:
+            self._outbox.send(node, {"type": "halted", "index": applied_index, "reason": self.reason})
 
     def on_halted(self, node: Node, message: Message) -> None:
         self.of_peers[node] = Halt(message["index"], message["reason"][:REASON_CHARACTERS_MAX])

@@ -45,7 +45,7 @@ _BUFFERED_BYTES_MAX: Final = 16 * 1024 * 1024
 _COPY_BYTES: Final = 4 * 1024 * 1024
 _MEASURED_SYNCS: Final = 5
 _MEASURE_AGAIN_S: Final = 2.0
-"""A slow disk gets an empty batch after so long without a write. Otherwise an idle node would call it slow forever."""
+"""Seconds without a write after which a slow disk gets an empty batch. Otherwise an idle node would call it slow forever."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -220,6 +220,7 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
         if self._commit != self._commit_written:
             self._buffered += encode_number(RecordType.COMMIT, self._commit)
             self._commit_written = self._commit
+        # ``_buffer`` began the batch with a mark without a size, which is known only now.
         self._buffered[:MARK_BYTES] = encode_mark(self._header.salt, len(self._buffered))
         file = self._file
         assert file is not None
@@ -242,6 +243,7 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
 
     def reset(self, entries: Sequence[Entry]) -> None:
         """Replace all entries at once and durably, after a received snapshot."""
+        # A snapshot has only committed entries.
         commit = max(self._commit, entries[-1][1]) if entries else self._commit
         self._replace_entries(entries, commit)
 
@@ -304,8 +306,9 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
             if replayed.end < size:
                 self._disk.truncate(self._path, replayed.end)
             self._file = self._disk.open_append(self._path)
-            self._file.fdatasync()  # a killed process may not have synced its writes,
-            self._disk.sync_directory(self._path.parent)  # nor the name of a new file
+            # A killed process may have synced neither its writes nor the name of a new file.
+            self._file.fdatasync()
+            self._disk.sync_directory(self._path.parent)
 
     def _take(self, header: Header, replayed: Replayed) -> None:
         self._header = header
@@ -379,6 +382,7 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
         seal = encode_mark(self._header.salt)
         file.write(seal)
         file.fdatasync()
+        # The contents are on disk before the name is. So a crash leaves the old file or the complete new one.
         self._disk.replace(self._new_path, self._path)
         self._disk.sync_directory(self._path.parent)
         former, self._file, self._copy = self._file, file, None

@@ -166,8 +166,11 @@ def scan(data: bytes, start: int, salt: bytes) -> Iterator[Record]:
     while offset < len(data):
         record = _record_at(data, offset)
         if isinstance(record, str):
-            was_whole = offset < batch_end < len(data) or data.find(salt, offset + _OWN_SALT_BYTES) >= 0
-            raise Damaged(offset, record) if was_whole else Torn(batch_begin if offset < batch_end else offset)
+            # Another batch follows if the file goes on after this one. The size of this one may be unknown, or in
+            # the bad record itself: then the salt, which only marks contain, shows a later batch.
+            if offset < batch_end < len(data) or data.find(salt, offset + _OWN_SALT_BYTES) >= 0:
+                raise Damaged(offset, record)
+            raise Torn(batch_begin if offset < batch_end else offset)
         if record.kind is RecordType.MARK:
             batch_begin, batch_end = offset, offset + _LENGTH.unpack_from(record.payload, SALT_BYTES)[0]
         yield record
@@ -250,6 +253,7 @@ def replay(path: Path, data: bytes, begin: int, salt: bytes) -> Replayed:
         for record in scan(data, begin, salt):
             _take(replayed, record)
     except Torn as torn:
+        # The first records of the torn batch are in ``replayed`` already. A batch counts whole or not at all.
         return replay(path, data[: torn.offset], begin, salt)
     except (Damaged, ValueError, struct.error) as damage:
         raise RaftError(

@@ -17,7 +17,7 @@ from raft.pysyncobj_adapter import LEADER, REGULAR, Engine, now_s
 UNCOMMITTED_BYTES_MAX: Final = 128 * 1024 * 1024
 """A leader refuses commands while more than this is not committed."""
 STALLED_S: Final = 3.0
-"""A leader that commits nothing for so long, and an election timeout more, has no quorum."""
+"""Seconds without a commit, beyond an election timeout, after which a leader has no quorum."""
 
 
 class Leadership:
@@ -62,7 +62,11 @@ class Leadership:
 
     @property
     def has_committed_in_term(self) -> bool:
-        """Whether this node leads, and the first entry of its term is committed."""
+        """Whether this node leads, and the first entry of its term is committed.
+
+        Only then is its commit index complete. It has all committed entries when it wins, but may not know that the
+        former leader committed the last ones. So reads and membership changes wait for this (Raft §8).
+        """
         engine = self._engine
         return (
             engine.role == LEADER

@@ -140,28 +140,24 @@ def _added(membership: Membership, member: RaftMember | None, change: Change) ->
 
 
 def _check_address(membership: Membership, change: Change) -> None:
-    other = next(
-        (each for each in membership.members if each.address == change.address and each.name != change.name),
-        None,
-    )
-    if other is not None:
-        raise RefusedChange(f"{change.address} is the address of {other.name}; give every node its own")
+    for other in membership.members:
+        if other.address == change.address and other.name != change.name:
+            raise RefusedChange(f"{change.address} is the address of {other.name}; give every node its own")
     parse_address(change.address)
 
 
 def _removed(membership: Membership, member: RaftMember, note: bytes) -> Membership:
     if membership.voters == (member.name,):
         raise RefusedChange(f"{member.name} is the only voter; a cluster needs at least one")
-    return Membership(
-        membership.cluster_id, tuple(each for each in membership.members if each is not member), note
-    )
+    kept = tuple(other for other in membership.members if other is not member)
+    return Membership(membership.cluster_id, kept, note)
 
 
 def _put(membership: Membership, member: RaftMember, note: bytes) -> Membership:
     if membership.member(member.name) == member and not note:
         return membership
-    kept = [each for each in membership.members if each.name != member.name]
-    return Membership(membership.cluster_id, tuple(sorted([*kept, member], key=lambda each: each.name)), note)
+    kept = [other for other in membership.members if other.name != member.name]
+    return Membership(membership.cluster_id, tuple(sorted([*kept, member], key=lambda other: other.name)), note)
 
 
 class MembershipLog:
@@ -169,60 +165,69 @@ class MembershipLog:
 
     def __init__(self, initial: Membership) -> None:
         self._initial = initial
-        self._known: list[tuple[int, Membership]] = []
+        self._entries: list[tuple[int, Membership]] = []
+        """The memberships with their log indexes, oldest first."""
 
     @property
     def is_bootstrapping(self) -> bool:
         """Whether the log has no membership, so that the configuration counts."""
-        return not self._known
+        return not self._entries
 
     @property
     def current(self) -> Membership:
-        return self._known[-1][1] if self._known else self._initial
+        return self._entries[-1][1] if self._entries else self._initial
 
     @property
     def index(self) -> int:
         """Log index of the valid membership; 0 for the configuration's."""
-        return self._known[-1][0] if self._known else 0
+        return self._entries[-1][0] if self._entries else 0
 
     def at(self, index: int) -> Membership | None:
         """Return the membership that is valid at this index; None if the log has none."""
-        return next((held for where, held in reversed(self._known) if where <= index), None)
+        for entry_index, membership in reversed(self._entries):
+            if entry_index <= index:
+                return membership
+        return None
 
     def index_at(self, index: int) -> int:
         """Return the index of the membership that is valid at this index; 0 if the log has none."""
-        return next((where for where, _ in reversed(self._known) if where <= index), 0)
+        for entry_index, _ in reversed(self._entries):
+            if entry_index <= index:
+                return entry_index
+        return 0
 
     def removal_of(self, name: str, directory: str, until: int) -> int | None:
         """Return the index at which the node with this data directory was removed; None if it was not.
 
         The removal of an earlier node with the same name does not count.
         """
-        came, removed_at = False, None
-        for index, membership in self._known:
+        has_joined, removed_at = False, None
+        for index, membership in self._entries:
             member = membership.member(name)
             if member is not None and member.data_dir_id == directory:
-                came, removed_at = True, None
-            elif member is None and came and removed_at is None and index <= until:
+                has_joined, removed_at = True, None
+            elif member is None and has_joined and removed_at is None and index <= until:
                 removed_at = index
         return removed_at
 
     def append(self, index: int, membership: Membership) -> None:
-        self._known.append((index, membership))
+        self._entries.append((index, membership))
 
     def truncate(self, index: int) -> bool:
         """Remove the memberships from this index on; return whether there were any."""
-        kept = [each for each in self._known if each[0] < index]
-        is_cut = len(kept) != len(self._known)
-        self._known = kept
+        kept = [entry for entry in self._entries if entry[0] < index]
+        is_cut = len(kept) != len(self._entries)
+        self._entries = kept
         return is_cut
 
     def reset(self, index: int, membership: Membership | None, *, keep_later: bool) -> None:
         """Start with the membership of a snapshot; later ones may stay."""
-        later = [each for each in self._known if each[0] > index] if keep_later else []
-        self._known = ([(index, membership)] if membership is not None else []) + later
+        entries = [] if membership is None else [(index, membership)]
+        if keep_later:
+            entries += [entry for entry in self._entries if entry[0] > index]
+        self._entries = entries
 
     def compact(self, index: int) -> None:
         """Remove older memberships, except the one that is valid at this index."""
-        older = [each for each in self._known if each[0] <= index]
-        self._known = older[-1:] + [each for each in self._known if each[0] > index]
+        older = [entry for entry in self._entries if entry[0] <= index]
+        self._entries = older[-1:] + [entry for entry in self._entries if entry[0] > index]

@@ -30,6 +30,8 @@ class MembershipChanges:
     def is_pending(self) -> bool:
         """Whether a change is not committed yet, or no entry of this leader's term is; True on a follower."""
         core = self._core
+        # A former leader's uncommitted change may still be in another log. Together with a change of this leader, it
+        # could give two majorities that do not overlap. A commit in this term makes sure that it can never win.
         return not core.leadership.has_committed_in_term or core.members.log.index > core.engine.commit_index
 
     def propose(self, change: Change) -> LogPosition | None:
@@ -40,15 +42,15 @@ class MembershipChanges:
             raise RefusedChange(f"{change.kind} is decided by the leader alone")
         if change.kind == "lead":
             return self._transfer_leadership(change.name)
-        wanted = apply_change(self._core.members.log.current, change)
-        if wanted is self._core.members.log.current:
+        changed = apply_change(self._core.members.log.current, change)
+        if changed is self._core.members.log.current:
             return self._core.members.log.index, 0
         if change.name == self._core.engine.own.id and change.kind in ("remove", "replace"):
             self._transfer_before(change.kind)
             return None
-        self._require_securable(wanted)
-        self._require_reachable(change, wanted)
-        return self._core.leadership.append_membership(wanted)
+        self._require_securable(changed)
+        self._require_reachable(change, changed)
+        return self._core.leadership.append_membership(changed)
 
     def _transfer_leadership(self, name: str) -> LogPosition:
         core = self._core
@@ -66,20 +68,20 @@ class MembershipChanges:
                 f"the leader can only {kind} itself after a leadership transfer, and no voter is connected and up to date; try again"
             )
 
-    def _require_securable(self, wanted: Membership) -> None:
+    def _require_securable(self, changed: Membership) -> None:
         """Raise ``RaftError`` for an address that needs more security: it would end every node that reads the entry."""
-        for member in set(wanted.members) - set(self._core.members.log.current.members):
+        for member in set(changed.members) - set(self._core.members.log.current.members):
             self._core.transport.check_member(member.name, member.address)
 
-    def _require_reachable(self, change: Change, wanted: Membership) -> None:
+    def _require_reachable(self, change: Change, changed: Membership) -> None:
         """Refuse a change after which no majority can be reached."""
         if change.kind not in ("remove", "replace"):
             return
-        here = {str(self._core.engine.own.id), *(str(node.id) for node in self._core.halts.working_peers)}
-        voters = wanted.voters
-        reached = [name for name in voters if name in here]
+        reachable = {str(self._core.engine.own.id), *(str(node.id) for node in self._core.halts.working_peers)}
+        voters = changed.voters
+        reached = [name for name in voters if name in reachable]
         if len(reached) < len(voters) // 2 + 1:
-            missing = ", ".join(name for name in voters if name not in here)
+            missing = ", ".join(name for name in voters if name not in reachable)
             raise RefusedChange(
                 f"the quorum would be lost: of the {len(voters)} remaining voters, {missing} cannot be reached. "
                 f"Start {missing} first, or remove it instead"
@@ -90,9 +92,9 @@ class MembershipChanges:
         core = self._core
         core.members.drop_removed()
         current = core.members.log.current
-        if current is self._complete or all(
-            each.data_dir_id and each.role != "learner" for each in current.members
-        ):
+        if current is self._complete:
+            return
+        if all(member.data_dir_id and member.role != "learner" for member in current.members):
             self._complete = current
             return
         if self.is_pending or core.leadership.is_transferring or not core.members.data_dir_id:

@@ -11,7 +11,7 @@ import msgspec
 from raft.pysyncobj_adapter import Message
 
 TERM_STEP_MAX: Final = 2**32
-"""One message raises the term by at most so much. Otherwise a peer could use up all terms."""
+"""Maximum increase of the term by one message. Otherwise a peer could use up all terms."""
 
 Number = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
 Index = Annotated[int, msgspec.Meta(ge=1, le=2**63 - 1)]

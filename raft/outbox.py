@@ -21,6 +21,7 @@ class Outbox:
 
     def send(self, node: Node, message: Message) -> bool:
         """Send a message now, or with the next ``flush``. False if it certainly does not arrive."""
+        # Such a message also waits behind others that wait, so that they stay in order.
         if message["type"] in SYNC_FIRST and (self._waiting or self._journal.needs_sync):
             self._waiting.append((node, message))
             return True
@@ -34,7 +35,7 @@ class Outbox:
     def flush(self) -> None:
         """Sync the journal, then send the messages that waited for it. Raises ``RaftError``."""
         if self._journal.needs_sync:
-            self._transport.push()
+            self._transport.push()  # the followers write their copies while the sync blocks this thread
             self._journal.sync()
         waiting, self._waiting = self._waiting, []
         for node, message in waiting:

@@ -46,7 +46,7 @@ class RaftSettings:
     proposals_max: int = 10_000
     proposal_bytes_max: int = 4 * 1024 * 1024
     snapshot_entries: int = 20_000
-    """Take a snapshot after so many applied entries."""
+    """Number of applied entries after which a snapshot is taken."""
     tags: Mapping[str, str] = field(default_factory=dict, repr=False)
     """At most 16 facts about this process for ``PeerStatus.tags`` on other nodes."""
     address_hints: Mapping[str, Sequence[str]] = field(default_factory=dict)

@@ -8,9 +8,9 @@ from raft.snapshot_file import Sending, SnapshotStore
 CHUNK_BYTES = 64 * 1024
 BACKLOG_BYTES_MAX = 1024 * 1024
 RESTORE_S = 2.0
-"""A follower has this time to restore a small snapshot before it is sent again,"""
+"""Seconds that a follower has to restore a small snapshot before it is sent again."""
 RESTORE_BYTES_S = 1024 * 1024
-"""and a second more for so many bytes."""
+"""Bytes per second at which a follower is expected to restore a snapshot. A large one gets that much more time."""
 
 
 class SnapshotSender:
@@ -45,6 +45,7 @@ class SnapshotSender:
         """Return the next chunk; None if it has to wait."""
         if not self.can_send(node):
             return None
+        # The follower has not restored the complete snapshot in time: start again, with the newest one.
         if node in self._next_s:
             self.stop(node)
         sending = self._sending.get(node)

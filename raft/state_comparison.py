@@ -27,11 +27,11 @@ INTERVAL_S: Final = 5.0
 TIME_SHARE_MAX: Final = 0.01
 """Comparisons of a large state are rarer, so that digests take at most this share of one processor."""
 URGENT_SPEEDUP: Final = 10
-"""They may be so many times more frequent while a follower waits for a snapshot."""
+"""Factor by which comparisons may be more frequent while a follower waits for a snapshot."""
 REPORT_WAIT_S: Final = 1.0
 """A node waits this long after its own digest for those of the other voters."""
 COMPARISONS_MAX: Final = 16
-"""So many are kept, for the digests of nodes that lag."""
+"""Maximum number of comparisons that are kept for the digests of nodes that lag."""
 _NO_DIGEST: Final = "error"
 
 _Number = tuple[int, int]
@@ -52,7 +52,7 @@ class Divergence:
 class _Comparison:
     index: int
     digests: dict[str, str] = field(default_factory=dict)
-    """By node name."""
+    """The digests that have arrived, by node name."""
     is_awaited: bool = False
     """Whether this node has yet to take its own state."""
     wait_until_s: float = inf
@@ -286,7 +286,7 @@ class StateComparison:
     def _is_opponent_silent(self, comparison: _Comparison) -> bool:
         """Return whether a voter of an earlier dispute is only late. One that was stopped ends the dispute."""
         silent = self._witnesses() - comparison.digests.keys()
-        return any(name in silent for side in self._sides for name in side)
+        return any(not silent.isdisjoint(side) for side in self._sides)
 
 
 def _timed_digest(compute: Callable[[], str]) -> tuple[str, float]:

@@ -24,13 +24,13 @@ logger = structlog.get_logger()
 RETRY_WAITS_S: Final = (10.0, 60.0, 600.0, 3600.0)
 """Minimum time after the first attempt, the second, and so on; the last one repeats."""
 FORGET_S: Final = 2 * 3600.0
-"""After so long without an attempt, the next one counts as the first."""
+"""Seconds without an attempt after which the next one counts as the first."""
 STALLED_S: Final = 60.0
-"""An attempt ends after so long without progress. The source may have to write a large snapshot first."""
+"""Seconds without progress after which an attempt ends. The source may have to write a large snapshot first."""
 TRANSFER_S: Final = 2.0
 """A diverged leader tries this long to transfer its leadership, and then steps down."""
 LEADERLESS_TIMEOUTS: Final = 10
-"""A diverged voter is a candidate only after so many election timeouts without a leader: its log may be the longest."""
+"""Election timeouts without a leader after which even a diverged voter is a candidate: its log may be the longest."""
 SNAPSHOT_GAP_S: Final = 5.0
 """Minimum time between two snapshots that a source writes on request."""
 CHUNKS_PER_TICK_MAX: Final = 16
@@ -69,7 +69,6 @@ class StateRepair:
         self._comparison = comparison
         self._compaction = compaction
         self._store = store
-        self._source = _RepairSource(core, comparison, compaction, store)
         self._attempt: _Attempt | None = None
         self._number = 0
         self._recent_attempts = 0
@@ -78,8 +77,12 @@ class StateRepair:
         self._repaired_s: float | None = None
         self._had_leader_s = now_s()
         self._step_down_s = inf
+        # As the source of other nodes' repairs:
+        self._requests: dict[Node, Message] = {}
+        self._repair_snapshots = SnapshotSender(store, core.transport.backlog_bytes)
+        self._next_snapshot_s = -inf
         self.handlers = {
-            "repair_request": self._source.on_repair_request,
+            "repair_request": self._on_repair_request,
             "repair_chunk": self._on_repair_chunk,
             "repair_refused": self._on_repair_refused,
         }
@@ -95,7 +98,7 @@ class StateRepair:
 
     def run(self) -> None:
         """Do what is due. Raises ``RaftError`` if the snapshot file cannot be replaced."""
-        self._source.run()
+        self._serve_requests()
         if self._comparison.is_disputed:
             for node in self._core.members.connected:
                 self._leader_snapshots.stop(node)
@@ -138,7 +141,7 @@ class StateRepair:
         if now_s() - self._next_attempt_s > FORGET_S:
             self._recent_attempts = 0
         sources.sort(key=lambda node: node is core.engine.leader)  # the leader has enough to do
-        source = sources[self._recent_attempts % len(sources)]
+        source = sources[self._recent_attempts % len(sources)]  # another one after each failure
         self._recent_attempts += 1
         self._number += 1
         self._attempt = _Attempt(source, self._number, now_s() + STALLED_S)
@@ -152,7 +155,9 @@ class StateRepair:
         attempt = self._attempt
         if attempt is None or attempt.is_received:
             return None
-        return attempt if (node, message["number"]) == (attempt.source, attempt.number) else None
+        if node != attempt.source or message["number"] != attempt.number:
+            return None
+        return attempt
 
     def _on_repair_refused(self, node: Node, message: Message) -> None:
         if self._attempt_for(node, message) is not None:
@@ -217,32 +222,21 @@ class StateRepair:
         self._core.is_applying_paused = self._compaction.is_paused = False
         self._next_attempt_s = now_s() + RETRY_WAITS_S[min(self._recent_attempts, len(RETRY_WAITS_S)) - 1]
 
+    # --- as the source of another node's repair ------------------------------------------------------
 
-class _RepairSource:
-    """Sends this node's snapshot to nodes that ask for it, after writing a newer one if necessary."""
-
-    def __init__(
-        self, core: Core, comparison: StateComparison, compaction: Compaction, store: SnapshotStore
-    ) -> None:
-        self._core = core
-        self._comparison = comparison
-        self._compaction = compaction
-        self._sender = SnapshotSender(store, core.transport.backlog_bytes)
-        self._requests: dict[Node, Message] = {}
-        self._next_snapshot_s = -inf
-
-    def on_repair_request(self, node: Node, message: Message) -> None:
-        self._sender.stop(node)
+    def _on_repair_request(self, node: Node, message: Message) -> None:
+        self._repair_snapshots.stop(node)
         self._requests[node] = message
 
-    def run(self) -> None:
+    def _serve_requests(self) -> None:
+        """Send this node's snapshot to the nodes that ask for it, after writing a newer one if necessary."""
         for node in by_name(self._requests):
             request = self._requests[node]
             if node not in self._core.members.connected:
-                self._forget(node)
+                self._forget_request(node)
             elif self._comparison.is_disputed:
                 self._core.outbox.send(node, {"type": "repair_refused", "number": request["number"]})
-                self._forget(node)
+                self._forget_request(node)
             elif self._compaction.index >= request["index"]:
                 self._send_chunks(node, request["number"])
             elif self._core.engine.applied_index >= request["index"]:
@@ -254,16 +248,16 @@ class _RepairSource:
 
     def _send_chunks(self, node: Node, number: int) -> None:
         for _ in range(CHUNKS_PER_TICK_MAX):
-            chunk = self._sender.next_chunk(node)
+            chunk = self._repair_snapshots.next_chunk(node)
             if chunk is None:
                 return
             message = {"type": "repair_chunk", "number": number, "chunk": chunk}
             is_sent = self._core.transport.send(node, message, bulk=True)
             _, offset, total, data = chunk
             if not is_sent or offset + len(data) == total:
-                self._forget(node)
+                self._forget_request(node)
                 return
 
-    def _forget(self, node: Node) -> None:
-        self._sender.stop(node)
+    def _forget_request(self, node: Node) -> None:
+        self._repair_snapshots.stop(node)
         del self._requests[node]

@@ -210,11 +210,13 @@ class StatusBuilder:
         core = self._core
         if self._ready:
             return
-        if self._ready_index is None and core.engine.role == LEADER:
-            self._ready_index = core.engine.term_start_index
-        elif self._ready_index is None and core.engine.leader is not None:
-            index = core.receiver.leader_commit_index
-            self._ready_index = index if core.engine.term_at(index) == core.engine.term else None
+        if self._ready_index is None:
+            if core.engine.role == LEADER:
+                self._ready_index = core.engine.term_start_index
+            elif core.engine.leader is not None:
+                index = core.receiver.leader_commit_index
+                if core.engine.term_at(index) == core.engine.term:
+                    self._ready_index = index
         self._ready = self._ready_index is not None and core.engine.applied_index >= self._ready_index
 
     def _peer(self, node: Node) -> PeerStatus:

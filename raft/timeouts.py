@@ -30,7 +30,7 @@ SLOW_SYNC_S: Final = 0.05
 SYNC_S_MAX: Final = 2.0
 """A longer write counts as this one: a leader whose disk hangs must be replaced."""
 _SYNCS_IN_A_ROW: Final = 4
-"""An election takes so many: the candidate's term, the voter's term and vote, and one that was in progress."""
+"""Number of writes to disk in an election: the candidate's term, the voter's term and vote, and one that was in progress."""
 _MEASUREMENTS: Final = 15
 
 

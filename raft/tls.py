@@ -116,14 +116,14 @@ class FileCredentials:
         """Return the identity in the peer's certificate if it is trusted now. Raises ``Refusal``."""
         try:
             certificate = x509.load_der_x509_certificate(der)
-            who = read_identity(certificate)
+            identity = read_identity(certificate)
         except (BadCertificate, ValueError) as error:
             raise Refusal("certificate", str(error)) from error
         if fingerprint(certificate) in self.revoked:
-            raise Refusal("revoked", f"{who.node}, {fingerprint(certificate)[:16]}")
-        if not any(is_issued_by(certificate, each) for each in self.authorities):
-            raise Refusal("unknown-ca", who.node)  # its CA was removed after the connection began
-        return who
+            raise Refusal("revoked", f"{identity.node}, {fingerprint(certificate)[:16]}")
+        if not any(is_issued_by(certificate, authority) for authority in self.authorities):
+            raise Refusal("unknown-ca", identity.node)  # its CA was removed after the connection began
+        return identity
 
     def refusal_of(self, error: ssl.SSLError) -> Refusal:
         return _refusal_of(error)
@@ -144,7 +144,7 @@ class FileCredentials:
         return certificate
 
     def _check_issuer(self, files: TlsFiles) -> None:
-        if not any(is_issued_by(self.certificate, each) for each in self.authorities):
+        if not any(is_issued_by(self.certificate, authority) for authority in self.authorities):
             raise RaftError(
                 f"The certificate {files.certificate} was not issued by the CA in {files.authority}: give "
                 "this node the ca.pem and the certificate of the same cluster.",
@@ -159,7 +159,7 @@ def fingerprint(certificate: x509.Certificate) -> str:
 
 def read_revoked(path: Path) -> frozenset[str]:
     """Read fingerprints, one per line, without colons and ``#`` comments. Raises ``RaftError``."""
-    found = set()
+    fingerprints = set()
     try:
         with path.open("rb") as file:
             data = file.read(REVOKED_BYTES_MAX + 1)
@@ -171,16 +171,19 @@ def read_revoked(path: Path) -> frozenset[str]:
         digits = line.partition("#")[0].strip().replace(":", "").lower()
         if digits and (len(digits) != _FINGERPRINT_DIGITS or not set(digits) <= set("0123456789abcdef")):
             raise _bad_revoked(path, f"has no SHA-256 fingerprint in line {number}")
-        found.add(digits)
-    return frozenset(found - {""})
+        fingerprints.add(digits)
+    return frozenset(fingerprints - {""})
 
 
 def _refusal_of(error: ssl.SSLError) -> Refusal:
     if isinstance(error, ssl.SSLCertVerificationError):
         return Refusal(_verification_code(error.verify_code), error.verify_message)
     reason = error.reason or ""
-    code: RefusalCode = next((code for part, code in _CODES if part in reason), "tls")
-    return Refusal(code, reason.lower().replace("_", " "), by_peer="ALERT" in reason and code != "tls")
+    detail = reason.lower().replace("_", " ")
+    for part, code in _CODES:
+        if part in reason:
+            return Refusal(code, detail, by_peer="ALERT" in reason)  # an alert is the peer's verdict
+    return Refusal("tls", detail)
 
 
 def _verification_code(openssl_code: int) -> RefusalCode:
@@ -194,11 +197,12 @@ def _check_time(files: TlsFiles, certificate: x509.Certificate) -> None:
     begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
     if begins <= now <= ends:
         return
-    what = (
-        "it has expired: renew it, on the machine that keeps the authority's key, by qdns init --renew NODE"
-        if now > ends
-        else "it is not valid yet: set the clock of this machine, by NTP"
-    )
+    if now > ends:
+        what = (
+            "it has expired: renew it, on the machine that keeps the authority's key, by qdns init --renew NODE"
+        )
+    else:
+        what = "it is not valid yet: set the clock of this machine, by NTP"
     raise RaftError(
         f"The certificate {files.certificate} is valid from {begins:%Y-%m-%d} to {ends:%Y-%m-%d}, and the clock says "
         f"{now:%Y-%m-%d}; {what}.",
@@ -291,6 +295,7 @@ class TlsReloader:
     def look(self) -> bool:
         """Reload the files once they have changed and are stable for one call; return whether the new ones are in use."""
         stamps = _stamps(self._files)
+        # Certificate and key are replaced one after the other. In between they do not match.
         is_still, self._seen = stamps == self._seen, stamps
         return is_still and stamps != self._loaded and self.reload()
 
@@ -315,14 +320,14 @@ class TlsReloader:
         """Log, at most every 12 hours, that the certificate expires soon or has expired."""
         now, ends = self._now(), self.credentials.certificate.not_valid_after_utc
         event = "certificate.expired" if now > ends else "certificate.ends_soon"
-        if ends - now >= dt.timedelta(days=WARN_DAYS) or (
-            self._warned_event == event and now - self._warned_at < _WARN_AGAIN
-        ):
+        if ends - now >= dt.timedelta(days=WARN_DAYS):
+            return
+        if self._warned_event == event and now - self._warned_at < _WARN_AGAIN:
             return
         self._warned_event, self._warned_at = event, now
-        tell = logger.error if now > ends else logger.warning
+        log = logger.error if now > ends else logger.warning
         hint = f"qdns init --renew {self._own.node}, where the authority's key is"
-        tell(event, ends=f"{ends:%Y-%m-%d %H:%M}", hint=hint)
+        log(event, ends=f"{ends:%Y-%m-%d %H:%M}", hint=hint)
 
     def _described(self, problem: str = "") -> CertificateStatus:
         certificate = self.credentials.certificate
@@ -359,7 +364,7 @@ def _stamps(files: TlsFiles) -> _Stamps:
 
 def _stamp(path: Path) -> tuple[int, int, int] | None:
     try:
-        found = path.stat()
+        status = path.stat()
     except OSError:
         return None
-    return found.st_mtime_ns, found.st_size, found.st_ino
+    return status.st_mtime_ns, status.st_size, status.st_ino

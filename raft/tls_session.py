@@ -11,7 +11,7 @@ from typing import Final
 from raft.tls import Credentials
 
 _RECORD_BYTES: Final = 16 * 1024
-"""Most plaintext in one record (RFC 8446 section 5.1)."""
+"""Maximum bytes of plaintext in one record (RFC 8446 section 5.1)."""
 
 
 class TlsSession:

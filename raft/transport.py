@@ -100,6 +100,7 @@ class SecureTransport(Transport):  # type: ignore[misc]  # the library has no ty
                 exit_code=EXIT_WRONG_SETUP,
             )
         self.dropNode(node)
+        # Both nodes dial, so there may be two connections. The name that sorts first chooses one.
         decides = self._local.node < node.id
         peer = self._peers[node.id] = Peer(
             node, self._resolver, self._connections.dial, self._report, decides=decides
@@ -296,9 +297,10 @@ class SecureTransport(Transport):  # type: ignore[misc]  # the library has no ty
         return peer.node.role if peer is not None else None
 
     def _hosts(self) -> set[str]:
-        return {
-            address for peer in self._peers.values() for address in self._resolver.known_addresses(peer.host)
-        }
+        addresses: set[str] = set()
+        for peer in self._peers.values():
+            addresses.update(self._resolver.known_addresses(peer.host))
+        return addresses
 
     def _ping_all(self) -> None:
         now = self._loop.time()
@@ -317,8 +319,8 @@ class SecureTransport(Transport):  # type: ignore[misc]  # the library has no ty
                 self._close_untrusted()
 
     def _close_untrusted(self) -> None:
-        in_use = (peer.current for peer in self._peers.values())
-        for connection in [*self._connections.pending, *(each for each in in_use if each is not None)]:
+        in_use = [peer.current for peer in self._peers.values() if peer.current is not None]
+        for connection in [*self._connections.pending, *in_use]:
             try:
                 if connection.tls.peer_certificate is not None:
                     self.credentials.certified(connection.tls.peer_certificate)

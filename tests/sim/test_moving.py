@@ -25,7 +25,7 @@ def test_old_memberships_are_removed_by_snapshots() -> None:
             change_members(cluster, Change("add", cluster.followers()[0], f"127.0.0.1:{8000 + number}"))
             cluster.write(cluster.find_leader(), 2)
         cluster.wait(
-            lambda: all(len(cluster.driver(name).core.members.log._known) < 25 for name in cluster.names)
+            lambda: all(len(cluster.driver(name).core.members.log._entries) < 25 for name in cluster.names)
         )
 
 

@@ -61,7 +61,7 @@ def parse_server(text: str, *, is_tls: bool = False) -> str:
 
 
 def is_server(text: str) -> bool:
-    """Say whether a text is the ``ip:port`` of one server."""
+    """Return whether a text is the ``ip:port`` of one server."""
     try:
         address = ipaddress.ip_address(parse_endpoint(text)[0])
     except ValueError:
@@ -103,17 +103,17 @@ def parse_url(text: str) -> str:
 
 
 def is_loopback(host: str) -> bool:
-    """Say whether an address, or the name ``localhost``, can be reached from this machine only."""
+    """Return whether an address, or the name ``localhost``, can be reached from this machine only."""
     return host == "localhost" or (_is_address(host) and ipaddress.ip_address(host).is_loopback)
 
 
 def is_host_name(host: str) -> bool:
-    """Say whether the host of an address is a name, not an IP address."""
+    """Return whether the host of an address is a name, not an IP address."""
     return not _is_address(host)
 
 
 def is_any(host: str) -> bool:
-    """Say whether the address stands for every address of the machine (``0.0.0.0`` or ``::``)."""
+    """Return whether the address stands for every address of the machine (``0.0.0.0`` or ``::``)."""
     return _is_address(host) and ipaddress.ip_address(host).is_unspecified
 
 
@@ -137,7 +137,7 @@ def read_plain(address: str | bytes) -> Address:
 
 
 def is_in(address: str, networks: Iterable[Network]) -> bool:
-    """Say whether an IP address lies in one of the networks."""
+    """Return whether an IP address lies in one of the networks."""
     parsed = read_plain(address)
     return any(parsed in network for network in networks)
 
@@ -150,7 +150,7 @@ def prefix_of(address: Address, ipv4_prefix: int, ipv6_prefix: int) -> bytes:
 
 
 CHARACTERS_MAX = 300
-"""Of the whole URL; a host name has 253 at most."""
+"""Maximum length of an API URL; a host name has 253 characters at most."""
 _HOST = re.compile(r"[0-9A-Za-z._:-]{1,253}")
 _SHOWN_CHARACTERS = 80
 
@@ -161,7 +161,7 @@ def client_network(client: str) -> str:
     try:
         address = ipaddress.ip_address(client.partition("%")[0])
     except ValueError:
-        return client  # of the Unix socket
+        return client  # a client of the Unix socket has no IP address
     if isinstance(address, ipaddress.IPv4Address):
         return client
     if address.ipv4_mapped is not None:
@@ -188,4 +188,4 @@ def parse_api_url(text: str, default_scheme: str | None = "http") -> str:
         raise ValueError(wrong)
     if not _HOST.fullmatch(host):
         raise ValueError(wrong)
-    return f"{parts.scheme}://{f'[{host}]' if ':' in host else host}:{port}"
+    return f"{parts.scheme}://{join(host, port)}"

@@ -39,9 +39,8 @@ _POINTER = 0xC0
 _NAME_STEPS_MAX = 50_000
 """Maximum number of labels and pointers that are read in one response. 64 KiB of A records need about 25,000."""
 _COMPRESSED_NAMES = {
-    **dict.fromkeys(
-        (2, 3, 4, 5, 7, 8, 9, 12, 30, 39), (0, 1)
-    ),  # NS, MD, MF, CNAME, MB, MG, MR, PTR, NXT, DNAME
+    # NS, MD, MF, CNAME, MB, MG, MR, PTR, NXT, DNAME
+    **dict.fromkeys((2, 3, 4, 5, 7, 8, 9, 12, 30, 39), (0, 1)),
     **dict.fromkeys((6, 14, 17), (0, 2)),  # SOA, MINFO, RP
     **dict.fromkeys((15, 18, 21, 36), (2, 1)),  # MX, AFSDB, RT, KX
     24: (18, 1),  # SIG

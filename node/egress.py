@@ -34,6 +34,7 @@ class EgressPolicy:
     """Networks that are permitted and forbidden. The longest prefix decides, and ``allow`` wins a tie."""
 
     def __init__(self, allow: Iterable[Network] = (), deny: Iterable[Network] = ()) -> None:
+        # Each network with the reason to refuse it; an empty reason permits it. A later rule replaces an earlier one.
         rules: dict[Network, str] = {}
         for kind, networks in _SPECIAL.items():
             rules |= dict.fromkeys(map(ip_network, networks.split()), kind)
@@ -79,7 +80,10 @@ class EgressPolicy:
 
     def _search_rules(self, address: Address) -> str:
         """Return what a forbidden address is, else an empty text."""
-        return next((kind for network, kind in self._rules if address in network), "")
+        for network, kind in self._rules:  # the longest prefix first
+            if address in network:
+                return kind
+        return ""
 
 
 @lru_cache(_CACHED_ADDRESSES_MAX)

@@ -12,11 +12,11 @@ from dataclasses import dataclass
 from typing import Literal
 
 FAULTS_MAX = 50
-"""The status of a node lists so many, critical ones first."""
+"""Maximum number of faults in the status of a node, critical ones first."""
 INTERNAL_ERROR_S = 300.0
-"""An unexpected exception is a problem for so long after it last happened."""
+"""Seconds for which an unexpected exception is a problem after it last happened."""
 WORKER_REPLACED_S = 60.0
-"""A worker is replaced within seconds. That stays a problem for so long, so that monitoring sees it."""
+"""Seconds for which a replaced worker is a problem. The replacement itself is too quick for monitoring to see."""
 
 FaultSeverity = Literal["critical", "warning", "note"]
 _SEVERITIES = ("critical", "warning", "note")

@@ -14,9 +14,12 @@ def foreign_package() -> str:
     home = Path(__file__).resolve().parent.parent
     for package in PACKAGES:
         spec = importlib.util.find_spec(package)
-        places = [] if spec is None else list(spec.submodule_search_locations or [spec.origin or ""])
-        if home / package not in [Path(place).resolve() for place in places][:1]:
-            return places[0] if places else f"nowhere ({package} is missing)"
+        if spec is None:
+            return f"nowhere ({package} is missing)"
+        # A package has directories, and the first one counts. A single module has only a file.
+        places = list(spec.submodule_search_locations or [spec.origin or ""])
+        if Path(places[0]).resolve() != home / package:
+            return places[0]
         if b"quorumdns" not in (home / package / "__init__.py").read_bytes():
             return places[0]
     return ""

@@ -106,9 +106,9 @@ class RepeatLimit:
             return event
         now = self._clock_s()
         with self._lock:
-            one = self._count(_key(event), LINES_MAX, now)
-            all_of_it = self._count((str(event["event"]),), EVENT_LINES_MAX, now)
-        if not (one and all_of_it):
+            allows_line = self._count(_key(event), LINES_MAX, now)
+            allows_event = self._count((str(event["event"]),), EVENT_LINES_MAX, now)
+        if not (allows_line and allows_event):
             raise structlog.DropEvent
         return event
 
@@ -130,8 +130,8 @@ class RepeatLimit:
         """Yield (line, number omitted) once for each finished window."""
         now = self._clock_s()
         with self._lock:
-            over = [key for key, each in self._windows.items() if now - each.began_s >= WINDOW_S]
-            windows = {key: self._windows.pop(key) for key in over}
+            finished = [key for key, window in self._windows.items() if now - window.began_s >= WINDOW_S]
+            windows = {key: self._windows.pop(key) for key in finished}
         for key, window in windows.items():
             if window.lines > window.lines_max:
                 yield " ".join(key), window.lines - window.lines_max
@@ -218,10 +218,10 @@ _TIMEOUT_S = 0.2
 def _is_journald(environ: Mapping[str, str] = os.environ) -> bool:
     """Return whether standard error goes to journald: then ``JOURNAL_STREAM`` has its device and inode."""
     try:
-        found = os.fstat(sys.stderr.fileno())
+        stderr = os.fstat(sys.stderr.fileno())
     except (OSError, ValueError):
         return False
-    return environ.get("JOURNAL_STREAM") == f"{found.st_dev}:{found.st_ino}"
+    return environ.get("JOURNAL_STREAM") == f"{stderr.st_dev}:{stderr.st_ino}"
 
 
 def _to_journald(_logger: object, _method: str, event: EventDict) -> bytes:
@@ -331,16 +331,15 @@ def _factory(chosen: LogFormat) -> Any:
 def _rendering(chosen: LogFormat) -> list[Any]:
     if chosen == "journal":
         return [structlog.processors.format_exc_info, _to_journald]
-    timestamp = structlog.processors.TimeStamper(
-        fmt="%H:%M:%S" if chosen == "console" else "iso", utc=chosen != "console", key="timestamp"
-    )
     if chosen == "console":
+        timestamp = structlog.processors.TimeStamper(fmt="%H:%M:%S", utc=False, key="timestamp")
         console = structlog.dev.ConsoleRenderer(
             colors=sys.stderr.isatty(),
             pad_event_to=_EVENT_WIDTH,
             exception_formatter=structlog.dev.plain_traceback,
         )
         return [drop_callsite, timestamp, _tag, console]
+    timestamp = structlog.processors.TimeStamper(fmt="iso", utc=True, key="timestamp")
     return [drop_callsite, timestamp, _tracebacks, structlog.processors.JSONRenderer(sort_keys=True)]
 
 

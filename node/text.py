@@ -7,7 +7,10 @@ lock, and their cache would be filled by clients.
 
 def pluralize(count: int, one: str, many: str = "") -> str:
     """Write ``1 node`` and ``2 nodes``."""
-    return f"{count} {one if count == 1 else many or f'{one}s'}"
+    if count == 1:
+        return f"{count} {one}"
+    plural = many or f"{one}s"
+    return f"{count} {plural}"
 
 
 DIVERGED_TEXT = "the data of this node differs from that of the majority"
@@ -29,7 +32,7 @@ def one_line(text: str, characters_max: int | None = None) -> str:
 
 
 PATTERN_CHARACTERS_MAX = 255
-"""The longest name."""
+"""Maximum length of a pattern: that of the longest name."""
 
 
 class Glob:
@@ -54,12 +57,15 @@ class Glob:
 
     def matches(self, text: str) -> bool:
         """Return whether the pattern matches the whole text, in time linear in the text."""
-        return self._matches_characters(text) if self._pieces is None else _has_in_order(self._pieces, text)
+        if self._pieces is None:
+            return self._matches_characters(text)
+        return _has_in_order(self._pieces, text)
 
     def _matches_characters(self, text: str) -> bool:
         """Simulate all matches at once: bit N is set if the text so far matches the first N characters of the pattern."""
         reached, masks, any_, stars = 1, self._masks, self._any, self._stars
         for char in text:
+            # A match advances if the pattern has this character or "?" next. At a "*" it may also stay where it is.
             reached = (reached & (masks.get(char, 0) | any_)) << 1 | reached & stars
             if not reached:
                 return False
@@ -76,8 +82,8 @@ def _has_in_order(pieces: list[str], text: str) -> bool:
     end = len(text) - len(last)
     place = len(first)
     for piece in middle:
-        found = text.find(piece, place, end)
-        if found < 0:
+        start = text.find(piece, place, end)
+        if start < 0:
             return False
-        place = found + len(piece)
+        place = start + len(piece)
     return True

@@ -110,15 +110,15 @@ class Certificate:
 
     def reload(self, files: CertificateFiles | None = None) -> bool:
         """Load the certificate again, or from other files; return False and keep the old one if it is invalid."""
-        wanted = files or self.files
-        marks = _marks(wanted)
+        new_files = files or self.files
+        marks = _marks(new_files)
         try:
-            fresh = _server_context(wanted, self.alpn)
-        except BadCertificate as bad:
-            self._log(bad)
+            fresh = _server_context(new_files, self.alpn)
+        except BadCertificate as error:
+            self._log(error)
             self._marks = marks
             return False
-        self.files, self._current, self._marks = wanted, fresh, marks
+        self.files, self._current, self._marks = new_files, fresh, marks
         for name in ("verify_mode", "minimum_version", "options", "num_tickets"):
             setattr(self.context, name, getattr(fresh, name))  # a connection takes them before ``_choose``
         self._log(None)

@@ -1,1 +1,1 @@
-"""What the node counts."""
+"""The node's counters, and their output to StatsD."""

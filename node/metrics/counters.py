@@ -41,7 +41,7 @@ class ProbeSummary:
     stale: int = 0
     """Endpoints without a vote because this node cannot check them."""
     why_stale: str = ""
-    """At most three reasons."""
+    """At most three reasons why endpoints are stale."""
 
 
 class Histogram:
@@ -75,7 +75,7 @@ class NodeCounters:
     def __init__(self, node: str) -> None:
         self._node = node
         self.probes: Counter[tuple[str, bool]] = Counter()
-        """By service and whether the endpoint was up."""
+        """Probes by service and whether the endpoint was up."""
         self.probe_times = Histogram(SLOW_S)
         self._recent: deque[tuple[str, bool, float]] = deque(maxlen=TIMES_MAX)
         self.transitions: Counter[str] = Counter()
@@ -92,6 +92,7 @@ class NodeCounters:
 
     def probe_ended(self, service: Name, up: bool, took_s: float) -> None:
         text = to_text(service).rstrip(".")
+        # A service has up to two counters: for up and for down.
         if (text, up) not in self.probes and len(self.probes) >= 2 * SERVICES_MAX:
             text = OTHER
         self.probes[text, up] += 1

@@ -6,6 +6,7 @@ the sum over all nodes is right.
 
 import asyncio
 import contextlib
+import math
 import socket
 import time
 from collections.abc import Callable, Iterator
@@ -20,10 +21,10 @@ from node.metrics.counters import NodeCounters
 logger = structlog.get_logger()
 
 PACKET_BYTES_MAX = 1_432
-"""Fits into an Ethernet frame with IPv6."""
+"""A packet of this size fits into an Ethernet frame with IPv6."""
 PERIOD_S = 1.0
 TIMES_MAX = 500
-"""Probe times per period; of more, a sample is sent with its rate."""
+"""Maximum number of probe times per period. If there are more, a sample is sent with its rate."""
 RESOLVE_EVERY_S = 60.0
 
 
@@ -58,7 +59,7 @@ class Statsd:
         self._sent_votes = counters.votes_received
         self._address: tuple[socket.AddressFamily, tuple[str, int]] | None = None
         self._resolved_s = float("-inf")
-        self._is_known = True
+        self._is_resolved = True
         self._socket: socket.socket | None = None
 
     async def run(self) -> None:
@@ -105,7 +106,8 @@ class Statsd:
         if fetched:
             yield self._line("fetch.cnt", f"{fetched}|c")
         recent = self._counters.recent_probes()
-        step = -(-len(recent) // TIMES_MAX) if recent else 1
+        # With 1,200 times, every third one is sent with "@0.3333", and the server counts it three times.
+        step = max(1, math.ceil(len(recent) / TIMES_MAX))
         rate = f"|@{1 / step:.4g}" if step > 1 else ""
         for service, _, took_s in recent[::step]:
             for name in ("probe_time_msec", "probe.duration"):
@@ -124,19 +126,19 @@ class Statsd:
         self._resolved_s = now
         settings = self._settings
         try:
-            found = await asyncio.get_running_loop().getaddrinfo(
+            addresses = await asyncio.get_running_loop().getaddrinfo(
                 settings.host, settings.port, type=socket.SOCK_DGRAM
             )
         except OSError as error:
-            if self._is_known:
+            if self._is_resolved:
                 logger.warning("statsd.unknown_host", host=settings.host, detail=str(error))
             text = f"StatsD may get no metrics: the name {settings.host} does not resolve"
             faults.begin(Fault("statsd_unknown", "warning", text))
-            self._is_known = False
+            self._is_resolved = False
             return
         faults.end("statsd_unknown")
-        self._is_known = True
-        family, _, _, _, address = found[0]
+        self._is_resolved = True
+        family, _, _, _, address = addresses[0]
         if self._address is None or self._address[0] != family:
             self.close()
             self._socket = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC)

@@ -117,7 +117,7 @@ def _with_packed(node: NameNode) -> NameNode:
     """
     plain, packed = [], []
     for rrset in node.plain:
-        # The packed form has no room for a comment or for ``disabled``.
+        # The packed form cannot hold a comment or ``disabled``.
         if rrset.type in _PACKED_TYPES and not (rrset.comment or rrset.disabled):
             packed.append(rrset)
         elif rrset.type == SOA:

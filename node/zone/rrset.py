@@ -33,7 +33,7 @@ DS, RRSIG, NSEC, DNSKEY, NSEC3, NSEC3PARAM, CDS, CDNSKEY = 43, 46, 47, 48, 50, 5
 GENERATED_TYPES = frozenset({RRSIG, NSEC, NSEC3})
 """The types that only a signer writes."""
 KEY_TYPES = frozenset({DNSKEY, CDS, CDNSKEY})
-"""RRsets at the apex that all keys sign. Whoever adds a key can sign the zone, even after their access has ended."""
+"""RRsets at the apex that all keys sign. A client that adds a key can sign the zone, even after its access has ended."""
 BESIDE_CNAME = GENERATED_TYPES | {CNAME, _KEY}
 """The types that a name with a CNAME may have (RFC 4035 section 2.5)."""
 

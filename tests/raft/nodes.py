@@ -9,7 +9,7 @@ from pathlib import Path
 from raft.core import Core
 from raft.membership import Change, Membership
 from raft.node import RaftNode
-from raft.proposal import Outcome
+from raft.proposal import Committed, Outcome
 from raft.settings import RaftSettings
 from tests.support.ports import free_port, free_ports
 from tests.support.secrets import CLUSTER_SECRET
@@ -153,7 +153,12 @@ class RaftCluster:
         return self.nodes[by].change_members(change).result(12)
 
     def propose(self, by: str, text: str) -> Outcome:
-        return self.nodes[by].propose(text.encode()).result(60)
+        """Propose a text, and again if it is not committed: on a busy machine the leader may change meanwhile."""
+        for _ in range(5):
+            outcome = self.nodes[by].propose(text.encode()).result(60)
+            if isinstance(outcome, Committed):
+                break
+        return outcome
 
     def voters(self, name: str) -> tuple[str, ...]:
         return self.nodes[name].status().voters

@@ -7,6 +7,7 @@ from collections.abc import Container, Iterable, Iterator
 
 from node.api.http_types import Identity
 from node.api.problem_details import Problem
+from node.state.all_kinds import KINDS
 from node.state.class_types import ChangeClassRRset
 from node.state.command import (
     BatchCommand,
@@ -27,9 +28,11 @@ from node.state.command_types import (
     AddUserToken,
     ClearOverrides,
     ControlPush,
+    Delete,
     DeleteRRset,
     EndHolds,
     NoteDs,
+    Put,
     PutRRset,
     PutUser,
     RevokeUserTokens,
@@ -46,16 +49,6 @@ from node.zone.name import Name, iter_ancestors
 from node.zone.rrset import KEY_TYPES
 
 _RECORDS = "records:write"
-_ServiceCommand = (
-    PutService
-    | DeleteService
-    | PutEndpoint
-    | DeleteEndpoint
-    | SetOverrides
-    | ClearOverrides
-    | EndHolds
-    | SetMaintenance
-)
 
 
 def require_allowed(identity: Identity, command: Command, state: State) -> None:
@@ -101,6 +94,8 @@ def required_scopes(command: Command, state: State) -> Iterable[Need]:
     match command:
         case RecordRefusal():
             return ()
+        case Put() | Delete():
+            return (Need(KINDS[command.kind].write_scope),)
         case ChangeClassRRset():
             return (Need(_RECORDS, *command.key[:3]),)
         case ChangeZone():
@@ -130,19 +125,12 @@ def required_scopes(command: Command, state: State) -> Iterable[Need]:
             return (Need("cluster:admin"),)
 
 
-def _service_zones(command: _ServiceCommand, state: State) -> list[Name | None]:
+def _service_zones(command: Command, state: State) -> list[Name | None]:
     """Return the zones in which the services of a command are or would be; None if that is unknown."""
-    match command:
-        case PutService():
-            zone, known = command.service.zone, state.services.get(command.service.fqdn)
-            return [zone] if known is None else [zone, known.service.zone]
-        case SetOverrides():
-            fqdns = [each.fqdn for each in (*command.endpoints, *command.cleared)]
-        case ClearOverrides() | EndHolds():
-            fqdns = [each.fqdn for each in command.endpoints]
-        case _:
-            fqdns = [command.fqdn]
-    return [_zone_of(state, fqdn) for fqdn in fqdns] or [None]
+    if isinstance(command, PutService):
+        zone, present = command.service.zone, state.services.get(command.service.fqdn)
+        return [zone] if present is None else [zone, present.service.zone]
+    return [_zone_of(state, fqdn) for fqdn in command.own_services()] or [None]
 
 
 def _zone_of(state: State, fqdn: Name) -> Name | None:

@@ -20,28 +20,16 @@ from node.api.dashboard.login import find_user_by_password
 from node.api.http_types import Identity, Request
 from node.api.problem_details import Problem
 from node.api.token_sessions import find_token_session, hash_secret
-from node.state.class_types import ClassCommand
+from node.state.all_kinds import KINDS
 from node.state.command import BatchCommand, Command
-from node.state.command_types import (
-    AddUserToken,
-    DeleteSealed,
-    DeleteTarget,
-    DeleteUser,
-    RevokeToken,
-    RevokeUserTokens,
-    RollKey,
-    SignZone,
-)
-from node.state.secondary_types import RequestRefresh
+from node.state.command_types import Delete, Put
 from node.state.state import State, UserState
+from node.state.tokens import TOKEN
+from node.state.users import USER
 
 HEADER = "qdns-confirmation"
 COOKIE = "qdns_confirmed"
 COOKIE_S = 300
-_GivesNoAccess = (
-    RevokeToken | RevokeUserTokens | DeleteUser | DeleteSealed | DeleteTarget | RequestRefresh | ClassCommand
-)
-"""All other commands of administrators need a confirmation, so a new one cannot be forgotten."""
 logger = structlog.get_logger()
 
 Method = Literal["password", "token", "oidc"]
@@ -70,17 +58,18 @@ def gives_access(context: ApiContext, identity: Identity, command: Command) -> b
     if identity.has_scope("cluster:admin") and has_privileged_probe(context, command, state):
         return True
     steps = command.steps if isinstance(command, BatchCommand) else (command,)
-    deleted = {step.name for step in steps if isinstance(step, RevokeToken | DeleteUser)}
+    deletions = [step for step in steps if isinstance(step, Delete) and step.kind in (TOKEN.name, USER.name)]
+    deleted = {KINDS[step.kind].decode_key(step.key) for step in deletions}
     if deleted and not context.tokens and deleted >= {*state.tokens, *state.users}:
         return True  # then all clients on the machine are administrators, and so are those of a reverse proxy
     return any(_step_gives_access(step, state) for step in steps)
 
 
 def _step_gives_access(command: Command, state: State) -> bool:
-    if isinstance(command, AddUserToken | SignZone | RollKey):  # the sender may know the key
-        return True
-    if isinstance(command, _GivesNoAccess):
-        return False
+    if isinstance(command, Put | Delete):
+        return command.verb in KINDS[command.kind].needs_confirmation
+    if command.gives_access is not None:
+        return command.gives_access
     return any(need.word == "cluster:admin" for need in needed_scopes(command, state))
 
 

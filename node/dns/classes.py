@@ -252,9 +252,9 @@ class ClassViews:
                 stack=compile_stack(state.classes, state.class_maps),
                 numbers={name: class_state.number for name, class_state in state.classes.items()},
                 orders={
-                    class_state.number: class_state.definition.sites
+                    class_state.number: class_state.spec.sites
                     for class_state in state.classes.values()
-                    if class_state.definition.sites
+                    if class_state.spec.sites
                 },
             )
         if before.class_rrsets is not state.class_rrsets:

@@ -11,13 +11,12 @@ from typing import NamedTuple
 from immutables import Map
 from msgspec.structs import replace
 
-from node.state.class_types import ChangeClassRRset
-from node.state.command import BatchCommand, ChangeZone, CommitImport, PutEndpoint, PutService, PutZone
+from node.state.command import BatchCommand
 from node.state.command_types import SignZone
 from node.state.draft import Draft
-from node.state.quota_types import ALL, DEFAULTS, LIMIT_MAX, PutQuota, Quota, QuotaKind
-from node.state.secondary_types import FinishRefresh
-from node.state.state import Refused, Result, State
+from node.state.kinds import Edit, Kind, store
+from node.state.quota_types import ALL, DEFAULTS, LIMIT_MAX, Quota, QuotaKind
+from node.state.state import Refused, State
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, plain
 from node.zone.zone import Zone
@@ -28,21 +27,6 @@ NAME_BYTES = 64
 """Counted for each name. One record with 100 labels makes 100 names."""
 SIGNED_RRSET_BYTES = 300
 """About what signing adds for an RRset: its signature, and an NSEC or NSEC3 record with its own."""
-
-_CHECKED = frozenset(
-    {
-        BatchCommand,
-        ChangeClassRRset,
-        ChangeZone,
-        CommitImport,
-        FinishRefresh,
-        PutEndpoint,
-        PutService,
-        PutZone,
-        SignZone,
-    }
-)
-"""Other commands are never refused for a quota: failover, new signatures and restores must work in a full zone."""
 
 
 class Excess(NamedTuple):
@@ -78,22 +62,29 @@ def quota_problem(quota: Quota) -> str | None:
     return None
 
 
-def put_quota(draft: Draft, command: PutQuota) -> Result:
-    """Replace a quota. It stays when its zone is deleted: else the zone's client could get rid of it."""
-    quota, quotas = command.quota, draft.state.quotas
-    problem = quota_problem(quota)
-    if problem is not None:
-        return draft.refused("invalid", problem)
-    if quota == quotas.get(quota.key, Quota(*quota.key)):
-        return draft.accepted()
-    if quota.key not in quotas and len(quotas) >= QUOTAS_MAX:
-        return draft.refused(
-            "conflict", f"there are {QUOTAS_MAX} quotas, which is the limit", "qdns quota list"
-        )
-    draft.update(quotas=quotas.set(quota.key, quota) if quota.limits else quotas.delete(quota.key))
-    text = ", ".join(f"{limit} {value}" for limit, value in quota.limits)
-    draft.add_event("quota.changed", f"{quota.kind} {quota.name}", text or "the defaults apply")
-    return draft.accepted()
+def _apply(draft: Draft, edit: Edit[Quota]) -> None:
+    """Delete a quota that has no limits. It stays when its zone is deleted: else the zone's client could get rid of it."""
+    if edit.after is not None and not edit.after.limits:
+        edit = Edit(QUOTA, edit.key, edit.before, None)
+    store(draft, edit)
+
+
+QUOTA: Kind[Quota] = Kind(
+    name="quota",
+    noun="quota",
+    spec=Quota,
+    table="quotas",
+    key=lambda quota: quota.key,
+    count_max=QUOTAS_MAX,
+    list_command="qdns quota list",
+    describe=lambda quota: ", ".join(f"{limit} {value}" for limit, value in quota.limits),
+    problem=quota_problem,
+    apply=_apply,
+    read_scope="cluster:admin",
+    write_scope="cluster:admin",
+    in_batch=(),
+    deletion_text="the defaults apply",
+)
 
 
 def limits_of(state: State, kind: QuotaKind, name: str) -> dict[str, int]:
@@ -102,7 +93,7 @@ def limits_of(state: State, kind: QuotaKind, name: str) -> dict[str, int]:
     for key in ((kind, ALL), (kind, name)):
         quota = state.whole.quotas.get(key)
         if quota is not None:
-            limits.update(quota.limits)
+            limits.update(quota.spec.limits)
     return limits
 
 
@@ -189,7 +180,7 @@ def _iter_amounts(
             yield class_rrset.zone, "bytes", sum(map(len, rdatas))
     for secondary in filter(None, map(state.secondary_zones.get, secondaries)):
         if secondary.catalog is not None:  # else its primary could add thousands of full zones
-            for limit, amount in zone_size(state.zones.get(secondary.source.name)).items():
+            for limit, amount in zone_size(state.zones.get(secondary.spec.name)).items():
                 yield secondary.catalog, limit, amount
 
 
@@ -198,7 +189,7 @@ def _iter_amounts(
 
 def refuse_excess(draft: Draft) -> Refused | None:
     """Refuse an entry that lets a zone grow beyond its quota."""
-    if type(draft.entry.command) not in _CHECKED:
+    if not draft.entry.command.has_quota:
         return None
     before, after = draft.base, draft.state
     for zone in (*draft.changed_zones, *sorted(draft.grown_zones - draft.changed_zones.keys())):

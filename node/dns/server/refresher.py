@@ -180,13 +180,13 @@ class Refresher:
 
     def _with_confirmation(self, secondary: SecondaryState) -> SecondaryState:
         """Return a zone with the timers that it will have when the log has its last refresh."""
-        confirmation, due_ms = self._confirmed.get(secondary.source.name, (None, 0))
+        confirmation, due_ms = self._confirmed.get(secondary.spec.name, (None, 0))
         if confirmation is None or not secondary_zones.is_news(self._state(), confirmation):
             return secondary
         return replace(secondary, refreshed_ms=confirmation.at_ms, checked_ms=confirmation.at_ms, due_ms=due_ms)
 
     def _due_ms(self, secondary: SecondaryState) -> int:
-        return self._confirmed.get(secondary.source.name, (None, secondary.due_ms))[1]
+        return self._confirmed.get(secondary.spec.name, (None, secondary.due_ms))[1]
 
     def _start_due(self, tasks: asyncio.TaskGroup) -> None:
         """Start the zones that were checked longest ago. A check in the future is from a wrong clock."""
@@ -211,7 +211,7 @@ class Refresher:
         ]
         counts = Counter(primary for primary, _ in self._running.values())
         for secondary in sorted(map(self._with_confirmation, due), key=lambda secondary: secondary.checked_ms):
-            name, primary = secondary.source.name, secondary.source.primaries[0]
+            name, primary = secondary.spec.name, secondary.spec.primaries[0]
             if (
                 counts[primary] < TRANSFERS_PER_PRIMARY_MAX
                 and len(self._running) < TRANSFERS_MAX
@@ -248,7 +248,7 @@ class Refresher:
         name, secondary = result.zone, state.secondary_zones[result.zone]
         transfer = await self._ask_primaries(state, secondary)
         changes, has_news = transfer.iter_changes(), transfer.has_version
-        if secondary.source.is_catalog:  # members first: a new leader repeats the transfer and finds the rest
+        if secondary.spec.is_catalog:  # members first: a new leader repeats the transfer and finds the rest
             listed = await asyncio.to_thread(list, changes)
             members, problem = await asyncio.to_thread(_plan_members, state, secondary, listed)
             for some_members in secondary_zones.split_members(state, members):
@@ -304,7 +304,7 @@ class Refresher:
     async def _ask_primaries(self, state: State, secondary: SecondaryState) -> IncomingTransfer:
         """Return the first newer version, or else an answer with our serial. Raises ``TransferFailed``."""
         unchanged, problems = None, []
-        for primary in secondary.source.primaries:
+        for primary in secondary.spec.primaries:
             try:
                 transfer = await self._ask(state, secondary, primary)
             except TransferFailed as error:
@@ -323,7 +323,7 @@ class Refresher:
         return unchanged
 
     async def _ask(self, state: State, secondary: SecondaryState, primary: str) -> IncomingTransfer:
-        source, zone = secondary.source, state.zones[secondary.source.name]
+        source, zone = secondary.spec, state.zones[secondary.spec.name]
         key = None
         if source.tsig:
             key = next((key for name, key in self._keys().items() if plain(name) == source.tsig), None)
@@ -346,18 +346,18 @@ class Refresher:
 
 def _client_of(secondary: SecondaryState) -> str:
     """Return the name under which the transfers of a zone have their quota of writes."""
-    return f"primary:{host_of(secondary.source.primaries[0])}"
+    return f"primary:{host_of(secondary.spec.primaries[0])}"
 
 
 def _force_hint(secondary: SecondaryState) -> str:
-    return f"if that is intended: qdns zone refresh {plain(secondary.source.name)} --force"
+    return f"if that is intended: qdns zone refresh {plain(secondary.spec.name)} --force"
 
 
 def _plan_members(
     state: State, secondary: SecondaryState, changes: list[Change]
 ) -> tuple[list[tuple[Name, bytes]], str]:
     """Return the members of a catalog that change, with their labels, and which are left out. Raises ``TransferFailed``."""
-    zone = state.zones[secondary.source.name]
+    zone = state.zones[secondary.spec.name]
     replacements = []
     for change in changes:
         if isinstance(change, DeleteRRset):
@@ -381,7 +381,7 @@ def _plan_members(
     left_out = []
     enclosing = secondary_zones.enclosing_names(state, zone.name) if listed != present else {}
     for name, label in sorted(listed.items() - present.items()):
-        problem = secondary_zones.member_problem(state, secondary.source, name, enclosing)
+        problem = secondary_zones.member_problem(state, secondary.spec, name, enclosing)
         if problem is None:
             members.append((name, label))
         elif new_owner(zone, label) is None:

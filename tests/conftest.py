@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
+from node.faults import faults
 from raft.event_loop import EventLoop
 from scripts.build_native import build
 
@@ -52,3 +53,9 @@ def _stop_udp_workers(tmp_path_factory: pytest.TempPathFactory):
                 word.startswith(ours) for word in words
             ):
                 os.kill(int(process.name), signal.SIGTERM)
+
+
+@pytest.fixture(autouse=True)
+def _start_without_faults(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The faults belong to the process, and every status shows them."""
+    monkeypatch.setattr(faults, "_faults", {})

@@ -20,15 +20,16 @@ from dataclasses import replace
 from functools import lru_cache
 from urllib.parse import urlsplit
 
-from node.api.context import ApiContext
+from node.api.context import ATTEMPTS_MAX, ApiContext
 from node.api.http_types import LOCAL, Identity, Request
 from node.api.problem_details import Problem, outcome_problem
 from node.api.rows import DAY_MS
 from node.api.sockets import UNIX
 from node.api.token_sessions import find_token_session, hash_secret
 from node.api.zone_access import identity_on
+from node.passwords import is_password
 from node.state.command_types import ApiToken, RecordTokenUses
-from node.state.state import Accepted
+from node.state.state import Accepted, UserState
 from node.state.token_scopes import zones_of
 from node.state.tokens import DAYS_APART_MAX, find_token
 from node.state.users import token_rights
@@ -66,7 +67,7 @@ def identify(context: ApiContext, request: Request, *, has_caught_up: bool = Fal
     if is_open:
         host = request.headers.get("host", "localhost")
         if is_local_host(host):
-            return LOCAL if has_caught_up or context.replica().ready else LOCAL_READER
+            return LOCAL if has_caught_up or context.cluster.status().ready else LOCAL_READER
         detail = f"without a token, use the address of this node or localhost, not {host!r}"
         raise Problem("forbidden", detail, _HINT)
     if is_loopback(request.client) or has_tokens(context):
@@ -100,12 +101,12 @@ async def authenticate_again(context: ApiContext, request: Request) -> None:
 
     Otherwise a node that was offline would accept tokens that have been revoked since.
     """
-    replica, scope = context.replica(), request.route.scope
+    replica, scope = context.cluster.status(), request.route.scope
     is_heard = replica.has_quorum and replica.stale_s is not None and replica.stale_s <= LEADER_CONTACT_S_MAX
     is_current = replica.ready and is_heard and replica.applied_index >= replica.commit_index
     if scope is None or not request.identity.is_from_log or is_current:
         return
-    outcome = await context.read_index(READ_INDEX_TIMEOUT_S)
+    outcome = await context.cluster.read_index(READ_INDEX_TIMEOUT_S)
     if not isinstance(outcome, Committed):
         raise outcome_problem(outcome)
     request.identity = identity_on(request.route, identify(context, request, has_caught_up=True))
@@ -131,9 +132,9 @@ def _host_of(origin: str) -> str | None:
 
 def require_leader_for_local_write(context: ApiContext, request: Request) -> None:
     """Give the real reason if a node without a leader cannot tell whether a write needs a token. Raises ``Problem``."""
-    if request.identity != LOCAL_READER or not request.is_write or context.replica().has_quorum:
+    if request.identity != LOCAL_READER or not request.is_write or context.cluster.status().has_quorum:
         return
-    if context.outdated_reason() or context.is_expired():
+    if context.dns.freshness.outdated_reason() or context.dns.freshness.is_expired():
         raise Problem("no_quorum", "not changed: this node has had no contact with a leader since its start")
 
 
@@ -214,8 +215,8 @@ def find_identity(context: ApiContext, secret: str) -> Identity | None:
 
 
 def _find_by_hash(context: ApiContext, digest: bytes, user_name: str) -> Identity | None:
-    found, now_ms = None, context.now_ms()
-    for token in context.tokens:
+    found, now_ms = None, context.cluster.now_ms()
+    for token in context.file.tokens:
         if hmac.compare_digest(digest.hex(), token.sha256.lower()):
             found = Identity(token.name, token.scopes)
     for known in context.state().whole.tokens.values():
@@ -228,7 +229,7 @@ def _find_by_hash(context: ApiContext, digest: bytes, user_name: str) -> Identit
 def _find_user_identity(context: ApiContext, user_name: str, digest: bytes) -> Identity | None:
     user = context.state().whole.users.get(user_name)
     for token in (each.token for each in user.tokens) if user is not None else ():
-        is_current = not token.expires_ms or context.now_ms() < token.expires_ms
+        is_current = not token.expires_ms or context.cluster.now_ms() < token.expires_ms
         if user is None or not is_current or not hmac.compare_digest(digest, token.sha256):
             continue
         if not token.scopes:
@@ -250,7 +251,7 @@ def new_user_token(user: str, name: str, scopes: tuple[str, ...], expires_ms: in
 
 def has_tokens(context: ApiContext) -> bool:
     """Return whether there is any user or token, even an expired one: then clients on this machine need one, too."""
-    return bool(context.tokens or context.state().whole.tokens or context.state().whole.users)
+    return bool(context.file.tokens or context.state().whole.tokens or context.state().whole.users)
 
 
 @lru_cache(maxsize=256)
@@ -323,11 +324,11 @@ class TokenUses:
             self._task.cancel()
 
     def _today(self) -> int:
-        return self._context.now_ms() // DAY_MS
+        return self._context.cluster.now_ms() // DAY_MS
 
     def _is_unrecorded(self, name: str) -> bool:
         known = find_token(self._context.state(), name)
-        if known is None or not self._context.replica().ready:
+        if known is None or not self._context.cluster.status().ready:
             return False
         return known.used_day < self._today() or self._is_ahead(name)
 
@@ -336,7 +337,7 @@ class TokenUses:
         today = self._today()
         known = find_token(self._context.state(), name)
         is_later = known is not None and known.used_day > today + DAYS_APART_MAX
-        is_leader = self._context.replica().leader == self._context.node
+        is_leader = self._context.cluster.status().leader == self._context.node
         return is_later and is_leader and self._corrected.get(name) != today
 
     async def _record_pending(self) -> None:
@@ -353,7 +354,7 @@ class TokenUses:
         self._corrected = {name: day for name, day in self._corrected.items() if day == today}
         self._corrected |= dict.fromkeys(ahead, today)
         command = RecordTokenUses(today, names, corrects=bool(ahead))
-        outcome = await self._context.propose(
+        outcome = await self._context.cluster.propose(
             command, actor=self._context.node, reason="", timeout_s=TIMEOUT_S, request_id=None
         )
         return isinstance(outcome, Committed) and isinstance(outcome.result, Accepted)
@@ -362,3 +363,24 @@ class TokenUses:
         now_s = time.monotonic()
         kept = {name: until_s for name, until_s in self._not_before_s.items() if until_s > now_s}
         self._not_before_s = kept | dict.fromkeys(names, now_s + RETRY_S)
+
+
+def find_user_by_password(context: ApiContext, request: Request, name: str, password: str) -> UserState | None:
+    """Return the user if the password is right. Raises ``Problem`` after too many attempts.
+
+    Takes as long for an unknown user. Call it in the thread for passwords.
+
+    While many addresses guess the password of a user, each has one try a minute. So none can lock another one out.
+    """
+    attempts, now_s = context.login_attempts, time.monotonic()
+    anywhere, here = f"wrong {name[:100]}", f"{request.network} {name[:100]}"
+    tries = 1 if attempts.wait_s(anywhere, now_s) else ATTEMPTS_MAX
+    wait_s = attempts.wait_s(request.network, now_s) or attempts.wait_s(here, now_s, tries)
+    if wait_s:
+        raise too_many_logins(f"from {request.network}", wait_s)
+    user = context.state().users.get(name)
+    if is_password(password, user.password if user is not None else ""):
+        return user
+    attempts.add(anywhere, now_s)
+    attempts.add(here, now_s)
+    return None

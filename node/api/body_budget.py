@@ -3,9 +3,8 @@
 import contextlib
 from collections.abc import Callable, Iterator
 
-from node.api.http_types import Identity
+from node.api.http_types import Identity, Operation
 from node.api.problem_details import Problem
-from node.api.routes import Route
 
 FREE_BYTES = 64 * 1024
 """Bytes of each body that do not count: the number of connections limits these."""
@@ -18,7 +17,7 @@ READER_BYTES_MAX = 1024 * 1024
 """Of clients that may only read."""
 
 
-def body_bytes_max(route: Route, identity: Identity) -> int | None:
+def body_bytes_max(route: Operation, identity: Identity) -> int | None:
     """Return how long the body of a request may be, None for the usual limit."""
     if route.scope is None:
         return PUBLIC_BYTES_MAX

@@ -75,6 +75,6 @@ def _iter_new_probes(command: Command, state: State) -> Iterator[tuple[Service, 
 
 def _refusal(context: ApiContext, check: Check, endpoint: Endpoint) -> str | None:
     try:
-        return context.check_refusal(check, endpoint.target)
+        return context.prober.permissions.refusal(check, endpoint.target, is_limited=True)
     except ValueError:
         return None  # not an address: the command is refused as invalid

@@ -51,7 +51,7 @@ def find_problems(
     ``status`` has the ``nodes`` and ``pushes`` of the status document. With ``is_for_people``, the list includes what
     replicas have found and notified themselves, and a problem of many replicas appears once.
     """
-    now_ms, nodes = context.now_ms(), status["nodes"]
+    now_ms, nodes = context.cluster.now_ms(), status["nodes"]
     own = next(row for row in nodes if row["name"] == context.node)
     of_zones = [
         *find_signing_problems(state, now_ms // 1000),
@@ -87,7 +87,7 @@ def find_problems(
         *find_format_problems(state, nodes),
         *find_trust_problems(nodes),
         *find_clock_problems(replica),
-        *find_token_problems(state, context.tokens, now_ms),
+        *find_token_problems(state, context.file.tokens, now_ms),
         *find_config_problems(context, state, nodes),
         *of_zones,
         *(each for row in status["pushes"] for each in find_push_problems(state, row, now_ms)),

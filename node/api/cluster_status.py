@@ -7,7 +7,7 @@ with the same scheme, by name or IPv4 address: a Content-Security-Policy cannot 
 import asyncio
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass
 from typing import get_type_hints
 from urllib.parse import urlencode, urlsplit
 
@@ -16,11 +16,13 @@ from starlette.responses import Response
 from node.api import schemas
 from node.api.cancellation import until_cancelled
 from node.api.cluster_problems import find_problems, health_of
-from node.api.context import ApiContext, PeerAnswer
+from node.api.context import ApiContext
 from node.api.http_types import Compute, Request, compute_if_large
 from node.api.name_order import ROWS_PER_OBJECT
-from node.api.replica_rows import announced_url, best_reports, report_replicas, reported_row
+from node.api.peers import PeerAnswer, announced_url
+from node.api.replica_rows import best_reports, report_replicas, reported_row
 from node.api.rows import DAY_MS, Row, format_time, push_rows, service_row
+from node.faults import faults
 from node.metrics.counters import ProbeSummary
 from node.state.command import Member
 from node.state.command_formats import newest_read, nodes_blocking_upgrade
@@ -32,10 +34,16 @@ from node.zone.zone import sort_names
 from raft.status import CertificateStatus, PeerStatus, RaftStatus
 
 
-def local_row(context: ApiContext) -> Row:
-    """Return the status of this node; other nodes fetch it, too."""
-    replica = context.replica()
-    applied, digest = context.digest()
+def local_row(context: ApiContext, *, has_digest: bool = True) -> Row:
+    """Return the status of this node; other nodes fetch it, too.
+
+    The digest visits every zone and service, which is too much for periodic work.
+    """
+    replica = context.cluster.status()
+    if has_digest:
+        applied, digest = context.cluster.digest()
+    else:
+        applied, digest = max(context.state().index, replica.applied_index), ""
     return {
         **_member_row(context.state(), replica, context.node, context.api_url),
         "role": replica.role,
@@ -47,13 +55,13 @@ def local_row(context: ApiContext) -> Row:
         "applied_index": applied,
         "lag_entries": max(0, replica.commit_index - applied),
         "state_digest": digest,
-        "consistency": _consistency_row(replica, context.skipped_index()),
+        "consistency": _consistency_row(replica, context.cluster.skipped_index()),
         "version": context.version,
         "started_at": format_time(context.started_at_ms),
-        "dns": list(context.dns_addresses()),
+        "dns": list(context.dns.server.addresses),
         "format": context.state().format,
         "reads_format": context.reads_format,
-        "config_hashes": dict(context.config_hashes()),
+        "config_hashes": dict(context.file.config_hashes),
         "probes": _probe_row(context.probes()),
         "answers": dict(context.answers()),
         "stale_s": None if replica.stale_s is None else round(replica.stale_s, 3),
@@ -66,36 +74,31 @@ def local_row(context: ApiContext) -> Row:
         },
         "error": _own_error(context, replica) or None,
         "worker_problem": context.worker_problem() or None,
-        "certificate": _certificate_row(replica.certificate, context.now_ms()),
+        "certificate": _certificate_row(replica.certificate, context.cluster.now_ms()),
         "refusals": dict(replica.refusals),
         "unreadable": [f"{kind} {name}: {why}" for (kind, name), why in sorted(context.unreadable().items())],
-        "secondary_warnings": list(context.secondary_warnings()),
-        "faults": [asdict(fault) for fault in context.faults()],
-        "replica_problems": list(context.replica_problems()),
-        "clock_ms": context.now_ms() + round(1000 * replica.clock.offsets_s.get(context.node, 0.0)),
+        "secondary_warnings": list(context.dns.monitor.warnings),
+        "faults": [asdict(fault) for fault in faults.present()],
+        "replica_problems": list(context.findings.replica_problems),
+        "clock_ms": context.cluster.now_ms() + round(1000 * replica.clock.offsets_s.get(context.node, 0.0)),
         "replicas": report_replicas(replica),
     }
 
 
 def monitor_row(context: ApiContext) -> Row:
     """Return the status of this node for the periodic requests of the others."""
-    return local_row(_without_digest(context)) | {"alarms": list(context.alarms())}
-
-
-def _without_digest(context: ApiContext) -> ApiContext:
-    """The digest visits every zone and service, which is too much for periodic work."""
-    index = max(context.state().index, context.replica().applied_index)
-    return replace(context, digest=lambda: (index, ""))
+    alarms = context.findings.alarms
+    return local_row(context, has_digest=False) | {"alarms": [] if alarms is None else list(alarms.shared())}
 
 
 def find_own_problems(context: ApiContext, answers: Mapping[str, PeerAnswer]) -> list[Row]:
     """Return the problems of the status without building the document. A replica leaves out those of other nodes.
 
-    It takes a ``thread_context``, and continues the scan of signatures: call it periodically, from one thread at a time.
+    It takes a context ``for_thread``, and continues the scan of signatures: call it periodically, from one thread at a time.
     """
-    state, replica = context.state(), context.replica()
+    state, replica = context.state(), context.cluster.status()
     context.zone_checks.scan_signatures(state)
-    nodes = node_rows(_without_digest(context), answers)
+    nodes = node_rows(context, answers, has_digest=False)
     if context.node in replica.replica_names:
         nodes = [row for row in nodes if row["name"] == context.node]
     return find_problems(
@@ -104,7 +107,7 @@ def find_own_problems(context: ApiContext, answers: Mapping[str, PeerAnswer]) ->
 
 
 def _own_state(context: ApiContext, status: RaftStatus) -> str:
-    if context.is_expired():
+    if context.dns.freshness.is_expired():
         return "expired"
     if status.halt is not None:
         return "halted"
@@ -112,14 +115,16 @@ def _own_state(context: ApiContext, status: RaftStatus) -> str:
         return "diverged"
     if status.ready:
         return "ready"
-    return "outdated" if context.outdated_reason() else "starting"
+    return "outdated" if context.dns.freshness.outdated_reason() else "starting"
 
 
 def _own_error(context: ApiContext, status: RaftStatus) -> str:
     if status.halt is not None:
-        expiry = f"{context.not_ready_reason()}; " if context.is_expired() else ""
+        expiry = f"{context.dns.freshness.not_ready_reason()}; " if context.dns.freshness.is_expired() else ""
         return expiry + status.halt.reason
-    return context.not_ready_reason() or ("" if status.ready else context.outdated_reason())
+    return context.dns.freshness.not_ready_reason() or (
+        "" if status.ready else context.dns.freshness.outdated_reason()
+    )
 
 
 def _consistency_row(status: RaftStatus, skipped_index: int | None) -> schemas.Consistency:
@@ -164,35 +169,21 @@ async def compute_with_status(
 
     Of the replicas, only those in ``replicas`` are asked, and only for their status. A large document is built and shown in a thread.
     """
-    answers, *more = await asyncio.gather(context.ask_peers(replicas=replicas), *map(context.ask_peers, paths))
-    state, context = context.state(), thread_context(context)
+    answers, *more = await asyncio.gather(context.peers.ask(replicas=replicas), *map(context.peers.ask, paths))
+    state, context = context.state(), context.for_thread()
     rows = ROWS_PER_OBJECT * (len(state.services) + len(state.zones))
     return compute_if_large(rows, lambda: show(context, build_status(context, answers), *more))
 
 
-def thread_context(context: ApiContext) -> ApiContext:
-    """Return a context for a thread: always the present State, and copies of what only the event loop may read."""
-    state, pushes, probes, answers = context.state(), context.pushes(), context.probes(), context.answers()
-    worker_problem = context.worker_problem()
-    return replace(
-        context,
-        state=lambda: state,
-        pushes=lambda: pushes,
-        probes=lambda: probes,
-        answers=lambda: answers,
-        worker_problem=lambda: worker_problem,
-    )
-
-
 def build_status(context: ApiContext, answers: Mapping[str, PeerAnswer]) -> Row:
     """Return the status document from this node's view and the status of the others."""
-    state, replica, nodes = context.state(), context.replica(), node_rows(context, answers)
+    state, replica, nodes = context.state(), context.cluster.status(), node_rows(context, answers)
     own = next(row for row in nodes if row["name"] == context.node)
     newest = max(state.format, newest_read(nodes))
     blocked_by = nodes_blocking_upgrade(newest, nodes) if newest > state.format else ()
     zones = (state.zones[name] for name in sort_names(state.zones))
     status: Row = {
-        "cluster": context.cluster,
+        "cluster": context.cluster_name,
         "node": context.node,
         "leader": replica.leader,
         "term": replica.term,
@@ -233,13 +224,13 @@ def _member_row(state: State, status: RaftStatus, name: str, url: str) -> Row:
     return {"name": name, "member_role": role, "site": member.site, "api": url or member.api}
 
 
-def node_rows(context: ApiContext, answers: Mapping[str, PeerAnswer]) -> list[Row]:
+def node_rows(context: ApiContext, answers: Mapping[str, PeerAnswer], *, has_digest: bool = True) -> list[Row]:
     """Return a row for each node; for an unreachable one it says why."""
-    state, replica = context.state(), context.replica()
+    state, replica = context.state(), context.cluster.status()
     peers = {peer.name: peer for peer in (*replica.peers, *replica.learners)}
     commit = max([replica.commit_index, *(_number(answer, "commit_index") for answer in answers.values())])
     reports = best_reports(replica, answers)
-    announced = _announced_urls(replica)
+    announced = {name: announced_url(peer) for name, peer in peers.items()}
     rows = []
     for name in node_names(context, state):
         answer, member = (
@@ -248,7 +239,7 @@ def node_rows(context: ApiContext, answers: Mapping[str, PeerAnswer]) -> list[Ro
         )
         is_reported = member["member_role"] == "replica" and name != context.node and answer.row is None
         if name == context.node:
-            row = local_row(context) | {"round_trip_ms": None}
+            row = local_row(context, has_digest=has_digest) | {"round_trip_ms": None}
         elif is_reported:
             row = _EMPTY | member | _replica_row(context, reports.get(name), answers.get(name))
         elif answer.row is None:
@@ -275,49 +266,16 @@ def _replica_row(
     """Return what is known of a replica that was not asked, or whose request has ``failed``."""
     if reported is None:
         return {"state": "unknown", "error": "no voter has reported on it"}
-    row = reported_row(*reported, context.now_ms())
+    row = reported_row(*reported, context.cluster.now_ms())
     if failed is not None and row["state"] == "connected":
         row["error"] = f"its status is unknown: {failed.error}"
     return row
 
 
-def urls_to_ask(context: ApiContext, replicas: Collection[str] = ()) -> dict[str, str]:
-    """Return the API URLs of the other voters and learners, and of these replicas.
-
-    Without a shared secret, tokens travel over Raft connections. Replicas have none with each other, so they cannot ask.
-    """
-    all_replicas = context.replica().replica_names
-    has_tokens = context.node not in all_replicas or context.shared_token is not None
-    skipped = all_replicas.difference(replicas) if has_tokens else all_replicas
-    return {name: url for name, url in peer_urls(context).items() if name not in skipped}
-
-
-def peer_urls(context: ApiContext) -> dict[str, str]:
-    """Return the API URLs of the other nodes: as they announce them, else from the configuration or the State."""
-    state = context.state()
-    nodes = (*state.members, *(each.member for each in state.learners))
-    known = {each.name: context.peer_urls.get(each.name, each.api) for each in nodes}
-    urls = {**(known or context.peer_urls), **_announced_urls(context.replica())}
-    return {name: url for name, url in urls.items() if url and name != context.node}
-
-
-def _announced_urls(status: RaftStatus) -> dict[str, str]:
-    urls = {peer.name: announced_url(peer) for peer in (*status.peers, *status.learners)}
-    return {name: url for name, url in urls.items() if url}
-
-
-def peer_tokens(context: ApiContext) -> dict[str, str]:
-    """Return the tokens for the APIs of the other nodes: their own, else the one from the shared secret."""
-    replica = context.replica()
-    tokens = dict.fromkeys(replica.replica_names - {context.node}, "")
-    tokens |= {peer.name: decode(peer.tags).api_token for peer in (*replica.peers, *replica.learners)}
-    return {name: token or context.shared_token or "" for name, token in tokens.items()}
-
-
 def node_names(context: ApiContext, state: State) -> list[str]:
     """Return the names of all nodes, from the State or the configuration."""
     known = (*(member.name for member in state.members), *(each.member.name for each in state.learners))
-    return list(dict.fromkeys((*(known or context.peer_urls), context.node)))
+    return list(dict.fromkeys((*(known or context.directory.configured_urls), context.node)))
 
 
 def _number(answer: PeerAnswer, key: str) -> int:
@@ -345,7 +303,7 @@ def _unreachable(context: ApiContext, peer: PeerStatus, error: str) -> Row:
     """Return what changes in the row of a node whose Raft connection is down."""
     row: Row = {"state": "unreachable", "error": error}
     if peer.last_contact_s is not None:
-        row["since_at"] = format_time(context.now_ms() - int(peer.last_contact_s * 1000))
+        row["since_at"] = format_time(context.cluster.now_ms() - int(peer.last_contact_s * 1000))
     return row
 
 
@@ -383,7 +341,7 @@ class NodeLink:
 
 def node_links(context: ApiContext, request: Request) -> tuple[NodeLink, ...]:
     """Return the other voters and learners to which a page may link, by name."""
-    links = (_node_link(name, url, request) for name, url in sorted(urls_to_ask(context).items()))
+    links = (_node_link(name, url, request) for name, url in sorted(context.directory.urls_to_ask().items()))
     return tuple(filter(None, links))
 
 
@@ -401,7 +359,7 @@ def origin_of(url: str) -> str | None:
 def cors_headers(context: ApiContext, request: Request) -> dict[str, str]:
     """Return the headers with which dashboards of other nodes can read a public response; none for other pages."""
     origin = request.headers.get("origin", "")
-    if origin and origin in {origin_of(url) for url in peer_urls(context).values()}:
+    if origin and origin in {origin_of(url) for url in context.directory.urls().values()}:
         return {"Access-Control-Allow-Origin": origin, "Vary": "Origin"}
     return {}
 

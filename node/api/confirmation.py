@@ -12,11 +12,10 @@ from typing import Literal
 
 import structlog
 
-from node.api.authentication import read_cookie, request_secret, too_many_logins
+from node.api.authentication import find_user_by_password, read_cookie, request_secret, too_many_logins
 from node.api.authorization import needed_scopes
 from node.api.check_permissions import has_privileged_probe
 from node.api.context import ApiContext
-from node.api.dashboard.login import find_user_by_password
 from node.api.http_types import Identity, Request
 from node.api.problem_details import Problem
 from node.api.token_sessions import find_token_session, hash_secret
@@ -71,7 +70,7 @@ def gives_access(context: ApiContext, identity: Identity, command: Command) -> b
         return True
     steps = command.steps if isinstance(command, BatchCommand) else (command,)
     deleted = {step.name for step in steps if isinstance(step, RevokeToken | DeleteUser)}
-    if deleted and not context.tokens and deleted >= {*state.tokens, *state.users}:
+    if deleted and not context.file.tokens and deleted >= {*state.tokens, *state.users}:
         return True  # then all clients on the machine are administrators, and so are those of a reverse proxy
     return any(_step_gives_access(step, state) for step in steps)
 
@@ -131,7 +130,7 @@ def confirm(context: ApiContext, request: Request, secret: str) -> None:
 
 def confirmation_cookie(context: ApiContext, user: UserState, *, is_https: bool) -> str:
     """Return the cookie of a user who has just logged in at the identity provider again."""
-    expires_ms = str(context.now_ms() + COOKIE_S * 1000)
+    expires_ms = str(context.cluster.now_ms() + COOKIE_S * 1000)
     flags = f"Path=/; HttpOnly; SameSite=Strict; Max-Age={COOKIE_S}{'; Secure' if is_https else ''}"
     return f"{COOKIE}={expires_ms}.{_sign(context, user, expires_ms)}; {flags}"
 
@@ -139,7 +138,7 @@ def confirmation_cookie(context: ApiContext, user: UserState, *, is_https: bool)
 def _has_logged_in_again(context: ApiContext, request: Request, user: UserState) -> bool:
     expires_ms, _, signature = (read_cookie(request, COOKIE) or "").partition(".")
     is_ours = hmac.compare_digest(signature.encode(), _sign(context, user, expires_ms).encode())
-    return is_ours and context.now_ms() < int(expires_ms)
+    return is_ours and context.cluster.now_ms() < int(expires_ms)
 
 
 def _sign(context: ApiContext, user: UserState, expires_ms: str) -> str:

@@ -14,7 +14,8 @@ from starlette.responses import Response
 
 from node.api.cancellation import until_cancelled
 from node.api.context import ApiContext
-from node.api.http_types import Proposal, Reply, Request, compute_if_large, encode
+from node.api.http_types import Proposal, Reply, Request, compute_if_large
+from node.api.json_encoding import encode
 from node.api.names import closest_zone, default_ttl, read_name, read_rdatas, read_type
 from node.api.powerdns.handlers import no_content
 from node.api.powerdns.rows import Row, record_content

@@ -100,17 +100,17 @@ def _one_of(before: Sequence[str], states: Sequence[str], present: str) -> Sampl
 
 
 def _node_metrics(context: ApiContext) -> Iterator[Metric]:
-    named = [((context.cluster, context.node, context.version), 1)]
+    named = [((context.cluster_name, context.node, context.version), 1)]
     yield _gauge(
         "build_info", "Cluster, node and version as labels; always 1.", named, "cluster", "node", "version"
     )
     text = "Hash of the settings that must be equal on all nodes; always 1."
-    config_hash = hashlib.sha256("".join(context.config_hashes().values()).encode()).hexdigest()[:12]
+    config_hash = hashlib.sha256("".join(context.file.config_hashes.values()).encode()).hexdigest()[:12]
     yield _gauge("config_info", text, [((config_hash,), 1)], "hash")
     text = "Start time of the process, in seconds since the Unix epoch."
     yield _gauge("start_time_seconds", text, context.started_at_ms / 1000, prefix="process")
     text = "Problems of the status as this node sees them, at most a few seconds old."
-    yield _gauge("problems", text, sorted(context.problem_counts().items()), "code", "severity")
+    yield _gauge("problems", text, sorted(context.findings.counts.items()), "code", "severity")
     yield from _raft_metrics(context)
     probes = context.probes()
     yield _gauge("probe_endpoints", "Endpoints that this node probes.", probes.endpoints)
@@ -137,7 +137,7 @@ def _node_metrics(context: ApiContext) -> Iterator[Metric]:
 
 
 def _raft_metrics(context: ApiContext) -> Iterator[Metric]:
-    replica = context.replica()
+    replica = context.cluster.status()
     applied = max(context.state().index, replica.applied_index)
     yield _gauge("raft_role", "1 for this node's role.", _one_of((), ROLES, replica.role), "role")
     yield _gauge("raft_is_leader", "Whether this node is the leader.", replica.role == "leader")

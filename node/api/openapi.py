@@ -9,7 +9,8 @@ import msgspec
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http_types import PROBLEM, Compute, Request, json_response
+from node.api.http_types import Compute, Request, json_response
+from node.api.json_encoding import PROBLEM
 from node.api.problem_details import render_problem
 from node.api.routes import KEY_CHARACTERS_MAX, ROUTES, Route
 

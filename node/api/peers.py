@@ -9,14 +9,18 @@ import json
 import threading
 import time
 from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import urlsplit
 
 import requests
 
-from node.api.context import PeerAnswer
+from node.addresses import parse_api_url
+from node.cluster.cluster import Cluster
 from node.http_client import HttpError, Limits, fetch
+from node.state.node_tags import decode
 from node.tls import trusting_context
+from raft.status import PeerStatus
 
 DEADLINE_S = 1.0
 CACHE_S = 1.0
@@ -27,6 +31,64 @@ STATUS_PATH = "/v1/status?scope=local"
 
 _Question = tuple[str, frozenset[str]]
 """A path, and the nodes that are asked."""
+
+
+@dataclass(frozen=True, slots=True)
+class PeerAnswer:
+    """The JSON answer of another node, or why there is none."""
+
+    row: Mapping[str, Any] | None = None
+    error: str = ""
+
+
+def announced_url(peer: PeerStatus) -> str:
+    """Return the API URL that a node gave when it last connected; an empty text if there is no valid one."""
+    url = decode(peer.last_tags).api_url
+    try:
+        return url and parse_api_url(url, None)
+    except ValueError:
+        return ""
+
+
+@dataclass(frozen=True, slots=True)
+class PeerDirectory:
+    """Finds the API URLs of the other nodes, and the tokens for them."""
+
+    cluster: Cluster
+    node: str
+    configured_urls: Mapping[str, str] = field(default_factory=dict)
+    """API URLs of the other nodes in the file of this node, by name."""
+    shared_token: str | None = field(default=None, repr=False)
+    """The token that all nodes derive from the [cluster] secret; None without a secret."""
+
+    def urls(self) -> dict[str, str]:
+        """Return the API URLs of the other nodes: as they announce them, else from the file or the State."""
+        state, status = self.cluster.state, self.cluster.status()
+        members = (*state.members, *(learner.member for learner in state.learners))
+        urls = {member.name: self.configured_urls.get(member.name, member.api) for member in members}
+        if not urls:  # the cluster is not seeded yet
+            urls = dict(self.configured_urls)
+        for peer in (*status.peers, *status.learners):
+            if url := announced_url(peer):
+                urls[peer.name] = url
+        return {name: url for name, url in urls.items() if url and name != self.node}
+
+    def urls_to_ask(self, replicas: Collection[str] = ()) -> dict[str, str]:
+        """Return the API URLs of the other voters and learners, and of these replicas.
+
+        Without a shared secret, tokens travel over Raft connections. Replicas have none with each other, so they cannot ask.
+        """
+        all_replicas = self.cluster.status().replica_names
+        has_tokens = self.node not in all_replicas or self.shared_token is not None
+        skipped = all_replicas.difference(replicas) if has_tokens else all_replicas
+        return {name: url for name, url in self.urls().items() if name not in skipped}
+
+    def tokens(self) -> dict[str, str]:
+        """Return the tokens for the APIs of the other nodes: their own, else the one from the shared secret."""
+        status = self.cluster.status()
+        tokens = dict.fromkeys(status.replica_names - {self.node}, "")
+        tokens |= {peer.name: decode(peer.tags).api_token for peer in (*status.peers, *status.learners)}
+        return {name: token or self.shared_token or "" for name, token in tokens.items()}
 
 
 class Peers:

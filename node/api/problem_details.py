@@ -6,9 +6,12 @@ from typing import Any
 
 from starlette.responses import Response
 
-from node.api.http_types import PROBLEM, encode
+from node.api.json_encoding import PROBLEM, encode
 from node.state.state import Refused, State
 from raft.proposal import NotCommitted, Unknown
+
+FAULTS_MAX = 50
+"""Maximum number of errors of a body that a response lists."""
 
 _STATUS = {
     "bad_request": 400,
@@ -104,3 +107,20 @@ def outcome_problem(outcome: NotCommitted | Unknown) -> Problem:
 def render_problem(problem: Problem, _state: State) -> Response:
     """Return a problem in the error format of ``/v1``."""
     return problem_response(problem)
+
+
+def invalid_body(faults: list[tuple[str, str]], count: int = 0) -> Problem:
+    """Return the problem for errors, pairs of JSON pointer and message, of ``count`` in all."""
+    first = " ".join(part for part in faults[0] if part)
+    others = max(count, len(faults)) - 1
+    more = f" (and {others} more)" if others else ""
+    return Problem(
+        "invalid",
+        f"{first}{more}",
+        errors=tuple({"pointer": where, "message": message} for where, message in faults[:FAULTS_MAX]),
+    )
+
+
+def pointer(location: tuple[int | str, ...]) -> str:
+    """Write a location in the body as a JSON pointer (RFC 6901)."""
+    return "".join("/" + str(part).replace("~", "~0").replace("/", "~1") for part in location)

@@ -8,8 +8,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from node.addresses import parse_api_url
-from node.api.context import PeerAnswer
+from node.api.peers import PeerAnswer, announced_url
 from node.api.rows import Row, format_time
 from node.api.schemas import ReplicaReport, StatusProblem
 from node.state.node_tags import decode
@@ -23,15 +22,6 @@ def report_replicas(status: RaftStatus) -> dict[str, ReplicaReport]:
     if status.node in names:
         return {}
     return {peer.name: _report(peer, status.commit_index) for peer in status.learners if peer.name in names}
-
-
-def announced_url(peer: PeerStatus) -> str:
-    """Return the API URL that a node gave when it last connected; an empty text if there is no valid one."""
-    url = decode(peer.last_tags).api_url
-    try:
-        return url and parse_api_url(url, None)
-    except ValueError:
-        return ""
 
 
 def _report(peer: PeerStatus, commit_index: int) -> ReplicaReport:

@@ -14,7 +14,7 @@ import msgspec
 from node import validation
 from node.api.cancellation import raise_if_cancelled
 from node.api.http_types import Request, etag
-from node.api.problem_details import Problem
+from node.api.problem_details import FAULTS_MAX, Problem, invalid_body, pointer
 from node.validation import Fault, Faults
 
 
@@ -28,7 +28,6 @@ class Body(validation.Model, forbid_unknown_fields=True):
 
 Model = TypeVar("Model")
 
-_FAULTS_MAX = 50
 _FAULT_CHARACTERS_MAX = 1_000
 """Of a pointer and of a sentence: both can hold a key or a value as long as the body."""
 _PART_BYTES_MAX = 64 * 1024
@@ -43,7 +42,7 @@ def read_model(model: type[Model], request: Request) -> Model:
     if faults or made is None:
         shown = [
             (pointer(each.path)[:_FAULT_CHARACTERS_MAX], _message(each)[:_FAULT_CHARACTERS_MAX])
-            for each in faults[:_FAULTS_MAX]
+            for each in faults[:FAULTS_MAX]
         ]
         raise invalid_body(shown, len(faults))
     return made
@@ -89,23 +88,6 @@ def _message(fault: Fault) -> str:
         return fault.message + (f"; it can be {', '.join(map(str, fault.known))}" if fault.known else "")
     close = difflib.get_close_matches(str(fault.given)[:_FAULT_CHARACTERS_MAX], fault.known, 1)
     return fault.message + (f"; did you mean {close[0]}?" if close else "")
-
-
-def invalid_body(faults: list[tuple[str, str]], count: int = 0) -> Problem:
-    """Return the problem for errors, pairs of JSON pointer and message, of ``count`` in all."""
-    first = " ".join(part for part in faults[0] if part)
-    others = max(count, len(faults)) - 1
-    more = f" (and {others} more)" if others else ""
-    return Problem(
-        "invalid",
-        f"{first}{more}",
-        errors=tuple({"pointer": where, "message": message} for where, message in faults[:_FAULTS_MAX]),
-    )
-
-
-def pointer(location: tuple[int | str, ...]) -> str:
-    """Write a location in the body as a JSON pointer (RFC 6901)."""
-    return "".join("/" + str(part).replace("~", "~0").replace("/", "~1") for part in location)
 
 
 def read_condition(request: Request, present_index: Callable[[], int]) -> int | None:

@@ -9,22 +9,17 @@ the log entry, so all nodes know the result of the first attempt. A different re
 import hashlib
 import re
 from collections import defaultdict
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Mapping
 from inspect import iscoroutinefunction
-from typing import Any, TypeVar, get_origin
+from typing import TypeVar, get_origin
 from urllib.parse import unquote
 
 import msgspec
-from starlette.responses import Response
 
-from node.api.http_types import SAFE_METHODS, Handler, Request
-from node.api.problem_details import Problem, render_problem
-from node.api.schemas import Written
+from node.api.http_types import Handler, Operation, Parameter, Request
+from node.api.problem_details import Problem
 from node.state.command import RecordRefusal, RequestId
-from node.state.state import State
 from node.text import PATTERN_CHARACTERS_MAX
-from node.validation import Model
 
 LIMIT_MAX = 1_000
 SHORT_BYTES_MAX = 4_096
@@ -33,15 +28,6 @@ FLAG = {"enum": ["true", "false"]}
 VERDICT = {"enum": ["up", "down", "undecided"]}
 _INDEX = {"type": "integer", "minimum": 0}
 H = TypeVar("H", bound=Handler)
-
-
-@dataclass(frozen=True, slots=True)
-class Parameter:
-    """A query parameter with its JSON Schema."""
-
-    name: str
-    schema: Mapping[str, Any]
-    text: str
 
 
 def name_parameter(items: str) -> Parameter:
@@ -77,43 +63,12 @@ _WAIT_ALL = Parameter(
 )
 
 
-@dataclass(slots=True)
-class Route:
+class Route(Operation):
     """Decorator that makes a function the handler of one method on one path. Its docstring is the summary in OpenAPI.
 
     ``{name}`` is a segment, a final ``{name...}`` the raw rest of the path. A coroutine runs in the event loop, so its
     body is short, and it makes no log entry of its own.
     """
-
-    method: str
-    pattern: str
-    scope: str | None
-    """What a client must be allowed to do; None for everybody."""
-    body: type[Model] | None = None
-    returns: Any = Written
-    """Type of the JSON answer; ``list[T]`` is a page of a list."""
-    query: tuple[Parameter, ...] = ()
-    """Besides those of all reads, lists or writes."""
-    render_problem: Callable[[Problem, State], Response] = render_problem
-    """Error format of this API."""
-    documented: bool = True
-    before_body: Callable[[Request], None] | None = None
-    """Check of the path before the body is read. Raises ``Problem``."""
-    body_bytes_max: int | None = None
-    """None for the usual limit."""
-    is_heavy: bool = False
-    """Whether the handler may look at many rows although the body is short; it runs in a thread then."""
-    has_secrets: bool = False
-    """Whether the body has secrets: the log then gets no digest of it, which could be guessed."""
-    is_form: bool = False
-    """Whether the body is a dashboard form, authenticated by the cookie."""
-    makes_entry: bool = True
-    """Whether a write is one log entry: only these accept an Idempotency-Key and can be part of a batch."""
-    answers_early: bool = False
-    """Whether the answer is correct before the node has caught up after its start."""
-    handler: Handler = field(init=False)
-    parameters: tuple[Parameter, ...] = field(init=False)
-    """All query parameters."""
 
     def __call__(self, handler: H) -> H:
         self.handler = handler
@@ -131,19 +86,7 @@ class Route:
         _BY_LENGTH[0 if segments[-1].endswith("...}") else len(segments)].append((segments, self))
         return handler
 
-    @property
-    def accepts_key(self) -> bool:
-        """Whether the route accepts an Idempotency-Key."""
-        return self.makes_entry and self.method not in SAFE_METHODS and self.pattern.startswith("/v1/")
 
-    @property
-    def can_wait(self) -> bool:
-        """Whether the route can change DNS answers, so that ``wait=all`` has a meaning."""
-        return self.accepts_key or (self.method == "PUT" and self.pattern in _STAGED)
-
-
-_STAGED = ("/v1/zones/{zone}/file", "/v1/zone-files")
-"""Writes in several entries."""
 ROUTES: list[Route] = []
 _BY_LENGTH: dict[int, list[tuple[list[str], Route]]] = defaultdict(list)
 """By number of segments; at 0 those that match any number."""

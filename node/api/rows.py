@@ -296,7 +296,7 @@ def _receiver_row(context: ApiContext, receiver: ReceiverStatus, problem: str) -
 def sealed_index(context: ApiContext, kind: SealedKind, name: str) -> int:
     """Return the log index at which a receiver or TSIG key of the cluster last changed; 0 if it is in the file."""
     table = context.state().sealed.get((kind, name))
-    return 0 if table is None or context.is_in_file(kind, name) else table.index
+    return 0 if table is None or context.tables.is_in_file(kind, name) else table.index
 
 
 def newest_event_rows(state: State, count: int, is_wanted: Callable[[Event], bool]) -> list[Row]:

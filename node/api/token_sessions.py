@@ -24,7 +24,7 @@ logger = structlog.get_logger()
 
 async def start_token_session(context: ApiContext, token: str, name: str) -> str:
     """Return the secret of a new session for a valid token. Like that of a token, it has the name in it."""
-    secret, now_ms = f"qdns_{name}_{secrets.token_hex(32)}", context.now_ms()
+    secret, now_ms = f"qdns_{name}_{secrets.token_hex(32)}", context.cluster.now_ms()
     session = TokenSession(hash_secret(secret), hash_secret(token), now_ms + SESSION_MS)
     attempts, what, now_s = context.login_attempts, f"to log in with {name}", time.monotonic()
     if not attempts.wait_s(what, now_s):  # else a token that may only read could keep the log busy
@@ -39,7 +39,7 @@ def find_token_session(context: ApiContext, secret: str) -> TokenSession | None:
     """Return the session with this secret, unless it has ended."""
     sha256 = hash_secret(secret)
     session = context.state().whole.token_sessions.get(sha256) or context.local_sessions.by_hash.get(sha256)
-    return session if session is not None and context.now_ms() < session.expires_ms else None
+    return session if session is not None and context.cluster.now_ms() < session.expires_ms else None
 
 
 async def end_token_session(context: ApiContext, secret: str) -> None:
@@ -52,9 +52,9 @@ async def end_token_session(context: ApiContext, secret: str) -> None:
 
 
 async def _commit(context: ApiContext, command: AddTokenSession | EndTokenSession) -> bool:
-    if not context.replica().has_quorum:
+    if not context.cluster.status().has_quorum:
         return False
-    outcome = await context.propose(
+    outcome = await context.cluster.propose(
         command, actor=context.node, reason="", timeout_s=_TIMEOUT_S, request_id=None
     )
     return isinstance(outcome, Committed) and isinstance(outcome.result, Accepted)

@@ -15,9 +15,8 @@ import msgspec
 from immutables import Map
 
 from node.api.context import ApiContext
-from node.api.http_types import Identity, Request
+from node.api.http_types import Identity, Operation, Request
 from node.api.problem_details import Problem
-from node.api.routes import Route
 from node.state.state import State
 from node.state.token_scopes import without_zones, zones_of
 from node.state.zone_view import ZoneView, update_view
@@ -53,7 +52,7 @@ ZONE_PATHS = frozenset(
 )
 
 
-def identity_on(route: Route, identity: Identity) -> Identity:
+def identity_on(route: Operation, identity: Identity) -> Identity:
     """Return the identity with the scopes that count on a route. Raises ``Problem`` if only the others permit it."""
     if route.scope is None or route.pattern in ZONE_PATHS:
         return identity
@@ -85,6 +84,4 @@ class ZoneViews:
             own = view.whole.users.get(user)
             return view if own is None else msgspec.structs.replace(view, users=Map({user: own}))
 
-        return replace(
-            self._context, state=state, pushes=tuple, receivers=tuple, tsig_keys=tuple, unreadable=dict
-        )
+        return replace(self._context, state=state, is_limited=True)

@@ -55,7 +55,7 @@ from node.health.check import CredentialScope
 from node.health.service import ENDPOINTS_MAX, FALLBACKS_MAX, TAGS_MAX, WhenDown, canonical_address
 from node.health.verdict import Rule, read_rule
 from node.logs import LogFormat, LogLevel
-from node.notify.notification import NAMES, Severity, matches
+from node.state.notification import NAMES, Severity, matches
 from node.state.target_types import TARGET_TYPES, TargetType
 from node.validation import Listed, Parse, Require
 from node.zone.catalog import read_pattern

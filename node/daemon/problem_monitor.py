@@ -6,21 +6,19 @@ A new problem needs no change here: add it to ``node.api.cluster_problems``, or 
 import asyncio
 import contextlib
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import replace
-from functools import partial
 from itertools import chain
 
 import structlog
 
-from node.api.cluster_status import find_own_problems, peer_tokens, peer_urls, thread_context, urls_to_ask
-from node.api.context import ApiContext, PeerAnswer
-from node.api.peers import Peers
+from node.api.cluster_status import find_own_problems
+from node.api.context import ApiContext
+from node.api.peers import PeerAnswer, Peers
 from node.api.replica_rows import read_replica_problems
 from node.api.rows import Row
 from node.notify.alarms import Alarms, ClusterView, Send
 from node.notify.problems import ROUND_S, ProblemTracker, SeenProblem
-from node.notify.settings import NotifierSettings
 from node.push.pusher import desired_index
 from node.state.command_types import ReportNode
 from node.state.push_targets import PushProgress
@@ -39,17 +37,23 @@ SHARED_PROBLEMS_MAX = 50
 class ProblemMonitor:
     """Runs on every node. Voters and learners read each other's status; the leader also asks a few replicas."""
 
-    def __init__(self, context: ApiContext, settings: Callable[[], NotifierSettings], send: Send) -> None:
+    def __init__(self, context: ApiContext, send: Send, ca: str | None = None) -> None:
+        """``ca`` is a file with CAs for the API certificates of other nodes; None for those of the system."""
         self._context = context
-        self._peers = Peers(partial(urls_to_ask, context), partial(peer_tokens, context), context.api_ca)
-        self._replicas = Peers(partial(_replica_urls, context), partial(peer_tokens, context), context.api_ca)
+        self._peers = Peers(context.directory.urls_to_ask, context.directory.tokens, ca)
+        self._replicas = Peers(self._replica_urls, context.directory.tokens, ca)
         self._tracker = ProblemTracker()
-        self.alarms = Alarms(context.node, self._tracker, settings, send, self._record_node, context.now_ms)
-        self.counts: Mapping[tuple[str, str], int] = {}
-        """Number of problems in the latest round, by code and severity."""
+        self.alarms = Alarms(
+            context.node,
+            self._tracker,
+            lambda: context.notifier.settings,
+            send,
+            self._record_node,
+            context.cluster.now_ms,
+        )
+        context.findings.alarms = self.alarms
         self._pushes: list[PushProgress] = []
         self._pushes_index = 0
-        self._own_problems: list[Row] = []
         self._of_replicas: dict[str, list[Row]] = {}
         """What each replica last said of itself; the one that was asked longest ago is first."""
         self._task: asyncio.Task[None] | None = None
@@ -66,10 +70,6 @@ class ProblemMonitor:
                 await self._task
         await self.alarms.stop()
 
-    def replica_problems(self) -> list[Row]:
-        """Return the problems that replicas have found themselves: its own on a replica, all on the leader."""
-        return [*self._own_problems, *chain.from_iterable(self._of_replicas.values())][:SHARED_PROBLEMS_MAX]
-
     async def _run(self) -> None:
         while True:
             await next_period(ROUND_S)
@@ -79,7 +79,7 @@ class ProblemMonitor:
     async def check_once(self) -> None:
         """Run one round."""
         context = self._context
-        is_replica = context.node in context.replica().replica_names
+        is_replica = context.node in context.cluster.status().replica_names
         # A replica asks only to learn whether the leader has already reported its problem.
         has_own = self.alarms.is_raised(context.node) or any(
             key[1] == context.node for key in self._tracker.tracked
@@ -87,11 +87,11 @@ class ProblemMonitor:
         answers = await self._peers.ask(PEER_PATH) if has_own or not is_replica else {}
         is_complete = True
         try:
-            rows = await asyncio.to_thread(self._find, thread_context(replace(context, pushes=tuple)), answers)
+            rows = await asyncio.to_thread(self._find, context.for_thread(has_pushes=False), answers)
         except Exception:
             logger.exception("problem_check.failed")
             rows, is_complete = [self._failure_row()], False
-        self.counts = Counter((row["code"], row["severity"]) for row in rows)
+        context.findings.counts = Counter((row["code"], row["severity"]) for row in rows)
         problems = [
             SeenProblem(row["code"], row["subject"], row["severity"], row["text"], " ".join(row["next"]))
             for row in rows
@@ -100,12 +100,17 @@ class ProblemMonitor:
         self._tracker.update(problems, is_complete=is_complete)
         if context.state().seeded:  # the first node of a new cluster may wait long for the second
             self.alarms.update(self._view(answers, is_replica=is_replica))
-        self._own_problems = [row for row in rows if is_replica and row["subject"] == context.node]
+        own_problems = [row for row in rows if is_replica and row["subject"] == context.node]
         await self._ask_replicas()
+        shared = [*own_problems, *chain.from_iterable(self._of_replicas.values())]
+        context.findings.replica_problems = shared[:SHARED_PROBLEMS_MAX]
+
+    def _replica_urls(self, names: Collection[str]) -> dict[str, str]:
+        return {name: url for name, url in self._context.directory.urls().items() if name in names}
 
     async def _ask_replicas(self) -> None:
         """Fetch the problems of the next replicas for ``qdns status``, which does not ask them. They notify themselves."""
-        raft = self._context.replica()
+        raft = self._context.cluster.status()
         connected = {peer.name for peer in raft.learners if peer.connected} & raft.replica_names
         if raft.role != "leader":
             connected = set()
@@ -127,7 +132,9 @@ class ProblemMonitor:
                 PushProgress(name, desired_index(state, target)) for name, target in state.targets.items()
             ]
             self._pushes_index = state.index
-        return find_own_problems(replace(context, pushes=lambda: self._pushes), answers)
+        assert context.loop_values is not None
+        values = replace(context.loop_values, pushes=self._pushes)
+        return find_own_problems(replace(context, loop_values=values), answers)
 
     def _failure_row(self) -> Row:
         node = self._context.node
@@ -136,7 +143,7 @@ class ProblemMonitor:
         return row | {"since_at": None, "next": ["qdns", "bugreport"]}
 
     def _view(self, answers: Mapping[str, PeerAnswer], *, is_replica: bool) -> ClusterView:
-        node, raft = self._context.node, self._context.replica()
+        node, raft = self._context.node, self._context.cluster.status()
         peers = {name: answer.row.get("alarms") for name, answer in answers.items() if answer.row is not None}
         # A node that is cut off from the log may still read in the status of another node that it is the leader.
         leaders = {
@@ -162,9 +169,5 @@ class ProblemMonitor:
             return False
 
     async def _record_node(self, name: str, is_up: bool, text: str) -> bool:
-        outcome = await self._context.propose(ReportNode(name, is_up, text), actor=self._context.node)
+        outcome = await self._context.cluster.propose(ReportNode(name, is_up, text), actor=self._context.node)
         return isinstance(outcome, Committed)
-
-
-def _replica_urls(context: ApiContext, names: Collection[str]) -> dict[str, str]:
-    return {name: url for name, url in peer_urls(context).items() if name in names}

@@ -3,7 +3,6 @@
 This is where secrets are read, at start and at a reload; afterwards they are in memory only.
 """
 
-import base64
 import contextlib
 import hashlib
 import os
@@ -15,26 +14,30 @@ from pathlib import Path
 
 import structlog
 
-from node.addresses import host_of, parse_url, port_of
+from node.addresses import host_of, port_of
 from node.api.context import OidcSettings, Token
 from node.cluster.leader_tasks import VOTE_LEASE_S_MIN, LeaderTaskSettings
 from node.cluster.restore import BackupFile
 from node.cluster.signing_tasks import SigningSettings
 from node.config.model import Config
 from node.config.nodes import is_own_address
-from node.config.schema import ClusterTlsTable, NotifyTable, OidcTable, TokenTable, TsigTable
-from node.config.secret import Secret, SecretError
+from node.config.schema import ClusterTlsTable, OidcTable, TokenTable
+from node.config.secret import SecretError
+from node.config.tsig import tsig_secret
 from node.daemon.check_credentials import credential_sources
-from node.daemon.dns_settings import WORKERS_DIRECTORY, DnsComponentSettings, dns_settings
 from node.daemon.node_listeners import configured_listeners
+from node.dns.server.settings import WORKERS_DIRECTORY, DnsComponentSettings, dns_settings
 from node.dns.worker.udp_workers import why_no_workers
 from node.egress import EgressPolicy
 from node.faults import Fault, faults
 from node.metrics.statsd import StatsdSettings
-from node.notify.settings import Chat, Mail, NotifierSettings, Receiver, Script, Subscription, Webhook
+from node.notify.settings import (
+    NotifierSettings,
+    receiver_of,
+)
 from node.probe.permissions import CheckPermissions
 from node.probe.prober import ProberSettings
-from node.push.settings import PusherSettings, TsigSecret, token_key
+from node.push.settings import PusherSettings, token_key
 from node.state.command import Member, Seed
 from node.state.node_tags import NodeTags
 from node.tls import CertificateFiles
@@ -67,7 +70,6 @@ class ApiComponentSettings:
 
 
 logger = structlog.get_logger()
-_MAIL_PORTS = {"starttls": 587, "implicit": 465, "none": 25}
 
 
 def _api_settings(config: Config, environ: Mapping[str, str]) -> ApiComponentSettings:
@@ -108,46 +110,6 @@ def notifier_settings(config: Config, environ: Mapping[str, str]) -> NotifierSet
             logger.warning("notification.secret_unreadable", receiver=table.name, detail=str(error))
             _report_secret(f"the receiver {table.name}", error)
     return NotifierSettings(config.cluster.name, receivers)
-
-
-def receiver_of(table: NotifyTable, environ: Mapping[str, str]) -> Receiver:
-    """Return the receiver with its secrets. Raises ``SecretError``."""
-    subscription = Subscription(tuple(table.events), tuple(table.services), table.severity)
-    return Receiver(table.name, _channel(table, environ), subscription)
-
-
-def _channel(table: NotifyTable, environ: Mapping[str, str]) -> Webhook | Script | Mail | Chat:
-    """Raises ``SecretError``."""
-    if table.type == "chat":
-        assert isinstance(table.url, Secret)  # validated
-        return Chat(table.url.read_text(environ))
-    if table.url is not None:
-        return Webhook(_url(table.url, environ), None if table.secret is None else table.secret.read(environ))
-    if table.argv is not None:
-        return Script(tuple(table.argv))
-    assert table.server is not None  # validated: the keys depend on the type
-    host, port = table.server
-    return Mail(
-        host,
-        port or _MAIL_PORTS[table.tls],
-        table.tls,
-        table.sender or "",
-        tuple(table.to or ()),
-        table.user or "",
-        table.password.read_text(environ) if table.password else "",
-    )
-
-
-def _url(url: str | Secret, environ: Mapping[str, str]) -> str:
-    """Return a URL; only a secret one may have a query or a password."""
-    if isinstance(url, str):
-        return url
-    text = url.read_text(environ)
-    try:
-        parse_url(text.partition("?")[0].partition("#")[0])
-    except ValueError:
-        raise SecretError(f"the secret {url} is not an http or https URL") from None
-    return text
 
 
 EXIT_CONFIGURATION = 3
@@ -413,11 +375,6 @@ def reloaded(config: Config, environ: Mapping[str, str] = os.environ) -> Reloade
         notifier_settings(config, environ),
         secret,
     )
-
-
-def tsig_secret(table: TsigTable, environ: Mapping[str, str]) -> TsigSecret:
-    """Return the secret of a TSIG key. Raises ``SecretError``."""
-    return TsigSecret(table.algorithm, base64.b64encode(table.secret.read_base64(environ)).decode())
 
 
 def _node_token(cluster: str, secret: bytes | None) -> str:

@@ -15,7 +15,7 @@ from urllib.parse import quote, unquote
 
 import structlog
 
-from node.daemon.startup import waits_for
+from node.cluster.startup import waits_for
 from node.state.node_tags import NodeTags
 from node.state.state import State
 from node.text import describe_halt

@@ -17,9 +17,9 @@ from pathlib import Path
 
 import structlog
 
-from node.daemon.dns_component import DnsComponent
 from node.daemon.settings import NodeSettings, StartError
 from node.daemon.systemd import Sockets
+from node.dns.server.component import DnsComponent
 from node.dns.sockets import ListenFailed, read_address
 from node.dns.worker.ipc import Directory, peer_credentials
 

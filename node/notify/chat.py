@@ -12,8 +12,8 @@ from concurrent.futures import ThreadPoolExecutor
 from types import ModuleType
 from urllib.parse import quote
 
-from node.notify.notification import Notification, NotificationError, event_phase, event_severity
 from node.notify.settings import Chat
+from node.state.notification import Notification, NotificationError, event_phase, event_severity
 from node.text import one_line
 
 TIMEOUT_S = 12.0

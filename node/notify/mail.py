@@ -8,8 +8,8 @@ from datetime import UTC, datetime
 from email.message import EmailMessage
 from email.utils import format_datetime
 
-from node.notify.notification import Notification, NotificationError
 from node.notify.settings import Mail
+from node.state.notification import Notification, NotificationError
 from node.text import one_line
 
 DEADLINE_S = 15.0

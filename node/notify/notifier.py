@@ -14,13 +14,13 @@ import structlog
 
 from node.notify.chat import send_chat
 from node.notify.mail import send_mail
-from node.notify.notification import Notification, NotificationError, local_event
 from node.notify.program import run_script
 from node.notify.schedule import MaintenanceHistory, ReceiverSchedule, Step, next_step
 from node.notify.settings import Chat, Mail, NotifierSettings, Receiver, Webhook
 from node.notify.webhook import send_webhook
 from node.state.command import Command
 from node.state.command_types import NotificationOutcome, ReportNotification
+from node.state.notification import Notification, NotificationError, local_event
 from node.state.notification_progress import ReceiverStatus
 from node.state.state import Accepted, Event, State
 from node.tasks import start_task

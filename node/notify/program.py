@@ -8,9 +8,9 @@ import contextlib
 from asyncio.subprocess import PIPE, STDOUT
 from collections.abc import Mapping
 
-from node.notify.notification import Notification, NotificationError
 from node.notify.settings import Script
 from node.programs import Program, read_output, running_program
+from node.state.notification import Notification, NotificationError
 from node.text import one_line
 
 DEADLINE_S = 10.0

@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Literal
 
-from node.notify.notification import SEVERITIES, event_name, event_severity, local_event, matches
 from node.notify.settings import Mail, NotifierSettings, Receiver, Subscription
+from node.state.notification import SEVERITIES, event_name, event_severity, local_event, matches
 from node.state.rendezvous import rendezvous_order
 from node.state.state import Event, State
 from node.state.state import Receiver as Progress

@@ -5,7 +5,12 @@ from dataclasses import dataclass, field
 from typing import Literal
 from urllib.parse import urlsplit
 
-from node.notify.notification import Severity
+from node.addresses import parse_url
+from node.config.schema import NotifyTable
+from node.config.secret import Secret, SecretError
+from node.state.notification import Severity
+
+_MAIL_PORTS = {"starttls": 587, "implicit": 465, "none": 25}
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,3 +92,43 @@ class NotifierSettings:
     """Interval for recording progress over events that a receiver does not get."""
     batch_max: int = 50
     """Maximum number of events in a mail."""
+
+
+def receiver_of(table: NotifyTable, environ: Mapping[str, str]) -> Receiver:
+    """Return the receiver with its secrets. Raises ``SecretError``."""
+    subscription = Subscription(tuple(table.events), tuple(table.services), table.severity)
+    return Receiver(table.name, _channel(table, environ), subscription)
+
+
+def _channel(table: NotifyTable, environ: Mapping[str, str]) -> Webhook | Script | Mail | Chat:
+    """Raises ``SecretError``."""
+    if table.type == "chat":
+        assert isinstance(table.url, Secret)  # validated
+        return Chat(table.url.read_text(environ))
+    if table.url is not None:
+        return Webhook(_url(table.url, environ), None if table.secret is None else table.secret.read(environ))
+    if table.argv is not None:
+        return Script(tuple(table.argv))
+    assert table.server is not None  # validated: the keys depend on the type
+    host, port = table.server
+    return Mail(
+        host,
+        port or _MAIL_PORTS[table.tls],
+        table.tls,
+        table.sender or "",
+        tuple(table.to or ()),
+        table.user or "",
+        table.password.read_text(environ) if table.password else "",
+    )
+
+
+def _url(url: str | Secret, environ: Mapping[str, str]) -> str:
+    """Return a URL; only a secret one may have a query or a password."""
+    if isinstance(url, str):
+        return url
+    text = url.read_text(environ)
+    try:
+        parse_url(text.partition("?")[0].partition("#")[0])
+    except ValueError:
+        raise SecretError(f"the secret {url} is not an http or https URL") from None
+    return text

@@ -13,8 +13,8 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
 from node.http_client import HttpError, Limits, fetch
-from node.notify.notification import Notification, NotificationError
 from node.notify.settings import Webhook
+from node.state.notification import Notification, NotificationError
 from node.text import one_line
 
 CONNECT_TIMEOUT_S = 3.0

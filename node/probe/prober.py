@@ -101,6 +101,7 @@ class Prober:
         self._clock_s = clock_s
         self._wall_s = wall_s
         self._random = random
+        self.permissions = settings.permissions
         self.history = History(clock_s)
         self._isolation = IsolationDetector(settings.isolation_hold_s)
         self._probed = ProbedEndpoints(node, self._isolation, settings.references, is_local)

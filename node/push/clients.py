@@ -2,9 +2,10 @@
 
 from importlib import import_module
 
+from node.config.tsig import TsigSecret
 from node.push.delivery import PushClient
 from node.push.errors import PushError
-from node.push.settings import PusherSettings, TsigSecret, token_key
+from node.push.settings import PusherSettings, token_key
 from node.state.command_types import Target
 
 _PROVIDERS = {

@@ -28,12 +28,12 @@ import dns.tsig
 import dns.update
 import msgspec
 
+from node.config.tsig import TsigSecret
 from node.dns_client import ServerAddress, exchange_tcp, exchange_udp
 from node.push.delivery import Replacement, ServerRRsets
 from node.push.desired_rrsets import Key
 from node.push.errors import PushError
 from node.push.rfc2136_errors import REFUSALS, explain_failure, explain_rcode, explain_refusal
-from node.push.settings import TsigSecret
 from node.zone.name import Name, from_wire, is_within, iter_ancestors, to_text
 from node.zone.rrset import CNAME, NS, SOA, RRset, dnspython_name, lowercase_names, make_rrset
 

@@ -3,17 +3,8 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from node.config.tsig import TsigSecret
 from node.state.command_types import Target
-
-
-@dataclass(frozen=True, slots=True)
-class TsigSecret:
-    """A TSIG key (RFC 8945)."""
-
-    algorithm: str
-    """For example ``hmac-sha256``."""
-    secret: str = field(repr=False)
-    """Base64."""
 
 
 def token_key(target: Target) -> tuple[str, str, str]:

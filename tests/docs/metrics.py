@@ -47,11 +47,11 @@ def everything() -> str:
         certificate=CertificateStatus(0, NOW_MS / 1000, ""),
     )
     context = cluster.context(
-        answers=lambda: dns_metrics(counted(), {"udp": [0] * LINE_WORDS}, 0),
-        probes=lambda: ProbeSummary(endpoints=3, overdue=2),
+        dns__answer_counts=lambda: dns_metrics(counted(), {"udp": [0] * LINE_WORDS}, 0),
+        prober__summary=lambda: ProbeSummary(endpoints=3, overdue=2),
         counters=counters(),
-        problem_counts=lambda: {("no_quorum", "critical"): 1, ("node_unreachable", "warning"): 2},
-        receivers=lambda: (ReceiverStatus("ops", "webhook", "hooks.example.net", Receiver(7, 9)),),
+        findings__counts={("no_quorum", "critical"): 1, ("node_unreachable", "warning"): 2},
+        notifier__status=lambda: (ReceiverStatus("ops", "webhook", "hooks.example.net", Receiver(7, 9)),),
     )
     context.requests.count("GET", 200)
     return expose(context).decode()

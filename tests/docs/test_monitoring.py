@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from node.notify.notification import NAMES, event_severity
 from node.notify.webhook import signature
+from node.state.notification import NAMES, event_severity
 from node.state.state import Event
 from tests.docs.commands import ROOT, blocks
 from tests.docs.metrics import table

@@ -117,7 +117,7 @@ def test_lines_left_out_are_told_of() -> None:
         ("node/config/reader.py", "load_conf"),
         ("node/daemon/reload.py", "load_conf"),
         ("node/push/pusher.py", "push"),
-        ("node/daemon/dns_component.py", "dns"),
+        ("node/dns/server/component.py", "dns"),
         ("raft/core.py", "raft"),
         ("/usr/lib/python3/asyncio/events.py", "main"),
     ],

@@ -5,14 +5,13 @@ from shlex import quote
 
 from starlette.responses import Response
 
-from node.api.authentication import require_scope
+from node.api.authentication import find_user_by_password, require_scope
 from node.api.context import ApiContext
 from node.api.dashboard.layout import form, page, redirect_after, render_page
-from node.api.dashboard.login import count_attempt, find_user_by_password
+from node.api.dashboard.login import count_attempt
 from node.api.dashboard.preview import propose_or_preview, read_scopes
 from node.api.http_types import Compute, Proposal, Reply, Request
-from node.api.problem_details import Problem
-from node.api.request_body import invalid_body
+from node.api.problem_details import Problem, invalid_body
 from node.api.rows import format_time
 from node.api.v1.responses import write_response
 from node.api.v1.tokens import has_no_other_way
@@ -37,7 +36,7 @@ def get_account(context: ApiContext, request: Request) -> Response:
         sessions=[
             {"started_at": format_time(each.at_ms), "ends_at": format_time(each.token.expires_ms)}
             for each in reversed(sessions)
-            if each.token.expires_ms > context.now_ms()
+            if each.token.expires_ms > context.cluster.now_ms()
         ],
         users=user_rows(context) if identity.has_scope("cluster:admin") else [],
     )  # fmt: skip

@@ -7,7 +7,8 @@ from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.dashboard.layout import form, page, redirect_after, render_page
-from node.api.http_types import Compute, Download, Proposal, Reply, Request, encode
+from node.api.http_types import Compute, Download, Proposal, Reply, Request
+from node.api.json_encoding import encode
 from node.api.rows import Row
 from node.api.v1.audit import audit_page, plan_entry_undo, propose_undo, verify_hashes
 from node.api.v1.bulk import plan_row

@@ -257,7 +257,7 @@ def render_page(
     """Render a page of the dashboard; ``part`` is its menu item, ``command`` shows the same in the terminal."""
     state, elsewhere = context.state(), node_links(context, request)
     frame: dict[str, Any] = {
-        "cluster": context.cluster,
+        "cluster": context.cluster_name,
         "node": context.node,
         "who": request.identity.name,
         "logged_in": "cookie" in request.headers and request.identity.name != "local",
@@ -269,7 +269,7 @@ def render_page(
         "may": {name: request.identity.has_scope(scope) for name, scope in _PERMISSIONS.items()},
         "form_field": FIELD,
         "form_token": form_token(context, request),
-        "now_ms": context.now_ms(),
+        "now_ms": context.cluster.now_ms(),
         "index": state.index,
         "done": _action_result(context, request),
         "refused": _form_problem(request),

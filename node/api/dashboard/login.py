@@ -15,6 +15,7 @@ from node.api.authentication import (
     BadToken,
     cookie_secret,
     find_identity,
+    find_user_by_password,
     new_user_token,
     token_name,
     too_many_logins,
@@ -25,7 +26,6 @@ from node.api.http_types import Compute, Identity, Proposal, Reply, Request
 from node.api.problem_details import Problem
 from node.api.routes import Route
 from node.api.token_sessions import SESSION_MS, end_token_session, start_token_session
-from node.passwords import is_password
 from node.state.command_types import AddUserToken, PutUser, RevokeUserTokens
 from node.state.state import UserState
 
@@ -83,31 +83,10 @@ def start_session(
 
     ``account`` creates or changes the user first, as the identity provider wants it.
     """
-    secret, token = new_user_token(user.name, secrets.token_hex(8), (), context.now_ms() + SESSION_MS)
+    secret, token = new_user_token(user.name, secrets.token_hex(8), (), context.cluster.now_ms() + SESSION_MS)
     request.identity = Identity(user.name, user.scopes, is_from_log=True, user=user.name)
     command = AddUserToken(user.name, token, user.index if account is None else None, account)
     return Proposal(command, lambda _state, _accepted: respond(secret))
-
-
-def find_user_by_password(context: ApiContext, request: Request, name: str, password: str) -> UserState | None:
-    """Return the user if the password is right. Raises ``Problem`` after too many attempts.
-
-    Takes as long for an unknown user. Call it in the thread for passwords.
-
-    While many addresses guess the password of a user, each has one try a minute. So none can lock another one out.
-    """
-    attempts, now_s = context.login_attempts, time.monotonic()
-    anywhere, here = f"wrong {name[:100]}", f"{request.network} {name[:100]}"
-    tries = 1 if attempts.wait_s(anywhere, now_s) else ATTEMPTS_MAX
-    wait_s = attempts.wait_s(request.network, now_s) or attempts.wait_s(here, now_s, tries)
-    if wait_s:
-        raise too_many_logins(f"from {request.network}", wait_s)
-    user = context.state().users.get(name)
-    if is_password(password, user.password if user is not None else ""):
-        return user
-    attempts.add(anywhere, now_s)
-    attempts.add(here, now_s)
-    return None
 
 
 def count_attempt(context: ApiContext, what: str, limit: int = ATTEMPTS_MAX) -> None:
@@ -158,7 +137,7 @@ async def log_out(context: ApiContext, request: Request) -> Response:
     if identity is not None and identity.user:
         request.identity = identity
         try:
-            await context.submit(
+            await request.submit(
                 request, RevokeUserTokens(identity.user, (token_name(secret).partition("/")[2],))
             )
         except Problem as problem:

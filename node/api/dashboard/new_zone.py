@@ -12,7 +12,7 @@ from node.api.dashboard.zone_edit import FILE_BYTES_MAX, import_file
 from node.api.dashboard.zones import read_field
 from node.api.http_types import Handler, Proposal, Reply, Request
 from node.api.names import read_name
-from node.api.request_body import invalid_body
+from node.api.problem_details import invalid_body
 from node.api.rows import service_row
 from node.api.v1.bulk import state_after, with_state
 from node.api.v1.responses import write_response

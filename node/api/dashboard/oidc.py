@@ -89,7 +89,7 @@ def _finish(context: ApiContext, settings: OidcSettings, request: Request) -> Pr
         raise Problem("forbidden", f"{settings.issuer} refused the log-in: {text[:200]}", "log in again")
     claims = _ask_provider(partial(_read_claims, settings, kept, request.query.get("code", "")))
     name, scopes = read_user(settings, claims)
-    if any(name == each.name for each in context.tokens):
+    if any(name == each.name for each in context.file.tokens):
         raise Problem("conflict", f"{name} is a token of this node's configuration")
     count_attempt(context, f"to log in as {name[:100]}")
     subject, guarded = f"{settings.issuer} {claims['sub']}", has_no_other_way(context, request)
@@ -122,7 +122,10 @@ def _require_fresh_login(context: ApiContext, user: UserState, subject: str, cla
     if user.subject != subject:
         raise Problem("forbidden", f"you are not logged in here as {user.name[:100]}", "log in first")
     logged_in_s = claims.get("auth_time")
-    if not isinstance(logged_in_s, int | float) or context.now_ms() / 1000 - logged_in_s > 2 * CLOCK_SKEW_S:
+    if (
+        not isinstance(logged_in_s, int | float)
+        or context.cluster.now_ms() / 1000 - logged_in_s > 2 * CLOCK_SKEW_S
+    ):
         detail = "the identity provider did not ask you to log in again"
         raise Problem("forbidden", detail, "it must support prompt=login and max_age; or use a token")
 
@@ -151,7 +154,7 @@ def read_user(settings: OidcSettings, claims: dict[str, Any]) -> tuple[str, tupl
 
 def _admit(context: ApiContext, request: Request) -> OidcSettings:
     """Count a request that makes this node call the provider, and return the settings. Raises ``Problem``."""
-    settings = context.oidc()
+    settings = context.file.oidc
     if settings is None:
         raise Problem("not_found", "this node has no [api.oidc] in its configuration")
     count_attempt(context, f"of single sign-on from {request.network}", REQUESTS_MAX)

@@ -10,11 +10,12 @@ from starlette.responses import RedirectResponse, Response
 
 from node.api.cancellation import until_cancelled
 from node.api.cluster_status import compute_with_status
-from node.api.context import ApiContext, PeerAnswer
+from node.api.context import ApiContext
 from node.api.dashboard.charts import chart
 from node.api.dashboard.layout import form, page, redirect_after, render_page
 from node.api.dashboard.receivers import edit_target
 from node.api.http_types import Compute, Download, Reply, Request, compute_if_large
+from node.api.peers import PeerAnswer
 from node.api.problem_details import Problem
 from node.api.query_params import read_count, read_limit
 from node.api.replication_history import STEP_S, STEPS, Lags, merge_lags, step_number
@@ -81,13 +82,13 @@ def _lag_series(nodes: list[Row], lags: Lags) -> Lags:
 @page("/queries")
 async def get_queries(context: ApiContext, request: Request) -> Response:
     """Show the DNS responses of the nodes: their rate, response codes and types. ``scope=all`` asks the replicas, too."""
-    replicas = context.replica().replica_names - {context.node}
+    replicas = context.cluster.status().replica_names - {context.node}
     asks_all = request.query.get("scope") == "all"
-    answers = await context.ask_peers(QUERY_HISTORY_PATH, replicas if asks_all else ())
+    answers = await context.peers.ask(QUERY_HISTORY_PATH, replicas if asks_all else ())
     rows = [query_history_row(context), *(answer.row for answer in answers.values() if answer.row is not None)]
     series: dict[str, list[int | None]] = {name: [None] * STEPS for name in sorted({context.node, *answers})}
     for row in rows:
-        series |= read_steps(row, "responses", step_number(context.now_ms()))
+        series |= read_steps(row, "responses", step_number(context.cluster.now_ms()))
     rates = {
         name: [None if each is None else round(each / STEP_S) for each in steps]
         for name, steps in series.items()

@@ -14,7 +14,7 @@ from node.api.confirmation import Unconfirmed, gives_access, missing_confirmatio
 from node.api.context import ApiContext
 from node.api.dashboard.layout import fields_to_repeat, redirect_after, render_page
 from node.api.http_types import Handler, Proposal, Request
-from node.api.request_body import invalid_body
+from node.api.problem_details import invalid_body
 from node.api.rows import Row, event_row
 from node.api.v1.bulk import change_row, state_after
 from node.state.audit import read_changes

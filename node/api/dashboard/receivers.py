@@ -17,10 +17,9 @@ from node.api.dashboard.layout import form, page, render_page
 from node.api.dashboard.preview import call_api, propose_or_preview, show_after
 from node.api.http_types import Handler, Proposal, Reply, Request
 from node.api.models import PushBody, ReceiverBody
-from node.api.problem_details import Problem
-from node.api.request_body import invalid_body
+from node.api.problem_details import Problem, invalid_body
 from node.api.rows import Row, receiver_rows
-from node.api.v1.notify import delete_notify, put_notify
+from node.api.v1.notify import delete_notify, put_notify, send_test
 from node.api.v1.push import delete_push, put_push
 from node.api.v1.tsig import delete_tsig, put_tsig, tsig_rows
 from node.state.command_types import SealedKind, purpose
@@ -65,7 +64,7 @@ def _decrypt(context: ApiContext, kind: SealedKind, name: str) -> Row:
     if table is None:
         raise Problem("not_found", f"the cluster has no {kind} {name}")
     try:
-        body = json.loads(context.keyring.decrypt(purpose(kind, name), table.sealed))
+        body = json.loads(context.cluster.keyring.decrypt(purpose(kind, name), table.sealed))
     except CannotDecrypt as error:
         raise Problem("conflict", f"this node cannot read {name}: {error}") from None
     return {key: value for key, value in body.items() if key != "name"}
@@ -124,9 +123,7 @@ def post_notify(context: ApiContext, request: Request) -> Reply:
 
 async def _test(context: ApiContext, request: Request) -> Response:
     name = request.form.get("name", "")
-    detail = await context.test_receiver(name)
-    if detail is None:
-        raise Problem("not_found", f"there is no receiver {name}")
+    detail = await send_test(context, name)
     return _notify_page(context, request, f"{name} accepted a test notification: {detail}")
 
 
@@ -180,4 +177,4 @@ def post_tsig(context: ApiContext, request: Request) -> Reply:
 
 
 async def _test_key(context: ApiContext, request: Request) -> Response:
-    return _tsig_page(context, request, tested=await context.test_tsig(request.form.get("name", "")))
+    return _tsig_page(context, request, tested=await context.tables.test_tsig(request.form.get("name", "")))

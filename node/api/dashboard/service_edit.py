@@ -14,8 +14,7 @@ from node.api.dashboard.zones import read_field
 from node.api.http_types import Reply, Request
 from node.api.models import EndpointSettings, ServiceBody
 from node.api.names import read_name
-from node.api.problem_details import Problem
-from node.api.request_body import invalid_body
+from node.api.problem_details import Problem, invalid_body
 from node.api.rows import Row
 from node.api.v1.services import (
     delete_endpoint,

@@ -9,16 +9,16 @@ from typing import Any
 from starlette.responses import RedirectResponse, Response
 
 from node.api.cluster_status import compute_with_status
-from node.api.context import ApiContext, PeerAnswer
+from node.api.context import ApiContext
 from node.api.dashboard.charts import SPANS_MS, TIMELINE_MINUTES, chart, uptime, verdict_timelines
 from node.api.dashboard.layout import form, format_duration, page, redirect_after, render_page
 from node.api.dashboard.preview import call_api, propose_or_preview
 from node.api.http_types import Handler, Proposal, Reply, Request, compute_if_large
 from node.api.name_order import ROWS_PER_OBJECT
 from node.api.names import read_name
-from node.api.problem_details import Problem
+from node.api.peers import PeerAnswer
+from node.api.problem_details import Problem, invalid_body
 from node.api.query_params import page_of_names, read_duration_s, read_limit
-from node.api.request_body import invalid_body
 from node.api.rows import Row, newest_event_rows, service_row
 from node.api.v1 import overrides
 from node.api.v1.services import SPANS, find_service, full_row, probe_interval_rows
@@ -106,7 +106,9 @@ async def get_overview(context: ApiContext, request: Request) -> Reply:
 def _add_details(context: ApiContext, services: list[Row], status: Row) -> None:
     """Add what only the pages show: timelines, votes by node, and push targets of the service."""
     state = context.state()
-    timelines = verdict_timelines(state, context.now_ms(), [read_name(each["fqdn"]) for each in services])
+    timelines = verdict_timelines(
+        state, context.cluster.now_ms(), [read_name(each["fqdn"]) for each in services]
+    )
     for service in services:
         fqdn, zone = read_name(service["fqdn"]), read_name(service["zone"])
         for endpoint in service["endpoints"]:
@@ -210,7 +212,7 @@ def _probe_histories(
     """Return the probes of each node by address."""
     fqdn, (count, minutes) = known.service.fqdn, SPANS[span]
     own = {
-        address: probe_interval_rows(context.probe_history(fqdn, address, count, minutes))
+        address: probe_interval_rows(context.prober.history.cells(fqdn, address, count, minutes))
         for address, _ in known.endpoints
     }
     return {name: _read_history(answer, count) for name, answer in answers.items()} | {context.node: own}
@@ -266,7 +268,7 @@ def _verdict_label(cell: Row | None) -> str:
 
 def _add_uptime(context: ApiContext, known: ServiceState, row: Row) -> None:
     """Add the share of a day, a week and a month in which each endpoint was up, as far as the events tell."""
-    state, now_ms, by_address = context.state(), context.now_ms(), dict(known.endpoints)
+    state, now_ms, by_address = context.state(), context.cluster.now_ms(), dict(known.endpoints)
     for endpoint in row["endpoints"]:
         pair = (endpoint["address"], by_address[endpoint["address"]])
         endpoint["uptime"] = []

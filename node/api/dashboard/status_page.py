@@ -14,5 +14,5 @@ def get_status_page(context: ApiContext, _request: Request) -> Response:
     """Show the state of chosen services to anybody, without names and addresses."""
     if not context.status_page.services:
         raise Problem("not_found", "this cluster has no public status page")
-    rows = context.status_page.rows(context.state(), context.now_ms())
+    rows = context.status_page.rows(context.state(), context.cluster.now_ms())
     return render_template("status_page.html.j2", services=rows, format_duration=format_duration)

@@ -14,8 +14,7 @@ from node.api.dashboard.login import count_attempt
 from node.api.dashboard.preview import call_api, propose_or_preview, read_numbers, read_scopes, show_after
 from node.api.http_types import Proposal, Reply, Request
 from node.api.models import EXPIRES_S_MAX
-from node.api.problem_details import Problem
-from node.api.request_body import invalid_body
+from node.api.problem_details import Problem, invalid_body
 from node.api.rows import DAY_MS
 from node.api.v1.responses import write_response
 from node.api.v1.tokens import delete_token, has_no_other_way, put_token, token_rows
@@ -85,7 +84,9 @@ def _create(context: ApiContext, request: Request, name: str, user: str) -> tupl
     if days is not None and not 0 < days <= DAYS_MAX:
         raise invalid_body([("/days", f"enter 1 to {DAYS_MAX} days, or nothing")])
     if user:
-        secret, token = new_user_token(user, name, scopes, context.now_ms() + days * DAY_MS if days else 0)
+        secret, token = new_user_token(
+            user, name, scopes, context.cluster.now_ms() + days * DAY_MS if days else 0
+        )
         return secret, Proposal(AddUserToken(user, token), write_response)
     request.form = {**request.form, "index": "0"}
     secret = f"qdns_{name}_{secrets.token_hex(SECRET_BYTES)}"

@@ -14,9 +14,8 @@ from node.api.dashboard.layout import form, page, redirect_after, render_page, u
 from node.api.dashboard.preview import call_api, propose_or_preview, read_numbers
 from node.api.http_types import Handler, Proposal, Reply, Request, compute_if_large
 from node.api.names import named_zone, read_name, read_type
-from node.api.problem_details import Problem
+from node.api.problem_details import Problem, invalid_body
 from node.api.query_params import page_of_names, read_limit
-from node.api.request_body import invalid_body
 from node.api.rows import Row, newest_event_rows, rrset_row, zone_row
 from node.api.signed_zones import signing_row
 from node.api.v1 import dnssec, rrsets
@@ -41,7 +40,7 @@ T = TypeVar("T")
 @page("/zones")
 async def list_zones(context: ApiContext, request: Request) -> Reply:
     """Show the zones, and which nodes have the present serial of each."""
-    members, state = node_rows(context, await context.ask_peers()), context.state()
+    members, state = node_rows(context, await context.peers.ask()), context.state()
     nodes = [node for node in members if node["member_role"] != "replica"]
     replicas = [node for node in members if node["member_role"] == "replica"]
 

@@ -35,7 +35,8 @@ from node.api.etcd.keys import (
     write_records,
     write_value,
 )
-from node.api.http_types import JSON, Reply, Request, compute_if_large, json_response
+from node.api.http_types import Reply, Request, compute_if_large, json_response
+from node.api.json_encoding import JSON
 from node.api.names import closest_zone
 from node.api.v1.rrsets import lease_left_s
 from node.state.signing import find_own_rrset, own_rrsets
@@ -89,7 +90,7 @@ class KeyTree:
 
     def _lease(self, key: LeaseKey) -> Node:
         known = lease_left_s(self._context, self._state, key)
-        return {} if known is None else expiration(known[1], self._context.now_ms())
+        return {} if known is None else expiration(known[1], self._context.cluster.now_ms())
 
     def _rrset_node(self, zone: Name, rrset: RRset, index: int) -> Node:
         """Show an RRset with its leases."""
@@ -232,7 +233,7 @@ def etcd_response(context: ApiContext, body: Change, index: int, status: int = 2
 
 def headers(context: ApiContext, index: int) -> dict[str, str]:
     """Return etcd's headers. Clients watch from ``X-Etcd-Index`` + 1 on, so it must not be newer than the body."""
-    replica = context.replica()
+    replica = context.cluster.status()
     return {
         "X-Etcd-Index": str(index),
         "X-Raft-Index": str(replica.commit_index),
@@ -245,7 +246,7 @@ def written_node(
 ) -> Node:
     """Return the node of a key after the write at this log index."""
     node: Node = {"key": str(key), "value": value} | indexes(rrset_at(state, key, index)[1] or index)
-    return node | (expiration(ttl_s, context.now_ms()) if ttl_s else {})
+    return node | (expiration(ttl_s, context.cluster.now_ms()) if ttl_s else {})
 
 
 def rrset_at(state: State, key: Key, index: int) -> tuple[RRset | None, int]:
@@ -375,7 +376,7 @@ async def _watch(context: ApiContext, request: Request, key: Key, form: Form) ->
         change = find_change(state, key, since, recursive=form.recursive)
         if change is not None:
             return etcd_response(context, change, state.index)
-        if not await context.wait_for_change(ends_s - time.monotonic()):
+        if not await context.watchers.wait(ends_s - time.monotonic()):
             return Response(headers=headers(context, context.state().index), media_type=JSON)
         require_same_zones(context, request)
 
@@ -396,7 +397,7 @@ def list_members(context: ApiContext, request: Request) -> Response:
 @etcd_route("GET", "/v2/members/leader", "read")
 def get_leader(context: ApiContext, request: Request) -> Response:
     """The leader (etcd v2)."""
-    state, leader = context.state(), context.replica().leader
+    state, leader = context.state(), context.cluster.status().leader
     for member in _members(state, context, request):
         if member["name"] == leader:
             return etcd_response(context, member, state.index)
@@ -414,7 +415,7 @@ def list_machines(context: ApiContext, request: Request) -> Response:
 @etcd_route("GET", "/v2/stats/self", "read")
 def get_statistics(context: ApiContext, _request: Request) -> Response:
     """Role of this node (etcd v2)."""
-    replica = context.replica()
+    replica = context.cluster.status()
     started = datetime.fromtimestamp(context.started_at_ms // 1000, UTC).isoformat()
     role = "StateLeader" if replica.role == "leader" else "StateFollower"
     body = {"id": context.node, "name": context.node, "state": role, "startTime": started}

@@ -189,7 +189,7 @@ class KeyWrite:
             rrset, index = rrset_at(state, self.key, accepted.index)
             body: Change = {"action": self.action(), "node": {"key": str(self.key)} | indexes(accepted.index)}
             if rrset is not None:
-                lease = expiration(self.form.ttl_s or 0, self.context.now_ms())
+                lease = expiration(self.form.ttl_s or 0, self.context.cluster.now_ms())
                 body["node"] = rrset_node(rrset, index, with_children=True) | lease
                 body["prevNode"] = rrset_node(rrset, index, with_children=False)
             return etcd_response(self.context, body, accepted.index)
@@ -290,7 +290,7 @@ def _directory_proposal(
 
     def answer(_state: State, accepted: Accepted) -> Response:
         node: Node = {"key": str(key), "dir": True}
-        lease = expiration(form.ttl_s, context.now_ms()) if form.ttl_s else {}
+        lease = expiration(form.ttl_s, context.cluster.now_ms()) if form.ttl_s else {}
         body: Change = {"action": action, "node": node | indexes(accepted.index) | lease}
         if action == "update":
             body["prevNode"] = node | indexes(index or accepted.index)

@@ -6,7 +6,8 @@ from starlette.responses import PlainTextResponse, Response
 
 from node.api.cancellation import until_cancelled
 from node.api.context import ApiContext
-from node.api.http_types import JSON, Proposal, Reply, Request, compute_if_large, encode, json_response
+from node.api.http_types import Proposal, Reply, Request, compute_if_large, json_response
+from node.api.json_encoding import JSON, encode
 from node.api.name_order import ROWS_PER_OBJECT
 from node.api.names import default_settings, read_name, read_type
 from node.api.powerdns.rows import (
@@ -97,7 +98,7 @@ def list_empty(_context: ApiContext, _request: Request) -> Response:
 @powerdns_route("GET", "/api/v1/servers/localhost/statistics", "read")
 def list_statistics(context: ApiContext, _request: Request) -> Response:
     """PowerDNS: the uptime."""
-    uptime_s = (context.now_ms() - context.started_at_ms) // 1000
+    uptime_s = (context.cluster.now_ms() - context.started_at_ms) // 1000
     return json_response([{"name": "uptime", "type": "StatisticItem", "value": str(uptime_s)}])
 
 

@@ -7,13 +7,13 @@ from starlette.responses import Response
 from node.api import schemas
 from node.api.cancellation import raise_if_cancelled
 from node.api.context import ApiContext
-from node.api.http_types import Compute, Reply, Request, json_response
+from node.api.http_types import Compute, Parameter, Reply, Request, json_response
 from node.api.models import UndoBody
 from node.api.names import read_name
 from node.api.problem_details import Problem
 from node.api.query_params import list_response, read_count, read_limit
 from node.api.request_body import read_model
-from node.api.routes import Parameter, Route
+from node.api.routes import Route
 from node.api.rows import Row, format_time, parse_time
 from node.api.v1.bulk import change_row, plan_row, propose_plan, try_plan
 from node.api.v1.events import read_patterns

@@ -21,7 +21,8 @@ from node.api.cancellation import raise_if_cancelled, until_cancelled
 from node.api.check_permissions import require_permitted_checks
 from node.api.confirmation import require_confirmation
 from node.api.context import ApiContext
-from node.api.http_types import SAFE_METHODS, Download, Proposal, Reply, Request, encode, json_response
+from node.api.http_types import SAFE_METHODS, Download, Proposal, Reply, Request, json_response
+from node.api.json_encoding import encode
 from node.api.models import BatchBody, Operation
 from node.api.problem_details import Problem, refusal_problem
 from node.api.request_body import read_model
@@ -58,12 +59,12 @@ def get_backup(context: ApiContext, request: Request) -> Download:
     Raises ``Problem`` while there is none.
     """
     require_confirmation(context, request)
-    state, at_ms = context.state(), context.now_ms()
+    state, at_ms = context.state(), context.cluster.now_ms()
     if not state.seeded:
         raise Problem("not_ready", "this cluster has no data yet", "qdns status")
 
     def pieces() -> Iterator[bytes]:
-        header = backup.make_header(state, context.cluster, context.node, context.version, at_ms)
+        header = backup.make_header(state, context.cluster_name, context.node, context.version, at_ms)
         yield from backup.encode(header, snapshot.dump(state))
         context.counters.backup_at_ms = at_ms
 
@@ -148,11 +149,11 @@ def _try_command(state: State, command: Command, request: Request, context: ApiC
     identity = request.identity
     entry = Entry(
         command,
-        context.now_ms(),
+        context.cluster.now_ms(),
         own_zones=whole_zones(identity.scopes),
         has_small_budget=identity.has_small_budget,
     )
-    applied = apply_entry(state, state.index + 1, entry, context.keyring)
+    applied = apply_entry(state, state.index + 1, entry, context.cluster.keyring)
     if isinstance(applied.result, Refused):
         raise refusal_problem(applied.result)
     return applied

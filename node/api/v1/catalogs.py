@@ -10,12 +10,12 @@ from starlette.responses import Response
 
 from node.addresses import parse_server
 from node.api.context import ApiContext
-from node.api.http_types import Proposal, Reply, Request, compute_if_large, json_response
+from node.api.http_types import Parameter, Proposal, Reply, Request, compute_if_large, json_response
 from node.api.names import named_zone, read_name
-from node.api.problem_details import Problem
+from node.api.problem_details import Problem, invalid_body
 from node.api.query_params import list_page, list_response, page_of_names, read_limit
-from node.api.request_body import Body, invalid_body, read_model
-from node.api.routes import FLAG, Parameter, Route
+from node.api.request_body import Body, read_model
+from node.api.routes import FLAG, Route
 from node.api.rows import Row
 from node.api.schemas import Index
 from node.api.v1.responses import live_object_response, propose_write
@@ -109,7 +109,7 @@ async def survey_page(context: ApiContext, request: Request) -> tuple[list[Row],
     state, only = context.state(), request.query.get("zone")
     zones = [named_zone(state, only).name] if only else state.zones
     names, after = page_of_names(zones, request, read_limit(request, 100))
-    found = await context.survey_secondaries(names)
+    found = await context.dns.monitor.survey(names)
     if len(found) < len(names):
         _, after = page_of_names(names, request, len(found))
     return [msgspec.structs.asdict(lag) for lags in found.values() for lag in lags], after

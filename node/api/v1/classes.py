@@ -13,13 +13,13 @@ from starlette.responses import Response
 from node.addresses import read_plain
 from node.api import schemas
 from node.api.context import ApiContext
-from node.api.http_types import Proposal, Reply, Request, compute_if_large, json_response
+from node.api.http_types import Parameter, Proposal, Reply, Request, compute_if_large, json_response
 from node.api.models import RRsetBody, RRsetPatch
 from node.api.names import default_ttl, named_zone, read_rdatas, read_type
-from node.api.problem_details import Problem
+from node.api.problem_details import Problem, invalid_body
 from node.api.query_params import list_page, read_name_pattern
-from node.api.request_body import Body, invalid_body, read_model
-from node.api.routes import Parameter, Route, name_parameter
+from node.api.request_body import Body, read_model
+from node.api.routes import Route, name_parameter
 from node.api.rows import Row, rrset_row
 from node.api.v1.responses import live_object_response, propose_write
 from node.api.v1.rrsets import read_patch, read_path, with_rdatas

@@ -9,12 +9,12 @@ from node.api import schemas
 from node.api.authentication import require_scope
 from node.api.confirmation import require_confirmation
 from node.api.context import ApiContext
-from node.api.http_types import Proposal, Request, json_response
+from node.api.http_types import Parameter, Proposal, Request, json_response
 from node.api.names import named_zone
 from node.api.problem_details import Problem
 from node.api.query_params import list_page, read_flag
 from node.api.request_body import Body, read_model
-from node.api.routes import FLAG, Parameter, Route
+from node.api.routes import FLAG, Route
 from node.api.signed_zones import ALGORITHM_NAMES, replica_warnings, signing_row
 from node.api.v1.responses import write_response
 from node.state.command_types import NoteDs, RollKey, SignZone, UnsignZone
@@ -62,7 +62,7 @@ class DsSeenBody(Body):
 def list_signed(context: ApiContext, request: Request) -> Response:
     """List the signed zones."""
     state = context.state()
-    warnings = replica_warnings(context.replica())
+    warnings = replica_warnings(context.cluster.status())
     rows = [signing_row(state, zone) | {"warnings": warnings} for zone in sort_names(state.signing)]
     return json_response(list_page(request, rows, "zone"), state.index)
 
@@ -72,7 +72,7 @@ def get_dnssec(context: ApiContext, request: Request) -> Response:
     """Show keys, DS records and the present step of a zone."""
     state = context.state()
     zone, _ = _signed_zone(state, request)
-    row = signing_row(state, zone) | {"warnings": replica_warnings(context.replica())}
+    row = signing_row(state, zone) | {"warnings": replica_warnings(context.cluster.status())}
     return json_response(row, state.index)
 
 
@@ -87,7 +87,7 @@ def put_dnssec(context: ApiContext, request: Request) -> Proposal:
     def answer(state: State, accepted: Accepted) -> Response:
         apex = state.zones[zone].nodes[zone].rrsets  # qdns zone check looks at all TTLs
         warnings = [each.text for each in iter_signing_findings(apex, zone)]
-        warnings += replica_warnings(context.replica())
+        warnings += replica_warnings(context.cluster.status())
         if zone in state.signing and state.signing[zone].step == "signing":
             warnings.append(
                 "the nodes are still signing the names of the zone; its status shows when they are done"
@@ -157,14 +157,14 @@ def get_keys(context: ApiContext, request: Request) -> Response:
 
 def _make_key(context: ApiContext, zone: Name, body: SignBody, *, needs_all: bool = True) -> ZoneKey:
     """Make a key or import the one of the body. Raises ``Problem``, also if another node could not use it."""
-    problem = context.signing_problem(needs_all=needs_all)
+    problem = context.cluster.signing_problem(needs_all=needs_all)
     if problem:
         hint = 'start all nodes with the same file: [encryption] secret = "file:secrets/encryption"'
         raise Problem("conflict", problem, hint)
     try:
         if body.private_key:
-            return context.keyring.import_key(zone, body.private_key, body.public_key)
-        return context.keyring.new_key(zone, ALGORITHMS[body.algorithm])
+            return context.cluster.keyring.import_key(zone, body.private_key, body.public_key)
+        return context.cluster.keyring.new_key(zone, ALGORITHMS[body.algorithm])
     except BadKey as error:
         raise Problem("invalid", f"the key cannot sign {plain(zone)}: {error}") from None
     except CannotSign as error:
@@ -174,7 +174,7 @@ def _make_key(context: ApiContext, zone: Name, body: SignBody, *, needs_all: boo
 def export_key(context: ApiContext, zone: Name, key: ZoneKey) -> tuple[str, str, str]:
     """Return the file name without suffix, and BIND's public and private file. Raises ``Problem``."""
     try:
-        return context.keyring.export_key(zone, key)
+        return context.cluster.keyring.export_key(zone, key)
     except CannotSign as error:
         raise Problem("conflict", f"this node cannot read the key: {error}") from None
 
@@ -192,4 +192,4 @@ def _signed_zone(state: State, request: Request) -> tuple[Name, ZoneSigning]:
 
 
 def _now_s(context: ApiContext) -> int:
-    return context.now_ms() // 1000
+    return context.cluster.now_ms() // 1000

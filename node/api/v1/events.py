@@ -9,13 +9,14 @@ from node.api import schemas
 from node.api.authentication import may_still_read
 from node.api.cancellation import until_cancelled
 from node.api.context import ApiContext
-from node.api.http_types import Compute, EventStream, Reply, Request, compute_if_large, json_response
+from node.api.http_types import Compute, EventStream, Parameter, Reply, Request, compute_if_large, json_response
 from node.api.names import read_name, read_type
 from node.api.problem_details import Problem
 from node.api.query_params import read_count, read_limit
-from node.api.routes import LIMIT, Parameter, Route
+from node.api.routes import LIMIT, Route
 from node.api.rows import Row, event_row, format_time, make_row
 from node.api.v1.classes import read_client
+from node.dns.explain import explain, explain_at
 from node.health.service import canonical_address
 from node.state.classes import iter_class_rrsets
 from node.state.entry_details import entry_details
@@ -74,11 +75,7 @@ def explanation_row(context: ApiContext, request: Request) -> Row:
             )
         else:
             name, type_ = _read_question(request)
-            found = (
-                context.explain_at(state, name, type_, index)
-                if index
-                else context.explain(state, name, type_, client)
-            )
+            found = explain_at(state, name, type_, index) if index else explain(state, name, type_, client)
     except HistoryUnavailable as error:
         raise not_held_problem(error) from None
     return make_row(schemas.Explanation, found, node=context.node, name=found.name.removesuffix(".") or ".")

@@ -9,14 +9,16 @@ from typing import Literal
 import structlog
 from starlette.responses import Response
 
+from node import logs
 from node.addresses import parse_node_address
 from node.api import schemas
 from node.api.authentication import authenticate_again
 from node.api.cluster_status import node_rows
 from node.api.confirmation import require_confirmation
-from node.api.context import ApiContext, PeerAnswer
+from node.api.context import ApiContext
 from node.api.http_types import Request, json_response
 from node.api.models import LogBody, NodeBody, ReplaceBody
+from node.api.peers import PeerAnswer
 from node.api.problem_details import Problem, outcome_problem
 from node.api.query_params import list_page
 from node.api.replication_history import (
@@ -45,7 +47,7 @@ REPLICATION_HISTORY_PATH = "/v1/replication-history"
 @Route("GET", REPLICATION_HISTORY_PATH, "read", returns=schemas.ReplicationHistory)
 def get_replication_history(context: ApiContext, _request: Request) -> Response:
     """Show recent replication lag and leaders."""
-    now_ms = context.now_ms()
+    now_ms = context.cluster.now_ms()
     row: Row = {
         "name": context.node,
         "step_s": STEP_S,
@@ -60,7 +62,7 @@ def merge_histories(
     context: ApiContext, answers: Mapping[str, PeerAnswer]
 ) -> tuple[Lags, Sequence[LeaderTerm]]:
     """Return lags and leaders as this node and the others saw them."""
-    now_ms = context.now_ms()
+    now_ms = context.cluster.now_ms()
     rows = [answer.row for answer in answers.values() if answer.row is not None]
     lags = merge_lags(
         [
@@ -91,7 +93,7 @@ def get_query_history(context: ApiContext, _request: Request) -> Response:
 
 def query_history_row(context: ApiContext) -> Row:
     """Return the recent DNS responses of this node."""
-    now_ms, history = context.now_ms(), context.query_history
+    now_ms, history = context.cluster.now_ms(), context.query_history
     return {
         "name": context.node,
         "step_s": STEP_S,
@@ -99,7 +101,7 @@ def query_history_row(context: ApiContext) -> Row:
         "responses": {context.node: history.responses(now_ms)},
         "rcodes": history.counts("rcodes"),
         "types": history.counts("types"),
-        "names": dict(context.queried_names()),
+        "names": dict(context.dns.names()),
     }
 
 
@@ -137,7 +139,7 @@ def _read_leader_terms(row: Mapping[str, object]) -> Iterable[LeaderTerm]:
 @Route("GET", "/v1/log", "read", returns=schemas.LogLevel)
 def get_log(context: ApiContext, _request: Request) -> Response:
     """Show the log level of this node."""
-    return json_response({"node": context.node, "level": context.log_level()})
+    return json_response({"node": context.node, "level": logs.level()})
 
 
 @Route("PUT", "/v1/log", "cluster:admin", LogBody, returns=schemas.LogLevel)
@@ -146,8 +148,8 @@ async def put_log(context: ApiContext, request: Request) -> Response:
 
     It lasts until a restart, or a reload with another level.
     """
-    body, before = read_model(LogBody, request), context.log_level()
-    context.set_log_level(body.level)
+    body, before = read_model(LogBody, request), logs.level()
+    logs.set_level(body.level)
     logger.warning("log.level_changed", before=before, after=body.level, actor=request.identity.name)
     return get_log(context, request)
 
@@ -155,7 +157,7 @@ async def put_log(context: ApiContext, request: Request) -> Response:
 @Route("GET", "/v1/nodes", "read", returns=list[schemas.Node])
 async def list_nodes(context: ApiContext, request: Request) -> Response:
     """List the nodes."""
-    rows = node_rows(context, await context.ask_peers())
+    rows = node_rows(context, await context.peers.ask())
     return json_response(list_page(request, rows, "name"), context.state().index)
 
 
@@ -166,8 +168,8 @@ async def get_node(context: ApiContext, request: Request) -> Response:
     A replica is asked for its status here, but not for the list of nodes.
     """
     name = request.values["name"]
-    answers = dict(await context.ask_peers(replicas=(name,)))
-    if name != context.node and name in context.replica().replica_names:
+    answers = dict(await context.peers.ask(replicas=(name,)))
+    if name != context.node and name in context.cluster.status().replica_names:
         answers.setdefault(name, PeerAnswer(error=f"{context.node} lacks its API URL or token; ask a voter"))
     for row in node_rows(context, answers):
         if row["name"] == name:
@@ -226,7 +228,7 @@ async def change_nodes(
     await authenticate_again(context, request)
     if kind in ("add", "replace"):  # a member gets all data
         require_confirmation(context, request)
-    outcome = await context.change_nodes(
+    outcome = await context.cluster.change_nodes(
         kind, name, raft=raft, role=role, member=member, actor=request.identity.name, reason=request.reason
     )
     if isinstance(outcome, Committed):

@@ -12,6 +12,7 @@ from node.api.request_body import read_model
 from node.api.routes import Route
 from node.api.rows import receiver_rows
 from node.api.v1.responses import delete_table, put_table
+from node.state.notification import NotificationError
 
 
 @Route("GET", "/v1/notify", "read", returns=list[schemas.Receiver])
@@ -36,7 +37,16 @@ def delete_notify(context: ApiContext, request: Request) -> Proposal:
 async def test_notify(context: ApiContext, request: Request) -> Response:
     """Send a test notification."""
     name = request.values["name"]
-    detail = await context.test_receiver(name)
-    if detail is None:
-        raise Problem("not_found", f"there is no receiver {name}", "qdns notify list")
+    detail = await send_test(context, name)
     return json_response({"receiver": name, "node": context.node, "detail": detail}, context.state().index)
+
+
+async def send_test(context: ApiContext, name: str) -> str:
+    """Send a test notification and return the reply of the receiver. Raises ``Problem``."""
+    try:
+        reply = await context.notifier.test(name, f"a test of {name} by {context.node}")
+    except NotificationError as error:
+        raise Problem("unreachable", f"{name} rejected the test notification: {error}") from None
+    if reply is None:
+        raise Problem("not_found", f"there is no receiver {name}", "qdns notify list")
+    return reply

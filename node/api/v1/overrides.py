@@ -256,7 +256,7 @@ def put_failover(context: ApiContext, request: Request) -> Proposal:
     others = tuple(EndpointKey(service.fqdn, each.address) for each in service.endpoints if each not in chosen)
     if not others:
         return _overrides_proposal(ClearOverrides(wanted), wanted)
-    until_ms = body.until_ms(context.now_ms())
+    until_ms = body.until_ms(context.cluster.now_ms())
     command = SetOverrides(others, "down", until_ms, allow_empty=body.allow_empty, cleared=wanted)
     return _overrides_proposal(command, (*wanted, *others))
 
@@ -286,7 +286,7 @@ def put_maintenance(context: ApiContext, request: Request) -> Proposal:
     body = _optional(MaintenanceBody, request)
     fqdn = find_service(context.state(), request.values["fqdn"]).service.fqdn
     from_ms = body.from_ms()
-    until_ms = body.until_ms(from_ms or context.now_ms())
+    until_ms = body.until_ms(from_ms or context.cluster.now_ms())
     return _maintenance_proposal(SetMaintenance(fqdn, True, from_ms, until_ms))
 
 
@@ -313,7 +313,7 @@ def post_refresh(context: ApiContext, request: Request) -> Response:
     names = [
         name
         for name in sorted(state.targets)
-        if state.targets[name].covers(known.service.zone) and context.refresh_target(name)
+        if state.targets[name].covers(known.service.zone) and context.pusher.refresh(name)
     ]
     return json_response({"service": plain(known.service.fqdn), "targets": names}, state.index)
 
@@ -333,7 +333,7 @@ def _read_endpoint(context: ApiContext, request: Request) -> EndpointKey:
 def _set_overrides(
     context: ApiContext, places: Sequence[EndpointKey], kind: OverrideKind, body: DrainBody
 ) -> Proposal:
-    until_ms = body.until_ms(context.now_ms())
+    until_ms = body.until_ms(context.cluster.now_ms())
     return _overrides_proposal(
         SetOverrides(tuple(places), kind, until_ms, body.allow_empty, body.automated), places
     )

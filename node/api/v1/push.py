@@ -7,7 +7,7 @@ import msgspec
 from starlette.responses import Response
 
 from node.api import schemas
-from node.api.context import ApiContext, PushChange
+from node.api.context import ApiContext
 from node.api.http_types import Proposal, Request, json_response
 from node.api.models import PushBody
 from node.api.problem_details import Problem
@@ -16,10 +16,12 @@ from node.api.request_body import read_model
 from node.api.routes import Route
 from node.api.rows import Row, push_row, push_rows
 from node.api.v1.responses import live_object_response, propose_write, require_not_in_file
+from node.push.delivery import Replacement
+from node.push.errors import PushError
 from node.state.command import BatchCommand
 from node.state.command_types import ControlPush, DeleteTarget, PutSealed, PutTarget, Target
 from node.state.state import State
-from node.zone.name import plain
+from node.zone.name import Name, plain
 from node.zone.rrset import RRset, rdata_to_text, type_to_text
 
 
@@ -58,7 +60,11 @@ def diff_note(target: Target) -> str:
 
 async def diff_rows(context: ApiContext, target: str) -> list[Row]:
     """Read a push target and return what a push would replace. Raises ``Problem``."""
-    return [_change_row(each) for each in await context.push_diff(target)]
+    try:
+        changes = await context.pusher.diff(target)
+    except PushError as error:
+        raise Problem("unreachable", str(error), f"qdns push show {target}") from None
+    return [_change_row(zone, change) for zone, change in changes or ()]
 
 
 @Route("PUT", "/v1/push/{name}", "cluster:admin", PushBody, has_secrets=True)
@@ -66,7 +72,7 @@ def put_push(context: ApiContext, request: Request) -> Proposal:
     """Create or replace a push target."""
     name, body = request.values["name"], msgspec.to_builtins(read_model(PushBody, request))
     require_not_in_file(context, "push", name)  # else its token could be sent to another server
-    target, token = context.push_target(
+    target, token = context.tables.push_target(
         {"name": name, **{key: each for key, each in body.items() if each is not None}}
     )
     command = PutTarget(target) if token is None else BatchCommand((PutTarget(target), PutSealed(token)))
@@ -126,9 +132,9 @@ def find_target(context: ApiContext, request: Request) -> Target:
     return target
 
 
-def _change_row(change: PushChange) -> dict[str, Any]:
+def _change_row(zone: Name, change: Replacement) -> dict[str, Any]:
     return {
-        "zone": plain(change.zone),
+        "zone": plain(zone),
         "name": plain(change.name),
         "type": type_to_text(change.type) if change.type else "",
         "before": _records(change.before),

@@ -8,8 +8,8 @@ from node.api.context import ApiContext
 from node.api.http_types import Reply, Request, json_response
 from node.api.models import RecordsBody
 from node.api.names import named_zone, read_rdatas, read_type
-from node.api.problem_details import Problem
-from node.api.request_body import invalid_body, read_model
+from node.api.problem_details import Problem, invalid_body
+from node.api.request_body import read_model
 from node.api.routes import Route
 from node.api.v1.bulk import plan_row, propose_plan, try_plan
 from node.health.service import canonical_address

@@ -47,7 +47,7 @@ def propose_write(
 def put_table(context: ApiContext, request: Request, kind: SealedKind, body: Body) -> Proposal:
     """Create or replace the receiver or TSIG key that the path names. Raises ``Problem``."""
     data = {key: value for key, value in msgspec.to_builtins(body).items() if value is not None}
-    table = context.seal(kind, {**data, "name": request.values["name"]})
+    table = context.tables.seal(kind, {**data, "name": request.values["name"]})
     require_not_in_file(context, kind, table.name)
     return propose_write(context, request, PutSealed(table), partial(_show_table, table.key))
 
@@ -60,7 +60,7 @@ def delete_table(context: ApiContext, request: Request, kind: SealedKind, name: 
 
 def require_not_in_file(context: ApiContext, kind: SealedKind, name: str) -> None:
     """Raise ``Problem`` if the configuration of this node has the secret."""
-    if context.is_in_file(kind, name):
+    if context.tables.is_in_file(kind, name):
         detail = f"{name} is in the configuration file of {context.node}"
         raise Problem("conflict", detail, "change the file on all nodes and reload them")
 

@@ -11,7 +11,7 @@ from starlette.responses import Response
 
 from node.api import schemas
 from node.api.context import ApiContext
-from node.api.http_types import Proposal, Reply, Request, compute_if_large, json_response
+from node.api.http_types import Parameter, Proposal, Reply, Request, compute_if_large, json_response
 from node.api.models import RRsetBody, RRsetPatch
 from node.api.names import (
     closest_zone,
@@ -25,7 +25,7 @@ from node.api.names import (
 from node.api.problem_details import Problem
 from node.api.query_params import list_response, read_flag, read_limit, read_name_pattern
 from node.api.request_body import Body, read_model
-from node.api.routes import FLAG, Parameter, Route, name_parameter
+from node.api.routes import FLAG, Route, name_parameter
 from node.api.rows import Row, rrset_row
 from node.api.v1.responses import object_response, propose_write, write_response
 from node.state.command import ChangeZone
@@ -80,7 +80,7 @@ def lease_left_s(context: ApiContext, state: State, key: LeaseKey) -> tuple[int,
     lease = state.leases.get(key)
     if lease is None or lease.ttl_s <= 0:
         return None
-    left_s = context.lease_left_s(key)
+    left_s = context.leases.left_s(key)
     return lease.ttl_s, float(lease.ttl_s) if left_s is None else left_s
 
 

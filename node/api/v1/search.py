@@ -15,10 +15,10 @@ from node.addresses import Network
 from node.api import schemas
 from node.api.cancellation import until_cancelled
 from node.api.context import ApiContext
-from node.api.http_types import Compute, Request, json_response
+from node.api.http_types import Compute, Parameter, Request, json_response
 from node.api.problem_details import Problem
 from node.api.query_params import read_limit
-from node.api.routes import LIMIT, Parameter, Route
+from node.api.routes import LIMIT, Route
 from node.api.rows import Row
 from node.state.classes import iter_class_rrsets
 from node.state.health_evaluation import current_selection

@@ -7,11 +7,11 @@ from msgspec import Meta
 
 from node.addresses import parse_server
 from node.api.context import ApiContext
-from node.api.http_types import Proposal, Request
+from node.api.http_types import Parameter, Proposal, Request
 from node.api.names import named_zone, read_name
-from node.api.problem_details import Problem
-from node.api.request_body import Body, invalid_body, read_model
-from node.api.routes import FLAG, Parameter, Route
+from node.api.problem_details import Problem, invalid_body
+from node.api.request_body import Body, read_model
+from node.api.routes import FLAG, Route
 from node.api.rows import source_row
 from node.api.v1.catalogs import read_each
 from node.api.v1.responses import propose_write, write_response

@@ -17,6 +17,7 @@ from starlette.responses import Response
 from node.api import schemas
 from node.api.context import ApiContext, ProbeInterval
 from node.api.http_types import (
+    Parameter,
     Proposal,
     Reply,
     Request,
@@ -26,7 +27,7 @@ from node.api.http_types import (
 from node.api.models import EndpointSettings, RuleForm, ServiceBody, parse_rule
 from node.api.name_order import ROWS_PER_OBJECT
 from node.api.names import closest_zone, no_zone_problem, read_name
-from node.api.problem_details import Problem
+from node.api.problem_details import Problem, invalid_body
 from node.api.query_params import (
     filter_by_name,
     list_page,
@@ -35,8 +36,8 @@ from node.api.query_params import (
     read_flag,
     read_limit,
 )
-from node.api.request_body import Body, invalid_body, read_model
-from node.api.routes import FLAG, SHORT_BYTES_MAX, VERDICT, Parameter, Route, name_parameter
+from node.api.request_body import Body, read_model
+from node.api.routes import FLAG, SHORT_BYTES_MAX, VERDICT, Route, name_parameter
 from node.api.rows import Row, definition_row, format_time, make_row, service_row
 from node.api.v1.responses import live_object_response, propose_write
 from node.health.check import describe_check
@@ -298,7 +299,7 @@ def post_heartbeat(context: ApiContext, request: Request) -> Response:
         raise Problem("conflict", what, "give it the check push://60s")
     if not any(member.name == context.node for member in state.members):
         raise Problem("not_ready", f"{context.node} does not vote", "ask another node")
-    if not context.record_heartbeat(service.fqdn, address):
+    if not context.prober.record_heartbeat(service.fqdn, address):
         raise Problem("not_ready", f"{context.node} does not know {text} {address} yet", "try again")
     row = {
         "service": text,
@@ -338,7 +339,7 @@ def get_probe_history(context: ApiContext, request: Request) -> Response:
         "span": span,
         "step_s": minutes * 60,
         "endpoints": {
-            address: probe_interval_rows(context.probe_history(fqdn, address, count, minutes))
+            address: probe_interval_rows(context.prober.history.cells(fqdn, address, count, minutes))
             for address, _ in known.endpoints
         },
     }
@@ -402,7 +403,7 @@ async def post_simulation(context: ApiContext, request: Request) -> Response:
     if wrong is not None:
         raise invalid_body([("", wrong)])
     _refuse_conflicts(state, other, known.service)
-    now_ms = context.now_ms()
+    now_ms = context.cluster.now_ms()
     since_ms = now_ms - round(body.since_s * 1000)
     async with context.imports.acquire(request.identity.name) as has_slot:
         if not has_slot:

@@ -5,25 +5,18 @@ from collections.abc import Iterable
 from starlette.responses import JSONResponse, PlainTextResponse, Response
 
 from node.api import schemas
-from node.api.cluster_status import (
-    compute_with_status,
-    cors_headers,
-    local_row,
-    monitor_row,
-    readable_row,
-    thread_context,
-)
+from node.api.cluster_status import compute_with_status, cors_headers, local_row, monitor_row, readable_row
 from node.api.context import ApiContext
-from node.api.http_types import Compute, Reply, Request, json_response
+from node.api.http_types import Compute, Parameter, Reply, Request, json_response
 from node.api.metrics import CONTENT_TYPE, expose
-from node.api.routes import Parameter, Route
+from node.api.routes import Route
 from node.text import DIVERGED_TEXT, describe_halt
 
 
 @Route("GET", "/metrics", "read", answers_early=True)
 def get_metrics(context: ApiContext, _request: Request) -> Compute:
     """Prometheus metrics."""
-    context = thread_context(context)
+    context = context.for_thread()
     return Compute(lambda: Response(expose(context), media_type=CONTENT_TYPE), kind="metrics")
 
 
@@ -47,7 +40,7 @@ async def get_status(context: ApiContext, request: Request) -> Reply:
         return json_response(readable_row(context.state(), local_row(context)), context.state().index)
     if request.query.get("scope") == "monitor":
         return json_response(readable_row(context.state(), monitor_row(context)), context.state().index)
-    replicas = context.replica().replica_names if request.query.get("scope") == "all" else ()
+    replicas = context.cluster.status().replica_names if request.query.get("scope") == "all" else ()
     return await compute_with_status(
         context, lambda context, status: json_response(status, context.state().index), replicas=replicas
     )
@@ -59,7 +52,7 @@ async def get_healthz(context: ApiContext, _request: Request) -> Response:
 
     Only problems that a restart can solve count here.
     """
-    problems = await context.liveness()
+    problems = await context.liveness.check()
     return _checks_response((part, problems[part]) for part in ("raft", "dns"))
 
 
@@ -70,16 +63,21 @@ async def get_readyz(context: ApiContext, request: Request) -> Response:
     ``?noleader`` checks DNS answers only, which need no leader. Dashboards of other nodes may read it, to find a node
     that works.
     """
-    problems = await context.liveness()
+    problems = await context.liveness.check()
     former = (
-        "the UDP workers still have the answers from before the restart" if context.has_former_answers() else ""
+        "the UDP workers still have the answers from before the restart"
+        if context.dns.has_former_answers()
+        else ""
     )
-    parts = [("node", problems["dns"] or former), ("store", problems["raft"] or context.not_ready_reason())]
-    if context.replica().is_diverged:
+    parts = [
+        ("node", problems["dns"] or former),
+        ("store", problems["raft"] or context.dns.freshness.not_ready_reason()),
+    ]
+    if context.cluster.status().is_diverged:
         parts.append(("data", DIVERGED_TEXT))
     if "noleader" not in request.query:
         parts.insert(1, ("leader", _leader_problem(context)))
-    response = _checks_response(parts, context.outdated_reason())
+    response = _checks_response(parts, context.dns.freshness.outdated_reason())
     response.headers.update(cors_headers(context, request))
     return response
 
@@ -90,15 +88,15 @@ async def get_health(context: ApiContext, request: Request) -> Response:
 
     Clients of etcd, and those that accept JSON, get etcd's form: ``{"health": "true", "reason": ""}``.
     """
-    problems = await context.liveness()
-    diverged = DIVERGED_TEXT if context.replica().is_diverged else ""
+    problems = await context.liveness.check()
+    diverged = DIVERGED_TEXT if context.cluster.status().is_diverged else ""
     parts = [
-        ("dns", problems["dns"] or context.not_ready_reason() or diverged),
+        ("dns", problems["dns"] or context.dns.freshness.not_ready_reason() or diverged),
         ("raft", problems["raft"] or _leader_problem(context)),
         ("probes", problems["probes"]),
     ]
     if not _expects_etcd_health(request):
-        return _checks_response(parts, context.outdated_reason())
+        return _checks_response(parts, context.dns.freshness.outdated_reason())
     reason = "; ".join(f"{name}: {problem}" for name, problem in parts if problem)
     return JSONResponse({"health": "false" if reason else "true", "reason": reason}, 503 if reason else 200)
 
@@ -112,7 +110,7 @@ def _expects_etcd_health(request: Request) -> bool:
 
 
 def _leader_problem(context: ApiContext) -> str:
-    replica = context.replica()
+    replica = context.cluster.status()
     if replica.halt is not None:
         return describe_halt("this node", replica.halt.applied_index, replica.halt.reason)
     if replica.stalled_s:
@@ -121,7 +119,7 @@ def _leader_problem(context: ApiContext) -> str:
         return "no leader is known"
     if not replica.has_quorum:
         return "a majority is not in contact"
-    return "this node has not caught up with the leader" if context.outdated_reason() else ""
+    return "this node has not caught up with the leader" if context.dns.freshness.outdated_reason() else ""
 
 
 def _checks_response(parts: Iterable[tuple[str, str]], outdated_reason: str = "") -> Response:

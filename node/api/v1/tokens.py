@@ -42,7 +42,7 @@ def token_rows(context: ApiContext) -> list[Row]:
     return [
         *(_row(context, name, state.tokens[name]) for name in sorted(state.tokens)),
         *of_users,
-        *map(_file_row, context.tokens),
+        *map(_file_row, context.file.tokens),
     ]
 
 
@@ -58,9 +58,9 @@ def get_token(context: ApiContext, request: Request) -> Response:
 def put_token(context: ApiContext, request: Request) -> Proposal:
     """Create or replace a token."""
     name, body = request.values["name"], read_model(TokenBody, request)
-    if any(each.name == name for each in context.tokens):
+    if any(each.name == name for each in context.file.tokens):
         raise Problem("conflict", f"{name} is a token of this node's configuration")
-    expires_ms = context.now_ms() + body.expires_in_s * 1000 if body.expires_in_s is not None else 0
+    expires_ms = context.cluster.now_ms() + body.expires_in_s * 1000 if body.expires_in_s is not None else 0
     token = ApiToken(
         name, bytes.fromhex(body.sha256), tuple(" ".join(each.split()) for each in body.scopes), expires_ms
     )
@@ -82,7 +82,7 @@ def delete_token(context: ApiContext, request: Request) -> Proposal:
 
 def has_no_other_way(context: ApiContext, request: Request) -> bool:
     """Return whether only the cluster's users and tokens can be administrators; then the last one stays."""
-    in_file = any(allows(each.scopes, _ADMIN) for each in context.tokens)
+    in_file = any(allows(each.scopes, _ADMIN) for each in context.file.tokens)
     return not in_file and not request.client.startswith(UNIX)
 
 
@@ -108,7 +108,7 @@ def _row(context: ApiContext, name: str, known: TokenState) -> Row:
         "created_at": format_time(known.at_ms),
         "created_by": known.actor,
         "expires_at": format_time(token.expires_ms),
-        "expired": bool(token.expires_ms) and token.expires_ms <= context.now_ms(),
+        "expired": bool(token.expires_ms) and token.expires_ms <= context.cluster.now_ms(),
         "last_used_on": format_day(known.used_day),
         "index": known.index,
     }

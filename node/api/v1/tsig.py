@@ -3,7 +3,8 @@
 from starlette.responses import Response
 
 from node.api import schemas
-from node.api.context import ApiContext, TsigKey
+from node.api.cluster_tables import TsigKey
+from node.api.context import ApiContext
 from node.api.http_types import Proposal, Request, json_response
 from node.api.models import TsigBody
 from node.api.query_params import list_page
@@ -34,7 +35,7 @@ def delete_tsig(context: ApiContext, request: Request) -> Proposal:
 @Route("POST", "/v1/tsig/{name}/test", "cluster:admin", returns=schemas.TsigTest)
 async def test_tsig(context: ApiContext, request: Request) -> Response:
     """Send a signed query to the push targets and primaries that use a TSIG key."""
-    servers = await context.test_tsig(request.values["name"].lower().rstrip("."))
+    servers = await context.tables.test_tsig(request.values["name"].lower().rstrip("."))
     return json_response({"node": context.node, "servers": servers}, context.state().index)
 
 

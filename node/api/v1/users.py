@@ -43,7 +43,7 @@ def get_user(context: ApiContext, request: Request) -> Response:
 def put_user(context: ApiContext, request: Request) -> Proposal:
     """Create or change a user."""
     name, body = request.values["name"], read_model(UserBody, request)
-    if any(each.name == name for each in context.tokens):
+    if any(each.name == name for each in context.file.tokens):
         raise Problem("conflict", f"{name} is a token of this node's configuration")
     scopes = None if body.scopes is None else tuple(" ".join(each.split()) for each in body.scopes)
     command = PutUser(name, scopes, body.password_hash, keeps_administrator=has_no_other_way(context, request))
@@ -78,7 +78,7 @@ def _show(context: ApiContext, name: str, state: State) -> Row | None:
 
 
 def _row(context: ApiContext, user: UserState) -> Row:
-    now_ms = context.now_ms()
+    now_ms = context.cluster.now_ms()
     return {
         "name": user.name,
         "scopes": list(user.scopes),

@@ -19,15 +19,15 @@ from node.api.http_types import (
     Compute,
     Download,
     Identity,
+    Parameter,
     Request,
     compute_if_large,
     json_response,
 )
 from node.api.names import default_ttl, named_zone, new_zone_settings, read_name
-from node.api.problem_details import Problem, refusal_problem
+from node.api.problem_details import Problem, invalid_body, refusal_problem
 from node.api.query_params import read_flag
-from node.api.request_body import invalid_body
-from node.api.routes import FLAG, Parameter, Route
+from node.api.routes import FLAG, Route
 from node.api.rows import Row
 from node.api.v1.bulk import try_commands
 from node.state.command import ChangeZone, Command, CommitImport, PutZone, StageImport, ZoneSettings
@@ -454,7 +454,7 @@ async def _apply_plan(context: ApiContext, request: Request, plan: ImportPlan) -
     commands = _iter_commands(context, plan)
     first = await asyncio.to_thread(next, commands)  # it looks at all changes
     for command in chain([first], commands):
-        result = await context.submit(request, command)
+        result = await request.submit(request, command)
         if isinstance(result, Refused):
             break
     return result

@@ -12,11 +12,11 @@ from starlette.responses import Response
 from node.api import schemas
 from node.api.cancellation import raise_if_cancelled
 from node.api.context import ApiContext
-from node.api.http_types import Request, json_response
+from node.api.http_types import Parameter, Request, json_response
 from node.api.names import read_name
 from node.api.problem_details import Problem, refusal_problem
 from node.api.query_params import read_flag
-from node.api.routes import FLAG, Parameter, Route
+from node.api.routes import FLAG, Route
 from node.api.v1.bulk import try_commands
 from node.api.v1.zone_files import (
     FILE_BYTES_MAX,
@@ -90,7 +90,7 @@ async def _apply_all(
     if is_dry_run or not changed:
         return json_response(body | {"changed": False}, context.state().index)
     for command in _commands(context.state(), changed):
-        result = await context.submit(request, command)
+        result = await request.submit(request, command)
         if isinstance(result, Refused):
             raise refusal_problem(result)
     body |= {"index": result.index, "changed": True}

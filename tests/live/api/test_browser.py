@@ -249,7 +249,7 @@ def test_untouched_forms_change_nothing(cluster: FakeCluster) -> None:
                 page.get_by_role("button", name=button).click()
                 page.get_by_text("No changes.").wait_for()
 
-    run_in_thread(cluster, work, push_target=api.context.push_target)
+    run_in_thread(cluster, work, tables__push_target=api.context.tables.push_target)
 
 
 def test_accessibility_of_every_page(cluster: FakeCluster) -> None:

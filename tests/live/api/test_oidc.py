@@ -78,7 +78,7 @@ def test_log_in() -> None:
     try:
         assert provider.stdout is not None
         assert b"ready\n" == provider.stdout.readline()
-        run_in_thread(cluster, log_in, oidc=lambda: settings)
+        run_in_thread(cluster, log_in, file__oidc=settings)
     finally:
         provider.kill()
         provider.wait()

@@ -5,17 +5,16 @@ import time
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, Self
+from typing import Self
 
-from node.api.context import ApiContext
 from node.api.server import ApiServer
 from node.api.sockets import ApiSettings
 from node.cluster.cluster import Cluster
 from node.state.state import State
-from node.version import version
 from raft.proposal import Committed
 from raft.settings import RaftSettings
 from tests.raft.nodes import NAMES, SECRET
+from tests.support.api_context import make_context
 from tests.support.ports import free_ports
 
 DEADLINE_S = 60.0
@@ -34,7 +33,9 @@ class Node:
     async def start(self) -> None:
         self.cluster = Cluster(self.settings, lambda _: None)
         await self.cluster.start()
-        self._server = ApiServer(ApiSettings(listen=(self._listen,), stop_s=0), self._context())
+        self._server = ApiServer(
+            ApiSettings(listen=(self._listen,), stop_s=0), make_context(self.cluster, node=self.settings.node)
+        )
         await self._server.start()
 
     async def crash(self) -> None:
@@ -57,34 +58,6 @@ class Node:
         assert thread is not None
         thread.join(DEADLINE_S)
         assert not thread.is_alive()
-
-    def _context(self) -> ApiContext:
-        cluster = self.cluster
-        return ApiContext(
-            state=lambda: cluster.state,
-            propose=cluster.propose,
-            read_index=cluster.read_index,
-            wait_applied=cluster.wait_applied,
-            replica=cluster.status,
-            subscribe=cluster.subscribe,
-            digest=cluster.digest,
-            now_ms=cluster.now_ms,
-            node=self.settings.node,
-            cluster="test",
-            version=version(),
-            started_at_ms=cluster.now_ms(),
-            dns_addresses=tuple,
-            change_nodes=cluster.change_nodes,
-            liveness=_unused,
-            explain=_unused,
-            explain_at=_unused,
-            push_diff=_unused,
-            test_receiver=_unused,
-            probe_history=_unused,
-        )
-
-
-_unused: Any = None
 
 
 class InProcessCluster:

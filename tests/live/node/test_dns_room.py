@@ -25,8 +25,8 @@ import trustme
 from immutables import Map
 
 from node.cluster.lease_ttl import LeaseAwareZones
-from node.daemon.dns_component import DnsComponent
-from node.daemon.dns_settings import DnsComponentSettings
+from node.dns.server.component import DnsComponent
+from node.dns.server.settings import DnsComponentSettings
 from node.egress import EgressPolicy
 from node.state.state import State
 from node.tls import CertificateFiles

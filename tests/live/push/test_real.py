@@ -8,8 +8,9 @@ import dns.exception
 import msgspec
 import pytest
 
+from node.config.tsig import TsigSecret
 from node.push.pusher import Pusher
-from node.push.settings import PusherSettings, TsigSecret
+from node.push.settings import PusherSettings
 from node.state.command import ChangeZone, Command
 from node.state.command_types import DeleteRRset, PutRRset, PutTarget
 from raft.proposal import Committed, Outcome

@@ -9,12 +9,12 @@ from typing import Any
 
 import pytest
 
+from node.config.tsig import TsigSecret
 from node.push import delivery
 from node.push.delivery import DeliveryOptions, Replacement, deliver
 from node.push.desired_rrsets import DesiredRRset, ZonePlan
 from node.push.errors import PushError
 from node.push.rfc2136 import Rfc2136
-from node.push.settings import TsigSecret
 from node.zone.name import Name, from_text
 from node.zone.rrset import CNAME, RRset
 from tests.node.push.memory_target import (

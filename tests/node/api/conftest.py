@@ -10,9 +10,11 @@ import httpx
 import pytest
 
 from node.api.app import ApiApp
-from node.api.context import ApiContext, Listener, PushChange
+from node.api.context import ApiContext
+from node.api.peers import Peers
 from node.api.sockets import ApiSettings
-from node.dns.explain import explain, explain_at
+from node.api.watchers import Watchers
+from node.cluster.cluster import Listener
 from node.health.service import Check, Endpoint, Service
 from node.state.command import (
     CastVotes,
@@ -35,6 +37,7 @@ from node.zone.keys import Keyring
 from node.zone.name import Name, from_text
 from raft.proposal import Committed, NotCommitted, Outcome
 from raft.status import CertificateStatus, PeerStatus, RaftStatus
+from tests.support.api_context import make_context
 
 NOW_MS = 1_700_000_000_000
 KEYRING = Keyring(bytes(32))
@@ -158,50 +161,40 @@ class FakeCluster:
             )
 
     def context(self, **fields: Any) -> ApiContext:
-        """Return the context of an API over this cluster."""
-        usual = ApiContext(
-            state=lambda: self.state,
-            propose=self.propose,
-            read_index=self.read_index,
-            wait_applied=self.wait_applied,
-            replica=lambda: self.replica,
-            subscribe=self.subscribe,
-            digest=lambda: (self.state.index, digest(self.state)),
-            now_ms=lambda: self.now_ms,
-            node="ns1",
-            cluster="prod",
-            version="1.0.0",
-            started_at_ms=NOW_MS - 3_600_000,
-            dns_addresses=lambda: ("127.0.0.1:9000",),
-            change_nodes=_refuse_change,
-            liveness=_find_no_problems,
-            explain=explain,
-            explain_at=explain_at,
-            push_diff=_find_no_changes,
-            test_tsig=AsyncMock(return_value=[]),
-            test_receiver=_find_no_receiver,
-            probe_history=lambda _fqdn, _address, count, _minutes: [None] * count,
-            pushes=lambda: [PushProgress("knot", self.state.index)],
-            keyring=KEYRING,
-            not_ready_reason=lambda: "" if self.replica.ready else "applied 1 of 9 log entries",
+        """Return the context of an API over this cluster; ``make_context`` explains the fields."""
+        usual = {
+            "node": "ns1",
+            "started_at_ms": NOW_MS - 3_600_000,
+            "pusher__progress": lambda: [PushProgress("knot", self.state.index)],
+            "dns__freshness__not_ready_reason": lambda: (
+                "" if self.replica.ready else "applied 1 of 9 log entries"
+            ),
+        }
+        return make_context(_ClusterStub(self), **usual | fields)
+
+
+class _ClusterStub:
+    """A ``FakeCluster`` with the interface of ``Cluster``. Each context has its own, so a test can replace members."""
+
+    def __init__(self, fake: FakeCluster) -> None:
+        self._fake = fake
+        self.propose = fake.propose
+        self.read_index = fake.read_index
+        self.wait_applied = fake.wait_applied
+        self.subscribe = fake.subscribe
+        self.status = lambda: fake.replica
+        self.now_ms = lambda: fake.now_ms
+        self.digest = lambda: (fake.state.index, digest(fake.state))
+        self.keyring = KEYRING
+        self.signing_problem = lambda **_: ""
+        self.skipped_index = lambda: None
+        self.change_nodes = AsyncMock(
+            return_value=NotCommitted("refused", "the nodes of this cluster cannot change")
         )
-        return replace(usual, **fields)
 
-
-async def _refuse_change(*_: object, **__: object) -> Outcome:
-    return NotCommitted("refused", "the nodes of this cluster cannot change")
-
-
-async def _find_no_problems() -> dict[str, str]:
-    return {"raft": "", "dns": "", "probes": ""}
-
-
-async def _find_no_changes(_target: str) -> tuple[PushChange, ...]:
-    return ()
-
-
-async def _find_no_receiver(_name: str) -> str | None:
-    return None
+    @property
+    def state(self) -> State:
+        return self._fake.state
 
 
 class Api:
@@ -215,14 +208,14 @@ class Api:
 
     def overtake(self, command: Command) -> None:
         """Apply another writer's command between each write and its answer."""
-        direct = self.context.propose
+        direct = self.context.cluster.propose
 
         async def propose(own: Command, **how: Any) -> Outcome:
             outcome = await direct(own, **how)
             self.cluster.do(command)
             return outcome
 
-        self.context = replace(self.context, propose=propose)
+        self.context.cluster.propose = propose
 
     def call(self, method: str, path: str, **options: Any) -> httpx.Response:
         """Send one request."""
@@ -240,7 +233,10 @@ class Api:
         """Run several requests in one event loop."""
 
         async def go() -> Any:
-            app = ApiApp(self.settings, self.context)
+            # Closing the application closes these two, so each run gets new ones.
+            directory = self.context.directory
+            peers, watchers = Peers(directory.urls_to_ask, directory.tokens), Watchers(self.context.cluster)
+            app = ApiApp(self.settings, replace(self.context, peers=peers, watchers=watchers))
             transport = httpx.ASGITransport(app, client=(self.client_address, 40000))
             try:
                 async with httpx.AsyncClient(transport=transport, base_url="http://localhost:7380") as client:

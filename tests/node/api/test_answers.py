@@ -10,10 +10,11 @@ from unittest.mock import AsyncMock
 import pytest
 import requests
 
-from node.api.context import PushChange, TsigKey
+from node.api.cluster_tables import TsigKey
 from node.api.routes import ROUTES
 from node.api.v1.classes import RRSET_PATH
 from node.health.flap_damping import FlapLimit
+from node.push.delivery import Replacement
 from node.state.class_types import ChangeClassRRset, ClientClass, PutClass
 from node.state.command import ChangeZone, PutService
 from node.state.command_types import (
@@ -113,22 +114,22 @@ def _full() -> Api:
     )
     api = Api(
         cluster,
-        seal=lambda kind, data: SealedTable(kind, data["name"], b"encrypted"),
-        push_target=lambda data: (Target(data["name"], "rfc2136"), None),
-        tsig_keys=lambda: [TsigKey("push", "hmac-sha256", ("**.example.org A",), transfer=True)],
-        receivers=lambda: [
+        tables__seal=lambda kind, data: SealedTable(kind, data["name"], b"encrypted"),
+        tables__push_target=lambda data: (Target(data["name"], "rfc2136"), None),
+        tables__tsig_keys=lambda: [TsigKey("push", "hmac-sha256", ("**.example.org A",), transfer=True)],
+        notifier__status=lambda: [
             ReceiverStatus(
                 "ops", "webhook", "https://chat.test", Receiver(3, 1, failures=2, detail="HTTP 503")
             ),
             ReceiverStatus("new", "mail", "a@example.org", None),
         ],
-        probe_history=lambda *_: [(5, 4, 2, 7), None],
-        survey_secondaries=_survey,
-        push_diff=_push_diff,
-        change_nodes=_changed,
-        record_heartbeat=lambda *_: True,
-        test_tsig=AsyncMock(return_value=[{"server": "ns:53", "ok": True, "detail": ""}]),
-        test_receiver=_tested,
+        prober__history__cells=lambda *_: [(5, 4, 2, 7), None],
+        dns__monitor__survey=_survey,
+        pusher__diff=_push_diff,
+        cluster__change_nodes=_changed,
+        prober__record_heartbeat=lambda *_: True,
+        tables__test_tsig=AsyncMock(return_value=[{"server": "ns:53", "ok": True, "detail": ""}]),
+        notifier__test=_tested,
     )
     api.context.replication_history.record(cluster.replica, NOW_MS)
     api.client_address = "unix:root"
@@ -143,13 +144,13 @@ async def _survey(zones: list[bytes]) -> dict[bytes, list[SecondaryLag]]:
     return {zone: [SecondaryLag("example.org", "192.0.2.53:53", "behind", 1, 2, 5)] for zone in zones}
 
 
-async def _tested(_name: str) -> str:
+async def _tested(_name: str, _text: str) -> str:
     return "HTTP 204"
 
 
-async def _push_diff(_target: str) -> list[PushChange]:
+async def _push_diff(_target: str) -> list[tuple[bytes, Replacement]]:
     rrset = record("a")
-    return [PushChange(ZONE, rrset.name, A, None, rrset), PushChange(ZONE, rrset.name, A, rrset, None)]
+    return [(ZONE, Replacement(rrset.name, A, None, rrset)), (ZONE, Replacement(rrset.name, A, rrset, None))]
 
 
 @pytest.fixture(name="described", scope="module")

@@ -81,14 +81,14 @@ def test_one_refusal_refuses_all(api: Api, bad: dict[str, Any], status: int, sai
     assert before.zones == api.cluster.state.zones
 
 
-def test_refused_operation_changes_nothing(cluster: FakeCluster) -> None:
+def test_refused_operation_changes_nothing(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """What happens on this node alone is refused before it happens."""
     done: list[Any] = []
+    monkeypatch.setattr("node.logs.set_level", done.append)
     api = Api(
         cluster,
-        set_log_level=done.append,
-        refresh_target=lambda name: bool(done.append(name)),
-        record_heartbeat=lambda *heard: bool(done.append(heard)),
+        pusher__refresh=lambda name: bool(done.append(name)),
+        prober__record_heartbeat=lambda *heard: bool(done.append(heard)),
     )
     for method, path, given in (
         ("PUT", "/v1/log", {"level": "error"}),

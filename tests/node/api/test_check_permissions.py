@@ -1,7 +1,5 @@
 """Health checks that clients without the scope admin write."""
 
-from functools import partial
-
 import pytest
 from msgspec.structs import replace
 
@@ -22,7 +20,7 @@ TENANT, ADMIN = bearer("qdns_tenant_1"), bearer("qdns_admin_1")
 def _api(cluster: FakeCluster) -> Api:
     for name, scope in (("admin", "admin"), ("tenant", "write zone=example.org")):
         cluster.do(PutToken(ApiToken(name, bytes.fromhex(digest_of(f"qdns_{name}_1")), (scope,))))
-    return Api(cluster, check_refusal=partial(CheckPermissions().refusal, is_limited=True))
+    return Api(cluster, prober__permissions__refusal=CheckPermissions().refusal)
 
 
 def body(*endpoints: object, **fields: object) -> dict[str, object]:

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from node.api.cluster_status import build_status, local_row, peer_tokens
-from node.api.context import PeerAnswer
+from node.api.peers import PeerAnswer
 from node.metrics.counters import ProbeSummary
 from node.state.command_types import DeleteTarget, ReportPush, WithdrawnVote, WithdrawVotes
 from node.state.node_tags import NodeTags
@@ -167,7 +167,7 @@ def test_failing_receivers(cluster: FakeCluster) -> None:
         ReceiverStatus("new", "script", "/bin/page", None),
         ReceiverStatus("ops", "webhook", "hooks.test", Receiver(7, 9, delivered=3)),
     )
-    status = build_status(cluster.context(receivers=lambda: rows), peers(cluster))
+    status = build_status(cluster.context(notifier__status=lambda: rows), peers(cluster))
     (problem,) = status["problems"]
     assert ("degraded", "receiver_failing") == (status["health"], problem["code"])
     assert problem["text"] == ("notifications to mail fail: 3 failed attempts, the last from ns2: HTTP 503")
@@ -178,7 +178,7 @@ def test_failing_push(cluster: FakeCluster) -> None:
     """A push target that refuses is a problem, with what it said and where to look."""
     decided(cluster)
     cluster.do(ReportPush("knot", "ns2", 5, False, "NOTAUTH"))
-    context = cluster.context(pushes=lambda: [PushProgress("knot", 5)])
+    context = cluster.context(pusher__progress=lambda: [PushProgress("knot", 5)])
     (problem,) = build_status(context, peers(cluster))["problems"]
     assert ("push_failing", "push target knot fails: NOTAUTH") == (problem["code"], problem["text"])
     assert ["qdns", "push", "show", "knot"] == problem["next"]
@@ -189,7 +189,7 @@ def test_pushes(cluster: FakeCluster) -> None:
     decided(cluster)
 
     def state(wanted: int) -> tuple[str, str]:
-        context = cluster.context(pushes=lambda: [PushProgress("knot", wanted)])
+        context = cluster.context(pusher__progress=lambda: [PushProgress("knot", wanted)])
         row = build_status(context, peers(cluster))["pushes"][0]
         return row["state"], row["detail"]
 
@@ -199,9 +199,9 @@ def test_pushes(cluster: FakeCluster) -> None:
     assert ("failing", "NOTAUTH") == state(5)
     assert "push target knot fails: NOTAUTH" in [
         problem["text"]
-        for problem in build_status(cluster.context(pushes=lambda: [PushProgress("knot", 5)]), peers(cluster))[
-            "problems"
-        ]
+        for problem in build_status(
+            cluster.context(pusher__progress=lambda: [PushProgress("knot", 5)]), peers(cluster)
+        )["problems"]
     ]
     cluster.do(ReportPush("knot", "ns1", 5, True))
     assert ("synced", "") == state(5)
@@ -223,15 +223,17 @@ def test_probe_problems(cluster: FakeCluster) -> None:
     """A share of probes that begin late is told with how late and how loaded; a node that is isolated or cannot probe is told of."""
     decided(cluster)
     behind = ProbeSummary(endpoints=3, late_percent=12.5, schedule_delay_ms=340, load_factor=1.25)
-    (problem,) = build_status(cluster.context(probes=lambda: behind), peers(cluster))["problems"]
+    (problem,) = build_status(cluster.context(prober__summary=lambda: behind), peers(cluster))["problems"]
     expected = "12.5 % of the probes of ns1 start late, by up to 340 ms, because it has too many probes: its health votes are delayed"
     assert ("probes_late", "warning", expected) == (problem["code"], problem["severity"], problem["text"])
     now_and_then = ProbeSummary(endpoints=3, late_percent=0.5, schedule_delay_ms=200, load_factor=0.1)
-    assert [] == codes(build_status(cluster.context(probes=lambda: now_and_then), peers(cluster)))
-    isolated = build_status(cluster.context(probes=lambda: ProbeSummary(is_isolated=True)), peers(cluster))
+    assert [] == codes(build_status(cluster.context(prober__summary=lambda: now_and_then), peers(cluster)))
+    isolated = build_status(
+        cluster.context(prober__summary=lambda: ProbeSummary(is_isolated=True)), peers(cluster)
+    )
     assert ["probes_isolated"] == codes(isolated)
     barred = ProbeSummary(stale=3, why_stale="it may not ping")
-    (stale,) = build_status(cluster.context(probes=lambda: barred), peers(cluster))["problems"]
+    (stale,) = build_status(cluster.context(prober__summary=lambda: barred), peers(cluster))["problems"]
     expected = "ns1 cannot check 3 endpoints and does not vote on them: it may not ping"
     assert ("probes_stale", expected) == (stale["code"], stale["text"])
 
@@ -259,7 +261,7 @@ def test_index_of_a_status_is_that_of_its_content(cluster: FakeCluster) -> None:
         cluster.do(DeleteTarget("knot"))
         return ()
 
-    answer = Api(cluster, receivers=apply_entry).get("/v1/status")
+    answer = Api(cluster, notifier__status=apply_entry).get("/v1/status")
     assert (str(index), ["knot"]) == (
         answer.headers["Qdns-Index"],
         [each["target"] for each in answer.json()["pushes"]],
@@ -297,7 +299,7 @@ def test_health_of_components(
     async def liveness() -> dict[str, str]:
         return {part: "why" if part == sick else "" for part in ("raft", "dns", "probes")}
 
-    api = Api(cluster, liveness=liveness)
+    api = Api(cluster, liveness__check=liveness)
     for path, text in (("/healthz", worth_keeping), ("/readyz", ready)):
         reply = api.get(path)
         assert (503 if "[-]" in text else 200, text) == (reply.status_code, reply.text)
@@ -309,7 +311,7 @@ def test_health_of_components(
 
 
 def test_node_is_not_ready_while_its_udp_workers_have_former_answers(cluster: FakeCluster) -> None:
-    api = Api(cluster, has_former_answers=lambda: True)
+    api = Api(cluster, dns__has_former_answers=lambda: True)
     assert (200, 503) == tuple(api.get(path).status_code for path in ("/healthz", "/readyz?noleader"))
 
 

@@ -12,11 +12,12 @@ import httpx
 import msgspec
 import pytest
 
+from node.api.cluster_tables import ClusterTables
 from node.api.context import Token
-from node.daemon.cluster_tables import ClusterTables
+from node.config.tsig import TsigSecret
 from node.daemon.settings import DevSettings, dev_settings
 from node.notify.settings import Webhook
-from node.push.settings import PusherSettings, TsigSecret
+from node.push.settings import PusherSettings
 from node.state import snapshot
 from node.state.command import encode
 from node.state.command_types import DeleteTarget, PutSealed, PutTarget, SealedTable, Target
@@ -58,17 +59,7 @@ class Node:
         follow()
 
     def api(self, cluster: FakeCluster, **fields: Any) -> Api:
-        tables = self.tables
-        return Api(
-            cluster,
-            tsig_keys=tables.tsig_keys,
-            test_tsig=tables.test_tsig,
-            is_in_file=tables.is_in_file,
-            seal=tables.seal,
-            push_target=tables.push_target,
-            unreadable=lambda: tables.unreadable,
-            **fields,
-        )
+        return Api(cluster, tables=self.tables, **fields)
 
 
 def test_tsig_key(cluster: FakeCluster) -> None:
@@ -138,7 +129,9 @@ def test_invalid_tsig_key(cluster: FakeCluster, changes: dict[str, Any], pointer
 def test_receiver(cluster: FakeCluster) -> None:
     """Nobody can read its secrets back, and the API cannot make the nodes run a program."""
     node = Node(cluster)
-    api = node.api(cluster, receivers=lambda: [ReceiverStatus("ops", "webhook", "hooks.example.net", None)])
+    api = node.api(
+        cluster, notifier__status=lambda: [ReceiverStatus("ops", "webhook", "hooks.example.net", None)]
+    )
     hook = {
         "type": "webhook",
         "url": "https://hooks.example.net/hidden",

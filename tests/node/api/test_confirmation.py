@@ -1,6 +1,5 @@
 """A stolen session creates no access that outlives it."""
 
-from functools import partial
 from typing import Any
 from unittest.mock import patch
 
@@ -135,7 +134,7 @@ def test_session_of_a_token_ends(api: Api) -> None:
 )
 def test_check_does_not_carry_secrets_away(api: Api, check: dict[str, Any], address: str, status: int) -> None:
     """Also if only other nodes have the credentials."""
-    api = Api(api.cluster, check_refusal=partial(CheckPermissions().refusal, is_limited=True))
+    api = Api(api.cluster, prober__permissions__refusal=CheckPermissions().refusal)
     path, headers = "/v1/services/thief.example.org", bearer(session_of(api))
     body = {"check": check, "endpoints": [{"address": address}]}
     response = api.put(path, json=body, headers=headers)

@@ -50,5 +50,5 @@ def test_repair_is_a_warning_then_a_note(cluster: FakeCluster, repaired_s: int, 
 
 
 def test_skipped_entry_is_a_warning(cluster: FakeCluster) -> None:
-    status = build_status(decided(cluster).context(skipped_index=lambda: 5), peers(cluster))
+    status = build_status(decided(cluster).context(cluster__skipped_index=lambda: 5), peers(cluster))
     assert ("degraded", ["entry_skipped"]) == (status["health"], codes(status))

@@ -9,9 +9,10 @@ from typing import Any
 import httpx
 import pytest
 
-from node.api.context import PushChange, Token
-from node.api.problem_details import Problem
+from node.api.context import Token
 from node.probe.history import Cell
+from node.push.delivery import Replacement
+from node.push.errors import PushError
 from node.state.command import PutZone
 from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset, rdata_from_text
@@ -74,7 +75,7 @@ def test_service_page(cluster: FakeCluster) -> None:
     cluster.now_ms += 3_600_000
     cluster.vote("192.0.2.10", False, "ns1", "ns2", evidence="HTTP 503")
     cluster.now_ms += 3_600_000
-    page = Api(cluster, probe_history=series).get(SERVICE)
+    page = Api(cluster, prober__history__cells=series).get(SERVICE)
     shown = text(page.text)
     for expected in (
         "since 1 h 0 min · 24 h 50.00 % (of 2 h 0 min known)",
@@ -244,16 +245,16 @@ def test_event_filters(api: Api) -> None:
 def test_push_targets(cluster: FakeCluster) -> None:
     """Each with its state; the difference is read when asked for; steering is a form."""
 
-    async def diff(_target: str) -> list[PushChange]:
+    async def diff(_target: str) -> list[tuple[bytes, Replacement]]:
         rrset = make_rrset(WWW, A, 5, [rdata_from_text(A, "192.0.2.10", ZONE)])
-        return [PushChange(ZONE, from_text("www.example.org"), A, None, rrset)]
+        return [(ZONE, Replacement(from_text("www.example.org"), A, None, rrset))]
 
-    async def unreadable(target: str) -> list[PushChange]:
-        raise Problem("unreachable", f"{target} refused the connection")
+    async def unreadable(target: str) -> list[tuple[bytes, Replacement]]:
+        raise PushError("retryable", "network", f"{target} refused the connection")
 
-    api = Api(cluster, push_diff=diff)
+    api = Api(cluster, pusher__diff=diff)
     assert "added: 5 192.0.2.10" in text(api.get("/push/knot/diff").text)
-    assert "knot refused the connection" in Api(cluster, push_diff=unreadable).get("/push/knot/diff").text
+    assert "knot refused the connection" in Api(cluster, pusher__diff=unreadable).get("/push/knot/diff").text
     assert 404 == api.get("/push/nothing/diff").status_code
     assert 303 == send(api, "/push", name="knot", action="pause", reason="r").status_code
     assert "paused" in text(api.get("/push").text)
@@ -270,7 +271,7 @@ def test_transfer_leader(cluster: FakeCluster) -> None:
         asked.append((kind, name, more["reason"]))
         return Committed(7, None)
 
-    api = Api(cluster, change_nodes=change)
+    api = Api(cluster, cluster__change_nodes=change)
     sent = send(api, "/cluster", node="ns2", reason="kernel")
     assert (303, "/cluster?done=7") == (sent.status_code, sent.headers["location"])
     assert [("lead", "ns2", "kernel")] == asked

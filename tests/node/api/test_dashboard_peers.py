@@ -29,10 +29,10 @@ def page_with(cluster: FakeCluster, other: Any, path: str = SERVICE) -> str:
     """Serve ns2 with that series, and return the page of ns1, whose own probes were all good."""
 
     async def go() -> str:
-        second = ApiServer(SETTINGS, cluster.context(node="ns2", probe_history=other))
+        second = ApiServer(SETTINGS, cluster.context(node="ns2", prober__history__cells=other))
         await second.start()
         urls = {"ns2": f"http://{second.addresses[0]}"}
-        first = ApiServer(SETTINGS, cluster.context(probe_history=measured(10), peer_urls=urls))
+        first = ApiServer(SETTINGS, cluster.context(prober__history__cells=measured(10), peer_urls=urls))
         await first.start()
         try:
             async with httpx.AsyncClient(base_url=f"http://{first.addresses[0]}") as client:

@@ -1,6 +1,5 @@
 """Signed zones in /v1, the PowerDNS API, the status and the dashboard."""
 
-from dataclasses import replace
 from typing import Any
 
 import msgspec
@@ -8,7 +7,6 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from node.dns.explain import explain
 from node.state.command import ChangeZone, PutZone
 from node.state.command_types import KeepSignatures, PutRRset, SignZone
 from node.state.signing import signing_work
@@ -145,7 +143,7 @@ def test_unusable_keys_are_refused(api: Api, body: dict[str, str], text: str) ->
 def test_the_cluster_must_be_able_to_sign(cluster: FakeCluster) -> None:
     """All nodes are needed to begin, but not to replace a key."""
     problem = "ns2 is not connected"
-    api = Api(cluster, signing_problem=lambda needs_all: problem if needs_all else "")
+    api = Api(cluster, cluster__signing_problem=lambda needs_all: problem if needs_all else "")
     refused = api.put(PATH, json={})
     assert (409, problem) == (refused.status_code, refused.json()["detail"])
     sign(cluster)
@@ -155,7 +153,7 @@ def test_the_cluster_must_be_able_to_sign(cluster: FakeCluster) -> None:
 def test_a_new_key_needs_the_same_secret_everywhere(cluster: FakeCluster) -> None:
     """A node without it would stop."""
     sign(cluster)
-    refused = Api(cluster, signing_problem=lambda **_: "ns2 has another [encryption] secret").call(
+    refused = Api(cluster, cluster__signing_problem=lambda **_: "ns2 has another [encryption] secret").call(
         "POST", f"{PATH}/roll", json={}
     )
     assert (409, "ns2 has another [encryption] secret") == (refused.status_code, refused.json()["detail"])
@@ -259,7 +257,6 @@ def test_powerdns_creates_signed_zones(api: Api) -> None:
 
 
 def test_explain_shows_the_end_of_a_signature(api: Api) -> None:
-    api.context = replace(api.context, explain=explain)
     sign(api.cluster)
     lines = [line["text"] for line in api.get("/v1/explain?name=example.org&type=NS").json()["lines"]]
     assert any(line.startswith("signed by the key ") and "until 2023-12-" in line for line in lines)

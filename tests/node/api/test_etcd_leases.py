@@ -27,7 +27,7 @@ class Timed:
         self.zones = LeaseAwareZones(self.cluster, lambda: self.now_s)
         self.cluster.listeners.append(self.zones.state_changed)
         self.cluster.do(SEED)
-        self.api = Api(self.cluster, lease_left_s=self.zones.left_s)
+        self.api = Api(self.cluster, leases__left_s=self.zones.left_s)
 
     def pass_time(self, seconds: float) -> None:
         self.now_s += seconds

@@ -1,17 +1,13 @@
 """``/v1/explain``: as text by depth, and which endpoints are published."""
 
-from dataclasses import replace
-
 import msgspec
 from immutables import Map
 
-from node.dns.explain import explain, explain_at
 from tests.node.api.conftest import Api
 
 
 def test_explain(api: Api) -> None:
     """The answer, why, and every endpoint of the asked family."""
-    api.context = replace(api.context, explain=explain)
     api.cluster.vote("192.0.2.10", False, evidence="HTTP 503")
     found = api.get("/v1/explain?name=www.example.org").json()
     assert ("www.example.org", "A", "answer", 0) == tuple(
@@ -30,7 +26,6 @@ def test_explain(api: Api) -> None:
 
 def test_earlier_index(api: Api) -> None:
     """As it was at an index; one that is to come is a clear problem, as is a word that is no index."""
-    api.context = replace(api.context, explain=explain, explain_at=explain_at)
     api.cluster.vote("192.0.2.10", False, evidence="HTTP 503")
     down = api.cluster.state.index
     api.cluster.vote("192.0.2.10", True)
@@ -70,7 +65,6 @@ def test_one_entry(api: Api) -> None:
 
 def test_address(api: Api) -> None:
     """An address is explained by the names that have it, and by each service it is an endpoint of."""
-    api.context = replace(api.context, explain=explain)
     api.cluster.vote("192.0.2.10", False, evidence="HTTP 503")
     gone = api.get("/v1/explain?name=192.0.2.10").json()
     assert ("192.0.2.10", "address", []) == (gone["name"], gone["kind"], gone["records"])

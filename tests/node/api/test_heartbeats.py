@@ -26,7 +26,7 @@ def api(cluster: FakeCluster, *scopes: str, **fields: Any) -> tuple[Api, list[tu
     cluster.do(PutToken(ApiToken("jobs", digest, scopes)))
     definition = service("192.0.2.1", "192.0.2.2", fail_open_percent=0)
     cluster.do(PutService(msgspec.structs.replace(definition, check=Check("push", 0, lease_s=30), **fields)))
-    return Api(cluster, record_heartbeat=hear), heard
+    return Api(cluster, prober__record_heartbeat=hear), heard
 
 
 def post(api: Api, path: str = PATH, secret: str = SECRET) -> Any:

@@ -1,14 +1,17 @@
 """The level of the log, over HTTP."""
 
+import pytest
 import structlog.testing
 
 from tests.node.api.conftest import Api, FakeCluster
 
 
-def test_log_level(cluster: FakeCluster) -> None:
+def test_log_level(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """The change is itself a line, with who wanted it; no other level than the four."""
     levels = ["info"]
-    api = Api(cluster, log_level=lambda: levels[-1], set_log_level=levels.append)
+    monkeypatch.setattr("node.logs.level", lambda: levels[-1])
+    monkeypatch.setattr("node.logs.set_level", levels.append)
+    api = Api(cluster)
     assert {"node": "ns1", "level": "info"} == api.get("/v1/log").json()
     with structlog.testing.capture_logs() as logs:
         assert {"node": "ns1", "level": "debug"} == api.put("/v1/log", json={"level": "debug"}).json()

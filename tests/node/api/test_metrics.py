@@ -65,9 +65,9 @@ def _busy(cluster: FakeCluster) -> Api:
     )
     return Api(
         cluster,
-        answers=answers,
-        probes=lambda: ProbeSummary(endpoints=3, overdue=2),
-        pushes=lambda: [PushProgress("knot", 4)],
+        dns__answer_counts=answers,
+        prober__summary=lambda: ProbeSummary(endpoints=3, overdue=2),
+        pusher__progress=lambda: [PushProgress("knot", 4)],
     )
 
 
@@ -216,7 +216,7 @@ def test_without_quorum(busy: Api) -> None:
         await asyncio.Event().wait()
 
     busy.cluster.replica = replace(busy.cluster.replica, has_quorum=False, leader=None, role="candidate")
-    api = Api(busy.cluster, read_index=never)
+    api = Api(busy.cluster, cluster__read_index=never)
     found = read(api.get("/metrics").text)
     assert (0, 0, 1) == (
         at(found, "raft_has_quorum"),

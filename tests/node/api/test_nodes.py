@@ -6,7 +6,8 @@ from typing import Any
 import pytest
 
 from node.api.cluster_status import build_status, local_row
-from node.api.context import PeerAnswer, Token
+from node.api.context import Token
+from node.api.peers import PeerAnswer
 from node.state.command import Member
 from raft.proposal import Committed, NotCommitted, Outcome
 from tests.node.api.conftest import Api, FakeCluster
@@ -39,7 +40,7 @@ def test_list_and_show(api: Api) -> None:
 @pytest.mark.parametrize(("method", "path"), [("PUT", "/v1/nodes/ns4"), ("POST", "/v1/nodes/ns3/replace")])
 def test_raft_address_may_be_a_host_name(cluster: FakeCluster, method: str, path: str) -> None:
     asked = Asked(Committed(77, None))
-    api = Api(cluster, change_nodes=asked)
+    api = Api(cluster, cluster__change_nodes=asked)
     assert 200 == api.call(method, path, json={"raft": "NS4.example.net:7300"}).status_code
     for wrong in ("ns4.example.net", "192.0.2.256:7300", "0.0.0.0:7300", "ns 4:7300"):
         assert 422 == api.call(method, path, json={"raft": wrong}).status_code
@@ -49,7 +50,7 @@ def test_raft_address_may_be_a_host_name(cluster: FakeCluster, method: str, path
 def test_add_node(cluster: FakeCluster) -> None:
     """What only the State knows of it travels with the change."""
     asked = Asked(Committed(77, None))
-    api = Api(cluster, change_nodes=asked)
+    api = Api(cluster, cluster__change_nodes=asked)
     body = {"raft": "192.0.2.4:7300", "api": "https://192.0.2.4:7380", "site": "ams", "role": "replica"}
     answer = api.call("PUT", "/v1/nodes/ns4", json=body, headers={"Qdns-Reason": "edge"})
     assert (200, 77, "77") == (answer.status_code, answer.json()["index"], answer.headers["Qdns-Index"])
@@ -75,7 +76,7 @@ def test_add_node(cluster: FakeCluster) -> None:
 def test_invalid_api_url(cluster: FakeCluster, method: str, path: str, more: dict[str, str], url: str) -> None:
     """Other nodes and browsers are sent there, so it is a URL of HTTP or nothing reaches the leader."""
     asked = Asked(Committed(77, None))
-    answer = Api(cluster, change_nodes=asked).call(method, path, json={"api": url, **more})
+    answer = Api(cluster, cluster__change_nodes=asked).call(method, path, json={"api": url, **more})
     assert (422, ["/api"]) == (answer.status_code, [each["pointer"] for each in answer.json()["errors"]])
     assert [] == asked.calls
 
@@ -91,14 +92,14 @@ def test_invalid_api_url(cluster: FakeCluster, method: str, path: str, more: dic
 def test_other_changes(cluster: FakeCluster, method: str, path: str, kind: str) -> None:
     """One call each, and the answer carries the log index."""
     asked = Asked(Committed(78, None))
-    answer = Api(cluster, change_nodes=asked).call(method, path)
+    answer = Api(cluster, cluster__change_nodes=asked).call(method, path)
     assert (200, 78) == (answer.status_code, answer.json()["index"])
     assert (kind, "ns3") == asked.calls[0][:2]
 
 
 def test_refusal(cluster: FakeCluster) -> None:
     """The leader's sentence reaches the caller."""
-    api = Api(cluster, change_nodes=Asked(NotCommitted("refused", "the quorum would be lost")))
+    api = Api(cluster, cluster__change_nodes=Asked(NotCommitted("refused", "the quorum would be lost")))
     answer = api.call("DELETE", "/v1/nodes/ns3")
     assert (409, "conflict") == (answer.status_code, answer.json()["code"])
     assert "the quorum would be lost" in answer.json()["detail"]
@@ -106,7 +107,7 @@ def test_refusal(cluster: FakeCluster) -> None:
 
 def test_no_leader(cluster: FakeCluster) -> None:
     """Nothing was changed, and the code says so."""
-    api = Api(cluster, change_nodes=Asked(NotCommitted("no-leader", "nobody leads")))
+    api = Api(cluster, cluster__change_nodes=Asked(NotCommitted("no-leader", "nobody leads")))
     assert (503, "no_leader") == (
         api.call("DELETE", "/v1/nodes/ns3").status_code,
         api.call("DELETE", "/v1/nodes/ns3").json()["code"],
@@ -117,7 +118,7 @@ def test_requires_admin(cluster: FakeCluster) -> None:
     """A token that may write records and services may not touch the cluster."""
     secret = "s" * 32
     token = Token("ci", hashlib.sha256(secret.encode()).hexdigest(), ("write",))
-    api = Api(cluster, tokens=(token,), trusted_loopback=False, change_nodes=Asked(Committed(1, None)))
+    api = Api(cluster, tokens=(token,), trusted_loopback=False, cluster__change_nodes=Asked(Committed(1, None)))
     answer = api.call("DELETE", "/v1/nodes/ns3", headers={"Authorization": f"Bearer {secret}"})
     assert 403 == answer.status_code
 
@@ -126,14 +127,16 @@ def test_requires_admin(cluster: FakeCluster) -> None:
 def test_invalid_names(cluster: FakeCluster, name: str) -> None:
     """What will stand in file names, certificates and log lines is plain."""
     asked = Asked(Committed(1, None))
-    answer = Api(cluster, change_nodes=asked).call("PUT", f"/v1/nodes/{name}", json={"raft": "192.0.2.4:7300"})
+    answer = Api(cluster, cluster__change_nodes=asked).call(
+        "PUT", f"/v1/nodes/{name}", json={"raft": "192.0.2.4:7300"}
+    )
     assert answer.status_code in (404, 422)
     assert [] == asked.calls
 
 
 def test_different_configuration_files(cluster: FakeCluster) -> None:
     """Nodes whose files say otherwise in what all share are named, those of the smaller side first."""
-    context = cluster.context(config_hashes=lambda: {"dns.cookies": "a", "[[nodes]]": "a"})
+    context = cluster.context(file__config_hashes={"dns.cookies": "a", "[[nodes]]": "a"})
     own = local_row(context)
     answers = {
         "ns2": PeerAnswer(own | {"name": "ns2", "config_hashes": {"dns.cookies": "b", "[[nodes]]": "a"}}),

@@ -1,6 +1,6 @@
 """Who is told of events, over HTTP."""
 
-from node.api.problem_details import Problem
+from node.state.notification import NotificationError
 from node.state.notification_progress import ReceiverStatus
 from node.state.state import Receiver
 from tests.node.api.conftest import Api, FakeCluster
@@ -16,7 +16,7 @@ ROWS = (
 
 def test_list_receivers(cluster: FakeCluster) -> None:
     """Each with how it is, none with a URL."""
-    reply = Api(cluster, receivers=lambda: ROWS).get("/v1/notify").json()
+    reply = Api(cluster, notifier__status=lambda: ROWS).get("/v1/notify").json()
     assert ["failing", "new", "ok"] == [row["state"] for row in reply["items"]]
     assert {"failures": 2, "node": "ns2", "detail": "HTTP 503"}.items() <= reply["items"][0].items()
     assert (3, "2023-11-14T22:13:20.000Z") == (reply["items"][2]["delivered"], reply["items"][2]["last_at"])
@@ -25,16 +25,16 @@ def test_list_receivers(cluster: FakeCluster) -> None:
 def test_notification(cluster: FakeCluster) -> None:
     """By the node that is asked; a receiver that refuses it is no bug of ours."""
 
-    async def try_it(name: str) -> str | None:
+    async def try_it(name: str, _text: str) -> str | None:
         if name == "mail":
-            raise Problem("unreachable", "the mail server said 550")
+            raise NotificationError("the mail server said 550")
         return "HTTP 204" if name == "ops" else None
 
-    api = Api(cluster, test_receiver=try_it)
+    api = Api(cluster, notifier__test=try_it)
     taken = api.call("POST", "/v1/notify/ops/test")
     assert (200, "HTTP 204", "ns1") == (taken.status_code, taken.json()["detail"], taken.json()["node"])
     refused = api.call("POST", "/v1/notify/mail/test")
-    assert (502, "the mail server said 550") == (
+    assert (502, "mail rejected the test notification: the mail server said 550") == (
         refused.status_code,
         refused.json()["detail"],
     )

@@ -79,7 +79,7 @@ def _api(cluster: FakeCluster, provider: Provider) -> Api:
     provider.key, provider.header = KEY, {"alg": "ES256", "kid": "1"}
     cluster.do(PutToken(ApiToken("admin", bytes(32), ("admin",))))
     settings = OidcSettings(provider.issuer, "qdns", "secret", "openid", "preferred_username", ROLES)
-    return Api(cluster, oidc=lambda: settings)
+    return Api(cluster, file__oidc=settings)
 
 
 def log_in(
@@ -135,14 +135,14 @@ def test_wrong_signatures(api: Api, provider: Provider, algorithm: str) -> None:
 
 def test_unreachable_provider(cluster: FakeCluster) -> None:
     settings = OidcSettings("http://127.0.0.1:1", "qdns", "secret", "openid", "sub", ROLES)
-    assert 502 == Api(cluster, oidc=lambda: settings).get("/login/oidc").status_code
+    assert 502 == Api(cluster, file__oidc=settings).get("/login/oidc").status_code
 
 
 def test_first_user(provider: Provider, cluster: FakeCluster) -> None:
     """Without any token or user, everybody on this machine is an administrator. The first user would end that."""
     settings = OidcSettings(provider.issuer, "qdns", "secret", "openid", "preferred_username", ROLES)
     provider.key, provider.header = KEY, {"alg": "ES256", "kid": "1"}
-    api = Api(cluster, oidc=lambda: settings)
+    api = Api(cluster, file__oidc=settings)
     refused = log_in(api, provider)
     assert (409, True) == (refused.status_code, "qdns token create admin" in refused.text)
     assert 200 == api.get("/v1/tokens").status_code

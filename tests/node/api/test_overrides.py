@@ -160,7 +160,7 @@ def test_failover_to_down_endpoint(api: Api) -> None:
 def test_refresh(api: Api) -> None:
     """Every target that follows the service's zone is read anew."""
     asked: list[str] = []
-    api.context = replace(api.context, refresh_target=lambda name: asked.append(name) is None)
+    api.context.pusher.refresh = lambda name: asked.append(name) is None
     assert ["knot"] == api.call("POST", f"{WWW}/refresh").json()["targets"]
     assert ["knot"] == asked
     assert 404 == api.call("POST", "/v1/services/none.example.org/refresh").status_code

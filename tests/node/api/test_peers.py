@@ -9,7 +9,7 @@ import pytest
 import trustme
 
 from node.api import peers
-from node.api.context import PeerAnswer
+from node.api.peers import PeerAnswer
 
 ROW = b'HTTP/1.1 200 OK\r\n\r\n{"name": "ns2"}'
 

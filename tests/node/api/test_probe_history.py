@@ -10,7 +10,7 @@ def test_series(cluster: FakeCluster) -> None:
     def series(_fqdn: bytes, address: str, count: int, minutes: int) -> list[Cell | None]:
         return [None] * (count - 1) + [Cell(30, 29, minutes, 70) if address == "192.0.2.10" else None]
 
-    api = Api(cluster, probe_history=series)
+    api = Api(cluster, prober__history__cells=series)
     row = api.get("/v1/probe-history?service=www.example.org").json()
     assert ("ns1", 60, 60) == (row["name"], row["step_s"], len(row["endpoints"]["192.0.2.10"]))
     last = {"probes": 30, "good": 29, "mean_ms": 1, "longest_ms": 70}

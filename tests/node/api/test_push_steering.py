@@ -2,8 +2,8 @@
 
 import pytest
 
-from node.api.context import PushChange
 from node.api.problem_details import Problem
+from node.push.delivery import Replacement
 from node.state.command_types import PutTarget, Target
 from node.zone.rrset import RRset
 from tests.node.api.conftest import WWW, ZONE, Api
@@ -38,10 +38,10 @@ def test_diff(far):
 
     async def diff(target):
         assert "far" == target
-        return (PushChange(ZONE, WWW, 1, None, HELD),)
+        return ((ZONE, Replacement(WWW, 1, None, HELD)),)
 
     before = far.state.index
-    reply = Api(far, push_diff=diff).get("/v1/push/far/diff").json()
+    reply = Api(far, pusher__diff=diff).get("/v1/push/far/diff").json()
     change = {"zone": "example.org", "name": "www.example.org", "type": "A", "before": None}
     assert [change | {"after": {"ttl": 60, "records": ["192.0.2.1"]}, "problem": ""}] == reply["changes"]
     assert before == far.state.index
@@ -53,7 +53,7 @@ def test_unreachable_target(far):
     async def diff(_target):
         raise Problem("unreachable", "192.0.2.53:53 does not answer")
 
-    reply = Api(far, push_diff=diff).get("/v1/push/far/diff")
+    reply = Api(far, pusher__diff=diff).get("/v1/push/far/diff")
     assert (502, "192.0.2.53:53 does not answer") == (reply.status_code, reply.json()["detail"])
 
 
@@ -66,7 +66,7 @@ def test_diff_says_what_is_left_out(cluster, apex_ns: bool, note: str) -> None:
         return ()
 
     cluster.do(PutTarget(Target("far", "rfc2136", "192.0.2.53:53", (ZONE,), "all", apex_ns=apex_ns)))
-    api = Api(cluster, push_diff=diff)
+    api = Api(cluster, pusher__diff=diff)
     assert note in api.get("/v1/push/far/diff").json()["note"]
     assert note in api.get("/push/far/diff").text
     assert apex_ns == api.get("/v1/push/far").json()["apex_ns"]

@@ -12,7 +12,7 @@ from tests.node.api.test_page import text
 
 def test_query_rate(cluster: FakeCluster) -> None:
     counts: dict[str, Any] = {"rcodes": {"NOERROR": 10, "NXDOMAIN": 5}, "types": {"A": 15}}
-    api = Api(cluster, answers=lambda: counts)
+    api = Api(cluster, dns__answer_counts=lambda: counts)
     history = api.context.query_history
     for rcodes in (
         {"NOERROR": 10, "NXDOMAIN": 5},

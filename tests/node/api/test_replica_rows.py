@@ -7,8 +7,7 @@ import msgspec
 import pytest
 
 from node.api.cluster_status import build_status, local_row, peer_tokens, urls_to_ask
-from node.api.context import PeerAnswer
-from node.api.peers import Peers
+from node.api.peers import PeerAnswer, Peers
 from node.api.replica_rows import report_replicas
 from node.cli.status_view import headline
 from node.state.command import Member

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from node.api.context import PeerAnswer
+from node.api.peers import PeerAnswer
 from node.api.replication_history import (
     LEADERS_MAX,
     STEP_S,

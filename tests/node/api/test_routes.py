@@ -134,7 +134,7 @@ def test_refusal_blocks_delayed_attempt(api: Api, cluster: FakeCluster) -> None:
         on_its_way.update(circumstances, command=command)
         return UNKNOWN
 
-    assert 503 == Api(cluster, propose=hold).call("DELETE", path, headers=KEY).status_code
+    assert 503 == Api(cluster, cluster__propose=hold).call("DELETE", path, headers=KEY).status_code
     assert isinstance(on_its_way["command"], ChangeZone)
     cluster.do(DeleteZone(from_text("new.test")))
     refused = api.call("DELETE", path, headers=KEY)

@@ -425,7 +425,7 @@ def test_stop_during_write(cluster: FakeCluster, capfd: pytest.CaptureFixture[st
         raise AssertionError
 
     async def go() -> httpx.Response:
-        server = ApiServer(SETTINGS, cluster.context(propose=never))
+        server = ApiServer(SETTINGS, cluster.context(cluster__propose=never))
         await server.start()
         async with httpx.AsyncClient(base_url=f"http://{server.addresses[0]}") as client:
             write = asyncio.create_task(client.put("/v1/zones/a.org", json={"nameservers": ["ns.a.org"]}))

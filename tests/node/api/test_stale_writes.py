@@ -1,6 +1,5 @@
 """A write is never refused from a State that may be old."""
 
-from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -50,5 +49,5 @@ def test_writes_on_node_that_is_behind(api: Api, method: str, path: str, options
         return Committed(cluster.state.index, None)
 
     cluster.before = catch_up  # a write that reaches the log is decided there
-    api.context = replace(api.context, read_index=barrier)
+    api.context.cluster.read_index = barrier
     assert api.call(method, path, **options).status_code in (200, 201, 204)

@@ -90,7 +90,7 @@ def test_retry(used: FakeCluster) -> None:
         tries.append(command)
         return Unknown("no leader")
 
-    seen(used, CI, turns=50, propose=propose)
+    seen(used, CI, turns=50, cluster__propose=propose)
     assert 1 == len(tries)
 
 

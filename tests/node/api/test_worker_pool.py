@@ -3,7 +3,6 @@
 import asyncio
 import threading
 from collections.abc import Awaitable, Callable
-from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -15,7 +14,7 @@ from node.api.etcd import reads
 from node.api.http_types import wait_forever
 from node.api.problem_details import Problem
 from node.api.worker_pool import WorkerPool
-from node.dns.explain import explain, explain_at
+from node.dns.explain import explain_at
 from node.state.command import ChangeZone
 from node.state.command_types import PutRRset
 from node.zone.name import from_text
@@ -136,7 +135,7 @@ def test_pools_are_separate(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     real = WorkerPool.run
     monkeypatch.setattr(WorkerPool, "run", lambda self, *rest: (asked.append(rest), real(self, *rest))[1])
     monkeypatch.setattr(dispatch.asyncio, "to_thread", never_the_default)
-    api.context = replace(api.context, explain=explain, explain_at=slowly)
+    monkeypatch.setattr("node.api.v1.events.explain_at", slowly)
 
     async def ask(client: Any) -> None:
         first = [asyncio.create_task(client.get(past)) for _ in range(8)]

@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from node.api.app import stream_events
-from node.api.context import TsigKey
+from node.api.cluster_tables import TsigKey
 from node.api.dispatch import Dispatcher
 from node.api.http_types import EventStream, Request
 from node.api.routes import ROUTES, Route, find_route
@@ -82,10 +82,10 @@ def _api(cluster: FakeCluster) -> Api:
     grant(cluster, "write zone=example.org")
     return Api(
         cluster,
-        queried_names=lambda: {"covert.test": 1},
-        receivers=lambda: [ReceiverStatus("covert", "webhook", "covert.test", None)],
-        tsig_keys=lambda: [TsigKey("covert", "hmac-sha256", (), transfer=True)],
-        unreadable=lambda: {("tsig", "covert-key"): "no secret"},
+        dns__names=lambda: {"covert.test": 1},
+        notifier__status=lambda: [ReceiverStatus("covert", "webhook", "covert.test", None)],
+        tables__tsig_keys=lambda: [TsigKey("covert", "hmac-sha256", (), transfer=True)],
+        tables__unreadable={("tsig", "covert-key"): "no secret"},
     )
 
 

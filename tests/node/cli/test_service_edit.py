@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from node.api.http_types import encode
+from node.api.json_encoding import encode
 from node.api.models import ServiceBody
 from node.api.names import read_name
 from node.api.v1.services import full_row

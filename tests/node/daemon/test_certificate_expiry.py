@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from node.daemon import certificate_expiry
+from node import certificate_expiry
 from node.faults import Faults
 from node.tls import Certificate, CertificateFiles
 from raft.certificates import create_ca, issue_server_certificate

@@ -9,10 +9,10 @@ import structlog.testing
 
 from node.cli.commands import doctor
 from node.config.reader import loads
-from node.daemon import dns_component
-from node.daemon.dns_settings import DnsComponentSettings
 from node.daemon.settings import StartError, node_settings
 from node.dns.access import LOOPBACK
+from node.dns.server import component
+from node.dns.server.settings import DnsComponentSettings
 from node.dns.sockets import ListenAddress
 from node.dns.worker import udp_workers
 from node.faults import faults
@@ -121,7 +121,7 @@ def test_no_workers_start_without_the_compiled_reader(
     settings = settings_of(line)
     assert 0 == settings.udp_workers
     with structlog.testing.capture_logs() as lines:
-        dns_component._report_missing_reader(settings)
+        component._report_missing_reader(settings)
     assert ["no_compiled_reader"] * is_problem == [fault.code for fault in faults.present()]
     assert ["dns.slow"] * is_problem == [entry["event"] for entry in lines]
     results = doctor._check_workers(loads(f"[dns]\n{line}", {}))

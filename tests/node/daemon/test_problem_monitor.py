@@ -12,14 +12,14 @@ from msgspec import structs
 
 from node import logs
 from node.api.cluster_status import build_status, local_row, monitor_row
-from node.api.context import PeerAnswer
+from node.api.peers import PeerAnswer
 from node.daemon import problem_monitor
 from node.daemon.problem_monitor import ProblemMonitor
 from node.faults import INTERNAL_ERROR_S, Fault, Faults, faults
-from node.notify.notification import Notification
 from node.notify.problems import START_ROUNDS
 from node.notify.settings import NotifierSettings, Receiver, Webhook
 from node.state.command_types import DeleteTarget
+from node.state.notification import Notification
 from node.tasks import log_loop_error, start_task
 from tests.node.api.conftest import SEED, FakeCluster
 from tests.node.api.test_cluster_status import decided, peers
@@ -30,8 +30,7 @@ TABLE = Fault("table_failed", "warning", "the answer table has failed")
 
 
 @pytest.fixture(autouse=True)
-def _start_without_faults(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    monkeypatch.setattr(faults, "_faults", {})
+def _log_plainly() -> Iterator[None]:
     structlog.configure(processors=[structlog.processors.KeyValueRenderer()])  # the default tracebacks are slow
     yield
     structlog.reset_defaults()
@@ -53,8 +52,11 @@ class Watched:
         self.asked: list[Sequence[str]] = []
         self.received: list[tuple[str, str]] = []
         propose = partial(cluster.propose, reason="", timeout_s=5.0, request_id=None)
-        context = cluster.context(propose=propose, digest=self._refuse_digest, faults=faults.present, **fields)
-        self.monitor = ProblemMonitor(context, lambda: SETTINGS, self._send)
+        context = cluster.context(
+            cluster__propose=propose, cluster__digest=self._refuse_digest, notifier__settings=SETTINGS, **fields
+        )
+        self.findings = context.findings
+        self.monitor = ProblemMonitor(context, self._send)
         self.monitor._peers.ask = self.monitor._replicas.ask = self._ask  # type: ignore[method-assign,assignment]
 
     def _refuse_digest(self) -> tuple[int, str]:
@@ -80,15 +82,15 @@ class Watched:
 def test_fault_becomes_status_metric_and_notification(cluster: FakeCluster) -> None:
     watched = Watched(cluster)
     watched.run()
-    assert ({}, []) == (watched.monitor.counts, watched.received)
+    assert ({}, []) == (watched.findings.counts, watched.received)
     faults.begin(TABLE)
     watched.run()
-    status = build_status(cluster.context(faults=faults.present), peers(cluster))
+    status = build_status(cluster.context(), peers(cluster))
     assert ("degraded", "ns1: the answer table has failed") == (status["health"], status["problems"][0]["text"])
-    assert {("table_failed", "warning"): 1} == watched.monitor.counts
+    assert {("table_failed", "warning"): 1} == watched.findings.counts
     faults.end(TABLE.code)
     watched.run()
-    assert {} == watched.monitor.counts
+    assert {} == watched.findings.counts
     assert [("problem.started", "table_failed ns1"), ("problem.ended", "table_failed ns1")] == watched.received
 
 
@@ -117,20 +119,20 @@ def test_failed_check_is_a_problem_and_ends_no_other(
 
 def test_problem_of_a_replica_is_sent_by_it_and_shown_by_the_leader(cluster: FakeCluster) -> None:
     with_replicas(cluster)
-    replica = Watched(cluster, node="r0", replica=lambda: replace(cluster.replica, role="learner"))
+    replica = Watched(cluster, node="r0", cluster__status=lambda: replace(cluster.replica, role="learner"))
     replica.run()
     assert ([], []) == (replica.asked, replica.received)
     faults.begin(TABLE)
     replica.run()
     assert [("problem.started", "table_failed r0")] == replica.received
-    row = monitor_row(cluster.context(node="r0", replica_problems=replica.monitor.replica_problems))
+    row = monitor_row(cluster.context(node="r0", findings=replica.findings))
     faults.end(TABLE.code)
 
     leader = Watched(cluster)
     leader.answers["r0"] = PeerAnswer(row)
     leader.run()
     assert ("problem.started", "table_failed r0") not in leader.received
-    leader_row = local_row(cluster.context(replica_problems=leader.monitor.replica_problems))
+    leader_row = local_row(cluster.context(findings=leader.findings))
     status = build_status(cluster.context(node="ns2"), peers(cluster) | {"ns1": PeerAnswer(leader_row)})
     assert "r0: the answer table has failed" in [problem["text"] for problem in status["problems"]]
 

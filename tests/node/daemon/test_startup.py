@@ -6,8 +6,8 @@ from dataclasses import replace
 import pytest
 import structlog.testing
 
-from node.daemon import startup
-from node.daemon.startup import log_wait, waits_for
+from node.cluster import startup
+from node.cluster.startup import log_wait, waits_for
 from node.state.command import Entry, StartRestore
 from node.state.machine import apply_entry
 from node.state.node_tags import THIS_PROGRAM, NodeTags

@@ -24,10 +24,10 @@ import trustme
 from node.notify import mail, program, webhook
 from node.notify.chat import send_chat, service_name
 from node.notify.mail import build_message, send_mail
-from node.notify.notification import Notification, NotificationError, local_event
 from node.notify.program import run_script
 from node.notify.settings import Chat, Mail, Script, Webhook
 from node.notify.webhook import send_webhook
+from node.state.notification import Notification, NotificationError, local_event
 from node.state.state import Event
 from tests.support.wait import wait_until
 

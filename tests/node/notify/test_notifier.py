@@ -7,11 +7,11 @@ from typing import Any
 import pytest
 
 from node.health.service import Check, Endpoint, Service
-from node.notify.notification import NotificationError
 from node.notify.schedule import assignment_order
 from node.notify.settings import NotifierSettings, Receiver, Subscription
 from node.state.command import CastVotes, ChangeZone, Command, HealthVote, PutService, PutZone
 from node.state.command_types import PutRRset, ReportNotification, SetMaintenance
+from node.state.notification import NotificationError
 from node.state.notification_progress import RECEIVERS_MAX
 from node.zone.name import from_text
 from tests.node.notify.world import HOOK, MAIL, World

@@ -4,11 +4,11 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Sequence
 
-from node.notify.notification import Notification, NotificationError
 from node.notify.notifier import Notifier
 from node.notify.settings import Mail, NotifierSettings, Receiver, Webhook
 from node.state.command import Command, PutService
 from node.state.command_types import ReportNotification
+from node.state.notification import Notification, NotificationError
 from raft.proposal import Committed, NotCommitted, Outcome
 from tests.node.push.memory_target import NODES, Log, service
 

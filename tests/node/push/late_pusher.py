@@ -5,11 +5,11 @@ import os
 import signal
 import sys
 
+from node.config.tsig import TsigSecret
 from node.push.delivery import DeliveryOptions, deliver
 from node.push.desired_rrsets import DesiredRRset, ZonePlan
 from node.push.errors import PushError
 from node.push.rfc2136 import Rfc2136
-from node.push.settings import TsigSecret
 from tests.node.push.memory_target import WWW, ZONE, A, addresses
 from tests.node.push.servers import KEY_NAME, SECRET
 

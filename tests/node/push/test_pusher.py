@@ -8,11 +8,12 @@ from typing import Any
 import msgspec
 import pytest
 
+from node.config.tsig import TsigSecret
 from node.health.service import Endpoint
 from node.push import delivery
 from node.push.errors import PushError
 from node.push.pusher import Pusher
-from node.push.settings import PusherSettings, TsigSecret
+from node.push.settings import PusherSettings
 from node.state.command import Command, DeleteService, PutEndpoint, PutService, PutZone
 from node.state.command_types import DeleteTarget, PutTarget, ReportPush
 from node.state.draft import REMOVED_RECORDS_MAX

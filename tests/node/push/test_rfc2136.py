@@ -12,11 +12,11 @@ import dns.rcode
 import dns.rrset
 import pytest
 
+from node.config.tsig import TsigSecret
 from node.push.delivery import DeliveryOptions, deliver
 from node.push.desired_rrsets import DesiredRRset, ZonePlan
 from node.push.errors import PushError
 from node.push.rfc2136 import Rfc2136
-from node.push.settings import TsigSecret
 from node.zone.rrset import CAA
 from tests.node.push.memory_target import WWW, ZONE, A, addresses, replaced_or_raise
 from tests.node.push.servers import KEY_NAME, SECRET

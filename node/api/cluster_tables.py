@@ -6,29 +6,27 @@ them to the settings from its file. An entry of the file has priority over one o
 
 import asyncio
 from collections.abc import Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
 import msgspec
 import structlog
 
 from node import validation
-from node.api.context import TsigKey
-from node.api.problem_details import Problem
-from node.api.request_body import invalid_body, pointer
+from node.api.problem_details import Problem, invalid_body, pointer
 from node.api.schemas import TsigTestResult
 from node.cluster.cluster import Cluster
 from node.config.schema import NotifyTable, PushTable, TsigTable
 from node.config.secret import Secret, SecretError
 from node.config.seed import target_of
-from node.daemon.dns_component import DnsComponent
-from node.daemon.dns_settings import with_tsig_keys
-from node.daemon.settings import NodeSettings, Reloaded, receiver_of, tsig_secret
+from node.config.tsig import TsigSecret, tsig_secret
+from node.dns.server.component import DnsComponent
+from node.dns.server.settings import DnsComponentSettings, with_tsig_keys
 from node.notify.chat import service_name
 from node.notify.notifier import Notifier
-from node.notify.settings import Chat, Receiver
+from node.notify.settings import Chat, NotifierSettings, Receiver, receiver_of
 from node.push.pusher import Pusher
-from node.push.settings import TsigSecret, token_key
+from node.push.settings import PusherSettings, token_key
 from node.state.command_types import SealedKind, SealedTable, Target, purpose
 from node.state.sealed_tables import ABOUT_CHARACTERS_MAX
 from node.state.state import State
@@ -56,13 +54,32 @@ TESTED_SERVERS_MAX = 64
 logger = structlog.get_logger()
 
 
+@dataclass(frozen=True, slots=True)
+class TsigKey:
+    """A TSIG key without its secret. ``grant`` has the updates that it may send, as in cluster.toml."""
+
+    name: str
+    algorithm: str
+    grant: tuple[str, ...]
+    transfer: bool
+
+
+@dataclass(frozen=True, slots=True)
+class FileTables:
+    """The settings from the file of this node, to which the tables of the cluster are added."""
+
+    dns: DnsComponentSettings
+    push: PusherSettings
+    notify: NotifierSettings
+
+
 class ClusterTables:
     """Keeps the settings of DNS, pushes and notifications up to date with the cluster's tables."""
 
     def __init__(
-        self, own: NodeSettings, cluster: Cluster, dns: DnsComponent, pusher: Pusher, notifier: Notifier
+        self, own: FileTables, cluster: Cluster, dns: DnsComponent, pusher: Pusher, notifier: Notifier
     ) -> None:
-        self._own: NodeSettings | Reloaded = own
+        self._own = own
         """Settings from the file of this node."""
         self._cluster = cluster
         self._dns = dns
@@ -73,7 +90,7 @@ class ClusterTables:
         self.unreadable: dict[tuple[SealedKind, str], str] = {}
         """Tables that this node cannot use, and why."""
 
-    def reload(self, own: Reloaded) -> None:
+    def reload(self, own: FileTables) -> None:
         """Use other settings from the file."""
         self._own = own
         self._apply()

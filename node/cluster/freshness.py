@@ -12,7 +12,8 @@ from pathlib import Path
 import structlog
 
 from node.cluster.cluster import Cluster
-from node.daemon.leader_contact import LeaderContact
+from node.cluster.leader_contact import LeaderContact
+from node.cluster.startup import waits_for
 from raft.status import RaftStatus
 
 logger = structlog.get_logger()
@@ -82,6 +83,13 @@ class Freshness:
         return (
             f"no contact with a leader for {self._contact.age_s():.0f} s, which is longer than serve_stale_for"
         )
+
+    def not_ready_reason(self) -> str:
+        """Return why queries get SERVFAIL, and what to do; an empty text if they are answered from the data."""
+        if self.has_data():
+            return self.expiry_reason()
+        cluster = self._cluster
+        return waits_for(cluster.state, cluster.status(), cluster.tags) or "loading the data from the disk"
 
     def outdated_reason(self) -> str:
         """Return why the answers may be outdated; an empty text if they are current, or if there are none."""

@@ -12,11 +12,10 @@ from typing import Any
 
 import structlog
 
+from node.certificate_expiry import watch_expiry
 from node.cluster.cluster import Cluster
+from node.cluster.freshness import Freshness
 from node.cluster.lease_ttl import LeaseAwareZones
-from node.daemon.certificate_expiry import watch_expiry
-from node.daemon.dns_settings import DnsComponentSettings
-from node.daemon.freshness import Freshness
 from node.dns.classes import ClassViews
 from node.dns.cookie import RollingSecrets
 from node.dns.query_types import RespondSettings, View
@@ -27,6 +26,7 @@ from node.dns.server.forwarder import Forwarder
 from node.dns.server.notify import Notifier, Zones
 from node.dns.server.refresher import Refresher
 from node.dns.server.secondary_monitor import SecondaryMonitor
+from node.dns.server.settings import DnsComponentSettings
 from node.dns.server.tcp_supervisor import TcpSupervisor
 from node.dns.server.tcp_worker import READER
 from node.dns.sockets import ListenFailed
@@ -201,6 +201,10 @@ class DnsComponent:
         if self._tcp is not None and self._tcp.is_hanging():
             problems.append("the TCP worker hangs")
         return "; ".join(problems)
+
+    def has_former_answers(self) -> bool:
+        """Return whether the UDP workers still answer as they did before this process started."""
+        return self.udp_workers is not None and self.udp_workers.has_former_table
 
     def names(self) -> dict[str, int]:
         """Return the most frequent names in a sample of the latest UDP queries, with their number."""

@@ -10,10 +10,11 @@ from pathlib import Path
 from typing import Literal
 
 from node.addresses import Network, host_of
+from node.cluster import leader_contact
 from node.config.fields import Allowed
 from node.config.model import Config
 from node.config.schema import TsigTable
-from node.daemon import leader_contact
+from node.config.tsig import TsigSecret
 from node.dns.access import LOOPBACK, Access
 from node.dns.query_types import RespondSettings
 from node.dns.rate_limit import LimiterSettings
@@ -24,7 +25,6 @@ from node.dns.table import layout
 from node.dns.tsig import Key
 from node.dns.worker.policy import Policy
 from node.dns.worker.udp_workers import why_no_workers
-from node.push.settings import TsigSecret
 from node.tls import CertificateFiles
 from node.zone.name import Name, from_text
 from raft.secret import derive_key

@@ -1,0 +1,86 @@
+"""Handlers cannot reach the whole State through a component, so a client that is limited to zones sees only its view."""
+
+import ast
+from collections.abc import Iterator
+from dataclasses import fields
+from pathlib import Path
+
+import pytest
+
+from node import api
+from node.api.context import ApiContext
+
+API = Path(api.__file__).parent
+COMPONENTS = {"cluster", "dns", "leases", "prober", "pusher", "notifier", "tables", "liveness"}
+ALLOWED = {
+    # These concern the node, and say nothing about zones.
+    "cluster.status",
+    "cluster.now_ms",
+    "cluster.digest",
+    "cluster.skipped_index",
+    "cluster.signing_problem",
+    "cluster.keyring",
+    "cluster.read_index",
+    "cluster.wait_applied",
+    "dns.freshness",
+    "dns.server.addresses",
+    "dns.has_former_answers",
+    "liveness.check",
+    # These concern one object, which the handler has found in ``context.state()``.
+    "leases.left_s",
+    "prober.history.cells",
+    "prober.permissions.refusal",
+    "prober.record_heartbeat",
+    "pusher.refresh",
+    "dns.monitor.survey",
+}
+"""What any module may use. Add a member only if it cannot show a zone that the handler has not named."""
+ALLOWED_IN = {
+    "cluster.propose": {"dispatch.py", "authentication.py", "token_sessions.py"},
+    "cluster.change_nodes": {"v1/nodes.py"},
+    "dns.names": {"v1/nodes.py"},
+    "dns.monitor.warnings": {"cluster_status.py"},
+    "pusher.diff": {"v1/push.py"},
+    "notifier.test": {"v1/notify.py"},
+    "tables.is_in_file": {"rows.py", "v1/responses.py"},
+    "tables.seal": {"v1/responses.py"},
+    "tables.push_target": {"v1/push.py"},
+    "tables.test_tsig": {"v1/tsig.py", "dashboard/receivers.py"},
+}
+"""Members that concern the whole cluster, with the modules that keep them from limited clients."""
+
+
+def iter_uses(source: str) -> Iterator[str]:
+    """Yield what follows ``context.`` wherever that begins with a component, such as ``pusher.diff``."""
+    attributes = [part for part in ast.walk(ast.parse(source)) if isinstance(part, ast.Attribute)]
+    inner = {attribute.value for attribute in attributes}
+    for attribute in attributes:
+        use = ast.unparse(attribute).rpartition("context.")
+        if attribute not in inner and use[1] and use[2].partition(".")[0] in COMPONENTS:
+            yield use[2]
+
+
+def is_allowed(use: str, module: str) -> bool:
+    return any(f"{use}.".startswith(f"{member}.") for member in ALLOWED) or module in ALLOWED_IN.get(use, ())
+
+
+def test_handlers_use_only_reviewed_members_of_components() -> None:
+    assert COMPONENTS <= {field.name for field in fields(ApiContext)}
+    uses = set()
+    for path in API.rglob("*.py"):
+        uses |= {(use, str(path.relative_to(API))) for use in iter_uses(path.read_text())}
+    assert ("pusher.diff", "v1/push.py") in uses
+    assert [] == sorted(use for use in uses if not is_allowed(*use))
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "context.cluster.state.zones",
+        "cluster = self._context.cluster",
+        "context.leases.zones",
+        "context.dns.view()",
+    ],
+)
+def test_way_to_the_whole_state_is_found(line: str) -> None:
+    assert [False] == [is_allowed(use, "v1/zones.py") for use in iter_uses(line)]

@@ -1,0 +1,84 @@
+"""The context of an API whose components are stubs."""
+
+from collections.abc import Mapping, Sequence
+from functools import reduce
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import AsyncMock
+
+from node.api.context import ApiContext, FileSettings, Token
+from node.api.peers import PeerDirectory, Peers
+from node.api.watchers import Watchers
+from node.metrics.counters import NodeCounters, ProbeSummary
+
+
+def make_context(
+    cluster: Any,
+    *,
+    node: str,
+    tokens: Sequence[Token] = (),
+    peer_urls: Mapping[str, str] | None = None,
+    shared_token: str | None = None,
+    **fields: Any,
+) -> ApiContext:
+    """Return a context over a cluster. Its other components have nothing to report.
+
+    A key with two underscores replaces a member of a component: ``pusher__diff`` is ``context.pusher.diff``.
+    """
+    directory = PeerDirectory(cluster, node, peer_urls or {}, shared_token)
+    usual = _stub_components() | {
+        "state": lambda: cluster.state,
+        "cluster": cluster,
+        "counters": NodeCounters(""),
+        "directory": directory,
+        "peers": Peers(directory.urls_to_ask, directory.tokens),
+        "watchers": Watchers(cluster),
+        "node": node,
+        "cluster_name": "prod",
+        "version": "1.0.0",
+        "started_at_ms": 0,
+        "file": FileSettings(tokens),
+    }
+    context = ApiContext(**usual | {key: value for key, value in fields.items() if "__" not in key})
+    for key, value in fields.items():
+        *path, member = key.split("__")
+        if path:
+            owner = reduce(getattr, path, context)
+            assert hasattr(owner, member), key
+            setattr(owner, member, value)
+    return context
+
+
+def _stub_components() -> dict[str, Any]:
+    async def survey(zones: Sequence[bytes]) -> dict[bytes, tuple[()]]:
+        return dict.fromkeys(zones, ())
+
+    return {
+        "dns": SimpleNamespace(
+            server=SimpleNamespace(addresses=("127.0.0.1:9000",)),
+            freshness=SimpleNamespace(not_ready_reason=str, outdated_reason=str, is_expired=bool),
+            monitor=SimpleNamespace(survey=survey, warnings=()),
+            answer_counts=dict,
+            names=dict,
+            worker_problem=str,
+            has_former_answers=bool,
+        ),
+        "leases": SimpleNamespace(left_s=lambda _key: None),
+        "prober": SimpleNamespace(
+            summary=ProbeSummary,
+            history=SimpleNamespace(cells=lambda _fqdn, _address, count, _minutes: [None] * count),
+            permissions=SimpleNamespace(refusal=lambda *_, **__: None),
+            record_heartbeat=lambda _fqdn, _address: False,
+        ),
+        "pusher": SimpleNamespace(progress=tuple, diff=AsyncMock(return_value=()), refresh=lambda _name: False),
+        "notifier": SimpleNamespace(status=tuple, test=AsyncMock(return_value=None), settings=None),
+        "tables": SimpleNamespace(
+            tsig_keys=tuple,
+            test_tsig=AsyncMock(return_value=[]),
+            is_in_file=lambda _kind, _name: False,
+            unreadable={},
+            seal=None,
+            push_target=None,
+        ),
+        "liveness": SimpleNamespace(check=AsyncMock(return_value={"raft": "", "dns": "", "probes": ""})),
+    }

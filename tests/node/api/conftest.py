@@ -15,7 +15,8 @@ from node.api.peers import Peers
 from node.api.sockets import ApiSettings
 from node.api.watchers import Watchers
 from node.cluster.cluster import Listener
-from node.health.service import Check, Endpoint, Service
+from node.health.check import Check
+from node.health.service import Endpoint, Service
 from node.state.command import (
     CastVotes,
     Command,

@@ -3,7 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from node.health.service import Check, Endpoint
+from node.health.check import Check
+from node.health.service import Endpoint
 from node.probe.permissions import CheckPermissions
 from node.state.command import Command, DeleteEndpoint, DeleteService, PutEndpoint, PutService
 from node.state.command_types import ApiToken, PutToken
@@ -24,7 +25,7 @@ def _api(cluster: FakeCluster) -> Api:
 
 
 def body(*endpoints: object, **fields: object) -> dict[str, object]:
-    return {"check": "http://{}:80/health", "endpoints": list(endpoints), **fields}
+    return {"healthcheck": "http://{}:80/health", "endpoints": list(endpoints), **fields}
 
 
 @pytest.mark.parametrize(
@@ -43,7 +44,11 @@ def test_only_an_administrator_checks_a_forbidden_address(
 
 def test_tenant_cannot_redefine_the_probe_of_an_administrator(api: Api, cluster: FakeCluster) -> None:
     assert api.put(PATH, json=body("127.0.0.1"), headers=ADMIN).is_success
-    for change in ({"check": "http://{}:7380/health"}, {"check": "http://{}:80/x"}, {"interval_ms": 1500}):
+    for change in (
+        {"healthcheck": "http://{}:7380/health"},
+        {"healthcheck": "http://{}:80/x"},
+        {"interval": "1500ms"},
+    ):
         assert 403 == api.put(PATH, json=body("127.0.0.1", **change), headers=TENANT).status_code
     assert 403 == api.put(f"{PATH}/endpoints/127.0.0.2", json={}, headers=TENANT).status_code
     assert api.put(PATH, json=body("127.0.0.1", ttl=9), headers=TENANT).is_success
@@ -106,7 +111,9 @@ def test_administrator_does_not_add_an_unlimited_endpoint_to_the_check_of_a_tena
     cluster.do(PutService(service("127.0.0.1", "203.0.113.1", fqdn=APP)))
     cluster.do(DeleteEndpoint(APP, "127.0.0.1"), actor="tenant")
     removed_at = cluster.state.index
-    assert api.put(PATH, json=body("203.0.113.1", check="http://{}:7380/v1/backup"), headers=TENANT).is_success
+    assert api.put(
+        PATH, json=body("203.0.113.1", healthcheck="http://{}:7380/v1/backup"), headers=TENANT
+    ).is_success
     undo_as_administrator(api, removed_at)
     assert "127.0.0.1" in cluster.state.services[APP].limited
 

@@ -11,7 +11,7 @@ from node.config.origin import dump_with_origin
 from node.config.parse import read
 from node.config.reader import load, loads
 from node.config.rrdnsd_convert import convert
-from node.health.service import Check
+from node.health.check import Check
 from tests.support.secrets import CLUSTER_SECRET
 
 SEED = Path(__file__).parent / "data" / "rrdnsd.json"
@@ -164,11 +164,11 @@ def test_invalid_json(tmp_path, text):
 def test_converted_file_is_equivalent():
     converted = convert(read(SEED))
     reloaded, direct = loads(converted.text, {}, "n1"), load(SEED, {})
-    assert (direct.nodes, direct.services, direct.targets, direct.health, direct.shared_hashes) == (
+    assert (direct.nodes, direct.services, direct.targets, direct.service_defaults, direct.shared_hashes) == (
         reloaded.nodes,
         reloaded.services,
         reloaded.targets,
-        reloaded.health,
+        reloaded.service_defaults,
         reloaded.shared_hashes,
     )
     assert "127.0.0.1:3333" == converted.local_node

@@ -3,16 +3,8 @@
 import msgspec
 import pytest
 
-from node.health.service import (
-    CHECK_KINDS,
-    Check,
-    Endpoint,
-    Part,
-    Service,
-    canonical_address,
-    find_endpoint,
-    service_problem,
-)
+from node.health.check import CHECK_KINDS, Check, Part
+from node.health.service import Endpoint, Service, canonical_address, find_endpoint, service_problem
 from node.zone.name import from_text
 
 FQDN = from_text("www.example.test")
@@ -68,8 +60,8 @@ BAD = {
         build(endpoints=[Endpoint("192.0.2.1", probe_address="2001:db8:0::1")]),
         "must be written 2001:db8::1",
     ),
-    "a weight too high": (build(endpoints=[Endpoint("192.0.2.1", weight=2**20)]), "weight is 0 to"),
-    "a priority of 0": (build(endpoints=[Endpoint("192.0.2.1", priority=0)]), "priority 1 to"),
+    "a weight too high": (build(endpoints=[Endpoint("192.0.2.1", weight=2**20)]), "weight must be at most"),
+    "a priority of 0": (build(endpoints=[Endpoint("192.0.2.1", priority=0)]), "priority must be at least 1"),
     "too many endpoints": (
         build(endpoints=[Endpoint(f"192.0.{n // 256}.{n % 256}") for n in range(257)]),
         "at most 256",
@@ -97,11 +89,11 @@ BAD = {
     "a command without exec": (build(Check("http", 80, command="rm")), "only an exec check"),
     "days of warning": (build(Check("tls", 443, warn_expiry_days=-1)), "warn_expiry"),
     "a query type of 0": (build(Check("dns", 53, query_type=0)), "query type"),
-    "no rcode": (build(Check("dns", 53, expect_rcodes=())), "at least one rcode"),
+    "no rcode": (build(Check("dns", 53, expect_rcodes=())), "expect_rcodes must have a length of at least 1"),
     "an rcode too high": (build(Check("dns", 53, expect_rcodes=(16,))), "between 0 and 15"),
     "parts of a plain check": (build(Check("http", 80, parts=(Part(HTTP),))), "only a composite"),
     "a composite of nothing": (build(composite()), "1 to 8 parts"),
-    "a composite of nine": (build(composite(*[Part(HTTP)] * 9)), "1 to 8 parts"),
+    "a composite of nine": (build(composite(*[Part(HTTP)] * 9)), "parts must have a length of at most 8"),
     "a composite of composites": (build(composite(Part(composite(Part(HTTP))))), "cannot be part"),
     "more needed than there are": (build(composite(Part(HTTP), min_passing=2)), "needs 2 of 1"),
     "nothing that counts": (build(composite(Part(HTTP, observe_only=True))), "needs 0 of 0"),

@@ -15,7 +15,7 @@ from msgspec import Meta
 from starlette.responses import Response
 
 from node.api import schemas
-from node.api.context import ApiContext, ProbeInterval
+from node.api.context import ApiContext
 from node.api.http_types import (
     Parameter,
     Proposal,
@@ -50,6 +50,7 @@ from node.health.combinations import (
     with_priorities_by_order,
 )
 from node.health.service import Endpoint, Service, Simulated, canonical_address, find_endpoint, service_problem
+from node.probe.history import Cell
 from node.state.command import BatchCommand, ChangeZone, DeleteEndpoint, DeleteService, PutEndpoint, PutService
 from node.state.command_types import DeleteRRset, Prerequisite
 from node.state.simulation import Comparison, Withdrawal, simulate
@@ -364,7 +365,7 @@ def get_probe_history(context: ApiContext, request: Request) -> Response:
     return json_response(row, context.state().index)
 
 
-def probe_interval_rows(cells: Sequence[ProbeInterval | None]) -> list[Row | None]:
+def probe_interval_rows(cells: Sequence[Cell | None]) -> list[Row | None]:
     """Show probes; null where there were none."""
     return [
         None if each is None else dict(zip(("probes", "good", "mean_ms", "longest_ms"), each, strict=True))

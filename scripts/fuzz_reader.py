@@ -16,6 +16,9 @@ from collections.abc import Callable
 from pathlib import Path
 from unittest.mock import patch
 
+import msgspec
+
+from node.config.schema import default_dns_table
 from node.dns.message import opt_record
 from node.dns.query_types import Client, RespondSettings, Send
 from node.dns.rate_limit import ACCOUNTS_BYTES, Limiter, LimiterSettings
@@ -139,7 +142,10 @@ class _Both:
         self.twin = AnswerTable(zones(_ZONES) | signed)
         limits = LimiterSettings(responses_per_s=10**9)
         self.policy = Policy(limits, (bytes(16),), client_subnet=True)
-        self.settings = RespondSettings(cookie_secrets=self.policy.cookie_secrets, client_subnet=True)
+        self.settings = RespondSettings(
+            msgspec.structs.replace(default_dns_table(), client_subnet=True),
+            cookie_secrets=self.policy.cookie_secrets,
+        )
         self.native = NativeReader(library)
         self.native.set_policy(self.policy)
         self.native.use_limiter(Limiter(mmap.mmap(-1, ACCOUNTS_BYTES), 2, 1, limits, b"0123456789abcdef"))

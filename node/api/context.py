@@ -27,6 +27,7 @@ from node.api.watchers import Watchers
 from node.api.zone_problems import ZoneChecks
 from node.cluster.cluster import Cluster
 from node.cluster.lease_ttl import LeaseAwareZones
+from node.config.schema import OidcTable
 from node.dns.server.component import DnsComponent
 from node.metrics.counters import NodeCounters, ProbeSummary
 from node.notify.alarms import Alarms
@@ -67,15 +68,10 @@ class Token:
 
 @dataclass(frozen=True, slots=True)
 class OidcSettings:
-    """The OpenID Connect provider of the dashboard."""
+    """The table [api.oidc], with the secret that was read for it."""
 
-    issuer: str
-    client_id: str
+    table: OidcTable
     client_secret: str = field(repr=False)
-    request_scope: str
-    user_claim: str
-    roles: tuple[tuple[str, str, tuple[str, ...]], ...]
-    """Claim, pattern of its value, and the scopes that it gives."""
 
 
 class RequestSlots:

@@ -8,13 +8,13 @@ import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Literal
 
 import msgspec
 import structlog
 
 from node.cluster.cluster import Cluster
 from node.cluster.parent_ds import DsUnknown, ParentDs, find_parent_ds
+from node.config.schema import ZoneDnssecTable
 from node.faults import Fault, faults
 from node.state.command import Command
 from node.state.command_types import KeepSignatures, NoteDs, SignZone
@@ -50,16 +50,6 @@ DS_QUERIES_PER_PARENT_MAX = 4
 """Of these, zones directly below the same name, so that one slow parent does not take all."""
 
 
-@dataclass(frozen=True, slots=True)
-class SigningSettings:
-    """How the configuration signs a zone."""
-
-    algorithm: Literal["p256", "ed25519"] = "p256"
-    nsec3: bool = False
-    parent_servers: Sequence[str] = ()
-    """``ip:port`` of servers with the zone's DS; empty: the name servers of the parent zone."""
-
-
 @dataclass(slots=True)
 class _Progress:
     """What the leader does for a zone. Times are monotonic."""
@@ -86,7 +76,7 @@ class SigningTasks:
     def __init__(
         self,
         cluster: Cluster,
-        configured: Mapping[Name, SigningSettings],
+        configured: Mapping[Name, ZoneDnssecTable],
         find_ds: Callable[[Name, Sequence[str]], Awaitable[ParentDs]] = find_parent_ds,
         monotonic_s: Callable[[], float] = time.monotonic,
     ) -> None:
@@ -272,7 +262,7 @@ class SigningTasks:
         progress.ds_at_s = self._monotonic_s() + (DS_INTERVAL_S if is_waiting else HOUR_S)
         found = _own_parent_ds(self._cluster.state, zone)
         if found is None:
-            settings = self._configured.get(zone, SigningSettings())
+            settings = self._configured.get(zone, ZoneDnssecTable())
             try:
                 found = await self._find_ds(zone, settings.parent_servers)
             except DsUnknown as error:

@@ -3,9 +3,10 @@
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Literal
+from typing import Annotated, Literal
 
 from node.addresses import host_of, is_host_name, read_plain
+from node.config.effects import APPLY, RELOAD, RESTART, Effect
 from node.config.errors import Diagnostic
 from node.config.schema import (
     ApiTable,
@@ -64,33 +65,33 @@ class Config:
     """None for text without a file."""
     base: Path
     """Directory where relative paths start."""
-    nodes: tuple[Node, ...]
-    node: Node
+    nodes: Annotated[tuple[Node, ...], RESTART]
+    node: Annotated[Node, Effect("restart", "nodes")]
     """This node."""
     node_source: NodeSource
-    data_dir: Path
-    cluster: ClusterTable
-    raft: RaftTable
-    dns: DnsTable
-    encryption: EncryptionTable
-    service_defaults: ServiceDefaults
-    checks: ChecksTable
-    egress: EgressTable
-    api: ApiTable
-    tsig: Sequence[TsigTable]
-    notify: Sequence[NotifyTable]
-    statsd: StatsdTable | None
-    log: LogTable
-    zones: tuple[PutZone, ...]
+    data_dir: Annotated[Path, Effect("restart", "raft.data_dir")]
+    cluster: Annotated[ClusterTable, RESTART]
+    raft: Annotated[RaftTable, RESTART]
+    dns: Annotated[DnsTable, RELOAD]
+    encryption: Annotated[EncryptionTable, RESTART]
+    service_defaults: Annotated[ServiceDefaults, Effect("apply", "defaults of services")]
+    checks: Annotated[ChecksTable, RESTART]
+    egress: Annotated[EgressTable, RESTART]
+    api: Annotated[ApiTable, RELOAD]
+    tsig: Annotated[Sequence[TsigTable], RELOAD]
+    notify: Annotated[Sequence[NotifyTable], RELOAD]
+    statsd: Annotated[StatsdTable | None, RESTART]
+    log: Annotated[LogTable, RELOAD]
+    zones: Annotated[tuple[PutZone, ...], APPLY]
     """Zones, services and push targets to seed an empty cluster with."""
-    services: tuple[Service, ...]
-    targets: tuple[Target, ...]
-    catalogs: tuple[Catalog, ...]
-    secondary_zones: tuple[SecondaryZone, ...]
-    classes: tuple[ClientClass, ...]
-    signed_zones: Mapping[Name, ZoneDnssecTable]
+    services: Annotated[tuple[Service, ...], APPLY]
+    targets: Annotated[tuple[Target, ...], Effect("apply", "push")]
+    catalogs: Annotated[tuple[Catalog, ...], APPLY]
+    secondary_zones: Annotated[tuple[SecondaryZone, ...], Effect("apply", "zones")]
+    classes: Annotated[tuple[ClientClass, ...], APPLY]
+    signed_zones: Annotated[Mapping[Name, ZoneDnssecTable], Effect("restart", "zones.dnssec")]
     """Zones that the leader signs, whether or not this file seeded them."""
-    push_tokens: Mapping[str, Secret]
+    push_tokens: Annotated[Mapping[str, Secret], Effect("reload", "push.token")]
     """API tokens by push target; they are never replicated."""
     tables_of: Callable[[str], Root] = field(compare=False, repr=False)
     """Tables for the node of a name, without zones and services."""

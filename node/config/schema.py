@@ -11,6 +11,7 @@ import msgspec
 from msgspec import Meta, field
 
 from node.addresses import parse_server, parse_url
+from node.config.effects import RELOAD, RESTART
 from node.config.errors import did_you_mean
 from node.config.fields import (
     AllowedEntry,
@@ -219,8 +220,8 @@ class RaftTable(Table):
 class CertificateTable(Table):
     """A certificate and its key."""
 
-    cert: Annotated[FilePath, Key("certificate chain")]
-    key: Annotated[KeyFile, Key("reference to the certificate's key")]
+    cert: Annotated[FilePath, Key("certificate chain"), RELOAD]
+    key: Annotated[KeyFile, Key("reference to the certificate's key"), RELOAD]
 
 
 class DnsTlsTable(CertificateTable):
@@ -261,10 +262,11 @@ class DnsTable(Table):
         Key(
             "addresses for UDP and TCP; `{address}` stands for the IP address in the node's `raft`; with a host name there, for that of `bind`"
         ),
+        RESTART,
     ] = None
-    tls_listen: Annotated[list[ListenAddress], Listed, Key("addresses for DNS over TLS (RFC 7858)")] = field(
-        default_factory=list
-    )
+    tls_listen: Annotated[
+        list[ListenAddress], Listed, Key("addresses for DNS over TLS (RFC 7858)"), RESTART
+    ] = field(default_factory=list)
     tls: Annotated[DnsTlsTable | None, Key("certificate for DNS over TLS")] = None
     default_ttl: Annotated[Ttl, Key("TTL of services without their own TTL, in seconds")] = (
         ServiceDefaults().ttl
@@ -310,6 +312,7 @@ class DnsTable(Table):
     udp_workers: Annotated[
         Annotated[int, Meta(ge=0, le=64)] | Literal["auto"],
         Key("number of worker processes for queries over UDP; `0`: the main process answers"),
+        RESTART,
     ] = "auto"
     forward: Annotated[
         list[ServerAddress],
@@ -320,6 +323,13 @@ class DnsTable(Table):
     forward_for: Annotated[list[ClientNetwork], Listed, Key("networks whose queries are forwarded")] = (
         default_text(_PRIVATE)
     )
+
+
+def default_dns_table() -> DnsTable:
+    """Return the table of a file without [dns]. ``DnsTable()`` would leave the defaults unparsed."""
+    table = read(DnsTable, {}, Faults())
+    assert table is not None
+    return table
 
 
 class EncryptionTable(Table):
@@ -641,9 +651,11 @@ class ApiTlsTable(CertificateTable):
 class ApiTable(Table):
     """[api]: the HTTP API."""
 
-    listen: Annotated[ListenAddress | None, Key("listen addresses, if different from the node's `api`")] = None
-    socket: Annotated[FilePath | None, Key("path of a Unix socket")] = None
-    tls: Annotated[ApiTlsTable | None, Key("certificate of the API")] = None
+    listen: Annotated[
+        ListenAddress | None, Key("listen addresses, if different from the node's `api`"), RESTART
+    ] = None
+    socket: Annotated[FilePath | None, Key("path of a Unix socket"), RESTART] = None
+    tls: Annotated[ApiTlsTable | None, Key("certificate of the API"), RESTART] = None
     tokens: Annotated[
         list[TokenTable], Key("tokens of this file, in addition to those created with `qdns token create`")
     ] = field(default_factory=list)
@@ -681,7 +693,7 @@ class LogTable(Table):
 
     level: Annotated[LogLevel, Key("lowest level to log")] = "info"
     format: Annotated[
-        LogFormat, Key("`auto`: text on a terminal, journal fields under systemd, otherwise JSON")
+        LogFormat, Key("`auto`: text on a terminal, journal fields under systemd, otherwise JSON"), RESTART
     ] = "auto"
 
 

@@ -2,24 +2,38 @@
 
 import asyncio
 import contextlib
+import socket
+from collections.abc import Mapping
 
 from node.api.context import ApiContext
 from node.api.replication_history import RECORD_INTERVAL_S
 from node.api.server import ApiServer
 from node.api.sockets import ApiError, ApiSettings
 from node.certificate_expiry import watch_expiry
-from node.daemon.settings import ApiComponentSettings
+from node.config.model import Config
+from node.daemon.settings import Secrets
 from node.tasks import start_task
 from node.timers import next_period
-from node.tls import HTTP, BadCertificate, Certificate
+from node.tls import HTTP, BadCertificate, Certificate, CertificateFiles
 
 
 class ApiComponent:
     """The HTTP API server with its certificate."""
 
-    def __init__(self, settings: ApiComponentSettings, context: ApiContext) -> None:
-        self._settings = settings
+    def __init__(
+        self,
+        config: Config,
+        certificate: CertificateFiles | None,
+        context: ApiContext,
+        inherited: Mapping[str, socket.socket],
+    ) -> None:
+        """``inherited`` are listening sockets from systemd or a previous process, by their configured address."""
+        self._listen = [config.node.api_listen]
+        if config.api.socket is not None:
+            self._listen.append(f"unix:{config.api.socket}")
+        self._certificate_files = certificate
         self._context = context
+        self._inherited = inherited
         self._server: ApiServer | None = None
         self._certificate: Certificate | None = None
         self._tasks: list[asyncio.Task[None]] = []
@@ -33,14 +47,14 @@ class ApiComponent:
 
     async def start(self) -> None:
         """Listen and serve. Raises ``ApiError``, also for an unusable certificate."""
-        if self._settings.certificate is not None:
+        if self._certificate_files is not None:
             try:
-                self._certificate = Certificate(self._settings.certificate, alpn=HTTP)
+                self._certificate = Certificate(self._certificate_files, alpn=HTTP)
             except BadCertificate as bad:
                 raise ApiError(f"the certificate of the API is unusable: {bad}") from None
         tls = None if self._certificate is None else self._certificate.context
-        settings = ApiSettings(listen=self._settings.listen, tls=tls)
-        self._server = ApiServer(settings, self._context, self._settings.inherited)
+        settings = ApiSettings(listen=tuple(self._listen), tls=tls)
+        self._server = ApiServer(settings, self._context, self._inherited)
         await self._server.start()
         self._tasks.append(start_task(self._record_history(), "records the charts of the dashboard"))
         if self._certificate is not None:
@@ -63,11 +77,12 @@ class ApiComponent:
             context.query_history.record(context.answers, context.cluster.now_ms())
             await next_period(RECORD_INTERVAL_S)
 
-    def reload(self, settings: ApiComponentSettings) -> None:
+    def reload(self, config: Config, secrets: Secrets) -> None:
         """Use other tokens and another certificate; the listening addresses stay."""
-        self._settings = settings
         file = self._context.file
-        file.tokens, file.oidc, file.config_hashes = settings.tokens, settings.oidc, settings.config_hashes
-        self._context.status_page.services = settings.status_page
-        if self._certificate is not None and settings.certificate is not None:
-            self._certificate.reload(settings.certificate)
+        file.tokens = secrets.api.tokens
+        file.oidc = secrets.api.oidc
+        file.config_hashes = secrets.api.config_hashes
+        self._context.status_page.services = config.api.status_page
+        if self._certificate is not None and secrets.api_certificate is not None:
+            self._certificate.reload(secrets.api_certificate)

@@ -17,9 +17,10 @@ from pathlib import Path
 
 import structlog
 
+from node.config.model import Node
 from node.daemon.settings import NodeSettings, StartError
 from node.daemon.systemd import Sockets
-from node.dns.server.component import DnsComponent
+from node.dns.server.component import WORKERS_DIRECTORY, DnsComponent
 from node.dns.sockets import ListenFailed, read_address
 from node.dns.worker.ipc import Directory, peer_credentials
 
@@ -147,40 +148,35 @@ def _received(link: socket.socket, timeout_s: float) -> Sockets:
 
 def take_over_running_node(settings: NodeSettings) -> NodeSettings:
     """Stop the running process of this node and use its sockets. Raises ``StartError``."""
-    folder = settings.dns.directory
-    if folder is None:
-        return settings
-    logger.info("node.taking_over", node=settings.node)
+    logger.info("node.taking_over", node=settings.config.node.name)
     try:
-        inherited = take_over(folder)
+        inherited = take_over(settings.config.data_dir / WORKERS_DIRECTORY)
     except TakeoverFailed as error:
         raise StartError(str(error)) from None
-    return with_inherited_sockets(settings, inherited)
+    return dataclasses.replace(settings, inherited=inherited)
 
 
-def with_inherited_sockets(settings: NodeSettings, found: Sockets) -> NodeSettings:
-    """Use sockets of a previous process or of a socket unit.
+def assign_sockets(node: Node, inherited: Sockets) -> tuple[Sockets, dict[str, socket.socket]]:
+    """Divide the sockets of a previous process or of a socket unit between DNS and the API.
 
-    Whether a TCP socket is for DNS, DNS over TLS or the API follows from the configured addresses.
+    systemd only says that a socket is for TCP. Whether it is for DNS, DNS over TLS or the API follows from the
+    configured addresses.
     """
-    apis = {
-        text: found["tcp", place] for text, place in _addresses(settings.api.listen) if ("tcp", place) in found
-    }
-    over_tls = {place for _, place in _addresses(settings.dns.tls_listen)}
-    rest = {
-        ("tls" if kind == "tcp" and place in over_tls else kind, place): bound
-        for (kind, place), bound in found.items()
-        if bound not in apis.values()
-    }
-    return dataclasses.replace(
-        settings,
-        dns=dataclasses.replace(settings.dns, inherited={**rest, **settings.dns.inherited}),
-        api=dataclasses.replace(settings.api, inherited={**apis, **settings.api.inherited}),
-    )
+    api_addresses = dict(_canonical_addresses([node.api_listen]))
+    tls_addresses = dict(_canonical_addresses(node.dns_tls))
+    for_dns, for_api = {}, {}
+    for (kind, address), bound in inherited.items():
+        if kind == "tcp" and address in api_addresses:
+            for_api[api_addresses[address]] = bound
+        elif kind == "tcp" and address in tls_addresses:
+            for_dns["tls", address] = bound
+        else:
+            for_dns[kind, address] = bound
+    return for_dns, for_api
 
 
-def _addresses(texts: Iterable[str]) -> Iterator[tuple[str, str]]:
-    """Yield each configured ``ip:port`` with its canonical form."""
+def _canonical_addresses(texts: Iterable[str]) -> Iterator[tuple[str, str]]:
+    """Yield the canonical form of each configured ``ip:port``, and its text."""
     for text in texts:
         with contextlib.suppress(ListenFailed):
-            yield text, str(read_address(text))
+            yield str(read_address(text)), text

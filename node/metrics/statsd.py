@@ -9,11 +9,11 @@ import contextlib
 import socket
 import time
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
-from typing import Literal
 
 import structlog
 
+from node.addresses import host_of, port_of
+from node.config.schema import StatsdTable
 from node.faults import Fault, faults
 from node.metrics.counters import NodeCounters
 
@@ -27,28 +27,18 @@ TIMES_MAX = 500
 RESOLVE_EVERY_S = 60.0
 
 
-@dataclass(frozen=True, slots=True)
-class StatsdSettings:
-    """``prefix`` is put before every name; with ``datadog``, services are tags."""
-
-    host: str
-    port: int
-    prefix: str = ""
-    tags: Literal["none", "datadog"] = "none"
-
-
 class Statsd:
     """Sends the counters of one node every second."""
 
     def __init__(
         self,
-        settings: StatsdSettings,
+        table: StatsdTable,
         counters: NodeCounters,
         load_factor: Callable[[], float],
         is_leader: Callable[[], bool],
         clock_s: Callable[[], float] = time.monotonic,
     ) -> None:
-        self._settings = settings
+        self._table = table
         self._counters = counters
         self._load_factor = load_factor
         self._is_leader = is_leader
@@ -112,8 +102,8 @@ class Statsd:
                 yield self._line(name, f"{took_s * 1000:.3f}|ms{rate}", service)
 
     def _line(self, name: str, value: str, service: str = "") -> bytes:
-        prefix = f"{self._settings.prefix}." if self._settings.prefix else ""
-        tags = f"|#service:{service}" if service and self._settings.tags == "datadog" else ""
+        prefix = f"{self._table.prefix}." if self._table.prefix else ""
+        tags = f"|#service:{service}" if service and self._table.tags == "datadog" else ""
         return f"{prefix}{name}:{value}{tags}".encode()
 
     async def _resolve(self) -> None:
@@ -122,15 +112,13 @@ class Statsd:
         if now - self._resolved_s < RESOLVE_EVERY_S:
             return
         self._resolved_s = now
-        settings = self._settings
+        host, port = host_of(self._table.server), port_of(self._table.server)
         try:
-            found = await asyncio.get_running_loop().getaddrinfo(
-                settings.host, settings.port, type=socket.SOCK_DGRAM
-            )
+            found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_DGRAM)
         except OSError as error:
             if self._is_known:
-                logger.warning("statsd.unknown_host", host=settings.host, detail=str(error))
-            text = f"StatsD may get no metrics: the name {settings.host} does not resolve"
+                logger.warning("statsd.unknown_host", host=host, detail=str(error))
+            text = f"StatsD may get no metrics: the name {host} does not resolve"
             faults.begin(Fault("statsd_unknown", "warning", text))
             self._is_known = False
             return

@@ -1,21 +1,23 @@
 """Probes endpoints on schedule and passes the results to the voter."""
 
 import asyncio
+import os
 import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from hashlib import blake2b
-from pathlib import Path
 from random import random as random_share
 
 import structlog
 
+from node.config.schema import ChecksTable
+from node.egress import EgressPolicy
 from node.health.check import Check
 from node.health.verdict import ProbeStreak, update_streak, wants_recheck
 from node.metrics.counters import ProbeSummary
 from node.probe import checks
 from node.probe.checks import ProbeResources
-from node.probe.credentials import CredentialSource
+from node.probe.credential_sources import credential_sources
 from node.probe.endpoint_probe import EndpointProbe, Schedule
 from node.probe.heartbeats import Heartbeats
 from node.probe.history import BEHIND_PERCENT, History, Meter
@@ -33,20 +35,9 @@ from raft.proposal import Outcome
 
 
 @dataclass(frozen=True, slots=True)
-class ProberSettings:
-    """Local settings of the prober."""
+class ProberLimits:
+    """Limits of the prober that cluster.toml has no key for."""
 
-    ca_file: Path | None = None
-    """CA certificates to trust in addition to the system's."""
-    exec_checks: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
-    """Command lines of exec checks by name; the argument ``{}`` becomes the address."""
-    credentials: Mapping[str, CredentialSource] = field(default_factory=dict)
-    """Secrets of checks, by name."""
-    permissions: CheckPermissions = field(default_factory=CheckPermissions)
-    share_percent: int = PERCENT
-    """Share of one processor for the checks that limited clients defined in a zone."""
-    references: tuple[str, ...] = ()
-    """``ip:port`` of targets beyond this node's uplink; if none answers, the node is isolated."""
     probes_max: int = 1_000
     """Maximum number of concurrent probes; others wait and count as late."""
     batch_s: float = 0.05
@@ -55,6 +46,7 @@ class ProberSettings:
     """Minimum duration of isolation without reference targets; see ``node.probe.isolation``."""
 
 
+_USUAL_LIMITS = ProberLimits()
 logger = structlog.get_logger()
 
 Run = Callable[[Check, Name, str, float, ProbeResources, bool], Awaitable[ProbeResult]]
@@ -84,8 +76,12 @@ class Prober:
         node: str,
         state: Callable[[], State],
         propose: Callable[[Command], Awaitable[Outcome]],
-        settings: ProberSettings,
+        table: ChecksTable,
         *,
+        egress: EgressPolicy | None = None,
+        share_percent: int = PERCENT,
+        limits: ProberLimits = _USUAL_LIMITS,
+        environ: Mapping[str, str] = os.environ,
         run: Run = checks.run,
         clock_s: Callable[[], float] = time.monotonic,
         wall_s: Callable[[], float] = time.time,
@@ -93,34 +89,41 @@ class Prober:
         is_local: Callable[[str], bool] | None = None,
         on_probe: Callable[[Name, bool, float], object] = lambda *_: None,
     ) -> None:
-        """Raises ``ValueError`` if a reference is not ``ip:port``."""
+        """``share_percent`` of one processor is for the checks that limited clients defined in a zone.
+
+        Raises ``ValueError`` if a reference is not ``ip:port``.
+        """
         self._node = node
         self._state = state
-        self._settings = settings
+        self._limits = limits
         self._run = run
         self._clock_s = clock_s
         self._wall_s = wall_s
         self._random = random
-        self.permissions = settings.permissions
+        self.permissions = CheckPermissions(
+            egress or EgressPolicy(),
+            {name: credentials.networks for name, credentials in table.credentials.items()},
+            {name: program.networks for name, program in table.exec.items()},
+        )
         self.history = History(clock_s)
-        self._isolation = IsolationDetector(settings.isolation_hold_s)
-        self._probed = ProbedEndpoints(node, self._isolation, settings.references, is_local)
+        self._isolation = IsolationDetector(limits.isolation_hold_s)
+        self._probed = ProbedEndpoints(node, self._isolation, tuple(table.references), is_local)
         self._voter = Voter(
-            node, state, propose, self._isolation, settings.batch_s, self._probe_responsive, random
+            node, state, propose, self._isolation, limits.batch_s, self._probe_responsive, random
         )
         self._schedule = Schedule()
         self._on_probe = on_probe
-        self._meter = Meter(settings.probes_max)
+        self._meter = Meter(limits.probes_max)
         self._heartbeats = Heartbeats(node, state, lambda: self._running_s(clock_s()))
         self._resources = ProbeResources(
-            settings.ca_file,
-            settings.exec_checks,
+            table.ca_file,
+            {name: tuple(program.argv) for name, program in table.exec.items()},
             self._heartbeats,
             clock_s,
-            settings.credentials,
-            settings.permissions,
+            credential_sources(table.credentials, environ),
+            self.permissions,
         )
-        self._shares = Shares(settings.share_percent, max(1, settings.probes_max // 2), clock_s)
+        self._shares = Shares(share_percent, max(1, limits.probes_max // 2), clock_s)
         self._running: set[asyncio.Task[None]] = set()
         self._wake = asyncio.Event()
         self._changed_services: dict[Name, None] | None = None
@@ -227,14 +230,14 @@ class Prober:
             self._log_lateness()
         self._start_due(now_s)
         delay_s = min(self._schedule.next_due_s() - now_s, _SHARES_S if self._shares.has_waiting else 1.0)
-        if len(self._running) >= self._settings.probes_max:
+        if len(self._running) >= self._limits.probes_max:
             delay_s = 1.0  # the next finished probe wakes the task
         if self._changed_services != {}:
             delay_s = min(delay_s, refresh_in_s)
         return max(delay_s, _TICK_S)
 
     def _start_due(self, now_s: float) -> None:
-        while len(self._running) < self._settings.probes_max:
+        while len(self._running) < self._limits.probes_max:
             probe = self._schedule.pop_due(now_s)
             if probe is None:
                 break
@@ -243,12 +246,12 @@ class Prober:
                 self._start_probe(probe, None)
             else:
                 self._shares.put(probe.limited_zone, probe)
-        if len(self._running) >= self._settings.probes_max:
+        if len(self._running) >= self._limits.probes_max:
             return
         for probe, share in self._shares.iter_ready():
             self._meter.start(0.0)  # a zone that waits for its share does not show that the node is behind
             self._start_probe(probe, share)
-            if len(self._running) >= self._settings.probes_max:
+            if len(self._running) >= self._limits.probes_max:
                 break
 
     def _refresh(self, now_s: float) -> None:
@@ -325,7 +328,7 @@ class Prober:
         probe.task.add_done_callback(self._probe_ended)
 
     def _probe_ended(self, task: "asyncio.Task[None]") -> None:
-        if len(self._running) >= self._settings.probes_max:
+        if len(self._running) >= self._limits.probes_max:
             self._wake.set()  # other probes are waiting
         self._running.discard(task)
 

@@ -31,8 +31,8 @@ def _machine() -> Iterator[None]:
 def test_dev_mode_leaves_it_out() -> None:
     """An address that nobody configured is left out, and the log says so."""
     plan = dev_settings(DevSettings(None, dns_port=9000))
-    assert ("127.0.0.1:9000",) == plan.dns.listen
-    assert ["this machine has no ::1: DNS is answered on 127.0.0.1 only"] == list(plan.notes)
+    assert ("127.0.0.1:9000",) == plan.config.node.dns
+    assert ["this machine has no ::1: DNS is answered on 127.0.0.1 only"] == list(plan.config.notes)
 
 
 def test_the_wildcard_address_is_no_problem() -> None:

@@ -86,13 +86,13 @@ def _finish(context: ApiContext, settings: OidcSettings, request: Request) -> Pr
         raise Problem("forbidden", "this log-in was begun elsewhere or has taken too long", "log in again")
     if "error" in request.query:
         text = request.query.get("error_description") or request.query["error"]
-        raise Problem("forbidden", f"{settings.issuer} refused the log-in: {text[:200]}", "log in again")
+        raise Problem("forbidden", f"{settings.table.issuer} refused the log-in: {text[:200]}", "log in again")
     claims = _ask_provider(partial(_read_claims, settings, kept, request.query.get("code", "")))
     name, scopes = read_user(settings, claims)
     if any(name == each.name for each in context.file.tokens):
         raise Problem("conflict", f"{name} is a token of this node's configuration")
     count_attempt(context, f"to log in as {name[:100]}")
-    subject, guarded = f"{settings.issuer} {claims['sub']}", has_no_other_way(context, request)
+    subject, guarded = f"{settings.table.issuer} {claims['sub']}", has_no_other_way(context, request)
     account = PutUser(name, scopes, subject=subject, keeps_administrator=guarded)
     user = context.state().users.get(name) or UserState(name, scopes)
 
@@ -134,17 +134,19 @@ def read_user(settings: OidcSettings, claims: dict[str, Any]) -> tuple[str, tupl
     """Return the name and scopes for the claims of an ID token. Raises ``Problem`` if they have none."""
     if claims.get("email_verified") is not True:
         claims = {key: value for key, value in claims.items() if key != "email"}
-    name = claims.get(settings.user_claim)
+    name = claims.get(settings.table.user_claim)
     if not isinstance(name, str):
         raise Problem(
-            "forbidden", f"{settings.issuer} sent no {settings.user_claim}", "set [api.oidc] user_claim"
+            "forbidden",
+            f"{settings.table.issuer} sent no {settings.table.user_claim}",
+            "set [api.oidc] user_claim",
         )
     scopes: dict[str, None] = {}
-    for claim, pattern, granted in settings.roles:
-        values = claims.get(claim)
+    for role in settings.table.roles:
+        values = claims.get(role.claim)
         texts = values if isinstance(values, list) else [values]
-        if any(isinstance(each, str) and fnmatchcase(each, pattern) for each in texts):
-            scopes |= dict.fromkeys(granted)
+        if any(isinstance(text, str) and fnmatchcase(text, role.value) for text in texts):
+            scopes |= dict.fromkeys(role.scopes)
     if not scopes:
         raise Problem(
             "forbidden", f"{name[:100]} has no role here", "add one of the user's groups to [[api.oidc.roles]]"
@@ -186,15 +188,19 @@ def _client(settings: OidcSettings) -> Any:
 
     client = Client(
         None,
-        client_id=settings.client_id,
+        client_id=settings.table.client_id,
         client_secret=settings.client_secret,
-        server_metadata_url=f"{settings.issuer}/.well-known/openid-configuration",
+        server_metadata_url=f"{settings.table.issuer}/.well-known/openid-configuration",
         # With trust_env, requests would add credentials from ~/.netrc.
-        client_kwargs={"scope": settings.request_scope, "code_challenge_method": "S256", "trust_env": False},
+        client_kwargs={
+            "scope": settings.table.request_scope,
+            "code_challenge_method": "S256",
+            "trust_env": False,
+        },
     )
     metadata = client.load_server_metadata()
-    if metadata["issuer"].rstrip("/") != settings.issuer:
-        raise ValueError(f"the provider calls itself {metadata['issuer']}, not {settings.issuer}")
+    if metadata["issuer"].rstrip("/") != settings.table.issuer:
+        raise ValueError(f"the provider calls itself {metadata['issuer']}, not {settings.table.issuer}")
     return client
 
 
@@ -215,7 +221,7 @@ def _read_claims(settings: OidcSettings, kept: dict[str, str], code: str) -> dic
     metadata["id_token_signing_alg_values_supported"] = _ALGORITHMS
     options = {
         "iss": {"essential": True, "value": metadata["issuer"]},
-        "aud": {"essential": True, "value": settings.client_id},
+        "aud": {"essential": True, "value": settings.table.client_id},
         "nonce": {"essential": True, "value": kept["nonce"]},
     }
     claims = dict(client.parse_id_token(token, kept["nonce"], claims_options=options, leeway=CLOCK_SKEW_S))

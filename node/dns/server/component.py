@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import os
 import socket
 import tempfile
 import time
@@ -13,16 +14,18 @@ from typing import Any
 import structlog
 
 from node.certificate_expiry import watch_expiry
+from node.cluster import leader_contact
 from node.cluster.cluster import Cluster
 from node.cluster.freshness import Freshness
 from node.cluster.lease_ttl import LeaseAwareZones
+from node.config.schema import DnsTable
 from node.dns.classes import ClassViews
 from node.dns.cookie import RollingSecrets
 from node.dns.query_types import RespondSettings, View
 from node.dns.selection import SelectionRule, selection_rules
 from node.dns.server.counters import dns_metrics
 from node.dns.server.dns_server import DnsServer, DnsSettings
-from node.dns.server.forwarder import Forwarder
+from node.dns.server.forwarder import Forwarder, ForwardSettings
 from node.dns.server.notify import Notifier, Zones
 from node.dns.server.refresher import Refresher
 from node.dns.server.secondary_monitor import SecondaryMonitor
@@ -30,9 +33,10 @@ from node.dns.server.settings import DnsComponentSettings
 from node.dns.server.tcp_supervisor import TcpSupervisor
 from node.dns.server.tcp_worker import READER
 from node.dns.sockets import ListenFailed
+from node.dns.table import layout
 from node.dns.worker import stats
 from node.dns.worker.supervisor import SupervisorSettings
-from node.dns.worker.udp_workers import UdpWorkers
+from node.dns.worker.udp_workers import UdpWorkers, why_no_workers
 from node.egress import EgressPolicy
 from node.faults import Fault, faults
 from node.state.state import Changed, State
@@ -43,25 +47,44 @@ from node.zone.name import Name
 
 logger = structlog.get_logger()
 
+WORKERS_DIRECTORY = "udp_workers"
+"""Directory in the data directory for the sockets of UDP workers."""
+ORPHAN_LIFE_S = 86_400.0
+"""UDP workers keep answering this long after the main process has died, unless ``serve_stale_for`` is shorter."""
 _POLL_S = 0.25
 _READY_POLL_S = 0.02
 _READY_TIMEOUT_S = 10.0
 
 
 class DnsComponent:
-    """``zones`` has the zones to answer from; those of the State are transferred."""
+    """Answers queries from ``zones``, and transfers the zones of the State."""
 
     def __init__(
-        self, settings: DnsComponentSettings, cluster: Cluster, zones: LeaseAwareZones, egress: EgressPolicy
+        self,
+        settings: DnsComponentSettings,
+        cluster: Cluster,
+        zones: LeaseAwareZones,
+        egress: EgressPolicy,
+        data_dir: Path | None = None,
+        inherited: Mapping[tuple[str, str], socket.socket] | None = None,
+        orphan_life_s: float = ORPHAN_LIFE_S,
     ) -> None:
+        """Without ``data_dir``, nothing is kept across restarts, and the workers end with the main process.
+
+        ``inherited`` are listening sockets from systemd or a previous process, by kind and address.
+        """
+        self._data_dir = data_dir
+        self._inherited = inherited or {}
+        self._orphan_life_s = min(orphan_life_s, settings.serve_stale_for_s or orphan_life_s)
         self.settings = settings
         self._cluster = cluster
         self._zones = zones
-        self.freshness = Freshness(cluster, lambda: self.settings.serve_stale_for_s, settings.contact_file)
+        contact_file = None if data_dir is None else data_dir / leader_contact.FILE_NAME
+        self.freshness = Freshness(cluster, lambda: self.settings.serve_stale_for_s, contact_file)
         self._cookies = _Cookies(settings)
         self._rules = _SelectionRules()
-        self._classes = ClassViews(settings.node, cluster.keyring)
-        self._forwarder = None if settings.forward is None else Forwarder(settings.forward)
+        self._classes = ClassViews(settings.node.name, cluster.keyring)
+        self._forwarder = _make_forwarder(settings.table)
         self._notifier = Notifier(settings.notify, lambda: cluster.state, self._is_leader, egress)
         self.monitor = SecondaryMonitor(
             lambda: cluster.state, lambda: self.settings.notify, cluster.now_ms, egress
@@ -82,7 +105,7 @@ class DnsComponent:
         self._tcp: TcpSupervisor | None = None
         self._certificate: Certificate | None = None
         self._tasks: list[asyncio.Task[None]] = []
-        self.server = DnsServer(DnsSettings(settings.listen), self.view, cluster.propose)
+        self.server = DnsServer(DnsSettings(settings.node.dns), self.view, cluster.propose)
 
     def _is_leader(self) -> bool:
         status = self._cluster.status()
@@ -95,7 +118,7 @@ class DnsComponent:
         return View(
             self._zones.zones,
             self.freshness.has_data(),
-            self.settings.identity,
+            self.settings.table.nsid or self.settings.node.name,
             settings,
             state.zones,
             self.freshness.is_expired(),
@@ -112,27 +135,29 @@ class DnsComponent:
             self._certificate = None if settings.tls is None else Certificate(settings.tls)
         except BadCertificate as bad:
             raise ListenFailed(str(bad)) from None
-        _report_missing_reader(settings)
+        worker_count = count_udp_workers(settings.table)
         context = None if self._certificate is None else self._certificate.context
         server = DnsSettings(
-            settings.listen,
-            settings.tls_listen,
+            settings.node.dns,
+            settings.node.dns_tls,
             context,
-            datagrams=not settings.udp_workers,
-            connections=not 0 < settings.udp_workers <= READER,
-            limiter=settings.limiter,
+            datagrams=not worker_count,
+            connections=not 0 < worker_count <= READER,
+            limiter=settings.policy.limiter,
         )
         self.server = DnsServer(server, self.view, self._cluster.propose, self._ask, self._refresher.notified)
-        if settings.inherited:
+        if self._inherited:
             await self._await_readiness()
-        for_workers = {
-            key: each for key, each in settings.inherited.items() if settings.udp_workers and key[0] == "udp"
-        }
-        ours = {key: each for key, each in settings.inherited.items() if key not in for_workers}
-        await self.server.start(ours)
-        if settings.udp_workers:
+        for_server, for_workers = {}, {}
+        for (kind, address), bound in self._inherited.items():
+            if worker_count and kind == "udp":
+                for_workers[address] = bound
+            else:
+                for_server[kind, address] = bound
+        await self.server.start(for_server)
+        if worker_count:
             try:
-                await self._start_workers(settings, {place: each for (_, place), each in for_workers.items()})
+                await self._start_workers(worker_count, for_workers)
             except BaseException:
                 await self.server.stop()
                 raise
@@ -154,13 +179,15 @@ class DnsComponent:
         while not self.freshness.has_data() and time.monotonic() < deadline:  # noqa: ASYNC110 - no event tells
             await asyncio.sleep(_READY_POLL_S)
 
-    async def _start_workers(self, settings: DnsComponentSettings, given: Mapping[str, socket.socket]) -> None:
-        """Raises ``ListenFailed``."""
-        folder = settings.directory
-        if folder is None:
+    async def _start_workers(self, count: int, given: Mapping[str, socket.socket]) -> None:
+        """Start the UDP workers and the TCP worker. Raises ``ListenFailed``."""
+        settings = self.settings
+        if self._data_dir is None:
             self._home = tempfile.TemporaryDirectory(prefix="quorumdns-")
             folder = Path(self._home.name)
-        supervisor = SupervisorSettings(folder, settings.udp_workers, settings.orphan_life_s)
+        else:
+            folder = self._data_dir / WORKERS_DIRECTORY
+        supervisor = SupervisorSettings(folder, count, self._orphan_life_s)
         self.udp_workers = UdpWorkers(
             supervisor, self.view, self.server.answer_datagram, settings.policy, self._zones
         )
@@ -239,10 +266,10 @@ class DnsComponent:
 
     def reload(self, settings: DnsComponentSettings) -> None:
         """Use other settings; the listening addresses stay."""
-        if settings.limiter != self.settings.limiter:
-            self.server.limit(settings.limiter)
-        if settings.forward != self.settings.forward:
-            self._forwarder = None if settings.forward is None else Forwarder(settings.forward)
+        if settings.table.rate_limit != self.settings.table.rate_limit:
+            self.server.limit(settings.policy.limiter)
+        if settings.table.forward != self.settings.table.forward:
+            self._forwarder = _make_forwarder(settings.table)
         faults.end("transfers_refused")
         if self._certificate is not None:
             self._certificate.reload(settings.tls)
@@ -292,13 +319,23 @@ class DnsComponent:
         return is_leader
 
 
-def _report_missing_reader(settings: DnsComponentSettings) -> None:
-    """Report slow answers, unless the configuration asks for them."""
-    if not settings.no_workers_reason:
-        return
-    logger.warning("dns.slow", reason=settings.no_workers_reason, instead="the main process answers")
-    text = f"DNS answers are slow: {settings.no_workers_reason}. To accept that, write udp_workers = 0 in [dns]"
-    faults.begin(Fault("no_compiled_reader", "warning", text))
+def count_udp_workers(table: DnsTable) -> int:
+    """Return how many UDP workers to start. If none can run although the table asks for them, report a fault."""
+    if table.udp_workers == 0:
+        return 0
+    reason = why_no_workers()
+    if reason:
+        logger.warning("dns.slow", reason=reason, instead="the main process answers")
+        text = f"DNS answers are slow: {reason}. To accept that, write udp_workers = 0 in [dns]"
+        faults.begin(Fault("no_compiled_reader", "warning", text))
+        return 0
+    if table.udp_workers == "auto":
+        return min(len(os.sched_getaffinity(0)), layout.READERS_MAX - 1)
+    return table.udp_workers
+
+
+def _make_forwarder(table: DnsTable) -> Forwarder | None:
+    return Forwarder(ForwardSettings(tuple(table.forward))) if table.forward else None
 
 
 class _Cookies:
@@ -327,6 +364,7 @@ class _SelectionRules:
     def of(self, state: State) -> dict[Name, SelectionRule]:
         before, self._state = self._state, state
         if before.services is not state.services:
-            made = selection_rules(state)
-            self._rules = self._rules if made == self._rules else made
+            rules = selection_rules(state)
+            if rules != self._rules:
+                self._rules = rules
         return self._rules

@@ -1,133 +1,97 @@
-"""Converts the configuration to the settings of the DNS server."""
+"""Adds secrets and TSIG keys to the table [dns].
+
+A new option needs no change here: the code that uses it reads ``settings.table``.
+"""
 
 import base64
-import os
 import secrets
-import socket
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
-from pathlib import Path
-from typing import Literal
 
 from node.addresses import Network, host_of
-from node.cluster import leader_contact
 from node.config.fields import Allowed
-from node.config.model import Config
-from node.config.schema import TsigTable
+from node.config.model import Config, Node
+from node.config.schema import DnsTable, RateLimitTable, TsigTable
 from node.config.tsig import TsigSecret
-from node.dns.access import LOOPBACK, Access
+from node.dns.access import Access
 from node.dns.query_types import RespondSettings
 from node.dns.rate_limit import LimiterSettings
-from node.dns.server.forwarder import ForwardSettings
 from node.dns.server.notify import NotifySettings
 from node.dns.sockets import read_address
-from node.dns.table import layout
 from node.dns.tsig import Key
 from node.dns.worker.policy import Policy
-from node.dns.worker.udp_workers import why_no_workers
 from node.tls import CertificateFiles
 from node.zone.name import Name, from_text
 from raft.secret import derive_key
 
-WORKERS_DIRECTORY = "udp_workers"
-"""Directory in the data directory for the sockets of UDP workers."""
-ORPHAN_LIFE_S = 86_400.0
-"""UDP workers keep answering this long after the main process has died, unless ``serve_stale_for`` is shorter."""
-DEFAULT_LIMITER = LimiterSettings(responses_per_s=50, exempt=LOOPBACK)
-
 
 @dataclass(frozen=True, slots=True)
 class DnsComponentSettings:
-    """Settings of the DNS server, UDP workers, NOTIFY and forwarding."""
+    """The table [dns] of a node, with the secrets that were read for it."""
 
-    listen: tuple[str, ...]
-    identity: str
-    """For NSID and ``id.server`` queries, if ``respond.show_node``."""
+    node: Node
     respond: RespondSettings = field(default_factory=RespondSettings)
     cookie_master: bytes | None = field(default=None, repr=False)
     """Key from which cookie secrets are derived if ``respond`` has none; None: no cookies."""
-    tls_listen: tuple[str, ...] = ()
     tls: CertificateFiles | None = None
-    limiter: LimiterSettings | None = DEFAULT_LIMITER
     notify: NotifySettings = field(default_factory=NotifySettings)
-    forward: ForwardSettings | None = None
-    serve_stale_for_s: float | None = None
-    """How long to answer without a majority; None: no limit."""
-    contact_file: Path | None = None
-    """File with the time of the last contact with a leader; None: it is not kept across restarts."""
-    udp_workers: int = 0
-    """Number of worker processes; 0: the main process answers UDP."""
-    no_workers_reason: str = ""
-    """Why there are no workers, although the configuration asks for them."""
-    directory: Path | None = None
-    """Directory of the workers' sockets; None: a temporary one, and workers end with the main process."""
-    orphan_life_s: float = ORPHAN_LIFE_S
-    """How long workers answer without the main process."""
-    node: str = ""
-    """Name of this node; its site decides about some answers."""
-    inherited: Mapping[tuple[str, str], socket.socket] = field(default_factory=dict, compare=False)
-    """Listening sockets from systemd or a previous process, by kind and address."""
+
+    @property
+    def table(self) -> DnsTable:
+        """The options, as the file has them."""
+        return self.respond.table
+
+    @property
+    def serve_stale_for_s(self) -> float | None:
+        """Seconds for which a node without a majority answers; None: no limit."""
+        limit_ms = self.table.serve_stale_for
+        return None if limit_ms is None else limit_ms / 1000
 
     @property
     def policy(self) -> Policy:
-        """Settings that UDP workers need for clients."""
+        """The settings that are sent to the worker processes."""
         respond = self.respond
         return Policy(
-            self.limiter,
+            _limiter(self.table.rate_limit),
             respond.cookie_secrets,
             self.cookie_master,
             respond.require_cookies,
-            respond.forward_for,
-            respond.client_subnet,
+            tuple(respond.forward_for),
+            self.table.client_subnet,
         )
+
+
+def _limiter(table: RateLimitTable | None) -> LimiterSettings | None:
+    if table is None:
+        return None
+    return LimiterSettings(
+        responses_per_s=table.responses_per_second,
+        slip=table.slip,
+        ipv4_prefix=table.ipv4_prefix,
+        ipv6_prefix=table.ipv6_prefix,
+        exempt=tuple(table.exempt),
+    )
 
 
 def dns_settings(
     config: Config, keys: Mapping[str, TsigSecret], secret: bytes | None, environ: Mapping[str, str]
 ) -> DnsComponentSettings:
-    """Return the DNS settings; ``keys`` are the readable TSIG keys.
+    """Read the secrets of [dns]. ``keys`` are the readable TSIG keys, ``secret`` is that of the cluster.
 
     Raises ``SecretError``.
     """
-    dns, node = config.dns, config.node
-    limit = dns.rate_limit
-    stale_s = None if dns.serve_stale_for is None else dns.serve_stale_for / 1000
-    no_workers_reason = "" if dns.udp_workers == 0 else why_no_workers()
+    table = config.dns
+    references = table.cookie_secret if table.cookies else ()
+    cookie_secrets = tuple(reference.read_cookie_secret(environ) for reference in references)
+    tls = None
+    if table.tls is not None:
+        tls = CertificateFiles(table.tls.cert, table.tls.key.file(environ), table.tls.transfer_ca)
     settings = DnsComponentSettings(
-        listen=node.dns,
-        identity=dns.nsid or node.name,
-        node=node.name,
-        respond=RespondSettings(
-            udp_payload_bytes=dns.udp_payload,
-            version=dns.version,
-            client_subnet=dns.client_subnet,
-            show_node=bool(dns.nsid),
-            cookie_secrets=tuple(each.read_cookie_secret(environ) for each in dns.cookie_secret if dns.cookies),
-            access=_access(config),
-            forward_for=tuple(dns.forward_for) if dns.forward else (),
-        ),
-        cookie_master=_cookie_master(config, secret),
-        tls_listen=node.dns_tls,
-        tls=None
-        if dns.tls is None
-        else CertificateFiles(dns.tls.cert, dns.tls.key.file(environ), dns.tls.transfer_ca),
-        limiter=None
-        if limit is None
-        else LimiterSettings(
-            responses_per_s=limit.responses_per_second,
-            slip=limit.slip,
-            ipv4_prefix=limit.ipv4_prefix,
-            ipv6_prefix=limit.ipv6_prefix,
-            exempt=tuple(limit.exempt),
-        ),
-        notify=_notify(config, keys),
-        forward=ForwardSettings(tuple(dns.forward)) if dns.forward else None,
-        udp_workers=0 if no_workers_reason else _udp_workers(dns.udp_workers),
-        no_workers_reason=no_workers_reason,
-        directory=config.data_dir / WORKERS_DIRECTORY,
-        serve_stale_for_s=stale_s,
-        contact_file=config.data_dir / leader_contact.FILE_NAME,
-        orphan_life_s=min(ORPHAN_LIFE_S, stale_s or ORPHAN_LIFE_S),
+        config.node,
+        RespondSettings(table, cookie_secrets, access=_access(table)),
+        _cookie_master(config, secret),
+        tls,
+        _notify(config, keys),
     )
     return with_tsig_keys(settings, keys, config.tsig)
 
@@ -136,17 +100,18 @@ def with_tsig_keys(
     settings: DnsComponentSettings, keys: Mapping[str, TsigSecret], tables: Iterable[TsigTable]
 ) -> DnsComponentSettings:
     """Add TSIG keys with what they permit."""
-    access, tables = settings.respond.access, [each for each in tables if each.name in keys]
-    access = replace(
-        access,
-        updates={
-            **access.updates,
-            **{from_text(each.name): tuple(each.grant) for each in tables if each.grant},
-        },
-        transfer_keys=access.transfer_keys | {from_text(each.name) for each in tables if each.transfer},
-    )
-    known = {from_text(name): _key(name, each) for name, each in keys.items()}
-    respond = replace(settings.respond, keys={**settings.respond.keys, **known}, access=access)
+    access = settings.respond.access
+    updates, transfer_keys = dict(access.updates), set(access.transfer_keys)
+    for table in tables:
+        if table.name not in keys:  # its secret is unreadable
+            continue
+        if table.grant:
+            updates[from_text(table.name)] = tuple(table.grant)
+        if table.transfer:
+            transfer_keys.add(from_text(table.name))
+    access = replace(access, updates=updates, transfer_keys=frozenset(transfer_keys))
+    added = {from_text(name): _key(name, secret) for name, secret in keys.items()}
+    respond = replace(settings.respond, keys={**settings.respond.keys, **added}, access=access)
     return replace(settings, respond=respond)
 
 
@@ -154,12 +119,7 @@ def _key(name: str, secret: TsigSecret) -> Key:
     return Key(from_text(name), from_text(secret.algorithm), base64.b64decode(secret.secret))
 
 
-def _udp_workers(wanted: int | Literal["auto"]) -> int:
-    return min(len(os.sched_getaffinity(0)), layout.READERS_MAX - 1) if wanted == "auto" else wanted
-
-
-def _access(config: Config) -> Access:
-    dns = config.dns
+def _access(dns: DnsTable) -> Access:
     update = dns.allow_update
     return Access(
         update_keys=None if update is None or _is_open(update, keys=True) else _key_names(update),
@@ -172,19 +132,19 @@ def _access(config: Config) -> Access:
 
 def _is_open(entries: Iterable[Allowed], *, keys: bool) -> bool:
     """Return whether a non-empty list has no entry for keys (or for addresses), so that any is allowed."""
-    return bool(entries) and not any(bool(each.key) == keys for each in entries)
+    return bool(entries) and not any(bool(entry.key) == keys for entry in entries)
 
 
 def _key_names(entries: Iterable[Allowed]) -> frozenset[Name]:
-    return frozenset(from_text(each.key) for each in entries if each.key)
+    return frozenset(from_text(entry.key) for entry in entries if entry.key)
 
 
 def _networks(entries: Iterable[Allowed]) -> tuple[Network, ...]:
-    return tuple(each.network for each in entries if each.network is not None)
+    return tuple(entry.network for entry in entries if entry.network is not None)
 
 
 def _cookie_master(config: Config, secret: bytes | None) -> bytes | None:
-    """Derive the key from the cluster's secret; without one, each node has its own."""
+    """Derive the key from the cluster's secret; without one, entry node has its own."""
     if not config.dns.cookies or config.dns.cookie_secret:
         return None
     if secret is None:
@@ -193,9 +153,16 @@ def _cookie_master(config: Config, secret: bytes | None) -> bytes | None:
 
 
 def _notify(config: Config, keys: Mapping[str, TsigSecret]) -> NotifySettings:
-    also = config.dns.also_notify
-    signed = {read_address(each.address): _key(each.key, keys[each.key]) for each in also if each.key in keys}
-    own = {host_of(node.raft) for node in config.nodes}
-    own |= {address for addresses in config.node_addresses().values() for address in addresses}
-    own |= {host_of(listen) for node in config.nodes for listen in node.dns}
-    return NotifySettings(also=tuple(each.address for each in also), own_addresses=frozenset(own), keys=signed)
+    secondaries = config.dns.also_notify
+    keys_by_address = {
+        read_address(secondary.address): _key(secondary.key, keys[secondary.key])
+        for secondary in secondaries
+        if secondary.key in keys
+    }
+    own_addresses: set[str] = set()
+    for node in config.nodes:
+        own_addresses.update(map(host_of, (node.raft, *node.dns)))
+    for addresses in config.node_addresses().values():
+        own_addresses.update(addresses)
+    also = tuple(secondary.address for secondary in secondaries)
+    return NotifySettings(also=also, own_addresses=frozenset(own_addresses), keys=keys_by_address)

@@ -103,6 +103,6 @@ def _refuse(packet: bytes, zone: Name, view: View) -> Send:
         query,
         message.Response(message.SERVFAIL, error=error),
         message.PLAIN_UDP_BYTES_MAX,
-        payload_bytes=view.settings.udp_payload_bytes,
+        payload_bytes=view.settings.table.udp_payload,
     )
     return Send(response, message.SERVFAIL, query.question.type, source=zone)

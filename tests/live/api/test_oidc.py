@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from node.api.context import OidcSettings
 from node.api.server import ApiServer
 from node.state.command_types import ApiToken, PutToken
 from tests.live.api.test_browser import CHROMIUM, page_of, run_in_thread
 from tests.node.api.conftest import SEED, FakeCluster
+from tests.support.config_tables import oidc_settings
 from tests.support.ports import free_ports
 
 FOLDER = Path(__file__).parent.parent.parent.parent / ".ci" / "oidc"
@@ -48,7 +48,7 @@ def test_log_in() -> None:
     cluster.do(PutToken(ApiToken("admin", bytes(32), ("admin",))))
     issuer = f"http://localhost:{free_ports(1)[0]}"
     roles = (("groups", "dns*", ("records:write zone=example.org",)),)
-    settings = OidcSettings(issuer, "quorumdns", SECRET, "openid profile", "preferred_username", roles)
+    settings = oidc_settings(issuer, "quorumdns", SECRET, "openid profile", "preferred_username", roles)
     assert NODE is not None
     provider = subprocess.Popen(
         [NODE, "--input-type=module", "-e", PROVIDER],

@@ -12,6 +12,7 @@ from node.dns.sockets import read_address
 from node.zone.name import Name, from_text
 from node.zone.zone import Zone, new_zone
 from node.zone.zone_file import parse
+from tests.support.config_tables import dns_table
 
 
 def load_zones(zones: Mapping[str, Path]) -> dict[Name, Zone]:
@@ -36,7 +37,9 @@ class ServerThread:
         propose: Callable[..., Any] | None = None,
     ) -> None:
         if isinstance(shown, Mapping):
-            fixed = View(shown, ready=True, node="ns1", settings=RespondSettings(version="quorumdns"))
+            fixed = View(
+                shown, ready=True, node="ns1", settings=RespondSettings(dns_table(version="quorumdns"))
+            )
             self.shown: Callable[[], View] = lambda: fixed
         else:
             self.shown = shown

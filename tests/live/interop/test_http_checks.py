@@ -23,9 +23,9 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from node.config.schema import CredentialsTable
 from node.config.secret import Secret
-from node.daemon.check_credentials import credential_sources
 from node.health.check import Check
 from node.probe.checks import ProbeResources, run
+from node.probe.credential_sources import credential_sources
 from node.zone.name import from_text
 from tests.live.interop.odd_http_servers import CASES, OTHER_HOST, PASSWORD, TOKEN, USER, Case
 from tests.node.probe.faulty_servers import listening, server_tls

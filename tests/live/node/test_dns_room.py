@@ -25,6 +25,8 @@ import trustme
 from immutables import Map
 
 from node.cluster.lease_ttl import LeaseAwareZones
+from node.config.reader import loads
+from node.dns.query_types import RespondSettings
 from node.dns.server.component import DnsComponent
 from node.dns.server.settings import DnsComponentSettings
 from node.egress import EgressPolicy
@@ -34,6 +36,7 @@ from node.zone.name import from_text
 from tests.node.dns.server.test_dns_server import until
 from tests.node.dns.server.test_tls import issue
 from tests.node.dns.zones import exchange, query, zone
+from tests.support.config_tables import dns_table
 from tests.support.process import Process
 from tests.support.wait import wait_until
 
@@ -188,7 +191,9 @@ def cluster_stub(state: State, has_quorum: Callable[[], bool]) -> Any:
 
 
 def component(cluster: Any, serve_stale_for_s: float | None = None) -> DnsComponent:
-    settings = DnsComponentSettings((), "ns1", serve_stale_for_s=serve_stale_for_s)
+    limit_ms = None if serve_stale_for_s is None else int(1000 * serve_stale_for_s)
+    table = dns_table(udp_workers=0, serve_stale_for=limit_ms)
+    settings = DnsComponentSettings(loads("", {}).node, RespondSettings(table))
     return DnsComponent(settings, cluster, LeaseAwareZones(cluster), EgressPolicy())
 
 

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from node.api.cluster_status import build_status, local_row, peer_tokens
+from node.api.cluster_status import build_status, local_row
 from node.api.peers import PeerAnswer
 from node.metrics.counters import ProbeSummary
 from node.state.command_types import DeleteTarget, ReportPush, WithdrawnVote, WithdrawVotes
@@ -86,8 +86,8 @@ def test_peer_tokens(cluster: FakeCluster) -> None:
     cluster.replica = replace(
         cluster.replica, peers=(Peer("ns2", tags=NodeTags(api_token="theirs").encode()), Peer("ns3"))
     )
-    assert {"ns2": "theirs", "ns3": "derived"} == peer_tokens(cluster.context(shared_token="derived"))
-    assert {"ns2": "theirs", "ns3": ""} == peer_tokens(cluster.context(node_token="own"))
+    assert {"ns2": "theirs", "ns3": "derived"} == cluster.context(shared_token="derived").directory.tokens()
+    assert {"ns2": "theirs", "ns3": ""} == cluster.context(node_token="own").directory.tokens()
 
 
 def test_differing_digests(cluster: FakeCluster) -> None:

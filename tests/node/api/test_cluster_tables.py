@@ -41,7 +41,7 @@ class Node:
     """The settings of a node that follows the State of a cluster."""
 
     def __init__(self, cluster: FakeCluster, keyring: Keyring = KEYRING, **push: Any) -> None:
-        own = replace(dev_settings(DevSettings(None)), push=PusherSettings(**push))
+        own = replace(dev_settings(DevSettings(None)).secrets.tables, push=PusherSettings(**push))
         self.dns, self.pusher, self.notifier = (
             SimpleNamespace(settings=getattr(own, name)) for name in ("dns", "push", "notify")
         )

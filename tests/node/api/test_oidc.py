@@ -12,11 +12,11 @@ import httpx
 import pytest
 from joserfc import jwk, jwt
 
-from node.api.context import OidcSettings
 from node.api.dashboard.oidc import REQUESTS_MAX, read_user
 from node.api.problem_details import Problem
 from node.state.command_types import ApiToken, PutToken, PutUser
 from tests.node.api.conftest import Api, FakeCluster
+from tests.support.config_tables import oidc_settings
 
 KEY = jwk.ECKey.generate_key("P-256", {"kid": "1"})
 ROLES = (("groups", "dns-*", ("write",)), ("email", "*@example.org", ("read",)))
@@ -78,7 +78,7 @@ def _provider() -> Iterator[Provider]:
 def _api(cluster: FakeCluster, provider: Provider) -> Api:
     provider.key, provider.header = KEY, {"alg": "ES256", "kid": "1"}
     cluster.do(PutToken(ApiToken("admin", bytes(32), ("admin",))))
-    settings = OidcSettings(provider.issuer, "qdns", "secret", "openid", "preferred_username", ROLES)
+    settings = oidc_settings(provider.issuer, "qdns", "secret", "openid", "preferred_username", ROLES)
     return Api(cluster, file__oidc=settings)
 
 
@@ -134,13 +134,13 @@ def test_wrong_signatures(api: Api, provider: Provider, algorithm: str) -> None:
 
 
 def test_unreachable_provider(cluster: FakeCluster) -> None:
-    settings = OidcSettings("http://127.0.0.1:1", "qdns", "secret", "openid", "sub", ROLES)
+    settings = oidc_settings("http://127.0.0.1:1", "qdns", "secret", "openid", "sub", ROLES)
     assert 502 == Api(cluster, file__oidc=settings).get("/login/oidc").status_code
 
 
 def test_first_user(provider: Provider, cluster: FakeCluster) -> None:
     """Without any token or user, everybody on this machine is an administrator. The first user would end that."""
-    settings = OidcSettings(provider.issuer, "qdns", "secret", "openid", "preferred_username", ROLES)
+    settings = oidc_settings(provider.issuer, "qdns", "secret", "openid", "preferred_username", ROLES)
     provider.key, provider.header = KEY, {"alg": "ES256", "kid": "1"}
     api = Api(cluster, file__oidc=settings)
     refused = log_in(api, provider)
@@ -168,7 +168,7 @@ def test_name_of_another_user(api: Api, provider: Provider) -> None:
     [{}, {"groups": "other"}, {"email": "a@example.org"}, {"email": "a@example.org", "email_verified": False}],
 )
 def test_no_role(claims: Mapping[str, Any]) -> None:
-    settings = OidcSettings("https://id", "qdns", "", "openid", "sub", ROLES)
+    settings = oidc_settings("https://id", "qdns", "", "openid", "sub", ROLES)
     with pytest.raises(Problem, match="no role"):
         read_user(settings, {"sub": "1", **claims})
 

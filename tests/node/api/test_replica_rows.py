@@ -6,7 +6,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.api.cluster_status import build_status, local_row, peer_tokens, urls_to_ask
+from node.api.cluster_status import build_status, local_row
 from node.api.peers import PeerAnswer, Peers
 from node.api.replica_rows import report_replicas
 from node.cli.status_view import headline
@@ -45,8 +45,8 @@ def row_of(status: dict[str, Any], name: str) -> dict[str, Any]:
 
 def test_only_wanted_replicas_are_asked(cluster: FakeCluster) -> None:
     context = with_replicas(cluster).context(peer_urls=VOTER_URLS)
-    assert {"ns2", "ns3"} == urls_to_ask(context).keys()
-    assert {"ns2", "ns3", "r7"} == urls_to_ask(context, ["r7"]).keys()
+    assert {"ns2", "ns3"} == context.directory.urls_to_ask().keys()
+    assert {"ns2", "ns3", "r7"} == context.directory.urls_to_ask(["r7"]).keys()
 
 
 @pytest.mark.parametrize(
@@ -75,9 +75,12 @@ def test_requests_to_replicas(
 
 def test_replica_asks_another_only_with_shared_token(cluster: FakeCluster) -> None:
     become_replica(with_replicas(cluster))
-    assert "r7" not in urls_to_ask(cluster.context(node="r0"), ["r7"])
+    assert "r7" not in cluster.context(node="r0").directory.urls_to_ask(["r7"])
     context = cluster.context(node="r0", shared_token="derived")
-    assert ("http://r7", "derived") == (urls_to_ask(context, ["r7"])["r7"], peer_tokens(context)["r7"])
+    assert ("http://r7", "derived") == (
+        context.directory.urls_to_ask(["r7"])["r7"],
+        context.directory.tokens()["r7"],
+    )
 
 
 def test_healthy_without_asking(cluster: FakeCluster) -> None:
@@ -144,7 +147,7 @@ def test_replica_without_data_is_not_healthy(cluster: FakeCluster, match_index: 
 def test_announced_url_replaces_configured_one(cluster: FakeCluster, announced: str, used: str) -> None:
     moved = Peer("ns3", last_tags=NodeTags(api_url=announced).encode())
     cluster.replica = replace(cluster.replica, peers=(Peer("ns2"), moved))
-    assert used == urls_to_ask(cluster.context(peer_urls=VOTER_URLS))["ns3"]
+    assert used == cluster.context(peer_urls=VOTER_URLS).directory.urls_to_ask()["ns3"]
 
 
 def test_replica_says_that_it_cannot_ask_another(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:

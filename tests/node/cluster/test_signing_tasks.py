@@ -7,13 +7,8 @@ from dataclasses import dataclass, field, replace
 import pytest
 
 from node.cluster.parent_ds import DsUnknown, ParentDs
-from node.cluster.signing_tasks import (
-    BUSY_NAMES_MAX,
-    DAY_S,
-    DS_QUERIES_PER_PARENT_MAX,
-    SigningSettings,
-    SigningTasks,
-)
+from node.cluster.signing_tasks import BUSY_NAMES_MAX, DAY_S, DS_QUERIES_PER_PARENT_MAX, SigningTasks
+from node.config.schema import ZoneDnssecTable
 from node.faults import faults
 from node.state.command import ChangeZone, Command, Entry, Member, PutZone, Seed
 from node.state.command_types import KeepSignatures, NoteDs, PutRRset, RollKey, SignZone, UnsignZone
@@ -39,7 +34,7 @@ NOW_S = 1_700_000_000
 class Scene:
     """A cluster of one node, its clocks, and the parent zone."""
 
-    configured: dict[Name, SigningSettings] = field(default_factory=dict)
+    configured: dict[Name, ZoneDnssecTable] = field(default_factory=dict)
     ds: frozenset[bytes] | None = frozenset()
     """None: the servers do not answer."""
     now_s: int = NOW_S
@@ -109,7 +104,9 @@ class Scene:
 
 
 def test_the_configuration_signs_zones() -> None:
-    scene = Scene({ZONE: SigningSettings("ed25519", nsec3=True)}, problem="ns2 has no [encryption] secret")
+    scene = Scene(
+        {ZONE: ZoneDnssecTable(algorithm="ed25519", nsec3=True)}, problem="ns2 has no [encryption] secret"
+    )
     assert [] == scene.run()
     scene.problem = ""
     assert SignZone in scene.run(60)

@@ -5,10 +5,10 @@ from pathlib import Path
 import pytest
 
 from node.config.errors import ConfigError
-from node.daemon.settings import node_settings
 from node.health.check import Check, Part
 from node.health.flap_damping import Failback, FlapLimit
 from node.health.verdict import Rule
+from node.probe.credential_sources import credential_sources
 from node.zone.name import from_text
 from tests.node.config.helpers import MINIMAL, accepted, errors_of
 
@@ -116,10 +116,9 @@ def test_ttl_min_and_separate_families() -> None:
 
 def test_settings_of_prober() -> None:
     config = accepted(service('"{}:1"') + '[checks]\nca_file = "ca.pem"\nreferences = ["192.0.2.53:53"]\n')
-    settings = node_settings(config, {}).prober
-    assert {"queue": ("/usr/lib/qdns/queue", "{}")} == settings.exec_checks
-    assert ("192.0.2.53:53",) == settings.references
-    assert Path("ca.pem").name == (settings.ca_file.name if settings.ca_file else "")
+    assert ["/usr/lib/qdns/queue", "{}"] == config.checks.exec["queue"].argv
+    assert ["192.0.2.53:53"] == config.checks.references
+    assert config.base / "ca.pem" == config.checks.ca_file
 
 
 CREDENTIALS = '[checks.credentials.shop]\nservices = "*.example.com"\n'
@@ -133,7 +132,7 @@ def test_credentials_reach_the_prober(tmp_path: Path) -> None:
     secret.chmod(0o600)
     config = accepted(service(WITH_CREDENTIALS, f'{CREDENTIALS}user = "me"\npassword = "file:{secret}"\n'))
     assert Check("http", 80, credentials="shop") == config.services[0].check
-    source = node_settings(config, {}).prober.credentials["shop"]
+    source = credential_sources(config.checks.credentials, {})["shop"]
     assert "Basic bWU6aHVudGVyMg==" == source.read().authorization
 
 

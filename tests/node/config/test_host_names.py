@@ -91,4 +91,4 @@ def test_zones_of_the_file_give_addresses_for_the_first_start() -> None:
     settings = node_settings(accepted(THREE + zone, ENVIRON, "n1"), ENVIRON)
     expected = {"ns1.example.com": ("192.0.2.1",), "ns2.example.com": ("192.0.2.2", "2001:db8::2")}
     assert expected == settings.raft.address_hints
-    assert {"192.0.2.1", "192.0.2.2"} <= settings.dns.notify.own_addresses
+    assert {"192.0.2.1", "192.0.2.2"} <= settings.secrets.tables.dns.notify.own_addresses

@@ -46,8 +46,8 @@ def test_provider_settings(kind, monkeypatch):
         target.withdrawal_percent_max,
     )
     settings = node_settings(config)
-    assert {token_key(target): "hunter2hunter2"} == settings.push.tokens
-    assert "hunter2" not in repr(settings) + repr(config)
+    assert {token_key(target): "hunter2hunter2"} == settings.secrets.tables.push.tokens
+    assert "hunter2" not in repr(settings) + repr(settings.secrets) + repr(config)
 
 
 def test_default_names_of_targets():

@@ -15,7 +15,8 @@ from node.config.errors import ConfigError, to_json
 from node.config.model import Config
 from node.config.parse import Draft, Source
 from node.config.reader import load_source, loads
-from node.config.schema import Root
+from node.config.schema import ApiTlsTable, Root
+from node.config.secret import Secret
 from node.config.toml import toml_key, toml_value
 from node.daemon.reload import Difference, compare
 from tests.node.config.helpers import MINIMAL, SERVICE, accepted
@@ -196,17 +197,21 @@ def test_load_time_is_linear():
     ("change", "expected"),
     [
         ("", Difference()),
-        ('[cluster]\nname = "other"\n', Difference(restart=("cluster",))),
-        ("[raft]\nsnapshot_every = 500\n", Difference(restart=("raft",))),
+        ('[cluster]\nname = "other"\n', Difference(restart=("cluster.name",))),
+        ("[raft]\nsnapshot_every = 500\n", Difference(restart=("raft.snapshot_every",))),
         ('[api]\nlisten = "127.0.0.1:1234"\n', Difference(restart=("nodes", "api.listen"))),
-        ('[log]\nlevel = "debug"\n', Difference(reload=("log",))),
+        ('[log]\nlevel = "debug"\n', Difference(reload=("log.level",))),
+        ("[dns]\nudp_workers = 3\n", Difference(restart=("dns.udp_workers",))),
+        ("[dns]\nrate_limit = { slip = 3 }\n", Difference(reload=("dns.rate_limit.slip",))),
+        ("[dns]\nrate_limit = false\n", Difference(reload=("dns.rate_limit",))),
+        ('[health]\ninterval = "9s"\n', Difference(("health.interval",), apply=("defaults of services",))),
         (SERVICE, Difference(apply=("services",))),
         ('[[tsig]]\nname = "k"\nsecret = "env:K"\n', Difference(reload=("tsig",))),
         (
             '[[notify]]\nname = "ops"\ntype = "webhook"\nurl = "https://a.example/"\n',
             Difference(reload=("notify",)),
         ),
-        ('[checks]\nreferences = ["192.0.2.1:53"]\n', Difference(restart=("checks",))),
+        ('[checks]\nreferences = ["192.0.2.1:53"]\n', Difference(restart=("checks.references",))),
     ],
 )
 def test_compare_tells_how_changes_take_effect(change, expected):
@@ -248,3 +253,14 @@ def test_compare_reports_every_setting():
             if name != "tls"
         }
     assert [] == [name for name, other in changed.items() if not compare(config, other)]
+
+
+def test_certificate_of_the_api_needs_a_reload_but_its_ca_a_restart():
+    def with_tls(cert, ca):
+        tls = ApiTlsTable(Path(cert), Secret("file:key.pem"), Path(ca))
+        return replace(config, api=msgspec.structs.replace(config.api, tls=tls))
+
+    config = accepted(MINIMAL)
+    assert Difference(restart=("api.tls",)) == compare(config, with_tls("a", "a"))
+    assert Difference(reload=("api.tls.cert",)) == compare(with_tls("a", "a"), with_tls("b", "a"))
+    assert Difference(restart=("api.tls.ca",)) == compare(with_tls("a", "a"), with_tls("a", "b"))

@@ -35,7 +35,7 @@ CERTBOT, XFR = from_text("certbot"), from_text("xfr")
 def settings_of(
     dns: str, more: str = KEYS, environ: Mapping[str, str] = ENVIRON, node: str | None = None
 ) -> DnsComponentSettings:
-    return node_settings(loads(f"[dns]\n{dns}\n{more}", environ, node), environ).dns
+    return node_settings(loads(f"[dns]\n{dns}\n{more}", environ, node), environ).secrets.tables.dns
 
 
 @pytest.mark.parametrize(
@@ -88,12 +88,9 @@ def test_unreadable_tsig_key_is_omitted() -> None:
 
 
 def test_forward() -> None:
-    assert ((), None) == (settings_of("").respond.forward_for, settings_of("").forward)
+    assert ((), None) == (settings_of("").respond.forward_for, component._make_forwarder(settings_of("").table))
     settings = settings_of('forward = "192.0.2.1"\nforward_for = "10.0.0.0/8"')
-    assert (1, ("192.0.2.1:53",)) == (
-        len(settings.respond.forward_for),
-        settings.forward and settings.forward.servers,
-    )
+    assert (1, ["192.0.2.1:53"]) == (len(settings.policy.forward_for), settings.table.forward)
 
 
 def test_missing_cookie_secret() -> None:
@@ -104,7 +101,7 @@ def test_missing_cookie_secret() -> None:
 def test_relative_path_of_certificate(tmp_path: Path) -> None:
     write_certificate(tmp_path / "cert.pem", tmp_path / "key.pem")
     text = '[dns]\ntls_listen = "127.0.0.1:853"\ntls = { cert = "cert.pem", key = "file:key.pem" }\n'
-    settings = node_settings(loads(text, {}, base=tmp_path), {}).dns
+    settings = node_settings(loads(text, {}, base=tmp_path), {}).secrets.tables.dns
     assert settings.tls is not None
     assert (tmp_path / "cert.pem", tmp_path / "key.pem") == (settings.tls.cert, settings.tls.key)
 
@@ -117,11 +114,9 @@ def test_no_workers_start_without_the_compiled_reader(
 ) -> None:
     """Slow answers are a problem unless they were chosen."""
     monkeypatch.setattr(udp_workers, "rejection_reason", lambda: "there is no compiled reader")
-    monkeypatch.setattr(faults, "_faults", {})
     settings = settings_of(line)
-    assert 0 == settings.udp_workers
     with structlog.testing.capture_logs() as lines:
-        component._report_missing_reader(settings)
+        assert 0 == component.count_udp_workers(settings.table)
     assert ["no_compiled_reader"] * is_problem == [fault.code for fault in faults.present()]
     assert ["dns.slow"] * is_problem == [entry["event"] for entry in lines]
     results = doctor._check_workers(loads(f"[dns]\n{line}", {}))

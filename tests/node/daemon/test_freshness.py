@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 import structlog.testing
 
+from node.cluster import freshness, leader_contact
 from node.cluster.freshness import Freshness
 from node.cluster.leader_contact import LeaderContact
-from node.daemon import freshness, leader_contact
 from raft.halt import Halt
 from raft.status import RaftStatus
 from tests.node.cluster.test_leader_tasks import LEADER

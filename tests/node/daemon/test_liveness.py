@@ -16,11 +16,12 @@ import requests
 
 from node.api.liveness import LivenessChecks
 from node.cluster.cluster import Cluster
+from node.config.schema import ChecksTable
 from node.daemon.systemd import SystemdNotifier
 from node.dns.sockets import SelfCheck
 from node.dns.worker.udp_workers import is_supported
 from node.faults import Faults
-from node.probe.prober import Prober, ProberSettings
+from node.probe.prober import Prober
 from node.state.command import Member, Seed
 from node.zone.name import from_text
 from raft.settings import RaftSettings
@@ -99,7 +100,7 @@ def test_blocked_raft_thread_fails_liveness(monkeypatch: pytest.MonkeyPatch) -> 
 
     async def main() -> None:
         cluster = Cluster(ALONE, lambda _: None)
-        prober = Prober("ns1", lambda: cluster.state, cluster.propose, ProberSettings())
+        prober = Prober("ns1", lambda: cluster.state, cluster.propose, ChecksTable())
         check = SelfCheck(tuple, lambda: None)
         liveness = LivenessChecks(cluster, check, prober)
         not_started = {"raft": "the Raft thread has not started", "probes": "the prober is not running"}
@@ -153,7 +154,7 @@ def test_stopped_or_late_prober_fails_liveness() -> None:
             "ns1",
             lambda: cluster.state,
             cluster.propose,
-            ProberSettings(),
+            ChecksTable(),
             run=probe,  # type: ignore[arg-type]
             clock_s=lambda: clock[0],
         )

@@ -10,6 +10,7 @@ from node.dns.tsig import Key
 from node.zone.grant import grant_from_text
 from node.zone.name import from_text
 from tests.node.dns.zones import zones
+from tests.support.config_tables import dns_table
 
 ZONES = zones(
     {
@@ -21,10 +22,10 @@ ZONES = zones(
 )
 KEY = Key(from_text("key."), from_text("hmac-sha256"), b"secretsecret")
 SETTINGS = RespondSettings(
+    dns_table(forward_for=LOOPBACK),
     cookie_secrets=(bytes(16),),
     keys={KEY.name: KEY},
     access=Access(updates={KEY.name: (grant_from_text("**.example"),)}),
-    forward_for=LOOPBACK,
 )
 VIEW = View(ZONES, ready=True, node="ns1", settings=SETTINGS)
 CLIENTS = (Client("192.0.2.1", "udp"), Client("127.0.0.1", "tcp", 10.0), Client("2001:db8::1", "tls", 10.0))

@@ -24,10 +24,11 @@ from node.dns.server.forwarder import Forwarder, ForwardSettings
 from node.dns.sockets import read_address
 from tests.node.dns.server.test_dns_server import until
 from tests.node.dns.zones import exchange, flags, query, view, zones
+from tests.support.config_tables import dns_table
 from tests.support.ports import free_port
 
 ZONES = zones({"example.": "www A 192.0.2.1\nout CNAME www.elsewhere.\n"})
-SETTINGS = RespondSettings(forward_for=LOOPBACK, cookie_secrets=(bytes(16),))
+SETTINGS = RespondSettings(dns_table(forward_for=LOOPBACK), cookie_secrets=(bytes(16),))
 VIEW = view(ZONES, SETTINGS)
 LOCAL, REMOTE = Client("127.0.0.1", "udp"), Client("192.0.2.99", "udp")
 
@@ -74,7 +75,7 @@ def run_forwarder(
         )
         address = f"127.0.0.1:{transport.get_extra_info('sockname')[1]}"
         forwarder = Forwarder(ForwardSettings((*more, address), **{"try_s": 0.2, "total_s": 1.0, **times}))  # type: ignore[arg-type]
-        view_ = view(ZONES, RespondSettings(forward_for=networks))
+        view_ = view(ZONES, RespondSettings(dns_table(forward_for=networks)))
         server = DnsServer(DnsSettings(("127.0.0.1:0",)), lambda: view_, None, forwarder.ask)
         await server.start()
         try:

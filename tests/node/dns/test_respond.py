@@ -16,6 +16,7 @@ from node.dns.query_types import Client, Drop, RespondSettings, Send
 from node.dns.respond import respond
 from tests.node.dns.invariants import check
 from tests.node.dns.zones import TCP, UDP, exchange, flags, query, texts, view, zones
+from tests.support.config_tables import dns_table
 
 ZONES = zones(
     {
@@ -173,7 +174,7 @@ class TestEdns:
 
     def test_nsid_is_omitted_if_node_name_is_hidden(self) -> None:
         packet = query("www.example. A", use_edns=0, options=[dns.edns.GenericOption(3, b"")])
-        assert () == exchange(packet, view(ZONES, RespondSettings(show_node=False))).options
+        assert () == exchange(packet, view(ZONES, RespondSettings(dns_table(nsid="")))).options
 
     @pytest.mark.parametrize(
         "tail",
@@ -251,11 +252,13 @@ class TestChaos:
         ],
     )
     def test_version_and_node_name(self, name: str, text: str) -> None:
-        answer = exchange(query(f"{name} TXT", rdclass="CH"), view(ZONES, RespondSettings(version="quorumdns")))
+        answer = exchange(
+            query(f"{name} TXT", rdclass="CH"), view(ZONES, RespondSettings(dns_table(version="quorumdns")))
+        )
         assert [f'{name} 0 CH TXT "{text}"'] == texts(answer.answer)
 
     def test_hidden_names_are_refused(self) -> None:
-        hidden = view(ZONES, RespondSettings(show_node=False))
+        hidden = view(ZONES, RespondSettings(dns_table(nsid="")))
         for name in ("version.bind.", "id.server.", "www.example."):
             assert dns.rcode.REFUSED == exchange(query(f"{name} TXT", rdclass="CH"), hidden).rcode()
 

@@ -8,9 +8,9 @@ from collections.abc import Iterator
 import pytest
 import structlog.testing
 
-from node.daemon.settings import node_settings
+from node.config.schema import StatsdTable
 from node.metrics.counters import NodeCounters
-from node.metrics.statsd import PACKET_BYTES_MAX, PERIOD_S, TIMES_MAX, Statsd, StatsdSettings, packed
+from node.metrics.statsd import PACKET_BYTES_MAX, PERIOD_S, TIMES_MAX, Statsd, packed
 from node.state.state import Event
 from node.zone.name import from_text
 from tests.node.config.helpers import MINIMAL, accepted, errors_of
@@ -30,8 +30,8 @@ def listening() -> Iterator[socket.socket]:
         yield server
 
 
-def settings(server: socket.socket, **fields: str) -> StatsdSettings:
-    return StatsdSettings("127.0.0.1", server.getsockname()[1], **fields)  # type: ignore[arg-type]
+def settings(server: socket.socket, **fields: str) -> StatsdTable:
+    return StatsdTable(f"127.0.0.1:{server.getsockname()[1]}", **fields)  # type: ignore[arg-type]
 
 
 def sent(server: socket.socket, statsd: Statsd) -> list[str]:
@@ -89,7 +89,7 @@ def test_prefix_tags_and_a_follower() -> None:
 def test_many_probes_are_a_sample_in_packets_of_a_frame() -> None:
     """Counters stay exact, timers say their rate, no packet is longer than a frame carries."""
     tally = NodeCounters("ns1")
-    statsd = Statsd(StatsdSettings("127.0.0.1", 1), tally, lambda: 0.0, lambda: True)
+    statsd = Statsd(StatsdTable("127.0.0.1:1"), tally, lambda: 0.0, lambda: True)
     for _ in range(4 * TIMES_MAX):
         tally.probe_ended(WWW, True, 0.001)
     lines = list(statsd._lines())
@@ -112,7 +112,7 @@ def test_a_receiver_that_is_not_there_costs_nothing() -> None:
     statsd.close()
     clock = [0.0]
     unknown = Statsd(
-        StatsdSettings("nowhere.invalid", 1), tally, lambda: 0.0, lambda: True, clock_s=lambda: clock[0]
+        StatsdTable("nowhere.invalid:1"), tally, lambda: 0.0, lambda: True, clock_s=lambda: clock[0]
     )
     with structlog.testing.capture_logs() as logs:
         for _ in range(3):
@@ -158,9 +158,6 @@ endpoints = ["127.0.0.1"]
 def test_the_table_of_the_file() -> None:
     """A host by name or address with its port, a prefix of words, and one of two kinds of tags."""
     text = MINIMAL + '[statsd]\nserver = "stats.example.net:8125"\nprefix = "dns.prod"\ntags = "datadog"\n'
-    assert (
-        StatsdSettings("stats.example.net", 8125, "dns.prod", "datadog")
-        == node_settings(accepted(text), {}).statsd
-    )
+    assert StatsdTable("stats.example.net:8125", "dns.prod", "datadog") == accepted(text).statsd
     assert errors_of(MINIMAL + '[statsd]\nserver = "stats.example.net"\n')
     assert errors_of(MINIMAL + '[statsd]\nserver = "127.0.0.1:8125"\nprefix = "a b"\n')

@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 
+from node.config.schema import ChecksTable
 from node.probe.isolation import IsolationDetector
 from node.probe.probed_endpoints import ProbedEndpoints, is_own_address
-from node.probe.prober import ProberSettings
 from node.state.command import ClearVotes
 from tests.node.probe.test_prober import run_probers, vote_commands
 from tests.node.probe.virtual_time import REFUSED, SILENT, World, service, until
@@ -282,8 +282,8 @@ def test_silent_references_isolate():
         await asyncio.sleep(5)
         return isolated, prober.summary().is_isolated
 
-    settings = ProberSettings(references=("203.0.113.1:443", "203.0.113.2:53"))
-    assert (True, False) == run_probers(world, script, settings=settings)
+    table = ChecksTable(references=["203.0.113.1:443", "203.0.113.2:53"])
+    assert (True, False) == run_probers(world, script, table=table)
     assert [True, True] == [vote.up for command in vote_commands(world) for vote in command.votes]
     assert 1 == len(clear_votes_commands(world))
 
@@ -298,7 +298,7 @@ def test_answering_reference_prevents_isolation():
         await asyncio.sleep(10)
         return prober.summary()
 
-    summary = run_probers(world, script, settings=ProberSettings(references=("[2001:db8::1]:443",)))
+    summary = run_probers(world, script, table=ChecksTable(references=["[2001:db8::1]:443"]))
     assert not summary.is_isolated
     assert {False} == {*world.votes("a").values(), *world.votes("b").values()}
 

@@ -9,12 +9,13 @@ from ipaddress import ip_network
 import msgspec
 import pytest
 
+from node.config.schema import ChecksTable
 from node.egress import EgressPolicy
 from node.faults import faults
 from node.health.check import Check, Part
 from node.probe.checks import ProbeResources, run
 from node.probe.permissions import CheckPermissions
-from node.probe.prober import Prober, ProberSettings
+from node.probe.prober import Prober
 from node.probe.shares import EXHAUSTED, Share, _Budget, current_share
 from node.zone.name import from_text
 from tests.node.probe.faulty_servers import listening
@@ -58,7 +59,7 @@ def test_forbidden_check_sends_nothing_and_has_its_reason_in_the_state():
             world.put(service("admin", "127.0.0.1", check=Check("http", server.port, "/admin"), **timing))
             tenant = service("www", "127.0.0.1", check=Check("http", server.port, "/tenant"), **timing)
             world.put(tenant, is_limited=True)
-            prober = world.probers["ns1"] = Prober("ns1", lambda: world.state, world.propose, ProberSettings())
+            prober = world.probers["ns1"] = Prober("ns1", lambda: world.state, world.propose, ChecksTable())
             await prober.start()
 
             def withdrawn():

@@ -7,8 +7,9 @@ from itertools import pairwise
 import msgspec
 import structlog
 
+from node.config.schema import ChecksTable
 from node.health.check import Check
-from node.probe.prober import Prober, ProberSettings
+from node.probe.prober import Prober, ProberLimits
 from node.state.command import CastVotes, ClearVotes, DeleteService, HealthVote
 from node.state.state import Refused
 from node.zone.name import from_text
@@ -338,7 +339,7 @@ def test_concurrent_probes_are_limited():
         await asyncio.sleep(60)
         return prober.summary()
 
-    summary = run_probers(world, script, settings=ProberSettings(probes_max=10))
+    summary = run_probers(world, script, limits=ProberLimits(probes_max=10))
     assert 10 == world.running_max
     assert summary.running == 10
     assert summary.started_late > 100
@@ -414,7 +415,7 @@ def test_late_probes_are_logged_once():
         await asyncio.sleep(60)
 
     with structlog.testing.capture_logs() as lines:
-        run_probers(world, script, settings=ProberSettings(probes_max=2))
+        run_probers(world, script, limits=ProberLimits(probes_max=2))
     events = [line for line in lines if line["event"].startswith("probe.")]
     assert ["probe.behind", "probe.schedule_recovered"] == [line["event"] for line in events]
     assert events[0]["late_percent"] > 1
@@ -485,7 +486,7 @@ def test_votes_over_real_sockets():
                 "www", "127.0.0.1", check=Check("http", server.port), interval_ms=100, recheck_ms=50, fall=2
             )
             world = World(definition, nodes=("ns1",))
-            prober = Prober("ns1", lambda: world.state, world.propose, ProberSettings())
+            prober = Prober("ns1", lambda: world.state, world.propose, ChecksTable())
             before = descriptors()
             await prober.start()
             await eventually(lambda: world.votes("www") == {"127.0.0.1": True})

@@ -11,10 +11,10 @@ import trustme
 
 from node.config.schema import CredentialsTable
 from node.config.secret import Secret
-from node.daemon.check_credentials import credential_sources
 from node.health.check import Check
 from node.probe import checks
 from node.probe.checks import ProbeResources, run
+from node.probe.credential_sources import credential_sources
 from node.probe.credentials import REREAD_S
 from node.probe.http_request import describe_location
 from node.zone.name import from_text

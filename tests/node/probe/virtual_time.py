@@ -4,10 +4,11 @@ import asyncio
 import selectors
 from collections.abc import Awaitable, Callable
 
+from node.config.schema import ChecksTable
 from node.health.check import Check
 from node.health.service import Endpoint, Service
 from node.probe import checks
-from node.probe.prober import Prober, ProberSettings
+from node.probe.prober import Prober
 from node.probe.result import ProbeResult
 from node.state.command import Command, Entry, Member, PutService, Seed, encode
 from node.state.machine import apply
@@ -107,12 +108,12 @@ class World:
 
         loop = asyncio.get_running_loop()
         options.setdefault("is_local", lambda _: False)
-        settings = options.pop("settings", ProberSettings())
+        table = options.pop("table", ChecksTable())
         prober = Prober(
             node,
             lambda: self.state,
             self.propose,
-            settings,
+            table,
             run=run,
             clock_s=loop.time,
             wall_s=loop.time,

@@ -1,0 +1,41 @@
+"""Says how a changed setting takes effect, and compares two configurations.
+
+Each field of ``Config`` has an ``Effect`` in its annotation. The keys of a table inherit it, unless they have their own:
+
+    dns: Annotated[DnsTable, RELOAD]                     # in Config
+    udp_workers: Annotated[int, Key("..."), RESTART]     # in DnsTable
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any, Literal, get_type_hints
+
+from node.config.fields import Table
+
+
+@dataclass(frozen=True, slots=True)
+class Effect:
+    """In ``Annotated``: what makes a change effective."""
+
+    action: Literal["restart", "reload", "apply"]
+    """A restart of the node, a reload, or ``qdns apply`` for what the cluster has had a copy of since it was seeded."""
+    name: str = ""
+    """Name of the setting in the log, if it is not that of the field."""
+
+
+RESTART, RELOAD, APPLY = Effect("restart"), Effect("reload"), Effect("apply")
+
+
+def iter_changes(old: Any, new: Any, prefix: str = "", inherited: Effect | None = None) -> Iterator[Effect]:
+    """Yield an effect for each setting that differs in two configurations, named like ``dns.rate_limit.slip``."""
+    for field, hint in get_type_hints(type(old), include_extras=True).items():
+        marks = (mark for mark in getattr(hint, "__metadata__", ()) if isinstance(mark, Effect))
+        effect = next(marks, inherited)
+        before, after = getattr(old, field), getattr(new, field)
+        if effect is None or before == after:
+            continue
+        name = prefix + (effect.name or field)
+        if isinstance(before, Table) and isinstance(after, Table):
+            yield from iter_changes(before, after, f"{name}.", Effect(effect.action))
+        else:
+            yield Effect(effect.action, name)

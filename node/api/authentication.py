@@ -20,6 +20,7 @@ from dataclasses import replace
 from functools import lru_cache
 from urllib.parse import urlsplit
 
+from node.api.authorization import missing_scope
 from node.api.context import ATTEMPTS_MAX, ApiContext
 from node.api.http_types import LOCAL, Identity, Request
 from node.api.problem_details import Problem, outcome_problem
@@ -30,7 +31,7 @@ from node.api.zone_access import identity_on
 from node.passwords import is_password
 from node.state.command_types import ApiToken, RecordTokenUses
 from node.state.state import Accepted, UserState
-from node.state.token_scopes import zones_of
+from node.state.token_scopes import Need, zones_of
 from node.state.tokens import DAYS_APART_MAX, find_token
 from node.state.users import token_rights
 from raft.proposal import Committed
@@ -148,7 +149,7 @@ def require_scope(identity: Identity, scope: str) -> None:
     if identity == LOCAL_READER:
         detail = "this node is starting and does not know the API tokens yet"
         raise Problem("not_ready", detail, "ask another node, or come over the Unix socket")
-    raise Problem("forbidden", f"the token {identity.name} lacks the scope {scope}")
+    raise missing_scope(identity, Need(scope))
 
 
 def require_same_zones(context: ApiContext, request: Request) -> None:

@@ -98,7 +98,7 @@ def test_loopback_is_trusted_while_there_is_no_token(cluster: FakeCluster) -> No
     api = with_token(cluster, "read")
     api.context = replace(api.context, trusted_loopback=True)
     assert 401 == api.put(PATH, json=BODY).status_code
-    api.context = replace(api.context, tokens=())
+    api.context.file.tokens = ()
     assert 200 == api.put(PATH, json=BODY).status_code
     cluster.do(PutToken(ApiToken("admin", hashlib.sha256(SECRET.encode()).digest(), ("admin",))))
     assert 401 == api.put(PATH, json=BODY).status_code

@@ -1,6 +1,7 @@
 """Handlers cannot reach the whole State through a component, so a client that is limited to zones sees only its view."""
 
 import ast
+import re
 from collections.abc import Iterator
 from dataclasses import fields
 from pathlib import Path
@@ -55,9 +56,9 @@ def iter_uses(source: str) -> Iterator[str]:
     attributes = [part for part in ast.walk(ast.parse(source)) if isinstance(part, ast.Attribute)]
     inner = {attribute.value for attribute in attributes}
     for attribute in attributes:
-        use = ast.unparse(attribute).rpartition("context.")
-        if attribute not in inner and use[1] and use[2].partition(".")[0] in COMPONENTS:
-            yield use[2]
+        match = re.fullmatch(r"[\w.]*context\.((\w+)[\w.]*)", ast.unparse(attribute))
+        if attribute not in inner and match and match[2] in COMPONENTS:
+            yield match[1]
 
 
 def is_allowed(use: str, module: str) -> bool:

@@ -50,7 +50,7 @@ def test_unconfirmed_nodes(cluster: FakeCluster, answers: dict[str, list[PeerAns
     async def wait_applied(_index: int, _timeout_s: float) -> bool:
         return False
 
-    status, body = write(cluster, wait_applied=wait_applied)
+    status, body = write(cluster, cluster__wait_applied=wait_applied)
     assert (202, True) == (status, body["changed"])
     assert {"ns1": "its DNS answers are behind", "ns3": "timed out 127.0.0.3:7380"} == body["unconfirmed"]
 

@@ -206,7 +206,8 @@ def test_no_problems_during_maintenance(api: Api) -> None:
 def test_scope(api: Api, scope: str, status: int) -> None:
     """Operating has a scope of its own, which writers of services and administrators have too."""
     digest = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad"  # of "abc"
-    api.context = replace(api.context, tokens=(Token("ops", digest, (scope,)),), trusted_loopback=False)
+    api.context.file.tokens = (Token("ops", digest, (scope,)),)
+    api.context = replace(api.context, trusted_loopback=False)
     headers = {"Authorization": "Bearer abc"}
     assert status == api.put(f"{WWW}/endpoints/{ONE}/drain", headers=headers).status_code
     if scope == "endpoints:operate":

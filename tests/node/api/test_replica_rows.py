@@ -122,7 +122,7 @@ def test_problem_of_many_replicas_appears_once(cluster: FakeCluster) -> None:
 
 def test_new_leader_invents_no_lag(cluster: FakeCluster) -> None:
     with_replicas(cluster, r1={"connected": False, "match_index": 0})
-    assert None is report_replicas(cluster.context().replica())["r1"]["lag_entries"]
+    assert None is report_replicas(cluster.replica)["r1"]["lag_entries"]
 
 
 def test_replica_without_majority(cluster: FakeCluster) -> None:

@@ -218,7 +218,7 @@ def test_streams_end_when_the_zones_change(api: Api, scope: str) -> None:
         request = Request("GET", "/v1/events", *find_route("GET", "/v1/events"), headers=headers)
         stream = await dispatcher.respond(request, lambda _limit: asyncio.Future())
         assert isinstance(stream, EventStream)
-        async for piece in stream_events(dispatcher.watchers, stream):
+        async for piece in stream_events(api.context.watchers, stream):
             seen += piece
             if b"example.org" in piece:
                 grant(api.cluster, "read zone=new.test")

@@ -129,7 +129,7 @@ class ProblemMonitor:
         state = context.state()
         if self._pushes_index != state.index:
             self._pushes = [
-                PushProgress(name, desired_index(state, target)) for name, target in state.targets.items()
+                PushProgress(name, desired_index(state, row.spec)) for name, row in state.targets.items()
             ]
             self._pushes_index = state.index
         assert context.loop_values is not None

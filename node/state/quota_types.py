@@ -1,4 +1,4 @@
-"""Quotas of zones and clients: their limits, their defaults, and the command that sets them."""
+"""Quotas of zones and clients: their limits and their defaults."""
 
 from collections.abc import Mapping
 from typing import Literal
@@ -39,9 +39,3 @@ class Quota(msgspec.Struct, frozen=True, omit_defaults=True):
     def key(self) -> tuple[QuotaKind, str]:
         """Its key in the State."""
         return self.kind, self.name
-
-
-class PutQuota(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="op", tag="put-quota"):
-    """Replace a quota; one without limits is deleted."""
-
-    quota: Quota

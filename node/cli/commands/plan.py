@@ -112,19 +112,8 @@ def request_plan(session: Session, path: str, body: Json | bytes) -> Json:
 def _body(config: "Config", *, prune: bool, agreed: str = "") -> bytes:
     from node.state.plan import DesiredState, encode
 
-    return encode(
-        DesiredState(
-            config.zones,
-            config.services,
-            config.targets,
-            classes=config.classes,
-            catalogs=config.catalogs,
-            secondary_zones=config.secondary_zones,
-            service_defaults=config.service_defaults,
-        ),
-        prune=prune,
-        plan=agreed,
-    )
+    desired = DesiredState(config.zones, config.services, config.objects, config.service_defaults)
+    return encode(desired, prune=prune, plan=agreed)
 
 
 def _has_changes(found: Json) -> bool:

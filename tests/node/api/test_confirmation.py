@@ -7,7 +7,8 @@ import pytest
 
 from node.api.context import ATTEMPTS_MAX
 from node.probe.permissions import CheckPermissions
-from node.state.command_types import ApiToken, PutToken, PutUser
+from node.state import tokens
+from node.state.command_types import ApiToken, PutUser
 from node.state.write_rates import WriteRates
 from raft.proposal import Unknown
 from tests.node.api.conftest import Api, FakeCluster
@@ -21,7 +22,7 @@ TOKEN = {"sha256": "ab" * 32, "scopes": ["admin"]}
 
 @pytest.fixture(name="api")
 def _api(cluster: FakeCluster) -> Api:
-    cluster.do(PutToken(ApiToken("admin", bytes.fromhex(digest_of(ADMIN)), ("admin",))))
+    cluster.do(tokens.TOKEN.put(ApiToken("admin", bytes.fromhex(digest_of(ADMIN)), ("admin",))))
     cluster.do(PutUser("alice", ("admin",), password_hash()))
     return Node(cluster).api(cluster)
 

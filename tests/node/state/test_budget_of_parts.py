@@ -22,15 +22,16 @@ from node.state.command_types import (
     EndHolds,
     EndpointKey,
     LeaseRequest,
+    Put,
     PutRRset,
-    PutTarget,
     SetOverrides,
     Target,
 )
 from node.state.machine import apply_entry
 from node.state.overrides import due_services
-from node.state.secondary_types import FollowCatalog, PutSecondary, SecondaryZone
-from node.state.secondary_zones import followed_members, split_members
+from node.state.push_targets import TARGET
+from node.state.secondary_types import FollowCatalog, SecondaryZone
+from node.state.secondary_zones import SECONDARY_ZONE, followed_members, split_members
 from node.state.state import Accepted, Applied, Delivery, Refused, RemovedRecord, State
 from node.zone import budget
 from node.zone.budget import LIMITED_STEPS_MAX
@@ -49,8 +50,8 @@ def put_addresses(names: list[Name]) -> ChangeZone:
     return ChangeZone(ZONE, tuple(PutRRset(RRset(name, A, 60, (bytes(4),))) for name in names))
 
 
-def put_target(name: str) -> PutTarget:
-    return PutTarget(Target(name, "rfc2136", f"192.0.2.{len(name)}:53", records="all"))
+def put_target(name: str) -> Put:
+    return TARGET.put(Target(name, "rfc2136", f"192.0.2.{len(name)}:53", records="all"))
 
 
 def large_service(number: int) -> Service:
@@ -136,7 +137,7 @@ def test_expiry_reads_only_the_names_that_it_removes(monkeypatch: pytest.MonkeyP
 def test_members_of_a_catalog_come_in_smaller_parts_beside_many_services() -> None:
     catalog = from_text("catalog.invalid")
     source = SecondaryZone(catalog, ("192.0.2.1:53",), is_catalog=True)
-    state = prepare([PutService(large_service(0)), PutSecondary(source)])
+    state = prepare([PutService(large_service(0)), SECONDARY_ZONE.put(source)])
     members = [(from_text(f"zone{number}.example"), b"%d" % number) for number in range(100)]
     assert len(list(split_members(state, members))) == 1
     [model] = state.services.values()

@@ -14,13 +14,14 @@ from types import SimpleNamespace
 import pytest
 import requests
 
+from node.api.liveness import LivenessChecks
 from node.cluster.cluster import Cluster
-from node.daemon.liveness import LivenessChecks
+from node.config.schema import ChecksTable
 from node.daemon.systemd import SystemdNotifier
 from node.dns.sockets import SelfCheck
 from node.dns.worker.udp_workers import is_supported
 from node.faults import Faults
-from node.probe.prober import Prober, ProberSettings
+from node.probe.prober import Prober
 from node.state.command import Member, Seed
 from node.zone.name import from_text
 from raft.settings import RaftSettings
@@ -94,12 +95,12 @@ def test_self_check_of_dns() -> None:
 
 
 def test_blocked_raft_thread_fails_liveness(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.daemon.liveness.LOG_SILENT_S_MAX", 2.0)
+    monkeypatch.setattr("node.api.liveness.LOG_SILENT_S_MAX", 2.0)
     may_continue, is_blocked = threading.Event(), threading.Event()
 
     async def main() -> None:
         cluster = Cluster(ALONE, lambda _: None)
-        prober = Prober("ns1", lambda: cluster.state, cluster.propose, ProberSettings())
+        prober = Prober("ns1", lambda: cluster.state, cluster.propose, ChecksTable())
         check = SelfCheck(tuple, lambda: None)
         liveness = LivenessChecks(cluster, check, prober)
         not_started = {"raft": "the Raft thread has not started", "probes": "the prober is not running"}
@@ -153,7 +154,7 @@ def test_stopped_or_late_prober_fails_liveness() -> None:
             "ns1",
             lambda: cluster.state,
             cluster.propose,
-            ProberSettings(),
+            ChecksTable(),
             run=probe,  # type: ignore[arg-type]
             clock_s=lambda: clock[0],
         )
@@ -239,7 +240,7 @@ def test_watchdog_gets_messages_while_node_is_live(tmp_path: Path) -> None:
 
 def test_blocked_raft_thread_is_a_fault(monkeypatch: pytest.MonkeyPatch) -> None:
     faults, blocked_s = Faults(), [60.0]
-    monkeypatch.setattr("node.daemon.liveness.faults", faults)
+    monkeypatch.setattr("node.api.liveness.faults", faults)
     checks = LivenessChecks(SimpleNamespace(blocked_s=lambda: blocked_s[0]), None, None)
 
     async def block_and_release() -> None:

@@ -201,9 +201,10 @@ def test_load_time_is_linear():
         ("[raft]\nsnapshot_every = 500\n", Difference(restart=("raft.snapshot_every",))),
         ('[api]\nlisten = "127.0.0.1:1234"\n', Difference(restart=("nodes", "api.listen"))),
         ('[log]\nlevel = "debug"\n', Difference(reload=("log.level",))),
-        ("[dns]\nudp_workers = 3\n", Difference(restart=("dns.udp_workers",))),
-        ("[dns]\nrate_limit = { slip = 3 }\n", Difference(reload=("dns.rate_limit.slip",))),
-        ("[dns]\nrate_limit = false\n", Difference(reload=("dns.rate_limit",))),
+        # MINIMAL ends in [dns].
+        ("udp_workers = 3\n", Difference(restart=("dns.udp_workers",))),
+        ("rate_limit = { slip = 3 }\n", Difference(reload=("dns.rate_limit.slip",))),
+        ("rate_limit = false\n", Difference(reload=("dns.rate_limit",))),
         ('[health]\ninterval = "9s"\n', Difference(("health.interval",), apply=("defaults of services",))),
         (SERVICE, Difference(apply=("services",))),
         ('[[tsig]]\nname = "k"\nsecret = "env:K"\n', Difference(reload=("tsig",))),

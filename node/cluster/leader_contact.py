@@ -57,7 +57,7 @@ class LeaderContact:
         self._spans_boots = saved.spans_boots or not is_same_boot
 
     def note(self, ago_s: float) -> None:
-        """Note a contact so many seconds ago."""
+        """Note a contact that was ``ago_s`` seconds ago."""
         self._monotonic_s, self._unix_s = time.monotonic() - ago_s, time.time() - ago_s
         self._spans_boots = False
 

@@ -2,6 +2,7 @@
 
 import asyncio
 from dataclasses import dataclass
+from functools import partial
 
 from node.health.check import Check
 from node.health.service import Endpoint, Service
@@ -17,7 +18,7 @@ _REQUEST_TIME_S = 5.0
 
 @dataclass
 class _Site:
-    failed: bool = False
+    is_failing: bool = False
 
 
 class Demo:
@@ -30,16 +31,9 @@ class Demo:
     async def start(self) -> None:
         """Listen. Raises ``OSError`` when an address is taken."""
         for address in ADDRESSES:
-            site = _Site()
-
-            async def serve(
-                reader: asyncio.StreamReader, writer: asyncio.StreamWriter, site: _Site = site
-            ) -> None:
-                await _serve(site, reader, writer)
-
-            self._servers.append(
-                await asyncio.start_server(serve, address, self.port, limit=_REQUEST_BYTES_MAX)
-            )
+            serve = partial(_serve, _Site())
+            server = await asyncio.start_server(serve, address, self.port, limit=_REQUEST_BYTES_MAX)
+            self._servers.append(server)
 
     async def stop(self) -> None:
         """Stop listening."""
@@ -85,10 +79,10 @@ def _answer(site: _Site, head: bytes) -> bytes:
     method, _, rest = head.partition(b" ")
     path = rest.partition(b" ")[0]
     if method == b"POST" and path in (b"/fail", b"/recover"):
-        site.failed = path == b"/fail"
-        text = f"this web server now returns {'503' if site.failed else '200'}\n"
+        site.is_failing = path == b"/fail"
+        text = f"this web server now returns {'503' if site.is_failing else '200'}\n"
         return _response("200 OK", text)
-    if site.failed:
+    if site.is_failing:
         return _response("503 Service Unavailable", "failed; to recover: POST /recover\n")
     return _response("200 OK", "OK; to fail: POST /fail\n")
 

@@ -81,10 +81,11 @@ class ProblemMonitor:
         context = self._context
         is_replica = context.node in context.cluster.status().replica_names
         # A replica asks only to learn whether the leader has already reported its problem.
-        has_own = self.alarms.is_raised(context.node) or any(
-            key[1] == context.node for key in self._tracker.tracked
-        )
-        answers = await self._peers.ask(PEER_PATH) if has_own or not is_replica else {}
+        subjects = {subject for _, subject in self._tracker.tracked}
+        has_own_problem = context.node in subjects or self.alarms.is_raised(context.node)
+        answers: Mapping[str, PeerAnswer] = {}
+        if has_own_problem or not is_replica:
+            answers = await self._peers.ask(PEER_PATH)
         is_complete = True
         try:
             rows = await asyncio.to_thread(self._find, context.for_thread(has_pushes=False), answers)
@@ -114,18 +115,23 @@ class ProblemMonitor:
         connected = {peer.name for peer in raft.learners if peer.connected} & raft.replica_names
         if raft.role != "leader":
             connected = set()
-        known = {name: rows for name, rows in self._of_replicas.items() if name in connected}
-        self._of_replicas = {name: [] for name in sorted(connected) if name not in known} | known
+        # The dictionary is a queue: new replicas go to its front, and one that was asked goes to its end.
+        kept = {name: rows for name, rows in self._of_replicas.items() if name in connected}
+        self._of_replicas = {name: [] for name in sorted(connected) if name not in kept} | kept
         names = list(self._of_replicas)[:REPLICAS_PER_ROUND]
         if not names:
             return
         answers = await self._replicas.ask(PEER_PATH, names)
         for name in names:
-            former, row = self._of_replicas.pop(name), answers.get(name, PeerAnswer()).row
+            former = self._of_replicas.pop(name)
+            row = answers.get(name, PeerAnswer()).row
             self._of_replicas[name] = former if row is None else read_replica_problems(row)
 
     def _find(self, context: ApiContext, answers: Mapping[str, PeerAnswer]) -> list[Row]:
-        """Called in a thread. The progress of pushes may visit every zone, so it is computed here, once per State."""
+        """Return the problems; this runs in a thread.
+
+        The progress of pushes may visit every zone, so it is computed here, once per State.
+        """
         state = context.state()
         if self._pushes_index != state.index:
             self._pushes = [
@@ -146,10 +152,10 @@ class ProblemMonitor:
         node, raft = self._context.node, self._context.cluster.status()
         peers = {name: answer.row.get("alarms") for name, answer in answers.items() if answer.row is not None}
         # A node that is cut off from the log may still read in the status of another node that it is the leader.
-        leaders = {
-            raft.leader,
-            *(name for name, answer in answers.items() if (answer.row or {}).get("role") == "leader"),
-        }
+        leaders = {raft.leader}
+        for name, answer in answers.items():
+            if answer.row is not None and answer.row.get("role") == "leader":
+                leaders.add(name)
         order = sorted([node, *peers], key=lambda name: (name not in leaders, name))
         is_leader_silent = raft.has_quorum and raft.leader not in order
         is_limited = is_replica or is_leader_silent or raft.halt is not None

@@ -23,8 +23,6 @@ from raft.status import RaftStatus
 
 logger = structlog.get_logger()
 
-_VARIABLE = "NOTIFY_SOCKET"
-_WATCHDOG, _WATCHED = "WATCHDOG_USEC", "WATCHDOG_PID"
 _TIMEOUT_S = 1.0
 _STATUS_INTERVAL_S = 2.0
 _FIRST_FD = 3
@@ -39,10 +37,11 @@ class SystemdNotifier:
 
     def __init__(self, environ: MutableMapping[str, str] = os.environ) -> None:
         """Remove the variables from the environment: UDP workers must not notify systemd."""
-        self._address = environ.pop(_VARIABLE, "")
-        watchdog_us, watched = environ.pop(_WATCHDOG, ""), environ.pop(_WATCHED, "")
-        is_us = watched in ("", str(os.getpid()))
-        self._watchdog_s = int(watchdog_us) / 1e6 if watchdog_us.isdigit() and is_us else 0.0
+        self._address = environ.pop("NOTIFY_SOCKET", "")
+        watchdog_us, watched_pid = environ.pop("WATCHDOG_USEC", ""), environ.pop("WATCHDOG_PID", "")
+        self._watchdog_s = 0.0
+        if watchdog_us.isdigit() and watched_pid in ("", str(os.getpid())):
+            self._watchdog_s = int(watchdog_us) / 1e6
         self.inherited: Sockets = _inherited(environ)
         """Sockets stored by a previous process, or of a socket unit."""
 
@@ -73,12 +72,12 @@ class SystemdNotifier:
                 self._send(f"STATUS={line}")
                 sent = line
 
-    async def watch(self, problem: Callable[[], Awaitable[str]]) -> None:
-        """Notify the watchdog while ``problem`` returns an empty text, until cancelled; else systemd restarts the node."""
+    async def watch(self, find_problem: Callable[[], Awaitable[str]]) -> None:
+        """Notify the watchdog until cancelled. While there is a problem it is not notified, so systemd restarts the node."""
         while self._watchdog_s and self._address:
-            found = await problem()
-            if found:
-                logger.error("node.unhealthy", detail=found)
+            problem = await find_problem()
+            if problem:
+                logger.error("node.unhealthy", detail=problem)
             else:
                 self._send("WATCHDOG=1")
             await asyncio.sleep(self._watchdog_s / 3)
@@ -94,7 +93,9 @@ class SystemdNotifier:
         """Send one message; errors are ignored."""
         if self._address[:1] not in ("/", "@"):
             return
-        address = f"\0{self._address[1:]}" if self._address[0] == "@" else self._address
+        address = self._address
+        if address.startswith("@"):  # a socket in the abstract namespace of Linux
+            address = f"\0{address[1:]}"
         with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
             sender.settimeout(_TIMEOUT_S)
             sender.connect(address)
@@ -107,21 +108,22 @@ def _name(key: tuple[str, str]) -> str:
 
 def _inherited(environ: MutableMapping[str, str]) -> dict[tuple[str, str], socket.socket]:
     """Return the sockets passed to this process; close those of unknown purpose."""
-    pid, count, names = (environ.pop(f"LISTEN_{each}", "") for each in ("PID", "FDS", "FDNAMES"))
+    pid, count, names = (environ.pop(f"LISTEN_{suffix}", "") for suffix in ("PID", "FDS", "FDNAMES"))
     if pid != str(os.getpid()) or not count.isdecimal():
         return {}
-    found = {}
+    sockets = {}
     for fd, name in zip(range(_FIRST_FD, _FIRST_FD + int(count)), names.split(":"), strict=False):
         bound = socket.socket(fileno=fd)
         kind, _, address = unquote(name).partition(" ")
+        # A previous process named its sockets; those of a socket unit have other names.
         place = (kind, address) if kind in _KINDS else _kind_and_address(bound)
-        if place is not None and place not in found:
+        if place is not None and place not in sockets:
             bound.set_inheritable(False)
             bound.setblocking(False)
-            found[place] = bound
+            sockets[place] = bound
         else:
             bound.close()
-    return found
+    return sockets
 
 
 def _kind_and_address(bound: socket.socket) -> tuple[str, str] | None:
@@ -132,7 +134,9 @@ def _kind_and_address(bound: socket.socket) -> tuple[str, str] | None:
     if is_stream and not bound.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN):
         return None
     host, port = bound.getsockname()[:2]
-    return "tcp" if is_stream else "udp", f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    kind = "tcp" if is_stream else "udp"
+    address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    return kind, address
 
 
 def status_line(state: State, replica: RaftStatus, own: NodeTags, *, has_data: bool = False) -> str:
@@ -147,7 +151,9 @@ def status_line(state: State, replica: RaftStatus, own: NodeTags, *, has_data: b
         return describe_halt("this node", replica.halt.applied_index, replica.halt.reason)
     role = "replica" if replica.node in replica.replica_names else replica.role
     nodes = f"{replica.reached_voters}/{len(replica.voters)} nodes"
-    endpoints = [each for service in state.services.values() for _, each in service.endpoints]
-    up = sum(each.verdict == "up" for each in endpoints)
+    verdicts: list[str] = []
+    for service in state.services.values():
+        verdicts += (endpoint.verdict for _, endpoint in service.endpoints)
+    up = verdicts.count("up")
     quorum = "" if replica.has_quorum else ", no quorum"
-    return f"{role}, term {replica.term}, {nodes}{quorum}, {up} of {len(endpoints)} endpoints up"
+    return f"{role}, term {replica.term}, {nodes}{quorum}, {up} of {len(verdicts)} endpoints up"

@@ -27,9 +27,8 @@ from node.dns.worker.ipc import Directory, peer_credentials
 logger = structlog.get_logger()
 
 SOCKET_NAME = "takeover.sock"
-VERSION = 1
 STOP_TIMEOUT_S = 60.0
-"""Time for the running process to stop."""
+"""Seconds that the running process has to stop."""
 _MESSAGE_BYTES_MAX = 65_536
 _SOCKETS_MAX = 128
 
@@ -39,7 +38,7 @@ class TakeoverFailed(Exception):
 
 
 class TakeoverServer:
-    """Ends this process, but not its UDP workers, for ``--takeover`` or SIGUSR1. ``end`` ends a process."""
+    """Ends this process, but not its UDP workers, for ``--takeover`` or SIGUSR1. ``end`` takes the exit code."""
 
     def __init__(self, end: Callable[[int], None]) -> None:
         self._end = end
@@ -78,10 +77,10 @@ class TakeoverServer:
         if self._successor is not None:
             names = json.dumps({"sockets": [list(key) for key in self._given]}).encode()
             with contextlib.suppress(OSError):
-                socket.send_fds(self._successor, [names], [each.fileno() for each in self._given.values()])
+                socket.send_fds(self._successor, [names], [bound.fileno() for bound in self._given.values()])
             self._successor.close()
-        for each in self._given.values():
-            each.close()
+        for bound in self._given.values():
+            bound.close()
         if self._directory is not None:
             self._directory.close()
 
@@ -100,7 +99,8 @@ class TakeoverServer:
         if user != os.geteuid() or self._successor is not None:
             link.close()
             return
-        self._given = {key: each.dup() for key, each in self._dns.server.listening.items()}
+        # The DNS server closes its sockets when it stops. The copies keep them open, so that queries wait.
+        self._given = {key: bound.dup() for key, bound in self._dns.server.listening.items()}
         self._successor = link
         logger.info("node.taken_over", by=pid)
         self._leave()
@@ -118,12 +118,12 @@ def take_over(folder: Path, timeout_s: float = STOP_TIMEOUT_S) -> Sockets:
                 link.connect(str(Path(directory.socket_path).with_name(SOCKET_NAME)))
             except OSError:
                 return {}
-            return _received(link, timeout_s)
+            return _receive_sockets(link, timeout_s)
     finally:
         directory.close()
 
 
-def _received(link: socket.socket, timeout_s: float) -> Sockets:
+def _receive_sockets(link: socket.socket, timeout_s: float) -> Sockets:
     seconds = int(timeout_s)
     link.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack("ll", seconds, 0))
     try:
@@ -134,16 +134,16 @@ def _received(link: socket.socket, timeout_s: float) -> Sockets:
         message, fds = b"", []
     try:
         keys = [(str(kind), str(address)) for kind, address in json.loads(message)["sockets"]]
-        found = {key: socket.socket(fileno=fd) for key, fd in zip(keys, fds, strict=True)}
+        sockets = {key: socket.socket(fileno=fd) for key, fd in zip(keys, fds, strict=True)}
     except (ValueError, KeyError, TypeError):
         for fd in fds:
             os.close(fd)
         raise TakeoverFailed(
             "the old process ended without handing over its sockets; start this one without --takeover"
         ) from None
-    for each in found.values():
-        each.setblocking(False)
-    return found
+    for bound in sockets.values():
+        bound.setblocking(False)
+    return sockets
 
 
 def take_over_running_node(settings: NodeSettings) -> NodeSettings:

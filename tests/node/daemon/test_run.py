@@ -111,7 +111,7 @@ def test_objects_are_frozen_after_long_collection() -> None:
 def test_nothing_is_frozen_after_waiting_for_processor() -> None:
     run.tune_interpreter()
     before = gc.get_freeze_count()
-    gc.callbacks.append(lambda *_: time.sleep(2 * run.LONG_S))
+    gc.callbacks.append(lambda *_: time.sleep(2 * run.LONG_COLLECTION_S))
     gc.collect()
     assert gc.get_freeze_count() <= before
 

@@ -1,1 +1,1 @@
-"""The command line, qdns: one module per noun."""
+"""The command line tool, qdns. Its commands are in ``commands``; the other modules are shared by them."""

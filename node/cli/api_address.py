@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 API_PORT = 7380
 DEFAULT_URL = f"http://127.0.0.1:{API_PORT}"
 SOCKET = Path("/run/quorumdns/api.sock")
-"""Path in the systemd unit."""
+"""The API socket of a node that the systemd unit started."""
 UNIX_SCHEME = "http+unix://"
 _UNIX = "unix:"
 SEARCH = (Path("cluster.toml"), Path("/etc/quorumdns/cluster.toml"))
@@ -35,15 +35,17 @@ def api_urls(flag: str | None, config: Path | None, environ: Mapping[str, str]) 
     """Return the base URLs to try in order. Raises ``Failure``."""
     given = flag or environ.get("QDNS_API")
     if given:
-        urls = tuple(_url(each) for each in given.replace(",", " ").split())
+        urls = tuple(_url(address) for address in given.replace(",", " ").split())
         if not urls:
             raise usage("--api is empty", f"qdns status --api {DEFAULT_URL}")
         return urls
     path = config_path(config, environ)
-    has_config = config is not None or bool(environ.get("CONF"))
-    local = () if has_config else _socket_urls(SOCKET)
-    found = (*local, *(_config_urls(path, environ) if path is not None else ()))
-    return tuple(dict.fromkeys(found)) or (DEFAULT_URL,)
+    candidates: list[str] = []
+    if config is None and not environ.get("CONF"):  # a file that the user names may be that of another cluster
+        candidates += _socket_urls(SOCKET)
+    if path is not None:
+        candidates += _config_urls(path, environ)
+    return tuple(dict.fromkeys(candidates)) or (DEFAULT_URL,)
 
 
 def shown(url: str) -> str:
@@ -68,9 +70,10 @@ def ca_path(
     It is --ca, QDNS_CA, or that of the configuration. The last one is only for the configuration's own nodes: --api or
     QDNS_API can name another cluster. For such URLs a ``cluster.toml`` in the current directory is not used either.
     """
-    given = flag or (Path(environ["QDNS_CA"]) if environ.get("QDNS_CA") else None)
-    if given is not None:
-        return _readable(given)
+    if flag is not None:
+        return _readable(flag)
+    if environ.get("QDNS_CA"):
+        return _readable(Path(environ["QDNS_CA"]))
     secure = [url for url in urls if url.startswith("https:")]
     path = config_path(config, environ)
     if not secure or path is None:
@@ -124,7 +127,7 @@ def config_path(flag: Path | None, environ: Mapping[str, str]) -> Path | None:
 
 def node_names(path: Path) -> list[str]:
     """Return the names of the nodes in a configuration file. Raises ``Failure``."""
-    return [str(each["name"]) for each in _tables(_parse(path), "nodes") if "name" in each]
+    return [str(node["name"]) for node in _tables(_parse(path), "nodes") if "name" in node]
 
 
 def _config_urls(path: Path, environ: Mapping[str, str]) -> tuple[str, ...]:
@@ -132,12 +135,13 @@ def _config_urls(path: Path, environ: Mapping[str, str]) -> tuple[str, ...]:
     if path.suffix.lower() == ".json":
         scheme = data.get("nodes_protocol", "http")
         listed = data.get("nodes")
-        return tuple(f"{scheme}://{each}" for each in listed) if isinstance(listed, list) else ()
+        return tuple(f"{scheme}://{address}" for address in listed) if isinstance(listed, list) else ()
     nodes = _tables(data, "nodes")
     own = environ.get("LOCAL_NODE")
-    nodes.sort(key=lambda each: own not in (each.get("name"), each.get("raft")))
+    # The local node comes first, because False sorts before True. The others keep the order of the file.
+    nodes.sort(key=lambda node: own not in (node.get("name"), node.get("raft")))
     scheme = "https" if _table(data, "api").get("tls") else "http"
-    urls = tuple(url for url in (_node_url(each, scheme) for each in nodes) if url)
+    urls = tuple(url for url in (_node_url(node, scheme) for node in nodes) if url)
     return (*_config_socket_urls(data, path, nodes), *(urls or _listen_urls(data, scheme)))
 
 
@@ -146,19 +150,23 @@ def _config_socket_urls(data: Mapping[str, Any], path: Path, nodes: list[Mapping
     socket = _table(data, "api").get("socket")
     if not isinstance(socket, str):
         return ()
-    names = [str(each.get("name")) for each in nodes] or [""]
-    places = dict.fromkeys(path.parent / socket.replace("{node}", name) for name in names)
-    return tuple(url for place in places for url in _socket_urls(place.absolute()))
+    names = [str(node.get("name")) for node in nodes] or [""]
+    urls: list[str] = []
+    for socket_path in dict.fromkeys(path.parent / socket.replace("{node}", name) for name in names):
+        urls += _socket_urls(socket_path.absolute())
+    return tuple(urls)
 
 
 def _node_url(node: Mapping[str, Any], scheme: str) -> str | None:
+    """Return the API URL of a node: its ``api``, or else the default port on its Raft host."""
     if isinstance(node.get("api"), str):
         url = str(node["api"]).rstrip("/")
         return url if "://" in url else f"{scheme}://{url}"
     raft = node.get("raft")
-    return (
-        f"{scheme}://{raft.rpartition(':')[0].removesuffix('.')}:{API_PORT}" if isinstance(raft, str) else None
-    )
+    if not isinstance(raft, str):
+        return None
+    host = raft.rpartition(":")[0].removesuffix(".")
+    return f"{scheme}://{host}:{API_PORT}"
 
 
 def _listen_urls(data: Mapping[str, Any], scheme: str) -> tuple[str, ...]:
@@ -172,13 +180,13 @@ def _listen_urls(data: Mapping[str, Any], scheme: str) -> tuple[str, ...]:
 
 
 def _table(data: Mapping[str, Any], key: str) -> Mapping[str, Any]:
-    found = data.get(key)
-    return found if isinstance(found, dict) else {}
+    value = data.get(key)
+    return value if isinstance(value, dict) else {}
 
 
 def _tables(data: Mapping[str, Any], key: str) -> list[Mapping[str, Any]]:
     listed = data.get(key)
-    return [each for each in listed if isinstance(each, dict)] if isinstance(listed, list) else []
+    return [table for table in listed if isinstance(table, dict)] if isinstance(listed, list) else []
 
 
 def _parse(path: Path) -> Mapping[str, Any]:

@@ -20,9 +20,9 @@ from node.cli.output import Json
 
 TRIES_MAX = 3
 PAUSE_S = 0.3
-"""Before a node gets the same write again."""
+"""Seconds to wait before a node gets the same write again."""
 _SETTLED = (ExitCode.USAGE, ExitCode.NOT_FOUND, ExitCode.CONFLICT)
-"""Refusals that the log has for the idempotency key."""
+"""Refusals that end the doubt about an earlier attempt: the log has them as the result for the idempotency key."""
 
 T = TypeVar("T")
 
@@ -51,7 +51,12 @@ def send_until_known(
     doubt: Failure | None = None
     refusal: Failure | None = None
     tries = position = 0
-    while tries < TRIES_MAX and position < (len(urls) if doubt is None else 2 * len(urls) + 1):
+    while tries < TRIES_MAX:
+        # One round through the nodes is enough, unless an attempt may have been applied. Then it is worth asking
+        # them again, as one of them may have a leader by now and know the result.
+        requests_max = len(urls) if doubt is None else 2 * len(urls) + 1
+        if position >= requests_max:
+            break
         if position >= len(urls):
             pause(PAUSE_S)
         url = urls[position % len(urls)]
@@ -68,6 +73,7 @@ def send_until_known(
                 refusal = refusal or failure
             elif doubt is None or failure.code in _SETTLED:
                 raise
+    # Doubt goes first: "no quorum" from a later attempt does not mean that the earlier one failed.
     raise doubt or refusal or unreachable(passed)
 
 
@@ -111,8 +117,9 @@ def value_of(method: str, response: requests.Response) -> Any:
         return value
     if isinstance(value, dict) and "code" in value:
         raise _refused(value)
-    kind = response.headers.get("Content-Type", "no content type").partition(";")[0]
-    reason = f"answered {response.status_code} {kind}, not the quorumdns API"
+    content_type = response.headers.get("Content-Type", "no content type").partition(";")[0]
+    reason = f"answered {response.status_code} {content_type}, not the quorumdns API"
+    # A proxy in between may have passed the write on before it answered, for example with 504.
     if method in WRITE_METHODS and (response.ok or response.status_code >= 500):
         raise unknown(response.url, reason)
     raise RetryLater(reason)
@@ -127,15 +134,15 @@ def _refused(problem: Json) -> Exception:
     if code == "not_ready":
         return RetryLater(detail)
     errors = problem.get("errors") or []
-    facts = [f"{each.get('pointer', '')} {each.get('message', '')}".strip() for each in errors]
+    facts = [f"{error.get('pointer', '')} {error.get('message', '')}".strip() for error in errors]
     if len(errors) == 1:
         detail = detail.removeprefix(f"{errors[0].get('pointer', '')} ")
-    kind = PreconditionFailure if code == "precondition" else Failure
-    return kind(
+    failure_class = PreconditionFailure if code == "precondition" else Failure
+    return failure_class(
         detail,
         EXIT_CODES.get(code, ExitCode.BUG),
         facts=facts if len(facts) > 1 else (),
-        hint=_HINTS.get(code, "") if code in _HINTS else str(problem.get("hint") or ""),
+        hint=_HINTS.get(code) or str(problem.get("hint") or ""),
     )
 
 
@@ -176,11 +183,11 @@ def was_never_sent(error: OSError) -> bool:
         return True
     if isinstance(error, (requests.ConnectTimeout, requests.exceptions.SSLError)):
         return True
-    cause = getattr(error.args[0] if error.args else None, "reason", None)
-    return isinstance(
-        cause,
-        (urllib3.exceptions.NewConnectionError, urllib3.exceptions.NameResolutionError),
-    ) or isinstance(error, (requests.exceptions.InvalidURL, requests.exceptions.InvalidSchema))
+    if isinstance(error, (requests.exceptions.InvalidURL, requests.exceptions.InvalidSchema)):
+        return True
+    # requests raises ConnectionError before and after sending. Only the error of urllib3 inside tells them apart.
+    cause = getattr(error.args[0], "reason", None) if error.args else None
+    return isinstance(cause, (urllib3.exceptions.NewConnectionError, urllib3.exceptions.NameResolutionError))
 
 
 def reason_of(error: OSError) -> str:
@@ -189,18 +196,27 @@ def reason_of(error: OSError) -> str:
         return "connection timed out"
     if isinstance(error, requests.Timeout):
         return "timed out"
+    # The useful text, such as "Connection refused", is several wrappers deep. The limit guards against a cycle.
     cause: BaseException | None = error
     for _ in range(8):
+        if cause is None:
+            break
         if isinstance(cause, ssl.SSLCertVerificationError):
             reason = f"invalid certificate: {cause.verify_message}"
             return _UNTRUSTED if cause.verify_code in _ISSUER_UNKNOWN else reason
         if isinstance(cause, OSError) and cause.strerror:
             return cause.strerror.lower()
-        inner = getattr(cause, "reason", None) or (cause.args[0] if cause is not None and cause.args else None)
-        following = cause.__cause__ or cause.__context__ if cause is not None else None
-        cause = inner if isinstance(inner, BaseException) else following
-        if cause is None:
-            break
+        cause = _wrapped_error(cause)
     if isinstance(error, requests.ConnectionError):
         return "connection lost"
     return str(error) or type(error).__name__
+
+
+def _wrapped_error(error: BaseException) -> BaseException | None:
+    """Return the error inside another: urllib3 keeps it in ``reason``, requests in the first argument."""
+    inner = getattr(error, "reason", None)
+    if not inner and error.args:
+        inner = error.args[0]
+    if isinstance(inner, BaseException):
+        return inner
+    return error.__cause__ or error.__context__

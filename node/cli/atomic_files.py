@@ -62,15 +62,16 @@ def replacing(path: Path, mode: int = PUBLIC) -> Iterator[BinaryIO]:
         target = path.resolve()
     except RuntimeError:  # Python 3.11 and 3.12 raise it for circular links
         raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), str(path)) from None
+    # A rename is atomic only within one file system, so the temporary file is beside the target.
     temporary = target.with_name(f".qdns-{secrets.token_hex(8)}")
     try:
         with open_new(temporary, mode) as file:
-            os.fchmod(file.fileno(), mode)
+            os.fchmod(file.fileno(), mode)  # the umask may have removed bits
             yield file
             file.flush()
             os.fsync(file.fileno())
         temporary.replace(target)
-        _sync_folder(target.parent)
+        _sync_folder(target.parent)  # otherwise a crash could undo the rename
     finally:
         temporary.unlink(missing_ok=True)
 
@@ -85,12 +86,12 @@ def _sync_folder(folder: Path) -> None:
 
 def write_new(files: Mapping[Path, NewFile]) -> None:
     """Create files and their folders; none if one of them exists or fails. Raises ``Failure``."""
-    there = [str(path) for path in files if os.path.lexists(path)]
-    if there:
+    existing = [str(path) for path in files if os.path.lexists(path)]
+    if existing:
         raise Failure(
             "these files exist already and are not overwritten",
             ExitCode.CONFLICT,
-            facts=there,
+            facts=existing,
             hint="use another directory: --out DIR; for an additional node: qdns init --issue NODE",
         )
     written: list[Path] = []
@@ -125,11 +126,8 @@ def keep_copy(path: Path, to: Path) -> None:
 
 
 def _make_folder(folder: Path, mode: int) -> None:
-    folder.mkdir(
-        parents=True,
-        exist_ok=True,
-        mode=0o700 if mode == PRIVATE and folder.name in _PRIVATE_FOLDERS else 0o755,
-    )
+    is_private = mode == PRIVATE and folder.name in _PRIVATE_FOLDERS
+    folder.mkdir(parents=True, exist_ok=True, mode=0o700 if is_private else 0o755)
 
 
 _PRIVATE_FOLDERS = ("offline", "secrets", "old")

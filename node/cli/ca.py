@@ -41,8 +41,10 @@ class ApiCertificates:
     def files(self, node: str) -> CertificateFiles | None:
         """Return the paths for a node's API certificate, None if it is not from this CA."""
         tls = self._config.tables_of(node).api.tls
-        kind, _, key = tls.key.reference.partition(":") if tls is not None else ("", "", "")
-        if tls is None or kind != "file" or tls.ca is None or tls.ca.resolve() != self._ca.resolve():
+        if tls is None or tls.ca is None or tls.ca.resolve() != self._ca.resolve():
+            return None
+        kind, _, key = tls.key.reference.partition(":")
+        if kind != "file":
             return None
         return CertificateFiles(node, tls.cert, Path(key))
 
@@ -82,17 +84,21 @@ class ApiCertificates:
         if not files.certificate.exists():
             return True
         present = self._read(files.certificate)[0]
-        return any(is_issued_by(present, each) for each in self._read(self._ca))
+        return any(is_issued_by(present, ca) for ca in self._read(self._ca))
 
     def _hosts(self, node: str, present: "x509.Certificate | None", more: Sequence[str]) -> list[str]:
         """Return the names and addresses for an API certificate; empty if none is known."""
         from raft.certificates import hosts_in
 
-        known = next((each for each in self._config.nodes if each.name == node), None)
-        found = list(more) + (list(hosts_in(present)) if present is not None else [])
-        if known is not None:
-            found += [host_of(known.raft).removesuffix("."), host_of(known.api.partition("://")[2])]
-        return list(dict.fromkeys([*found, node])) if found else []
+        hosts = list(more)
+        if present is not None:  # a renewal keeps the names that --host added earlier
+            hosts += hosts_in(present)
+        member = next((member for member in self._config.nodes if member.name == node), None)
+        if member is not None:
+            hosts += [host_of(member.raft).removesuffix("."), host_of(member.api.partition("://")[2])]
+        if not hosts:
+            return []
+        return list(dict.fromkeys([*hosts, node]))
 
 
 def _issued(ca: "KeyPair", node: str, hosts: Sequence[str]) -> "KeyPair":
@@ -123,8 +129,8 @@ class CaDirectory:
 
     def __init__(self, config: "Config", ca_key: Path | None) -> None:
         self.cluster = config.cluster.name
-        self.nodes = tuple(each.name for each in config.nodes)
-        self._roles: dict[str, Role] = {each.name: each.role for each in config.nodes}
+        self.nodes = tuple(node.name for node in config.nodes)
+        self._roles: dict[str, Role] = {node.name: node.role for node in config.nodes}
         self._config = config
         self.ca_key = ca_key or config.base / CA_KEY
         tls = self._tls(self.nodes[0])
@@ -171,17 +177,22 @@ class CaDirectory:
                 ExitCode.CONFIG,
                 hint='add to [cluster.tls]: revoked = "tls/revoked"',
             )
-        found = [fingerprint(each) for path in self._certificates_of(node) for each in _read(path)]
-        if not found:
+        fingerprints: list[str] = []
+        for path in self._certificates_of(node):
+            fingerprints += map(fingerprint, _read(path))
+        if not fingerprints:
             raise Failure(
                 f"no certificate of {node} found",
                 ExitCode.NOT_FOUND,
                 hint=f"add its fingerprint to {self.revoked}: openssl x509 -noout -fingerprint -sha256 -in FILE",
             )
-        before = self.revoked.read_bytes() if self.revoked.exists() else REVOKED_HEAD
-        added = [each for each in found if each.encode() not in before.lower().replace(b":", b"")]
-        lines = "".join(f"{each}  # {node}\n" for each in added)
-        text = before if before.endswith(b"\n") or not before else before + b"\n"
+        text = self.revoked.read_bytes() if self.revoked.exists() else REVOKED_HEAD
+        # A fingerprint that was added by hand can be in the form of openssl, AB:CD:...
+        normalized = text.lower().replace(b":", b"")
+        added = [digest for digest in fingerprints if digest.encode() not in normalized]
+        lines = "".join(f"{digest}  # {node}\n" for digest in added)
+        if text and not text.endswith(b"\n"):
+            text += b"\n"
         replace(self.revoked, NewFile(text + lines.encode()))
         return added
 
@@ -194,9 +205,8 @@ class CaDirectory:
         serial = f"{_certificate_of(old).serial_number:x}"[:16]
         trusted = self.ca.read_bytes()
         keep_copy(self.ca_key, self.ca_key.parent / "old" / f"ca-{serial}.key")
-        replace(
-            self.ca, NewFile(new.certificate + trusted)
-        )  # before the key: if this fails in between, the old key still matches
+        # The certificates go first: after a failure between the two, the old key still matches one of them.
+        replace(self.ca, NewFile(new.certificate + trusted))
         replace(self.ca_key, NewFile(new.key, PRIVATE))
 
     def finish_ca_replacement(self) -> None:
@@ -205,14 +215,14 @@ class CaDirectory:
 
         pair = self._pair()
         ca = _certificate_of(pair)
-        here = [files for files in map(self.files, self.nodes) if files.certificate.exists()]
-        left = [each.node for each in here if not is_issued_by(_read(each.certificate)[0], ca)]
-        left = list(dict.fromkeys([*left, *self._apis.nodes_with_old_ca(ca, self.nodes)]))
-        if left:
+        issued = [files for files in map(self.files, self.nodes) if files.certificate.exists()]
+        outdated = [files.node for files in issued if not is_issued_by(_read(files.certificate)[0], ca)]
+        outdated = list(dict.fromkeys([*outdated, *self._apis.nodes_with_old_ca(ca, self.nodes)]))
+        if outdated:
             raise Failure(
-                f"certificates issued by the old CA are still in use: {', '.join(left)}",
+                f"certificates issued by the old CA are still in use: {', '.join(outdated)}",
                 ExitCode.CONFLICT,
-                hint=f"qdns init --renew {left[0]}",
+                hint=f"qdns init --renew {outdated[0]}",
             )
         replace(self.ca, NewFile(pair.certificate))
 
@@ -238,6 +248,7 @@ class CaDirectory:
         return tls
 
     def _certificates_of(self, node: str) -> Iterator[Path]:
+        """Yield the paths of a node's present certificate and of those that it replaced."""
         present = self.files(node).certificate
         if present.exists():
             yield present
@@ -269,9 +280,10 @@ class CaDirectory:
             public = load_pem_private_key(key, password=None).public_key()
         except (OSError, ValueError, TypeError) as error:
             raise self._ca_key_failure(error) from None
-        for each in _read(self.ca):
-            if each.public_key() == public:
-                return KeyPair(each.public_bytes(Encoding.PEM), key)
+        # While the CA is being replaced, the file has two certificates. The key decides which one signs.
+        for certificate in _read(self.ca):
+            if certificate.public_key() == public:
+                return KeyPair(certificate.public_bytes(Encoding.PEM), key)
         raise Failure(
             f"{self.ca_key} does not match the CA certificate {self.ca}",
             ExitCode.CONFLICT,

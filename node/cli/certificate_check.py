@@ -28,6 +28,7 @@ def certificate_problems(config: "Config", environ: Mapping[str, str]) -> Iterat
             if is_own:
                 yield _fault(config, str(error), "warning", "secret-missing")
             continue
+        # A machine usually has only the files of its own node.
         if not (is_own or tls.cert.exists()):
             continue
         from raft.settings import TlsFiles
@@ -48,13 +49,15 @@ def _check_node(config: "Config", node: "Node", files: "TlsFiles") -> Iterator[D
         message = f"all users of this machine can read the key {files.key}"
         yield _fault(config, message, "warning", "open-key", f"chmod 600 {files.key}")
     try:
-        ends = check_files(files, NodeIdentity(config.cluster.name, node.name, node.role))
+        expires_at = check_files(files, NodeIdentity(config.cluster.name, node.name, node.role))
     except RaftError as error:
         yield _fault(config, str(error), "error", "bad-certificate")
         return
-    days = (ends - dt.datetime.now(dt.UTC)).days
+    days = (expires_at - dt.datetime.now(dt.UTC)).days
     if days < WARN_DAYS:
-        message = f"the certificate of {node.name} expires in {pluralize(days, 'day')}, on {ends:%Y-%m-%d}"
+        message = (
+            f"the certificate of {node.name} expires in {pluralize(days, 'day')}, on {expires_at:%Y-%m-%d}"
+        )
         yield _fault(config, message, "warning", "certificate-ends", f"qdns init --renew {node.name}")
 
 
@@ -68,16 +71,14 @@ def _check_apis(config: "Config") -> Iterator[Diagnostic]:
         if tls is None:
             continue
         try:
-            ends = read_certificates(tls.cert)[0].not_valid_after_utc
+            expires_at = read_certificates(tls.cert)[0].not_valid_after_utc
         except BadCertificate:
             continue  # the node reports it at the start; files of other nodes can be missing here
-        days = (ends - dt.datetime.now(dt.UTC)).days
+        days = (expires_at - dt.datetime.now(dt.UTC)).days
         if days < WARN_DAYS:
-            message = (
-                f"the API certificate of {node.name} expires in {pluralize(days, 'day')}, on {ends:%Y-%m-%d}"
-            )
+            message = f"the API certificate of {node.name} expires in {pluralize(days, 'day')}, on {expires_at:%Y-%m-%d}"
             if days < 0:
-                message = f"the API certificate of {node.name} expired on {ends:%Y-%m-%d}"
+                message = f"the API certificate of {node.name} expired on {expires_at:%Y-%m-%d}"
             suggestion = f"if qdns init created it: qdns init --renew {node.name}"
             yield Diagnostic(
                 message,

@@ -1,4 +1,4 @@
-"""Options of a health check that its URL has no place for."""
+"""Options for the settings of a health check that are not part of its URL."""
 
 from typing import Any, BinaryIO
 

@@ -1,4 +1,4 @@
-"""Compiles a map of client classes from an MMDB, CSV or geofeed (RFC 8805) file."""
+"""Compile a map of client classes from an MMDB, CSV or geofeed (RFC 8805) file."""
 
 import csv
 import ipaddress
@@ -30,7 +30,7 @@ _FIELDS = {
     "continent": (("continent_code",), ("continent", "code")),
     "asn": (("autonomous_system_number",), ("asn",)),
 }
-"""Where MaxMind, DB-IP, IPinfo and ip-location-db have each value."""
+"""Paths to a value in the records of MaxMind, DB-IP, IPinfo and ip-location-db."""
 _FORMS = {
     "country": ("[A-Z]{2}", "DE"),
     "continent": ("AF|AN|AS|EU|NA|OC|SA", "EU"),
@@ -38,7 +38,9 @@ _FORMS = {
     "asn": ("AS[0-9]{1,10}", "AS64496"),
     "class": ("[A-Z][A-Z0-9_-]{0,62}", "office"),
 }
+"""A pattern and an example of the values, for each choice of --by."""
 _REST = "*"
+"""The member of a group that stands for all values that no group names."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,6 +68,7 @@ class _Grouping:
                     raise ValueError(f"{value} is in both groups {self.members[value]} and {name}")
         self.classes = list(dict.fromkeys(self.members.values()))
         self.seen = {"": 0}
+        """The class number of each value that was read; 0 means no class."""
 
     def _read(self, text: str) -> str:
         value = f"AS{text}" if self.by == "asn" and text.isdigit() else text.upper()
@@ -76,6 +79,7 @@ class _Grouping:
         return value
 
     def number_of(self, text: str) -> int:
+        """Return the class number of a value, 0 for none. Raises ``ValueError``."""
         if text not in self.seen:
             value = self._read(text)
             name = self.members.get(value, self.members.get(_REST)) if self.members else value.lower()
@@ -98,9 +102,10 @@ def compile_map(path: Path, by: str, groups: Sequence[str]) -> CompiledMap:
         )
     with path.open("rb") as file:
         is_binary = path.suffix == ".mmdb" or b"\0" in file.read(4096)
-    layer = make_layer((_read_mmdb if is_binary else _read_csv)(path, grouping))
+    layer = make_layer(_read_mmdb(path, grouping) if is_binary else _read_csv(path, grouping))
     if len(grouping.seen) == 1:
         raise ValueError(f"it has no values for --by {by}; use another file or another --by")
+    # This finds typing errors such as UK for GB. A code that the file itself uses is accepted, too.
     unknown = grouping.members.keys() - {_REST, *grouping.seen, *iso3166.countries_by_alpha2}
     if by == "country" and unknown:
         raise ValueError(f"{min(unknown)} is not a country code; use those of ISO 3166-1, such as GB or DE")
@@ -113,7 +118,7 @@ def compile_map(path: Path, by: str, groups: Sequence[str]) -> CompiledMap:
 
 
 def _read_mmdb(path: Path, grouping: _Grouping) -> list[Range]:
-    ranges: list[Range] = [(0, 0, 0, 0)]
+    ranges: list[Range] = []
     try:
         with maxminddb.open_database(path) as database:
             kind = database.metadata().database_type
@@ -122,14 +127,21 @@ def _read_mmdb(path: Path, grouping: _Grouping) -> list[Range]:
             numbers: dict[int, int] = {}
             for width, first, end, record in _iter_networks(path.read_bytes(), database.metadata()):
                 if record not in numbers:
-                    found = database.get(ipaddress.ip_address(first.to_bytes(width)))
-                    numbers[record] = grouping.number_of(_value_of(found, grouping.by))
-                if number := numbers[record]:
-                    continues = ranges[-1][2:] == (first, number) and ranges[-1][0] == width
-                    ranges.append((width, ranges.pop()[1] if continues else first, end, number))
+                    fields = database.get(ipaddress.ip_address(first.to_bytes(width)))
+                    numbers[record] = grouping.number_of(_value_of(fields, grouping.by))
+                number = numbers[record]
+                if not number:
+                    continue
+                # The networks come in order, so neighbours of the same class are joined right away.
+                if ranges:
+                    last_width, last_first, last_end, last_number = ranges[-1]
+                    if (last_width, last_end, last_number) == (width, first, number):
+                        ranges[-1] = (width, last_first, end, number)
+                        continue
+                ranges.append((width, first, end, number))
     except (maxminddb.InvalidDatabaseError, UnicodeDecodeError):
         raise ValueError("it is not a whole MMDB file; unpack it, or download it again") from None
-    return ranges[1:]
+    return ranges
 
 
 def _iter_networks(data: bytes, metadata: Any) -> Iterator[Range]:
@@ -139,20 +151,25 @@ def _iter_networks(data: bytes, metadata: Any) -> Iterator[Range]:
     """
     count, size = metadata.node_count, metadata.record_size
     ipv4 = None
+    # The walk is depth first. An entry has a tree node, its first address, and the number of bits below it.
     waiting = [(0, 0, 128 if metadata.ip_version == 6 else 32)]
     for _ in range(_STEPS_MAX):
         if not waiting:
             return
         node, first, bits = waiting.pop()
+        # A number above the node count points to a record, and the count itself means "no data".
         if node > count:
             end = first + (1 << bits)
             yield 4 if end <= 2**32 else 16, first, end, node
         elif node < count and bits and node != ipv4:  # IPv6 prefixes such as 6to4 lead to the IPv4 part again
-            ipv4 = node if (first, bits) == (0, 32) else ipv4
+            if (first, bits) == (0, 32):
+                ipv4 = node
+            # A node is two numbers of ``size`` bits: its children for a 0 bit and for a 1 bit.
             left, right = divmod(int.from_bytes(data[node * size // 4 : (node + 1) * size // 4]), 1 << size)
             if size == 28:  # the highest four bits are in the middle
                 left = left >> 4 | (left & 15) << 24
-            waiting += (right, first + (1 << bits - 1), bits - 1), (left, first, bits - 1)
+            waiting.append((right, first + (1 << bits - 1), bits - 1))
+            waiting.append((left, first, bits - 1))
     raise ValueError("it has too many networks")
 
 
@@ -171,7 +188,7 @@ def _read_csv(path: Path, grouping: _Grouping) -> Iterator[Range]:
     with path.open(encoding="utf-8-sig", errors="replace") as file:
         for line, text in enumerate(file, 1):
             try:
-                cells = [each.strip() for each in next(csv.reader([text.partition("#")[0]]))]
+                cells = [cell.strip() for cell in next(csv.reader([text.partition("#")[0]]))]
                 is_heading = line == 1 and not re.search("[.:0-9]", "".join(cells[:1]))
                 if any(cells) and not is_heading:
                     yield _read_row([*cells, "", ""], grouping)
@@ -180,7 +197,7 @@ def _read_csv(path: Path, grouping: _Grouping) -> Iterator[Range]:
 
 
 def _read_row(cells: list[str], grouping: _Grouping) -> Range:
-    column = 1 + (grouping.by == "region")
+    column = 2 if grouping.by == "region" else 1
     if "/" in cells[0] or not re.search("[.:]", cells[1]):
         return network_range(ipaddress.ip_network(cells[0]), grouping.number_of(cells[column]))
     first, last = ipaddress.ip_address(cells[0]), ipaddress.ip_address(cells[1])

@@ -21,18 +21,9 @@ from requests.adapters import HTTPAdapter
 from urllib3.connection import HTTPConnection
 from urllib3.connectionpool import HTTPConnectionPool
 
+from node.cli import api_errors
 from node.cli.api_address import UNIX_SCHEME
-from node.cli.api_errors import (
-    WRITE_METHODS,
-    RetryLater,
-    new_key,
-    reason_of,
-    send_until_known,
-    unknown,
-    unreachable,
-    value_of,
-    was_never_sent,
-)
+from node.cli.api_errors import WRITE_METHODS, RetryLater, value_of
 from node.cli.errors import ExitCode, Failure, PreconditionFailure
 from node.cli.output import Json
 
@@ -116,8 +107,8 @@ def raise_invalid_lines(response: requests.Response) -> None:
     if response.status_code != 422:
         return
     errors = response.json().get("errors") or []
-    if errors and all(str(each.get("pointer", "")).startswith("line ") for each in errors):
-        lines = [f"{each['pointer'].removeprefix('line ')}: {each['message']}" for each in errors]
+    if errors and all(str(error.get("pointer", "")).startswith("line ") for error in errors):
+        lines = [f"{error['pointer'].removeprefix('line ')}: {error['message']}" for error in errors]
         raise Failure("the file has invalid lines", ExitCode.CONFIG, facts=lines)
 
 
@@ -126,13 +117,13 @@ CONNECT_TIMEOUT_S = 2.0
 WAIT_ALL_S = 12.0
 """Additional timeout for writes that wait for all nodes; the node answers after 10 s."""
 QUOTA_WAIT_S_MAX = 120
-"""So long in all a write waits for the quota of its client."""
+"""Maximum total seconds that a write waits for the quota of its client."""
 UPLOAD_TIMEOUT_S = 1_800.0
-"""Enough for a million records."""
+"""Seconds to wait for the result of an upload; enough for a million records."""
 CHECK_TIMEOUT_S = 300.0
-"""A check of a zone reads all names, and verifies thousands of signatures."""
+"""Seconds to wait for the check of a zone, which reads all names and verifies thousands of signatures."""
 DOWNLOAD_TIMEOUT_S = 60.0
-"""Timeout between two pieces: a node may have to sort a million names first."""
+"""Seconds to wait for the next piece of a download: a node may have to sort a million names first."""
 DOWNLOAD_CHUNK_BYTES = 256 * 1024
 BINARY = "application/octet-stream"
 EVENTS = "text/event-stream"
@@ -233,7 +224,8 @@ class Client:
         unchanged_since: int | None = None,
     ) -> Json:
         """Send a write. ``is_new`` and ``unchanged_since`` (a log index) are conditions. Raises ``Failure``."""
-        headers: dict[str, str | bytes] = {"Idempotency-Key": new_key(), **_reason_header(reason)}
+        # All attempts share this key, so the cluster applies the write once.
+        headers: dict[str, str | bytes] = {"Idempotency-Key": api_errors.new_key(), **_reason_header(reason)}
         if is_new:
             headers["If-None-Match"] = "*"
         elif unchanged_since is not None:
@@ -242,7 +234,7 @@ class Client:
         def send(url: str) -> Any:
             return value_of(method, self._send(method, url + path, None, body, headers))
 
-        value = send_until_known(self.urls, send)
+        value = api_errors.send_until_known(self.urls, send)
         return value if isinstance(value, dict) else {}
 
     def create(self, what: str, path: str, body: Json, *, reason: str, hint: str) -> Json:
@@ -277,7 +269,7 @@ class Client:
                 return attempt(url)
             except RetryLater as reason:
                 passed.append((url, reason))
-        raise unreachable(passed)
+        raise api_errors.unreachable(passed)
 
     def put_etcd_key(self, key: str, fields: Mapping[str, str], *, reason: str = "") -> Json:
         """PUT a form to a key of the etcd v2 API; it can be repeated. Raises ``Failure``."""
@@ -289,7 +281,7 @@ class Client:
                 raise Failure(f"{key}: {response.text.strip()}", ExitCode.CONFLICT)
             return dict(value_of("PUT", response))
 
-        return send_until_known(self.urls, send)
+        return api_errors.send_until_known(self.urls, send)
 
     def upload(
         self,
@@ -309,7 +301,7 @@ class Client:
             try:
                 response = self._send("PUT", url + path, params, data, headers, read_timeout_s=UPLOAD_TIMEOUT_S)
             except Failure as failure:
-                if "dry_run" in params:
+                if "dry_run" in params:  # it changes nothing, so an unknown outcome does not matter
                     raise RetryLater(failure.message) from None
                 raise
             raise_invalid_lines(response)
@@ -335,16 +327,19 @@ class Client:
 
     def lines(self, path: str, last_id: str = "") -> Iterator[bytes]:
         """Yield the lines of an event stream. Raises ``Failure`` when it ends."""
-        headers = {"Accept": EVENTS, "Last-Event-ID": last_id} if last_id else {"Accept": EVENTS}
+        headers = {"Accept": EVENTS}
+        if last_id:
+            headers["Last-Event-ID"] = last_id
         passed: list[tuple[str, Exception]] = []
         for url in self.urls:
             try:
                 with self._send("GET", url + path, None, None, headers, stream=True) as response:
                     _require_content_type(response, EVENTS)
+                    # A larger chunk could hold an event back until more data arrives.
                     yield from response.iter_lines(chunk_size=1)
             except (RetryLater, requests.RequestException) as reason:
                 passed.append((url, reason))
-        raise unreachable(passed)
+        raise api_errors.unreachable(passed)
 
     def _send(
         self,
@@ -383,23 +378,27 @@ class Client:
         stream: bool = False,
         read_timeout_s: float = 0.0,
     ) -> requests.Response:
+        """Send a request. Raises ``RetryLater``, or ``Failure`` for a write that may have arrived."""
         connect_s, read_s = self._timeout
+        read_s = max(read_s, read_timeout_s, DOWNLOAD_TIMEOUT_S if stream else 0)
+        if method in WRITE_METHODS:
+            params = {**(params or {}), **self._write_params}
         try:
             return self._session.request(
                 method,
                 url,
-                params={**(params or {}), **self._write_params} if method in WRITE_METHODS else params,
+                params=params,
                 json=body if isinstance(body, dict) else None,
                 data=None if isinstance(body, dict) else body,
                 headers=headers,
-                timeout=(connect_s, max(read_s, read_timeout_s, DOWNLOAD_TIMEOUT_S if stream else 0)),
+                timeout=(connect_s, read_s),
                 allow_redirects=False,
                 stream=stream,
             )
         except OSError as error:  # includes requests.RequestException, and errors of an invalid CA file
-            reason = reason_of(error)
-            if method in WRITE_METHODS and not was_never_sent(error):
-                raise unknown(url, reason) from None
+            reason = api_errors.reason_of(error)
+            if method in WRITE_METHODS and not api_errors.was_never_sent(error):
+                raise api_errors.unknown(url, reason) from None
             raise RetryLater(reason) from None
 
 
@@ -426,7 +425,7 @@ def _receive(url: str, response: requests.Response, write: Callable[[bytes], obj
         for chunk in response.iter_content(DOWNLOAD_CHUNK_BYTES):
             write(chunk)
     except requests.RequestException as error:
-        message = f"{url} stopped sending: {reason_of(error)}"
+        message = f"{url} stopped sending: {api_errors.reason_of(error)}"
         raise Failure(message, ExitCode.UNREACHABLE, hint="try again, or use another node: --api URL") from None
 
 

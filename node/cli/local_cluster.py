@@ -79,13 +79,13 @@ class Program:
         while self.pid() is None and process.poll() is None and time.monotonic() < deadline_s:
             time.sleep(VISIBLE_POLL_S)
 
-    def send(self, which: signal.Signals) -> bool:
+    def send(self, signal_number: signal.Signals) -> bool:
         """Send a signal; return False if the process does not run."""
         pid = self.pid()
         if pid is None:
             return False
         try:
-            os.kill(pid, which)
+            os.kill(pid, signal_number)
         except ProcessLookupError:
             return False
         return True
@@ -118,24 +118,27 @@ _PF_EXITING = 4
 
 def _is_running(pid: int, words: Sequence[str]) -> bool:
     """Check whether a process runs with this command."""
-    wanted = [os.fsencode(word) for word in words]
+    expected = [os.fsencode(word) for word in words]
     try:
         command = (PROC / f"{pid}/cmdline").read_bytes()
-        return command.split(b"\0")[:-1] == wanted if command else _is_exiting(pid)
+        if not command:
+            return _is_exiting(pid)
+        return command.split(b"\0")[:-1] == expected
     except OSError:
-        if (PROC / "self").exists():
+        if (PROC / "self").exists():  # the system has /proc, so the process is gone
             return False
     try:
         ps = ["ps", "-ww", "-o", "stat=,args=", "-p", f"{pid}"]
-        shown = subprocess.run(ps, capture_output=True, check=False, timeout=PS_TIMEOUT_S).stdout  # noqa: S603
+        listing = subprocess.run(ps, capture_output=True, check=False, timeout=PS_TIMEOUT_S).stdout  # noqa: S603
     except (OSError, subprocess.TimeoutExpired):
         return False
-    state, _, command = shown.strip().partition(b" ")
-    return not state.startswith(b"Z") and command.strip() == b" ".join(wanted)
+    state, _, command = listing.strip().partition(b" ")
+    return not state.startswith(b"Z") and command.strip() == b" ".join(expected)
 
 
 def _is_exiting(pid: int) -> bool:
     """Check whether a process without a command line still ends, with its sockets open; see proc(5)."""
+    # The fields are counted from the last ")", as the name of the program before it can contain anything.
     state, *_, flags = (PROC / f"{pid}/stat").read_bytes().rpartition(b")")[2].split()[:7]
     return state != b"Z" and bool(int(flags) & _PF_EXITING)
 
@@ -148,8 +151,8 @@ def reap(pid: int = -1) -> int | None:
     code = None
     with contextlib.suppress(ChildProcessError):
         while True:
-            found, status = os.waitpid(pid, os.WNOHANG if pid < 0 else 0)
-            if found == 0:
+            ended_pid, status = os.waitpid(pid, os.WNOHANG if pid < 0 else 0)
+            if ended_pid == 0:
                 break
             code = os.waitstatus_to_exitcode(status)
     return code
@@ -170,19 +173,20 @@ def stop_all(programs: Sequence[Program], timeout_s: float) -> list[Program]:
 
 
 def _wait_ended(programs: Sequence[Program], timeout_s: float) -> list[Program]:
+    """Wait for programs to end; return those that still run after the timeout."""
     deadline_s = time.monotonic() + timeout_s
-    left = list(programs)
+    running = list(programs)
     while True:
         reap()
-        left = [each for each in left if each.pid() is not None]
-        if not left or time.monotonic() >= deadline_s:
-            return left
+        running = [program for program in running if program.pid() is not None]
+        if not running or time.monotonic() >= deadline_s:
+            return running
         time.sleep(POLL_S)
 
 
 NODE_COMMAND = (sys.executable, "-m", "node")
 START_TIMEOUT_S = 120.0
-"""Enough for a machine with many other tasks; a node that ends is reported at once."""
+"""Seconds to wait for the nodes, enough on a busy machine; a node that ends is reported at once."""
 STOP_TIMEOUT_S = 10.0
 
 RESPONSE_BYTES_MAX = 16 * 1024 * 1024
@@ -257,7 +261,9 @@ class LocalCluster:
 
     def start(self, members: Sequence[Member]) -> None:
         """Start nodes. Raises ``Failure`` if an address is in use."""
-        unavailable = [fact for member in members for fact in _unavailable_addresses(member)]
+        unavailable: list[str] = []
+        for member in members:
+            unavailable += _unavailable_addresses(member)
         if unavailable:
             raise Failure(
                 "the nodes cannot start: some addresses cannot be used",
@@ -304,12 +310,12 @@ class LocalCluster:
 
     def stop(self, members: Sequence[Member] | None = None) -> list[Member]:
         """Stop nodes, all by default; return those that were running."""
-        chosen = [each for each in members or self.members if each.program.pid() is not None]
+        running = [member for member in members or self.members if member.program.pid() is not None]
         stop_all([member.program for member in members or self.members], STOP_TIMEOUT_S)
         if members is None:
             for member in self.members:
                 _stop_workers(member)
-        return chosen
+        return running
 
     def kill(self, member: Member) -> bool:
         """Kill a node with SIGKILL; return False if it does not run."""
@@ -319,13 +325,15 @@ class LocalCluster:
 
     def watch(self, report: Callable[[str], None], is_over: Callable[[], bool]) -> None:
         """Report each node that ends or starts again, until ``is_over``."""
-        known = {member.name: member.program.last_pid() for member in self.members}
+        pids = {member.name: member.program.last_pid() for member in self.members}
         while not is_over():
             for member in self.members:
-                before, now = known[member.name], member.program.pid()
-                if before != now:
-                    known[member.name] = now
-                    report(f"{member.name} {'runs again' if now is not None else _ending(before)}")
+                old_pid, pid = pids[member.name], member.program.pid()
+                if pid == old_pid:
+                    continue
+                pids[member.name] = pid
+                change = _ending(old_pid) if pid is None else "runs again"
+                report(f"{member.name} {change}")
             time.sleep(POLL_S)
 
 
@@ -341,7 +349,9 @@ def _ending(pid: int | None) -> str:
     code = None if pid is None else reap(pid)
     if code is None:
         return "stopped"
-    return f"was stopped by {signal.Signals(-code).name}" if code < 0 else f"stopped with exit code {code}"
+    if code < 0:
+        return f"was stopped by {signal.Signals(-code).name}"
+    return f"stopped with exit code {code}"
 
 
 def load(path: Path | None, environ: Mapping[str, str], command: Sequence[str]) -> LocalCluster:
@@ -349,13 +359,13 @@ def load(path: Path | None, environ: Mapping[str, str], command: Sequence[str]) 
 
     ``command`` is the part before ``run``: ``NODE_COMMAND``, or a fake in tests.
     """
-    found = config_path(path, environ)
-    if found is None:
+    config_file = config_path(path, environ)
+    if config_file is None:
         raise ConfigFailure(f"error: {NO_FILE}\nhint: qdns cluster up -c FILE   or a single node: qdns dev")
-    found = found.absolute()
-    config = load_config(found, environ, None, needs_node=False)
+    config_file = config_file.absolute()
+    config = load_config(config_file, environ, None, needs_node=False)
     directory = config.data_dir.absolute().parent
-    members = [_member(node, found, directory, command, environ) for node in config.nodes]
+    members = [_member(node, config_file, directory, command, environ) for node in config.nodes]
     tls = config.api.tls
     return LocalCluster(members, directory, environ, tls.ca if tls is not None else None)
 

@@ -1,4 +1,4 @@
-"""Command loading, error output, exit codes."""
+"""The entry point of qdns. It loads the command, prints errors and returns the exit code."""
 
 import difflib
 import errno
@@ -19,7 +19,7 @@ from node.cli.session import Session
 CommandModules = Mapping[str, tuple[str, str]]
 """Command name -> (``module:attribute``, one line of help)."""
 _REMOVALS = ("remove", "delete", "rm")
-"""Names of the same command."""
+"""A group that has a command with one of these names accepts the others, too."""
 
 
 class Command(click.Command):
@@ -35,8 +35,12 @@ class Command(click.Command):
         common: list[tuple[str, str]] = []
         for param in self.get_params(ctx):
             record = param.get_help_record(ctx) if isinstance(param, click.Option) else None
-            if record is not None:
-                (common if isinstance(param, CommonOption) else own).append(record)
+            if record is None:
+                continue
+            if isinstance(param, CommonOption):
+                common.append(record)
+            else:
+                own.append(record)
         for title, records in (("Options", own), ("Common options", common)):
             if records:
                 with formatter.section(title):
@@ -80,9 +84,10 @@ class Group(Command, click.Group):
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
         """Complete names of commands without importing their modules."""
+        # click loads every listed command for its help text, so the modules are hidden from it meanwhile.
         modules, self.modules = self.modules, {}
         try:
-            found = super().shell_complete(ctx, incomplete)
+            loaded_items = super().shell_complete(ctx, incomplete)
         finally:
             self.modules = modules
         items = [
@@ -90,19 +95,19 @@ class Group(Command, click.Group):
             for name, (_, help_) in modules.items()
             if help_ and name.startswith(incomplete)
         ]
-        return items + found
+        return items + loaded_items
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Find a command. Raises ``Failure`` with a similar name."""
-        known = self.list_commands(ctx)
+        names = self.list_commands(ctx)
         if (
-            self._canonical_name(args[0]) not in known
+            self._canonical_name(args[0]) not in names
             and not ctx.resilient_parsing
             and not args[0].startswith("-")
         ):
-            raise _no_command(ctx, args[0], known)
+            raise _no_command(ctx, args[0], names)
         return super().resolve_command(ctx, args)
 
     def format_commands(self, _: click.Context, formatter: click.HelpFormatter) -> None:
@@ -123,16 +128,19 @@ class Group(Command, click.Group):
         super().format_options(ctx, formatter)
 
 
-def _no_command(ctx: click.Context, word: str, known: Sequence[str]) -> Failure:
-    of = ctx.command_path.partition(" ")[2]
-    close = difflib.get_close_matches(word, known, n=1)
-    message = f'no command "{word}"{f" of {of}" if of else ""}'
+def _no_command(ctx: click.Context, word: str, names: Sequence[str]) -> Failure:
+    group = ctx.command_path.partition(" ")[2]
+    close = difflib.get_close_matches(word, names, n=1)
+    message = f'no command "{word}"'
+    if group:
+        message += f" of {group}"
     if close:
         return usage(f'{message}. Did you mean "{close[0]}"?')
     return usage(message, f"{ctx.command_path} --help")
 
 
 _PACKAGE = "node.cli.commands"
+# An entry without help is a shortcut, such as "zones" for "zone list". Help and completion leave it out.
 COMMANDS: CommandModules = {
     "run": (f"{_PACKAGE}.run:run", "Run a node."),
     "dev": (f"{_PACKAGE}.run:dev", "Run a single node without a configuration."),
@@ -240,16 +248,8 @@ def _unconfirmed(session: Session) -> int:
     if not session.unconfirmed:
         return ExitCode.DONE
     facts = [f"  {name}: {reason}" for name, reason in sorted(session.unconfirmed.items())]
-    _print_error(
-        "\n".join(
-            (
-                "warning: the change is committed, but these nodes have not confirmed it",
-                *facts,
-                "hint: qdns status",
-            )
-        ),
-        session,
-    )
+    warning = "warning: the change is committed, but these nodes have not confirmed it"
+    _print_error("\n".join((warning, *facts, "hint: qdns status")), session)
     return ExitCode.UNCONFIRMED
 
 
@@ -269,6 +269,7 @@ def _failed(error: Exception, session: Session) -> int:
 
 
 def _as_failure(error: Exception) -> Failure | None:
+    """Return an expected error as a ``Failure``, and None for a bug."""
     if isinstance(error, Failure):
         return error
     if isinstance(error, click.UsageError):
@@ -295,9 +296,8 @@ def _bug(error: Exception, session: Session) -> int:
 
 def _print_error(text: str, session: Session) -> None:
     _, stream = terminal.standard_streams()
-    show = terminal.detect(stream, session.environ, no_color=session.settings.no_color)
-    safe = "\n".join(terminal.printable(show.symbols(line)) for line in text.split("\n"))
-    if show.colour:
-        word, colon, rest = safe.partition(":")
-        safe = f"\x1b[1;31m{word}{colon}\x1b[0m{rest}" if word == "error" else safe
+    screen = terminal.detect(stream, session.environ, no_color=session.settings.no_color)
+    safe = "\n".join(terminal.printable(screen.symbols(line)) for line in text.split("\n"))
+    if screen.colour and safe.startswith("error:"):
+        safe = "\x1b[1;31merror:\x1b[0m" + safe.removeprefix("error:")
     print(safe, file=stream, flush=True)

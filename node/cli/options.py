@@ -30,7 +30,7 @@ def _names(session: Session, path: str, key: str) -> list[str]:
     """Return names from the first node; none after an error, as completion must not print."""
     try:
         client = session.new_client(timeout_s=COMPLETION_TIMEOUT_S)
-        return [str(each[key]) for each in client.at(client.urls[0]).items(path)]
+        return [str(row[key]) for row in client.at(client.urls[0]).items(path)]
     except Exception:
         return []
 
@@ -93,6 +93,8 @@ class CommonOption(click.Option):
 
 
 def _remember(ctx: click.Context, param: click.Parameter, value: object) -> None:
+    """Store a common option in the session, so that it can stand before or after the name of the command."""
+    # click also calls this for options that are not given. They must not erase the value from the group.
     if value is not None and value is not False:
         setattr(ctx.ensure_object(Session).settings, str(param.name), value)
 
@@ -159,6 +161,8 @@ _OUTPUT = (
 
 
 def _all(options: tuple[Callable[[Any], Any], ...]) -> Callable[[Decorated], Decorated]:
+    """Return a decorator that adds several options; the help lists them in this order."""
+
     def decorate(function: Decorated) -> Decorated:
         for option in reversed(options):
             function = option(function)

@@ -48,8 +48,9 @@ class Column:
 
 def or_dash(value: object) -> str:
     """Return a value as text, a dash for none."""
-    text = ",".join(map(str, value)) if isinstance(value, list | tuple) else value
-    return "-" if text is None or text == "" else str(text)
+    if isinstance(value, list | tuple):
+        value = ",".join(map(str, value))
+    return "-" if value is None or value == "" else str(value)
 
 
 def age_column(title: str, key: str) -> Column:
@@ -68,7 +69,7 @@ def table_lines(
     """Return the lines of a table."""
     texts = [[printable(terminal.symbols(str(column.text(row)))) for column in columns] for row in rows]
     titles = [column.title if headers else "" for column in columns]
-    widths = [max(columns_of(each) for each in cells) for cells in zip(titles, *texts, strict=True)]
+    widths = [max(columns_of(cell) for cell in cells) for cells in zip(titles, *texts, strict=True)]
     widths = _fitted(widths, columns, terminal.width)
     head = [terminal.head(_line(titles, widths, columns, Terminal()))] if headers else []
     return head + [_line(cells, widths, columns, terminal) for cells in texts]
@@ -78,12 +79,14 @@ def _fitted(widths: list[int], columns: Sequence[Column], limit: int | None) -> 
     """Return the widths of the columns that fit."""
     if limit is None:
         return widths
-    flexible = next((place for place, column in enumerate(columns) if column.flexible), None)
+    flexible = next((position for position, column in enumerate(columns) if column.flexible), None)
     while len(widths) > 1 and _total(widths) > limit:
+        # Try to take the whole excess from the flexible column. If too little of it would remain, drop the last
+        # column and try again.
         if flexible is not None and flexible < len(widths):
-            spare = widths[flexible] - (_total(widths) - limit)
-            if spare >= min(FLEXIBLE_COLUMNS_MIN, widths[flexible]):
-                return [*widths[:flexible], spare, *widths[flexible + 1 :]]
+            narrowed = widths[flexible] - (_total(widths) - limit)
+            if narrowed >= min(FLEXIBLE_COLUMNS_MIN, widths[flexible]):
+                return [*widths[:flexible], narrowed, *widths[flexible + 1 :]]
         widths = widths[:-1]
     return widths
 
@@ -103,6 +106,7 @@ def _line(cells: Sequence[str], widths: Sequence[int], columns: Sequence[Column]
 
 
 def _cut(text: str, width: int, terminal: Terminal) -> str:
+    """Shorten a text to ``width`` columns, of which the last has an ellipsis."""
     if columns_of(text) <= width:
         return text
     while text and columns_of(text) >= width:
@@ -179,8 +183,8 @@ class Printer:
 
     def table(self, rows: Sequence[Any], columns: Sequence[Column]) -> None:
         """Write a table."""
-        chosen = [each for each in columns if self.format == "wide" or not each.wide]
-        for line in table_lines(rows, chosen, self.terminal, headers=self.headers):
+        visible = [column for column in columns if self.format == "wide" or not column.wide]
+        for line in table_lines(rows, visible, self.terminal, headers=self.headers):
             self.write(line)
 
     def fields(self, pairs: Sequence[tuple[str, object]]) -> None:
@@ -207,7 +211,7 @@ class Printer:
 
 
 def _csv(rows: Iterable[Any], columns: Sequence[Column], *, headers: bool) -> str:
-    """Write rows as RFC 4180 describes, with newlines alone as on every Unix."""
+    """Return rows as CSV (RFC 4180), but with LF at the end of a line."""
     text = io.StringIO()
     writer = csv.writer(text, lineterminator="\n")
     if headers:
@@ -223,7 +227,7 @@ Json = dict[str, Any]
 
 
 def tail(reply: Json) -> str:
-    """Write where a change stands: ``serial 2026112208   index 48240``."""
+    """Return the serial and log index of a change: ``serial 2026112208   index 48240``."""
     parts = []
     if reply.get("serial") is not None:
         parts.append(f"serial {reply['serial']}")
@@ -255,7 +259,9 @@ def confirm(action: str, name: str, *, yes: bool) -> None:
 
 
 FIRST_S = 0.5
+"""Seconds before progress is shown, so that a short transfer shows none."""
 PERIOD_S = 0.1
+"""Minimum seconds between two updates of the progress."""
 
 
 class Progress:

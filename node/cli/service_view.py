@@ -16,57 +16,51 @@ def show_overrides(out: Printer, word: str, reply: Json, undo: str) -> None:
     if not out.is_for_people:
         out.document(reply)
         return
-    places = reply["endpoints"]
-    names = [f"{each['service']} {each['address']}" for each in places]
+    endpoints = reply["endpoints"]
+    names = [f"{endpoint['service']} {endpoint['address']}" for endpoint in endpoints]
     width = max(map(len, names), default=0)
     verb = word if reply.get("changed", True) else f"already {word}"
-    for number, (name, each) in enumerate(zip(names, places, strict=True)):
-        out.line(
-            f"{verb}  {name.ljust(width)}   {_dns_state(each)} at index {reply['index']}{_follow(each, number)}"
-        )
+    for position, (name, endpoint) in enumerate(zip(names, endpoints, strict=True)):
+        dns_state = "in DNS" if endpoint["published"] else "out of DNS"
+        line = f"{verb}  {name.ljust(width)}   {dns_state} at index {reply['index']}"
+        if position == 0 and endpoint.get("ttl") is not None:
+            line += f"; clients notice within about {endpoint['ttl']} s (TTL)"
+        out.line(line)
     undo = out.commands(undo)
-    until = next((each["override"]["until_at"] for each in places if each.get("override")), None)
+    until = _override_end(endpoints)
     if until:
         out.line(f"ends {clock(until)}" + (f"; undo: {undo}" if undo else ""))
     elif undo:
         out.line(f"undo: {undo}")
 
 
-def _dns_state(place: Json) -> str:
-    return "in DNS" if place["published"] else "out of DNS"
-
-
-def _follow(place: Json, number: int) -> str:
-    """Return the TTL, for the first line only."""
-    if number or place.get("ttl") is None:
-        return ""
-    return f"; clients notice within about {place['ttl']} s (TTL)"
+def _override_end(endpoints: Sequence[Json]) -> str | None:
+    """Return when the first override of these endpoints ends; one command gives all the same time."""
+    return next((row["override"]["until_at"] for row in endpoints if row.get("override")), None)
 
 
 def maintenance_line(reply: Json) -> str:
     """Return the result of a maintenance command."""
-    found, service = reply["maintenance"], reply["service"]
+    maintenance, service = reply["maintenance"], reply["service"]
     dns_state = f"{reply['published']} of {reply['endpoints']} in DNS"
-    if found is None:
+    if maintenance is None:
         return f"{service}: maintenance ended ({dns_state})   index {reply['index']}"
-    until = f" until {clock(found['until_at'])}" if found["until_at"] else ""
-    if not found["active"]:
-        return (
-            f"{service}: maintenance scheduled from {clock(found['from_at'])}{until}   index {reply['index']}"
-        )
+    until = _until(maintenance)
+    if not maintenance["active"]:
+        return f"{service}: maintenance scheduled from {clock(maintenance['from_at'])}{until}   index {reply['index']}"
     frozen = f"frozen in DNS ({dns_state}){until}"
     return f"{service}: {frozen}; probes continue, no alerts, no pushes   index {reply['index']}"
 
 
 def failover_line(reply: Json, fqdn: str, *, is_auto: bool) -> str:
     """Return the result of a failover command."""
-    places = reply["endpoints"]
+    endpoints = reply["endpoints"]
     if is_auto:
-        word = "failover ended" if places else "no failover was active"
+        word = "failover ended" if endpoints else "no failover was active"
         return f"{fqdn}: {word}   index {reply['index']}"
-    published = ", ".join(each["address"] for each in places if each["published"]) or "nothing"
-    withdrawn = ", ".join(each["address"] for each in places if not each["published"]) or "nothing"
-    until = next((each["override"]["until_at"] for each in places if each.get("override")), None)
+    published = ", ".join(row["address"] for row in endpoints if row["published"]) or "nothing"
+    withdrawn = ", ".join(row["address"] for row in endpoints if not row["published"]) or "nothing"
+    until = _override_end(endpoints)
     ends = f"until {clock(until)}, or: " if until else "until: "
     undo = f"{ends}qdns service failover {fqdn} --auto"
     return f"{fqdn}: {published} published, {withdrawn} withdrawn   index {reply['index']}   {undo}"
@@ -110,7 +104,7 @@ def show(service: Json, nodes: Sequence[Json], events: Sequence[Json], out: Prin
         out.line(line)
     out.line()
     out.table(service["endpoints"], endpoint_columns(nodes))
-    if any("(kept)" in verdict(each, nodes) for each in service["endpoints"]):
+    if any("(kept)" in verdict(endpoint, nodes) for endpoint in service["endpoints"]):
         out.line(KEPT)
     for line in (*override_lines(service), *withdrawn_votes(service)):
         out.line(line)
@@ -192,8 +186,11 @@ def verdict(endpoint: Json, nodes: Sequence[Json]) -> str:
 
 def waiting(hold: Json) -> str:
     """Return why an endpoint is on hold, and until when."""
-    word = "held" if hold["kind"] == "flapping" else "waits"
-    return f"{word}{_until(hold)}" if hold.get("until_at") or word == "held" else "waiting for failback"
+    if hold["kind"] == "flapping":
+        return f"held{_until(hold)}"
+    if hold.get("until_at"):
+        return f"waits{_until(hold)}"
+    return "waiting for failback"
 
 
 def _until(row: Json) -> str:
@@ -217,11 +214,14 @@ def override_lines(service: Json) -> list[str]:
 
 def withdrawn_votes(service: Json) -> list[str]:
     """Return the nodes that cannot check endpoints, with the reason."""
-    found: dict[tuple[str, str], list[str]] = {}
+    by_cause: dict[tuple[str, str], list[str]] = {}
     for endpoint in service["endpoints"]:
-        for each in endpoint.get("withdrawn_votes", ()):
-            found.setdefault((each["node"], each["evidence"]), []).append(endpoint["address"])
-    return [f"{node} cannot check {', '.join(them)}: {why}" for (node, why), them in found.items()]
+        for vote in endpoint.get("withdrawn_votes", ()):
+            by_cause.setdefault((vote["node"], vote["evidence"]), []).append(endpoint["address"])
+    return [
+        f"{node} cannot check {', '.join(addresses)}: {evidence}"
+        for (node, evidence), addresses in by_cause.items()
+    ]
 
 
 def _author_and_reason(row: Json) -> str:
@@ -242,10 +242,11 @@ def _is_kept(endpoint: Json, nodes: Sequence[Json]) -> bool:
 def _vote_column(node: Json) -> Column:
     name = node["name"]
     title = f"{name} {node['site']}" if node.get("site") else name
-    return Column(title, lambda row: _vote(next((v for v in row["votes"] if v["node"] == name), None)))
+    return Column(title, lambda row: _vote(row, name))
 
 
-def _vote(vote: Json | None) -> str:
+def _vote(endpoint: Json, node: str) -> str:
+    vote = next((vote for vote in endpoint["votes"] if vote["node"] == node), None)
     if vote is None:
         return "· no vote"
     if vote["up"]:

@@ -33,13 +33,17 @@ class Settings:
     no_color: bool = False
     verbose: bool = False
     wait: str | None = None
-    """``all``: writes return when all nodes answer the new data."""
+    """With ``all``, a write returns when all nodes answer with the new data."""
 
     @property
     def connection_options(self) -> str:
         """Return the given connection options, quoted for a shell."""
         given = (("-c", self.config), ("--api", self.api), ("--token-file", self.token_file), ("--ca", self.ca))
-        return shlex.join(word for name, value in given if value for word in (name, str(value)))
+        words: list[str] = []
+        for name, value in given:
+            if value:
+                words += [name, str(value)]
+        return shlex.join(words)
 
 
 @dataclass
@@ -55,12 +59,15 @@ class Session:
     def out(self) -> Printer:
         """Return the printer for standard output. Raises ``Failure`` when QDNS_OUTPUT is no format."""
         stream, _ = terminal.standard_streams()
-        chosen = self.settings.output or self.environ.get("QDNS_OUTPUT") or "table"
-        if chosen not in FORMATS:
-            raise usage(f'QDNS_OUTPUT is "{chosen}"', f"one of: {', '.join(FORMATS)}")
-        show = terminal.detect(stream, self.environ, no_color=self.settings.no_color)
+        output_format = self.settings.output or self.environ.get("QDNS_OUTPUT") or "table"
+        if output_format not in FORMATS:
+            raise usage(f'QDNS_OUTPUT is "{output_format}"', f"one of: {', '.join(FORMATS)}")
+        screen = terminal.detect(stream, self.environ, no_color=self.settings.no_color)
         return Printer(
-            show, chosen, headers=not self.settings.no_headers, options=self.settings.connection_options
+            screen,
+            output_format,
+            headers=not self.settings.no_headers,
+            options=self.settings.connection_options,
         )
 
     @property

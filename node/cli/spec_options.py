@@ -59,8 +59,10 @@ def make_options(fields: Iterable["Field"], *, show_defaults: bool = True) -> li
         text = field.help + ("; repeatable" if field.is_list else "")
         attributes: dict[str, Any]
         if field.is_flag:
+            # The default None tells a flag that is not given from one that sets its key to False.
             attributes = {"is_flag": True, "flag_value": not field.default, "default": None}
-            text = f"No {text[0].lower()}{text[1:]}" if field.default else text
+            if field.default:  # the flag turns the setting off
+                text = f"No {text[0].lower()}{text[1:]}"
         elif field.choices:
             attributes = {"type": click.Choice(field.choices)}
         else:

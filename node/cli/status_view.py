@@ -34,7 +34,7 @@ PUSH_STATES: dict[str, str] = {
     "paused": "! paused",
 }
 _PUSH_ORDER = ("held", "failing", "paused", "behind", "synced")
-"""Worst state first."""
+"""The states of a push target, the worst first."""
 
 
 def _uptime(node: Json) -> str:
@@ -52,8 +52,8 @@ def _lag(node: Json) -> str:
 
 def _role(row: Json) -> str:
     """Return leader, follower or candidate, or the member role of a node that does not vote."""
-    part = row.get("member_role", "voter")
-    return or_dash(row.get("role")) if part == "voter" else str(part)
+    member_role = row.get("member_role", "voter")
+    return or_dash(row.get("role")) if member_role == "voter" else str(member_role)
 
 
 def count_running(nodes: Iterable[Json]) -> int:
@@ -118,16 +118,13 @@ def node_columns(own: str) -> tuple[Column, ...]:
 
 def verdict_summary(service: Json) -> str:
     """Count the endpoints of a service by state: ``● 2 up  ✕ 1 down  ◌ 1 standby``."""
-    counts = Counter(_word(service, endpoint) for endpoint in service["endpoints"])
+    counts = Counter(_endpoint_state(service, endpoint) for endpoint in service["endpoints"])
     order = ("up", "down", "undecided", "standby", "flapping", "waiting", "drained", "forced up", "forced down")
-    return "  ".join(
-        f"{VERDICTS.get(word, '⚑' if word.startswith('forced') else '◌')} {counts[word]} {word}"
-        for word in order
-        if counts[word]
-    )
+    symbols = VERDICTS | {"forced up": "⚑", "forced down": "⚑"}
+    return "  ".join(f"{symbols.get(word, '◌')} {counts[word]} {word}" for word in order if counts[word])
 
 
-def _word(service: Json, endpoint: Json) -> str:
+def _endpoint_state(service: Json, endpoint: Json) -> str:
     override = endpoint.get("override")
     if override:
         return {"drain": "drained", "up": "forced up", "down": "forced down"}[override["kind"]]
@@ -151,6 +148,7 @@ def push_state(service: Json, pushes: Iterable[Json]) -> str:
     states = {
         _state_there(service, push)
         for push in pushes
+        # A target without a list of zones gets all of them.
         if service["zone"] in (push["zones"] or [service["zone"]])
     }
     return next((word for word in _PUSH_ORDER if word in states), "idle")
@@ -160,19 +158,22 @@ def _state_there(service: Json, push: Json) -> str:
     """Return the push state of a service on a target that may refuse some records."""
     if push["state"] != "partial":
         return str(push["state"])
-    refused = {each["name"] if each["type"] else service["fqdn"] for each in push["failures"]}
+    # A failure without a type counts for every service.
+    refused = {failure["name"] if failure["type"] else service["fqdn"] for failure in push["failures"]}
     return "failing" if service["fqdn"] in refused else "synced"
 
 
 def service_columns(pushes: Iterable[Json]) -> tuple[Column, ...]:
     """Return the columns of the services."""
-    known = list(pushes)
+    targets = list(pushes)
     return (
         Column("SERVICE", "fqdn"),
         Column("TYPE", lambda row: " ".join(row["types"]) or "-"),
         Column("IN DNS", in_dns),
         Column("VERDICTS", lambda row: verdict_summary(row) or "-"),
-        Column("PUSH", lambda row: PUSH_STATES[push_state(row, known)], raw=lambda row: push_state(row, known)),
+        Column(
+            "PUSH", lambda row: PUSH_STATES[push_state(row, targets)], raw=lambda row: push_state(row, targets)
+        ),
         age_column("CHANGED", "changed_at"),
         Column("TTL", "ttl", right=True, wide=True),
         Column("MODE", "mode", wide=True),
@@ -198,19 +199,19 @@ def headline(status: Json) -> str:
 
 def problem_lines(problems: Iterable[Json], out: Printer) -> list[str]:
     """Return the problems with their next commands, in the same line if the terminal is wide enough."""
-    rows = [(str(each["text"]), out.commands(shlex.join(each.get("next") or ()))) for each in problems]
+    rows = [(str(problem["text"]), out.commands(shlex.join(problem.get("next") or ()))) for problem in problems]
     width_max = out.terminal.width
-    width = max((len(text) for text, following in rows if following), default=0)
-    longest = max((width + len(following) for _, following in rows), default=0) + len("#    -> ")
+    width = max((len(text) for text, command in rows if command), default=0)
+    longest = max((width + len(command) for _, command in rows), default=0) + len("#    -> ")
     below = width_max is not None and longest > width_max
     lines = []
-    for text, following in rows:
-        if not following:
+    for text, command in rows:
+        if not command:
             lines.append(f"#  {text}")
         elif below:
-            lines += [f"#  {text}", f"#    -> {following}"]
+            lines += [f"#  {text}", f"#    -> {command}"]
         else:
-            lines.append(f"#  {text.ljust(width)}  -> {following}")
+            lines.append(f"#  {text.ljust(width)}  -> {command}")
     return lines
 
 
@@ -239,14 +240,14 @@ def show(status: Json, out: Printer) -> None:
 
 def parts(status: Json) -> dict[str, str]:
     """Return the state of each object, to detect changes."""
-    seen = {"cluster": f"{status['health']}  leader {status['leader'] or '-'}  term {status['term']}"}
+    states = {"cluster": f"{status['health']}  leader {status['leader'] or '-'}  term {status['term']}"}
     for node in status["nodes"]:
-        seen[f"node {node['name']}"] = NODE_STATES.get(node["state"], node["state"])
+        states[f"node {node['name']}"] = NODE_STATES.get(node["state"], node["state"])
     for service in status["services"]:
-        seen[f"service {service['fqdn']}"] = f"{in_dns(service)} in DNS  {verdict_summary(service)}"
+        states[f"service {service['fqdn']}"] = f"{in_dns(service)} in DNS  {verdict_summary(service)}"
     for push in status["pushes"]:
-        seen[f"push {push['target']}"] = PUSH_STATES.get(push["state"], push["state"])
-    return seen
+        states[f"push {push['target']}"] = PUSH_STATES.get(push["state"], push["state"])
+    return states
 
 
 def nagios(status: Json) -> tuple[str, int]:
@@ -255,14 +256,17 @@ def nagios(status: Json) -> tuple[str, int]:
     word, code = words.get(status["health"], ("UNKNOWN", 3))
     nodes = status["nodes"]
     ready = count_running(nodes)
-    endpoints = [each for service in status["services"] for each in service["endpoints"]]
-    down = sum(each["verdict"] == "down" for each in endpoints)
+    endpoints = []
+    for service in status["services"]:
+        endpoints += service["endpoints"]
+    down = sum(endpoint["verdict"] == "down" for endpoint in endpoints)
     behind = sum(push["state"] in ("partial", "behind", "failing", "held") for push in status["pushes"])
     lag = max((node.get("lag_entries") or 0 for node in nodes), default=0)
-    said = f"{status['cluster']} {status['health']}, leader {status['leader'] or 'none'}, {ready}/{len(nodes)} nodes"
-    first = f", {status['problems'][0]['text']}" if status["problems"] else ""
+    summary = f"{status['cluster']} {status['health']}, leader {status['leader'] or 'none'}, {ready}/{len(nodes)} nodes"
+    first_problem = f", {status['problems'][0]['text']}" if status["problems"] else ""
+    # The format of performance data is label=value;warning;critical;minimum;maximum.
     data = (
         f"nodes_ready={ready};;;0;{len(nodes)} endpoints_down={down};;;0;{len(endpoints)} "
         f"pushes_behind={behind};;;0;{len(status['pushes'])} lag_entries={lag};;;0"
     )
-    return f"QDNS {word} - {said}{first} | {data}".replace("\n", " "), code
+    return f"QDNS {word} - {summary}{first_problem} | {data}".replace("\n", " "), code

@@ -12,6 +12,7 @@ _ASCII = str.maketrans(
     {"●": "+", "✕": "x", "◐": "?", "◌": "-", "⚑": "!", "▲": "+", "▼": "x", "·": ".", "…": "~"}
 )
 _COLOURS = {"●": "32", "▲": "32", "✕": "31", "▼": "31", "◐": "33", "⚑": "35", "◌": "2", "!": "33"}
+# A state symbol and its words, up to the gap before the next column: "● 2 up" in "● 2 up  ✕ 1 down".
 _MARKED = re.compile(r"(?:(?<=\s)|^)([●▲✕▼◐⚑◌!])( [^●▲✕▼◐⚑◌]*?)?(?=  |$)")
 _BOLD = "1"
 
@@ -33,7 +34,7 @@ class Terminal:
         return _MARKED.sub(lambda match: _coloured(match[0], _COLOURS[match[1]]), text)
 
     def head(self, text: str) -> str:
-        """Write a heading."""
+        """Return a heading, in bold if the terminal has colours."""
         return _coloured(text, _BOLD) if self.colour else text
 
     def symbols(self, text: str) -> str:

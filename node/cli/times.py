@@ -42,19 +42,23 @@ def span(seconds: float) -> str:
     whole = int(seconds)
     if whole < 60:
         return f"{whole} s"
-    for size, big, small_size, small in ((86_400, "d", 3600, "h"), (3600, "h", 60, "m"), (60, "m", 1, "s")):
-        if whole >= size:
-            rest = whole % size // small_size
-            return f"{whole // size}{big} {rest}{small}" if rest else f"{whole // size}{big}"
+    for unit_s, unit, small_unit_s, small_unit in (
+        (86_400, "d", 3600, "h"),
+        (3600, "h", 60, "m"),
+        (60, "m", 1, "s"),
+    ):
+        if whole >= unit_s:
+            rest = whole % unit_s // small_unit_s
+            return f"{whole // unit_s}{unit} {rest}{small_unit}" if rest else f"{whole // unit_s}{unit}"
     raise AssertionError("a minute or more has a largest unit")
 
 
 def short_span(seconds: float) -> str:
     """Format a duration with one unit: ``3d``, ``4m``, ``41s``."""
     whole = int(seconds)
-    for size, unit in ((86_400, "d"), (3600, "h"), (60, "m")):
-        if whole >= size:
-            return f"{whole // size}{unit}"
+    for unit_s, unit in ((86_400, "d"), (3600, "h"), (60, "m")):
+        if whole >= unit_s:
+            return f"{whole // unit_s}{unit}"
     return f"{whole}s"
 
 
@@ -99,7 +103,7 @@ def since(text: str) -> datetime:
 
 
 def begin(text: str) -> str:
-    """Read a point in time to come: an RFC 3339 time, or a duration from now; write it as the API does.
+    """Parse an RFC 3339 time, or a duration from now, and return it in the format of the API.
 
     Raises ``ValueError``.
     """

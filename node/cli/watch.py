@@ -1,4 +1,4 @@
-"""Repeats a command when events arrive."""
+"""Repeat a command when events arrive."""
 
 import shutil
 import threading
@@ -14,7 +14,7 @@ from node.cli.times import clock, utc_now
 
 RECONNECT_S = 2.0
 SETTLE_S = 0.1
-"""Events within this time cause one refresh."""
+"""Seconds to wait after an event, so that a burst of events causes one refresh."""
 _ID = b"id: "
 
 
@@ -101,6 +101,7 @@ def _redraw(out: Printer, value: Any, failure: Failure | None, show: Callable[[A
             page.line(line)
     else:
         show(value, page)
+    # More lines than the screen has would scroll it, and the next drawing would start in the wrong place.
     rows = shutil.get_terminal_size().lines - 1
     if len(lines) > rows:
         lines[rows - 1 :] = [f"({len(lines) - rows + 1} more lines)"]
@@ -116,12 +117,15 @@ def _print_changes(
 ) -> dict[str, str]:
     """Print the parts that changed; return the current ones."""
     moment = utc_now()
-    seen = dict(parts(value)) if failure is None else before | {"cluster": failure.message}
-    for key in dict.fromkeys((*before, *seen)):
-        if before.get(key) == seen.get(key):
+    if failure is None:
+        current = dict(parts(value))
+    else:  # the other parts are kept, or an outage would report all of them as gone
+        current = before | {"cluster": failure.message}
+    for key in dict.fromkeys((*before, *current)):
+        if before.get(key) == current.get(key):
             continue
         if out.is_for_people:
-            out.line(f"{clock(moment)}  {key}  {seen.get(key, 'gone')}")
+            out.line(f"{clock(moment)}  {key}  {current.get(key, 'gone')}")
         else:
-            replace(out, format="jsonl").document({"at": moment, "about": key, "is": seen.get(key)})
-    return seen
+            replace(out, format="jsonl").document({"at": moment, "about": key, "is": current.get(key)})
+    return current

@@ -1,1 +1,1 @@
-"""Zones of other DNS servers."""
+"""Readers for the zones of other DNS servers, used by ``qdns import``."""

@@ -16,15 +16,14 @@ def read_archive(path: Path, options: SourceOptions) -> Found:
     """Read all zone files of an archive. Raises ``Failure``."""
     try:
         with zipfile.ZipFile(path) as archive:
-            files = [each for each in archive.infolist() if each.filename.endswith((".zone", ".db", ".txt"))]
-            if any(
-                each.filename.startswith("zones/") for each in files
-            ):  # Technitium's apps have such files, too
-                files = [each for each in files if not each.filename.startswith("apps/")]
-            if sum(each.file_size for each in files) > FILE_BYTES_MAX:
+            files = [file for file in archive.infolist() if file.filename.endswith((".zone", ".db", ".txt"))]
+            # In a backup of Technitium, the apps have files with these suffixes, too.
+            if any(file.filename.startswith("zones/") for file in files):
+                files = [file for file in files if not file.filename.startswith("apps/")]
+            if sum(file.file_size for file in files) > FILE_BYTES_MAX:
                 raise usage(f"the zones in {path} have more than {FILE_BYTES_MAX >> 20} MiB")
-            for each in files:
-                zone = _read_zone(Path(each.filename), archive.read(each))
+            for file in files:
+                zone = _read_zone(Path(file.filename), archive.read(file))
                 if options.wants(zone.name) or (isinstance(zone, Skipped) and zone.is_error):
                     yield zone
     except (

@@ -36,7 +36,7 @@ _PATTERNS: tuple[tuple[str, Reader], ...] = (
     ),
     (r"\A(#.*\n|\s)*[.&=+@'^CZ:%36-][^\s:;]*:[^\s;]*\n", read_tinydns),
 )
-"""What the text of a file has, and who reads it."""
+"""A pattern for the start of a file, and the reader of that format. The first match wins."""
 
 
 def read_source(source: str, options: SourceOptions) -> Found:
@@ -66,6 +66,8 @@ def read_source(source: str, options: SourceOptions) -> Found:
 def _read_all(source: str, read: Callable[[], Found]) -> Found:
     """Read a whole source. Raises ``Failure``, also if the data is not as its program writes it."""
     try:
+        # The readers are generators. They must run to their end here, or their errors would be raised
+        # elsewhere.
         return iter([*read()])
     except OSError as error:
         raise usage(f"cannot read {source}: {os_reason(error)}") from None
@@ -79,15 +81,19 @@ def _reader_of(path: Path) -> Reader:
     if path.suffix in _YAML:
         return providers.read_octodns
     text = open_text(head).read().replace("\r\n", "\n")
-    found = [reader for signature, reader in _SIGNATURES if head.startswith(signature)]
-    found += [reader for pattern, reader in _PATTERNS if re.search(pattern, text, re.MULTILINE)]
-    return found[0] if found else lambda path, options: read_zone_files([path], options)
+    for signature, reader in _SIGNATURES:
+        if head.startswith(signature):
+            return reader
+    for pattern, reader in _PATTERNS:
+        if re.search(pattern, text, re.MULTILINE):
+            return reader
+    return lambda path, options: read_zone_files([path], options)
 
 
 def _read_folder(folder: Path, options: SourceOptions) -> Found:
     """Read the zone files of a folder; other files are listed. Raises ``Failure``."""
     try:
-        paths = sorted(each for each in folder.iterdir() if each.is_file())
+        paths = sorted(path for path in folder.iterdir() if path.is_file())
     except OSError as error:
         raise usage(f"cannot read {folder}: {os_reason(error)}") from None
     for path in paths:

@@ -14,17 +14,9 @@ from urllib.parse import quote
 
 from node.cli.commands.zone import FILE_BYTES_MAX
 from node.cli.errors import ExitCode, Failure, os_reason, usage
+from node.cli.sources import source
 from node.cli.sources.providers import quote_text
-from node.cli.sources.source import (
-    SIGNED,
-    Found,
-    Skipped,
-    SourceOptions,
-    SourceZone,
-    plain_name,
-    read_bytes,
-    read_text,
-)
+from node.cli.sources.source import Found, Skipped, SourceOptions, SourceZone
 from node.http_client import ConnectionPool, HttpError, Limits, fetch
 from node.zone.zone_file_entries import DISABLED
 
@@ -32,7 +24,7 @@ Row = Mapping[str, Any]
 SQLITE_HEAD = b"SQLite format 3\0"
 _LIMITS = Limits(deadline_s=600.0, body_bytes=FILE_BYTES_MAX)
 _SOA_DEFAULTS = ("1", "10800", "3600", "604800", "3600")
-"""PowerDNS completes a short SOA record."""
+"""The serial and the four times with which PowerDNS completes a short SOA record."""
 
 
 @dataclass(slots=True)
@@ -41,11 +33,11 @@ class _Tables:
 
     domains: list[Row] = field(default_factory=list)
     records: dict[str, list[Row]] = field(default_factory=lambda: defaultdict(list))
-    """By domain."""
+    """The records by domain ID."""
     comments: dict[tuple[str, str, str], str] = field(default_factory=dict)
-    """By domain, name and type."""
+    """The comments by domain ID, name and type."""
     signed: set[str] = field(default_factory=set)
-    """Domains with keys."""
+    """The IDs of the domains that have keys."""
 
     def add(self, table: str, row: Row) -> None:
         domain = str(row.get("domain_id"))
@@ -63,7 +55,7 @@ class _Tables:
         if not self.domains:
             raise usage("the database has no table domains with zones of PowerDNS")
         for domain in self.domains:
-            id_, name = str(domain["id"]), plain_name(str(domain["name"]))
+            id_, name = str(domain["id"]), source.plain_name(str(domain["name"]))
             if options.wants(name):
                 lines = (self._line(id_, row) for row in self.records.pop(id_, ()) if row.get("type"))
                 yield _zone(name, str(domain.get("type")), lines, is_signed=id_ in self.signed)
@@ -81,21 +73,22 @@ class _Tables:
 def _line(name: str, ttl: object, type_: str, content: str, comment: str, *, is_disabled: bool) -> str:
     if type_ == "SOA":
         words = content.split()
-        words += [f"hostmaster.{name}"] if len(words) == 1 else []
+        if len(words) == 1:
+            words.append(f"hostmaster.{name}")
         content = " ".join((*words, *_SOA_DEFAULTS[len(words) - 2 :]))
     elif type_ in ("TXT", "SPF") and not content.startswith('"'):
         content = quote_text(content)
     note = f" ; {' '.join(comment.split())}" if comment else ""
-    return (
-        f"{DISABLED if is_disabled else ''}{name.rstrip('.') or '.'} {ttl or 3600} IN {type_} {content}{note}\n"
-    )
+    prefix = DISABLED if is_disabled else ""
+    owner = name.rstrip(".") or "."
+    return f"{prefix}{owner} {ttl or 3600} IN {type_} {content}{note}\n"
 
 
 def _zone(name: str, kind: str, lines: Iterable[str], *, is_signed: bool) -> SourceZone | Skipped:
     if kind.upper() in ("SLAVE", "SECONDARY", "CONSUMER"):
-        return Skipped(name, "secondary zone: import it from its primary, or: qdns zone follow", is_error=False)
+        return Skipped(name, source.SECONDARY, is_error=False)
     text = "".join(("$ORIGIN .\n", *lines))  # names in the database have no final dot
-    return SourceZone(name, text, notes=(SIGNED,) if is_signed else ())
+    return SourceZone(name, text, notes=(source.SIGNED,) if is_signed else ())
 
 
 def read_sqlite(path: Path, options: SourceOptions) -> Found:
@@ -105,9 +98,13 @@ def read_sqlite(path: Path, options: SourceOptions) -> Found:
         with contextlib.closing(sqlite3.connect(f"{path.resolve().as_uri()}?mode=ro", uri=True)) as database:
             database.row_factory = sqlite3.Row
             database.text_factory = lambda data: data.decode(errors="replace")
-            known = {row[0] for row in database.execute("SELECT name FROM sqlite_master WHERE type = 'table'")}
+            table_names = {
+                row[0] for row in database.execute("SELECT name FROM sqlite_master WHERE type = 'table'")
+            }
             for table in ("domains", "records", "comments", "cryptokeys"):
-                for row in database.execute(f"SELECT * FROM {table}") if table in known else ():  # noqa: S608
+                if table not in table_names:
+                    continue
+                for row in database.execute(f"SELECT * FROM {table}"):  # noqa: S608
                     tables.add(table, dict(row))
     except (sqlite3.Error, LookupError) as error:
         raise usage(f"{path} is not a database of PowerDNS: {error}") from None
@@ -123,6 +120,7 @@ _ROWS = re.compile(
     rf"^(?:COPY {_TABLE} \((?P<copied>[^)]*)\) FROM stdin;\n|INSERT INTO {_TABLE.replace('table', 'into')}\s*(?:\((?P<given>[^)]*)\)\s*)?VALUES\s*)",
     re.MULTILINE | re.IGNORECASE,
 )
+# The groups are a quoted text, or else a bare word such as NULL, and then the "," or ")" after it.
 _VALUE = re.compile(r"\s*(?:_binary\s*)?(?:'((?:[^'\\]|\\.|'')*)'|([^,()']+?))\s*([,)])", re.DOTALL)
 _STANDARD_VALUE = re.compile(r"\s*(?:'((?:[^']|'')*)'|([^,()']+?))\s*([,)])")
 """Only MySQL has escapes with a backslash. It puts names in backquotes."""
@@ -132,24 +130,18 @@ _ESCAPED = {"n": "\n", "t": "\t", "r": "\r", "0": "\0"}
 
 def read_dump(path: Path, options: SourceOptions) -> Found:
     """Read an SQL dump. Raises ``OSError`` and ``Failure``."""
-    text = read_text(path)
+    text = source.read_text(path)
     columns = {match["table"].lower(): _column_names(match["columns"]) for match in _CREATE.finditer(text)}
     tables, position = _Tables(), 0
     while match := _ROWS.search(text, position):
         table = (match["table"] or match["into"]).lower()
         given = match["copied"] or match["given"]
-        names = [each.strip(' `"') for each in given.split(",")] if given else columns.get(table, [])
+        names = [name.strip(' `"') for name in given.split(",")] if given else columns.get(table, [])
         if match["copied"]:
-            end = text.find("\n\\.\n", match.end() - 1)
-            position = len(text) if end < 0 else end + 1
-            rows = (line.split("\t") for line in text[match.end() : position].split("\n") if line)
-            values: Iterator[list[str | None]] = (
-                [None if each == "\\N" else _unescape(each) for each in row] for row in rows
-            )
+            rows, position = _read_copied(text, match.end())
         else:
-            found, position = _read_tuples(text, match.end(), is_mysql="`" in match[0])
-            values = iter(found)
-        for row in values:
+            rows, position = _read_tuples(text, match.end(), is_mysql="`" in match[0])
+        for row in rows:
             if len(row) != len(names):
                 raise usage(f"{path}: a row of {table} has {len(row)} values for {len(names)} columns")
             tables.add(table, dict(zip(names, row, strict=True)))
@@ -162,22 +154,38 @@ def _column_names(text: str) -> list[str]:
     return [word.strip('`"') for word in words if not word.isupper()]
 
 
-def _read_tuples(text: str, position: int, *, is_mysql: bool) -> tuple[list[list[str | None]], int]:
+_SqlRows = Iterable[list[str | None]]
+
+
+def _read_copied(text: str, start: int) -> tuple[_SqlRows, int]:
+    """Read the tab-separated rows of PostgreSQL's COPY, and return where they end."""
+    # The search includes the line break before the first row, because the table may be empty.
+    end_mark = text.find("\n\\.\n", start - 1)
+    end = len(text) if end_mark < 0 else end_mark + 1
+    return (_split_copied(line) for line in text[start:end].split("\n") if line), end
+
+
+def _split_copied(line: str) -> list[str | None]:
+    return [None if cell == "\\N" else _unescape(cell) for cell in line.split("\t")]
+
+
+def _read_tuples(text: str, position: int, *, is_mysql: bool) -> tuple[_SqlRows, int]:
     """Read ``(1,'a',NULL),(...);`` and return where it ends."""
     rows: list[list[str | None]] = []
     pattern = _VALUE if is_mysql else _STANDARD_VALUE
     while match := re.compile(r"[\s,]*\(").match(text, position):
-        position, row = match.end(), list[str | None]()
+        position = match.end()
+        row: list[str | None] = []
         while value := pattern.match(text, position):
             position = value.end()
-            row.append(
-                (_unescape(value[1]) if is_mysql else value[1].replace("''", "'"))
-                if value[1] is not None
-                else None
-                if value[2].upper() == "NULL"
-                else value[2]
-            )
-            if value[3] == ")":
+            quoted, bare, delimiter = value.groups()
+            if quoted is None:
+                row.append(None if bare.upper() == "NULL" else bare)
+            elif is_mysql:
+                row.append(_unescape(quoted))
+            else:
+                row.append(quoted.replace("''", "'"))
+            if delimiter == ")":
                 break
         rows.append(row)
     return rows, position
@@ -195,13 +203,13 @@ def read_api(url: str, options: SourceOptions) -> Found:
             "the API of PowerDNS needs a key", f"write it to a file, then: qdns import {url} --key FILE"
         )
     try:
-        key = read_bytes(options.key).decode().strip()
+        key = source.read_bytes(options.key).decode().strip()
     except (OSError, UnicodeError) as error:
         reason = os_reason(error) if isinstance(error, OSError) else "it is not text"
         raise usage(f"cannot read {options.key}: {reason}") from None
     with contextlib.closing(ConnectionPool()) as pool:
         for row in _get(base, key, pool):
-            name = plain_name(str(row["name"]))
+            name = source.plain_name(str(row["name"]))
             if options.wants(name):
                 zone = _get(f"{base}/{quote(str(row['id']), safe='')}", key, pool)
                 lines = itertools.chain.from_iterable(map(_rrset_lines, zone["rrsets"]))
@@ -220,7 +228,7 @@ def _get(url: str, key: str, pool: ConnectionPool) -> Any:
 
 
 def _rrset_lines(rrset: Row) -> Iterator[str]:
-    comment = " ".join(str(each["content"]) for each in rrset.get("comments") or ())
+    comment = " ".join(str(entry["content"]) for entry in rrset.get("comments") or ())
     for record in rrset["records"]:
         yield _line(
             str(rrset["name"]),

@@ -7,16 +7,8 @@ from pathlib import Path
 from typing import Any
 
 from node.cli.errors import usage
-from node.cli.sources.source import (
-    Found,
-    Skipped,
-    SourceOptions,
-    SourceZone,
-    plain_name,
-    read_bytes,
-    read_text,
-    read_zone_files,
-)
+from node.cli.sources import source
+from node.cli.sources.source import Found, Skipped, SourceOptions, SourceZone
 
 Row = Mapping[str, Any]
 _OCTAL = re.compile(r"\\([0-3][0-7]{2})")
@@ -41,16 +33,16 @@ def quote_text(text: str) -> str:
 def read_route53(path: Path, options: SourceOptions) -> Found:
     """Read the output of ``aws route53 list-resource-record-sets``. Raises ``OSError`` and ``Failure``."""
     try:
-        document = json.loads(read_bytes(path))
+        document = json.loads(source.read_bytes(path))
         sets = document["ResourceRecordSets"]
-        zone = next(plain_name(row["Name"]) for row in sets if row["Type"] == "SOA")
+        zone = next(source.plain_name(row["Name"]) for row in sets if row["Type"] == "SOA")
     except (ValueError, LookupError, TypeError, StopIteration):
         hint = "aws route53 list-resource-record-sets --hosted-zone-id ID > zone.json"
         raise usage(f"{path} has no record sets of Route 53 with an SOA record", hint) from None
     if document.get("IsTruncated") or document.get("NextToken"):
         raise usage(f"{path} has only a part of the zone", "list it without --max-items and --no-paginate")
     lines: list[str] = []
-    notes: dict[str, None] = {}
+    notes: dict[str, None] = {}  # a set that keeps the order
     for row in sets:
         name = unescape_octal(str(row["Name"]))
         where = f"{name} {row['Type']}"
@@ -59,29 +51,30 @@ def read_route53(path: Path, options: SourceOptions) -> Found:
             continue
         if "SetIdentifier" in row:
             notes[f"{where} has a routing policy: all its values are imported"] = None
-        values = [_decimal_escapes(str(each["Value"])) for each in row["ResourceRecords"]]
+        values = [_decimal_escapes(str(record["Value"])) for record in row["ResourceRecords"]]
         lines += [f"{name} {row['TTL']} IN {row['Type']} {value}\n" for value in values]
     if options.wants(zone):
         yield SourceZone(zone, "".join(lines), notes=tuple(notes))
 
 
 _CLOUDFLARE_TAGS = re.compile(r" ?\bcf_tags=(\S+)$", re.MULTILINE)
+# Cloudflare exports its "automatic" TTL as 1.
 _CLOUDFLARE_AUTO = re.compile(r"^(\S+\t)1(\tIN\t)", re.MULTILINE)
 
 
 def read_cloudflare(path: Path, options: SourceOptions) -> Found:
     """Read an exported zone of Cloudflare. Raises ``OSError``."""
-    for each in read_zone_files([path], options):
-        if isinstance(each, Skipped):
-            yield each
+    for zone in source.read_zone_files([path], options):
+        if isinstance(zone, Skipped):
+            yield zone
             continue
         notes = []
-        if "cf-proxied:true" in each.text:
+        if "cf-proxied:true" in zone.text:
             notes.append("some records are proxied by Cloudflare: clients will see the real addresses")
-        text, count = _CLOUDFLARE_AUTO.subn(r"\g<1>300\2", _CLOUDFLARE_TAGS.sub("", each.text))
+        text, count = _CLOUDFLARE_AUTO.subn(r"\g<1>300\2", _CLOUDFLARE_TAGS.sub("", zone.text))
         if count:
             notes.append("the automatic TTL becomes 300")
-        yield SourceZone(each.name, text, each.place, each.include, tuple(notes))
+        yield SourceZone(zone.name, text, zone.place, zone.include, tuple(notes))
 
 
 _OCTODNS_FIELDS = {
@@ -98,22 +91,24 @@ _QUOTED_FIELDS = {("CAA", "value"), ("NAPTR", "flags"), ("NAPTR", "service"), ("
 
 def read_octodns(path: Path, options: SourceOptions) -> Found:
     """Read a zone of octoDNS's YamlProvider. Raises ``OSError`` and ``Failure``."""
-    zone = plain_name(path.name.removesuffix(".yaml").removesuffix(".yml"))
+    zone = source.plain_name(path.name.removesuffix(".yaml").removesuffix(".yml"))
     try:
         import yaml  # type: ignore[import-untyped]
     except ImportError:
         raise usage("octoDNS files need PyYAML", "pip install pyyaml") from None
     try:
-        names = yaml.load(read_bytes(path), Loader=yaml.SafeLoader)
-        comments = _yaml_comments(read_text(path))
+        names = yaml.load(source.read_bytes(path), Loader=yaml.SafeLoader)
+        comments = _yaml_comments(source.read_text(path))
     except (yaml.YAMLError, UnicodeError, RecursionError) as error:
         yield Skipped(str(path), f"it is not YAML: {error}")
         return
     if not options.wants(zone):
         return
     lines, notes = ["$TTL 3600\n"], []
-    for name, records in names.items() if isinstance(names, dict) else ():
-        for position, record in enumerate(records if isinstance(records, list) else [records]):
+    if not isinstance(names, dict):
+        names = {}
+    for name, records in names.items():
+        for position, record in enumerate(_as_list(records)):
             comment = comments.get((str(name), position), "")
             try:
                 lines += _octodns_lines("@" if name in ("", None) else name, record, comment)
@@ -127,41 +122,56 @@ def read_octodns(path: Path, options: SourceOptions) -> Found:
     yield SourceZone(zone, "".join(lines), notes=tuple(notes))
 
 
+def _as_list(value: Any) -> list[Any]:
+    """Return a list for a key of octoDNS that has either one value or a list."""
+    return value if isinstance(value, list) else [value]
+
+
 def _yaml_comments(text: str) -> dict[tuple[str, int], str]:
     """Return the first comment at the end of a line of each record, by name and position."""
     import yaml
 
     lines = text.splitlines()
-    tokens = (each for each in yaml.scan(text, yaml.SafeLoader) if each.start_mark.index < each.end_mark.index)
-    ends = {each.end_mark.line: each.end_mark.column for each in tokens if each.end_mark.column}
-    by_line = {line: lines[line][column:].strip("# \t") for line, column in ends.items()}
-    top, comments = yaml.compose(text, yaml.SafeLoader), {}
-    for name, records in top.value if isinstance(top, yaml.MappingNode) else ():
-        for position, record in enumerate(
-            records.value if isinstance(records, yaml.SequenceNode) else [records]
-        ):
-            end = record.end_mark.line + bool(
-                getattr(record, "flow_style", False)
-            )  # a block ends in the next line
-            own = (*range(record.start_mark.line, end), name.start_mark.line)
-            comments[(name.value, position)] = next(filter(None, map(by_line.get, own)), "")
+    # PyYAML drops comments. What follows the last token of a line is one, whereas a "#" may be part of a value.
+    last_columns = {}
+    for token in yaml.scan(text, yaml.SafeLoader):
+        if token.start_mark.index < token.end_mark.index and token.end_mark.column:
+            last_columns[token.end_mark.line] = token.end_mark.column
+    by_line = {line: lines[line][column:].strip("# \t") for line, column in last_columns.items()}
+    top = yaml.compose(text, yaml.SafeLoader)
+    if not isinstance(top, yaml.MappingNode):
+        return {}
+    comments = {}
+    for name, value in top.value:
+        records = value.value if isinstance(value, yaml.SequenceNode) else [value]
+        for position, record in enumerate(records):
+            end = record.end_mark.line
+            if getattr(record, "flow_style", False):  # {...} ends in its last line, a block in the next one
+                end += 1
+            own_lines = (*range(record.start_mark.line, end), name.start_mark.line)
+            comments[(name.value, position)] = next(
+                (by_line[line] for line in own_lines if by_line.get(line)), ""
+            )
     return comments
 
 
 def _octodns_lines(name: object, record: Row, comment: str) -> Iterator[str]:
     type_ = str(record["type"]).upper()
     values = record["values"] if "values" in record else record["value"]
-    for value in values if isinstance(values, list) else [values]:
+    for value in _as_list(values):
         if type_ in ("TXT", "SPF"):
             data = quote_text(str(value).replace("\\;", ";"))
         elif type_ in _OCTODNS_FIELDS:
             data = " ".join(_octodns_field(type_, keys, value) for keys in _OCTODNS_FIELDS[type_])
         else:
             data = str(value)
-        yield f"{name} {record.get('ttl', '')} IN {type_} {data}{f' ; {comment}' if comment else ''}\n"
+        note = f" ; {comment}" if comment else ""
+        yield f"{name} {record.get('ttl', '')} IN {type_} {data}{note}\n"
 
 
 def _octodns_field(type_: str, keys: str, value: Row) -> str:
-    value = {"flags": 0, **value} if type_ == "CAA" else value
-    key = next((each for each in keys.split("|") if each in value), keys)
+    """Return a field of a record; ``keys`` has its names, as in ``preference|priority``."""
+    if type_ == "CAA":
+        value = {"flags": 0, **value}
+    key = next((name for name in keys.split("|") if name in value), keys)
     return quote_text(str(value[key])) if (type_, key) in _QUOTED_FIELDS else str(value[key])

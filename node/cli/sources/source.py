@@ -5,7 +5,7 @@ A reader yields each zone as the text of a zone file, and what it cannot read wi
 
 import codecs
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import Path
 
 from node.cli.commands.zone import FILE_BYTES_MAX, zone_of
@@ -14,6 +14,8 @@ from node.zone.zone_file import Include, open_text
 
 SIGNED = "signed there: move the key, too, before you switch"
 """Note of a signed zone; left out if the cluster signs the zone."""
+SECONDARY = "secondary zone: import it from its primary, or: qdns zone follow"
+"""The reason why a secondary zone is skipped."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,9 +24,9 @@ class SourceZone:
 
     name: str
     text: str
-    """In the format of a zone file."""
+    """The records in the format of a zone file."""
     place: str = ""
-    """Its file, for messages."""
+    """The path of the zone's file, for messages."""
     include: Include | None = None
     notes: tuple[str, ...] = ()
     """Settings that are not taken over."""
@@ -37,7 +39,7 @@ class Skipped:
     name: str
     reason: str
     is_error: bool = True
-    """False: it is not needed."""
+    """False if the cluster does not need the zone or file."""
 
 
 Found = Iterator[SourceZone | Skipped]
@@ -50,10 +52,10 @@ class SourceOptions:
     root: Path | None = None
     """Folder with copies of the other server's files, which stand there under their absolute paths."""
     view: str | None = None
-    zones: tuple[str, ...] = field(default=())
-    """Only these, without final dots in lower case."""
+    zones: tuple[str, ...] = ()
+    """The zones to read, in lower case without final dots; empty for all."""
     key: Path | None = None
-    """File with a TSIG key."""
+    """File with a TSIG key, or with the API key of PowerDNS."""
 
     def wants(self, zone: str) -> bool:
         """Return whether a zone is to be read."""
@@ -116,7 +118,8 @@ def includes(*folders: Path, root: Path | None = None) -> Include:
         if "\0" in name:
             raise OSError(0, "a file name cannot contain a NUL character")
         paths = [under(root, name)] if name.startswith("/") else [folder / name for folder in folders]
-        path = next((each for each in paths if each.exists()), paths[0]).resolve()
+        path = next((candidate for candidate in paths if candidate.exists()), paths[0]).resolve()
+        # Otherwise a zone file could publish other files of this machine, or quote them in an error.
         if not any(path.is_relative_to(folder.resolve()) for folder in folders):
             raise OSError(0, f"it is outside of {', '.join(map(str, dict.fromkeys(folders)))}")
         return read_zone_file(path)

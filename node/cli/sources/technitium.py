@@ -9,14 +9,14 @@ from collections.abc import Container, Iterator
 import dns.exception
 import dns.wire
 
-from node.cli.sources.source import Skipped, SourceZone
+from node.cli.sources.source import SECONDARY, Skipped, SourceZone
 from node.zone.rrset import NS, SOA, rdata_to_text, type_to_text
 from node.zone.zone_file_entries import DISABLED
 
 HEAD = b"DZ\4"
 _PRIMARY = 1
 _OTHER_KINDS = {
-    2: "secondary zone: import it from its primary, or: qdns zone follow",
+    2: SECONDARY,
     3: "stub zone",
     4: "forwarder zone",
     5: "forwarder zone",
@@ -27,7 +27,7 @@ _OWN_TYPES = {65280: "ANAME", 65281: "FWD", 65282: "APP", 65357: "ALIAS"}
 _DENY, _ALLOW = 0, 1
 _TIME_BYTES = 8
 _CURVE_KEY_PARTS = {13: 3, 14: 3, 15: 1, 16: 1}
-"""By DNSSEC algorithm; the others are RSA."""
+"""The number of parts of a private key, by DNSSEC algorithm. All other algorithms are RSA."""
 _RSA_KEY_PARTS = 8
 
 
@@ -57,10 +57,12 @@ class _ZoneReader:
         self._read_settings()
         for _ in range(self._number()):
             self._skip_key()
-        text = "".join(line for _ in range(self._number(4)) for line in self._iter_lines())
+        lines: list[str] = []
+        for _ in range(self._number(4)):
+            lines += self._iter_lines()
         if kind != _PRIMARY or self._wire.remaining():
             raise ValueError("unknown format")
-        return SourceZone(name, text, notes=tuple(self._notes))
+        return SourceZone(name, "".join(lines), notes=tuple(self._notes))
 
     def _read_settings(self) -> None:
         """Note the settings that are not taken over."""
@@ -77,7 +79,8 @@ class _ZoneReader:
             self._text()
         for _ in range(self._number(4)):  # history for IXFR
             self._record()
-            self._skip(2 + _TIME_BYTES if self._number() else 0)
+            if self._number():
+                self._skip(2 + _TIME_BYTES)
         self._skip(1)
         for _ in range(self._number()):  # receivers of NOTIFY
             self._skip_address()
@@ -106,22 +109,27 @@ class _ZoneReader:
         times, algorithm = self._version((1, 2)), self._number()
         self._skip(5 + times * _TIME_BYTES + (0 if algorithm in _CURVE_KEY_PARTS else 4))
         for _ in range(_CURVE_KEY_PARTS.get(algorithm, _RSA_KEY_PARTS)):
-            length = self._number()  # as in DER
-            self._skip(length if length < 0x80 else int.from_bytes(self._wire.get_bytes(length - 0x80)))
+            length = self._number()
+            if length >= 0x80:  # as in DER, 0x82 means that the next two bytes have the length
+                length = int.from_bytes(self._wire.get_bytes(length - 0x80))
+            self._skip(length)
 
     def _iter_lines(self) -> Iterator[str]:
         """Yield the next record and its glue as lines of a zone file."""
         type_, record = self._record()
         self._version((9,))
         self._version((2,))
-        prefix, comment = DISABLED if self._number() else "", " ".join(self._text().split())
+        prefix = DISABLED if self._number() else ""
+        comment = " ".join(self._text().split())
         self._skip(_TIME_BYTES)
         if self._number(4):
             self._notes.append("records that expire there are permanent here")
         if type_ in _OWN_TYPES:
             self._notes.append(f"left out: {record}: use a service or plain records")
         else:
-            yield f"{prefix}{record}{f' ; {comment}' if comment else ''}\n"
+            note = f" ; {comment}" if comment else ""
+            yield f"{prefix}{record}{note}\n"
+        # Some types have further data with its own version; 0 means that there is none.
         if not self._version((0, 2 if type_ == SOA else 1)):
             return
         if type_ == NS:
@@ -138,9 +146,9 @@ class _ZoneReader:
             return type_, f"{name} {_OWN_TYPES[type_]}"
         return type_, f"{name} {ttl} IN {type_to_text(type_)} {rdata_to_text(type_, rdata)}"
 
-    def _version(self, known: Container[int]) -> int:
+    def _version(self, supported: Container[int]) -> int:
         version = self._number()
-        if version not in known:
+        if version not in supported:
             raise ValueError("unknown version")
         return version
 

@@ -23,15 +23,17 @@ def read_tinydns(path: Path, options: SourceOptions) -> Found:
             notes.append(f"left out: line {number}: {line[:60]}")
             continue
         try:
-            found = list(read([*fields, *[""] * 12], serial))
+            # A line may omit its last fields. Its records are collected first, so that an error drops all of
+            # them.
+            line_records = list(read([*fields, *[""] * 12], serial))
         except ValueError as error:
             notes.append(f"left out: line {number}: {line[:60]}: {error}")
             continue
-        records += found
+        records += line_records
     zones: dict[str, list[str]] = defaultdict(list)
     apexes = {name for name, record in records if " SOA " in record}
     for name, record in records:
-        apex = next((each for each in _ancestors(name) if each in apexes), None)
+        apex = next((ancestor for ancestor in _ancestors(name) if ancestor in apexes), None)
         if apex is None:
             notes.append(f"left out: {name or '.'} is in no zone of the file")
         else:
@@ -39,7 +41,7 @@ def read_tinydns(path: Path, options: SourceOptions) -> Found:
     for apex, lines in zones.items():
         if options.wants(apex):
             yield SourceZone(plain_name(apex), "".join(lines), notes=tuple(notes))
-            notes = []
+            notes = []  # they are about the whole file, so only the first zone gets them
 
 
 def _ancestors(name: str) -> Iterator[str]:
@@ -60,13 +62,13 @@ def _name(text: str) -> str:
     return name
 
 
-def _head(fields: list[str], at: int, default_s: int, type_: str) -> str:
+def _head(fields: list[str], ttl_field: int, default_s: int, type_: str) -> str:
     """Return TTL, class and type; after the TTL there can be a time and a location."""
-    if fields[at + 1]:
+    if fields[ttl_field + 1]:
         raise ValueError("it has a time stamp")
-    if fields[at + 2]:
+    if fields[ttl_field + 2]:
         raise ValueError("only some clients get it")
-    return f"{int(fields[at] or default_s)} IN {type_}"
+    return f"{int(fields[ttl_field] or default_s)} IN {type_}"
 
 
 _Lines = Iterator[tuple[str, str]]

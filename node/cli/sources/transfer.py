@@ -58,7 +58,7 @@ def read_transfers(address: Address, options: SourceOptions) -> Found:
 
 
 def transfer(address: Address, zone: str, key: dns.tsig.Key | None) -> str:
-    """Return a zone as text. Raises as ``iter_transfer``."""
+    """Return a zone as text. Raises the errors of ``iter_transfer``."""
     return "".join(f"{rrset.to_text()}\n" for rrset in iter_transfer(address, zone, key))
 
 

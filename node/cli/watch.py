@@ -117,10 +117,8 @@ def _print_changes(
 ) -> dict[str, str]:
     """Print the parts that changed; return the current ones."""
     moment = utc_now()
-    if failure is None:
-        current = dict(parts(value))
-    else:  # the other parts are kept, or an outage would report all of them as gone
-        current = before | {"cluster": failure.message}
+    # After a failure the other parts are kept, or an outage would report all of them as gone.
+    current = dict(parts(value)) if failure is None else before | {"cluster": failure.message}
     for key in dict.fromkeys((*before, *current)):
         if before.get(key) == current.get(key):
             continue

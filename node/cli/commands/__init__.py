@@ -1,1 +1,1 @@
-"""The commands, one module per noun."""
+"""The commands of qdns, with one module for each noun. ``node.cli.main`` lists them."""

@@ -51,11 +51,12 @@ def send(fetch: Fetch, to: BinaryIO) -> "tuple[BackupHeader, SnapshotSummary, in
     if to.isatty():
         raise usage("a backup is binary data and cannot be written to a terminal", "qdns backup - > FILE")
     with _write_errors(Path(tempfile.gettempdir())), tempfile.TemporaryFile() as file:
-        found = _fetch_verified(file, fetch)
+        # What a pipe has received cannot be taken back, so the backup is verified in a file first.
+        verified = _fetch_verified(file, fetch)
         file.seek(0)
         shutil.copyfileobj(file, to)
         to.flush()
-    return found
+    return verified
 
 
 @contextlib.contextmanager
@@ -129,7 +130,7 @@ def backup(session: Session, file: Path, node: str | None, stale: bool, check: b
     the scope admin. To restore a backup into an empty cluster: qdns run --restore FILE
     """
     if check:
-        _check(session, file, given=bool(node or stale))
+        _check(session, file, has_options=bool(node or stale))
         return
     to_pipe = is_standard_output(file)
     fetch = backup_fetch(session, node, stale=stale)
@@ -138,8 +139,8 @@ def backup(session: Session, file: Path, node: str | None, stale: bool, check: b
     show(out, str(file), header, survey, size_bytes)
 
 
-def _check(session: Session, file: Path, *, given: bool) -> None:
-    if given or is_standard_output(file):
+def _check(session: Session, file: Path, *, has_options: bool) -> None:
+    if has_options or is_standard_output(file):
         raise usage("--check needs a file and no other options", "qdns backup --check FILE")
     with open_backup(file) as reader:
         survey = reader.survey()
@@ -225,8 +226,8 @@ def _count(number: int, noun: str) -> str:
 def _error_printer(session: Session) -> Printer:
     """Return a printer for standard error, as standard output has the backup."""
     _, stream = terminal.standard_streams()
-    show_ = terminal.detect(stream, session.environ, no_color=session.settings.no_color)
-    return Printer(show_, session.out.format, write=lambda text: print(text, file=sys.stderr))
+    screen = terminal.detect(stream, session.environ, no_color=session.settings.no_color)
+    return Printer(screen, session.out.format, write=lambda text: print(text, file=sys.stderr))
 
 
 LINES = 100
@@ -281,12 +282,14 @@ def _compare(
 
     running = BackupReader(current)
     present = running.survey().state
+    # Each backup is read twice: the survey gives its state, and the pieces its records.
     current.seek(0)
     with open_backup(file) as backup:
-        found = compare(present, saved, BackupReader(current).pieces(), backup.pieces())
-        shown = list(islice(found, lines))
-        counts: Counter[tuple[str, str]] = Counter((each.kind, each.change) for each in shown)
-        counts.update((each.kind, each.change) for each in found)
+        differences = compare(present, saved, BackupReader(current).pieces(), backup.pieces())
+        shown = list(islice(differences, lines))
+        counts: Counter[tuple[str, str]] = Counter((difference.kind, difference.change) for difference in shown)
+        # The iterator continues after the shown differences. The rest is counted without being kept.
+        counts.update((difference.kind, difference.change) for difference in differences)
     if session.out.is_for_people:
         _write(session, file, header, running.header, shown, counts)
     else:
@@ -305,16 +308,16 @@ def _write(
     out = session.out
     out.line(f"cluster  {running.cluster}   index {grouped(running.index)}   now, from {running.node}")
     out.line(f"backup   {header.cluster}   index {grouped(header.index)}   {backup_time(header)}, {file}")
-    for each in shown:
-        out.line(f"{_SIGNS[each.change]} {each.name}  {_values(each)}".rstrip())
+    for difference in shown:
+        out.line(f"{_SIGNS[difference.change]} {difference.name}  {_values(difference)}".rstrip())
     rest = counts.total() - len(shown)
     if rest:
         out.line(f"  and {grouped(rest)} more: --lines {counts.total()}")
     out.line("; ".join(_summaries(counts)) if counts else "no differences")
 
 
-def _values(each: "Difference") -> str:
-    texts = [_cut(text) for text in (each.before, each.after) if text]
+def _values(difference: "Difference") -> str:
+    texts = [_cut(text) for text in (difference.before, difference.after) if text]
     return " -> ".join(texts)
 
 
@@ -346,7 +349,7 @@ def _document(
         "backup": {"file": str(file), **_head(header)},
         "cluster": _head(running),
         "counts": {kind: {change: counts[kind, change] for change in CHANGES} for kind in PLURALS},
-        "differences": [msgspec.to_builtins(each) for each in shown],
+        "differences": [msgspec.to_builtins(difference) for difference in shown],
         "more": counts.total() - len(shown),
     }
 

@@ -4,7 +4,7 @@ import io
 import json
 import re
 import tarfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -26,7 +26,7 @@ _SECRETS = (
     re.compile(r"(?<=://)[^/@\s\"']+:[^/@\s\"']+(?=@)"),
     re.compile(r"(?i)(?:(?<=bearer )|(?<=basic ))[A-Za-z0-9._~+/=-]{8,}"),
 )
-"""Second check: the keys below already exclude most secrets."""
+"""Patterns of secrets. They are a second defence, after the list of public keys."""
 _PUBLIC = """
 active actor address apex_ns api applied_index at author automated behind_s blocked_by certificate changed_at changes
 check clock_ms clock_offset_s cluster code command commit_index config_hashes consistency days_left delay_ms detail
@@ -106,12 +106,12 @@ def _json(value: object) -> str:
 def without_secrets(value: Any) -> Any:
     """Return an API response with public keys only."""
     if isinstance(value, list):
-        return [without_secrets(each) for each in value]
+        return [without_secrets(item) for item in value]
     if not isinstance(value, dict):
         return value
     return {
-        key: each if key in _COUNTS else without_secrets(each)
-        for key, each in value.items()
+        key: item if key in _COUNTS else without_secrets(item)
+        for key, item in value.items()
         if key in _PUBLIC_KEYS | _COUNTS
     }
 
@@ -122,14 +122,14 @@ def _version(_session: Session) -> str:
 
     from node.version import version
 
-    libraries = sorted((each.name, each.version) for each in importlib.metadata.distributions())
-    here = {
+    libraries = sorted((library.name, library.version) for library in importlib.metadata.distributions())
+    versions = {
         "version": version(),
         "python": platform.python_version(),
         "system": platform.platform(),
         "at": utc_now(),
     }
-    return _json(here | {"libraries": dict(libraries)})
+    return _json(versions | {"libraries": dict(libraries)})
 
 
 def _configuration(session: Session) -> str:
@@ -142,23 +142,23 @@ def _configuration(session: Session) -> str:
     except ConfigError as error:
         # Without lines and messages: an invalid line can have a secret.
         return "\n".join(
-            f"{each.file}:{each.line}: {each.level} {each.code} {path_text(each.path)}"
-            for each in error.diagnostics
+            f"{fault.file}:{fault.line}: {fault.level} {fault.code} {path_text(fault.path)}"
+            for fault in error.diagnostics
         )
     rows = dump_with_origin(config, session.environ)
-    return "\n".join(f"{each.path} = {each.value}   ({each.source} {each.where})" for each in rows)
+    return "\n".join(f"{row.path} = {row.value}   ({row.source} {row.where})" for row in rows)
 
 
 def _doctor(session: Session) -> str:
-    return "\n".join(_lines(session))
-
-
-def _lines(session: Session) -> Iterator[str]:
-    for each in run_checks(session):
-        if each.subject == "configuration":  # its text can quote the file
-            yield f"{each.verdict:<8}  {each.subject}"
-            continue
-        yield f"{each.verdict:<8}  {each.subject}: {each.text}" + (f"  -> {each.hint}" if each.hint else "")
+    lines = []
+    for result in run_checks(session):
+        line = f"{result.verdict:<8}  {result.subject}"
+        if result.subject != "configuration":  # that text can quote the file
+            line += f": {result.text}"
+            if result.hint:
+                line += f"  -> {result.hint}"
+        lines.append(line)
+    return "\n".join(lines)
 
 
 def _events(session: Session) -> str:

@@ -99,46 +99,46 @@ def undo(session: Session, indexes: tuple[int, ...], dry_run: bool, yes: bool, r
     Later changes stay: what was changed again is listed with the reason, and not changed.
     qdns event audit shows the indexes.
     """
-    return max(
-        _undo(session, each, dry_run=dry_run, yes=yes, reason=reason)
-        for each in sorted(set(indexes), reverse=True)
-    )
+    # The newest change is undone first, because an object that was changed again later is left alone.
+    newest_first = sorted(set(indexes), reverse=True)
+    return max(_undo(session, index, dry_run=dry_run, yes=yes, reason=reason) for index in newest_first)
 
 
 def _undo(session: Session, index: int, *, dry_run: bool, yes: bool, reason: str) -> int:
     path = f"/v1/audit/{index}/undo"
-    found = session.client.get(path)
-    left = [change_line(each).strip() for each in found["changes"] if each["change"] == "left"]
-    if left and len(left) == len(found["changes"]):
+    plan = session.client.get(path)
+    left = [change_line(change).strip() for change in plan["changes"] if change["change"] == "left"]
+    if left and len(left) == len(plan["changes"]):
         raise Failure(f"index {index} cannot be undone", ExitCode.CONFLICT, facts=left[:CHANGES_SHOWN_MAX])
-    return _make_changes(session, found, path, {}, dry_run=dry_run, yes=yes, reason=reason)
+    return _make_changes(session, plan, path, {}, dry_run=dry_run, yes=yes, reason=reason)
 
 
 def _change(session: Session, body: Json, *, dry_run: bool, yes: bool, reason: str) -> int:
-    found = request_plan(session, "/v1/records/plan", body)
-    return _make_changes(session, found, "/v1/records/apply", body, dry_run=dry_run, yes=yes, reason=reason)
+    plan = request_plan(session, "/v1/records/plan", body)
+    return _make_changes(session, plan, "/v1/records/apply", body, dry_run=dry_run, yes=yes, reason=reason)
 
 
 def _make_changes(
-    session: Session, found: Json, path: str, body: Json, *, dry_run: bool, yes: bool, reason: str
+    session: Session, plan: Json, path: str, body: Json, *, dry_run: bool, yes: bool, reason: str
 ) -> int:
     """Show a plan, ask for confirmation, and make its changes. Raises ``Failure``."""
     out = session.out
-    count = len(found["changes"]) - found["counts"]["left"]
+    count = len(plan["changes"]) - plan["counts"]["left"]
     if out.is_for_people:
-        for change in found["changes"][:CHANGES_SHOWN_MAX]:
+        for change in plan["changes"][:CHANGES_SHOWN_MAX]:
             out.line(change_line(change))
-        more = len(found["changes"]) - CHANGES_SHOWN_MAX
+        more = len(plan["changes"]) - CHANGES_SHOWN_MAX
         if more > 0:
             out.line(f"  ... and {more} more")
         out.line(f"{grouped(count)} to change, all at once" if count else "no changes")
     elif dry_run or not count:
-        out.document(found)
+        out.document(plan)
     if dry_run or not count:
         return ExitCode.DIFFERENT if count else ExitCode.DONE
     if not yes:
         _confirm(count)
-    reply = session.client.write("POST", path, body | {"plan": found["plan"]}, reason=reason)
+    # "plan" identifies the changes that were shown. The node refuses the write if they would differ now.
+    reply = session.client.write("POST", path, body | {"plan": plan["plan"]}, reason=reason)
     out.result(reply, f"changed, index {reply['index']}. Undo: qdns undo {reply['index']}")
     return ExitCode.DONE
 

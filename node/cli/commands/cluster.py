@@ -65,25 +65,25 @@ def _print(session: Session, text: str) -> None:
 @contextlib.contextmanager
 def _interrupts() -> Iterator[list[int]]:
     """Collect SIGINT, SIGTERM and SIGHUP, so that the nodes can be stopped first."""
-    seen: list[int] = []
+    received: list[int] = []
 
     def note(number: int, _: FrameType | None) -> None:
-        if not seen:
-            seen.append(number)
+        if not received:
+            received.append(number)
 
     numbers = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
-    before = {number: signal.signal(number, note) for number in numbers}
+    old_handlers = {number: signal.signal(number, note) for number in numbers}
     try:
-        yield seen
+        yield received
     finally:
-        for number, handler in before.items():
+        for number, handler in old_handlers.items():
             signal.signal(number, handler)
 
 
 def _start(nodes: LocalCluster, is_over: Callable[[], bool]) -> Ready:
     """Start the nodes that do not run and wait for all; stop the started ones again if that fails."""
     running = nodes.running()
-    stopped = [each for each in nodes.members if each not in running]
+    stopped = [member for member in nodes.members if member not in running]
     nodes.start(stopped)
     try:
         return nodes.wait_ready(nodes.members, is_over=is_over)
@@ -96,15 +96,17 @@ def _start(nodes: LocalCluster, is_over: Callable[[], bool]) -> Ready:
 def _show_started(session: Session, nodes: LocalCluster, ready: Ready, *, detach: bool) -> None:
     """Print the addresses and the next commands."""
     out = session.out
-    names = "   ".join(f"{each.name} {_host(each)}" for each in nodes.members)
+    names = "   ".join(f"{member.name} {_host(member)}" for member in nodes.members)
     out.line(f"  {names}      leader {ready.leader} after {ready.after_s:.1f} s")
-    out.line(f"  dashboards {' '.join(each.api for each in nodes.members)}")
-    served = [each for each in nodes.members if each.dns]
+    out.line(f"  dashboards {' '.join(member.api for member in nodes.members)}")
+    served = [member for member in nodes.members if member.dns]
     if served:
         host, _, port = served[0].dns[0].rpartition(":")
-        out.line(f"  DNS        {' '.join(each.dns[0] for each in served)}      dig NAME @{host} -p {port}")
+        out.line(f"  DNS        {' '.join(member.dns[0] for member in served)}      dig NAME @{host} -p {port}")
     out.line(f"  logs       {nodes.directory}")
-    example = next((each.name for each in nodes.members if each.name == ready.leader), nodes.members[-1].name)
+    example = next(
+        (member.name for member in nodes.members if member.name == ready.leader), nodes.members[-1].name
+    )
     out.line(f"  try:  qdns status     qdns cluster kill {example}     qdns status -w")
     out.line("  stop: qdns cluster down" if detach else "  Ctrl-C stops everything.")
     out.flush()

@@ -35,11 +35,11 @@ UDP_ATTEMPTS = 3
 TCP_TIMEOUT_S = 5.0
 SHOWN_MAX = 100
 QUESTIONS_MAX = 10_000
-"""Limit of questions in memory with their answers."""
+"""Maximum number of questions that are in memory with their answers."""
 _COMMON_TYPES = tuple(
     map(int, map(dns.rdatatype.from_text, ["A", "AAAA", "CNAME", "MX", "TXT", "SRV", "CAA", "NS"]))
 )
-"""Asked for at every name if the other server refuses to transfer the zone."""
+"""The types to ask for at every name if the other server refuses to transfer the zone."""
 
 Question = tuple[dns.name.Name, int]
 
@@ -55,7 +55,7 @@ class _Answer:
     @property
     def has_soa(self) -> bool:
         """Whether it is an SOA, with its seven fields, and no delegation."""
-        return any(len(each.split()) == 7 for each in self.data)
+        return any(len(rdata.split()) == 7 for rdata in self.data)
 
     def __str__(self) -> str:
         return f"{self.ttl} {', '.join(sorted(self.data))}" if self.data else self.rcode
@@ -66,26 +66,25 @@ _NO_RESPONSE = _Answer("no response")
 
 @dataclass(slots=True)
 class _Server:
-    """Asks over TCP if possible: over UDP, response rate limits drop most of so many responses."""
+    """A DNS server. It is asked over TCP if possible, as a rate limit would drop most responses over UDP."""
 
     address: Address
     has_tcp: bool = True
 
     async def ask(self, questions: list[Question]) -> list[bytes]:
         """Return the responses to at most 65,536 questions; missing ones are empty."""
-        queries = dict(_query(number, each) for number, each in enumerate(questions))
+        queries = dict(_query(number, question) for number, question in enumerate(questions))
         responses: dict[bytes, bytes] = {}
         while self.has_tcp and len(responses) < len(queries):  # servers may close after some queries
             before = len(responses)
+            unanswered = {id_: query for id_, query in queries.items() if id_ not in responses}
             with contextlib.suppress(OSError, EOFError):
-                await self._ask_tcp(
-                    {id_: each for id_, each in queries.items() if id_ not in responses}, responses
-                )
-            self.has_tcp = len(responses) > before
+                await self._ask_tcp(unanswered, responses)
+            self.has_tcp = len(responses) > before  # give up after a connection without any response
         limit = asyncio.Semaphore(CONCURRENT_MAX)
         missing = [id_ for id_ in queries if id_ not in responses]
-        found = await asyncio.gather(*(self._ask_udp(queries[id_], limit) for id_ in missing))
-        responses.update(zip(missing, found, strict=True))
+        udp_responses = await asyncio.gather(*(self._ask_udp(queries[id_], limit) for id_ in missing))
+        responses.update(zip(missing, udp_responses, strict=True))
         return [responses[id_] for id_ in queries]
 
     async def _ask_tcp(self, queries: dict[bytes, bytes], responses: dict[bytes, bytes]) -> None:
@@ -93,7 +92,7 @@ class _Server:
         async with asyncio.timeout(TCP_TIMEOUT_S):
             reader, writer = await asyncio.open_connection(*self.address)
         try:
-            writer.write(b"".join(len(each).to_bytes(2) + each for each in queries.values()))
+            writer.write(b"".join(len(query).to_bytes(2) + query for query in queries.values()))
             for _ in queries:
                 async with asyncio.timeout(TCP_TIMEOUT_S):
                     response = await reader.readexactly(int.from_bytes(await reader.readexactly(2)))
@@ -139,9 +138,11 @@ def compare(
     other, node = _Server(address), _Server(ours)
     tsig, left_out = read_key(key), {*map(_type, skipped), *GENERATED_TYPES}
     rows: list[Json] = []
-    untransferred, questions = [], 0
-    names = zones or tuple(row["zone"] or "." for row in session.client.items("/v1/zones") if row["is_served"])
-    for zone in names:
+    untransferred, question_count = [], 0
+    zone_names = zones or tuple(
+        row["zone"] or "." for row in session.client.items("/v1/zones") if row["is_served"]
+    )
+    for zone in zone_names:
         apex = dns.name.from_text(zone)
         theirs = _answer(asyncio.run(other.ask([(apex, SOA)]))[0], (apex, SOA))
         if theirs == _NO_RESPONSE:
@@ -155,14 +156,14 @@ def compare(
         asked, reason = _questions(session, address, zone, tsig)
         if reason:
             untransferred.append(f"{zone}: {reason}")
-        wanted = [each for each in asked if each[1] not in left_out]
-        questions += len(wanted)
-        for start in range(0, len(wanted), QUESTIONS_MAX):
-            rows += asyncio.run(_compare(other, node, wanted[start : start + QUESTIONS_MAX]))
+        zone_questions = [(name, type_) for name, type_ in asked if type_ not in left_out]
+        question_count += len(zone_questions)
+        for start in range(0, len(zone_questions), QUESTIONS_MAX):
+            rows += asyncio.run(_compare(other, node, zone_questions[start : start + QUESTIONS_MAX]))
     rows.sort(key=lambda row: (dns.name.from_text(row["name"]), row["type"]))
     _show(session, rows, untransferred)
     if session.out.is_for_people:
-        counts = f"{pluralize(len(names), 'zone')}, {grouped(questions)} questions"
+        counts = f"{pluralize(len(zone_names), 'zone')}, {grouped(question_count)} questions"
         session.out.line(f"{counts}: {pluralize(len(rows), 'difference') if rows else 'no differences'}")
     return ExitCode.DIFFERENT if rows else ExitCode.DONE
 
@@ -181,13 +182,13 @@ def _questions(
     pieces: list[bytes] = []
     session.client.download(f"/v1/zones/{segment(zone)}/file", pieces.append, content_type=ZONE_FILE_TYPE)
     contents = parse(open_text(b"".join(pieces)), from_text(zone), 5)
-    found = {(dnspython_name(each.name), each.type) for each in contents.rrsets if not each.disabled}
+    ours = {(dnspython_name(rrset.name), rrset.type) for rrset in contents.rrsets if not rrset.disabled}
     try:
-        transferred = {(each.name, int(each.rdtype)) for each in iter_transfer(address, zone, key)}
+        transferred = {(rrset.name, int(rrset.rdtype)) for rrset in iter_transfer(address, zone, key)}
     except (dns.exception.DNSException, OSError, EOFError, ValueError) as error:
-        names = {name for name, type_ in found if type_ not in GENERATED_TYPES}
-        return found | {(name, type_) for name in names for type_ in _COMMON_TYPES}, transfer_error(error)
-    return found | transferred, ""
+        names = {name for name, type_ in ours if type_ not in GENERATED_TYPES}
+        return ours | {(name, type_) for name in names for type_ in _COMMON_TYPES}, transfer_error(error)
+    return ours | transferred, ""
 
 
 async def _compare(theirs: _Server, ours: _Server, questions: list[Question]) -> list[Json]:
@@ -196,9 +197,12 @@ async def _compare(theirs: _Server, ours: _Server, questions: list[Question]) ->
     rows = []
     for (name, type_), old, new in zip(questions, *responses, strict=True):
         before, after = _answer(old, (name, type_)), _answer(new, (name, type_))
-        if (before != after or before == _NO_RESPONSE) and not (type_ == SOA and _is_newer_soa(before, after)):
-            names = {"name": name.to_text(), "type": dns.rdatatype.to_text(dns.rdatatype.RdataType.make(type_))}
-            rows.append(names | {"theirs": str(before), "ours": str(after)})
+        if before == after and before != _NO_RESPONSE:  # two missing responses prove nothing
+            continue
+        if type_ == SOA and _is_newer_soa(before, after):
+            continue
+        type_text = dns.rdatatype.to_text(dns.rdatatype.RdataType.make(type_))
+        rows.append({"name": name.to_text(), "type": type_text, "theirs": str(before), "ours": str(after)})
     return rows
 
 
@@ -206,7 +210,7 @@ def _is_newer_soa(before: _Answer, after: _Answer) -> bool:
     """Return whether only the serials differ, and secondaries of the other server would accept the cluster's."""
     if (before.ttl, len(before.data), len(after.data)) != (after.ttl, 1, 1):
         return False
-    old, new = (next(iter(each.data)).split() for each in (before, after))
+    old, new = (next(iter(answer.data)).split() for answer in (before, after))
     old_serial, new_serial = int(old.pop(2)), int(new.pop(2))
     return old == new and is_newer(new_serial, old_serial)
 

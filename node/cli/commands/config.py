@@ -65,13 +65,13 @@ def _with_certificates(loaded: "Config") -> tuple["Diagnostic", ...]:
     from node.config.errors import ConfigError
 
     diagnostics = (*certificate_problems(loaded, os.environ), *loaded.warnings)
-    if any(each.level == "error" for each in diagnostics):
+    if any(diagnostic.level == "error" for diagnostic in diagnostics):
         raise ConfigError(diagnostics, loaded.sources)
     return diagnostics
 
 
 def _summary(loaded: "Config", warnings: int) -> str:
-    endpoints = sum(len(each.endpoints) for each in loaded.services)
+    endpoints = sum(len(service.endpoints) for service in loaded.services)
     services = pluralize(len(loaded.services), "service")
     counts = (
         pluralize(len(loaded.nodes), "node"),
@@ -79,9 +79,9 @@ def _summary(loaded: "Config", warnings: int) -> str:
         f"{services} ({pluralize(endpoints, 'endpoint')})" if endpoints else services,
         pluralize(len(loaded.targets), "push target"),
     )
-    who = "unknown" if loaded.node_source == "unknown" else loaded.node.name
+    own_name = "unknown" if loaded.node_source == "unknown" else loaded.node.name
     result = pluralize(warnings, "warning") if warnings else "ok"
-    return f"{loaded.path}  {result}   {', '.join(counts)}   this node: {who}"
+    return f"{loaded.path}  {result}   {', '.join(counts)}   this node: {own_name}"
 
 
 @config.command(example="qdns config show --origin")
@@ -98,8 +98,8 @@ def show(session: Session, origin: bool, node: str | None) -> None:
     from node.config.origin import dump_with_origin
 
     rows = [
-        {"path": each.path, "value": each.value, "source": each.source, "where": each.where}
-        for each in dump_with_origin(loaded, os.environ)
+        {"path": setting.path, "value": setting.value, "source": setting.source, "where": setting.where}
+        for setting in dump_with_origin(loaded, os.environ)
     ]
     columns = (
         Column("KEY", "path"),
@@ -114,14 +114,14 @@ def show(session: Session, origin: bool, node: str | None) -> None:
 @output_options
 def path(session: Session) -> None:
     """Print the path of the configuration file."""
-    found = config_path(session.settings.config, os.environ)
-    if found is None:
+    config_file = config_path(session.settings.config, os.environ)
+    if config_file is None:
         raise Failure(
             "no configuration file found",
             ExitCode.NOT_FOUND,
             hint="use --config FILE, or start without one: qdns dev",
         )
-    session.out.line(str(found.absolute()))
+    session.out.line(str(config_file.absolute()))
 
 
 @config.command(example="qdns config schema > cluster.schema.json")

@@ -59,7 +59,9 @@ def dnssec() -> None:
 @client_options
 def sign_zone(session: Session, zone: str, nsec3: bool, algorithm: str | None, reason: str) -> None:
     """Sign a zone with a new key."""
-    body: Json = {"nsec3": nsec3} | ({"algorithm": algorithm} if algorithm else {})
+    body: Json = {"nsec3": nsec3}
+    if algorithm:
+        body["algorithm"] = algorithm
     reply = session.client.write("PUT", _path(zone), body, reason=reason)
     _report_signed(session, f"zone {zone}", reply)
     _show_next(session, f"qdns dnssec ds {zone}   shows the DS record for the registrar")
@@ -72,7 +74,10 @@ def _report_signed(session: Session, what: str, reply: Json) -> None:
 
 def _warn(*rows: Json) -> None:
     """Print each warning of these rows once."""
-    for text in dict.fromkeys(text for row in rows for text in row.get("warnings", ())):
+    warnings: list[str] = []
+    for row in rows:
+        warnings += row.get("warnings", ())
+    for text in dict.fromkeys(warnings):
         click.echo(f"warning: {text}", err=True)
 
 
@@ -117,7 +122,8 @@ def _show(row: Json, out: Printer) -> None:
 
 
 def _confirmation(row: Json) -> str:
-    """Say how to go on with a step that waits for an answer of the parent zone, if there was none yet."""
+    """Return how to go on with a step that waits for the parent zone, if that has not answered yet."""
+    # The API writes all times in one format and in UTC, so they can be compared as text.
     if row["next_at"] or (row["ds_seen_at"] or "") >= row["since_at"]:
         return ""
     if row["step"] == "withdraw-ds":
@@ -205,13 +211,10 @@ def unsign_zone(session: Session, zone: str, force: bool, yes: bool, reason: str
         click.echo("warning: resolvers refuse the zone as long as the parent zone has a DS", err=True)
     confirm("stop signing", zone, yes=yes)
     reply = session.client.write("DELETE", _path(zone) + ("?force=true" if force else ""), reason=reason)
-    report(
-        session.out,
-        "removed" if force else "started",
-        f"signatures of {zone}" if force else f"to unsign {zone}",
-        reply,
-    )
-    if not force:
+    if force:
+        report(session.out, "removed", f"signatures of {zone}", reply)
+    else:
+        report(session.out, "started", f"to unsign {zone}", reply)
         _show_next(session, f"qdns dnssec status {zone}")
 
 
@@ -226,6 +229,7 @@ def import_key(session: Session, zone: str, files: tuple[Path, ...], nsec3: bool
 
     FILE is BIND's K*.private, with K*.key beside it, or a private key in PEM.
     """
+    # Either of BIND's two files may be given. The other one is then taken from beside it.
     public = [path for path in files if path.suffix == _PUBLIC_SUFFIX]
     private = [path for path in files if path not in public] or [public[0].with_suffix(_PRIVATE_SUFFIX)]
     if len(private) > 1 or len(public) > 1:
@@ -246,10 +250,10 @@ def import_key(session: Session, zone: str, files: tuple[Path, ...], nsec3: bool
 
 
 def _read_key(path: Path) -> str:
-    """Raises ``Failure``."""
+    """Return the text of a key file, cut at ``KEY_BYTES_MAX``. Raises ``Failure``."""
     try:
         with path.open("rb") as file:
-            return file.read(KEY_BYTES_MAX + 1)[:KEY_BYTES_MAX].decode("ascii", "replace")
+            return file.read(KEY_BYTES_MAX).decode("ascii", "replace")
     except OSError as error:
         raise usage(f"cannot read {path}: {os_reason(error)}") from None
 
@@ -268,19 +272,19 @@ def export_keys(session: Session, zone: str, out: Path | None, yes: bool) -> Non
     """
     if out is None:
         confirm("show the private keys of", zone, yes=yes)
-    found = session.client.get(f"{_path(zone)}/keys")
+    exported = session.client.get(f"{_path(zone)}/keys")
     if out is not None:
-        files = {
-            out / f"{key['name'].replace('/', '_')}{suffix}": NewFile(key[part].encode(), PRIVATE)
-            for key in found["keys"]
-            for suffix, part in ((_PUBLIC_SUFFIX, "public_key"), (_PRIVATE_SUFFIX, "private_key"))
-        }
+        files = {}
+        for key in exported["keys"]:
+            stem = key["name"].replace("/", "_")  # the name of a zone can have a slash (RFC 2317)
+            files[out / f"{stem}{_PUBLIC_SUFFIX}"] = NewFile(key["public_key"].encode(), PRIVATE)
+            files[out / f"{stem}{_PRIVATE_SUFFIX}"] = NewFile(key["private_key"].encode(), PRIVATE)
         write_new(files)
         for path in files:
             session.out.line(f"created  {path}")
     elif not session.out.is_for_people:
-        session.out.document(found)
+        session.out.document(exported)
     else:
-        for key in found["keys"]:
+        for key in exported["keys"]:
             for line in f"; {key['name']}\n{key['public_key']}{key['private_key']}".splitlines():
                 session.out.line(line)

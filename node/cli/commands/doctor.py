@@ -66,23 +66,29 @@ def check_configuration(session: Session) -> "tuple[Config | None, list[CheckRes
         )
         return None, [CheckResult("configuration", "critical", text, f"qdns config check -c {path}")]
     diagnostics = (*certificate_problems(config, session.environ), *config.warnings)
-    found = [
+    results = [
         CheckResult(
-            "configuration", "critical" if each.level == "error" else "warning", each.message, each.suggestion
+            "configuration",
+            "critical" if diagnostic.level == "error" else "warning",
+            diagnostic.message,
+            diagnostic.suggestion,
         )
-        for each in diagnostics
+        for diagnostic in diagnostics
     ]
-    return config, found or [CheckResult("configuration", "ok", f"{path} is valid")]
+    return config, results or [CheckResult("configuration", "ok", f"{path} is valid")]
 
 
 def check_machine(config: "Config | None") -> Iterator[CheckResult]:
     """Check the limits of this machine."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    enough = hard == resource.RLIM_INFINITY or hard >= DESCRIPTORS_MIN
-    text = f"a process may open {'any number of' if hard == resource.RLIM_INFINITY else hard} files"
-    yield CheckResult(
-        "files", "ok" if enough else "warning", text, "" if enough else "LimitNOFILE=65536, or ulimit -n"
-    )
+    if hard == resource.RLIM_INFINITY:
+        yield CheckResult("files", "ok", "a process may open any number of files")
+    elif hard >= DESCRIPTORS_MIN:
+        yield CheckResult("files", "ok", f"a process may open {hard} files")
+    else:
+        yield CheckResult(
+            "files", "warning", f"a process may open {hard} files", "LimitNOFILE=65536, or ulimit -n"
+        )
     if config is None or config.node_source == "unknown":
         yield CheckResult(
             "data directory", "skipped", "cannot tell which node this machine is", "LOCAL_NODE=NAME"
@@ -112,23 +118,24 @@ def _data_directory(config: "Config") -> CheckResult:
         )
     free = shutil.disk_usage(folder).free
     text = f"{folder}: {free // (1024 * 1024):,} MiB free".replace(",", " ")
-    is_low = free < FREE_BYTES_MIN
-    return CheckResult(
-        "data directory", "critical" if is_low else "ok", text, "free disk space" if is_low else ""
-    )
+    if free < FREE_BYTES_MIN:
+        return CheckResult("data directory", "critical", text, "free disk space")
+    return CheckResult("data directory", "ok", text)
 
 
 def check_cluster(status: Json) -> Iterator[CheckResult]:
     """Report the problems that the cluster knows."""
     nodes = status["nodes"]
     leader = status["leader"] or "nobody"
-    good = status["quorum"] and status["leader"]
     text = f"leader {leader}, {running_text(nodes)} are ready"
-    yield CheckResult("quorum", "ok" if good else "critical", text, "" if good else "qdns status")
-    for each in status["problems"]:
-        verdict: Verdict = each["severity"] if each["severity"] in ("critical", "warning") else "ok"
-        yield CheckResult("cluster", verdict, each["text"], " ".join(each["next"]))
-    versions = {each["version"] for each in nodes if each["version"]}
+    if status["quorum"] and status["leader"]:
+        yield CheckResult("quorum", "ok", text)
+    else:
+        yield CheckResult("quorum", "critical", text, "qdns status")
+    for problem in status["problems"]:
+        verdict: Verdict = problem["severity"] if problem["severity"] in ("critical", "warning") else "ok"
+        yield CheckResult("cluster", verdict, problem["text"], " ".join(problem["next"]))
+    versions = {node["version"] for node in nodes if node["version"]}
     if len(versions) > 1:
         yield CheckResult(
             "versions", "warning", f"the nodes run {', '.join(sorted(versions))}", "qdns nodes -o wide"
@@ -139,13 +146,13 @@ def check_cluster(status: Json) -> Iterator[CheckResult]:
 
 def check_nodes(session: Session, config: "Config | None", status: Json) -> Iterator[CheckResult]:
     """Check the API, the clock and the Raft port of each node."""
-    raft = {} if config is None else {each.name: each.raft for each in config.nodes}
+    raft_addresses = {} if config is None else {node.name: node.raft for node in config.nodes}
     for row in status["nodes"]:
         name = row["name"]
         if row["api"]:
             yield from _check_api(session, name, row["api"])
-        if name in raft:
-            yield _check_port(f"Raft port of {name}", raft[name])
+        if name in raft_addresses:
+            yield _check_port(f"Raft port of {name}", raft_addresses[name])
 
 
 def _check_api(session: Session, name: str, url: str) -> Iterator[CheckResult]:
@@ -153,22 +160,22 @@ def _check_api(session: Session, name: str, url: str) -> Iterator[CheckResult]:
     try:
         answer = session.client.at(url).get("/v1/status", scope="local")
     except Failure as failure:
+        # The fact about an unreachable node is "URL  reason".
         reason = failure.facts[0].partition("  ")[2] if failure.facts else failure.message
         yield CheckResult(f"API of {name}", "warning", f"{url}: {reason}", "check the address and the firewall")
         return
+    # As in NTP, the node is assumed to have read its clock halfway through the request.
     middle_s = (begun_s + time.time()) / 2
     yield CheckResult(f"API of {name}", "ok", f"{url} answers")
     clock_ms = answer.get("clock_ms")
     if isinstance(clock_ms, int):
         offset_s = clock_ms / 1000 - middle_s
-        is_off = abs(offset_s) > CLOCK_OFFSET_MAX_S
-        text = f"{abs(offset_s):.1f} s {'ahead of' if offset_s > 0 else 'behind'} this machine's"
-        yield CheckResult(
-            f"clock of {name}",
-            "warning" if is_off else "ok",
-            text,
-            "synchronize both clocks with NTP" if is_off else "",
-        )
+        direction = "ahead of" if offset_s > 0 else "behind"
+        text = f"{abs(offset_s):.1f} s {direction} this machine's"
+        if abs(offset_s) > CLOCK_OFFSET_MAX_S:
+            yield CheckResult(f"clock of {name}", "warning", text, "synchronize both clocks with NTP")
+        else:
+            yield CheckResult(f"clock of {name}", "ok", text)
 
 
 def _check_port(subject: str, address: str) -> CheckResult:
@@ -184,7 +191,7 @@ def _check_port(subject: str, address: str) -> CheckResult:
 
 
 def _served_zones(status: Json) -> list[str]:
-    return [each["zone"] for each in status["zones"] if each.get("is_served", True)]
+    return [row["zone"] for row in status["zones"] if row.get("is_served", True)]
 
 
 def check_dns(status: Json) -> Iterator[CheckResult]:
@@ -195,8 +202,8 @@ def check_dns(status: Json) -> Iterator[CheckResult]:
         if row["dns"]:
             yield from _check_server(row["name"], dns_server(row), serials)
     for zone, by_node in serials.items():
-        known = {serial for serial in by_node.values() if serial is not None}
-        if len(known) > 1:
+        distinct = {serial for serial in by_node.values() if serial is not None}
+        if len(distinct) > 1:
             listed = ", ".join(f"{name} {serial}" for name, serial in by_node.items())
             yield CheckResult(
                 f"zone {zone}",
@@ -209,8 +216,10 @@ def check_dns(status: Json) -> Iterator[CheckResult]:
 
 
 def _check_server(name: str, server: str, serials: dict[str, dict[str, int | None]]) -> Iterator[CheckResult]:
+    """Check the DNS server of a node, and add its serials to ``serials``, which is by zone and node."""
     from node.cli.commands.query import query_serial, send_query
 
+    # Without a zone any name will do, as even a refusal shows that the server can be reached.
     question = next(iter(serials), "version.bind")
     for protocol, tcp in (("UDP", False), ("TCP", True)):
         row = send_query(server, f"{question}.", "SOA", TIMEOUT_S, tcp=tcp)
@@ -250,8 +259,10 @@ def check_zones(session: Session, status: Json) -> Iterator[CheckResult]:
 
 def _zone_errors(zone: str, checked: Mapping[str, Any]) -> Iterator[CheckResult]:
     items = checked.get("items", [])
-    for each in items[:3]:
-        yield CheckResult(f"zone {zone}", "warning", str(each.get("text") or each), f"qdns zone check {zone}")
+    for finding in items[:3]:
+        yield CheckResult(
+            f"zone {zone}", "warning", str(finding.get("text") or finding), f"qdns zone check {zone}"
+        )
     if not items:
         yield CheckResult(f"zone {zone}", "ok", "no errors")
 
@@ -263,12 +274,12 @@ def _delegation(zone: str, session: Session) -> CheckResult:
         return CheckResult(f"delegation of {zone}", "skipped", "reserved name, not delegated (RFC 6761)")
     own = session.client.get(f"/v1/zones/{segment(zone)}").get("nameservers", [])
     subject = f"delegation of {zone}"
-    listed = query_nameservers(zone, TIMEOUT_S)
-    if listed is None:
+    delegated = query_nameservers(zone, TIMEOUT_S)
+    if delegated is None:
         return CheckResult(subject, "skipped", "the resolver of this machine did not answer")
-    if not listed:
+    if not delegated:
         return CheckResult(subject, "warning", "not delegated", "delegate it at your registrar")
-    missing = sorted({each.rstrip(".").lower() for each in own} - listed)
+    missing = sorted({name.rstrip(".").lower() for name in own} - delegated)
     if missing:
         return CheckResult(
             subject,
@@ -276,16 +287,18 @@ def _delegation(zone: str, session: Session) -> CheckResult:
             f"the delegation lacks {', '.join(missing)}",
             "compare with the name servers at your registrar",
         )
-    return CheckResult(subject, "ok", f"delegated to {', '.join(sorted(listed))}")
+    return CheckResult(subject, "ok", f"delegated to {', '.join(sorted(delegated))}")
 
 
 def check_targets(status: Json) -> Iterator[CheckResult]:
     """Check the push targets."""
     for row in status["pushes"]:
-        good = row["state"] in ("synced", "idle", "paused")
-        detail = f": {row['detail']}" if row.get("detail") else ""
-        hint = "" if good else f"qdns push show {row['target']}"
-        yield CheckResult(f"push {row['target']}", "ok" if good else "warning", f"{row['state']}{detail}", hint)
+        subject = f"push {row['target']}"
+        text = f"{row['state']}: {row['detail']}" if row.get("detail") else row["state"]
+        if row["state"] in ("synced", "idle", "paused"):
+            yield CheckResult(subject, "ok", text)
+        else:
+            yield CheckResult(subject, "warning", text, f"qdns push show {row['target']}")
 
 
 _SIGNS = {"ok": "● ok", "warning": "! look", "critical": "✕ bad", "skipped": "- skipped"}
@@ -305,7 +318,7 @@ def doctor(session: Session) -> int:
     Checks the configuration, this machine, all nodes, DNS, zones, delegations and push targets. Exit code 10 for warnings,
     11 for critical problems.
     """
-    rows = [asdict(each) | {"hint": session.out.commands(each.hint)} for each in run_checks(session)]
+    rows = [asdict(result) | {"hint": session.out.commands(result.hint)} for result in run_checks(session)]
     session.out.rows(rows, COLUMNS, lambda row: str(row["subject"]))
     verdicts = {row["verdict"] for row in rows}
     if session.out.is_for_people:
@@ -318,8 +331,8 @@ def doctor(session: Session) -> int:
 
 def run_checks(session: Session) -> Iterator[CheckResult]:
     """Run all checks."""
-    config, found = check_configuration(session)
-    yield from found
+    config, results = check_configuration(session)
+    yield from results
     status: Json | None = None
     try:
         status = session.client.get("/v1/status", scope="all")
@@ -338,9 +351,7 @@ def run_checks(session: Session) -> Iterator[CheckResult]:
 def _summary(rows: list[dict[str, str]]) -> str:
     counts = {verdict: sum(row["verdict"] == verdict for row in rows) for verdict in _SIGNS}
     parts = [f"{counts['ok']} ok"]
-    parts += [
-        f"{counts[key]} {word}"
-        for key, word in (("warning", "to check"), ("critical", "bad"), ("skipped", "skipped"))
-        if counts[key]
-    ]
+    for verdict, word in (("warning", "to check"), ("critical", "bad"), ("skipped", "skipped")):
+        if counts[verdict]:
+            parts.append(f"{counts[verdict]} {word}")
     return ", ".join(parts)

@@ -29,7 +29,9 @@ def list_endpoints(session: Session, fqdn: str | None) -> None:
     """List endpoints."""
     client = session.client
     services = [client.get(f"/v1/services/{segment(fqdn)}")] if fqdn else list(client.items("/v1/services"))
-    rows = [{"service": each["fqdn"], **row} for each in services for row in each["endpoints"]]
+    rows = []
+    for service in services:
+        rows += [{"service": service["fqdn"], **row} for row in service["endpoints"]]
     session.out.rows(rows, service_view.listed_columns(), lambda row: f"{row['service']}/{row['address']}")
 
 
@@ -72,7 +74,9 @@ def _present_settings(session: Session, fqdn: str, address: str) -> Json:
     except ValueError:
         return {}  # the API explains the error
     service = session.client.find(f"/v1/services/{segment(fqdn)}")
-    for row in service["definition"]["endpoints"] if service else ():
+    if not service:
+        return {}
+    for row in service["definition"]["endpoints"]:
         if row["address"] == canonical:
             return dict(row)
     return {}
@@ -106,7 +110,7 @@ def drain(
     ENDPOINT is an address, a name, a network, tag:TAG, site:SITE or a pattern. Either all or none are drained.
     """
     reply = _override(session, places, "drain", for_s, reason, allow_empty=allow_empty)
-    service_view.show_overrides(session.out, "drained", reply, f"qdns endpoint undrain {_quoted(places)}")
+    service_view.show_overrides(session.out, "drained", reply, f"qdns endpoint undrain {shlex.join(places)}")
 
 
 @endpoint.command("undrain", example="qdns endpoint undrain 'www.example.org/*'")
@@ -144,10 +148,12 @@ def force(
 
     The votes are ignored until you use auto.
     """
-    action = "release" if verdict == "auto" else f"force-{verdict}"
-    word = "released" if verdict == "auto" else f"forced {verdict}"
+    if verdict == "auto":
+        action, word, undo = "release", "released", ""
+    else:
+        action, word = f"force-{verdict}", f"forced {verdict}"
+        undo = f"qdns endpoint force {shlex.join(places)} auto"
     reply = _override(session, places, action, for_s, reason, allow_empty=allow_empty)
-    undo = "" if verdict == "auto" else f"qdns endpoint force {_quoted(places)} auto"
     service_view.show_overrides(session.out, word, reply, undo)
 
 
@@ -198,10 +204,6 @@ def _override(
     if allow_empty:
         body["allow_empty"] = True
     return session.client.write("POST", "/v1/overrides", body, reason=reason)
-
-
-def _quoted(places: tuple[str, ...]) -> str:
-    return " ".join(shlex.quote(each) for each in places)
 
 
 def _path(fqdn: str, address: str) -> str:

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from node.cli.client import Client
 
 DNS_TTL_S = 5
-"""TTL of HelixDNS."""
+"""The TTL in seconds that HelixDNS gives all records."""
 DEPTH_MAX = 300
 
 
@@ -44,14 +44,14 @@ def read_tree(dump: Any) -> Tree:
     if not isinstance(node, dict) or not str(node.get("key", "")).startswith("/helix"):
         raise ValueError('it is no answer to GET /v2/keys/helix?recursive=true: no "node" with the key /helix')
     tree = Tree()
-    found: dict[tuple[Name, int], list[bytes]] = {}
+    rdatas_by_key: dict[tuple[Name, int], list[bytes]] = {}
     for leaf in _iter_nodes(node, tree, 0):
-        _add_leaf(leaf, tree, found)
-    for (name, type_), rdatas in found.items():
+        _add_leaf(leaf, tree, rdatas_by_key)
+    for (name, type_), rdatas in rdatas_by_key.items():
         rrset = make_rrset(name, type_, DNS_TTL_S, rdatas)
-        wrong = rrset_problem(rrset)
-        if wrong:
-            tree.skipped.append(f"{_shown(name, type_)}: {wrong}")
+        problem = rrset_problem(rrset)
+        if problem:
+            tree.skipped.append(f"{_shown(name, type_)}: {problem}")
         else:
             tree.rrsets[(name, type_)] = rrset
     _drop_conflicting_cnames(tree)
@@ -69,28 +69,30 @@ def _iter_nodes(node: dict[str, Any], tree: Tree, depth: int) -> Iterator[dict[s
     if node.get("ttl"):
         _note_lease(node, tree)
     children = node.get("nodes") or []
-    for child in children if isinstance(children, list) else []:
+    if not isinstance(children, list):
+        return
+    for child in children:
         if isinstance(child, dict):
             yield from _iter_nodes(child, tree, depth + 1)
 
 
-def _add_leaf(leaf: dict[str, Any], tree: Tree, found: dict[tuple[Name, int], list[bytes]]) -> None:
+def _add_leaf(leaf: dict[str, Any], tree: Tree, rdatas_by_key: dict[tuple[Name, int], list[bytes]]) -> None:
     text = str(leaf.get("key", ""))
     try:
         key = _key(text)
         if key.type is None:
             tree.skipped.append(f"{text}: the last part is not a record type in upper case")
             return
-        wrong = srv_order_problem(key)
-        if wrong:
-            tree.skipped.append(wrong)
+        problem = srv_order_problem(key)
+        if problem:
+            tree.skipped.append(problem)
             return
         rdatas = read_value(key.type, str(leaf.get("value", "")))
     except EtcdProblem as refusal:
         tree.skipped.append(refusal.detail if refusal.detail.startswith("/") else f"{text}: {refusal.detail}")
         return
     place = (key.name, key.type)
-    found.setdefault(place, []).extend(rdatas)
+    rdatas_by_key.setdefault(place, []).extend(rdatas)
     if leaf.get("ttl"):
         tree.leases[place] = max(int(leaf["ttl"]), tree.leases.get(place, 0))
 
@@ -99,8 +101,8 @@ def _note_lease(node: dict[str, Any], tree: Tree) -> None:
     try:
         key = _key(str(node["key"]))
         tree.leases[(key.name, key.type or 0)] = int(node["ttl"])
-    except (EtcdProblem, ValueError, TypeError) as wrong:
-        tree.skipped.append(f"{node['key']}: {getattr(wrong, 'detail', wrong)}")
+    except (EtcdProblem, ValueError, TypeError) as error:
+        tree.skipped.append(f"{node['key']}: {getattr(error, 'detail', error)}")
 
 
 def _key(text: str) -> Key:
@@ -140,19 +142,21 @@ def import_tree(
         tree = read_tree(_fetch(source))
     except (ValueError, RecursionError) as error:
         raise Failure(f"cannot import {source}: {error}", ExitCode.CONFIG) from None
-    known = {from_text(row["zone"] or ".") for row in session.client.items("/v1/zones")}
-    wanted = {*known, *apexes(tree), *([from_text(zone)] if zone else [])}
+    existing = {from_text(row["zone"] or ".") for row in session.client.items("/v1/zones")}
+    candidates = {*existing, *apexes(tree)}
+    if zone:
+        candidates.add(from_text(zone))
     by_zone: dict[Name, list[RRset]] = {}
-    for place, rrset in tree.rrsets.items():
-        apex = next((each for each in iter_ancestors(place[0]) if each in wanted), None)
+    for rrset in tree.rrsets.values():
+        apex = next((ancestor for ancestor in iter_ancestors(rrset.name) if ancestor in candidates), None)
         if apex is None or (zone and apex != from_text(zone)):
-            tree.skipped.append(f"{to_text(place[0])} {type_to_text(place[1])}: not in any zone")
+            tree.skipped.append(f"{_shown(rrset.name, rrset.type)}: not in any zone")
         else:
             by_zone.setdefault(apex, []).append(rrset)
     _report(session, tree)
     is_different = False
     for apex, rrsets in sorted(by_zone.items()):
-        text = _merge_zone(session.client, apex, rrsets, is_new=apex not in known)
+        text = _merge_zone(session.client, apex, rrsets, is_new=apex not in existing)
         try:
             name = to_text(apex).removesuffix(".") or "."
             import_text(session, name, Path(source), text, dry_run=dry_run, yes=yes, reason=reason)
@@ -162,7 +166,10 @@ def import_tree(
         if is_different:
             raise click.exceptions.Exit(ExitCode.DIFFERENT)
         return
-    _set_leases(session, tree, {rrset.name for rrsets in by_zone.values() for rrset in rrsets}, reason)
+    imported_names: set[Name] = set()
+    for rrsets in by_zone.values():
+        imported_names.update(rrset.name for rrset in rrsets)
+    _set_leases(session, tree, imported_names, reason)
 
 
 def _fetch(source: str) -> Any:
@@ -202,24 +209,25 @@ def _merge_zone(client: "Client", apex: Name, rrsets: list[RRset], *, is_new: bo
         pieces: list[bytes] = []
         name = to_text(apex).removesuffix(".") or "."
         client.download(f"/v1/zones/{segment(name)}/file", pieces.append, content_type=ZONE_FILE_TYPE)
-        for each in parse(b"".join(pieces).decode(), apex, DNS_TTL_S).rrsets:
-            present[(each.name, each.type)] = each
-    for each in rrsets:
-        if is_new or not (each.name == apex and each.type in (SOA, NS)):
-            present[(each.name, each.type)] = each
+        for rrset in parse(b"".join(pieces).decode(), apex, DNS_TTL_S).rrsets:
+            present[(rrset.name, rrset.type)] = rrset
+    for rrset in rrsets:
+        if is_new or not (rrset.name == apex and rrset.type in (SOA, NS)):
+            present[(rrset.name, rrset.type)] = rrset
     return format_zone_file(present.values(), apex)
 
 
 def _apex_ns(apex: Name, rrsets: list[RRset]) -> dict[tuple[Name, int], RRset]:
     """Return an NS record from the SOA for a new zone without one; HelixDNS does not need it."""
-    soa = next((each for each in rrsets if each.type == SOA and each.name == apex), None)
-    if any(each.type == NS and each.name == apex for each in rrsets):
+    soa = next((rrset for rrset in rrsets if rrset.type == SOA and rrset.name == apex), None)
+    if any(rrset.type == NS and rrset.name == apex for rrset in rrsets):
         return {}
     if soa is None:
         name = to_text(apex)
         raise usage(
             f"{name} does not exist and etcd has no SOA record for it", f"qdns zone create {name} --ns NAME"
         )
+    # The SOA data begins with the name of the primary server: labels after their lengths, up to a zero.
     rdata = soa.rdatas[0]
     end = 0
     while rdata[end]:
@@ -232,7 +240,7 @@ def _set_leases(session: Session, tree: Tree, names: set[Name], reason: str) -> 
     for (name, type_), ttl_s in sorted(tree.leases.items()):
         text = to_text(name)
         if type_ == 0:
-            if any(name in iter_ancestors(each) for each in names):
+            if any(name in iter_ancestors(imported) for imported in names):
                 session.client.put_etcd_key(
                     name_key(name), {"dir": "true", "prevExist": "true", "ttl": str(ttl_s)}, reason=reason
                 )

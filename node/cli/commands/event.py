@@ -44,8 +44,10 @@ def show(entry: Json, out: Printer) -> None:
 
 def _head(entry: Json) -> list[str]:
     parts = [f"index {entry['index']}", clock(entry["at"])]
-    parts += [f"by {entry['actor']}"] if entry["actor"] else []
-    parts += [f'"{entry["reason"]}"'] if entry["reason"] else []
+    if entry["actor"]:
+        parts.append(f"by {entry['actor']}")
+    if entry["reason"]:
+        parts.append(f'"{entry["reason"]}"')
     return [*parts, f"({entry['node']})"]
 
 
@@ -62,7 +64,7 @@ LIMIT = 50
 FOLLOWED_LIMIT = 10
 """Number of past events shown first."""
 RETRY_S = 1.0
-"""Time between attempts while no node answers."""
+"""Seconds between attempts while no node answers."""
 
 
 _KIND = click.option("--kind", metavar="PATTERN", help="Event kinds, such as verdict.*,push.failed (all).")
@@ -94,11 +96,11 @@ def list_events(
     """List recent events."""
     matches = _filter(since, service)
     answer = session.client.request("GET", "/v1/events", params=_params(limit=LIMIT_MAX, kind=kind))
-    found = answer.value["items"]
-    wanted = [each for each in found if matches(each)]
-    _write(session, wanted[max(0, len(wanted) - limit) :], line_by_line=follow)
+    events = answer.value["items"]
+    matching = [row for row in events if matches(row)]
+    _write(session, matching[max(0, len(matching) - limit) :], line_by_line=follow)
     if follow:
-        _follow(session, _last_position(found) or str(answer.index), answer.index, kind, matches)
+        _follow(session, _last_position(events) or str(answer.index), answer.index, kind, matches)
 
 
 @event.command("follow", example="qdns event follow --service www.example.org")
@@ -119,8 +121,8 @@ def show_event(session: Session, index: int) -> None:
 
     Shows who changed what and why, and the DNS records before and after. INDEX is the number in qdns event list.
     """
-    found = session.client.get(f"/v1/events/{index}")
-    session.out.show(found, show)
+    entry = session.client.get(f"/v1/events/{index}")
+    session.out.show(entry, show)
 
 
 AUDIT_LIMIT = 20
@@ -152,26 +154,28 @@ def list_audit(
     Votes, pushes and other work of the nodes are not listed. qdns undo INDEX undoes a change.
     """
     params = _params(**filters, since=_audit_time(since), until=_audit_time(until))
-    found: list[Json] = []
+    entries: list[Json] = []
     after: str | None = None
-    while is_all or len(found) < limit:
-        count = LIMIT_MAX if is_all else min(limit - len(found), LIMIT_MAX)
+    while is_all or len(entries) < limit:
+        count = LIMIT_MAX if is_all else min(limit - len(entries), LIMIT_MAX)
         page = session.client.get("/v1/audit", **params, limit=count, **_params(after=after))
-        found += page["items"]
+        entries += page["items"]
         after = page["next"]
         if after is None:
             break
+    entries.reverse()  # the API lists the newest first
     out = session.out
     if not out.is_for_people:
-        out.rows(found[::-1], _audit_columns(), lambda row: str(row["index"]))
-    for entry in found[::-1] if out.is_for_people else ():
+        out.rows(entries, _audit_columns(), lambda row: str(row["index"]))
+        return
+    for entry in entries:
         why = f'"{entry["reason"]}"' if entry["reason"] else ""
         out.heading(
             "   ".join(filter(None, (clock(entry["at"]), f"index {entry['index']}", entry["actor"], why)))
         )
         lines = _audit_lines(entry)
-        for line_ in lines[:_AUDIT_LINES_MAX]:
-            out.line(f"  {line_}")
+        for text in lines[:_AUDIT_LINES_MAX]:
+            out.line(f"  {text}")
         if len(lines) > _AUDIT_LINES_MAX:
             out.line(f"  and {len(lines) - _AUDIT_LINES_MAX} more")
 
@@ -184,9 +188,9 @@ def _audit_time(text: str | None) -> str | None:
 
 
 def _audit_lines(entry: Json) -> list[str]:
-    """Return what an entry changed; its events if they say more."""
-    lines = [change_line(each).strip() for each in entry["changes"]]
-    return lines or [f"{each['kind']} {each['subject']}   {each['text']}".rstrip() for each in entry["events"]]
+    """Return the changes of an entry, or its events if it has no changes."""
+    lines = [change_line(change).strip() for change in entry["changes"]]
+    return lines or [f"{row['kind']} {row['subject']}   {row['text']}".rstrip() for row in entry["events"]]
 
 
 def _audit_columns() -> tuple[Column, ...]:
@@ -195,7 +199,7 @@ def _audit_columns() -> tuple[Column, ...]:
         Column("INDEX", "index"),
         Column("WHO", lambda row: row["actor"]),
         Column("WHY", lambda row: row["reason"]),
-        Column("KIND", lambda row: " ".join(dict.fromkeys(each["kind"] for each in row["events"]))),
+        Column("KIND", lambda row: " ".join(dict.fromkeys(event_["kind"] for event_ in row["events"]))),
         Column("CHANGE", lambda row: "; ".join(_audit_lines(row))),
         Column("HASH", "hash"),
     )
@@ -210,10 +214,10 @@ def verify_audit(session: Session, noted: str | None) -> int:
     Each entry has the hash of the one before it. Note the newest hash outside the cluster, and compare it later with --hash: who can
     write to all nodes could otherwise compute new hashes for the whole log.
     """
-    found = session.client.get("/v1/audit/verify", **_params(hash=noted))
-    text = f"{pluralize(found['entries'], 'entry', 'entries')} verified. Newest hash: {found['hash']}"
-    session.out.result(found, "\n".join((found["problem"] or text, *_describe_dropped(found))))
-    return ExitCode.DIFFERENT if found["problem"] else ExitCode.DONE
+    verified = session.client.get("/v1/audit/verify", **_params(hash=noted))
+    text = f"{pluralize(verified['entries'], 'entry', 'entries')} verified. Newest hash: {verified['hash']}"
+    session.out.result(verified, "\n".join((verified["problem"] or text, *_describe_dropped(verified))))
+    return ExitCode.DIFFERENT if verified["problem"] else ExitCode.DONE
 
 
 def _describe_dropped(verified: Json) -> list[str]:
@@ -244,10 +248,10 @@ def _filter(since: str | None, service: str | None) -> Callable[[Json], bool]:
     except ValueError as error:
         raise usage(str(error), "qdns event list --since 10m") from None
 
-    def matches(each: Json) -> bool:
-        if earliest is not None and (not each["at"] or times.parse(each["at"]) < earliest):
+    def matches(row: Json) -> bool:
+        if earliest is not None and (not row["at"] or times.parse(row["at"]) < earliest):
             return False
-        return service is None or service_view.is_about(each, service)
+        return service is None or service_view.is_about(row, service)
 
     return matches
 
@@ -261,6 +265,7 @@ def _follow(
     session: Session, cursor: str, index: int, kind: str | None, matches: Callable[[Json], bool]
 ) -> None:
     """Print new events with long polling. Any node can continue after the last event."""
+    # The node waits for half of our timeout, so that an empty response still arrives in time.
     wait_ms = int(session.timeout_s * 500)
     while True:
         session.out.flush()
@@ -268,9 +273,10 @@ def _follow(
         answer = _request_until_answered(session, params)
         if answer.value.get("gap") and session.out.is_for_people:
             session.out.line("(some events are missing because the nodes no longer have them)")
-        found = answer.value["items"]
-        _write(session, [each for each in found if matches(each)], line_by_line=True)
-        cursor = _last_position(found) or cursor
+        events = answer.value["items"]
+        _write(session, [row for row in events if matches(row)], line_by_line=True)
+        cursor = _last_position(events) or cursor
+        # With a further page, index 0 makes the node answer at once. Otherwise it waits for a newer index.
         index = 0 if answer.value.get("next") else answer.index
 
 
@@ -294,10 +300,10 @@ def _write(session: Session, events: list[Json], *, line_by_line: bool) -> None:
     """Print events, one per line with --follow."""
     out = session.out
     if line_by_line and out.format in ("json", "csv"):
-        out = replace(out, format="jsonl")
+        out = replace(out, format="jsonl")  # a stream cannot be one document
     if out.is_for_people and line_by_line:
-        for each in events:
-            out.line(line(each))
+        for row in events:
+            out.line(line(row))
     else:
         out.rows(events, service_view.event_columns(), lambda row: f"{row['index']}.{row['number']}")
 

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 NOTES_SHOWN_MAX = 20
 ZONES_SHOWN_MAX = 20
-"""Of more zones, the unchanged ones are not shown."""
+"""With more zones than this, the table leaves out the unchanged ones."""
 NAMES_SHOWN_MAX = 3
 RECORD_CHARACTERS_MAX = 100
 _EXAMPLE = """\
@@ -46,7 +46,7 @@ class _Preview:
     """The zone files to send, by zone."""
     skipped: "list[Skipped]" = field(default_factory=list)
     notes: dict[str, list[str]] = field(default_factory=dict)
-    """Zones by what is not taken over, or worth a look."""
+    """For each note, such as a setting that is not taken over, the zones that it applies to."""
     rows: list[Json] = field(default_factory=list)
 
     def add_note(self, zone: str, text: str) -> None:
@@ -100,22 +100,23 @@ def import_(
     from node.cli.sources.source import SourceOptions, plain_name
     from node.cli.sources.transfer import read_address
 
-    wanted = tuple(map(plain_name, zones))
-    if not wanted and read_address(source) and not Path(source).exists():
-        wanted = tuple(
+    zone_names = tuple(map(plain_name, zones))
+    if not zone_names and read_address(source) and not Path(source).exists():
+        zone_names = tuple(
             row["zone"] or "." for row in session.client.items("/v1/zones") if row["kind"] == "primary"
         )
-    preview = _read(read_source(source, SourceOptions(root, view, wanted, key)), nameservers)
+    preview = _read(read_source(source, SourceOptions(root, view, zone_names, key)), nameservers)
     if preview.files:
         _compare(session, preview)
     _show(session, preview)
-    has_errors = any(each.is_error for each in preview.skipped)
+    has_errors = any(skipped.is_error for skipped in preview.skipped)
     changed = [row for row in preview.rows if _change(row) != "unchanged"]
     if dry_run and changed:
         return ExitCode.DIFFERENT
     if changed:
         if not yes:
             _confirm(len(changed))
+        # With the serials of the preview, the node refuses the import if one of the zones has changed since.
         conditions = {row["zone"]: row["base_serial"] for row in changed}
         reply = _send(session, preview.files, {}, reason, conditions)
         if session.out.is_for_people:
@@ -123,26 +124,26 @@ def import_(
     return ExitCode.CONFIG if has_errors else ExitCode.DONE
 
 
-def _read(found: "Iterable[SourceZone | Skipped]", nameservers: tuple[str, ...]) -> _Preview:
+def _read(zones: "Iterable[SourceZone | Skipped]", nameservers: tuple[str, ...]) -> _Preview:
     """Read all zones. Raises ``Failure`` if they are too large together."""
     from node.cli.sources.source import Skipped
     from node.zone.name import BadName, from_text, plain
 
     preview, size = _Preview(), 0
-    for each in found:
-        if isinstance(each, Skipped):
-            preview.skipped.append(each)
+    for zone in zones:
+        if isinstance(zone, Skipped):
+            preview.skipped.append(zone)
             continue
         try:
-            apex = from_text(each.name)
+            apex = from_text(zone.name)
         except BadName as error:
-            preview.skipped.append(Skipped(each.name, f"it is not a name: {error}"))
+            preview.skipped.append(Skipped(zone.name, f"it is not a name: {error}"))
             continue
         name = plain(apex)
         if name in preview.files:
-            preview.skipped.append(Skipped(each.place or name, f"{name} was read before"))
+            preview.skipped.append(Skipped(zone.place or name, f"{name} was read before"))
             continue
-        text = _convert(each, apex, nameservers, preview)
+        text = _convert(zone, apex, nameservers, preview)
         if text is not None:
             preview.files[name] = text
             size += len(text)
@@ -201,6 +202,7 @@ def _with_nameservers(
         if rrset.name != apex or rrset.type not in (NS, SOA):
             yield rrset
         elif rrset.type == SOA:
+            # The data begins with the name of the primary server: labels after their lengths, up to a zero.
             rdata = rrset.rdatas[0]
             end = 0
             while rdata[end]:
@@ -237,10 +239,16 @@ def _send(
     reason: str,
     serials: dict[str, int | None] | None,
 ) -> Json:
-    """Send zone files, only of zones with the given serials if there are any. Raises ``Failure``."""
-    rows = ({"zone": zone, "file": text} for zone, text in files.items() if serials is None or zone in serials)
-    lines = (row if serials is None else row | {"if_serial": serials[row["zone"]]} for row in rows)
-    content = b"".join(json.dumps(line, ensure_ascii=False).encode() + b"\n" for line in lines)
+    """Send the zone files; with ``serials`` only those zones, each on condition of its serial. Raises ``Failure``."""
+    lines = []
+    for zone, text in files.items():
+        row: Json = {"zone": zone, "file": text}
+        if serials is not None:
+            if zone not in serials:
+                continue
+            row["if_serial"] = serials[zone]
+        lines.append(json.dumps(row, ensure_ascii=False).encode() + b"\n")
+    content = b"".join(lines)
     _, stream = terminal.standard_streams()
     progress = Progress("comparing" if serials is None else "importing", stream)
     try:
@@ -277,20 +285,23 @@ def _show(session: Session, preview: _Preview) -> None:
     """Print the changes of each zone, what is not taken over, and totals."""
     out, skipped = session.out, preview.skipped
     if not out.is_for_people:
-        reasons = [{"name": each.name, "reason": each.reason} for each in skipped]
+        reasons = [{"name": zone.name, "reason": zone.reason} for zone in skipped]
         out.document({"zones": preview.rows, "skipped": reasons, "notes": preview.notes})
         return
     rows = [row for row in preview.rows if len(preview.rows) <= ZONES_SHOWN_MAX or _change(row) != "unchanged"]
     if rows:
         out.table(rows, COLUMNS)
-    lines = [f"{row['zone']}: {line}" for row in preview.rows for line in row["diff"]]
+    lines = []
+    for row in preview.rows:
+        lines += [f"{row['zone']}: {line}" for line in row["diff"]]
     for line in lines[:DIFF_SHOWN_MAX]:
         out.line(f"  {line}")
     if len(lines) > DIFF_SHOWN_MAX:
         out.line(f"  ... {len(lines) - DIFF_SHOWN_MAX} more: -o json")
     by_reason: dict[str, list[str]] = {}
-    for each in skipped:
-        by_reason.setdefault(f"{'!' if each.is_error else '-'} skipped: {each.reason}", []).append(each.name)
+    for zone in skipped:
+        sign = "!" if zone.is_error else "-"
+        by_reason.setdefault(f"{sign} skipped: {zone.reason}", []).append(zone.name)
     for text, names in sorted(by_reason.items()):
         out.line(f"{text}: {_listed(names)}")
     for text, names in [*preview.notes.items()][:NOTES_SHOWN_MAX]:

@@ -29,9 +29,9 @@ if TYPE_CHECKING:
 
 LOOPBACK_DNS_PORT = 9000
 ADMIN_TOKEN = "admin-token"  # noqa: S105 - a file name
-"""Not in ``secrets``, which every node gets."""
+"""The file with the first token. It is outside ``secrets``, because every node gets that folder."""
 API_FOLDER = "tls/api"
-"""Not in ``tls``, where a node's name could collide."""
+"""The folder of the API certificates. In ``tls`` itself, their names could collide with those of nodes."""
 _NODES_MAX = 99
 
 
@@ -64,7 +64,7 @@ class NewCluster:
     @property
     def is_local(self) -> bool:
         """Whether all nodes are on this machine."""
-        return all(is_loopback(each.host) for each in self.nodes)
+        return all(is_loopback(node.host) for node in self.nodes)
 
 
 def parse_name(text: str, where: str) -> str:
@@ -101,7 +101,7 @@ def new_cluster(cluster: str, nodes: Sequence[InitialNode], zones: Sequence[str]
             if value in seen:
                 raise _duplicate(key, value, seen[value], node.name)
             seen[value] = node.name
-    local = [each.name for each in nodes if is_loopback(each.host)]
+    local = [node.name for node in nodes if is_loopback(node.host)]
     if local and len(local) < len(nodes):
         raise usage(
             f"{', '.join(local)} has a loopback address; nodes on other machines cannot reach it",
@@ -132,29 +132,29 @@ def _duplicate(key: str, value: str, first: str, second: str) -> Exception:
     )
 
 
-def cluster_toml(wanted: NewCluster, admin_token: str) -> str:
+def cluster_toml(new: NewCluster, admin_token: str) -> str:
     """Return the text of cluster.toml, with examples as comments."""
-    parts = [_head(wanted), _cluster(wanted), *map(_node, wanted.nodes), _listeners(wanted)]
-    parts += [_zone(wanted, zone) for zone in wanted.zones] or [_ZONE_EXAMPLE]
-    parts.append(_SERVICE_EXAMPLE.replace("example.com", wanted.zones[0] if wanted.zones else "example.com"))
-    if not wanted.is_local:
+    parts = [_head(new), _cluster(new), *map(_node, new.nodes), _listeners(new)]
+    parts += [_zone(new, zone) for zone in new.zones] or [_ZONE_EXAMPLE]
+    parts.append(_SERVICE_EXAMPLE.replace("example.com", new.zones[0] if new.zones else "example.com"))
+    if not new.is_local:
         digest = hashlib.sha256(admin_token.encode()).hexdigest()
         parts.append(f"{_API_SECTION}sha256 = {toml_value(digest)}\n")
     return "\n".join(parts)
 
 
-def _head(wanted: NewCluster) -> str:
-    who = "qdns cluster up starts all of them" if wanted.is_local else "a node finds itself by its address"
+def _head(new: NewCluster) -> str:
+    start_note = "qdns cluster up starts all of them" if new.is_local else "a node finds itself by its address"
     return (
-        f"# cluster.toml of {wanted.cluster}: use the same file on every node; {who}.\n"
+        f"# cluster.toml of {new.cluster}: use the same file on every node; {start_note}.\n"
         "# Run one node:  qdns run --node "
-        f"{wanted.nodes[0].name}        Check this file:  qdns config check\n"
+        f"{new.nodes[0].name}        Check this file:  qdns config check\n"
         "# Zones and services in this file seed an empty cluster. Later changes belong into the cluster.\n"
     )
 
 
-def _cluster(wanted: NewCluster) -> str:
-    return f"[cluster]\nname = {toml_value(wanted.cluster)}\n{_CLUSTER_KEYS}"
+def _cluster(new: NewCluster) -> str:
+    return f"[cluster]\nname = {toml_value(new.cluster)}\n{_CLUSTER_KEYS}"
 
 
 _CLUSTER_KEYS = """secret = "file:secrets/nodes"    # the nodes' token for each other's HTTP API
@@ -175,22 +175,22 @@ def _node(node: InitialNode) -> str:
     return f"[[nodes]]\nname = {toml_value(node.name)}\nraft = {toml_value(node.raft)}\n"
 
 
-def _listeners(wanted: NewCluster) -> str:
-    port = LOOPBACK_DNS_PORT if wanted.is_local else 53
-    data = '[raft]\ndata_dir = "data/{node}"         # beside this file\n\n' if wanted.is_local else ""
-    has_names = not wanted.is_local and any(is_host_name(node.host) for node in wanted.nodes)
+def _listeners(new: NewCluster) -> str:
+    port = LOOPBACK_DNS_PORT if new.is_local else 53
+    raft_table = '[raft]\ndata_dir = "data/{node}"         # beside this file\n\n' if new.is_local else ""
+    has_names = not new.is_local and any(is_host_name(node.host) for node in new.nodes)
     meaning = "the node's bind, else all IPv4 addresses" if has_names else "the address of the node's raft"
-    return f'{data}[dns]\nlisten = ["{{address}}:{port}"]     # {meaning}, UDP and TCP\n'
+    return f'{raft_table}[dns]\nlisten = ["{{address}}:{port}"]     # {meaning}, UDP and TCP\n'
 
 
-def _zone(wanted: NewCluster, zone: str) -> str:
-    names = [node.host if is_host_name(node.host) else f"{node.name.lower()}.{zone}" for node in wanted.nodes]
-    width = max(len(node.name) for node in wanted.nodes)
-    records = "".join(
-        f"{node.name.lower():<{width}}  300  {'AAAA' if ':' in node.host else 'A   '}  {node.host}\n"
-        for node in wanted.nodes
-        if not is_host_name(node.host)
-    )
+def _zone(new: NewCluster, zone: str) -> str:
+    names = [node.host if is_host_name(node.host) else f"{node.name.lower()}.{zone}" for node in new.nodes]
+    width = max(len(node.name) for node in new.nodes)
+    records = ""
+    for node in new.nodes:
+        if not is_host_name(node.host):
+            type_ = "AAAA" if ":" in node.host else "A"
+            records += f"{node.name.lower():<{width}}  300  {type_:<4}  {node.host}\n"
     return (
         f"[[zones]]\nname        = {toml_value(zone)}\nnameservers = {toml_value(names)}\n"
         f"contact     = {toml_value(f'hostmaster@{zone}')}\n"
@@ -323,53 +323,53 @@ def _cluster_options(options: dict[str, object], *, may_ask: bool) -> NewCluster
                 "qdns init --yes creates three nodes on this machine",
             )
         return _prompt(str(cluster or ""), nodes, zones)
-    read = [parse_node(each) for each in nodes or _DEFAULT_NODES]
-    return new_cluster(parse_name(str(cluster or _DEFAULT_CLUSTER), "--cluster"), read, zones)
+    parsed = [parse_node(text) for text in nodes or _DEFAULT_NODES]
+    return new_cluster(parse_name(str(cluster or _DEFAULT_CLUSTER), "--cluster"), parsed, zones)
 
 
 def _prompt(cluster: str, nodes: Sequence[str], zones: Sequence[str]) -> NewCluster:
     name = parse_name(cluster or click.prompt("Name of the cluster", default=_DEFAULT_CLUSTER), "--cluster")
-    read = [parse_node(each) for each in nodes]
-    if not read:
+    parsed = [parse_node(text) for text in nodes]
+    if not parsed:
         click.echo(
             "Enter the nodes, one per line, such as ns1=192.0.2.1. End with an empty line. Default: three nodes on this machine."
         )
-        while text := click.prompt(f"Node {len(read) + 1}", default="", show_default=False).strip():
-            read.append(parse_node(text))
+        while text := click.prompt(f"Node {len(parsed) + 1}", default="", show_default=False).strip():
+            parsed.append(parse_node(text))
     if not zones:
         zone = click.prompt("First zone (empty: none)", default="", show_default=False).strip()
         zones = (zone,) if zone else ()
-    return new_cluster(name, read or [parse_node(each) for each in _DEFAULT_NODES], zones)
+    return new_cluster(name, parsed or [parse_node(text) for text in _DEFAULT_NODES], zones)
 
 
-def _create_cluster(session: Session, wanted: NewCluster, out: Path) -> None:
+def _create_cluster(session: Session, new: NewCluster, out: Path) -> None:
     from raft.certificates import create_ca, issue, issue_server_certificate
     from raft.identity import NodeIdentity
 
     admin_token = f"qdns_{secrets.token_hex(32)}"
-    text = cluster_toml(wanted, admin_token)
+    text = cluster_toml(new, admin_token)
     _check(text, out)
-    ca = create_ca(wanted.cluster)
+    ca = create_ca(new.cluster)
     files = {
         out / CONFIG_NAME: NewFile(text.encode()),
         out / "tls/ca.pem": NewFile(ca.certificate),
         out / "tls/revoked": NewFile(REVOKED_HEAD),
         out / CA_KEY: NewFile(ca.key, PRIVATE),
     }
-    for node in wanted.nodes:
-        pair = issue(ca, NodeIdentity(wanted.cluster, node.name, "voter"))
+    for node in new.nodes:
+        pair = issue(ca, NodeIdentity(new.cluster, node.name, "voter"))
         files[out / f"tls/{node.name}.pem"] = NewFile(pair.certificate)
         files[out / f"tls/{node.name}.key"] = NewFile(pair.key, PRIVATE)
-        if not wanted.is_local:
+        if not new.is_local:
             pair = issue_server_certificate(ca, node.name, tuple(dict.fromkeys((node.host, node.name))))
             files[out / f"{API_FOLDER}/{node.name}.pem"] = NewFile(pair.certificate)
             files[out / f"{API_FOLDER}/{node.name}.key"] = NewFile(pair.key, PRIVATE)
     files[out / "secrets/nodes"] = NewFile(f"{secrets.token_hex(32)}\n".encode(), PRIVATE)
     files[out / "secrets/encryption"] = NewFile(f"{secrets.token_hex(32)}\n".encode(), PRIVATE)
-    if not wanted.is_local:
+    if not new.is_local:
         files[out / ADMIN_TOKEN] = NewFile(f"{admin_token}\n".encode(), PRIVATE)
     write_new(files)
-    _show_created(session, wanted, out, list(files))
+    _show_created(session, new, out, list(files))
 
 
 def _check(text: str, out: Path) -> None:
@@ -384,44 +384,44 @@ def _check(text: str, out: Path) -> None:
         raise ConfigFailure(error.render()) from None
 
 
-def _show_created(session: Session, wanted: NewCluster, out: Path, paths: Sequence[Path]) -> None:
+def _show_created(session: Session, new: NewCluster, out: Path, paths: Sequence[Path]) -> None:
     """Print the created files and the next steps."""
     say = session.out.line
-    say(f"created the cluster {wanted.cluster} with {pluralize(len(wanted.nodes), 'node')}")
+    say(f"created the cluster {new.cluster} with {pluralize(len(new.nodes), 'node')}")
     for path in paths:
         say(f"  {path}")
     say("")
-    if wanted.is_local:
-        _show_next_local(session, wanted, out)
+    if new.is_local:
+        _show_next_local(session, new, out)
     else:
-        _show_next_remote(session, wanted, out)
+        _show_next_remote(session, new, out)
     say(f"Store {out / CA_KEY} offline: it can create certificates for new nodes. You need it for")
     say("  qdns init --issue NODE   --renew NODE   --new-ca")
 
 
-def _show_next_local(session: Session, wanted: NewCluster, out: Path) -> None:
+def _show_next_local(session: Session, new: NewCluster, out: Path) -> None:
     say = session.out.line
     option = "" if out == Path() else f" -c {shlex.quote(str(out / CONFIG_NAME))}"
     say("Next, start the cluster on this machine:")
     say(f"  qdns cluster up{option}")
-    if wanted.zones:
-        say(f"  dig SOA {wanted.zones[0]} @{wanted.nodes[0].host} -p {LOOPBACK_DNS_PORT}")
+    if new.zones:
+        say(f"  dig SOA {new.zones[0]} @{new.nodes[0].host} -p {LOOPBACK_DNS_PORT}")
 
 
-def _show_next_remote(session: Session, wanted: NewCluster, out: Path) -> None:
+def _show_next_remote(session: Session, new: NewCluster, out: Path) -> None:
     say = session.out.line
     say("Next, copy each node's files to its machine:")
-    for node in wanted.nodes:
+    for node in new.nodes:
         say(f"  {_copy(node, out)}")
     say("Start the node there with systemd:")
     say(f"  chown -R quorumdns: {HOME} && systemctl enable --now quorumdns")
     say(f"Or start it by hand, as root or as the owner of {HOME}:")
     say("  qdns config check && qdns run")
     say(f"Keep {out / ADMIN_TOKEN} on this machine: the nodes have only its hash. Show the state from here:")
-    options = f"--api https://{wanted.nodes[0].api_authority} --ca {shlex.quote(str(out / 'tls/ca.pem'))}"
+    options = f"--api https://{new.nodes[0].api_authority} --ca {shlex.quote(str(out / 'tls/ca.pem'))}"
     say(f"  QDNS_TOKEN_FILE={shlex.quote(str(out / ADMIN_TOKEN))} qdns status {options}")
     say(
-        f"Or open the dashboard after importing {out / 'tls/ca.pem'} into your browser: https://{wanted.nodes[0].api_authority}/"
+        f"Or open the dashboard after importing {out / 'tls/ca.pem'} into your browser: https://{new.nodes[0].api_authority}/"
     )
 
 
@@ -437,8 +437,8 @@ def _copy(node: InitialNode, out: Path) -> str:
         f"{API_FOLDER}/{node.name}.key",
         "secrets",
     )
-    there = f"mkdir -p {HOME} && tar -x --no-same-owner -C {HOME}"
-    return f"tar -C {shlex.quote(str(out))} -c {' '.join(names)} | ssh root@{node.host} {shlex.quote(there)}"
+    unpack = f"mkdir -p {HOME} && tar -x --no-same-owner -C {HOME}"
+    return f"tar -C {shlex.quote(str(out))} -c {' '.join(names)} | ssh root@{node.host} {shlex.quote(unpack)}"
 
 
 def _issue(
@@ -450,14 +450,15 @@ def _issue(
     files = ca.issue(node, replica=replica)
     say(f"created {files.certificate} and {files.key}, valid until {ca.expiry_date(node)}")
     _issue_api_certificate(session, ca, node, hosts)
-    is_new = node not in ca.nodes
-    if is_new:
-        role = ' with role = "replica"' if replica else ""
-        say(f"next: add {node} to [[nodes]] in {out / CONFIG_NAME}{role}")
-    shared = f"{CONFIG_NAME}, tls/ca.pem, tls/revoked and secrets/"
-    say(f"{'then' if is_new else 'next'}: copy the new files, {shared} to {HOME} on {node}")
-    if is_new:
-        say(f"then: qdns node add {node} --raft HOST:PORT{' --replica' if replica else ''}, and start it")
+    copy = f"copy the new files, {CONFIG_NAME}, tls/ca.pem, tls/revoked and secrets/ to {HOME} on {node}"
+    if node in ca.nodes:
+        say(f"next: {copy}")
+        return
+    role = ' with role = "replica"' if replica else ""
+    option = " --replica" if replica else ""
+    say(f"next: add {node} to [[nodes]] in {out / CONFIG_NAME}{role}")
+    say(f"then: {copy}")
+    say(f"then: qdns node add {node} --raft HOST:PORT{option}, and start it")
 
 
 def _check_hosts_option(ca: CaDirectory, node: str, hosts: tuple[str, ...]) -> None:
@@ -471,9 +472,9 @@ def _check_hosts_option(ca: CaDirectory, node: str, hosts: tuple[str, ...]) -> N
 
 def _issue_api_certificate(session: Session, ca: CaDirectory, node: str, hosts: tuple[str, ...]) -> None:
     """Issue the API certificate of a node if it is from this CA, and print the result."""
-    made = ca.issue_api_certificate(node, hosts)
-    if made is not None:
-        session.out.line(f"created {made.certificate} and {made.key} for its API")
+    files = ca.issue_api_certificate(node, hosts)
+    if files is not None:
+        session.out.line(f"created {files.certificate} and {files.key} for its API")
     elif ca.issues_api_certificate(node):
         session.out.line("created no API certificate because the API address is unknown; use --host IP")
 
@@ -490,11 +491,10 @@ def _change_certificates(
         say(f"next: copy these to {node}; a running node reloads them")
     elif verb == "revoke":
         added = ca.revoke(node)
-        say(
-            f"revoked {len(added)} certificates of {node} in {ca.revoked}"
-            if added
-            else f"{node} was already revoked"
-        )
+        if added:
+            say(f"revoked {len(added)} certificates of {node} in {ca.revoked}")
+        else:
+            say(f"{node} was already revoked")
         say("next: copy this file to all other nodes; they close its connections")
         say(f"to let {node} rejoin: qdns init --renew {node}")
     elif verb == "new_ca":

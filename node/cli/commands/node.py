@@ -88,7 +88,8 @@ def add_node(
     It votes after it has caught up with the log. For an existing node this changes its addresses.
     """
     body = {"raft": raft, "api": _api_url(url), "site": site, "role": "replica" if replica else "voter"}
-    answer = session.client.request("PUT", _path(name), body={k: v for k, v in body.items() if v is not None})
+    body = {key: value for key, value in body.items() if value is not None}
+    answer = session.client.request("PUT", _path(name), body=body)
     if not answer.value["is_new"]:
         report(session.out, "updated", f"node {name}", answer.value, note=f"its Raft address is {raft}")
         return
@@ -133,9 +134,9 @@ def transfer_leader(session: Session, name: str) -> None:
     before = session.client.get("/v1/status")
     find_node(before, name)
     session.client.request("POST", f"{_path(name)}/transfer-leader", body={})
-    ends_s = time.monotonic() + TRANSFER_TIMEOUT_S
+    deadline_s = time.monotonic() + TRANSFER_TIMEOUT_S
     while (status := session.client.get("/v1/status"))["leader"] != name:
-        if time.monotonic() > ends_s:
+        if time.monotonic() > deadline_s:
             raise Failure(
                 f"{name} did not become leader; the leader is {status['leader'] or 'unknown'}",
                 ExitCode.CONFLICT,
@@ -160,15 +161,15 @@ def force_new_cluster(session: Session, name: str | None, *, yes: bool) -> None:
     from raft.force_new_cluster import force_new_cluster, inspect
 
     settings = node_settings(load_config(session.settings.config, os.environ, name)).raft
-    out, found = session.out, inspect(settings)
-    lost = ", ".join(found.lost) or "nobody"
-    out.line(f"{settings.node} has the log up to index {found.last_index}; committed: {found.commit_index}.")
-    out.line(f"Removed nodes: {lost}. Their writes after index {found.last_index} are lost.")
+    out, survey = session.out, inspect(settings)
+    lost = ", ".join(survey.lost) or "nobody"
+    out.line(f"{settings.node} has the log up to index {survey.last_index}; committed: {survey.commit_index}.")
+    out.line(f"Removed nodes: {lost}. Their writes after index {survey.last_index} are lost.")
     confirm("create a new cluster from", settings.node, yes=yes)
     force_new_cluster(settings)
-    out.line(f"{settings.node} is now a cluster of one node, starting at index {found.last_index + 1}")
+    out.line(f"{settings.node} is now a cluster of one node, starting at index {survey.last_index + 1}")
     out.line(out.commands(f"  start it:            qdns run --node {settings.node}"))
-    for other in found.lost:
+    for other in survey.lost:
         out.line(
             f"  to let {other} rejoin: empty its data directory, run qdns node add {other} --raft HOST:PORT, and start it"
         )
@@ -193,7 +194,7 @@ def find_node(status: Json, name: str) -> Json:
     for row in status["nodes"]:
         if row["name"] == name:
             return dict(row)
-    names = ", ".join(each["name"] for each in status["nodes"])
+    names = ", ".join(row["name"] for row in status["nodes"])
     raise Failure(f'no node "{name}" in this cluster', ExitCode.NOT_FOUND, hint=f"one of: {names}")
 
 
@@ -211,31 +212,40 @@ def dns_server(node: Json) -> str:
     host, _, port = server.rpartition(":")
     if host not in ("0.0.0.0", "[::]"):  # noqa: S104
         return server
-    known = urlsplit(node.get("api") or "").hostname or "127.0.0.1"
+    api_host = urlsplit(node.get("api") or "").hostname or "127.0.0.1"
     try:
-        address = socket.getaddrinfo(known, None, type=socket.SOCK_DGRAM)[0][4][0]
+        address = socket.getaddrinfo(api_host, None, type=socket.SOCK_DGRAM)[0][4][0]
     except OSError:
-        raise Failure(f"{node['name']}: cannot resolve {known}", ExitCode.UNREACHABLE) from None
+        raise Failure(f"{node['name']}: cannot resolve {api_host}", ExitCode.UNREACHABLE) from None
     return f"[{address}]:{port}" if ":" in str(address) else f"{address}:{port}"
 
 
 def _probes(probes: Json) -> str:
     """Return the state of the node's probes; older versions have fewer fields."""
     late_percent = probes.get("late_percent", 0)
-    text = pluralize(probes["endpoints"], "endpoint")
-    text += f", {probes['late']} overdue" if probes["late"] else ""
-    text += f", {late_percent:g} % started late" if late_percent else ""
-    text += "" if probes["late"] or late_percent else ", on time"
-    text += f", load {probes['load']:.2f}" if "load" in probes else ""
-    text += f", {probes['stale']} without a result" if probes.get("stale") else ""
-    return f"{text}, isolated" if probes.get("isolated") else text
+    parts = [pluralize(probes["endpoints"], "endpoint")]
+    if probes["late"]:
+        parts.append(f"{probes['late']} overdue")
+    if late_percent:
+        parts.append(f"{late_percent:g} % started late")
+    if not probes["late"] and not late_percent:
+        parts.append("on time")
+    if "load" in probes:
+        parts.append(f"load {probes['load']:.2f}")
+    if probes.get("stale"):
+        parts.append(f"{probes['stale']} without a result")
+    if probes.get("isolated"):
+        parts.append("isolated")
+    return ", ".join(parts)
 
 
 def _fields(row: Json, status: Json) -> tuple[tuple[str, object], ...]:
+    """Return the lines of ``qdns node show``; one whose value is None is not printed."""
     uptime_s = age_s(row.get("started_at"))
     started = f"{clock(row.get('started_at'))} ({span(uptime_s)} ago)" if uptime_s is not None else None
     probes = row.get("probes") or {}
-    offset_s = row.get("clock_offset_s")
+    lag = row.get("lag_entries")
+    refusals = [f"{name}, which {why}" for name, why in (row.get("refusals") or {}).items()]
     return (
         ("state", f"{NODE_STATES.get(row['state'], row['state'])}{_because(row)}"),
         ("seen by", status["node"]),
@@ -243,13 +253,10 @@ def _fields(row: Json, status: Json) -> tuple[tuple[str, object], ...]:
         ("term", row.get("term")),
         ("committed", row.get("commit_index")),
         ("applied", row.get("applied_index")),
-        (
-            "behind",
-            None if row.get("lag_entries") is None else pluralize(row["lag_entries"], "entry", "entries"),
-        ),
+        ("behind", None if lag is None else pluralize(lag, "entry", "entries")),
         ("digest", row.get("state_digest")),
-        ("leader heard", None if row.get("stale_s") is None else f"{row['stale_s']:.1f} s ago"),
-        ("round trip", None if row.get("round_trip_ms") is None else f"{row['round_trip_ms']} ms"),
+        ("leader heard", _format(row.get("stale_s"), "{:.1f} s ago")),
+        ("round trip", _format(row.get("round_trip_ms"), "{} ms")),
         ("timeouts", _timeouts(row)),
         ("probes", _probes(probes) if probes else None),
         ("DNS", ", ".join(row.get("dns") or ()) or None),
@@ -258,12 +265,13 @@ def _fields(row: Json, status: Json) -> tuple[tuple[str, object], ...]:
         ("format", f"reads {row['reads_format']}" if row.get("reads_format") else None),
         ("started", started),
         ("certificate", _certificate(row)),
-        ("clock", None if offset_s is None else f"{offset_s:+.1f} s compared with the cluster's time"),
-        (
-            "refuses",
-            "; ".join(f"{name}, which {why}" for name, why in (row.get("refusals") or {}).items()) or None,
-        ),
+        ("clock", _format(row.get("clock_offset_s"), "{:+.1f} s compared with the cluster's time")),
+        ("refuses", "; ".join(refusals) or None),
     )
+
+
+def _format(value: float | None, template: str) -> str | None:
+    return None if value is None else template.format(value)
 
 
 def _timeouts(row: Json) -> str | None:
@@ -276,11 +284,16 @@ def _timeouts(row: Json) -> str | None:
 
 
 def _certificate(row: Json) -> str | None:
-    found = row.get("certificate")
-    return f"until {found['ends_at'][:10]} ({pluralize(found['days_left'], 'day')})" if found else None
+    certificate = row.get("certificate")
+    return (
+        f"until {certificate['ends_at'][:10]} ({pluralize(certificate['days_left'], 'day')})"
+        if certificate
+        else None
+    )
 
 
 def _because(row: Json) -> str:
+    """Return since when a node has its state, and its error, to append to the state."""
     away_s = age_s(row.get("since_at"))
     since = f" since {clock(row['since_at'])} ({span(away_s)})" if away_s is not None else ""
     return since + (f": {row['error']}" if row.get("error") else "")

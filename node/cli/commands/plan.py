@@ -46,14 +46,18 @@ def plan(session: Session, file: Path | None, prune: bool) -> int:
     challenges. Objects that are not in the file are kept, unless you use --prune.
     """
     config = _load(session, file)
-    found = request_plan(session, "/v1/plan", _body(config, prune=prune))
-    _show(session, config, found)
-    if not _has_changes(found):
+    planned = request_plan(session, "/v1/plan", _body(config, prune=prune))
+    _show(session, config, planned)
+    if not _has_changes(planned):
         return ExitCode.DONE
     if session.out.is_for_people:
-        given = shlex.join([*(("-f", str(file)) if file else ()), *(("--prune",) if prune else ())])
-        command = session.out.commands(f"qdns apply {given}".rstrip())
-        session.out.line(f"{summary(found)}.  Apply with: {command}")
+        words = ["qdns", "apply"]
+        if file:
+            words += ["-f", str(file)]
+        if prune:
+            words.append("--prune")
+        command = session.out.commands(shlex.join(words))
+        session.out.line(f"{summary(planned)}.  Apply with: {command}")
     return ExitCode.DIFFERENT
 
 
@@ -69,31 +73,29 @@ def apply(session: Session, file: Path | None, prune: bool, yes: bool, reason: s
     All changes take effect together. Shows them first and asks before it deletes anything.
     """
     config = _load(session, file)
-    found = request_plan(session, "/v1/plan", _body(config, prune=prune))
+    planned = request_plan(session, "/v1/plan", _body(config, prune=prune))
     if session.out.is_for_people:
-        _show(session, config, found)
-    if not _has_changes(found):
+        _show(session, config, planned)
+    if not _has_changes(planned):
         if not session.out.is_for_people:
-            session.out.document(found | {"changed": False})
+            session.out.document(planned | {"changed": False})
         return
-    _confirm(found, yes=yes)
+    _confirm(planned, yes=yes)
     reply = session.client.write(
-        "POST", "/v1/apply", _body(config, prune=prune, agreed=found["plan"]), reason=reason
+        "POST", "/v1/apply", _body(config, prune=prune, agreed=planned["plan"]), reason=reason
     )
     if session.out.is_for_people:
-        session.out.line(f"{summary(found)}: applied, index {reply['index']}")
+        session.out.line(f"{summary(planned)}: applied, index {reply['index']}")
     else:
-        session.out.document(found | reply)
+        session.out.document(planned | reply)
 
 
 def _load(session: Session, file: Path | None) -> "Config":
     config = load_config(file or session.settings.config, session.environ, None, needs_node=False)
     tables = {"[[tsig]]": config.tsig, "[[notify]]": config.notify, "tokens of [[push]]": config.push_tokens}
-    own = ", ".join(table for table, entries in tables.items() if entries)
-    if own:
-        text = (
-            f"not applied: {own}. These are local settings: change the file on each node and reload it (SIGHUP)"
-        )
+    local_tables = ", ".join(table for table, entries in tables.items() if entries)
+    if local_tables:
+        text = f"not applied: {local_tables}. These are local settings: change the file on each node and reload it (SIGHUP)"
         click.echo(text, err=True)
     return config
 
@@ -110,32 +112,33 @@ def request_plan(session: Session, path: str, body: Json | bytes) -> Json:
 
 
 def _body(config: "Config", *, prune: bool, agreed: str = "") -> bytes:
+    """Return the request; ``agreed`` identifies the plan that was shown, so that no other is applied."""
     from node.state.plan import DesiredState, encode
 
     desired = DesiredState(config.zones, config.services, config.objects, config.service_defaults)
     return encode(desired, prune=prune, plan=agreed)
 
 
-def _has_changes(found: Json) -> bool:
-    return any(found["counts"][change] for change in ("added", "changed", "removed"))
+def _has_changes(planned: Json) -> bool:
+    return any(planned["counts"][change] for change in ("added", "changed", "removed"))
 
 
-def _show(session: Session, config: "Config", found: Json) -> None:
+def _show(session: Session, config: "Config", planned: Json) -> None:
     out = session.out
     if not out.is_for_people:
-        out.document(found)
+        out.document(planned)
         return
-    out.line(f"{config.path} compared with the cluster at index {found['index']}")
-    for change in found["changes"]:
+    out.line(f"{config.path} compared with the cluster at index {planned['index']}")
+    for change in planned["changes"]:
         if change["change"] != "left":
             out.line(change_line(change))
-    left = [f"{change['kind']} {change['name']}" for change in found["changes"] if change["change"] == "left"]
+    left = [f"{change['kind']} {change['name']}" for change in planned["changes"] if change["change"] == "left"]
     if left:
         more = f" and {len(left) - _LEFT_SHOWN_MAX} more" if len(left) > _LEFT_SHOWN_MAX else ""
         out.line(
             f"  ! kept, although not in the file: {', '.join(left[:_LEFT_SHOWN_MAX])}{more}. --prune deletes them"
         )
-    if not _has_changes(found):
+    if not _has_changes(planned):
         out.line("no differences")
 
 
@@ -144,21 +147,21 @@ def change_line(change: Json) -> str:
     return f"  {_SIGNS[change['change']]} {change['kind']} {change['name']}   {change['text']}".rstrip()
 
 
-def summary(found: Json) -> str:
+def summary(planned: Json) -> str:
     """Return the number of changes by kind."""
-    counts = found["counts"]
+    counts = planned["counts"]
     words = (("changed", "change"), ("added", "add"), ("removed", "delete"))
     return ", ".join(f"{grouped(counts[key])} to {word}" for key, word in words if counts[key])
 
 
-def _confirm(found: Json, *, yes: bool) -> None:
+def _confirm(planned: Json, *, yes: bool) -> None:
     """Ask before objects are deleted. Raises ``Failure``."""
-    removed = found["counts"]["removed"]
+    removed = planned["counts"]["removed"]
     if yes or not removed:
         return
     if not sys.stdin.isatty():
         raise usage(
             f"{pluralize(removed, 'object')} would be deleted; confirmation needs a terminal", "add --yes"
         )
-    if not click.confirm(f"{summary(found)}. Apply?", err=True):
+    if not click.confirm(f"{summary(planned)}. Apply?", err=True):
         raise usage("cancelled")

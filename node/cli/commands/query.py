@@ -39,8 +39,7 @@ def send_query(
     ``client`` is an IP address for EDNS Client Subnet; the row has ``scope`` if the server used it. Raises ``Failure`` for
     an invalid name or type.
     """
-    row: Json = {"server": server, "rcode": None, "flags": "", "answer": [], "authority": []}
-    row |= {"time_ms": None, "error": ""}
+    row = _empty_row(server)
     try:
         question = from_text(name), type_from_text(type_)
     except (BadName, BadRdata) as error:
@@ -53,7 +52,7 @@ def send_query(
             time_ms = round((time.perf_counter() - begun_s) * 1000, 1)
             sections = response.read_sections()
         except (OSError, BadResponse) as error:
-            return row | {"error": _reason(error)}
+            return _empty_row(server, _reason(error))
     row["time_ms"] = time_ms
     row["rcode"] = rcode_to_text(sections.rcode)
     row["flags"] = dns.flags.to_text(response.flags)
@@ -62,6 +61,18 @@ def send_query(
     if sections.subnet_scope is not None:
         row["scope"] = sections.subnet_scope
     return row
+
+
+def _empty_row(server: str | None, error: str = "") -> Json:
+    return {
+        "server": server,
+        "rcode": None,
+        "flags": "",
+        "answer": [],
+        "authority": [],
+        "time_ms": None,
+        "error": error,
+    }
 
 
 def query_serial(server: str, zone: str, timeout_s: float) -> int | None:
@@ -114,39 +125,39 @@ def explain(session: Session, name: str, type_: str | None, at: int | None, clie
     nodes keep events: qdns event list shows the indexes.
     """
     fqdn, _, address = name.partition("/")
-    wanted = type_ or ("AAAA" if ":" in address else "A")
-    then = {} if at is None else {"at": str(at)}
-    then |= {"from": client} if client else {}
-    found = session.client.get("/v1/explain", name=fqdn, type=wanted.upper(), **then)
+    query_type = type_ or ("AAAA" if ":" in address else "A")
+    params = {"at": at, "from": client}
+    explanation = session.client.get("/v1/explain", name=fqdn, type=query_type.upper(), **params)
     if address:
-        kept = [each for each in found["endpoints"] if each["address"] == address.lower()]
+        kept = [endpoint for endpoint in explanation["endpoints"] if endpoint["address"] == address.lower()]
         if not kept:
-            known = ", ".join(each["address"] for each in found["endpoints"]) or "none"
-            raise usage(f"{fqdn} has no endpoint {address} of type {wanted}; it has {known}")
-        found["endpoints"] = kept
-    session.out.show(found, show)
+            addresses = ", ".join(endpoint["address"] for endpoint in explanation["endpoints"]) or "none"
+            raise usage(f"{fqdn} has no endpoint {address} of type {query_type}; it has {addresses}")
+        explanation["endpoints"] = kept
+    session.out.show(explanation, show)
 
 
-def show(found: Json, out: Printer) -> None:
+def show(explanation: Json, out: Printer) -> None:
     """Print an explanation."""
-    head, *rest = found["lines"]
-    out.heading(f"{head['text']}   ({found['node']}, index {found['index']})")
-    for record in found["records"]:
+    head, *rest = explanation["lines"]
+    out.heading(f"{head['text']}   ({explanation['node']}, index {explanation['index']})")
+    for record in explanation["records"]:
         out.line(f"  {record}")
-    before = [each for each in rest if each["depth"]]
+    # Indented lines belong to the answer. The others are about the whole name and follow the endpoints.
+    before = [line for line in rest if line["depth"]]
     _write(before, out)
-    for endpoint in found["endpoints"]:
+    for endpoint in explanation["endpoints"]:
         out.line()
         _write(endpoint["lines"], out)
-    after = [each for each in rest if not each["depth"]]
+    after = [line for line in rest if not line["depth"]]
     if after:
         out.line()
         _write(after, out)
 
 
 def _write(lines: list[Json], out: Printer) -> None:
-    for each in lines:
-        out.line("  " * each["depth"] + each["text"])
+    for line in lines:
+        out.line("  " * line["depth"] + line["text"])
 
 
 COLUMNS = (
@@ -182,11 +193,12 @@ def query(
 
     --from sends EDNS Client Subnet. If that is off, the node's API gives the answer for this client.
     """
-    type_, wanted = _read_words(words)
+    type_, node_name = _read_words(words)
     status = session.client.get("/v1/status", scope="all" if asks_all else None)
-    nodes = status["nodes"] if asks_all else [ask_node(session, status, wanted or status["node"])]
+    nodes = status["nodes"] if asks_all else [ask_node(session, status, node_name or status["node"])]
     rows = [_query_node(session, node, name, type_, client, tcp=tcp) for node in nodes]
     for row in rows:
+        # Without a scope in the response, the node has answered for this machine and not for the client.
         if client and not row["error"] and "scope" not in row:
             if asks_all or row["node"] != status["node"]:
                 raise usage(
@@ -202,12 +214,12 @@ def query(
 
 def _explained(session: Session, name: str, type_: str, client: str) -> Json:
     """Return the parts of a response for another client, from the API."""
-    found = session.client.get("/v1/explain", name=name, type=type_, **{"from": client})
+    explanation = session.client.get("/v1/explain", name=name, type=type_, **{"from": client})
     answer = [
         dict(zip(("name", "type", "data"), record.split(" ", 2), strict=True), ttl=ttl)
-        for record, ttl in zip(found["records"], found["ttls"], strict=True)
+        for record, ttl in zip(explanation["records"], explanation["ttls"], strict=True)
     ]
-    return {"rcode": rcode_to_text(found["rcode"]), "answer": answer, "scope": None}
+    return {"rcode": rcode_to_text(explanation["rcode"]), "answer": answer, "scope": None}
 
 
 def _read_words(words: tuple[str, ...]) -> tuple[str, str | None]:
@@ -220,33 +232,27 @@ def _read_words(words: tuple[str, ...]) -> tuple[str, str | None]:
 
 
 def _zone_of(status: Json, name: str) -> str | None:
-    wanted = name.lower().rstrip(".")
-    holding = [each["zone"] for each in status["zones"] if f".{wanted}".endswith(f".{each['zone']}")]
-    return max(holding, key=len, default=None)
+    plain_name = name.lower().rstrip(".")
+    enclosing = [row["zone"] for row in status["zones"] if f".{plain_name}".endswith(f".{row['zone']}")]
+    return max(enclosing, key=len, default=None)
 
 
 def _query_node(session: Session, node: Json, name: str, type_: str, client: str | None, *, tcp: bool) -> Json:
     """Query one node; errors are in the row. Raises ``Failure`` for an invalid name or type."""
-    known: Json = {"node": node["name"], "serial": None}
+    row: Json = {"node": node["name"], "serial": None}
     if node.get("dns"):
-        return known | send_query(dns_server(node), name, type_, session.timeout_s, tcp=tcp, client=client)
-    is_unasked = node.get("state") == "connected"
-    error = node.get("error") or (
-        "its DNS address is unknown; ask a voter" if is_unasked else "has no DNS server"
-    )
-    empty: Json = {
-        "server": None,
-        "rcode": None,
-        "flags": "",
-        "answer": [],
-        "authority": [],
-        "time_ms": None,
-    }
-    return known | empty | {"error": error}
+        return row | send_query(dns_server(node), name, type_, session.timeout_s, tcp=tcp, client=client)
+    if node.get("error"):
+        error = node["error"]
+    elif node.get("state") == "connected":  # its status was not requested
+        error = "its DNS address is unknown; ask a voter"
+    else:
+        error = "has no DNS server"
+    return row | _empty_row(None, error)
 
 
 def _data(row: Json) -> list[str]:
-    return [each["data"] for each in row["answer"]]
+    return [record["data"] for record in row["answer"]]
 
 
 def _write_response(session: Session, row: Json) -> None:

@@ -47,14 +47,20 @@ class Record:
 
 def note(rrset: Json) -> str:
     """Return the service, state, lease and comment of an RRset."""
-    managed = f"service {rrset['managed_by']}" if rrset.get("managed_by") else ""
-    disabled = "disabled" if rrset.get("disabled") else ""
-    lease = _lease(rrset)
-    class_ = f"for {rrset['class_name']}" if "class_name" in rrset else ""
-    problem = f"not answered: {rrset['problem']}" if rrset.get("problem") else ""
-    return "; ".join(
-        part for part in (class_, problem, managed, disabled, lease, rrset.get("comment") or "") if part
-    )
+    parts = []
+    if "class_name" in rrset:
+        parts.append(f"for {rrset['class_name']}")
+    if rrset.get("problem"):
+        parts.append(f"not answered: {rrset['problem']}")
+    if rrset.get("managed_by"):
+        parts.append(f"service {rrset['managed_by']}")
+    if rrset.get("disabled"):
+        parts.append("disabled")
+    if rrset.get("lease_s"):
+        parts.append(_lease(rrset))
+    if rrset.get("comment"):
+        parts.append(rrset["comment"])
+    return "; ".join(parts)
 
 
 def _lease(row: Json) -> str:
@@ -66,8 +72,8 @@ def _lease(row: Json) -> str:
 
 def _record_note(record: "Record") -> str:
     """Return the note of the RRset, with the record's own lease."""
-    own = [each for each in record.rrset.get("record_leases") or () if each["rdata"] == record.rdata]
-    return "; ".join(part for part in (*map(_lease, own), note(record.rrset)) if part)
+    leases = [lease for lease in record.rrset.get("record_leases") or () if lease["rdata"] == record.rdata]
+    return "; ".join(part for part in (*map(_lease, leases), note(record.rrset)) if part)
 
 
 COLUMNS = (
@@ -95,10 +101,12 @@ def list_records(
     session: Session, zone: str | None, name: str | None, type_: str | None, class_name: str | None
 ) -> None:
     """List records."""
-    zones = [zone] if zone else [each["zone"] for each in session.client.items("/v1/zones")]
-    found = (rrset for each in zones for rrset in _iter_rrsets(session.client, each, name, type_))
-    own = session.client.items("/v1/class-rrsets", zone=zone, name=name, type=type_, class_name=class_name)
-    write_rrsets(session.out, own if class_name else chain(found, own))
+    client = session.client
+    zones = [zone] if zone else [row["zone"] for row in client.items("/v1/zones")]
+    # Both are lazy, so the ordinary records are not fetched for a class.
+    ordinary = chain.from_iterable(_iter_rrsets(client, zone_name, name, type_) for zone_name in zones)
+    for_classes = client.items("/v1/class-rrsets", zone=zone, name=name, type=type_, class_name=class_name)
+    write_rrsets(session.out, for_classes if class_name else chain(ordinary, for_classes))
 
 
 @record.command("get", example="qdns record get www.example.org")
@@ -112,18 +120,17 @@ def get_record(
 ) -> None:
     """Show the records of a name."""
     client = session.client
-    found = (
-        [client.get(_path(zone, name, type_, class_name))] if type_ else list(_iter_of_name(client, zone, name))
-    )
-    if not type_:
-        own = client.items("/v1/class-rrsets", zone=zone, name=name, class_name=class_name)
-        found = [
-            *(() if class_name else found),
-            *(each for each in own if each["name"] == _dotted(name.lower())),
-        ]
-    if not found:
+    if type_:
+        rrsets = [client.get(_path(zone, name, type_, class_name))]
+    else:
+        ordinary = list(_iter_of_name(client, zone, name))
+        rrsets = [] if class_name else ordinary
+        # The API takes the name as a pattern, so *.example.org would match other names, too.
+        for_classes = client.items("/v1/class-rrsets", zone=zone, name=name, class_name=class_name)
+        rrsets += [rrset for rrset in for_classes if rrset["name"] == _dotted(name.lower())]
+    if not rrsets:
         raise Failure(f"{name} has no records", ExitCode.NOT_FOUND, hint="qdns record list")
-    write_rrsets(session.out, found)
+    write_rrsets(session.out, rrsets)
 
 
 @record.command("set", example=_SET)
@@ -164,12 +171,15 @@ def set_record(
         body["ttl"] = chosen_ttl
     if lease is not None:
         body["lease_s"] = math.ceil(lease)
-        chosen_ttl = None if chosen_ttl is None else min(chosen_ttl, max(1, math.ceil(lease) // 2))
+        if chosen_ttl is not None:  # for the output only: the node limits the TTL to half of the lease
+            chosen_ttl = min(chosen_ttl, max(1, math.ceil(lease) // 2))
     reply = session.client.write("PUT", _path(zone, name, type_, class_name), body, reason=reason)
-    shown = f"{_dotted(name)} {'' if chosen_ttl is None else chosen_ttl} {type_.upper()} {_stored(reply, class_name)}"
-    was = f"(was: {', '.join(before['rdatas'])})" if before is not None and reply.get("changed", True) else ""
-    was = "   ".join(part for part in (was, _lease_note(lease, before), _text_note(type_, values)) if part)
-    report(session.out, "set", " ".join(shown.split()), reply, note=was)
+    ttl_text = "" if chosen_ttl is None else str(chosen_ttl)
+    shown = f"{_dotted(name)} {ttl_text} {type_.upper()} {_stored(reply, class_name)}"
+    notes = [_lease_note(lease, before), _text_note(type_, values)]
+    if before is not None and reply.get("changed", True):
+        notes.insert(0, f"(was: {', '.join(before['rdatas'])})")
+    report(session.out, "set", " ".join(shown.split()), reply, note="   ".join(filter(None, notes)))
 
 
 def _lease_note(lease: float | None, before: Json | None) -> str:
@@ -214,8 +224,11 @@ def add_record(
 
     With --lease each record expires after that time, unless it is added again before.
     """
-    body: Json = {"add": _records(type_, values)} | ({"ttl": int(ttl)} if ttl is not None else {})
-    body |= {"lease_s": math.ceil(lease)} if lease is not None else {}
+    body: Json = {"add": _records(type_, values)}
+    if ttl is not None:
+        body["ttl"] = int(ttl)
+    if lease is not None:
+        body["lease_s"] = math.ceil(lease)
     reply = session.client.write("PATCH", _path(zone, name, type_, class_name), body, reason=reason)
     shown = f"{_dotted(name)} {type_.upper()} {_stored(reply, class_name)}"
     report(session.out, "added", shown, reply, note=_text_note(type_, values))
@@ -251,12 +264,18 @@ def remove_record(
     report(session.out, "removed", what, reply, can_undo=True)
 
 
+def _match_note(row: Json) -> str:
+    if row["kind"] != "endpoint":
+        return row["note"] or ""
+    return f"service: {row['note']}" if row["note"] else "service"
+
+
 FIND_COLUMNS = (
     Column("NAME", "name"),
     Column("TTL", "ttl", right=True),
     Column("TYPE", lambda row: row["type"] or row["kind"]),
     Column("DATA", "data", flexible=True),
-    Column("NOTE", lambda row: ": ".join(filter(None, (row["kind"] == "endpoint" and "service", row["note"])))),
+    Column("NOTE", _match_note),
     Column("ZONE", "zone", wide=True),
 )
 
@@ -273,13 +292,13 @@ def find(session: Session, words: tuple[str, ...], limit: int) -> None:
     Finds zones, records and endpoints of services that have all WORDs in their name, data or comment. An address also finds
     the networks around it, and a network its addresses. A record type in capitals finds only this type.
     """
-    found = session.client.get("/v1/search", q=" ".join(words), limit=limit)
-    if not found["items"]:
+    matches = session.client.get("/v1/search", q=" ".join(words), limit=limit)
+    if not matches["items"]:
         raise Failure(
             f"nothing found for {' '.join(words)}", ExitCode.NOT_FOUND, hint="use fewer or shorter words"
         )
-    session.out.rows(found["items"], FIND_COLUMNS, lambda row: row["name"])
-    if found["more"]:
+    session.out.rows(matches["items"], FIND_COLUMNS, lambda row: row["name"])
+    if matches["more"]:
         click.echo(f"only the first {limit} matches are shown: add a word, such as a type or a zone", err=True)
 
 
@@ -311,14 +330,14 @@ def _iter_rrsets(client: "Client", zone: str, name: str | None, type_: str | Non
 
 def _iter_of_name(client: "Client", zone: str | None, name: str) -> Iterable[Json]:
     """Return the RRsets of a name in this zone, or else in its closest one."""
-    wanted = name.lower().rstrip(".")
+    plain_name = name.lower().rstrip(".")
     if zone:
-        return _iter_rrsets(client, zone, wanted, None)
-    zones = [each["zone"] for each in client.items("/v1/zones")]
-    holding = [each for each in zones if each in ("", wanted) or wanted.endswith(f".{each}")]
-    if not holding:
+        return _iter_rrsets(client, zone, plain_name, None)
+    zones = [row["zone"] for row in client.items("/v1/zones")]
+    enclosing = [apex for apex in zones if apex in ("", plain_name) or plain_name.endswith(f".{apex}")]
+    if not enclosing:
         raise Failure(f"{name} is not in any zone of this cluster", ExitCode.NOT_FOUND, hint="qdns zone list")
-    return _iter_rrsets(client, max(holding, key=len), wanted, None)
+    return _iter_rrsets(client, max(enclosing, key=len), plain_name, None)
 
 
 def write_rrsets(out: Printer, rrsets: Iterable[Json]) -> None:
@@ -326,9 +345,11 @@ def write_rrsets(out: Printer, rrsets: Iterable[Json]) -> None:
     if out.format in ("json", "jsonl"):
         out.rows(list(rrsets), (), str)
         return
-    records = [Record(rrset, rdata) for rrset in rrsets for rdata in rrset["rdatas"]]
+    records = []
+    for rrset in rrsets:
+        records += [Record(rrset, rdata) for rdata in rrset["rdatas"]]
     if out.format == "name":
-        keys = dict.fromkeys(f"{each.rrset['name']} {each.rrset['type']}" for each in records)
+        keys = dict.fromkeys(f"{row.rrset['name']} {row.rrset['type']}" for row in records)
         for key in keys:
             out.line(key)
     else:

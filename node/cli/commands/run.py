@@ -44,9 +44,9 @@ def completion(ctx: click.Context, shell: str) -> None:
 
     It completes commands, options, and names from the running cluster.
     """
-    kind = get_completion_class(shell)
-    assert kind is not None
-    print(kind(ctx.find_root().command, {}, "qdns", "_QDNS_COMPLETE").source())
+    completion_class = get_completion_class(shell)
+    assert completion_class is not None
+    print(completion_class(ctx.find_root().command, {}, "qdns", "_QDNS_COMPLETE").source())
 
 
 @click.command(cls=Command, example="qdns run -c /etc/quorumdns/cluster.toml --node ns1")

@@ -52,7 +52,7 @@ def maintenance(
 
     Probes continue, but no endpoint is withdrawn or published and no alert is sent.
     """
-    path = f"/v1/services/{segment(fqdn)}/maintenance"
+    path = f"{_path(fqdn)}/maintenance"
     if switch == "off":
         if for_s is not None or begins is not None:
             raise usage("--for and --from can only be used with on", f"qdns service maintenance {fqdn} off")
@@ -91,11 +91,13 @@ def failover(
     """
     if auto == (target is not None):
         raise usage("use --to ADDRESS or --auto", f"qdns service failover {fqdn} --auto")
-    path = f"/v1/services/{segment(fqdn)}/failover"
+    path = f"{_path(fqdn)}/failover"
     if target is None:
         reply = session.client.write("DELETE", path, reason=reason)
     else:
-        body: Json = {"to": target} | _duration_field(for_s) | ({"allow_empty": True} if allow_empty else {})
+        body: Json = {"to": target} | _duration_field(for_s)
+        if allow_empty:
+            body["allow_empty"] = True
         reply = session.client.write("PUT", path, body, reason=reason)
     session.out.result(reply, failover_line(reply, fqdn, is_auto=target is None))
 
@@ -105,7 +107,7 @@ def failover(
 @client_options
 def refresh(session: Session, fqdn: str) -> None:
     """Check and repair a service on push targets."""
-    reply = session.client.write("POST", f"/v1/services/{segment(fqdn)}/refresh")
+    reply = session.client.write("POST", f"{_path(fqdn)}/refresh")
     names = ", ".join(reply["targets"])
     line = f"{fqdn}: {names} will be checked and repaired; see qdns push list"
     session.out.result(reply, line if names else f"{fqdn}: no push target receives this service")
@@ -149,7 +151,7 @@ def simulate(session: Session, /, fqdn: str, since: float, **options: object) ->
     Shows which withdrawals would have been different. Nothing is changed.
     """
     body = {"since_s": since, "settings": given_keys(options)}
-    reply = session.client.write("POST", f"/v1/services/{segment(fqdn)}/simulate", body)
+    reply = session.client.write("POST", f"{_path(fqdn)}/simulate", body)
     session.out.show(reply, show)
 
 
@@ -222,7 +224,7 @@ def list_services(session: Session, watch_s: float | None) -> None:
 @client_options
 def show_service(session: Session, fqdn: str) -> None:
     """Show endpoints, votes and recent events."""
-    row = session.client.get(f"/v1/services/{segment(fqdn)}")
+    row = session.client.get(_path(fqdn))
     if not session.out.is_for_people:
         session.out.document(row)
         return
@@ -232,8 +234,8 @@ def show_service(session: Session, fqdn: str) -> None:
 
 def _events(client: "Client", fqdn: str) -> list[Json]:
     """Return the last events of a service, oldest first."""
-    found = client.get("/v1/events", limit=1000)["items"]
-    return [each for each in found if service_view.is_about(each, fqdn)][-EVENTS_SHOWN:]
+    events = client.get("/v1/events", limit=1000)["items"]
+    return [event for event in events if service_view.is_about(event, fqdn)][-EVENTS_SHOWN:]
 
 
 def _create_options() -> list[click.Option]:
@@ -284,7 +286,7 @@ def create_service(
     else:
         hint = f"qdns service show {fqdn}   or add --replace"
         reply = session.client.create(f"service {fqdn}", _path(fqdn), body, reason=reason, hint=hint)
-    report(session.out, "created" if not replace else "set", f"service {fqdn}", reply)
+    report(session.out, "set" if replace else "created", f"service {fqdn}", reply)
 
 
 service.add_command(edit)
@@ -293,8 +295,8 @@ service.add_command(simulate)
 
 def _present_ttl(client: "Client", fqdn: str) -> int | None:
     """Return the TTL of a name's addresses, None without any."""
-    found = (client.find(f"/v1/zones/-/rrsets/{segment(fqdn)}/{type_}") for type_ in ("A", "AAAA"))
-    return next((rrset["ttl"] for rrset in found if rrset is not None), None)
+    rrsets = (client.find(f"/v1/zones/-/rrsets/{segment(fqdn)}/{type_}") for type_ in ("A", "AAAA"))
+    return next((rrset["ttl"] for rrset in rrsets if rrset is not None), None)
 
 
 def _path(fqdn: str) -> str:

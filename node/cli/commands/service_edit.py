@@ -54,7 +54,9 @@ def write_text(value: Json, comments: Iterable[str]) -> str:
 
 def commented(text: str, comments: Iterable[str]) -> str:
     """Replace the comments of a text."""
-    lines = [line for comment in comments for line in comment.splitlines() or [""]]
+    lines = []
+    for comment in comments:
+        lines += comment.splitlines() or [""]
     body = [line for line in text.split("\n") if not line.lstrip().startswith("#")]
     return "\n".join([*(f"# {printable(line)}".rstrip() for line in lines), *body])
 
@@ -65,7 +67,7 @@ def read_text(text: str) -> Json | None:
     if not any(line.strip() for line in lines):
         return None
     try:
-        text.encode()
+        text.encode()  # fails for invalid bytes, which were read as surrogates
         value = json.loads("\n".join(lines), parse_constant=_no_constant)
     except UnicodeEncodeError:
         raise BadText("the text is not UTF-8") from None
@@ -84,9 +86,9 @@ def _near(lines: list[str], number: int) -> str:
     return printable(" ".join(word[:NEAR_CHARACTERS_MAX] for word in words))
 
 
-def is_same(one: Json, other: Json) -> bool:
+def is_same(first: Json, second: Json) -> bool:
     """Compare two definitions without the order of keys."""
-    return json.dumps(one, sort_keys=True) == json.dumps(other, sort_keys=True)
+    return json.dumps(first, sort_keys=True) == json.dumps(second, sort_keys=True)
 
 
 class EditedFile:
@@ -205,7 +207,9 @@ class _ServiceEdit:
             f"Service {self.row['fqdn']} as of index {self.row['index']}. Lines that start with # are ignored.",
             "Save without changes to cancel.",
         ]
-        return [*(f"ERROR {each}" for each in errors), *([""] if errors else []), *about]
+        if not errors:
+            return about
+        return [*(f"ERROR {error}" for error in errors), "", *about]
 
     def write(self, value: Json) -> Json:
         return self.session.client.write(
@@ -218,7 +222,7 @@ def _edit(draft: EditedFile, editor: list[str], edited: _ServiceEdit, *, is_term
     shown, failure = "", None
     while True:
         text = draft.edit(editor)
-        if failure is not None and text == shown:
+        if failure is not None and text == shown:  # closing the editor without a correction gives up
             raise failure
         try:
             value = read_text(text)

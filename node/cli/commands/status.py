@@ -36,7 +36,9 @@ def status(session: Session, exit_code: bool, quiet: bool, nagios: bool, watch_s
     value = fetch()
     if not quiet:
         _write(value, session.out)
-    return _HEALTH_CODES.get(value["health"], ExitCode.CRITICAL) if exit_code or quiet else ExitCode.DONE
+    if exit_code or quiet:
+        return _HEALTH_CODES.get(value["health"], ExitCode.CRITICAL)
+    return ExitCode.DONE
 
 
 def _write(value: status_view.Json, out: Printer) -> None:

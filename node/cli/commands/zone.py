@@ -78,14 +78,15 @@ def zone_of(path: Path, text: str, given: str | None) -> str:
     """Return the zone of a file: the given one, the owner of its SOA, or from the file name. Raises ``Failure``."""
     from node.zone.zone_file import find_soa_owner
 
-    found = given or find_soa_owner(text) or _zone_of_file_name(path.name)
-    if found is None:
+    name = given or find_soa_owner(text) or _zone_of_file_name(path.name)
+    if name is None:
         raise usage(f"{path} does not name its zone", "add --zone NAME")
-    return found.rstrip(".") or "."
+    return name.rstrip(".") or "."
 
 
 def _zone_of_file_name(name: str) -> str | None:
     """Return the zone in a file name, None if there is none."""
+    # A name can have several of them: db.example.org.signed is the file of example.org.
     before = ""
     while name != before:
         before = name
@@ -93,6 +94,7 @@ def _zone_of_file_name(name: str) -> str | None:
             name = name.removesuffix(suffix)
         for prefix in _PREFIXES:
             name = name.removeprefix(prefix)
+    # A name such as db.192.168.1 is short for a reverse zone, and not the name of one.
     return name if "." in name and not name.rpartition(".")[2].isdigit() else None
 
 
@@ -105,7 +107,7 @@ def parse_file(path: Path, text: str, origin: "Name", default_ttl: int) -> "Zone
         return parse(text, origin, default_ttl, file=str(path), include=include)
     except BadZoneFile as bad:
         raise bad_lines(
-            path, [f"{each.place.file}:{each.place.line}: {each.text}" for each in bad.problems]
+            path, [f"{problem.place.file}:{problem.place.line}: {problem.text}" for problem in bad.problems]
         ) from None
 
 
@@ -121,10 +123,10 @@ def _read_include(base: Path, name: str) -> str:
     """Read an $INCLUDE file in the directory of the zone file or below it. Raises ``OSError``."""
     if "\0" in name:
         raise OSError(0, "a file name cannot contain a NUL character")
-    wanted = (base / name).resolve()
-    if not wanted.is_relative_to(base):
+    path = (base / name).resolve()
+    if not path.is_relative_to(base):
         raise OSError(0, f"it is outside of {base}")
-    return _read(wanted)
+    return _read(path)
 
 
 DIFF_SHOWN_MAX = 60
@@ -169,7 +171,7 @@ def import_zone(
 
         import_tree(session, etcd, zone, dry_run=dry_run, yes=yes, reason=reason)
         return
-    if any(Path(each).is_dir() for each in what) or len(_files(what, zone)) > 1:
+    if any(Path(name).is_dir() for name in what) or len(_files(what, zone)) > 1:
         raise usage("name one zone file", "qdns import FOLDER")
     _import_all(session, what, zone, dry_run=dry_run, yes=yes, reason=reason)
 
@@ -218,11 +220,12 @@ def _for_each(files: list[tuple[Path, str | None]], work: Callable[[Path, str | 
 
 def _files(what: tuple[str, ...], zone: str | None) -> list[tuple[Path, str | None]]:
     """Return the files, with those of folders, and the given zone. Raises ``Failure``."""
+    # Two arguments are ZONE FILE, unless the first one is a file or folder, too.
     if len(what) == 2 and zone is None and not Path(what[0]).exists():
         return [(Path(what[1]), what[0])]
-    paths = [
-        found for name in what for found in (zone_files(Path(name)) if Path(name).is_dir() else [Path(name)])
-    ]
+    paths = []
+    for path in map(Path, what):
+        paths += zone_files(path) if path.is_dir() else [path]
     if not paths or (zone is not None and len(paths) > 1):
         raise usage("name one zone file, or several without --zone", "qdns zone import ZONE FILE")
     return [(path, zone) for path in paths]
@@ -236,12 +239,12 @@ def _with_includes(session: Session, path: Path, text: str, zone: str) -> str:
     from node.zone.rrset import DEFAULT_TTL
     from node.zone.zone_file import format_zone_file
 
-    known = session.client.find(_path(zone)) or {}
+    existing = session.client.find(_path(zone)) or {}
     origin = from_text(zone)
-    contents = parse_file(path, text, origin, int(known.get("default_ttl") or DEFAULT_TTL))
+    contents = parse_file(path, text, origin, int(existing.get("default_ttl") or DEFAULT_TTL))
     if session.out.is_for_people:
-        for each in contents.warnings:
-            session.out.line(f"# warning: {each}")
+        for warning in contents.warnings:
+            session.out.line(f"# warning: {warning}")
     return format_zone_file(contents.rrsets, origin)
 
 
@@ -257,18 +260,19 @@ def import_text(
         report(session.out, "imported", f"{zone}  {pluralize(reply['records'], 'record')}", reply)
         return
     plan = _put(session, zone, path, content, {"dry_run": "true"}, "")
-    found = plan["rrsets_added"] + plan["rrsets_changed"] + plan["rrsets_removed"]
+    changes = plan["rrsets_added"] + plan["rrsets_changed"] + plan["rrsets_removed"]
     is_for_people = session.out.is_for_people
     if is_for_people:
         _show(session, zone, plan)
     if dry_run:
         if not is_for_people:
             session.out.document(plan)
-        if found:
+        if changes:
             raise click.exceptions.Exit(ExitCode.DIFFERENT)
         return
-    if found or plan["is_new"]:
+    if changes or plan["is_new"]:
         _ask(zone)
+    # With the serial of the preview, the node refuses the import if the zone has changed since.
     condition = {} if plan["base_serial"] is None else {"if_serial": str(plan["base_serial"])}
     reply = _put(session, zone, path, content, condition, reason)
     report(session.out, "imported", f"{zone}  {pluralize(plan['records'], 'record')}", reply)
@@ -383,15 +387,22 @@ def _check_file(path: Path, zone: str | None) -> list[Json]:
     text = read_text(path)
     origin = from_text(zone_of(path, text, zone))
     contents = parse_file(path, text, origin, 5)
-    changed = [
-        _row("warning", each.name or origin, each.type, f"{each.text} ({each.place})")
-        for each in contents.warnings
+    warnings = [
+        _row("warning", warning.name or origin, warning.type, f"{warning.text} ({warning.place})")
+        for warning in contents.warnings
     ]
-    found = []
-    for each in check_zone(contents.rrsets, origin, now_s=int(time.time()), signatures_max=sys.maxsize):
-        place = contents.places.get((each.name, each.type))
-        found.append(_row(each.level, each.name, each.type, f"{each.text} ({place})" if place else each.text))
-    return changed + found
+    findings = []
+    for finding in check_zone(contents.rrsets, origin, now_s=int(time.time()), signatures_max=sys.maxsize):
+        place = contents.places.get((finding.name, finding.type))
+        findings.append(
+            _row(
+                finding.level,
+                finding.name,
+                finding.type,
+                f"{finding.text} ({place})" if place else finding.text,
+            )
+        )
+    return warnings + findings
 
 
 def _row(level: str, name: "Name", type_: int, text: str) -> Json:
@@ -413,7 +424,8 @@ qdns zone create customer.example --template customer.template"""
 
 def _kind(row: Json) -> str:
     status = (row.get("source") or {}).get("status", "loaded")
-    return f"{row.get('kind', 'primary')}{'' if status == 'loaded' else f', {status}'}"
+    kind = str(row.get("kind", "primary"))
+    return kind if status == "loaded" else f"{kind}, {status}"
 
 
 COLUMNS = (
@@ -519,11 +531,10 @@ def create_zone(
     if not nameservers and not template:
         raise usage("a zone needs name servers", "add --ns NAME, or --template ZONE")
     body: Json = {"nameservers": list(nameservers)} if nameservers else {}
-    body |= {"template": template} if template else {}
-    body |= {"contact": contact} if contact else {}
-    body |= {"serial_policy": serial_policy} if serial_policy else {}
-    ttls = (("default_ttl", default_ttl), ("negative_ttl", negative_ttl))
-    body |= {key: int(value) for key, value in ttls if value is not None}
+    texts = {"template": template, "contact": contact, "serial_policy": serial_policy}
+    body |= {key: text for key, text in texts.items() if text}
+    ttls = {"default_ttl": default_ttl, "negative_ttl": negative_ttl}
+    body |= {key: int(ttl) for key, ttl in ttls.items() if ttl is not None}
     hint = f"qdns zone show {name}"
     reply = session.client.create(f"zone {name}", _path(name), body, reason=reason, hint=hint)
     report(session.out, "created", f"zone {name}", reply)

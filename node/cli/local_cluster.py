@@ -214,6 +214,7 @@ class Ready:
     """The leader of the started cluster, and the time it took."""
 
     leader: str
+    """Empty if the nodes do not tell it without a token."""
     after_s: float
 
 
@@ -433,7 +434,7 @@ def _is_ready(member: Member, api_token: str | None, ca: Path | None) -> bool:
 
 
 def _leader(members: Sequence[Member], api_token: str | None, ca: Path | None) -> str | None:
-    """Return the leader if a node knows it, ``?`` without a valid token."""
+    """Return the leader if a node knows it, an empty name without a valid token, and otherwise None."""
     is_refused = False
     for member in members:
         response = _get(f"{member.api}/v1/status?scope=local", api_token, ca)
@@ -446,7 +447,7 @@ def _leader(members: Sequence[Member], api_token: str | None, ca: Path | None) -
         is_refused = is_refused or response.status_code in (401, 403)
         if isinstance(row, dict) and row.get("leader"):
             return str(row["leader"])
-    return "?" if is_refused else None
+    return "" if is_refused else None
 
 
 def _log_facts(members: Sequence[Member]) -> list[str]:

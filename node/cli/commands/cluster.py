@@ -97,7 +97,8 @@ def _show_started(session: Session, nodes: LocalCluster, ready: Ready, *, detach
     """Print the addresses and the next commands."""
     out = session.out
     names = "   ".join(f"{member.name} {_host(member)}" for member in nodes.members)
-    out.line(f"  {names}      leader {ready.leader} after {ready.after_s:.1f} s")
+    state = f"leader {ready.leader}" if ready.leader else "ready"
+    out.line(f"  {names}      {state} after {ready.after_s:.1f} s")
     out.line(f"  dashboards {' '.join(member.api for member in nodes.members)}")
     served = [member for member in nodes.members if member.dns]
     if served:
@@ -186,7 +187,8 @@ def restart(session: Session, node: str) -> None:
         nodes.stop([member])
         nodes.start([member])
         ready = nodes.wait_ready([member])
-    session.out.line(f"{node} is ready after {ready.after_s:.1f} s      leader {ready.leader}")
+    leader = f"      leader {ready.leader}" if ready.leader else ""
+    session.out.line(f"{node} is ready after {ready.after_s:.1f} s{leader}")
 
 
 @cluster.command(example="qdns cluster logs ns1 --follow")

@@ -17,7 +17,10 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         body = json.dumps({"name": "stub", "leader": "ns1"}).encode()
-        self.send_response(200)
+        needs_token = self.path.startswith("/v1/") and Path(sys.argv[3]).with_name("needs-token").exists()
+        if needs_token:
+            body = json.dumps({"code": "unauthorized"}).encode()
+        self.send_response(401 if needs_token else 200)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)

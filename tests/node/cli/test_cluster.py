@@ -85,6 +85,14 @@ def test_up_status_kill_restart_down(qdns: Qdns, cluster: LocalCluster) -> None:
     assert "no node was running\n" == qdns("cluster", "down").out
 
 
+def test_leader_is_left_out_without_token(qdns: Qdns, folder: Path) -> None:
+    (folder / "needs-token").touch()
+    for result in (qdns("cluster", "up", "--detach"), qdns("cluster", "restart", "ns2")):
+        assert 0 == result.code
+        assert " ready after " in result.out
+        assert " leader " not in result.out
+
+
 def test_port_in_use(qdns: Qdns, cluster: LocalCluster) -> None:
     address = cluster.members[1].listens[0][1]
     with socket.create_server(("127.0.0.1", int(address.rpartition(":")[2]))):

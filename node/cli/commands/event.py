@@ -216,7 +216,10 @@ def verify_audit(session: Session, noted: str | None) -> int:
     """
     verified = session.client.get("/v1/audit/verify", **_params(hash=noted))
     text = f"{pluralize(verified['entries'], 'entry', 'entries')} verified. Newest hash: {verified['hash']}"
-    session.out.result(verified, "\n".join((verified["problem"] or text, *_describe_dropped(verified))))
+    session.out.result(verified, verified["problem"] or text)
+    if session.out.is_for_people:
+        for dropped in _describe_dropped(verified):
+            session.out.line(dropped)
     return ExitCode.DIFFERENT if verified["problem"] else ExitCode.DONE
 
 

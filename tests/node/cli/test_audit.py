@@ -44,8 +44,8 @@ def test_verification_shows_dropped_entries(run_commands: RunCommands, monkeypat
     *_, verified = run_commands(
         *(f"record set a.example.org A 192.0.2.{last}" for last in (1, 2)), "event verify"
     )
-    assert "Dropped entries: " in verified.out
-    assert "Dropped early: " in verified.out
+    assert "\nDropped entries: " in verified.out
+    assert "\nDropped early: " in verified.out
 
 
 def test_export_and_verification(run_commands: RunCommands) -> None:

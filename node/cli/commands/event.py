@@ -36,7 +36,7 @@ def show(entry: Json, out: Printer) -> None:
             for text in texts:
                 out.line(f"  {sign} {text}")
         if zone["more"]:
-            out.line(f"  and {zone['more']} more records")
+            out.line(f"  and {pluralize(zone['more'], 'more record')}")
     for note in entry["notes"]:
         out.line()
         out.line(f"note: {note}")

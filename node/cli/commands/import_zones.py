@@ -307,7 +307,7 @@ def _show(session: Session, preview: _Preview) -> None:
     for text, names in [*preview.notes.items()][:NOTES_SHOWN_MAX]:
         out.line(f"# {text}: {_listed(names)}")
     if len(preview.notes) > NOTES_SHOWN_MAX:
-        out.line(f"# {len(preview.notes) - NOTES_SHOWN_MAX} more notes: -o json")
+        out.line(f"# {pluralize(len(preview.notes) - NOTES_SHOWN_MAX, 'more note')}: -o json")
     changes = [_change(row) for row in preview.rows]
     counts = [f"{changes.count(what)} {what}" for what in ("new", "changed", "unchanged") if what in changes]
     records = sum(row["records"] for row in preview.rows)

@@ -492,7 +492,7 @@ def _change_certificates(
     elif verb == "revoke":
         added = ca.revoke(node)
         if added:
-            say(f"revoked {len(added)} certificates of {node} in {ca.revoked}")
+            say(f"revoked {pluralize(len(added), 'certificate')} of {node} in {ca.revoked}")
         else:
             say(f"{node} was already revoked")
         say("next: copy this file to all other nodes; they close its connections")

@@ -16,8 +16,9 @@ from starlette.responses import Response
 
 from node.api import schemas
 from node.api.authorization import missing_scope
-from node.api.context import ApiContext, ProbeInterval
+from node.api.context import ApiContext
 from node.api.http_types import (
+    Parameter,
     Proposal,
     Reply,
     Request,
@@ -26,7 +27,7 @@ from node.api.http_types import (
 )
 from node.api.name_order import ROWS_PER_OBJECT
 from node.api.names import closest_zone, no_zone_problem, read_name
-from node.api.problem_details import Problem
+from node.api.problem_details import Problem, invalid_body
 from node.api.query_params import (
     filter_by_name,
     list_page,
@@ -35,8 +36,8 @@ from node.api.query_params import (
     read_flag,
     read_limit,
 )
-from node.api.request_body import Body, invalid_body, read_data, read_model, read_object
-from node.api.routes import FLAG, SHORT_BYTES_MAX, VERDICT, Parameter, Route, name_parameter
+from node.api.request_body import Body, read_data, read_model, read_object
+from node.api.routes import FLAG, SHORT_BYTES_MAX, VERDICT, Route, name_parameter
 from node.api.rows import Row, definition_row, format_time, make_row, service_row
 from node.api.v1.responses import live_object_response, propose_write
 from node.fields import options, to_data
@@ -50,6 +51,7 @@ from node.health.combinations import (
     with_priorities_by_order,
 )
 from node.health.service import Endpoint, Service, Simulated, canonical_address, find_endpoint, service_problem
+from node.probe.history import Cell
 from node.state.command import BatchCommand, ChangeZone, DeleteEndpoint, DeleteService, PutEndpoint, PutService
 from node.state.command_types import DeleteRRset, Prerequisite
 from node.state.simulation import Comparison, Withdrawal, simulate
@@ -317,7 +319,7 @@ def post_heartbeat(context: ApiContext, request: Request) -> Response:
         raise Problem("conflict", what, "give it the check push://60s")
     if not any(member.name == context.node for member in state.members):
         raise Problem("not_ready", f"{context.node} does not vote", "ask another node")
-    if not context.record_heartbeat(service.fqdn, address):
+    if not context.prober.record_heartbeat(service.fqdn, address):
         raise Problem("not_ready", f"{context.node} does not know {text} {address} yet", "try again")
     row = {
         "service": text,
@@ -357,14 +359,14 @@ def get_probe_history(context: ApiContext, request: Request) -> Response:
         "span": span,
         "step_s": minutes * 60,
         "endpoints": {
-            address: probe_interval_rows(context.probe_history(fqdn, address, count, minutes))
+            address: probe_interval_rows(context.prober.history.cells(fqdn, address, count, minutes))
             for address, _ in known.endpoints
         },
     }
     return json_response(row, context.state().index)
 
 
-def probe_interval_rows(cells: Sequence[ProbeInterval | None]) -> list[Row | None]:
+def probe_interval_rows(cells: Sequence[Cell | None]) -> list[Row | None]:
     """Show probes; null where there were none."""
     return [
         None if each is None else dict(zip(("probes", "good", "mean_ms", "longest_ms"), each, strict=True))
@@ -408,7 +410,7 @@ async def post_simulation(context: ApiContext, request: Request) -> Response:
     body = read_model(SimulationBody, request)
     other = body.service(known.service)
     _refuse_conflicts(state, other, known.service)
-    now_ms = context.now_ms()
+    now_ms = context.cluster.now_ms()
     since_ms = now_ms - round(body.since_s * 1000)
     async with context.imports.acquire(request.identity.name) as has_slot:
         if not has_slot:

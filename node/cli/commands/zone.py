@@ -394,14 +394,8 @@ def _check_file(path: Path, zone: str | None) -> list[Json]:
     findings = []
     for finding in check_zone(contents.rrsets, origin, now_s=int(time.time()), signatures_max=sys.maxsize):
         place = contents.places.get((finding.name, finding.type))
-        findings.append(
-            _row(
-                finding.level,
-                finding.name,
-                finding.type,
-                f"{finding.text} ({place})" if place else finding.text,
-            )
-        )
+        message = f"{finding.text} ({place})" if place else finding.text
+        findings.append(_row(finding.level, finding.name, finding.type, message))
     return warnings + findings
 
 

@@ -231,6 +231,7 @@ def test_revoke(cluster: Qdns) -> None:
     cluster("init", "--renew", "ns2")
     assert print_of("tls/ns2.pem") not in read_revoked(Path("tls/revoked"))
     assert 6 == cluster("init", "--revoke", "ns9").code
+    assert "revoked 1 certificate of ns2" in cluster("init", "--revoke", "ns2").out
 
 
 def test_new_ca(cluster: Qdns) -> None:

@@ -200,7 +200,7 @@ class Clients:
         self._next()
 
     def _watch(self, process: Process, is_over: Callable[[], bool], fail: Callable[[], None]) -> None:
-        """Fail if a result is later than its timeout. A node that waits for its disk starts and ends requests later."""
+        """Fail if a result is later than its timeout. A paused node, or one with a slow disk, starts requests later."""
         allowed_s = TIMEOUT_S / process.clock.rate + GRACE_S
 
         def check() -> None:

@@ -304,7 +304,6 @@ def accessibility_errors(page: Any, *rules: str) -> list[str]:
 @contextmanager
 def two_nodes(cluster: FakeCluster, **fields: Any) -> Iterator[tuple[ApiServer, ApiServer, Callable[[], None]]]:
     """Serve a cluster at ns1 and ns2; also yields a function that stops ns1."""
-    urls: dict[str, str] = {}
     dead = f"http://127.0.0.1:{free_ports(1)[0]}"
     loop = asyncio.new_event_loop()
     thread = threading.Thread(target=loop.run_forever)
@@ -313,18 +312,16 @@ def two_nodes(cluster: FakeCluster, **fields: Any) -> Iterator[tuple[ApiServer, 
     def wait_for(work: Any) -> Any:
         return asyncio.run_coroutine_threadsafe(work, loop).result(20)
 
-    servers = {}
-    for name, other in (("ns1", "ns2"), ("ns2", "ns1")):
-        known = {"ns3": dead, other: dead}
-        servers[name] = ApiServer(SETTINGS, cluster.context(node=name, peer_urls=known, **fields))
-        urls[name] = other
+    # Both nodes read this dict. The URL of a node is filled in when it has its port.
+    urls = {"ns1": dead, "ns2": dead, "ns3": dead}
+    servers = {
+        name: ApiServer(SETTINGS, cluster.context(node=name, peer_urls=urls, **fields))
+        for name in ("ns1", "ns2")
+    }
     try:
-        for server in servers.values():
-            wait_for(server.start())
         for name, server in servers.items():
-            known = server._context.peer_urls
-            assert isinstance(known, dict)
-            known[urls[name]] = f"http://{servers[urls[name]].addresses[0]}"
+            wait_for(server.start())
+            urls[name] = f"http://{server.addresses[0]}"
         yield servers["ns1"], servers["ns2"], lambda: wait_for(servers["ns1"].stop())
     finally:
         for server in servers.values():

@@ -37,7 +37,7 @@ class MemberProcess:
     def __init__(self, node: str, members: dict[str, str], folder: Path) -> None:
         settings = RaftSettings(node, members, members[node], "bench", folder, SECRET)
         self._members = tuple(members)
-        self._cluster = Cluster(settings, on_fatal=lambda: sys.exit(70))
+        self._cluster = Cluster(settings, on_fatal=sys.exit)
         self._number = 0
 
     async def start(self) -> None:

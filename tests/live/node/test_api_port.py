@@ -133,7 +133,7 @@ def test_reload_of_tokens_and_certificate(node: tuple[Process, trustme.CA]) -> N
     assert "ns1" == client_of(process, url, token=SECRET).get("/v1/status")["node"]
     fresh = (API + TOKEN).replace("cert.pem", "cert2.pem").replace("key.pem", "key2.pem")
     process.reload(fresh.replace("file:token", "file:token2"))
-    assert ["api.tokens", "api.certificate"] == process.events("config.reloaded")[-1]["keys"]
+    assert ["api.tls.cert", "api.tls.key", "api.tokens"] == process.events("config.reloaded")[-1]["keys"]
     assert "ns1" == client_of(process, url, token="qdns_second_0123456789abcdef").get("/v1/status")["node"]
     with pytest.raises(Failure, match="expired token"):
         client_of(process, url, token=SECRET).get("/v1/status")

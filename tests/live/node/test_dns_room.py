@@ -155,7 +155,7 @@ def test_reload(node: tuple[Process, trustme.CA]) -> None:
     wider = KEYS.replace("_acme-challenge.example.org TXT", "**.example.org TXT")
     receiver = '[[notify]]\nname = "ops"\ntype = "webhook"\nurl = "http://127.0.0.1:1/"\n'
     process.reload(DNS.replace("{tls_port}", "1") + 'version = "ours"\n' + wider + receiver)
-    assert ["dns", "tsig", "notify"] == process.events("config.reloaded")[-1]["keys"]
+    assert ["dns.version", "tsig", "notify"] == process.events("config.reloaded")[-1]["keys"]
     with urlopen(f"http://127.0.0.1:{process.api}/v1/notify", timeout=10) as reply:
         assert ["ops"] == [each["receiver"] for each in json.load(reply)["items"]]
     assert ["nodes", "dns.tls_listen"] == process.events("config.restart_needed")[-1]["keys"]

@@ -126,7 +126,9 @@ def test_serve_stale_for_counts_across_restarts(cluster: LocalCluster) -> None:
     wait_until(has_expired, "the status says why")
     readiness = get(cluster, "ns1", "/readyz?noleader")
     assert (503, True) == (readiness.status_code, "serve_stale_for" in readiness.text)
-    assert ("SERVFAIL", "SERVFAIL") == (answer(cluster, "ns1"), answer(cluster, "ns1", tcp=True))
+    # The workers may still be starting. Their first responses must not have the address.
+    assert "SERVFAIL" == wait_until(lambda: answer(cluster, "ns1"), "ns1 responds over UDP")
+    assert "SERVFAIL" == wait_until(lambda: answer(cluster, "ns1", tcp=True), "ns1 responds over TCP")
     cluster.start("ns2")
     wait_for_answer(cluster, "ns1", ADDRESS)
 

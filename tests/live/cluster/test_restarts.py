@@ -58,6 +58,18 @@ def answer(cluster: LocalCluster, name: str, *, tcp: bool = False) -> str:
     return str(response.answer[0][0]) if response.answer else dns.rcode.to_text(response.rcode())
 
 
+def first_answer(cluster: LocalCluster, name: str, *, tcp: bool = False) -> str:
+    """Like ``answer``, but ask until there is a response: the workers may still be starting."""
+    answers: list[str] = []
+
+    def responds() -> bool:
+        answers.append(answer(cluster, name, tcp=tcp))
+        return bool(answers[-1])
+
+    wait_until(responds, f"{name} responds")
+    return answers[-1]
+
+
 def wait_for_answer(cluster: LocalCluster, name: str, expected: str, *, tcp: bool = False) -> None:
     wait_until(lambda: answer(cluster, name, tcp=tcp) == expected, f"{name} answers {expected}")
 
@@ -126,9 +138,8 @@ def test_serve_stale_for_counts_across_restarts(cluster: LocalCluster) -> None:
     wait_until(has_expired, "the status says why")
     readiness = get(cluster, "ns1", "/readyz?noleader")
     assert (503, True) == (readiness.status_code, "serve_stale_for" in readiness.text)
-    # The workers may still be starting. Their first responses must not have the address.
-    assert "SERVFAIL" == wait_until(lambda: answer(cluster, "ns1"), "ns1 responds over UDP")
-    assert "SERVFAIL" == wait_until(lambda: answer(cluster, "ns1", tcp=True), "ns1 responds over TCP")
+    assert "SERVFAIL" == first_answer(cluster, "ns1")
+    assert "SERVFAIL" == first_answer(cluster, "ns1", tcp=True)
     cluster.start("ns2")
     wait_for_answer(cluster, "ns1", ADDRESS)
 

@@ -1,1 +1,1 @@
-"""The log as the node uses it."""
+"""The node's side of the Raft log: proposing commands, and the work that the leader does on a schedule."""

@@ -23,12 +23,12 @@ from raft.status import RaftStatus
 logger = structlog.get_logger()
 
 VOTE_LEASE_S_MIN = 7.0
-"""Nodes replace a connection that was silent for 4 s. Votes stay valid meanwhile."""
+"""Minimum seconds for which a silent node keeps its votes. Nodes replace a connection that was silent for 4 s."""
 
 
 @dataclass(frozen=True, slots=True)
 class LeaderTaskSettings:
-    """Times in seconds."""
+    """The times of the leader's tasks, in seconds."""
 
     vote_lease_s: float = VOTE_LEASE_S_MIN
     """A node without contact for this long loses its votes: three probe intervals and a timeout, or the minimum."""
@@ -107,10 +107,11 @@ class LeaderTasks:
 
     async def _drop_idle_imports(self, node: str) -> None:
         now_s, imports = self._monotonic_s(), self._cluster.state.imports
+        # Zones that are imported together share their ID up to the dot, and progress of one keeps all of them.
         newest: dict[str, int] = {}
-        for id_, each in imports.items():
+        for id_, staged in imports.items():
             group = id_.partition(".")[0]
-            newest[group] = max(each.index, newest.get(group, 0))
+            newest[group] = max(staged.index, newest.get(group, 0))
         seen = self._imports
         self._imports = {
             group: seen[group] if group in seen and seen[group][0] == index else (index, now_s)
@@ -120,7 +121,7 @@ class LeaderTasks:
         idle = {group for group, (_, since_s) in self._imports.items() if now_s - since_s > idle_s}
         if idle:
             dropped = sorted(
-                (id_, each.index) for id_, each in imports.items() if id_.partition(".")[0] in idle
+                (id_, staged.index) for id_, staged in imports.items() if id_.partition(".")[0] in idle
             )
             await self._cluster.propose(ExpireImports(tuple(dropped)), actor=node, reason="no progress")
 
@@ -133,15 +134,14 @@ class LeaderTasks:
         """
         peers = status.voting_peers
         is_empty = not self._cluster.state.seeded
-        if not all(peer.connected for peer in peers) and not (
-            is_empty and leading_s >= self._settings.seed_delay_s
-        ):
+        has_waited = is_empty and leading_s >= self._settings.seed_delay_s
+        if not has_waited and not all(peer.connected for peer in peers):
             return
         others = [decode(peer.tags) for peer in peers if peer.connected]
-        newest = min(each.reads_format for each in (self._own, *others))
+        newest = min(tags.reads_format for tags in (self._own, *others))
         if newest > self._cluster.state.format:
             await self._cluster.propose(SetFormat(newest), actor=status.node, reason="all voters read it")
-        has_backup = any(each.restore_format for each in (self._own, *others))
+        has_backup = any(tags.restore_format for tags in (self._own, *others))
         if is_empty and not has_backup and self._cluster.state.restoring is None:
             await self._seed_cluster()
 
@@ -168,15 +168,13 @@ def _refusal(outcome: Outcome) -> str | None:
 def silent_voters(state: State, status: RaftStatus, lease_s: float) -> tuple[str, ...]:
     """Return the nodes that have votes in the State but no contact with the leader for ``lease_s``."""
     last_contact_s = {peer.name: peer.last_contact_s for peer in status.peers}
-    voters = sorted(
-        {
-            name
-            for fqdn in state.services
-            for _, endpoint in state.services[fqdn].endpoints
-            for name, _ in endpoint.votes
-        }
-    )
-    return tuple(name for name in voters if name != status.node and _is_silent(last_contact_s, name, lease_s))
+    voters = set()
+    for service_state in state.services.values():
+        for _, endpoint in service_state.endpoints:
+            for name, _ in endpoint.votes:
+                voters.add(name)
+    voters.discard(status.node)
+    return tuple(name for name in sorted(voters) if _is_silent(last_contact_s, name, lease_s))
 
 
 def _is_silent(last_contact_s: dict[str, float | None], name: str, lease_s: float) -> bool:

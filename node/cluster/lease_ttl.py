@@ -36,9 +36,9 @@ logger = structlog.get_logger()
 
 PERIOD_S = 0.25
 SLACK_S = 0.5
-"""A node starts to measure a lease when it applies the grant, slightly later than the leader."""
+"""Seconds taken off the rest of a lease: a node starts to measure it slightly later than the leader."""
 GRANTS_MAX = 500
-"""Expired leases per log entry."""
+"""Maximum number of expired leases in one log entry."""
 
 Zones = Mapping[Name, Zone]
 Listener = Callable[[Zones, Changed | None], None]
@@ -116,7 +116,8 @@ class LeaseAwareZones:
             return False
         above = tuple(iter_ancestors(name))
         return any(
-            (zone, name) in self._keys_at or any(LeaseKey(zone, each) in self._leases for each in above)
+            (zone, name) in self._keys_at
+            or any(LeaseKey(zone, directory) in self._leases for directory in above)
             for zone in above
         )
 
@@ -226,9 +227,9 @@ class LeaseAwareZones:
 
     def _read_lease(self, state: State, key: LeaseKey) -> list[tuple[Name, Name]]:
         """Start, renew or forget a lease; return (zone, name) where a limit ended."""
-        known, lease = state.leases.get(key), self._leases.get(key)
+        granted, lease = state.leases.get(key), self._leases.get(key)
         place = (key.zone, key.name)
-        if known is None or known.ttl_s <= 0:
+        if granted is None or granted.ttl_s <= 0:
             if lease is None:
                 return []
             del self._leases[key]
@@ -239,14 +240,15 @@ class LeaseAwareZones:
         if lease is None:
             lease = self._leases[key] = _Lease({key.name})
             self._keys_at.setdefault(place, set()).add(key)
-        if lease.index != known.index:
-            lease.index, lease.duration_s, lease.is_old = known.index, known.ttl_s, False
-            lease.end_s = self._monotonic_s() + known.ttl_s
+        if lease.index != granted.index:
+            lease.index, lease.duration_s, lease.is_old = granted.index, granted.ttl_s, False
+            lease.end_s = self._monotonic_s() + granted.ttl_s
         return []
 
     def _directories_above(self, zone: Name, name: Name) -> list[LeaseKey]:
         """Add a name to the leased directories at and above it; return those."""
-        keys = [key for each in iter_ancestors(name) if (key := LeaseKey(zone, each)) in self._leases]
+        candidates = (LeaseKey(zone, above) for above in iter_ancestors(name))
+        keys = [key for key in candidates if key in self._leases]
         for key in keys:
             self._leases[key].names.add(name)
         return keys
@@ -255,9 +257,9 @@ class LeaseAwareZones:
         """Update which services publish nothing; return (zone, name) where that changed."""
         places = []
         for fqdn in fqdns:
-            known = state.services.get(fqdn)
+            service_state = state.services.get(fqdn)
             before = self._empty.pop(fqdn, None)
-            after = None if known is None or known.published else known.service.zone
+            after = None if service_state is None or service_state.published else service_state.service.zone
             if after is not None:
                 self._empty[fqdn] = after
             if before != after:
@@ -278,13 +280,13 @@ class LeaseAwareZones:
         if key.type != SUBTREE:
             rrset = zone.get(key.name, key.type)
             return () if rrset is None else (rrset,)
-        nodes = ((name, zone.node(name)) for name in self._leases[key].names)
-        return (
-            rrset
-            for name, node in nodes
-            for rrset in (() if node is None else node.rrsets)
-            if not (rrset.type in (A, AAAA, CNAME) and name in state.services)
-        )
+        rrsets: list[RRset] = []
+        for name in self._leases[key].names:
+            node = zone.node(name)
+            if node is not None:
+                managed = (A, AAAA, CNAME) if name in state.services else ()
+                rrsets += [rrset for rrset in node.rrsets if rrset.type not in managed]
+        return rrsets
 
     # --- TTL limits ------------------------------------------------------------------------------
 
@@ -302,7 +304,10 @@ class LeaseAwareZones:
             return []
         lease.limit = limit
         keys = self._limited.setdefault(key.zone, set())
-        keys.discard(key) if limit is None else keys.add(key)
+        if limit is None:
+            keys.discard(key)
+        else:
+            keys.add(key)
         if not keys:
             del self._limited[key.zone]
         self._forget_served(key.zone)
@@ -317,6 +322,8 @@ class LeaseAwareZones:
         sure_s = left_s - SLACK_S
         if sure_s >= lease.ttl:
             return None
+        # Each new limit rebuilds the answers, so a limit is half of the remaining time and stays until that is used
+        # up. With 60 s left the TTL is 30; with less than 30 s left it is halved again.
         if lease.limit and sure_s >= lease.limit:
             return lease.limit
         return max(1, int(sure_s / 2))
@@ -332,8 +339,8 @@ class LeaseAwareZones:
         ):
             hidden = [
                 name
-                for name, each in state.secondary_zones.items()
-                if each.status != "loaded" or each.spec.is_catalog
+                for name, secondary in state.secondary_zones.items()
+                if secondary.status != "loaded" or secondary.spec.is_catalog
             ]
             self._unserved = {
                 name: self._unserved.get(name) or Zone(name, 0) for name in (*state.catalogs, *hidden)
@@ -351,11 +358,8 @@ class LeaseAwareZones:
         if cached is None or cached[0] is not base or cached[1] is not signer:
             empty = [fqdn for fqdn, zone in self._empty.items() if zone == base.name]
             build = with_served_rrsets if signer is None else signer.with_served_rrsets
-            cached = self._cache[base.name] = (
-                base,
-                signer,
-                build(base, self._replacements(state, base), empty),
-            )
+            served = build(base, self._replacements(state, base), empty)
+            cached = self._cache[base.name] = (base, signer, served)
         return cached[2]
 
     def _replacements(self, state: State, zone: Zone) -> list[Replacement]:

@@ -24,7 +24,7 @@ ADDRESSES_MAX = 4
 QUERY_TIMEOUT_S = 3.0
 LOOKUP_TIMEOUT_S = 30.0
 RESOLVER_TTL_S = 86_400
-"""Assumed for DS records from a resolver, which does not show the original TTL."""
+"""The TTL that is assumed for DS records from a resolver, which does not show the original one."""
 
 
 class DsUnknown(Exception):

@@ -1,4 +1,4 @@
-"""Retries one write until its outcome is known.
+"""Retry one write until its outcome is known.
 
 Every write has a request ID: the client's random name and a running number. All retries carry the same one, and the
 State applies the first that is committed (``node.state.deduplication``). So a write may be retried although the outcome
@@ -33,7 +33,7 @@ from node.state.state import Accepted, Refused
 from raft.proposal import Committed, NotCommitted, Outcome, Unknown
 
 LEADERLESS_S = 1.5
-"""Without a leader for this long, a write that is not in any log is refused."""
+"""Seconds without a leader after which a write that is not in any log is refused."""
 RETRY_MIN_S = 0.02
 RETRY_MAX_S = 0.5
 NOT_DEDUPLICATED = (
@@ -50,7 +50,7 @@ NOT_DEDUPLICATED = (
     KeepSignatures,
     NoteDs,
 )
-"""Applying these twice is harmless, and their proposers compare the State and repeat them. They need no request ID."""
+"""The commands that need no request ID: applying them twice is harmless, and their proposers repeat them as needed."""
 
 _FINAL = ("too-large", "stopped", "read-only")
 
@@ -87,6 +87,7 @@ class RetryPolicy:
             return outcome
         if not (isinstance(result, Refused) and result.code == "stale"):
             return Committed(result.index, result)
+        # "stale" says nothing about earlier tries. If none can be in the log, a new try with a later ``since`` is safe.
         if self.unknown is not None:
             return Unknown("the result of an earlier try was forgotten after too many other writes")
         behind = NotCommitted("busy", "this node is too far behind the others to write")
@@ -97,8 +98,10 @@ class RetryPolicy:
             return True
         if isinstance(outcome, Unknown):
             return False
-        if outcome.reason in _FINAL or self.unknown is not None:
-            return outcome.reason in _FINAL
+        if outcome.reason in _FINAL:
+            return True
+        if self.unknown is not None:
+            return False  # only a further try can tell what became of the earlier one
         return outcome.reason == "busy" or elapsed_s >= min(LEADERLESS_S, self.timeout_s / 2)
 
     def _has_no_time(self, elapsed_s: float) -> bool:
@@ -128,7 +131,8 @@ class Proposer:
         policy, started_s = RetryPolicy(timeout_s), _now_s()
         data = b""
         while True:
-            if policy.unknown is None:  # no earlier try can be in the log
+            # ``since`` must stay as it was once a try may be in the log, or its forgotten result would go unnoticed.
+            if policy.unknown is None:
                 current = msgspec.structs.replace(request_id, since=self._applied_index())
                 data = encode(msgspec.structs.replace(entry, request_id=current))
             outcome = await self._propose(data, timeout_s - (_now_s() - started_s))

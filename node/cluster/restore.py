@@ -1,4 +1,4 @@
-"""Starts an empty cluster from a backup.
+"""Start an empty cluster from a backup.
 
 The whole file is verified before the node starts. Every node that was given the file tries to write it to the log: the
 leader if it has the file, else the first such node by name, and any of them when there is no progress.
@@ -31,11 +31,11 @@ logger = structlog.get_logger()
 MARK = "restoring"
 """File in the data directory with the checksum of the backup that is being restored."""
 PIECES_PER_ENTRY = 2
-"""A thousand RRsets: small enough not to delay heartbeats."""
+"""Pieces in one log entry. Two hold a thousand RRsets, which is small enough not to delay heartbeats."""
 ENTRY_BYTES = 256 * 1024
 PAUSE_S = 0.1
 STALLED_S = 2.0
-"""Without progress for this long, any node with the file proposes."""
+"""Seconds without progress after which any node with the file proposes."""
 SERIALS_PER_S = 100
 SERIAL_STEP_MIN = 65_536
 
@@ -85,12 +85,12 @@ def read_backup(path: Path, cluster: str, of: str | None, keyring: Keyring = NO_
     return BackupFile(path, reader.header, reader.checksum)
 
 
-def _require_cluster(path: Path, found: str, cluster: str, of: str | None) -> None:
-    if of is not None and of != found:
-        raise CannotRestore(f"the backup {path} is from the cluster {found}, not {of}.")
-    if of is None and found != cluster:
+def _require_cluster(path: Path, origin: str, cluster: str, of: str | None) -> None:
+    if of is not None and of != origin:
+        raise CannotRestore(f"the backup {path} is from the cluster {origin}, not {of}.")
+    if of is None and origin != cluster:
         raise CannotRestore(
-            f"the backup {path} is from the cluster {found}, but this is {cluster}. To restore it anyway, add --restore-cluster {found}"
+            f"the backup {path} is from the cluster {origin}, but this is {cluster}. To restore it anyway, add --restore-cluster {origin}"
         )
 
 
@@ -102,7 +102,7 @@ def claim_data_dir(data_dir: Path, backup: BackupFile) -> None:
     mark = data_dir / MARK
     try:
         data_dir.mkdir(0o700, parents=True, exist_ok=True)
-        present = sorted(each.name for each in data_dir.iterdir() if each.name != "lost+found")
+        present = sorted(path.name for path in data_dir.iterdir() if path.name != "lost+found")
         if not present:
             mark.write_text(f"{backup.checksum}\n", "ascii")
         elif MARK not in present or mark.read_text("ascii").strip() != backup.checksum:
@@ -247,7 +247,7 @@ class _Parts:
         self._file = self._path.open("rb")
         self._pieces = pieces_for_log(self._read(BackupReader(self._file)))
         self._position = first
-        next(islice(self._pieces, first, first), None)
+        next(islice(self._pieces, first, first), None)  # skips ``first`` pieces
 
     def _read(self, reader: BackupReader) -> Iterator[bytes]:
         """Yield the pieces; the last one only if the checksum of the file is still the same."""

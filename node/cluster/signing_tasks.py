@@ -33,21 +33,23 @@ PERIOD_S = 1.0
 HOUR_S = 3_600.0
 DAY_S = 86_400
 RENEWAL_INTERVAL_S = 60.0
-"""Between two entries that only renew signatures: they use up the history for IXFR."""
+"""Minimum seconds between two entries that only renew signatures: they use up the history for IXFR."""
 LATE_S = 5 * DAY_S
-"""Signatures that end sooner are renewed without pauses."""
+"""Signatures that end within this many seconds are renewed without pauses."""
 DS_INTERVAL_S = 600.0
-"""Between two queries for a DS that should change."""
+"""Seconds between two queries for a DS that should change."""
 RETRY_S = 60.0
 BUSY_NAMES_MAX = 12
-"""Names in one entry while others write: they wait for it about as long as for another write. Many such entries need
-more processor time than a few large ones."""
+"""Maximum names in one entry while others write, so that they wait for it about as long as for another write.
+
+Many such entries need more processor time than a few large ones.
+"""
 BUSY_S = 2.0
-"""How long after another change the entries stay small."""
+"""Seconds after another change for which the entries stay small."""
 DS_QUERIES_MAX = 8
-"""Zones whose parents are queried at a time."""
+"""Maximum number of zones whose parents are queried at a time."""
 DS_QUERIES_PER_PARENT_MAX = 4
-"""Of these, zones directly below the same name, so that one slow parent does not take all."""
+"""Maximum number of queried zones directly below the same name, so that one slow parent does not take all queries."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +76,7 @@ class _Progress:
     """A command that was taken from ``work`` already, or what is left of it."""
     is_ahead: bool = False
     is_late: bool = False
-    """The zone's signatures at the last look."""
+    """Whether the signing time was in the future, and whether signatures were about to end, at the last check."""
 
 
 class SigningTasks:
@@ -154,7 +156,8 @@ class SigningTasks:
     async def sign_once(self) -> bool:
         """Propose the next signatures of each zone; return whether there is more to do at once."""
         await self._sign_configured()
-        more = [await self._keep_signatures(*each) for each in self._due(lambda progress: progress.sign_at_s)]
+        due = self._due(lambda progress: progress.sign_at_s)
+        more = [await self._keep_signatures(zone, progress) for zone, progress in due]
         return any(more)
 
     async def _keep_signatures(self, zone: Name, progress: _Progress) -> bool:
@@ -164,10 +167,14 @@ class SigningTasks:
             return False
         signing = state.signing[zone]
         is_urgent = progress.is_late or progress.is_ahead or signing.step in PASS_STEPS
-        work, progress.work = progress.work or signing_work(state, zone, self._wall_s()), None
-        command, progress.rest = progress.rest, None
-        progress.sign_at_s = self._monotonic_s() + RETRY_S  # after an error
-        command, rest = command or await asyncio.to_thread(_next_command, work), None
+        # The pass is taken out of ``progress``, and put back only after the command is accepted. So after a refusal or
+        # an error a new pass starts, RETRY_S later.
+        work = progress.work or signing_work(state, zone, self._wall_s())
+        command, rest = progress.rest, None
+        progress.work = progress.rest = None
+        progress.sign_at_s = self._monotonic_s() + RETRY_S
+        if command is None:
+            command = await asyncio.to_thread(_next_command, work)
         if self._is_busy() and is_urgent:
             command, rest = _split(command, BUSY_NAMES_MAX)
         if command.names:  # other changes would queue behind parts that the answer table does not have yet
@@ -270,22 +277,22 @@ class SigningTasks:
             return
         is_waiting = signing.step in ("replace-ds", "withdraw-ds") or not signing.ds_tags
         progress.ds_at_s = self._monotonic_s() + (DS_INTERVAL_S if is_waiting else HOUR_S)
-        found = _own_parent_ds(self._cluster.state, zone)
-        if found is None:
+        ds = _own_parent_ds(self._cluster.state, zone)
+        if ds is None:
             settings = self._configured.get(zone, SigningSettings())
             try:
-                found = await self._find_ds(zone, settings.parent_servers)
+                ds = await self._find_ds(zone, settings.parent_servers)
             except DsUnknown as error:
                 logger.info("ds.unknown", zone=plain(zone), detail=str(error))
                 return
-            self._report_wrong_ds(zone, found)
-        tags = tuple(sorted({key.tag for key in signing.keys if _is_named(zone, key, found.rdatas)}))
-        if found.rdatas and not tags and signing.step == "withdraw-ds":
+            self._report_wrong_ds(zone, ds)
+        tags = tuple(sorted({key.tag for key in signing.keys if _is_named(zone, key, ds.rdatas)}))
+        if ds.rdatas and not tags and signing.step == "withdraw-ds":
             return  # with this DS, perhaps of a former key, resolvers would reject the unsigned zone
         now_s = self._wall_s()
         is_first = signing.ds_s <= signing.since_s  # the step may wait for this
         if is_first or tags != signing.ds_tags or abs(now_s - signing.ds_s) >= DAY_S:
-            await self._propose(NoteDs(zone, now_s, tags, found.ttl), zone)
+            await self._propose(NoteDs(zone, now_s, tags, ds.ttl), zone)
 
     def _report_wrong_ds(self, zone: Name, ds: ParentDs) -> None:
         """Report a DS on other servers that matches no key. The log records only those that match."""
@@ -311,7 +318,7 @@ def _is_late(signing: ZoneSigning, now_s: int) -> bool:
 
 
 def _next_command(work: Iterator[KeepSignatures | None]) -> KeepSignatures:
-    """Called in a thread."""
+    """Return the next command of a pass. This runs in a thread, as finding it may take long."""
     for command in work:
         if command is not None:
             return command
@@ -321,10 +328,8 @@ def _next_command(work: Iterator[KeepSignatures | None]) -> KeepSignatures:
 
 def _split(command: KeepSignatures, names_max: int) -> tuple[KeepSignatures, KeepSignatures | None]:
     """Return a command for the first names, and one for the others if there are any."""
-    first, others = (
-        msgspec.structs.replace(command, names=each)
-        for each in (command.names[:names_max], command.names[names_max:])
-    )
+    first = msgspec.structs.replace(command, names=command.names[:names_max])
+    others = msgspec.structs.replace(command, names=command.names[names_max:])
     return first, others if others.names else None
 
 

@@ -1,1 +1,1 @@
-"""THE STATE MACHINE. Pure: commands in, states and results out."""
+"""The state machine. It is pure: commands go in, and states and results come out."""

@@ -1,12 +1,13 @@
-"""Keeps the entries of the audit log within limits, and verifies their hashes.
+"""Keep the entries of the audit log within limits, and verify their hashes.
 
 Each actor has a share of the log, and an actor that writes too much loses only its own data, oldest first:
 
 1. The former and new values of its entries go, which undo needs. Who changed what and when stays.
 2. Its entries go. Until they are ``KEPT_DAYS`` old, a summary for each day says how many there were, of which kinds, and in which zones.
 
-Each entry holds the hash of the one before it. A changed entry does not fit the later ones. If these are computed again, they
-do not fit a hash that was written down elsewhere. A dropped entry interrupts this chain.
+Each entry holds the hash of the one before it, so an entry that was tampered with no longer matches its successor.
+Whoever computes all later hashes again ends up with a newest hash other than the one that an operator wrote down
+elsewhere. A dropped entry interrupts this chain; dropped undo data does not.
 """
 
 import hashlib
@@ -24,14 +25,14 @@ KEPT_DAYS: Final = 30
 ACTOR_ENTRIES_MAX: Final = 10_000
 ACTOR_BYTES_MAX: Final = 8 * 1024 * 1024
 BYTES_MAX: Final = 32 * 1024 * 1024
-"""Limits for entries without their undo data: for one actor, and for all."""
+"""Maximum bytes of the entries of all actors, without their undo data."""
 ACTOR_UNDO_BYTES_MAX: Final = 16 * 1024 * 1024
 UNDO_BYTES_MAX: Final = 32 * 1024 * 1024
 SUMMARIES_MAX: Final = 5_000
 SUMMARY_ZONES_MAX: Final = 16
 _DAY_MS = 86_400_000
 _ENTRY_BYTES = 500
-"""Memory of an entry without its texts."""
+"""Estimated bytes of memory for an entry without its texts."""
 
 _encode = msgspec.msgpack.Encoder().encode
 
@@ -59,6 +60,8 @@ def entry_size(entry: AuditEntry) -> int:
 def with_entry(log: AuditLog, entry: AuditEntry) -> AuditLog:
     """Add an entry, and drop what exceeds the limits."""
     changes, owner = entry.changes, owner_of(entry.actor)
+    # The entry's hash covers the undo data only through ``changes_hash``. So the data can be checked while it is
+    # there, and can be dropped without breaking the chain.
     bare = replace(entry, previous=log.hash, changes=b"", changes_hash=changes and hash_bytes(changes))
     entry = replace(bare, changes=changes, hash=hash_bytes(_encode(bare)))
     log = replace(
@@ -69,12 +72,15 @@ def with_entry(log: AuditLog, entry: AuditEntry) -> AuditLog:
         shares=log.shares.with_item(owner, log.next, entry_size(entry)),
         undo_shares=log.undo_shares.with_item(owner, log.next, len(changes)) if changes else log.undo_shares,
     )
+    # The writer's own limit comes before the common one, so that others lose data only if that is not enough.
+    # ``max`` lets the new entry keep its undo data even if that alone exceeds the limit.
     while changes and log.undo_shares.by_owner[owner].size > max(ACTOR_UNDO_BYTES_MAX, len(changes)):
         log = _without_undo_data(log, owner)
     while log.undo_shares.size > UNDO_BYTES_MAX:
         log = _without_undo_data(log, log.undo_shares.find_oversized(owner))
     while _is_too_large(log.shares.by_owner[owner]):
-        count = max(1, log.shares.by_owner[owner].count // 100)  # one for each write would cost more
+        # Dropping 1 % at once costs less than dropping one entry with each write.
+        count = max(1, log.shares.by_owner[owner].count // 100)
         log = _without_entries(log, owner, count, entry.at_ms)
     while log.shares.size > BYTES_MAX:
         log = _without_entries(log, _owner_to_shorten(log, owner, entry.at_ms), 1, entry.at_ms)
@@ -86,7 +92,7 @@ def _is_too_large(share: Share) -> bool:
 
 
 def _owner_to_shorten(log: AuditLog, writer: str, now_ms: int) -> str:
-    """Return whose oldest entry goes from a full log."""
+    """Return who loses an entry in a full log: the owner of the oldest one if that has expired, else one with a large share."""
     number, owner = min((share.oldest, owner) for owner, share in log.shares.by_owner.items())
     return owner if _is_old(log.entries[number].at_ms, now_ms) else log.shares.find_oversized(writer)
 
@@ -194,6 +200,7 @@ def iter_newest(log: AuditLog, before: int | None = None) -> Iterator[tuple[int,
 
 def find_entry(log: AuditLog, index: int) -> AuditEntry | None:
     """Return the entry for a log index of this cluster."""
+    # A restore brings entries with the log indexes of another cluster. They lie before ``first_own``.
     newest = log.entries.get(log.next - 1)
     if newest is not None and newest.index == index and log.next > log.first_own:
         return newest
@@ -206,13 +213,14 @@ def first_changed(log: AuditLog, pause: Callable[[], None]) -> int | None:
     for number, entry in iter_newest(log):
         pause()
         has_other_values = bool(entry.changes) and hash_bytes(entry.changes) != entry.changes_hash
+        # An entry that was changed and hashed again agrees with itself, but not with what its successor recorded.
         if has_other_values or not entry_hash(entry) == entry.hash == recorded_hash(log, number):
             return number
     return None
 
 
 def recorded_hash(log: AuditLog, number: int) -> bytes | None:
-    """Return the hash of an entry as the next one has it, else as it has it itself; None if both were dropped."""
+    """Return the hash that the next entry recorded for an entry, else the entry's own; None if both were dropped."""
     if number == log.next - 1:
         return log.hash
     if number + 1 in log.entries:

@@ -129,10 +129,8 @@ def _fields_with_names(struct: type) -> list[tuple[str, object]]:
 
 
 def _can_hold_names(hint: Any) -> bool:
-    if (
-        hint is Name
-        or isinstance(hint, TypeVar)
-        or (isinstance(hint, type) and issubclass(hint, msgspec.Struct))
-    ):
+    if hint is Name or isinstance(hint, TypeVar):
+        return True
+    if isinstance(hint, type) and issubclass(hint, msgspec.Struct):
         return True
     return any(map(_can_hold_names, get_args(hint)))

@@ -1,4 +1,4 @@
-"""Which nodes support which command format.
+"""Find out which nodes support which command format.
 
 The nodes exchange the newest format they read (``node.state.node_tags``). Commands of a newer format are refused
 until all voters and learners read it. Replicas do not count: one that is too old halts.
@@ -14,9 +14,9 @@ def newest_read(rows: Iterable[Mapping[str, Any]]) -> int:
     return max((number for number in formats if isinstance(number, int)), default=0)
 
 
-def nodes_blocking_upgrade(wanted: int, rows: Iterable[Mapping[str, Any]]) -> tuple[str, ...]:
+def nodes_blocking_upgrade(needed: int, rows: Iterable[Mapping[str, Any]]) -> tuple[str, ...]:
     """Return the voters and learners, as text, that are not known to read the format."""
-    blocking = (row for row in _without_replicas(rows) if (row.get("reads_format") or 0) < wanted)
+    blocking = (row for row in _without_replicas(rows) if (row.get("reads_format") or 0) < needed)
     return tuple(map(_describe_node, blocking))
 
 
@@ -26,13 +26,9 @@ def _without_replicas(rows: Iterable[Mapping[str, Any]]) -> list[Mapping[str, An
 
 def _describe_node(row: Mapping[str, Any]) -> str:
     format_ = row.get("reads_format")
-    if format_ is None:
-        return (
-            f"{row['name']} (does not answer)"
-            if not row.get("version")
-            else f"{row['name']} ({row['version']})"
-        )
-    return f"{row['name']} (version {row.get('version')}, reads format {format_})"
+    if format_ is not None:
+        return f"{row['name']} (version {row.get('version')}, reads format {format_})"
+    return f"{row['name']} ({row.get('version') or 'does not answer'})"
 
 
 def unsupported_reason(needed: int, present: int, holders: Iterable[str] = ()) -> str:

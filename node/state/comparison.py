@@ -134,6 +134,7 @@ class _ZoneRow(msgspec.Struct, frozen=True):
 
 
 def _compare_zones(olds: Iterator[_ZoneRow], news: Iterator[_ZoneRow]) -> Iterator[Difference]:
+    # Both streams are sorted by key, so this is a merge: the smaller key is missing from the other side.
     old, new = next(olds, None), next(news, None)
     while old is not None or new is not None:
         if new is None or (old is not None and old.key < new.key):

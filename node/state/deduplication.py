@@ -3,9 +3,9 @@
 The State caches the results of request IDs, refusals too: one cache for the nodes' own requests, one for the keys
 that API clients choose, so that neither pushes out the other.
 
-Each cache is bounded, and a new row removes the oldest one; a client removes only its own, or those of a larger share. No clock is involved. An entry without a row is refused
-as stale if its proposer began before the newest removed row: it may be a retry. Rows are per request and not per
-client, so requests of one node may overtake each other.
+Each cache is bounded, and a new row removes the oldest one; a client removes only its own, or those of a larger share.
+No clock is involved. An entry without a row is refused as stale if its proposer began before the newest removed row:
+it may be a retry. Rows are per request and not per client, so requests of one node may overtake each other.
 """
 
 import hashlib
@@ -19,10 +19,10 @@ from node.state.shares import make_shares, owner_of
 from node.state.state import Applied, CachedResult, Changed, Refused, Result, ResultCache, State, with_index
 
 NODE_REQUESTS_MAX = 8_192
-"""Enough for the seconds in which a node retries."""
+"""Cached results of the nodes' own requests: enough for the seconds in which a node retries."""
 CLIENT_REQUESTS_MAX = 10_000
 ALL_CLIENT_REQUESTS_MAX = 20_000
-"""Limits for one client, and for all together."""
+"""Cached results of all API clients together. The limit above is for one client."""
 _encode = msgspec.msgpack.Encoder().encode
 
 
@@ -34,6 +34,8 @@ def apply_once(
     if request_id is None:
         return first_time(state, index, entry)
     result = find_result(state, request_id, index)
+    # Example: the proposer began at index 90, and the results up to index 100 are gone. Its first attempt may have
+    # been applied at 95, so applying this one could repeat the write.
     if result is None and request_id.since < _cache_for(state, request_id).forgotten_index:
         result = Refused(index, "stale", "this may be a repetition of what is forgotten")
     if result is not None:
@@ -65,6 +67,7 @@ def add_result(cache: ResultCache, row: CachedResult, rows_max: int) -> ResultCa
     rows, numbers = cache.rows.mutate(), cache.numbers.mutate()
     rows[cache.next] = row
     numbers[row.client, row.key] = cache.next
+    # The digest is the XOR of those of the rows, so a row is added or removed without reading the others.
     digest, forgotten_index = cache.digest ^ _digest(cache.next, row), cache.forgotten_index
     oldest = cache.next + 1 - len(rows)
     while len(rows) > rows_max:
@@ -78,6 +81,7 @@ def add_result(cache: ResultCache, row: CachedResult, rows_max: int) -> ResultCa
 
 def _add_client_result(cache: ResultCache, row: CachedResult) -> ResultCache:
     """Return the cache with a new row, and without the oldest row of a client that has too many."""
+    # These rows are removed in any order, so they are numbered by log index, which a snapshot keeps in each row.
     owner, index = owner_of(row.client), row.result.index
     rows, numbers = cache.rows.set(index, row), cache.numbers.set((row.client, row.key), index)
     shares, digest = cache.shares.with_item(owner, index, 1), cache.digest ^ _digest(index, row)
@@ -118,17 +122,19 @@ def _numbered_cache(
     numbered: list[tuple[int, CachedResult]], following: int, forgotten_index: int
 ) -> ResultCache:
     digest = 0
-    for number, each in numbered:
-        digest ^= _digest(number, each)
-    tickets: list[tuple[tuple[str, int | str], int]] = [
-        ((each.client, each.key), number) for number, each in numbered
+    for number, row in numbered:
+        digest ^= _digest(number, row)
+    numbers: list[tuple[tuple[str, int | str], int]] = [
+        ((row.client, row.key), number) for number, row in numbered
     ]
-    return ResultCache(Map(numbered), Map(tickets), following, forgotten_index, digest)
+    return ResultCache(Map(numbered), Map(numbers), following, forgotten_index, digest)
 
 
 def _make_row(request_id: RequestId, result: Result) -> CachedResult:
-    accepted, refused = (None, result) if isinstance(result, Refused) else (result, None)
-    return CachedResult(request_id.client, request_id.key, request_id.digest, accepted, refused)
+    client, key, digest = request_id.client, request_id.key, request_id.digest
+    if isinstance(result, Refused):
+        return CachedResult(client, key, digest, None, result)
+    return CachedResult(client, key, digest, result, None)
 
 
 def _with_result(state: State, row: CachedResult) -> State:

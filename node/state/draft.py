@@ -63,7 +63,7 @@ _RECORD_EVENTS = frozenset({"zone.changed", "lease.granted", "lease.expired", "c
 _ZONE_VERSION_STEPS = 60
 _SIGNER_STEPS = 350
 _COMPARISON_STEPS = 3
-"""For each RRset of a zone that an import replaces."""
+"""Budget steps to compare one RRset of a zone that an import replaces."""
 
 KEY_TTL = 3600
 """TTL of DNSKEY, CDS and CDNSKEY in zones that the cluster signs."""
@@ -107,7 +107,7 @@ class Draft:
         self._later: dict[Name, dict[tuple[Name, int], Replacement]] = {}
         self._names_left = CHANGED_NAMES_MAX if entry.command.has_signing_limit else inf
         self._refusal: Refused | None = None
-        """Why the entry cannot be, whatever its command comes to."""
+        """A refusal that arose deep inside a change. ``finish`` returns it even if the command reports success."""
 
     @property
     def changed_services(self) -> Collection[Name]:
@@ -126,9 +126,9 @@ class Draft:
     def add_event(self, kind: str, subject: str, text: str, **data: str) -> None:
         """Add an event; it is dropped if the command is refused. Data without a text is left out."""
         entry = self.entry
-        charge(
-            10 + len(subject) // 2
-        )  # not by the text: versions of this program and of dnspython word it differently
+        # The text is not charged: versions of this program and of dnspython word it differently, and all nodes
+        # must count the same steps.
+        charge(10 + len(subject) // 2)
         self._events.append(
             Event(
                 index=self.index,
@@ -146,8 +146,8 @@ class Draft:
 
     def _zone_of_service(self, text: str) -> str:
         fqdn = from_text(text)
-        known = self.state.services.get(fqdn) or self.base.services.get(fqdn)
-        return "" if known is None else to_text(known.service.zone)
+        service_state = self.state.services.get(fqdn) or self.base.services.get(fqdn)
+        return "" if service_state is None else to_text(service_state.service.zone)
 
     def mark_service(self, fqdn: Name) -> None:
         """Record that a service changed."""
@@ -190,7 +190,7 @@ class Draft:
                 is_compared = touched is not None or _is_comparable(before)
                 removed = _removed_records(before, zone if is_compared else None, touched)
                 if zone.name in self.state.signing and removed is not None:
-                    removed = (each for each in removed if each[1] not in SIGNING_TYPES)
+                    removed = (record for record in removed if record[1] not in SIGNING_TYPES)
                 self.remember_removed(self.index, zone.name, removed, only_all=True)
             is_apex_touched = touched is None or zone.name in touched
             if is_apex_touched and before.get(zone.name, NS) != zone.get(zone.name, NS):
@@ -221,8 +221,8 @@ class Draft:
         ``_signal.HOST``. Name servers that only the version ``before`` has lose their signals.
         """
         signing = self.state.signing.get(zone.name)
-        is_wanted = signing is not None and signing.wants_ds and not signing.ds_tags
-        is_wanted = is_wanted and parent_zone(self.state, zone.name) is None  # else it has the DS at once
+        needs_signal = signing is not None and signing.wants_ds and not signing.ds_tags
+        needs_signal = needs_signal and parent_zone(self.state, zone.name) is None  # else it has the DS at once
         hosts = _name_servers(zone)
         for host in sorted(hosts if before is None else hosts | _name_servers(before)):
             home = self.state.zones.get(Name(b"\x07_signal" + host))
@@ -231,7 +231,7 @@ class Draft:
             name = signal_name(zone.name, home.name)
             if len(name) > NAME_BYTES_MAX or is_within(host, zone.name):
                 continue
-            has_signal = is_wanted and host in hosts and home.name in self.state.signing
+            has_signal = needs_signal and host in hosts and home.name in self.state.signing
             changes = []
             for type_ in (CDS, CDNSKEY):
                 own = zone.get(zone.name, type_) if has_signal else None
@@ -248,7 +248,7 @@ class Draft:
         for owner in sorted(owner for owner in scan(self.state.class_rrsets) if owner.endswith(name)):
             rrsets = self.state.class_rrsets[owner]
             charge(5 + len(rrsets))
-            self.put_class_rrsets(owner, (each for each in rrsets if each.zone != name))
+            self.put_class_rrsets(owner, (row for row in rrsets if row.zone != name))
         self.remember_removed(0, name, _removed_records(before, None, None), only_all=True)
 
     def remember_removed(
@@ -285,22 +285,24 @@ class Draft:
         self.update(deliveries=deliveries)
 
     def _restore_removed_records(self, zone: Name) -> None:
-        """The zone exists again: let push targets remove records that it had before and may no longer have."""
+        """Let push targets remove the records that a zone had before it was deleted, now that it exists again."""
         deliveries = self.state.deliveries
         for name, delivery in sorted(self.state.deliveries.items()):
-            if any(each.zone == zone and not each.index for each in scan(delivery.removed_records)):
+            if any(record.zone == zone and not record.index for record in scan(delivery.removed_records)):
                 removed = tuple(
-                    msgspec.structs.replace(each, index=each.index or self.index) if each.zone == zone else each
-                    for each in delivery.removed_records
+                    msgspec.structs.replace(record, index=record.index or self.index)
+                    if record.zone == zone
+                    else record
+                    for record in delivery.removed_records
                 )
                 deliveries = deliveries.set(name, msgspec.structs.replace(delivery, removed_records=removed))
         self.update(deliveries=deliveries)
 
     def put_class_rrsets(self, name: Name, rrsets: Iterable[ClassRRset]) -> None:
         """Set the RRsets that client classes have at a name."""
-        known, kept = self.state.class_rrsets, tuple(sorted(rrsets, key=lambda each: each.key))
+        by_name, kept = self.state.class_rrsets, tuple(sorted(rrsets, key=lambda row: row.key))
         self.changed_class_names.add(name)
-        self.update(class_rrsets=known.set(name, kept) if kept else known.delete(name))
+        self.update(class_rrsets=by_name.set(name, kept) if kept else by_name.delete(name))
 
     def put_lease(self, key: LeaseKey, lease: Lease | None) -> None:
         """Set a lease, or end it."""
@@ -317,7 +319,7 @@ class Draft:
         self._later.setdefault(zone, {})[replacement.name, replacement.type] = replacement
 
     def make_later_changes(self) -> None:
-        """Called at the end of each command."""
+        """Make the changes that ``change_later`` collected. This runs at the end of each command."""
         later, self._later = self._later, {}
         for name, replacements in later.items():
             zone = self.state.zones.get(name)
@@ -346,11 +348,11 @@ class Draft:
             return
         if is_signed_elsewhere(self.state, zone) and not is_whole:
             self._refusal = self.refuse_read_only(zone.name)
-        self.put_zone(after, {each.name for each in replacements})
+        self.put_zone(after, {replacement.name for replacement in replacements})
         latest = after.history[-1] if after.history else None
         touched = replacements if latest is None else (*latest.removed, *latest.added)
-        for each in touched:  # without history, all names may have changed
-            self._names[(zone.name, each.name)] = None
+        for change in touched:  # without history, all names may have changed
+            self._names[(zone.name, change.name)] = None
         if latest is not None:
             self._digests.append((zone.name, after.digest - zone.digest))
         if renewed:
@@ -373,9 +375,9 @@ class Draft:
         signer = self.signer(zone.name)
         if signer is None:
             if zone.name in self.state.signing:  # signatures are being removed; new ones would stay for ever
-                replacements = [each for each in replacements if not _is_new_signature(each)]
+                replacements = [change for change in replacements if not _is_new_signature(change)]
             return with_changes(zone, replacements, self.index, serial=serial, expired=expired)
-        own = [self._with_own_records(each) for each in replacements if each.type not in GENERATED_TYPES]
+        own = [self._with_own_records(change) for change in replacements if change.type not in GENERATED_TYPES]
         signer.names_left = self._names_left
         try:
             after = signer.with_changes(zone, own, self.index, serial=serial, expired=expired, renewed=renewed)
@@ -409,7 +411,9 @@ class Draft:
     def with_serial(self, zone: Zone, serial: int, history: tuple[Delta, ...]) -> Zone:
         """Return the zone with another serial and history, signed if the cluster signs it."""
         signer = self.signer(zone.name)
-        return (with_serial if signer is None else signer.with_serial)(zone, serial, history)
+        if signer is None:
+            return with_serial(zone, serial, history)
+        return signer.with_serial(zone, serial, history)
 
     def next_serial(self, zone: Zone, given: int | None = None, *, keep: bool = False) -> int:
         """Return the next serial by the zone's policy, or by ``keep``; ``given`` came with the change."""
@@ -433,6 +437,7 @@ class Draft:
         if len(self._events) > REPEATED_EVENTS_MAX:
             self._events = _without_repetitions(self._events)
         undo = make_undo(self.base, self.state, self._services) if self._events else b""
+        # One event carries the former values for the whole entry.
         if undo:
             self._events[-1] = msgspec.structs.replace(self._events[-1], undo=undo)
         changed = Changed(
@@ -520,7 +525,10 @@ def _can_search(zone: Zone, *, is_compared: bool) -> bool:
 
 
 def _loses_ns(before: Zone, after: Zone, name: Name) -> bool:
-    return before.get(name, NS) is not None and ((servers := after.get(name, NS)) is None or servers.disabled)
+    if before.get(name, NS) is None:
+        return False
+    servers = after.get(name, NS)
+    return servers is None or servers.disabled
 
 
 def _is_new_signature(replacement: Replacement) -> bool:
@@ -549,7 +557,7 @@ def _removed_records(
 
 
 def _iter_removed(before: Zone, after: Zone | None, touched: Collection[Name] | None) -> Iterator[_Record]:
-    """Yield them, except for the SOA, which no target gets."""
+    """Yield the records that the later version lacks, except for the SOA, which no push target gets."""
     names: Iterable[Name]
     if touched is None:
         charge(_search_steps(before, is_compared=after is not None))
@@ -574,7 +582,8 @@ def _add_removed_records(delivery: Delivery, more: Collection[RemovedRecord], *,
     charge(len(removed) // 50)
     if len(removed) > REMOVED_RECORDS_MAX:
         charge(len(removed) // 2)
-        keys = ((not each.index, each.zone, each.name, each.type, each.rdata) for each in removed)
+        # Drop duplicates first: a record that was removed several times needs only its latest entry.
+        keys = ((not record.index, record.zone, record.name, record.type, record.rdata) for record in removed)
         removed = dict(zip(keys, removed, strict=True)).values()
     is_full = len(removed) > REMOVED_RECORDS_MAX
     return msgspec.structs.replace(
@@ -589,6 +598,7 @@ def _halve_fairly(removed: Collection[RemovedRecord]) -> tuple[RemovedRecord, ..
     charge(len(removed))
     later: Counter[Name] = Counter()
     ranked = []
+    # A record's rank is the number of later records of its zone. The lowest ranks are kept, oldest record first.
     for age, record in enumerate(reversed(list(removed))):
         ranked.append((later[record.zone], age, record))
         later[record.zone] += 1

@@ -1,4 +1,4 @@
-"""Details of one log entry: events, services and records before and after.
+"""Describe one log entry: its events, and services and records before and after.
 
 They come from the State alone, so all nodes show the same.
 """
@@ -16,7 +16,7 @@ from node.zone.rrset import GENERATED_TYPES, SOA, RRset, rdata_to_text, type_to_
 from node.zone.zone import Delta
 
 RECORDS_SHOWN_MAX = 100
-"""Limit for each zone; an import has more."""
+"""Maximum removed, and maximum added records that are shown for one zone; an import has more."""
 ENDPOINTS_SHOWN_MAX = 100
 
 
@@ -61,7 +61,7 @@ def entry_details(state: State, index: int) -> EntryDetails:
     events = tuple(_events_at(state, index))
     if not events:
         raise HistoryUnavailable(f"the entry at index {index} has no events{_neighbours(state, index)}")
-    fqdns = dict.fromkeys(from_text(each.data["service"]) for each in events if "service" in each.data)
+    fqdns = dict.fromkeys(from_text(event.data["service"]) for event in events if "service" in event.data)
     after = state_at(state, index, fqdns)
     before = state_at(state, index - 1, fqdns) if index - 1 >= oldest_index(state) else None
     notes = [] if before is not None else [f"the state before index {index} is unknown"]
@@ -86,10 +86,10 @@ def _events_at(state: State, index: int) -> Iterator[Event]:
 
 def _neighbours(state: State, index: int) -> str:
     """Return the indexes of the nearest events, as text."""
-    indexes = [each.index for each in state.events.values()]
-    earlier = max((each for each in indexes if each < index), default=None)
-    later = min((each for each in indexes if each > index), default=None)
-    near = " and ".join(str(each) for each in (earlier, later) if each is not None)
+    indexes = [event.index for event in state.events.values()]
+    earlier = max((other for other in indexes if other < index), default=None)
+    later = min((other for other in indexes if other > index), default=None)
+    near = " and ".join(str(other) for other in (earlier, later) if other is not None)
     return f"; the events next to it are at {near}" if near else ""
 
 
@@ -100,7 +100,9 @@ def _service_change(fqdn: Name, before: PastState | None, after: PastState) -> S
     old = before.state.services.get(fqdn) if before is not None else None
     new = after.state.services.get(fqdn)
     published = new.published if new is not None else ()
-    was = None if before is None else old.published if old is not None else ()
+    was: tuple[str, ...] | None = None
+    if before is not None:
+        was = old.published if old is not None else ()
     lines = [Line(0, _headline(fqdn, was, published))]
     if new is None:
         lines.append(Line(1, "the service is gone"))
@@ -110,10 +112,9 @@ def _service_change(fqdn: Name, before: PastState | None, after: PastState) -> S
         lines.append(Line(1, f"its definition changed: {describe_service_changes(old.service, new.service)}"))
     if new is not None:
         lines.extend(_endpoint_lines(after.state, old, new))
-    notes = dict.fromkeys(
-        (*(before.notes.get(fqdn, ()) if before is not None else ()), *after.notes.get(fqdn, ()))
-    )
-    lines.extend(Line(1, each) for each in notes)
+    earlier_notes = before.notes.get(fqdn, ()) if before is not None else ()
+    notes = dict.fromkeys((*earlier_notes, *after.notes.get(fqdn, ())))
+    lines.extend(Line(1, note) for note in notes)
     return ServiceChange(fqdn, was, published, tuple(lines))
 
 
@@ -128,15 +129,15 @@ def _headline(fqdn: Name, before: tuple[str, ...] | None, after: tuple[str, ...]
 
 def _endpoint_lines(state: State, old: ServiceState | None, new: ServiceState) -> Iterator[Line]:
     """Explain the endpoints that changed, or all if that is unknown."""
-    changed = [each for each in explain_service(state, new) if old is None or _differs(each.address, old, new)]
+    changed = [
+        explanation
+        for explanation in explain_service(state, new)
+        if old is None or _facts(explanation.address, old) != _facts(explanation.address, new)
+    ]
     for explanation in changed[:ENDPOINTS_SHOWN_MAX]:
         yield from (Line(line.depth + 1, line.text) for line in explanation.lines)
     if len(changed) > ENDPOINTS_SHOWN_MAX:
         yield Line(1, f"and {len(changed) - ENDPOINTS_SHOWN_MAX} more endpoints")
-
-
-def _differs(address: str, old: ServiceState, new: ServiceState) -> bool:
-    return _facts(address, old) != _facts(address, new)
 
 
 def _facts(address: str, service_state: ServiceState) -> tuple[bool, EndpointState | None, object]:
@@ -151,21 +152,30 @@ def _facts(address: str, service_state: ServiceState) -> tuple[bool, EndpointSta
 
 
 def _record_changes(state: State, events: tuple[Event, ...], index: int) -> Iterator[RecordChange]:
-    for text in dict.fromkeys(each.data["zone"] for each in events if each.kind == "zone.changed"):
+    for text in dict.fromkeys(event.data["zone"] for event in events if event.kind == "zone.changed"):
         zone = state.zones.get(from_text(text))
-        deltas = [each for each in zone.history if each.index == index] if zone is not None else []
-        if zone is not None and deltas:
+        if zone is None:
+            continue
+        deltas = [delta for delta in zone.history if delta.index == index]
+        if deltas:
             yield _record_change(zone.name, deltas)
 
 
 def _record_change(zone: Name, deltas: list[Delta]) -> RecordChange:
-    removed = [text for delta in deltas for rrset in delta.removed for text in _texts(rrset)]
-    added = [text for delta in deltas for rrset in delta.added for text in _texts(rrset)]
+    removed: list[str] = []
+    added: list[str] = []
+    for delta in deltas:
+        for rrset in delta.removed:
+            removed += _texts(rrset)
+        for rrset in delta.added:
+            added += _texts(rrset)
+    # A delta has whole RRsets, so the records that stayed are on both sides.
     same = set(removed) & set(added)
-    removed, added = ([each for each in texts if each not in same] for texts in (removed, added))
-    cut = removed[:RECORDS_SHOWN_MAX], added[:RECORDS_SHOWN_MAX]
-    more = len(removed) + len(added) - len(cut[0]) - len(cut[1])
-    return RecordChange(zone, deltas[0].serial_from, deltas[-1].serial_to, tuple(cut[0]), tuple(cut[1]), more)
+    removed = [text for text in removed if text not in same]
+    added = [text for text in added if text not in same]
+    shown_removed, shown_added = tuple(removed[:RECORDS_SHOWN_MAX]), tuple(added[:RECORDS_SHOWN_MAX])
+    more = len(removed) + len(added) - len(shown_removed) - len(shown_added)
+    return RecordChange(zone, deltas[0].serial_from, deltas[-1].serial_to, shown_removed, shown_added, more)
 
 
 def _texts(rrset: RRset) -> Iterator[str]:

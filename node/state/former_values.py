@@ -17,7 +17,7 @@ UNDO_BYTES_MAX = 32 * 1024
 class _FormerService(msgspec.Struct, frozen=True, omit_defaults=True):
     fqdn: Name
     fields: dict[str, msgspec.Raw] = {}
-    """Former values of changed fields. Of endpoints only those between equal ones: (equal before, equal after, rest)."""
+    """The former values of the changed fields. Endpoints are shortened by ``_different_part``."""
     is_new: bool = False
     is_lost: bool = False
 
@@ -27,7 +27,7 @@ class Undo(msgspec.Struct, frozen=True, omit_defaults=True):
 
     services: tuple[_FormerService, ...] = ()
     members: tuple[Member, ...] | None = None
-    """None if they were the same."""
+    """The former members; None if they did not change."""
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -70,14 +70,18 @@ def _former_service(fqdn: Name, old: ServiceState | None, new: ServiceState | No
 
 
 def _different_part(old: tuple[Any, ...], new: tuple[Any, ...]) -> tuple[int, int, tuple[Any, ...]]:
+    """Return the lengths of the common start and end, and the old items between them.
+
+    For old (a, b, c, d) and new (a, x, d) this is (1, 1, (b, c)). So a vote stores one endpoint, not all of them.
+    """
     first = _common_length(old, new)
     last = _common_length(old[first:][::-1], new[first:][::-1])
     return first, last, old[first : len(old) - last]
 
 
-def _common_length(one: tuple[Any, ...], two: tuple[Any, ...]) -> int:
-    pairs = enumerate(zip(one, two, strict=False))
-    return next((number for number, (left, right) in pairs if left != right), min(len(one), len(two)))
+def _common_length(old: tuple[Any, ...], new: tuple[Any, ...]) -> int:
+    pairs = enumerate(zip(old, new, strict=False))
+    return next((number for number, (left, right) in pairs if left != right), min(len(old), len(new)))
 
 
 def undo_service(now: ServiceState | None, former: _FormerService) -> ServiceState | None:

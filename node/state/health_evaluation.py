@@ -1,5 +1,11 @@
 """Apply votes: they change verdicts, and verdicts change the published RRsets.
 
+A service is evaluated in three stages, each from the result of the one before:
+
+1. The service's rule turns the health votes on each endpoint into a verdict.
+2. A changed verdict may start or end a hold (flap damping, failback).
+3. ``select`` turns verdicts, holds and overrides into the addresses to publish.
+
 Each event holds the change and the former value, so that ``node.state.history`` can go back.
 """
 
@@ -36,15 +42,19 @@ def describe_changes(before: Any, after: Any) -> str:
 
 def describe_service_changes(before: Service, after: Service) -> str:
     """Write the differences between two definitions of a service, with its endpoints."""
-    old = {each.address: each for each in before.endpoints}
-    new = {each.address: each for each in after.endpoints}
-    parts = [describe_changes(before, after)]
-    parts.append(_format_list([each for each in new if each not in old], "added"))
-    parts.append(_format_list([each for each in old if each not in new], "removed"))
+    old = {endpoint.address: endpoint for endpoint in before.endpoints}
+    new = {endpoint.address: endpoint for endpoint in after.endpoints}
     changed = [
-        _endpoint_changes(each, old[each], new[each]) for each in new if each in old and old[each] != new[each]
+        f"{address}: {describe_changes(old[address], endpoint)}"
+        for address, endpoint in new.items()
+        if address in old and old[address] != endpoint
     ]
-    parts.append(_format_list(changed, ""))
+    parts = [
+        describe_changes(before, after),
+        _format_list([address for address in new if address not in old], "added"),
+        _format_list([address for address in old if address not in new], "removed"),
+        _format_list(changed, ""),
+    ]
     text = "; ".join(part for part in parts if part)
     return text or "order of endpoints"
 
@@ -57,10 +67,6 @@ def format_some(texts: list[str]) -> str:
 
 def _format_list(texts: list[str], word: str) -> str:
     return f"{format_some(texts)} {word}".strip() if texts else ""
-
-
-def _endpoint_changes(address: str, before: Endpoint, after: Endpoint) -> str:
-    return f"{address}: {describe_changes(before, after)}"
 
 
 def _field_change(field: str, before: Any, after: Any) -> str:
@@ -80,12 +86,12 @@ def _format_value(value: Any) -> str:
     if isinstance(value, tuple):
         return " ".join(map(_format_value, value)) or "-"
     if isinstance(value, msgspec.Struct):
-        return "/".join(str(each) for each in msgspec.structs.astuple(value))
+        return "/".join(str(field) for field in msgspec.structs.astuple(value))
     return "-" if value is None or value == "" else str(value)
 
 
 ISOLATED = "no endpoint answers"
-"""Reason when a node clears its own votes; a leader that clears those of another node gives one."""
+"""The reason given when a node clears its own votes. A leader that clears those of another node gives another one."""
 
 
 def current_selection(service_state: ServiceState) -> Selection:
@@ -107,8 +113,8 @@ def endpoint_event(
 
 def report_published(draft: Draft, before: ServiceState, after: ServiceState) -> None:
     """Add an event with the withdrawn and published addresses, the reasons, and a changed TTL."""
-    withdrawn = [each for each in before.published if each not in after.published]
-    published = [each for each in after.published if each not in before.published]
+    withdrawn = [address for address in before.published if address not in after.published]
+    published = [address for address in after.published if address not in before.published]
     reasons: dict[str, str] = dict(current_selection(after).reasons) if after.service.endpoints else {}
     parts = [
         _format_moved(withdrawn, "out", reasons, "no endpoint any more"),
@@ -130,7 +136,7 @@ def report_published(draft: Draft, before: ServiceState, after: ServiceState) ->
 
 def _format_moved(addresses: list[str], where: str, reasons: Mapping[str, str], other: str) -> str:
     """Write ``192.0.2.1 out (down)``; ``other`` is the reason for addresses that are no endpoints."""
-    return format_some([f"{each} {where} ({reasons.get(each, other)})" for each in addresses])
+    return format_some([f"{address} {where} ({reasons.get(address, other)})" for address in addresses])
 
 
 def _format_count(published: Collection[str]) -> str:
@@ -168,11 +174,13 @@ def evaluate_service(draft: Draft, fqdn: Name) -> None:
     )
     after = msgspec.structs.replace(service_state, endpoints=endpoints)
     if service_state.maintenance is not None and service_state.maintenance.active:
+        # Maintenance freezes the answer: verdicts go on changing, but only addresses that the service no longer
+        # has are withdrawn.
         addresses = {address for address, _ in endpoints}
         kept = tuple(
-            each
-            for each in service_state.published
-            if each in addresses or each in service_state.service.fallback
+            address
+            for address in service_state.published
+            if address in addresses or address in service_state.service.fallback
         )
         after = msgspec.structs.replace(after, published=kept)
     else:
@@ -182,10 +190,12 @@ def evaluate_service(draft: Draft, fqdn: Name) -> None:
             published=selection.published,
             fail_open=selection.fail_open,
             is_unsettled=_is_unsettled(after),
+            # The service is down if at least one endpoint counts and all that count are down.
             is_down=0 < selection.down == selection.counted,
         )
         after = _end_needless_holds(draft, after)
         _report_service(draft, service_state, after)
+    # The TTL follows ``is_unsettled``, so the RRsets can change while the addresses stay.
     is_republished = (after.published, after.ttl) != (service_state.published, service_state.ttl)
     if is_republished:
         after = msgspec.structs.replace(after, published_index=draft.index)
@@ -198,6 +208,8 @@ def evaluate_service(draft: Draft, fqdn: Name) -> None:
 
 def _is_unsettled(service_state: ServiceState) -> bool:
     """Return whether the records may change soon; endpoints with an override do not matter."""
+    # One vote for down is enough, even before it changes the verdict: the lower TTL helps only if resolvers
+    # have it before the address is withdrawn.
     overrides = dict(service_state.overrides)
     return service_state.service.ttl_min > 0 and any(
         state.verdict != "up" or state.hold is not None or not all(vote.up for _, vote in state.votes)
@@ -221,6 +233,7 @@ def _update_verdict(
     if verdict == state.verdict:
         return state
     agreeing = [vote for name, vote in state.votes if name in sites and vote.up == (verdict == "up")]
+    # The event names the failure that most nodes saw.
     causes = Counter(vote.evidence for vote in agreeing if vote.evidence and not vote.up).most_common(1)
     cause = f": {causes[0][0]}" if causes else ""
     fqdn = to_text(service.fqdn)
@@ -235,16 +248,19 @@ def _update_verdict(
         rule=write_rule(service.rule),
     )
     after = msgspec.structs.replace(state, verdict=verdict, index=draft.index, at_ms=draft.entry.at_ms)
-    return (
-        after if state.verdict == "undecided" else _update_hold(draft, service_state, endpoint.address, after)
-    )
+    if state.verdict == "undecided":
+        return after  # leaving "undecided" is neither a flap nor a recovery
+    return _update_hold(draft, service_state, endpoint.address, after)
 
 
 # --- holds ----------------------------------------------------------------------------------------
 
 
 def redefine_endpoint(state: EndpointState, service: Service, old: ServiceState | None) -> EndpointState:
-    """Return an endpoint's state under a new definition: holds that it does not have end, others start again."""
+    """Return an endpoint's state under a new definition of its service.
+
+    A hold ends if the new definition does not allow it. Otherwise its wait starts again.
+    """
     if old is None or (old.service.flap_limit, old.service.failback) == (service.flap_limit, service.failback):
         return state
     hold = state.hold
@@ -262,11 +278,13 @@ def _update_hold(
     limit, hold, at_ms = service_state.service.flap_limit, state.hold, draft.entry.at_ms
     changes = () if limit is None else flap_damping.changes_within(limit, state.changes, at_ms)
     is_held = hold is not None and hold.kind == "flapping"
+    # Each further change of a flapping endpoint replaces its hold, so it must be steady for the whole hold time.
     if limit is not None and (is_held or len(changes) >= limit.changes):
         hold = Hold("flapping", draft.index, at_ms)
     elif state.verdict == "down":
         hold = None
     elif service_state.service.failback.kind != "auto" and address not in service_state.published:
+        # Failback delays only a return. An address that is still published, as in fail-open, has nothing to wait for.
         hold = Hold("failback", draft.index, at_ms)
     if hold is not None and (state.hold is None or state.hold.kind != hold.kind):
         _report_hold(draft, service_state.service, address, hold)
@@ -287,15 +305,15 @@ def _report_hold(draft: Draft, service: Service, address: str, hold: Hold) -> No
 
 def _end_needless_holds(draft: Draft, service_state: ServiceState) -> ServiceState:
     """End failback holds of endpoints that are published because nothing better is left."""
-    needed = [
+    published_anyway = [
         address
         for address, state in service_state.endpoints
         if state.hold is not None and state.hold.kind == "failback" and address in service_state.published
     ]
-    for address in needed:
+    for address in published_anyway:
         text = "published: no better endpoint is left"
         endpoint_event(draft, "endpoint.hold_ended", service_state.service, address, text, hold="failback")
-    return without_holds(service_state, needed) if needed else service_state
+    return without_holds(service_state, published_anyway) if published_anyway else service_state
 
 
 def without_holds(service_state: ServiceState, addresses: Collection[str]) -> ServiceState:
@@ -314,28 +332,32 @@ def _report_service(draft: Draft, before: ServiceState, after: ServiceState) -> 
     """Add events about fail-open and about the service as a whole."""
     text = to_text(after.service.fqdn)
     if before.fail_open != after.fail_open:
-        kind = "service.fail_open_started" if after.fail_open else "service.fail_open_ended"
-        sentence = (
-            "too many endpoints are down: all stay published" if after.fail_open else "verdicts decide again"
-        )
-        draft.add_event(kind, text, sentence, service=text)
+        if after.fail_open:
+            draft.add_event(
+                "service.fail_open_started",
+                text,
+                "too many endpoints are down: all stay published",
+                service=text,
+            )
+        else:
+            draft.add_event("service.fail_open_ended", text, "verdicts decide again", service=text)
     if before.is_down != after.is_down:
-        kind = "service.down" if after.is_down else "service.up"
-        draft.add_event(
-            kind, text, "every endpoint is down" if after.is_down else "an endpoint is up again", service=text
-        )
+        if after.is_down:
+            draft.add_event("service.down", text, "every endpoint is down", service=text)
+        else:
+            draft.add_event("service.up", text, "an endpoint is up again", service=text)
 
 
 def write_rrsets(draft: Draft, service_state: ServiceState) -> None:
     """Update the service's RRsets in our zone at the end of the command; a zone that is not ours is only pushed to."""
     charge(15 + 5 * len(service_state.published))
-    wanted = {
+    rrsets = {
         rrset.type: rrset
         for rrset in address_rrsets(service_state.service, service_state.published, service_state.ttl)
     }
     for type_ in MANAGED:
         draft.change_later(
-            service_state.service.zone, Replacement(service_state.service.fqdn, type_, wanted.get(type_))
+            service_state.service.zone, Replacement(service_state.service.fqdn, type_, rrsets.get(type_))
         )
 
 
@@ -344,11 +366,11 @@ def names_without_records(state: State) -> dict[Name, set[Name]]:
 
     These names exist, so the response is NODATA. NXDOMAIN would hold for all names below them too (RFC 8020).
     """
-    found: dict[Name, set[Name]] = {}
-    for fqdn, known in state.services.items():
-        if not known.published and known.service.zone in state.zones:
-            found.setdefault(known.service.zone, set()).add(fqdn)
-    return found
+    names: dict[Name, set[Name]] = {}
+    for fqdn, service_state in state.services.items():
+        if not service_state.published and service_state.service.zone in state.zones:
+            names.setdefault(service_state.service.zone, set()).add(fqdn)
+    return names
 
 
 def remove_rrsets(draft: Draft, service_state: ServiceState) -> None:

@@ -1,4 +1,4 @@
-"""The State at an earlier log index.
+"""Reconstruct the State at an earlier log index.
 
 The last event of an entry has the former values of the members and services that the entry changed. Put back from the
 newest event on, they lead to the State at an index. Zones have their own history.
@@ -62,10 +62,11 @@ def state_at(state: State, index: int, fqdns: Collection[Name] | None = None) ->
     if isinstance(state, ZoneView):
         return _view_at(state, index, fqdns)
     require_history(state, index)
-    known = state.services
+    selected = state.services
     if fqdns is not None:
-        known = Map({fqdn: known[fqdn] for fqdn in fqdns if fqdn in known})
-    services, members, notes = known.mutate(), state.members, dict[Name, tuple[str, ...]]()
+        selected = Map({fqdn: selected[fqdn] for fqdn in fqdns if fqdn in selected})
+    services, members = selected.mutate(), state.members
+    notes: dict[Name, tuple[str, ...]] = {}
     later: list[Event] = []
     for event in newest_events(state):
         if event.index <= index:
@@ -74,6 +75,7 @@ def state_at(state: State, index: int, fqdns: Collection[Name] | None = None) ->
         undo = read_undo(event.undo) if event.undo else Undo()
         members = members if undo.members is None else undo.members
         for former in undo.services:
+            # Former values are differences. After a lost one, the older ones have nothing to be applied to.
             if former.fqdn in notes or (fqdns is not None and former.fqdn not in fqdns):
                 continue
             if former.is_lost:
@@ -92,7 +94,7 @@ def state_at(state: State, index: int, fqdns: Collection[Name] | None = None) ->
         members=members,
         services=services.finish(),
         zones=_zones_at(state, later[::-1], index, notes),
-        leases=Map({key: each for key, each in state.leases.items() if each.since <= index}),
+        leases=Map({key: lease for key, lease in state.leases.items() if lease.since <= index}),
         targets=Map(),
         class_rrsets=Map(),
     )
@@ -103,7 +105,9 @@ def _view_at(view: ZoneView, index: int, fqdns: Collection[Name] | None) -> Past
     """Go back in the whole State: one event has the former services of all zones that its entry changed."""
     past = state_at(view.whole, index, fqdns)
     then = update_view(view, past.state)
-    notes = {name: each for name, each in past.notes.items() if name in view.readable or name in then.services}
+    notes = {
+        name: texts for name, texts in past.notes.items() if name in view.readable or name in then.services
+    }
     return PastState(then, notes)
 
 
@@ -129,17 +133,18 @@ def _zones_at(
 
 def _zone_at(now: Zone | None, since: list[Event], index: int) -> Zone | str | None:
     """Return the zone at the index, None if there was none, or why it is unknown."""
-    events = [each for each in since if each.kind != "zone.serial_policy_changed"]
+    events = [event for event in since if event.kind != "zone.serial_policy_changed"]
     if not events:
         return now
     if events[0].kind == "zone.created":
         return None
-    gone = next((each.index for each in events if each.kind == "zone.deleted"), None)
+    gone = next((event.index for event in events if event.kind == "zone.deleted"), None)
     if now is None or gone is not None:
         return f"the zone was deleted at index {gone}, its records are unknown"
-    deltas = [each for each in now.history if each.index > index]
-    replaced = next((each.index for each in events if each.kind == "zone.imported"), None)
-    if replaced is not None or events[0].data["serial"] not in {str(each.serial_to) for each in deltas}:
+    deltas = [delta for delta in now.history if delta.index > index]
+    replaced = next((event.index for event in events if event.kind == "zone.imported"), None)
+    # The zone's history must reach back to the first change after the index, without an import in between.
+    if replaced is not None or events[0].data["serial"] not in {str(delta.serial_to) for delta in deltas}:
         behind = replaced or (now.history[0].index if now.history else events[-1].index)
         return f"the records before index {behind} are unknown: the present ones are shown"
     return zone_at(now, index)

@@ -51,15 +51,15 @@ def change_members(
     keyring: Keyring = NO_KEYRING,
 ) -> Applied:
     """Make the Raft membership the State's list of nodes. Raises ``CannotSign``."""
-    said = decode_note(note)
-    draft = Draft(state, index, Entry(Seed(()), at_ms, said.actor, said.reason), keyring)
-    known_members = {
-        member.name: member for member in (*state.members, *(each.member for each in state.learners))
+    details = decode_note(note)
+    draft = Draft(state, index, Entry(Seed(()), at_ms, details.actor, details.reason), keyring)
+    by_name = {
+        member.name: member for member in (*state.members, *(learner.member for learner in state.learners))
     }
-    if said.member is not None:
-        known_members[said.member.name] = said.member
-    members = tuple(_member(known_members, node) for node in nodes if node.role == "voter")
-    learners = tuple(Learner(_member(known_members, node), node.role) for node in nodes if node.role != "voter")
+    if details.member is not None:
+        by_name[details.member.name] = details.member
+    members = tuple(_member(by_name, node) for node in nodes if node.role == "voter")
+    learners = tuple(Learner(_member(by_name, node), node.role) for node in nodes if node.role != "voter")
     if (members, learners) == (state.members, state.learners):
         return draft.finish(draft.accepted())
     draft.update(members=members, learners=learners)
@@ -80,7 +80,7 @@ def _names(members: tuple[Member, ...]) -> tuple[str, ...]:
 
 def _report_changes(draft: Draft, before: State, nodes: tuple[ClusterNode, ...]) -> None:
     roles = {member.name: ("voter", member.raft) for member in before.members}
-    roles |= {each.member.name: (each.role, each.member.raft) for each in before.learners}
+    roles |= {learner.member.name: (learner.role, learner.member.raft) for learner in before.learners}
     for node in nodes:
         old_role, old_raft = roles.pop(node.name, (None, None))
         if old_role is None:
@@ -109,10 +109,10 @@ def seeded_learners(state: State, planned: tuple[Member, ...]) -> tuple[Learner,
     details = {member.name: member for member in planned}
     return tuple(
         Learner(
-            msgspec.structs.replace(details.get(each.member.name, each.member), raft=each.member.raft),
-            each.role,
+            msgspec.structs.replace(details.get(learner.member.name, learner.member), raft=learner.member.raft),
+            learner.role,
         )
-        for each in state.learners
+        for learner in state.learners
     )
 
 

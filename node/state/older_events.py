@@ -22,6 +22,8 @@ def with_older_event(older: "Map[int, Event]", newest: int, event: Event) -> "Ma
     older = older.set(newest, replace(event, undo=b""))
     if len(older) <= OLDER_EVENTS_MAX:
         return older
+    # An event's rank is the number of later events of its owner. So each owner keeps its newest event before any
+    # owner keeps a second one.
     later: Counter[str] = Counter()
     ranks = {}
     for number in sorted(older, reverse=True):

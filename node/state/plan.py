@@ -4,7 +4,7 @@ A request has one line of JSON for the header, then one for each part of at most
 decodes a large request in small steps. Both ends must have the same schema; otherwise unknown keys would be lost.
 
 The file decides about the zones, services and push targets that it names, and about all records of a zone for which it
-has any. Excepted are addresses of services, leased records and ACME challenges. A zone's settings are its SOA and NS records,
+has any, except addresses of services, leased records and ACME challenges. A zone's settings are its SOA and NS records,
 which are always compared. Objects that the file does not name are reported, and deleted only with ``prune``.
 """
 
@@ -18,7 +18,7 @@ from typing import Any, Literal
 import msgspec
 
 from node.health.check import describe_check
-from node.health.service import Endpoint, Service, ServiceDefaults
+from node.health.service import Service, ServiceDefaults
 from node.state import kinds
 from node.state.all_kinds import KINDS, read_command
 from node.state.class_types import ChangeClassRRset, ClassRRsetKey
@@ -136,11 +136,9 @@ def decode(body: bytes, pause: Callable[[], None] = lambda: None) -> PlanRequest
         if count != header.parts:
             raise BadPlanRequest(f"it has {count} parts of {header.parts}")
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
-        raise (
-            error
-            if isinstance(error, BadPlanRequest)
-            else BadPlanRequest(f"it is not what qdns writes: {error}")
-        ) from None
+        if isinstance(error, BadPlanRequest):
+            raise
+        raise BadPlanRequest(f"it is not what qdns writes: {error}") from None
     zones_with_rrsets = tuple(
         msgspec.structs.replace(zone, rrsets=tuple(rrsets[name])) for name, zone in zones.items()
     )
@@ -149,6 +147,7 @@ def decode(body: bytes, pause: Callable[[], None] = lambda: None) -> PlanRequest
 
 
 def _read_header(line: bytes) -> PlanHeader:
+    # The schema is compared first: the header of another version may have keys that this one would refuse.
     digest = msgspec.json.decode(line, type=dict[str, msgspec.Raw]).get("schema", msgspec.Raw(b'""'))
     if msgspec.json.decode(digest, type=str) != schema_digest():
         raise BadPlanRequest("it was written by another version of qdns than this node's; use the node's own")
@@ -179,7 +178,7 @@ def _split_rrsets(rrsets: tuple[RRset, ...]) -> Iterator[tuple[RRset, ...]]:
 
 
 DIFFERENCES_MAX = 10_000
-"""More would not fit into one entry."""
+"""Maximum differences in a plan. More would not fit into one entry."""
 _CHALLENGE = b"_acme-challenge"
 _VALUES_SHOWN_MAX = 4
 
@@ -245,6 +244,7 @@ class PlanBuilder:
     def add(
         self, kind: Any, name: str, before: Definition | None, after: Definition | None, text: str = ""
     ) -> None:
+        """Add a difference between two definitions; None means that the object is absent."""
         self.append(PlanDifference(change_word(before, after), kind, name, text, before, after))
 
     def keeps_unnamed(self, kind: Any, name: str, present: Definition | None) -> bool:
@@ -275,7 +275,7 @@ class PlanBuilder:
                 text = describe_changes(settings_of(before), settings_of(after))
                 self.add("record", name, soa_with_serial(before, 0), soa_with_serial(after, 0), text)
                 continue
-            texts = [_rrset(each) for each in (before, after) if each is not None]
+            texts = [_rrset_text(version) for version in (before, after) if version is not None]
             self.add("record", name, before, after, " -> ".join(texts))
             required.append(_require_unchanged(rrset, before))
         if changes:
@@ -305,19 +305,18 @@ class PlanBuilder:
 
     def change_class_rrset(self, key: ClassRRsetKey, before: RRset | None, after: RRset | None) -> None:
         """Add the change of an RRset of a client class."""
-        self.add(
-            "record", describe_key(key), before, after, " -> ".join(map(_rrset, filter(None, (before, after))))
-        )
-        known = find_class_rrset(self.state, key)
+        texts = [_rrset_text(version) for version in (before, after) if version is not None]
+        self.add("record", describe_key(key), before, after, " -> ".join(texts))
+        present = find_class_rrset(self.state, key)
         change = DeleteRRset(key[1], key[2]) if after is None else PutRRset(after)
-        self.steps.append(ChangeClassRRset(key, (change,), known.index if known else 0))
+        self.steps.append(ChangeClassRRset(key, (change,), present.index if present else 0))
 
     def finish(self) -> "Plan":
         """Return the plan."""
         digest = hashlib.blake2b(digest_size=8)
-        for each in self.differences:
+        for difference in self.differences:
             self.pause()
-            digest.update(msgspec.json.encode(each))
+            digest.update(msgspec.json.encode(difference))
         return Plan(tuple(self.differences), tuple(self.steps), digest.hexdigest())
 
     def append(self, difference: PlanDifference) -> None:
@@ -341,7 +340,7 @@ class PlanBuilder:
         """Return whether a lease covers the RRset, one of its records or a name above it."""
         if (zone, rrset.name, rrset.type) in self._leased:
             return True
-        return any((zone, each, SUBTREE) in self._leased for each in iter_ancestors(rrset.name))
+        return any((zone, name, SUBTREE) in self._leased for name in iter_ancestors(rrset.name))
 
 
 def make_plan(
@@ -352,18 +351,19 @@ def make_plan(
     ``pause`` is called between records. Raises ``TooManyDifferences``.
     """
     builder = PlanBuilder(state, pause, desired, prune=prune)
-    gone = _plan_unnamed_services(builder)
-    for wanted in desired.zones:
-        _plan_zone(builder, wanted)
+    service_deletions = _plan_unnamed_services(builder)
+    for zone in desired.zones:
+        _plan_zone(builder, zone)
     _plan_defaults(builder)
     _plan_services(builder)
-    builder.steps[:0] = gone
-    wanted_specs: dict[str, dict[Any, Any]] = {name: {} for name, kind in KINDS.items() if kind.in_file}
+    # The deletions come first, as the file may put records at the names of these services.
+    builder.steps[:0] = service_deletions
+    desired_specs: dict[str, dict[Any, Any]] = {name: {} for name, kind in KINDS.items() if kind.in_file}
     for command in desired.objects:
         kind, key, spec = read_command(command)
-        wanted_specs[kind.name][key] = spec
-    _plan_unnamed_zones(builder, wanted_specs[SECONDARY_ZONE.name])
-    for name, specs in wanted_specs.items():
+        desired_specs[kind.name][key] = spec
+    _plan_unnamed_zones(builder, desired_specs[SECONDARY_ZONE.name])
+    for name, specs in desired_specs.items():
         _plan_objects(builder, KINDS[name], specs)
     return builder.finish()
 
@@ -371,15 +371,17 @@ def make_plan(
 # --- zones ----------------------------------------------------------------------------------------
 
 
-def _plan_zone(builder: PlanBuilder, wanted: PutZone) -> None:
-    zone = builder.state.zones.get(wanted.zone)
+def _plan_zone(builder: PlanBuilder, desired: PutZone) -> None:
+    zone = builder.state.zones.get(desired.zone)
     if zone is None:
-        builder.add("zone", plain(wanted.zone), None, wanted.settings, pluralize(len(wanted.rrsets), "RRset"))
-        builder.steps.append(msgspec.structs.replace(wanted, if_index=0))
+        builder.add(
+            "zone", plain(desired.zone), None, desired.settings, pluralize(len(desired.rrsets), "RRset")
+        )
+        builder.steps.append(msgspec.structs.replace(desired, if_index=0))
         return
     # A zone that is signed elsewhere has its own SOA and NS.
-    own = [] if is_signed_elsewhere(builder.state, zone) else apex_rrsets(zone.name, wanted.settings)
-    given = {(each.name, each.type): each for each in (*own, *wanted.rrsets)}
+    own = [] if is_signed_elsewhere(builder.state, zone) else apex_rrsets(zone.name, desired.settings)
+    given = {(rrset.name, rrset.type): rrset for rrset in (*own, *desired.rrsets)}
     pairs: list[tuple[RRset | None, RRset | None]] = []
     for (name, type_), rrset in given.items():
         builder.pause()
@@ -389,7 +391,7 @@ def _plan_zone(builder: PlanBuilder, wanted: PutZone) -> None:
         after = soa_with_serial(rrset, zone.serial) if type_ == SOA else rrset
         if present is None or not _is_equal(present, after):
             pairs.append((present, after))
-    gone = _list_unnamed(builder, zone, given) if wanted.rrsets else []
+    gone = _list_unnamed(builder, zone, given) if desired.rrsets else []
     builder.change_records(zone.name, (*pairs, *((rrset, None) for rrset in gone)))
 
 
@@ -401,11 +403,11 @@ def _list_unnamed(builder: PlanBuilder, zone: Zone, given: Container[tuple[Name,
             gone.append(rrset)
     if len(gone) > DIFFERENCES_MAX:
         raise TooManyDifferences(f"more than {DIFFERENCES_MAX} records would be deleted")
-    return sorted(gone, key=lambda each: (sort_key(each.name), each.type))
+    return sorted(gone, key=lambda rrset: (sort_key(rrset.name), rrset.type))
 
 
-def _is_equal(present: RRset, wanted: RRset) -> bool:
-    return is_same(msgspec.structs.replace(present, comment=wanted.comment), wanted)
+def _is_equal(present: RRset, desired: RRset) -> bool:
+    return is_same(msgspec.structs.replace(present, comment=desired.comment), desired)
 
 
 def _require_unchanged(rrset: RRset, present: RRset | None) -> Prerequisite:
@@ -416,6 +418,7 @@ def _require_unchanged(rrset: RRset, present: RRset | None) -> Prerequisite:
 
 
 def _is_from_operator(builder: PlanBuilder, zone: Name, rrset: RRset) -> bool:
+    """Return whether a file decides about this RRset, so that it is deleted if the file lacks it."""
     if rrset.type == SOA or (rrset.type == NS and rrset.name == zone):
         return False
     if rrset.type in (A, AAAA) and rrset.name in builder.state.services:
@@ -428,9 +431,9 @@ def _is_from_operator(builder: PlanBuilder, zone: Name, rrset: RRset) -> bool:
 
 
 def _plan_unnamed_zones(builder: PlanBuilder, secondary_zones: Iterable[Name]) -> None:
-    named = {each.zone for each in builder.desired.zones} | set(builder.state.catalogs)
+    named = {zone.zone for zone in builder.desired.zones} | set(builder.state.catalogs)
     named |= set(secondary_zones)
-    named |= {name for name, each in builder.state.secondary_zones.items() if each.catalog is not None}
+    named |= {name for name, row in builder.state.secondary_zones.items() if row.catalog is not None}
     for name in sorted(builder.state.zones, key=sort_key):
         settings = zone_settings(builder.state.zones[name])
         if name not in named and not builder.keeps_unnamed("zone", plain(name), settings):
@@ -442,7 +445,7 @@ def _plan_unnamed_zones(builder: PlanBuilder, secondary_zones: Iterable[Name]) -
 
 def _plan_unnamed_services(builder: PlanBuilder) -> list[Step]:
     """Add the services that the file does not name; return the steps that delete them, which come first."""
-    named = {each.fqdn for each in builder.desired.services}
+    named = {service.fqdn for service in builder.desired.services}
     services = builder.state.services
     return [
         DeleteService(fqdn, services[fqdn].index)
@@ -452,55 +455,53 @@ def _plan_unnamed_services(builder: PlanBuilder) -> list[Step]:
 
 
 def _plan_defaults(builder: PlanBuilder) -> None:
-    state, wanted = builder.state, builder.desired.service_defaults
+    state, desired = builder.state, builder.desired.service_defaults
     if state is not state.whole:
         return  # a file for some zones says nothing about the services of others
-    if wanted is not None and wanted != state.service_defaults:
-        builder.change_defaults(state.service_defaults, wanted)
+    if desired is not None and desired != state.service_defaults:
+        builder.change_defaults(state.service_defaults, desired)
 
 
 def _plan_services(builder: PlanBuilder) -> None:
-    for wanted in builder.desired.services:
-        known, name = builder.state.services.get(wanted.fqdn), plain(wanted.fqdn)
-        if known is None:
-            text = f"{describe_check(wanted.check)}, {pluralize(len(wanted.endpoints), 'endpoint')}"
-            builder.add("service", name, None, wanted, text)
-            builder.steps.append(PutService(wanted, 0))
-        elif known.service != wanted:
-            add_service(builder, name, known.service, wanted)
-            builder.steps.append(PutService(wanted, known.index))
+    for desired in builder.desired.services:
+        present, name = builder.state.services.get(desired.fqdn), plain(desired.fqdn)
+        if present is None:
+            text = f"{describe_check(desired.check)}, {pluralize(len(desired.endpoints), 'endpoint')}"
+            builder.add("service", name, None, desired, text)
+            builder.steps.append(PutService(desired, 0))
+        elif present.service != desired:
+            add_service(builder, name, present.service, desired)
+            builder.steps.append(PutService(desired, present.index))
 
 
 def add_service(builder: PlanBuilder, name: str, before: Service, after: Service) -> None:
+    """Add the differences between two definitions of a service, with those of its endpoints."""
     text = describe_changes(before, after)
     if text:
         builder.add("service", name, before, after, text)
-    old = {each.address: each for each in before.endpoints}
-    new = {each.address: each for each in after.endpoints}
+    old = {endpoint.address: endpoint for endpoint in before.endpoints}
+    new = {endpoint.address: endpoint for endpoint in after.endpoints}
     for address in dict.fromkeys((*old, *new)):
-        _add_endpoint(builder, f"{name}/{address}", old.get(address), new.get(address))
+        was, now = old.get(address), new.get(address)
+        if was != now:
+            builder.add("endpoint", f"{name}/{address}", was, now, describe_changes(was, now))
     if not text and list(old) != list(new) and set(old) == set(new):
         builder.add("service", name, before, after, "order of endpoints")
-
-
-def _add_endpoint(builder: PlanBuilder, name: str, before: Endpoint | None, after: Endpoint | None) -> None:
-    if before != after:
-        builder.add("endpoint", name, before, after, describe_changes(before, after))
 
 
 # --- plain objects --------------------------------------------------------------------------------
 
 
-def _plan_objects(builder: PlanBuilder, kind: kinds.Kind[Any], wanted: Mapping[Any, Any]) -> None:
+def _plan_objects(builder: PlanBuilder, kind: kinds.Kind[Any], desired: Mapping[Any, Any]) -> None:
     """Compare the objects of one kind with their specs in the file, by key."""
     state = builder.state
-    for key, spec in wanted.items():
+    for key, spec in desired.items():
         present = kind.find(state, key)
         if present != spec:
             builder.change_object(kinds.Change(kind, key, present, spec))
     if state is not state.whole:
         return  # a file for some zones says nothing about the objects of the whole cluster
-    for key in sorted(set(kind.rows(state)).difference(wanted, kind.implicit(state))):
+    for key in sorted(set(kind.rows(state)).difference(desired, kind.implicit(state))):
         deletion = kinds.Change(kind, key, kind.find(state, key), None)
         if builder.prune:
             builder.change_object(deletion)
@@ -511,8 +512,8 @@ def _plan_objects(builder: PlanBuilder, kind: kinds.Kind[Any], wanted: Mapping[A
 # --- texts ----------------------------------------------------------------------------------------
 
 
-def _rrset(rrset: RRset) -> str:
-    shown = [rdata_to_text(rrset.type, each) for each in rrset.rdatas[:_VALUES_SHOWN_MAX]]
+def _rrset_text(rrset: RRset) -> str:
+    shown = [rdata_to_text(rrset.type, rdata) for rdata in rrset.rdatas[:_VALUES_SHOWN_MAX]]
     more = len(rrset.rdatas) - len(shown)
     return f"{rrset.ttl} {', '.join(shown)}" + (f" and {more} more" if more else "")
 

@@ -10,7 +10,7 @@ QuotaKind = Literal["zone", "client"]
 ALL = "*"
 """The name of the quota for all zones, or all clients, that have no limit of their own."""
 LIMIT_MAX = 2**53
-"""JSON has no larger exact numbers."""
+"""The highest limit: JSON has no larger exact numbers."""
 
 DEFAULTS: Mapping[QuotaKind, Mapping[str, int]] = {
     "zone": {
@@ -23,7 +23,7 @@ DEFAULTS: Mapping[QuotaKind, Mapping[str, int]] = {
     },
     "client": {"writes_per_s": 200, "generated_records": 10_000},
 }
-"""They decide which entries are accepted, so other values for zones need a new command format."""
+"""The default limits. They decide which entries are accepted, so other values for zones need a new command format."""
 
 
 class Quota(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -24,9 +24,9 @@ from node.zone.zone import Zone
 QUOTAS_MAX = 20_000
 NAME_CHARACTERS_MAX = 1_024
 NAME_BYTES = 64
-"""Counted for each name. One record with 100 labels makes 100 names."""
+"""Bytes that each name counts as. One record with 100 labels makes 100 names."""
 SIGNED_RRSET_BYTES = 300
-"""About what signing adds for an RRset: its signature, and an NSEC or NSEC3 record with its own."""
+"""Estimated bytes that signing adds for an RRset: its signature, and an NSEC or NSEC3 record with its own."""
 
 
 class Excess(NamedTuple):
@@ -129,6 +129,7 @@ def with_usage(state: State) -> State:
     amounts = _iter_amounts(state, state.services, state.leases, state.class_rrsets, state.secondary_zones)
     for zone, limit, amount in amounts:
         totals[zone, limit] += amount
+    # The unary plus drops totals of 0, which ``update_usage`` does not store either.
     return replace(state, usage=Map(+totals))
 
 
@@ -144,6 +145,7 @@ def update_usage(draft: Draft) -> None:
     changed = draft.changed_services, draft.changed_leases, draft.changed_class_names, secondaries
     if not any(changed):
         return
+    # Only what the entry touched is counted: subtract what it used before, and add what it uses now.
     growth: Counter[tuple[Name, str]] = Counter()
     for sign, state in ((-1, before), (1, after)):
         for zone, limit, amount in _iter_amounts(state, *changed):

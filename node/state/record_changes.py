@@ -1,6 +1,7 @@
 """Plan one change of many records in all zones."""
 
 from collections.abc import Callable, Container, Sequence
+from itertools import chain
 
 import msgspec
 
@@ -39,7 +40,11 @@ class RecordPlanBuilder(PlanBuilder):
         """Add the changes of a zone, without the records that others decide about."""
         changed: list[Pair] = []
         is_foreign = is_read_only(self.state, zone)
-        own = {each.name for pair in pairs for each in pair if each and is_kept(self.state, zone.name, each)}
+        own = {
+            version.name
+            for version in chain.from_iterable(pairs)
+            if version and is_kept(self.state, zone.name, version)
+        }
         for before, after in pairs:
             rrset = before or after
             assert rrset is not None
@@ -79,7 +84,8 @@ def plan_change(
             for rrset in node.plain:
                 if _is_selected(rrset, selected) and is_named(name):
                     after = _changed(rrset, selected.rdata, rdata, ttl)
-                    pairs += [(rrset, after)] if after != rrset else []
+                    if after != rrset:
+                        pairs.append((rrset, after))
         pairs.sort(key=lambda pair: (sort_key(pair[0].name), pair[0].type))
         builder.add_zone(zone, pairs)
     return builder.finish()
@@ -88,19 +94,19 @@ def plan_change(
 def _is_selected(rrset: RRset, selected: Selection) -> bool:
     if rrset.type == SOA or rrset.type in SIGNING_TYPES or selected.type not in (None, rrset.type):
         return False
-    return selected.rdata is None or any(_is_equal(rrset.type, each, selected.rdata) for each in rrset.rdatas)
+    return selected.rdata is None or any(_is_equal(rrset.type, rdata, selected.rdata) for rdata in rrset.rdatas)
 
 
-def _is_equal(type_: int, one: bytes, other: bytes) -> bool:
-    return one == other or lowercase_names(type_, one) == lowercase_names(type_, other)
+def _is_equal(type_: int, rdata: bytes, other: bytes) -> bool:
+    return rdata == other or lowercase_names(type_, rdata) == lowercase_names(type_, other)
 
 
 def _changed(rrset: RRset, old: bytes | None, new: bytes | None, ttl: int | None) -> RRset:
     rdatas = rrset.rdatas
     if old is not None and new is not None:
-        rdatas = tuple(new if _is_equal(rrset.type, each, old) else each for each in rdatas)
-    made = make_rrset(rrset.name, rrset.type, rrset.ttl if ttl is None else ttl, rdatas)
-    return msgspec.structs.replace(made, comment=rrset.comment, disabled=rrset.disabled)
+        rdatas = tuple(new if _is_equal(rrset.type, rdata, old) else rdata for rdata in rdatas)
+    merged = make_rrset(rrset.name, rrset.type, rrset.ttl if ttl is None else ttl, rdatas)
+    return msgspec.structs.replace(merged, comment=rrset.comment, disabled=rrset.disabled)
 
 
 def _keep_services(builder: PlanBuilder, selected: Selection, is_named: Callable[[Name], bool]) -> None:
@@ -111,6 +117,6 @@ def _keep_services(builder: PlanBuilder, selected: Selection, is_named: Callable
     address = None if rdata is None else rdata_to_text(type_, rdata)
     for fqdn in sorted(builder.state.services, key=sort_key):
         service = builder.state.services[fqdn].service
-        has_address = address is None or any(each.address == address for each in service.endpoints)
+        has_address = address is None or any(endpoint.address == address for endpoint in service.endpoints)
         if has_address and selected.zone in (None, service.zone) and is_named(fqdn):
             builder.keep("service", plain(fqdn), f"change it with: qdns service edit {plain(fqdn)}")

@@ -10,9 +10,9 @@ class RRsetEdit:
 
     def __init__(self, present: RRset | None) -> None:
         self._model = present
-        """It has the name, TTL, comment and state of the result."""
+        """The RRset that gives the result its name, TTL, comment and state."""
         self._rdatas: dict[bytes, bytes] = {}
-        """By their form in lower case. A present record keeps the case of its names."""
+        """The records by their form in lower case. A present record keeps the case of its names."""
         if present is not None:
             self._take(present)
 

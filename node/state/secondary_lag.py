@@ -1,4 +1,4 @@
-"""How far a secondary is behind, from the serial that it answers with."""
+"""Find out how far a secondary is behind, from the serial that it answers with."""
 
 from typing import Literal
 
@@ -11,7 +11,7 @@ from node.zone.name import Name, plain
 from node.zone.serial import is_newer
 
 LATE_S = 60
-"""A secondary that is behind for longer, or for longer than the SOA refresh, gets a warning."""
+"""Seconds that a secondary may be behind without a warning; less if the SOA refresh is shorter."""
 
 Serial = int | Literal["missing", "unreachable"]
 """The serial in a secondary's answer, or why there is none."""

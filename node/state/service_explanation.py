@@ -59,22 +59,22 @@ class Explanation(msgspec.Struct, frozen=True):
     lines: tuple[Line, ...]
     endpoints: tuple[EndpointExplanation, ...] = ()
     ttls: tuple[int, ...] = ()
-    """Of each record of an answer."""
+    """The TTL of each record of an answer."""
 
 
 def explain_service(state: State, service_state: ServiceState) -> tuple[EndpointExplanation, ...]:
     """Explain every endpoint of a service, in the service's order."""
     reasons = dict(current_selection(service_state).reasons)
     states = dict(service_state.endpoints)
-    votes = sum(len(each.votes) for _, each in service_state.endpoints)
-    is_whole = votes == sum(len(_voters(state, each)) for each in service_state.service.endpoints)
+    votes = sum(len(endpoint_state.votes) for _, endpoint_state in service_state.endpoints)
+    is_whole = votes == sum(len(_voters(state, endpoint)) for endpoint in service_state.service.endpoints)
+    # The events are searched for the reason only if a vote is missing.
     cleared = {} if is_whole else _reasons(state, service_state)
     explanations = []
     for endpoint in service_state.service.endpoints:
         published = endpoint.address in service_state.published
         reason = reasons[endpoint.address]
-        is_maintained = service_state.maintenance is not None and service_state.maintenance.active
-        why = "maintenance keeps DNS as it was" if is_maintained else _HEADLINES[reason]
+        why = "maintenance keeps DNS as it was" if _is_maintained(service_state) else _HEADLINES[reason]
         lines = (
             Line(0, f"{endpoint.address} is {'' if published else 'not '}published: {why}"),
             *_operator_lines(service_state, endpoint.address),
@@ -99,17 +99,19 @@ def explain_address(state: State, address: str, rrsets: Iterable[RRset]) -> Expl
     }
     names_with_address = [to_text(name) for name in sorted(names, key=sort_key)]
     more = f", of which the first {_NAMES_MAX} are shown" if len(names_with_address) > _NAMES_MAX else ""
-    place = (
-        f"is in DNS at {pluralize(len(names_with_address), 'name')}{more}"
-        if names_with_address
-        else "is not in DNS"
-    )
+    place = "is not in DNS"
+    if names_with_address:
+        place = f"is in DNS at {pluralize(len(names_with_address), 'name')}{more}"
     lines = [Line(0, f"{address} {place}")]
     endpoints = []
     for fqdn in sorted(state.services, key=sort_key):
         service_state = state.services[fqdn]
         if any(endpoint.address == address for endpoint in service_state.service.endpoints):
-            (endpoint,) = (each for each in explain_service(state, service_state) if each.address == address)
+            (endpoint,) = (
+                explanation
+                for explanation in explain_service(state, service_state)
+                if explanation.address == address
+            )
             first = Line(0, f"{to_text(fqdn)}: {endpoint.lines[0].text}")
             endpoints.append(msgspec.structs.replace(endpoint, lines=(first, *endpoint.lines[1:])))
     if not endpoints:
@@ -174,7 +176,9 @@ def _decision_text(decision: Override | Maintenance) -> str:
 
 
 def _voters(state: State, endpoint: Endpoint) -> tuple[Member, ...]:
-    return tuple(each for each in state.members if not endpoint.probe_from or each.name in endpoint.probe_from)
+    return tuple(
+        member for member in state.members if not endpoint.probe_from or member.name in endpoint.probe_from
+    )
 
 
 def _reasons(state: State, service_state: ServiceState) -> dict[str, Event]:
@@ -198,7 +202,7 @@ def _verdict_lines(
     missing_votes = dict(endpoint_state.withdrawn_votes)
     ups = {name: vote.up for name, vote in endpoint_state.votes}
     since = f" {_since(endpoint_state.at_ms, endpoint_state.index)}" if endpoint_state.at_ms else ""
-    up, down = sum(ups.values()), sum(not each for each in ups.values())
+    up, down = sum(ups.values()), sum(not is_up for is_up in ups.values())
     summary = f"{up} of {len(voters)} nodes say up, {down} down, {len(voters) - up - down} nothing"
     yield Line(1, f"verdict {endpoint_state.verdict}{since}: {summary}; {_rule_text(service)}")
     for voter in voters:
@@ -209,10 +213,10 @@ def _verdict_lines(
                 2, f"· {name}  no vote{_why_silent(missing_votes.get(voter.name), cleared.get(voter.name))}"
             )
             continue
-        said = f"▲ {name}  {vote.latency_ms} ms" if vote.up else f"▼ {name}"
+        vote_text = f"▲ {name}  {vote.latency_ms} ms" if vote.up else f"▼ {name}"
         evidence = f"  {vote.evidence}" if vote.evidence else ""
-        yield Line(2, f"{said}{evidence}, {_since(vote.at_ms, vote.index)}")
-    sites = {each.name: each.site for each in voters}
+        yield Line(2, f"{vote_text}{evidence}, {_since(vote.at_ms, vote.index)}")
+    sites = {voter.name: voter.site for voter in voters}
     if endpoint_state.verdict != "undecided" and _decides_nothing(service, ups, sites):
         yield Line(2, "too few votes for a change: the last verdict stays")
 
@@ -343,7 +347,7 @@ def delivery_lines(state: State, service_state: ServiceState) -> Iterator[Line]:
             continue
         delivery = state.deliveries.get(name, Delivery())
         plan = delivery.applied_index
-        refused = [each for each in delivery.failures if _concerns(each, service_state)]
+        refused = [failure for failure in delivery.failures if _concerns(failure, service_state)]
         if refused:
             yield Line(0, f"push target {name} refuses it: {refused[0].detail}")
         elif plan >= index:

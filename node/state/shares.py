@@ -1,4 +1,4 @@
-"""Stores that all clients share, divided so that one client cannot push out or lock out the others."""
+"""Divide a store that all clients use, so that one client cannot push out or lock out the others."""
 
 from collections.abc import Iterable
 
@@ -6,13 +6,14 @@ import msgspec
 from immutables import Map
 
 RESERVE_DIVISOR = 20
-"""A client has at most 16 zones, so their reserves never add up to the limit."""
+"""An owner's reserve is the limit divided by this. A client has at most 16 zones, so its reserves stay below the limit."""
 
 
 def fits_share(total: int, own: int, limit: int) -> bool:
     """Return whether a store may have ``total`` items, of which ``own`` belong to the owner that adds one.
 
     Up to the limit, anybody may add items. Then each owner still has a reserve of 5 % of it, until the store is twice as large.
+    With a limit of 1,000 that one owner has used up, that owner is refused, and each other one can still have 50 items.
     """
     return total <= limit or (own <= limit // RESERVE_DIVISOR and total <= 2 * limit)
 
@@ -53,7 +54,7 @@ class Shares(msgspec.Struct, frozen=True):
 
     by_owner: "Map[str, Share]" = Map()
     following: "Map[int, int]" = Map()
-    """For each item the next one of the same owner."""
+    """The number of the same owner's next item, by item: a linked list for each owner, so that the oldest needs no search."""
     size: int = 0
 
     def with_item(self, owner: str, number: int, size: int) -> "Shares":
@@ -67,7 +68,7 @@ class Shares(msgspec.Struct, frozen=True):
         return Shares(self.by_owner.set(owner, share), following, self.size + size)
 
     def list_oldest(self, owner: str, count: int) -> list[int]:
-        """Return the numbers of an owner's oldest items; it must have so many."""
+        """Return the numbers of an owner's ``count`` oldest items, which must exist."""
         numbers = [self.by_owner[owner].oldest]
         while len(numbers) < count:
             numbers.append(self.following[numbers[-1]])
@@ -80,7 +81,7 @@ class Shares(msgspec.Struct, frozen=True):
         old, following, size = self.by_owner[owner], self.following.mutate(), sum(sizes)
         oldest = old.oldest
         for _ in sizes:
-            oldest = following.pop(oldest, 0)
+            oldest = following.pop(oldest, 0)  # the newest item has no successor; the share is then deleted
         share = Share(oldest, old.newest, old.count - len(sizes), old.size - size)
         by_owner = self.by_owner.set(owner, share) if share.count else self.by_owner.delete(owner)
         return Shares(by_owner, following.finish(), self.size - size)
@@ -88,8 +89,10 @@ class Shares(msgspec.Struct, frozen=True):
     def find_oversized(self, writer: str) -> str:
         """Return the owner who gives way in a full store: the writer if its share is above the average, else the largest."""
         own = self.by_owner.get(writer)
+        # The writer's only item may be the one just added, so it does not give way for being above the average.
         if own is not None and own.count > 1 and own.size * len(self.by_owner) >= self.size:
             return writer
+        # The name breaks ties: the order of a ``Map`` differs between nodes.
         return max((share.size, owner) for owner, share in self.by_owner.items())[1]
 
 

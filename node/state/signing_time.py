@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from node.state.state import ZoneSigning
 
 DOUBT_S = 7 * 86_400
-"""A clock that was set back and has run for so long is believed."""
+"""Seconds after which a clock that was set back is believed."""
 
 
 def advanced(signing: ZoneSigning, now_s: int) -> ZoneSigning:

@@ -81,27 +81,27 @@ def simulate(
 ) -> Simulation:
     """Replay a service's events up to now, with the present and with the other definition."""
     events = [state.events[number] for number in sorted(state.events)]
-    all_own = [each for each in events if _concerns(each, service_state)]
+    all_own = [event for event in events if _concerns(event, service_state)]
     own = all_own[-REPLAYED_MAX:]
-    votes = [_read_vote(number, each) for number, each in enumerate(own) if each.kind == "vote.cast"]
+    votes = [_read_vote(number, event) for number, event in enumerate(own) if event.kind == "vote.cast"]
     present = _replay(state, service_state.service, own, votes, now_ms)
     moved = list(_move_votes(votes, service_state.service, other))
     different = _replay(state, other, own, moved, now_ms)
     known_ms = own[0].at_ms if len(own) < len(all_own) else events_since_ms(state)
     begins_ms = max(since_ms, now_ms if known_ms is None else known_ms)
     rows = _match_withdrawals(
-        [each for each in present if each.out_ms >= begins_ms],
-        [each for each in different if each.out_ms >= begins_ms],
+        [withdrawal for withdrawal in present if withdrawal.out_ms >= begins_ms],
+        [withdrawal for withdrawal in different if withdrawal.out_ms >= begins_ms],
     )
     return Simulation(
-        begins_ms, sum(each.at_ms >= begins_ms for each in votes), tuple(rows), _notes(service_state, other)
+        begins_ms, sum(vote.at_ms >= begins_ms for vote in votes), tuple(rows), _notes(service_state, other)
     )
 
 
 def _concerns(event: Event, service_state: ServiceState) -> bool:
-    return event.kind == "node.votes_cleared" or event.data.get("service") == to_text(
-        service_state.service.fqdn
-    )
+    if event.kind == "node.votes_cleared":
+        return True
+    return event.data.get("service") == to_text(service_state.service.fqdn)
 
 
 def _read_vote(number: int, event: Event) -> PastVote:
@@ -133,26 +133,30 @@ def _move_votes(votes: Sequence[PastVote], now: Service, other: Service) -> Iter
         yield from votes
         return
     by_voter: dict[tuple[str, str], list[PastVote]] = {}
-    for each in votes:
-        by_voter.setdefault((each.node, each.address), []).append(each)
-    moved = (each for casts in by_voter.values() for each in _move_votes_of_one(casts, now, other))
-    yield from sorted(moved, key=lambda each: (each.at_ms, each.number))
+    for vote in votes:
+        by_voter.setdefault((vote.node, vote.address), []).append(vote)
+    moved: list[PastVote] = []
+    for casts in by_voter.values():
+        moved += _move_votes_of_one(casts, now, other)
+    yield from sorted(moved, key=lambda vote: (vote.at_ms, vote.number))
 
 
 def _move_votes_of_one(casts: list[PastVote], now: Service, other: Service) -> Iterator[PastVote]:
     """Move each vote to the end of its streak under the other thresholds; drop it if the next streak begins before."""
-    starts = [each.at_ms - ((now.rise if each.up else now.fall) - 1) * now.recheck_ms for each in casts]
+    # A vote comes with the last probe of a streak. With fall = 3 and 2 s between rechecks, a vote at 10 s means that
+    # the streak began at 6 s; with fall = 5 the vote would have come at 14 s.
+    starts = [vote.at_ms - ((now.rise if vote.up else now.fall) - 1) * now.recheck_ms for vote in casts]
     last: bool | None = None
-    for number, each in enumerate(casts):
-        needed = other.rise if each.up else other.fall
+    for number, vote in enumerate(casts):
+        needed = other.rise if vote.up else other.fall
         at_ms = starts[number] + (needed - 1) * other.recheck_ms
         is_over = number + 1 < len(casts) and at_ms >= starts[number + 1]
-        if not is_over and each.up != last:
-            last = each.up
-            yield each._replace(at_ms=at_ms)
+        if not is_over and vote.up != last:
+            last = vote.up
+            yield vote._replace(at_ms=at_ms)
 
 
-# --- playing --------------------------------------------------------------------------------------
+# --- replaying ------------------------------------------------------------------------------------
 
 
 class _Replay:
@@ -188,7 +192,10 @@ class _Replay:
                 return
 
     def finish(self) -> list[Withdrawal]:
-        return sorted((*self.withdrawals, *self._out.values()), key=lambda each: (each.out_ms, each.address))
+        return sorted(
+            (*self.withdrawals, *self._out.values()),
+            key=lambda withdrawal: (withdrawal.out_ms, withdrawal.address),
+        )
 
     def _record_moves(self, before: tuple[str, ...], at_ms: int) -> None:
         after = self.service_state.published
@@ -209,9 +216,9 @@ def _replay(
     now_ms: int,
 ) -> list[Withdrawal]:
     replay = _Replay(_first_state(state, service, events))
-    steps: list[tuple[int, int, Event | PastVote]] = [(each.at_ms, each.number, each) for each in votes]
-    steps += [(each.at_ms, number, each) for number, each in enumerate(events) if each.kind != "vote.cast"]
-    steps.sort(key=lambda each: each[:2])
+    steps: list[tuple[int, int, Event | PastVote]] = [(vote.at_ms, vote.number, vote) for vote in votes]
+    steps += [(event.at_ms, number, event) for number, event in enumerate(events) if event.kind != "vote.cast"]
+    steps.sort(key=lambda step: step[:2])
     for at_ms, _, step in steps:
         replay.advance(at_ms)
         command = _command(replay, step)
@@ -252,10 +259,10 @@ def _first_state(state: State, service: Service, events: Sequence[Event]) -> Sta
     """Return the State before the first event, as far as it is known, with this service alone."""
     index = max(events[0].index - 1, oldest_index(state)) if events else state.index
     past = state_at(state, index, (service.fqdn,)).state.services.get(service.fqdn)
-    known = {} if past is None else dict(past.endpoints)
+    states = {} if past is None else dict(past.endpoints)
     endpoints = tuple(
-        (address, msgspec.structs.replace(known.get(address, EndpointState()), hold=None, changes=()))
-        for address in (each.address for each in service.endpoints)
+        (address, msgspec.structs.replace(states.get(address, EndpointState()), hold=None, changes=()))
+        for address in (endpoint.address for endpoint in service.endpoints)
     )
     services = Map({service.fqdn: ServiceState(service, endpoints, (), fail_open=False, index=0)})
     draft = Draft(
@@ -270,21 +277,23 @@ def _first_state(state: State, service: Service, events: Sequence[Event]) -> Sta
 
 def _match_withdrawals(present: list[Withdrawal], other: list[Withdrawal]) -> Iterator[Comparison]:
     """Pair overlapping withdrawals; yield all by time."""
-    left = list(other)
+    unmatched = list(other)
     rows: list[Comparison] = []
-    for each in present:
-        twin = next((one for one in left if _overlaps(each, one)), None)
+    for withdrawal in present:
+        twin = next((candidate for candidate in unmatched if _overlaps(withdrawal, candidate)), None)
         if twin is not None:
-            left.remove(twin)
-        rows.append(Comparison(each.address, each, twin))
-    rows += [Comparison(each.address, None, each) for each in left]
+            unmatched.remove(twin)
+        rows.append(Comparison(withdrawal.address, withdrawal, twin))
+    rows += [Comparison(withdrawal.address, None, withdrawal) for withdrawal in unmatched]
     yield from sorted(rows, key=lambda row: ((row.present or row.other or _NO_WITHDRAWAL).out_ms, row.address))
 
 
 _NO_WITHDRAWAL = Withdrawal("", 0, 0, "")
 
 
-def _overlaps(one: Withdrawal, two: Withdrawal) -> bool:
-    if one.address != two.address:
+def _overlaps(first: Withdrawal, second: Withdrawal) -> bool:
+    if first.address != second.address:
         return False
-    return (not one.back_ms or two.out_ms <= one.back_ms) and (not two.back_ms or one.out_ms <= two.back_ms)
+    return (not first.back_ms or second.out_ms <= first.back_ms) and (
+        not second.back_ms or first.out_ms <= second.back_ms
+    )

@@ -1,4 +1,9 @@
-"""Large changes in parts, which take effect together with the last log entry."""
+"""Split a large change into parts, which take effect together with the last log entry.
+
+No heartbeats are sent while an entry is applied, so one entry cannot change a large zone. Instead, ``StageImport``
+commands change a copy of the zone part by part, and nobody answers from that copy. One ``CommitImport`` then puts it in
+place (see ``node.state.zone_import``). Each part must leave a valid zone, so the order of the changes matters here.
+"""
 
 from collections.abc import Callable, Iterable, Iterator
 from itertools import filterfalse, groupby
@@ -23,7 +28,7 @@ from node.zone.signer import signed_names
 from node.zone.zone import serial_of
 
 ENTRY_RRSETS_MAX = 1_000
-"""RRsets that one entry changes: up to 0.2 s if each is in another zone. No heartbeats are sent meanwhile."""
+"""Maximum RRsets that one entry changes: up to 0.2 s if each is in another zone."""
 PART_CHANGES = 500
 PART_BYTES = 512 * 1024
 _STEPS_PER_CHANGE = 200
@@ -38,7 +43,7 @@ def change_bytes(change: Change) -> int:
 
 
 def change_weight(change: Change, zone: Name, *, is_signed: bool = False, is_hashed: bool = False) -> int:
-    """Return as how many plain changes one counts, so that a part stays within the budget of any client.
+    """Return the number of plain changes that a change counts as, so that a part stays within any client's budget.
 
     Many records count as more, and so do long names. In a signed zone the name before it is signed again, and with
     NSEC3 the names above.
@@ -56,10 +61,10 @@ def _target(change: Change) -> DeleteRRset | RRset:
 
 
 def _order_ds(changes: Iterable[Change]) -> Iterator[Change]:
-    """Let a DS go before the NS records beside it, and come after them: each part is checked on its own."""
+    """Remove a DS before the NS records beside it, and add one after them: each part is checked on its own."""
     last = []
-    for _, at_name in groupby(changes, lambda each: _target(each).name):
-        for change in sorted(at_name, key=lambda each: _target(each).type != DS):
+    for _, at_name in groupby(changes, lambda change: _target(change).name):
+        for change in sorted(at_name, key=lambda change: _target(change).type != DS):
             if isinstance(change, PutRRset) and change.rrset.type == DS and not change.rrset.disabled:
                 last.append(change)
             else:
@@ -81,10 +86,8 @@ def stage_changes(
     part: list[Change] = []
     number = part_bytes = part_weight = 0
     for change in _order_ds(changes):
-        size, weight = (
-            change_bytes(change),
-            change_weight(change, zone, is_signed=is_signed, is_hashed=is_hashed),
-        )
+        size = change_bytes(change)
+        weight = change_weight(change, zone, is_signed=is_signed, is_hashed=is_hashed)
         if part and (part_weight + weight > PART_CHANGES or part_bytes + size > PART_BYTES):
             yield StageImport(id_, zone, number, tuple(part), if_serial, create)
             part, number, part_bytes, part_weight = [], number + 1, 0, 0
@@ -132,7 +135,7 @@ def split_steps(
     }
     if _fits_entry(state, list(zones.values())):
         return (), BatchCommand(steps)
-    taken = _taken_by({step.fqdn for step in steps if isinstance(step, DeleteService)})
+    must_wait = _waits_for({step.fqdn for step in steps if isinstance(step, DeleteService)})
     parts: list[StageImport] = []
     first: list[Step] = []
     rest: list[Step] = []
@@ -143,20 +146,25 @@ def split_steps(
             continue
         present, signing = state.zones.get(step.zone), state.signing.get(step.zone)
         create = step.settings if isinstance(step, PutZone) else None
+        # The commit is refused if the zone no longer has this serial, as the copy would undo that change.
         serial = present.serial if present is not None else None
         is_hashed = signing is not None and signing.nsec3
-        changes, later = _changes(step), tuple(filter(taken, _changes(step)))
-        ordered = sorted(filterfalse(taken, changes), key=_alias_order)
+        # While the parts are staged, the services that this change deletes still exist. Records that conflict with
+        # them are left out, and written in the last entry, after the deletion.
+        changes = _changes(step)
+        later = tuple(filter(must_wait, changes))
+        ordered = sorted(filterfalse(must_wait, changes), key=_alias_order)
         staged = list(
             stage_changes(
                 zone_id, step.zone, ordered, serial, create, is_hashed=is_hashed, is_signed=signing is not None
             )
         )
         parts += staged
-        # A copy was made of the zone as it is now, so it comes before all other steps.
-        (rest if present is None else first).append(
-            CommitImport(zone_id, step.zone, len(staged), _given_serial(step))
-        )
+        commit = CommitImport(zone_id, step.zone, len(staged), _given_serial(step))
+        if present is None:
+            rest.append(commit)
+        else:
+            first.append(commit)  # the copy is of the zone as it is now, so no other step may come before
         if later:
             rest.append(ChangeZone(step.zone, later))
         if isinstance(step, PutZone) and step.serial_policy is not None:
@@ -171,17 +179,19 @@ def _alias_order(change: Change) -> int:
     return -1 if isinstance(change, DeleteRRset) else 1
 
 
-def _taken_by(services: set[Name]) -> Callable[[Change], bool]:
+def _waits_for(services: set[Name]) -> Callable[[Change], bool]:
     """Return a test for changes that must wait until these services are deleted: they replace or hide one."""
-    above = {name for fqdn in services for name in iter_ancestors(fqdn)}
+    above: set[Name] = set()
+    for fqdn in services:
+        above.update(iter_ancestors(fqdn))
 
-    def is_taken(change: Change) -> bool:
+    def must_wait(change: Change) -> bool:
         target = _target(change)
         if target.type in (NS, DS, DNAME):
             return target.name in above
         return target.type in (A, AAAA, CNAME) and target.name in services
 
-    return is_taken
+    return must_wait
 
 
 def _fits_entry(state: State, steps: list[ChangeZone | PutZone]) -> bool:
@@ -202,4 +212,4 @@ def _changes(step: ChangeZone | PutZone) -> tuple[Change, ...]:
 def _given_serial(step: ChangeZone | PutZone) -> int | None:
     """Return the serial in the SOA of a new zone."""
     given = step.rrsets if isinstance(step, PutZone) else ()
-    return next((serial_of(each) for each in given if each.type == SOA), None)
+    return next((serial_of(rrset) for rrset in given if rrset.type == SOA), None)

@@ -218,7 +218,7 @@ class TokenSession(msgspec.Struct, frozen=True):
     """A session of the dashboard that began with a token. It has the rights that the token has now."""
 
     sha256: bytes
-    """Of the session's secret."""
+    """The SHA-256 of the session's secret."""
     token_sha256: bytes
     expires_ms: int
 
@@ -272,7 +272,7 @@ class ZoneSigning(msgspec.Struct, frozen=True, omit_defaults=True):
     ds_s: int = 0
     """When the parent zone was last queried; 0 for never."""
     ds_ttl: int = 0
-    """TTL of the DS records when they were last seen: resolvers keep removed ones for so long."""
+    """TTL of the DS records when they were last seen, in seconds: resolvers may keep removed ones that long."""
     emergency: bool = False
     """The roll-over skips the waits."""
     ds_from_s: int = 0
@@ -289,6 +289,7 @@ class ZoneSigning(msgspec.Struct, frozen=True, omit_defaults=True):
     @property
     def active(self) -> int:
         """Position of the key that signs the zone."""
+        # The new key is published two steps before it signs: until the DS is replaced, the old key must sign.
         return len(self.keys) - 1 if self.step in ("resign", "retire") else 0
 
     @property
@@ -315,8 +316,10 @@ class ZoneSigning(msgspec.Struct, frozen=True, omit_defaults=True):
             return records
         records[DNSKEY] = tuple(key.dnskey for key in self.keys)
         if self.nsec3:
+            # SHA-1, no flags, no iterations, no salt (RFC 9276).
             records[NSEC3PARAM] = (b"\x01\x00\x00\x00\x00",)
         if self.step == "withdraw-ds":
+            # Algorithm 0 asks the parent zone to remove the DS (RFC 8078 section 4).
             records[CDS], records[CDNSKEY] = (bytes(5),), (b"\x00\x00\x03\x00\x00",)
         elif self.wants_ds and self.time_s >= self.ds_from_s:
             records[CDS], records[CDNSKEY] = (self.ds_key.ds(zone),), (self.ds_key.dnskey,)
@@ -390,7 +393,7 @@ class AuditSummary(msgspec.Struct, frozen=True):
     count: int
     kinds: tuple[str, ...]
     zones: tuple[str, ...]
-    """The first ones."""
+    """The first zones that these entries changed."""
 
 
 class AuditLog(msgspec.Struct, frozen=True):
@@ -536,7 +539,7 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
     tokens: "Map[str, TokenState]" = Map()
     """API tokens by name, without those of users and in configuration files."""
     token_sessions: "Map[bytes, TokenSession]" = Map()
-    """By the SHA-256 of their secret."""
+    """Sessions of tokens by the SHA-256 of their secret."""
     users: "Map[str, UserState]" = Map()
     signing: "Map[Name, ZoneSigning]" = Map()
     """Zones that the cluster signs."""
@@ -590,14 +593,27 @@ def merge_changes(changes: Sequence[Changed | None]) -> Changed | None:
         return None
     if len(complete) == 1:
         return complete[0]
+    names: list[tuple[Name, Name]] = []
+    zones: list[Name] = []
+    services: list[Name] = []
+    events: list[Event] = []
+    leases: list[LeaseKey] = []
+    digests: list[tuple[Name, int]] = []
+    for changed in complete:
+        names += changed.names
+        zones += changed.zones
+        services += changed.services
+        events += changed.events
+        leases += changed.leases
+        digests += changed.digests
     return Changed(
-        names=tuple(dict.fromkeys(name for changed in complete for name in changed.names)),
-        zones=tuple(dict.fromkeys(zone for changed in complete for zone in changed.zones)),
-        services=tuple(dict.fromkeys(fqdn for changed in complete for fqdn in changed.services)),
-        events=tuple(event for changed in complete for event in changed.events),
-        leases=tuple(dict.fromkeys(key for changed in complete for key in changed.leases)),
+        names=tuple(dict.fromkeys(names)),
+        zones=tuple(dict.fromkeys(zones)),
+        services=tuple(dict.fromkeys(services)),
+        events=tuple(events),
+        leases=tuple(dict.fromkeys(leases)),
         imports=any(changed.imports for changed in complete),
-        digests=tuple(each for changed in complete for each in changed.digests),
+        digests=tuple(digests),
     )
 
 
@@ -656,12 +672,14 @@ def parent_zone(state: State, name: Name) -> Zone | None:
         return None
     between: list[Name] = []
     for above in iter_ancestors(name):
-        zone = state.zones.get(above) if above != name else None
+        if above == name:
+            continue
+        zone = state.zones.get(above)
         if zone is not None:
-            cuts = (zone.get(each, NS) for each in between)
+            # If example.org delegates b.example.org elsewhere, it is not the parent of a.b.example.org.
+            cuts = (zone.get(owner, NS) for owner in between)
             return None if any(cut is not None and not cut.disabled for cut in cuts) else zone
-        if above != name:
-            between.append(above)
+        between.append(above)
     return None
 
 
@@ -695,9 +713,9 @@ def iter_events_after(state: State, index: int, number: int | None = None) -> It
     """Yield the events after a log index, or after one event of it, oldest first."""
     place = (index, float("inf") if number is None else number)
     numbers = range(oldest_event_number(state), state.events_next)
-    start = bisect_right(numbers, place, key=lambda each: _event_key(state, each))
-    for each in numbers[start:]:
-        yield state.events[each]
+    start = bisect_right(numbers, place, key=lambda position: _event_key(state, position))
+    for position in numbers[start:]:
+        yield state.events[position]
 
 
 def newest_events(state: State) -> Iterator[Event]:
@@ -715,7 +733,7 @@ def has_gap(state: State, index: int) -> bool:
 
 def event_matches(event: Event, patterns: Sequence[Glob]) -> bool:
     """Return whether an event's kind matches a pattern such as ``verdict.*``; without patterns all match."""
-    return not patterns or any(each.matches(event.kind) for each in patterns)
+    return not patterns or any(pattern.matches(event.kind) for pattern in patterns)
 
 
 def entry_time_ms(state: State, index: int) -> int:

@@ -1,7 +1,11 @@
 """Show what an entry of the audit log changed, and plan to undo it.
 
-Undo gives the changed fields their former values. Later changes of other fields stay. If a field was changed again, its
-object stays as it is, with the reason.
+Undo is a three-way merge, like ``git revert``. It compares each object before the entry, after the entry, and now.
+The changed fields get their former values, and later changes of other fields stay. If a field was changed again, its
+object stays as it is, and the plan gives the reason.
+
+Example: an entry changed a service's ``ttl`` from 5 to 10, and a later one its ``rise`` from 2 to 3. Undoing the first
+gives ``ttl`` 5 and ``rise`` 3. Had the later one set ``ttl`` to 20, the service would stay as it is.
 """
 
 from collections.abc import Callable
@@ -52,15 +56,15 @@ Endpoints = tuple[Endpoint, ...]
 
 
 class _ChangeBuilder(RecordPlanBuilder):
-    """Collects changes of all kinds, each from an object as it is to how it should be; None if there is none."""
+    """Collects changes of all kinds. Each goes from ``before`` to ``after``; None means that the object is absent."""
 
     def change_zone(self, name: Name, before: PutZone | None, after: PutZone | None) -> None:
-        old, new = (each.settings if each else None for each in (before, after))
+        old = before.settings if before else None
+        new = after.settings if after else None
         text = describe_changes(old, new)
         if before is not None and after is not None and before.serial_policy != after.serial_policy:
-            text = ", ".join(
-                filter(None, (text, f"serials by {before.serial_policy} -> {after.serial_policy}"))
-            )
+            policy_text = f"serials by {before.serial_policy} -> {after.serial_policy}"
+            text = f"{text}, {policy_text}" if text else policy_text
         rrsets = after.rrsets if after is not None else ()
         self.add("zone", plain(name), old, new, pluralize(len(rrsets), "RRset") if rrsets else text)
         if after is None:
@@ -82,13 +86,16 @@ class _ChangeBuilder(RecordPlanBuilder):
     def change_override(
         self, fqdn: Name, address: str, before: Override | None, after: Override | None
     ) -> None:
-        texts = (OVERRIDE_TEXTS[each.kind] if each else "no override" for each in (before, after))
+        texts = (OVERRIDE_TEXTS[override.kind] if override else "no override" for override in (before, after))
         self.append(PlanDifference("changed", "endpoint", f"{plain(fqdn)}/{address}", " -> ".join(texts)))
         endpoints = (EndpointKey(fqdn, address),)
         is_new = fqdn not in self.state.services  # it comes back as it was, even without any address
-        step = (
-            SetOverrides(endpoints, after.kind, after.until_ms, is_new) if after else ClearOverrides(endpoints)
-        )
+        step: SetOverrides | ClearOverrides
+        if after:
+            step = SetOverrides(endpoints, after.kind, after.until_ms, is_new)
+        else:
+            step = ClearOverrides(endpoints)
+        # Consecutive steps that differ only in their endpoints become one.
         last = self.steps[-1] if self.steps else None
         if isinstance(last, SetOverrides | ClearOverrides) and step == replace(last, endpoints=endpoints):
             step = replace(step, endpoints=last.endpoints + endpoints)
@@ -96,7 +103,7 @@ class _ChangeBuilder(RecordPlanBuilder):
         self.steps.append(step)
 
     def change_maintenance(self, fqdn: Name, before: Maintenance | None, after: Maintenance | None) -> None:
-        texts = ("maintenance" if each else "no maintenance" for each in (before, after))
+        texts = ("maintenance" if maintenance else "no maintenance" for maintenance in (before, after))
         self.append(PlanDifference("changed", "service", plain(fqdn), " -> ".join(texts)))
         from_ms, until_ms = (after.from_ms, after.until_ms) if after else (0, 0)
         self.steps.append(SetMaintenance(fqdn, after is not None, from_ms, until_ms))
@@ -115,7 +122,7 @@ class _ChangeBuilder(RecordPlanBuilder):
 
 
 def _rank(step: Step) -> int:
-    """Records make way for a service, and a service needs its zone."""
+    """Return the place of a step in a plan: records make way for a service, and a service needs its zone."""
     match step:
         case DeleteService() | Put(kind=CLASS.name) | ChangeClassRRset(changes=(DeleteRRset(),)):
             return 0
@@ -185,9 +192,10 @@ class _ChangedSince(Exception):
 def plan_undo(state: State, entry: AuditEntry, pause: Callable[[], None]) -> Plan:
     """Plan to undo an entry, whose log index must be one of this cluster. Raises ``TooManyDifferences``."""
     changes, builder = read_changes(entry), _ChangeBuilder(state, pause)
+    # Services come first: the addresses at their names are not undone as records, and a zone with a service must stay.
     services = _undo_services(builder, changes)
     builder.managed = services.keys() & state.services.keys()
-    _undo_zones(builder, changes, entry.index, {each.zone for each in services.values()})
+    _undo_zones(builder, changes, entry.index, {service.zone for service in services.values()})
     _undo_objects(builder, object_changes(changes))
     _undo_class_rrsets(builder, changes)
     if changes.service_defaults is not None:
@@ -210,9 +218,9 @@ def _undo_class_rrsets(builder: _ChangeBuilder, changes: AuditedChanges) -> None
     state = builder.state
     zones = {step.zone for step in builder.steps if isinstance(step, PutZone)}
     for key, was, became in changes.class_rrsets:
-        known, change = find_class_rrset(state, key), partial(builder.change_class_rrset, key)
+        row, change = find_class_rrset(state, key), partial(builder.change_class_rrset, key)
         if key[0] in state.zones or key[0] in zones:
-            _undo(builder, "record", describe_key(key), was, became, known.rrset if known else None, change)
+            _undo(builder, "record", describe_key(key), was, became, row.rrset if row else None, change)
         else:
             builder.keep("record", describe_key(key), "its zone was deleted")
 
@@ -239,15 +247,16 @@ def _undo_objects(builder: _ChangeBuilder, changes: list[Change[Any]]) -> None:
 
 
 def _undo_object(builder: _ChangeBuilder, change: Change[Any]) -> None:
-    """Add the change that undoes one, if any is needed. Raises ``_ChangedSince``."""
+    """Add the change that undoes ``change``, if any is needed. Raises ``_ChangedSince``."""
     kind, present = change.kind, _present(builder.state, change)
     if obstacle := kind.undo_obstacle(change, builder.state):
         raise _ChangedSince(obstacle)
+    # An object with a secret is never merged field by field: it is undone as a whole or not at all.
     if kind.has_secret and present not in (change.before, change.after):
         raise _ChangedSince(f"it was {kind.deletion_verb if present is None else 'changed'} since")
-    wanted = _undone(change.before, change.after, present)
-    if wanted != present:
-        builder.change_object(Change(kind, change.key, present, wanted))
+    undone = _undone(change.before, change.after, present)
+    if undone != present:
+        builder.change_object(Change(kind, change.key, present, undone))
 
 
 def _present(state: State, change: Change[Any]) -> Any:
@@ -259,29 +268,31 @@ def _present(state: State, change: Change[Any]) -> Any:
 def _undo(
     builder: _ChangeBuilder, kind: str, name: str, old: T, new: T, present: T, change: Callable[[T, T], None]
 ) -> bool:
-    """Add the change that undoes one; return whether there is one."""
+    """Merge an object, and call ``change(present, undone)`` if it must change. Return whether it must."""
     try:
-        wanted = _undone(old, new, present)
+        undone = _undone(old, new, present)
     except _ChangedSince as error:
         builder.keep(kind, name, str(error))
         return False
-    if wanted == present:
+    if undone == present:
         return False
-    change(present, wanted)
+    change(present, undone)
     return True
 
 
 def _undone(old: Any, new: Any, present: Any) -> Any:
     """Return an object with the former values of the fields that changed. Raises ``_ChangedSince``."""
+    # Either nothing changed since, or the change was undone already.
     if present in (old, new):
         return old
     if present is None:
         raise _ChangedSince("it was deleted since")
+    # A value without fields cannot be merged. Neither can an object that the entry created or deleted.
     if not (isinstance(old, msgspec.Struct) and isinstance(new, msgspec.Struct)):
         raise _ChangedSince("it was created again" if new is None else "it was changed since")
     fields: dict[str, Any] = {}
     for field in present.__struct_fields__:
-        was, became, now = (getattr(each, field) for each in (old, new, present))
+        was, became, now = (getattr(version, field) for version in (old, new, present))
         if was == became:
             continue
         try:
@@ -293,16 +304,24 @@ def _undone(old: Any, new: Any, present: Any) -> Any:
 
 
 def _undone_endpoints(old: Endpoints, new: Endpoints, present: Endpoints) -> Endpoints:
-    """Undo the changes of each endpoint; other endpoints stay."""
-    was, became, now = ({each.address: each for each in endpoints} for endpoints in (old, new, present))
-    known = [each for each in dict.fromkeys((*now, *was)) if each in now or each not in became]
-    found = (_undone(was.get(each), became.get(each), now.get(each)) for each in known)
-    return tuple(each for each in found if each is not None)
+    """Merge the endpoints one by one, matched by address. Raises ``_ChangedSince``."""
+    was = {endpoint.address: endpoint for endpoint in old}
+    became = {endpoint.address: endpoint for endpoint in new}
+    now = {endpoint.address: endpoint for endpoint in present}
+    merged = []
+    # The present endpoints keep their order. Those that the entry removed come back after them.
+    for address in dict.fromkeys((*now, *was)):
+        if address in became and address not in now:
+            continue  # a later change removed it, and that stays
+        endpoint = _undone(was.get(address), became.get(address), now.get(address))
+        if endpoint is not None:
+            merged.append(endpoint)
+    return tuple(merged)
 
 
 def _undo_services(builder: _ChangeBuilder, changes: AuditedChanges) -> dict[Name, Service]:
     """Undo the changes of services; return all services as they will be."""
-    services = {fqdn: known.service for fqdn, known in builder.state.services.items()}
+    services = {fqdn: service_state.service for fqdn, service_state in builder.state.services.items()}
     marks = {fqdn: (has_limited_check, limited) for fqdn, has_limited_check, limited in changes.limited}
     for fqdn, old, new in changes.services:
         change = partial(builder.change_service, fqdn)
@@ -316,14 +335,14 @@ def _undo_services(builder: _ChangeBuilder, changes: AuditedChanges) -> dict[Nam
                 builder.steps[-1] = replace(step, is_limited=has_limited_check, limited=limited)
     for fqdn, address, was, became in changes.overrides:
         if fqdn in services and find_endpoint(services[fqdn], address):
-            known = builder.state.services.get(fqdn)
-            override = dict(known.overrides).get(address) if known else None
+            service_state = builder.state.services.get(fqdn)
+            override = dict(service_state.overrides).get(address) if service_state else None
             name, change_back = f"{plain(fqdn)}/{address}", partial(builder.change_override, fqdn, address)
             _undo(builder, "endpoint", name, was, became, override, change_back)
     for fqdn, before, after in changes.maintenance:
         if fqdn in services:
-            known = builder.state.services.get(fqdn)
-            present = known.maintenance if known else None
+            service_state = builder.state.services.get(fqdn)
+            present = service_state.maintenance if service_state else None
             _undo(
                 builder,
                 "service",
@@ -340,6 +359,7 @@ def _undo_zones(builder: _ChangeBuilder, changes: AuditedChanges, index: int, wi
     state, records = builder.state, _by_zone(changes)
     for apex, old, new in changes.zones:
         present, pairs = zone_definition(state, apex), records.pop(apex, [])
+        # Undoing the creation deletes the zone, which must not take later work with it.
         if old is None and present is not None:
             has_service = apex in with_services
             if has_service or _has_later_records(builder, state.zones[apex], index, pairs):
@@ -348,12 +368,12 @@ def _undo_zones(builder: _ChangeBuilder, changes: AuditedChanges, index: int, wi
                 )
                 continue
         if new is None and changes.missing:
-            continue
+            continue  # the records of the deleted zone were not kept, and an empty zone would deny them
         rrsets = tuple(_former_rrset(rrset) for rrset, _ in pairs if rrset is not None) if new is None else ()
         former = None if old is None else replace(old, rrsets=rrsets)
         _undo(builder, "zone", plain(apex), former, new, present, partial(builder.change_zone, apex))
         if old is not None and new is not None:
-            records[apex] = pairs
+            records[apex] = pairs  # the zone was only changed, so its records are merged below
     for apex in sorted(records, key=sort_key):
         if apex in state.zones:
             _undo_records(builder, state.zones[apex], records[apex])
@@ -374,7 +394,7 @@ def _has_later_records(builder: _ChangeBuilder, zone: Zone, index: int, pairs: l
         types = {A, AAAA, SOA, *GENERATED_TYPES} if name in builder.state.services else ()
         if not types or any(rrset.type not in types and rrset not in first for rrset in node.plain):
             return True
-    return any(each.zone == zone.name and each.index > index for each in iter_class_rrsets(builder.state))
+    return any(row.zone == zone.name and row.index > index for row in iter_class_rrsets(builder.state))
 
 
 def _former_rrset(rrset: RRset) -> RRset:
@@ -383,7 +403,7 @@ def _former_rrset(rrset: RRset) -> RRset:
 
 
 def _with_serial(rrset: RRset | None, serial: int) -> RRset | None:
-    """Return the RRset; an SOA with this serial, as any change of the zone gave it another one."""
+    """Return an SOA with this serial, and any other RRset as it is. Every change moves the serial, so it is not compared."""
     return soa_with_serial(rrset, serial) if rrset is not None and rrset.type == SOA else rrset
 
 
@@ -391,15 +411,15 @@ def _undo_records(builder: _ChangeBuilder, zone: Zone, changes: list[Pair]) -> N
     pairs: list[Pair] = []
     for change in changes:
         builder.pause()
-        before, after = (_with_serial(each, zone.serial) for each in change)
-        if any(each is not None and is_kept(builder.state, zone.name, each) for each in (before, after)):
+        before, after = (_with_serial(rrset, zone.serial) for rrset in change)
+        if any(rrset is not None and is_kept(builder.state, zone.name, rrset) for rrset in (before, after)):
             continue  # the cluster updates it with the zone that it is for
         name, type_ = _key((before, after))
         is_managed = type_ in (A, AAAA) and name in builder.state.services
         present = None if is_managed else zone.get(name, type_)
-        wanted = _undone_rrset(before, after, present)
-        if wanted != present:
-            pairs.append((present, wanted))
+        undone = _undone_rrset(before, after, present)
+        if undone != present:
+            pairs.append((present, undone))
         elif present != before:
             builder.keep("record", record_name(name, type_), "it was changed since")
     builder.add_zone(zone, pairs)
@@ -417,12 +437,14 @@ def _undone_rrset(before: RRset | None, after: RRset | None, present: RRset | No
         return before
     if before is None or after is None or present is None:
         return present
+    # Take out what the entry added and put back what it removed. If it changed {a, b} to {a, c} and d was added
+    # later, the result is {a, b, d}. If c is gone, the RRset was changed since.
     old, new, now = set(before.rdatas), set(after.rdatas), set(present.rdatas)
-    if not (new - old <= now):
+    if not new - old <= now:
         return present
-    rdatas = list(now - (new - old) | (old - new))
+    rdatas = list((now - (new - old)) | (old - new))
     if not rdatas:
         return present  # the other records were deleted since
     ttl = before.ttl if present.ttl == after.ttl else present.ttl
-    made = make_rrset(present.name, present.type, ttl, rdatas)
-    return replace(made, comment=present.comment, disabled=present.disabled)
+    merged = make_rrset(present.name, present.type, ttl, rdatas)
+    return replace(merged, comment=present.comment, disabled=present.disabled)

@@ -10,7 +10,7 @@ from node.state.shares import client_of, owner_of
 from node.state.state import State
 
 BURST_S = 10
-"""A client that has been idle can use the writes of so many seconds at once."""
+"""Seconds of its rate that a client can use at once after it has been idle."""
 CHANGES_PER_WRITE = 100
 BYTES_PER_WRITE = 16 * 1024
 _CLIENTS_MIN = 1_000

@@ -1,4 +1,4 @@
-"""A zone's settings: they are in its SOA and NS records, and nowhere else."""
+"""Convert between a zone's settings and its SOA and NS records, the only place where they are stored."""
 
 from collections.abc import Iterable
 
@@ -15,7 +15,7 @@ _DEFAULTS = {field.name: field.default for field in msgspec.structs.fields(ZoneS
 def apex_rrsets(zone: Name, settings: ZoneSettings) -> list[RRset]:
     """Return the SOA (RFC 1035 section 3.3.13) and NS RRsets for the settings."""
     numbers = (0, settings.refresh_s, settings.retry_s, settings.expire_s, settings.negative_ttl)
-    soa = settings.nameservers[0] + settings.contact + b"".join(each.to_bytes(4, "big") for each in numbers)
+    soa = settings.nameservers[0] + settings.contact + b"".join(number.to_bytes(4, "big") for number in numbers)
     ttl = settings.default_ttl
     return [make_rrset(zone, SOA, ttl, [soa]), make_rrset(zone, NS, ttl, list(settings.nameservers))]
 
@@ -28,6 +28,7 @@ def settings_of(soa: RRset, nameservers: Iterable[Name] = ()) -> ZoneSettings:
     rdata, servers = soa.rdatas[0], tuple(nameservers)
     end = _name_end(rdata)
     primary, contact = from_wire(rdata[:end]), from_wire(rdata[end:-20])
+    # The SOA ends with five numbers of 4 bytes: the serial, and these four.
     refresh, retry, expire, negative = (
         int.from_bytes(rdata[at : at + 4], "big") for at in range(len(rdata) - 16, len(rdata), 4)
     )

@@ -21,14 +21,21 @@ def update_view(view: ZoneView, state: State) -> ZoneView:
     """Return the view of another State. Of the events it reads only those that are new."""
     if view.source is state:
         return view
+    # A view only moves forward. For an earlier State, or after a restore, it is built again.
     if state.index < view.index or state.restored != view.source.restored:
         view = ZoneView(readable=view.readable)
     old, zones, services, leases = view.source, view.readable, view.services, view.leases
     texts = {to_text(zone) for zone in zones}
     if state.services is not old.services:
-        services = Map({fqdn: each for fqdn, each in state.services.items() if each.service.zone in zones})
+        services = Map(
+            {
+                fqdn: service_state
+                for fqdn, service_state in state.services.items()
+                if service_state.service.zone in zones
+            }
+        )
     if state.leases is not old.leases:
-        leases = Map({key: each for key, each in state.leases.items() if key.zone in zones})
+        leases = Map({key: lease for key, lease in state.leases.items() if key.zone in zones})
     objects: dict[str, Any] = {}
     for kind in KINDS.values():
         if kind.view is not None:
@@ -37,7 +44,7 @@ def update_view(view: ZoneView, state: State) -> ZoneView:
     class_rrsets = view.class_rrsets
     if state.class_rrsets is not old.class_rrsets:
         own = {
-            name: tuple(each for each in rrsets if each.zone in zones)
+            name: tuple(row for row in rrsets if row.zone in zones)
             for name, rrsets in state.class_rrsets.items()
         }
         class_rrsets = Map({name: rrsets for name, rrsets in own.items() if rrsets})

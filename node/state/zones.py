@@ -44,21 +44,22 @@ from node.zone.rrset import (
 from node.zone.serial import is_newer
 from node.zone.zone import Replacement, Zone, new_zone, serial_of, soa_with_serial
 
-_BESIDE_CNAME = frozenset({CNAME, 46, 47, 50, 25})
-"""RRSIG, NSEC, NSEC3 and KEY are allowed beside a CNAME (RFC 4034 section 2.5, RFC 2181 section 10.1)."""
+_BESIDE_CNAME = frozenset({CNAME, RRSIG, NSEC, NSEC3, 25})
+"""The types that are allowed beside a CNAME; 25 is KEY (RFC 4034 section 2.5, RFC 2181 section 10.1)."""
 _MANAGED = (A, AAAA)
 _HIDING_TYPES = (NS, DNAME)
 _STRUCTURAL_TYPES = frozenset({*_HIDING_TYPES, DS, NSEC3})
-"""Most changes have none of them, and need fewer checks."""
+"""The types that need further checks. Most changes have none of them."""
 
 TYPES_MAX = 100
-"""Types of records at one name, as in BIND. In a signed zone each needs its own signature."""
+"""Maximum types of records at one name, as in BIND. In a signed zone each needs its own signature."""
 
 NSEC3_OWNER_BYTES_MAX = 8192
 
 _SIGNING_TYPES = frozenset({RRSIG, NSEC, NSEC3, NSEC3PARAM})
 
 Overlay = dict[tuple[Name, int], RRset | None]
+"""The changed RRsets of a zone by name and type; None deletes one."""
 Changes = dict[Name, dict[int, RRset | None]]
 """An overlay by name and type."""
 
@@ -86,7 +87,9 @@ def _nsec3_owner_problem(draft: Draft, zone: Zone, overlay: Overlay) -> Refused 
     owners: Changes = {name: {} for name, type_ in overlay if type_ == NSEC3}
     if zone.nsec3_owners:
         owners |= {name: {} for name, _ in overlay if zone.get(name, NSEC3) is not None}
-    for (name, type_), rrset in overlay.items() if owners else ():
+    if not owners:
+        return None
+    for (name, type_), rrset in overlay.items():
         if name in owners:
             owners[name][type_] = rrset
     for name, changes in owners.items():
@@ -113,11 +116,10 @@ def _ds_problem(draft: Draft, zone: Zone, overlay: Overlay) -> Refused | None:
         servers, ds = (overlay.get((name, type_), zone.get(name, type_)) for type_ in (NS, DS))
         if ds is not None and not ds.disabled and (servers is None or servers.disabled):
             text = to_text(name)
-            hint = (
-                "add the NS records first"
-                if (name, DS) in overlay
-                else f"qdns record remove {text} DS --zone {plain(zone.name)}"
-            )
+            if (name, DS) in overlay:
+                hint = "add the NS records first"
+            else:
+                hint = f"qdns record remove {text} DS --zone {plain(zone.name)}"
             return draft.refused("conflict", f"{text} cannot have a DS without NS records", hint)
     return None
 
@@ -127,23 +129,24 @@ def _conflict_candidates(zone: Zone, overlay: Overlay, services: "Map[Name, Serv
 
     Most names have none of them, and an entry may have thousands.
     """
+    # A name can pass TYPES_MAX only if it has more than half of that already, or if the entry brings more than half.
     get = zone.nodes.get
-    names = {
-        name
-        for name, type_ in overlay
-        if type_ == CNAME
-        or name in services
-        or (
-            (node := get(name)) is not None
-            and (node.get(CNAME) is not None or len(node.plain) > TYPES_MAX // 2)
-        )
-    }
+    names = set()
+    for name, type_ in overlay:
+        if type_ == CNAME or name in services:
+            names.add(name)
+            continue
+        node = get(name)
+        if node is not None and (node.get(CNAME) is not None or len(node.plain) > TYPES_MAX // 2):
+            names.add(name)
     if len(overlay) > TYPES_MAX // 2:
         names |= {
             name for name, count in Counter([name for name, _ in overlay]).items() if count > TYPES_MAX // 2
         }
     changes: Changes = {}
-    for (name, type_), rrset in overlay.items() if names else ():
+    if not names:
+        return changes
+    for (name, type_), rrset in overlay.items():
         if name in names:  # in the entry's order, which decides about the reported problem
             changes.setdefault(name, {})[type_] = rrset
     return changes
@@ -183,11 +186,11 @@ def signing_problem(draft: Draft, zone: Name, changes: tuple[Change, ...]) -> Re
 
 def cname_problem(draft: Draft, zone: Zone, overlay: Overlay) -> Refused | None:
     """Refuse a CNAME beside other data."""
-    refusals = (
-        _cname_problem(draft, zone, name, changes)
-        for name, changes in _conflict_candidates(zone, overlay, Map()).items()
-    )
-    return next((error for error in refusals if error), None)
+    for name, changes in _conflict_candidates(zone, overlay, Map()).items():
+        refusal = _cname_problem(draft, zone, name, changes)
+        if refusal:
+            return refusal
+    return None
 
 
 def _cname_problem(draft: Draft, zone: Zone, name: Name, changes: dict[int, RRset | None]) -> Refused | None:
@@ -230,8 +233,11 @@ def _hiding_problem(draft: Draft, zone: Zone, overlay: Overlay) -> Refused | Non
 
 
 def _find_hider(new: dict[Name, list[RRset]], name: Name) -> RRset | None:
-    above = (rrset for ancestor in iter_ancestors(name) for rrset in new.get(ancestor, ()))
-    return next((rrset for rrset in above if is_hidden_by(name, rrset)), None)
+    for ancestor in iter_ancestors(name):
+        for rrset in new.get(ancestor, ()):
+            if is_hidden_by(name, rrset):
+                return rrset
+    return None
 
 
 def hides(zone: Zone, rrset: RRset) -> bool:
@@ -311,9 +317,14 @@ def _undelegate(draft: Draft, above: Zone, zone: Zone, *, was_signed: bool) -> N
     The NS would hide later records of the parent zone. With the DS, an unsigned zone of the same name would be bogus.
     """
     is_ours = is_own_delegation(above.get(zone.name, NS), zone)  # else the zone may move to other servers
-    types = ([NS] if is_ours else []) + ([DS] if is_ours or was_signed else [])
+    types = []
+    if is_ours:
+        types = [NS, DS]
+    elif was_signed:
+        types = [DS]
     draft.change_zone(above, [Replacement(zone.name, type_, None) for type_ in types])
-    for child in sorted(each for each in scan(draft.state.zones) if is_within(each, zone.name)):
+    # The zones below the deleted one now have the zone above as their parent.
+    for child in sorted(name for name in scan(draft.state.zones) if is_within(name, zone.name)):
         draft.delegate(draft.state.zones[child])
 
 
@@ -332,10 +343,12 @@ def change_zone(draft: Draft, command: ChangeZone) -> Result:
     leases.shorten_ttls(overlay, command.leases)
     replacements = [Replacement(name, type_, rrset) for (name, type_), rrset in overlay.items()]
     if command.serial is None:
+        # An ordinary change may raise the serial through the SOA (RFC 2136 section 3.6).
         soa = overlay.get((zone.name, SOA))
         asked = None if soa is None or serial_of(soa) == zone.serial else serial_of(soa)
         draft.change_zone(zone, replacements, serial=asked, keep_serial=asked is not None)
     else:
+        # An import of a zone that is signed elsewhere keeps its serial, as the signature of the SOA covers it.
         signatures = overlay.get((zone.name, RRSIG), zone.get(zone.name, RRSIG))
         is_foreign = signatures is not None and zone.name not in draft.state.signing
         draft.change_zone(zone, replacements, serial=command.serial, keep_serial=is_foreign, is_whole=True)
@@ -362,13 +375,13 @@ def zone_not_found(draft: Draft, name: Name) -> Refused:
 
 
 def _create_zone(draft: Draft, command: PutZone) -> Result:
-    scan(command.rrsets, 1)
+    scan(command.rrsets, 1)  # charges the searches below
     own = [
-        each
-        for each in apex_rrsets(command.zone, command.settings)
-        if not any(given.name == each.name and given.type == each.type for given in command.rrsets)
+        rrset
+        for rrset in apex_rrsets(command.zone, command.settings)
+        if not any(given.name == rrset.name and given.type == rrset.type for given in command.rrsets)
     ]
-    given_soa = next((each for each in command.rrsets if each.type == SOA and each.rdatas), None)
+    given_soa = next((rrset for rrset in command.rrsets if rrset.type == SOA and rrset.rdatas), None)
     serial = serial_of(given_soa) if given_soa else 1
     zone = new_zone(command.zone, own, draft.index, serial)
     overlay = _merge_changes(draft, zone, [PutRRset(rrset) for rrset in command.rrsets])
@@ -388,9 +401,9 @@ def _create_zone(draft: Draft, command: PutZone) -> Result:
 def shadow_problem(draft: Draft, name: Name) -> Refused | None:
     """Refuse a new zone that would contain a service of a zone above it."""
     shadowed = [
-        (fqdn, each.service.zone)
-        for fqdn, each in scan(draft.state.services).items()
-        if is_within(fqdn, name) and len(each.service.zone) < len(name)
+        (fqdn, service_state.service.zone)
+        for fqdn, service_state in scan(draft.state.services).items()
+        if is_within(fqdn, name) and len(service_state.service.zone) < len(name)
     ]
     if not shadowed:
         return None
@@ -433,7 +446,7 @@ def settings_problem(draft: Draft, settings: ZoneSettings) -> Refused | None:
     if len(settings.nameservers) > 32:
         return draft.refused("invalid", "a zone can have at most 32 name servers")
     numbers = (settings.refresh_s, settings.retry_s, settings.expire_s, settings.negative_ttl)
-    if not all(0 <= each < 2**31 for each in (*numbers, settings.default_ttl)):
+    if not all(0 <= number < 2**31 for number in (*numbers, settings.default_ttl)):
         return draft.refused("invalid", "a zone's times must be between 0 and 2147483647 seconds")
     return None
 
@@ -475,11 +488,9 @@ def serial_problem(draft: Draft, zone: Zone, expected: int) -> Refused:
 
 
 def _target(change: Change | LeaseKey) -> tuple[Name, int]:
-    return (
-        (change.name, change.type)
-        if isinstance(change, DeleteRRset | LeaseKey)
-        else (change.rrset.name, change.rrset.type)
-    )
+    if isinstance(change, DeleteRRset | LeaseKey):
+        return change.name, change.type
+    return change.rrset.name, change.rrset.type
 
 
 def prerequisite_problem(zone: Zone, prerequisite: Prerequisite) -> str | None:
@@ -594,6 +605,7 @@ class _ChangeMerger:
 
     def _deletable_types(self, name: Name) -> list[int]:
         """Return the types at a name, in the zone or in earlier changes."""
+        # The overlay only grows, and keeps its order. So its newest keys are those that ``_types`` still lacks.
         for owner, type_ in islice(reversed(self._overlay), len(self._overlay) - self._indexed):
             self._types.setdefault(owner, []).append(type_)
         self._indexed = len(self._overlay)

@@ -164,9 +164,8 @@ class Draft:
         service_name = min(services_in(self, zone.name), default=None) if is_frozen else None
         if service_name is not None:
             why = f"the service {to_text(service_name)} changes its records"
-            detail = (
-                f"{to_text(zone.name)} cannot be a zone that is {why_read_only(self.state, zone.name)}: {why}"
-            )
+            read_only_as = why_read_only(self.state, zone.name)
+            detail = f"{to_text(zone.name)} cannot be a zone that is {read_only_as}: {why}"
             self._refusal = self.refused("conflict", detail, f"qdns service delete {to_text(service_name)}")
         if is_generated and zone.name not in self.writable:
             self._refusal = self.refuse_read_only(zone.name)
@@ -182,21 +181,25 @@ class Draft:
             self._restore_removed_records(zone.name)
             self.delegate(zone)
         else:
+            self._follow_change(before, zone, touched)
+
+    def _follow_change(self, before: Zone, zone: Zone, touched: Collection[Name] | None) -> None:
+        """Update what depends on a zone's records: delegations, signals, and what push targets must remove."""
+        if zone.name in self.state.signing:
+            is_edit = isinstance(self.entry.command, (BatchCommand, ChangeZone, CommitImport))
+            if is_edit and (touched is None or any(_loses_ns(before, zone, name) for name in touched)):
+                self.changed_delegations.add(zone.name)
+        if self.state.targets:
+            is_compared = touched is not None or _is_comparable(before)
+            removed = _removed_records(before, zone if is_compared else None, touched)
+            if zone.name in self.state.signing and removed is not None:
+                removed = (record for record in removed if record[1] not in SIGNING_TYPES)
+            self.remember_removed(self.index, zone.name, removed, only_all=True)
+        is_apex_touched = touched is None or zone.name in touched
+        if is_apex_touched and before.get(zone.name, NS) != zone.get(zone.name, NS):
+            self.delegate(zone, before)
             if zone.name in self.state.signing:
-                is_edit = isinstance(self.entry.command, (BatchCommand, ChangeZone, CommitImport))
-                if is_edit and (touched is None or any(_loses_ns(before, zone, name) for name in touched)):
-                    self.changed_delegations.add(zone.name)
-            if self.state.targets:
-                is_compared = touched is not None or _is_comparable(before)
-                removed = _removed_records(before, zone if is_compared else None, touched)
-                if zone.name in self.state.signing and removed is not None:
-                    removed = (record for record in removed if record[1] not in SIGNING_TYPES)
-                self.remember_removed(self.index, zone.name, removed, only_all=True)
-            is_apex_touched = touched is None or zone.name in touched
-            if is_apex_touched and before.get(zone.name, NS) != zone.get(zone.name, NS):
-                self.delegate(zone, before)
-                if zone.name in self.state.signing:
-                    self.signal_ds(zone, before)
+                self.signal_ds(zone, before)
 
     def delegate(self, zone: Zone, before: Zone | None = None) -> None:
         """Add missing NS records to the parent zone if the cluster signs it: its NSEC would deny the whole zone.

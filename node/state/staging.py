@@ -146,7 +146,7 @@ def split_steps(
             continue
         present, signing = state.zones.get(step.zone), state.signing.get(step.zone)
         create = step.settings if isinstance(step, PutZone) else None
-        # The commit is refused if the zone no longer has this serial, as the copy would undo that change.
+        # The first part is refused if the zone no longer has this serial: the steps were planned for this version.
         serial = present.serial if present is not None else None
         is_hashed = signing is not None and signing.nsec3
         # While the parts are staged, the services that this change deletes still exist. Records that conflict with

@@ -289,7 +289,7 @@ class ZoneSigning(msgspec.Struct, frozen=True, omit_defaults=True):
     @property
     def active(self) -> int:
         """Position of the key that signs the zone."""
-        # The new key is published two steps before it signs: until the DS is replaced, the old key must sign.
+        # The new key is published two steps earlier, but takes over only when the DS has been replaced.
         return len(self.keys) - 1 if self.step in ("resign", "retire") else 0
 
     @property

@@ -291,7 +291,7 @@ def _receiver_row(context: ApiContext, receiver: ReceiverStatus, problem: str) -
 
 def sealed_index(context: ApiContext, kind: SealedKind, name: str) -> int:
     """Return the log index at which a receiver or TSIG key of the cluster last changed; 0 if it is in the file."""
-    return 0 if context.is_in_file(kind, name) else SEALED_KINDS[kind].index_of(context.state(), name)
+    return 0 if context.tables.is_in_file(kind, name) else SEALED_KINDS[kind].index_of(context.state(), name)
 
 
 def newest_event_rows(state: State, count: int, is_wanted: Callable[[Event], bool]) -> list[Row]:

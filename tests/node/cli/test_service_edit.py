@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from node.api.http_types import encode
+from node.api.json_encoding import encode
 from node.api.v1.services import full_row
 from node.cli.commands.service_edit import TEXT_BYTES_MAX
 from node.health.service import Service

@@ -292,12 +292,11 @@ class Draft:
         deliveries = self.state.deliveries
         for name, delivery in sorted(self.state.deliveries.items()):
             if any(record.zone == zone and not record.index for record in scan(delivery.removed_records)):
-                removed = tuple(
-                    msgspec.structs.replace(record, index=record.index or self.index)
-                    if record.zone == zone
-                    else record
-                    for record in delivery.removed_records
-                )
+                records = []
+                for record in delivery.removed_records:
+                    is_waiting = record.zone == zone and not record.index
+                    records.append(msgspec.structs.replace(record, index=self.index) if is_waiting else record)
+                removed = tuple(records)
                 deliveries = deliveries.set(name, msgspec.structs.replace(delivery, removed_records=removed))
         self.update(deliveries=deliveries)
 

@@ -1,4 +1,4 @@
-"""Decides whether this node answers DNS queries from its data.
+"""Decide whether this node answers DNS queries from its data.
 
 A node that starts waits a few seconds to catch up with a leader. Then it answers from the committed entries that it
 has, with or without a leader. It stops only when it has had no leader for ``serve_stale_for``.
@@ -19,9 +19,9 @@ from raft.status import RaftStatus
 logger = structlog.get_logger()
 
 LEADER_WAIT_S = 3.0
-"""A starting node waits this long for a leader,"""
+"""Seconds that a starting node waits for a leader."""
 CATCH_UP_WAIT_S = 10.0
-"""and this long if it has found one, but still lacks entries."""
+"""Seconds that a starting node waits if it has found a leader, but still lacks entries."""
 LIMIT_S_MIN = 1.0
 """Contact is noted only a few times a second, so a shorter ``serve_stale_for`` would expire on a healthy node."""
 SAVE_INTERVAL_S_MIN, SAVE_INTERVAL_S_MAX = 1.0, 60.0

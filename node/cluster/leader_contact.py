@@ -1,4 +1,4 @@
-"""The time since this node was last up to date and in contact with a leader, across restarts.
+"""Measure the time since this node was last up to date and in contact with a leader, across restarts.
 
 The monotonic clock measures it, which all processes share until the machine restarts. Only the wall clock can tell
 for how long a machine was off. It may be wrong just then, so it counts only once NTP has had time to correct it.
@@ -18,9 +18,9 @@ logger = structlog.get_logger()
 FILE_NAME = "leader-contact.json"
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 CLOCK_SETTLES_S = 600.0
-"""The wall clock counts when the machine has been up for this time."""
+"""Seconds that the machine must have been up before the wall clock counts."""
 DOWNTIME_S_MAX = 365 * 86_400.0
-"""A longer time is taken for a wrong clock."""
+"""Maximum seconds of downtime that are believed. A longer time is taken for a wrong clock."""
 
 
 class _Saved(msgspec.Struct, frozen=True):
@@ -57,7 +57,7 @@ class LeaderContact:
         self._spans_boots = saved.spans_boots or not is_same_boot
 
     def note(self, ago_s: float) -> None:
-        """Note a contact so many seconds ago."""
+        """Note a contact that was ``ago_s`` seconds ago."""
         self._monotonic_s, self._unix_s = time.monotonic() - ago_s, time.time() - ago_s
         self._spans_boots = False
 

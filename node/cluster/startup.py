@@ -1,4 +1,4 @@
-"""Why a starting node has not caught up yet, for the log, the status and the health endpoints."""
+"""Explain why a starting node has not caught up yet, for the log, the status and the health endpoints."""
 
 import asyncio
 from collections.abc import Callable
@@ -13,7 +13,7 @@ from raft.status import RaftStatus
 logger = structlog.get_logger()
 
 POLL_S = 5.0
-"""Shorter starts are not logged."""
+"""Seconds between two checks of the reason. Shorter starts are not logged."""
 
 
 async def log_wait(find: Callable[[], str]) -> None:
@@ -38,7 +38,7 @@ def waits_for(state: State, replica: RaftStatus, own: NodeTags) -> str:
     if state.seeded:
         return f"applied {replica.applied_index} of {replica.commit_index} log entries"
     others = {peer.name: decode(peer.tags) for peer in replica.voting_peers if peer.connected}
-    needed = max(own.restore_format, *(each.restore_format for each in others.values()), 0)
+    needed = max(own.restore_format, *(tags.restore_format for tags in others.values()), 0)
     if state.restoring is not None:
         progress = f"{pluralize(state.restoring.next, 'piece')} so far"
         if needed:

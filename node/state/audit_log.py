@@ -6,7 +6,7 @@ Each actor has a share of the log, and an actor that writes too much loses only 
 2. Its entries go. Until they are ``KEPT_DAYS`` old, a summary for each day says how many there were, of which kinds, and in which zones.
 
 Each entry holds the hash of the one before it, so an entry that was tampered with no longer matches its successor.
-Whoever computes all later hashes again ends up with a newest hash other than the one that an operator wrote down
+An attacker who computes all later hashes again ends up with a newest hash other than the one that an operator wrote down
 elsewhere. A dropped entry interrupts this chain; dropped undo data does not.
 """
 

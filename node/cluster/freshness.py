@@ -1,4 +1,4 @@
-"""Decides whether this node answers DNS queries from its data.
+"""Decide whether this node answers DNS queries from its data.
 
 A node that starts waits a few seconds to catch up with a leader. Then it answers from the committed entries that it
 has, with or without a leader. It stops only when it has had no leader for ``serve_stale_for``.

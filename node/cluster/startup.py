@@ -1,4 +1,4 @@
-"""Why a starting node has not caught up yet, for the log, the status and the health endpoints."""
+"""Explain why a starting node has not caught up yet, for the log, the status and the health endpoints."""
 
 import asyncio
 from collections.abc import Callable
@@ -13,7 +13,7 @@ from raft.status import RaftStatus
 logger = structlog.get_logger()
 
 POLL_S = 5.0
-"""Shorter starts are not logged."""
+"""Seconds between two checks of the reason. Shorter starts are not logged."""
 
 
 async def log_wait(find: Callable[[], str]) -> None:

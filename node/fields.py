@@ -54,10 +54,14 @@ class Key(Limits):
     """Whether the key names the object. The API has it in the path, and ``qdns`` as an argument."""
     optional: bool = False
     """Whether the key may be missing although the field has no default; ``from_keys`` supplies the value."""
+    required: bool = False
+    """Whether people must write the key although the field has a default."""
     option: str | None = ""
     """Option of ``qdns``, if it is not ``--`` and the name. None: no option and no field in the form."""
     group: str = "Other"
     """Heading in the form."""
+    example: Any = None
+    """A written value, for the message about a missing key and as a hint in the form."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -234,8 +238,11 @@ def _find_keys(model: type) -> Mapping[str, Field]:
         key = _find_mark(annotation, Key)
         if key is None:
             continue
-        is_required = attribute in stored and stored[attribute].required and not key.optional
-        if attribute not in stored:
+        lacks_default = attribute in stored and stored[attribute].required
+        is_required = key.required or (lacks_default and not key.optional)
+        if key.required:
+            default = msgspec.NODEFAULT
+        elif attribute not in stored:
             default = getattr(model, attribute, msgspec.NODEFAULT)
         elif stored[attribute].default_factory is not msgspec.NODEFAULT:
             default = stored[attribute].default_factory()
@@ -338,6 +345,26 @@ def find_problem(spec: Spec) -> str | None:
     for name, message in spec.problems():
         return f"{name} {message}".lstrip()
     return None
+
+
+def type_problems(
+    spec: Spec, what: str, own: str, keys_by_type: Mapping[Any, str]
+) -> Iterator[tuple[str, str]]:
+    """Check the keys of an object whose type, ``own``, decides which keys it has.
+
+    ``keys_by_type`` is like ``{"webhook": "url! secret"}``, where ``!`` marks a required key. ``what`` begins the messages.
+    """
+    words = keys_by_type[own].split()
+    own_names = [word.rstrip("!") for word in words]
+    dependent_names = " ".join(keys_by_type.values()).replace("!", "").split()
+    for name, field in keys_of(type(spec)).items():
+        if name not in dependent_names:
+            continue
+        is_given = field.write(getattr(spec, field.attribute)) != field.default
+        if f"{name}!" in words and not is_given:
+            yield "", f'{what} needs the key "{name}", for example {name} = {json.dumps(field.key.example)}'
+        elif is_given and name not in own_names:
+            yield name, f'{what} does not support the key "{name}"; its own keys: {", ".join(own_names)}'
 
 
 @functools.cache

@@ -26,6 +26,11 @@ def split_list(text: str) -> list[str]:
     return text.replace(",", " ").split()
 
 
+def split_lines(text: str) -> list[str]:
+    """Return the lines that somebody typed, without the empty ones and without blanks around them."""
+    return [line.strip() for line in text.splitlines() if line.strip()]
+
+
 def one_line(text: str, characters_max: int | None = None) -> str:
     """Return the text without line breaks, control characters and repeated spaces, for logs and messages."""
     return " ".join("".join(char if char.isprintable() else " " for char in text).split())[:characters_max]

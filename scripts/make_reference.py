@@ -12,7 +12,11 @@ from node.fields import json_schemas, reference
 from node.health.check import Check, Part, TlsRequirements
 from node.health.flap_damping import FlapLimit
 from node.health.service import Endpoint, HealthSettings, Service
+from node.state.class_types import ClientClass
+from node.state.command_types import Target
+from node.state.secondary_types import SecondaryZone
 from node.validation import Model
+from node.zone.catalog import Catalog
 
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "configuration.md"
 HEAD = """# Configuration
@@ -103,7 +107,8 @@ TITLES: dict[type[Model], str] = {
     schema.EncryptionTable: "[encryption]",
     schema.ZoneTable: "[[zones]]",
     schema.ZoneDnssecTable: "[[zones]] dnssec",
-    schema.CatalogTable: "[[catalogs]]",
+    SecondaryZone: "Secondary zones",
+    Catalog: "[[catalogs]]",
     HealthSettings: "[health]",
     FlapLimit: "Flap limit",
     Service: "[[services]]",
@@ -115,8 +120,8 @@ TITLES: dict[type[Model], str] = {
     schema.ExecTable: "[checks.exec.NAME]",
     schema.CredentialsTable: "[checks.credentials.NAME]",
     schema.EgressTable: "[egress]",
-    schema.ClassTable: "[[classes]]",
-    schema.PushTable: "[[push]]",
+    ClientClass: "[[classes]]",
+    Target: "[[push]]",
     schema.TsigTable: "[[tsig]]",
     schema.ApiTable: "[api]",
     schema.ApiTlsTable: "[api] tls",
@@ -130,6 +135,7 @@ TITLES: dict[type[Model], str] = {
 INTRODUCTIONS: dict[type[Model], str] = {
     HealthSettings: "Defaults of new services, also of those from `qdns`, the API and the dashboard. `qdns apply` changes them.",
     Service: "A key that is missing here and set in `[health]` has the value from there; `ttl` has that of `[dns] default_ttl`.",
+    SecondaryZone: "A table of `[[zones]]` with the key `primary`.",
     Part: "All keys of a health check, and:",
 }
 

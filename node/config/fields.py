@@ -22,8 +22,9 @@ from node.addresses import (
 from node.config.secret import Secret, parse_secret
 from node.state.token_scopes import read_scope
 from node.validation import Model, Parse, Require
+from node.zone.field_types import parse_key_name
 from node.zone.grant import Grant, grant_from_text
-from node.zone.name import Name, from_text, to_text
+from node.zone.name import Name, from_text
 
 ADDRESS_PLACEHOLDER = "{address}"
 
@@ -68,14 +69,6 @@ def _https_url(text: str) -> str:
     return url
 
 
-def parse_key_name(text: str) -> str:
-    """Parse the name of a TSIG key, a domain name (RFC 8945 section 4.2); return it in lower case."""
-    name = to_text(from_text(text)).rstrip(".")
-    if not name:
-        raise ValueError("a key needs a name")
-    return name
-
-
 def _contact(text: str) -> Name:
     """Parse ``user@example.com``, or the domain name that an SOA has for it (RFC 1035 section 8)."""
     user, at, domain = text.partition("@")
@@ -112,19 +105,15 @@ def _prefix(text: str) -> None:
         raise ValueError(f'{text!r} is not a valid prefix; write "rrdnsd" or "dns.prod"')
 
 
-KeyName = Annotated[str, Parse(parse_key_name)]
 NodeAddress = Annotated[str, Parse(parse_node_address)]
 BindAddress = Annotated[str, Parse(_bind_address)]
 ListenAddress = Annotated[str, Parse(_listen_address)]
 ScopeText = Annotated[str, Parse(_scope)]
-ServerAddress = Annotated[str, Parse(parse_server)]
 HostPort = Annotated[str, Require(_host_port)]
 StatsdPrefix = Annotated[str, Require(_prefix)]
 ApiAddress = Annotated[str, Parse(parse_api_url)]
-ApiUrl = Annotated[str, Parse(parse_url)]
-"""Base URL of the HTTP API of a DNS service."""
 HttpsUrl = Annotated[str, Parse(_https_url)]
-"""As ``ApiUrl``, without TLS only on loopback."""
+"""A URL; plain HTTP is only allowed on loopback."""
 Ttl = Annotated[int, Meta(ge=1, le=604_800)]
 
 if TYPE_CHECKING:  # the type after parsing

@@ -23,13 +23,13 @@ from node.config.schema import (
     ZoneDnssecTable,
 )
 from node.config.secret import Secret
+from node.fields import Spec
 from node.health.service import Service, ServiceDefaults
 from node.state.all_kinds import KINDS
-from node.state.class_types import ClientClass
 from node.state.command import Member, PutZone, Seed
 from node.state.command_types import Put, Target
-from node.state.secondary_types import SecondaryZone
-from node.zone.catalog import Catalog
+from node.state.kinds import Kind, S
+from node.state.push_targets import TARGET
 from node.zone.name import Name, from_text
 from node.zone.rrset import AAAA, A
 
@@ -83,12 +83,10 @@ class Config:
     statsd: StatsdTable | None
     log: LogTable
     zones: tuple[PutZone, ...]
-    """Zones, services and push targets to seed an empty cluster with."""
+    """Zones to seed an empty cluster with."""
     services: tuple[Service, ...]
-    targets: tuple[Target, ...]
-    catalogs: tuple[Catalog, ...]
-    secondary_zones: tuple[SecondaryZone, ...]
-    classes: tuple[ClientClass, ...]
+    specs: tuple[Spec, ...]
+    """The objects of the kinds with ``in_file``, such as catalogs and push targets."""
     signed_zones: Mapping[Name, ZoneDnssecTable]
     """Zones that the leader signs, whether or not this file seeded them."""
     push_tokens: Mapping[str, Secret]
@@ -121,11 +119,20 @@ class Config:
         members = tuple(Member(each.name, each.raft, each.api, each.site) for each in self.nodes)
         return Seed(members, self.zones, self.services, self.objects, self.service_defaults)
 
+    def specs_of(self, kind: Kind[S]) -> tuple[S, ...]:
+        """Return the objects of one kind, in the order of the file."""
+        return tuple(spec for spec in self.specs if isinstance(spec, kind.spec))
+
+    @property
+    def targets(self) -> tuple[Target, ...]:
+        """The push targets."""
+        return self.specs_of(TARGET)
+
     @property
     def objects(self) -> tuple[Put, ...]:
         """The commands that create the plain objects of the file."""
         commands: list[Put] = []
         for kind in KINDS.values():
             if kind.in_file:
-                commands += map(kind.put, getattr(self, kind.table))
+                commands += map(kind.put, self.specs_of(kind))
         return tuple(commands)

@@ -9,7 +9,7 @@ from node.config import rrdnsd
 from node.config.errors import path_text
 from node.config.model import Config, NodeSource
 from node.config.parse import Source, parse_toml
-from node.config.schema import Root
+from node.config.schema import Root, zone_model
 from node.config.toml import Index, toml_value
 from node.config.toml import Path as KeyPath
 from node.fields import HIDDEN, Field, keys_of
@@ -76,7 +76,9 @@ class _Dump:
             yield from self.table(inner, value, path)
         elif inner is not None and isinstance(value, list) and value:
             for number, each in enumerate(value):
-                if isinstance(each, dict):
+                if path == ("zones",):
+                    yield from self.table(zone_model(each), each, (*path, number))
+                elif isinstance(each, dict):
                     yield from self.table(inner, each, (*path, number))
                 else:
                     yield self._from_file(field, each, (*path, number))
@@ -110,13 +112,15 @@ def _public(field: Field, value: Any) -> Any:
         return dict.fromkeys(value, HIDDEN)
     if not isinstance(value, str):
         return value
+    if (
+        field.name == "url" and field.key.hide is None and "://" in value
+    ):  # the path of a webhook URL is often a secret
+        parts = urlsplit(value)
+        return f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}/..."
     if field.key.public:
         return value
     if field.key.hide is not None or field.name in ("healthcheck", "parts"):
         return hide_path(value)
-    if field.name == "url" and "://" in value:  # the path of a webhook URL is often a secret
-        parts = urlsplit(value)
-        return f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}/..."
     return HIDDEN if _is_free_text(field.annotation) else value
 
 

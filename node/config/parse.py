@@ -146,8 +146,8 @@ class Draft(Findings):
 
     def check_unique(self, message: str, *section: str, key: str = "name") -> None:
         """Add an error at each repeated value of a key."""
-        tables = self.tables(*section)
-        self.duplicates(((getattr(table, key), (*path, key)) for path, table in tables), message)
+        values = [(getattr(table, key), (*path, key)) for path, table in self.tables(*section)]
+        self.duplicates([(value, path) for value, path in values if value], message)
 
 
 T = TypeVar("T", bound=Model)

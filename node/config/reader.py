@@ -12,15 +12,15 @@ import msgspec
 
 from node.config import rrdnsd, rules, seed
 from node.config.errors import ConfigError, Diagnostic, did_you_mean, locate
-from node.config.fields import Table
 from node.config.model import Config, Node, NodeSource
 from node.config.nodes import UnknownNode, build_nodes, check_nodes, choose, default_data_dir
 from node.config.parse import Draft, Source, find, normalize_newlines, parse_toml, read
-from node.config.schema import Root, ZoneTable, service_defaults
+from node.config.schema import LOCAL_TABLES, Root, ZoneTable, service_defaults
 from node.config.secret import NODE_PLACEHOLDER, Secret
 from node.config.services import build_services
 from node.config.toml import Index
 from node.logs import LogFormat, LogLevel
+from node.state.all_kinds import KINDS
 
 _LOG_VARIABLES = {"QDNS_LOG_LEVEL": ("level", LogLevel), "QDNS_LOG_FORMAT": ("format", LogFormat)}
 
@@ -68,15 +68,16 @@ def load_source(
     zones = seed.build_zones(draft)
     services = build_services(draft, members)
     targets = seed.build_targets(draft, members)
+    tokens = localized(seed.read_push_tokens(draft, targets), source.base, own.name)
     rules.check_dns(draft, members)
     rules.check_signing(draft)
     rules.check_classes(draft, services, [each for each, _ in targets])
     rules.check_receivers(draft)
     rules.check_records(draft, zones, [each for each, _ in services])
     rules.check_pushed(draft, [each for each, _ in services], targets)
-    rules.check_files(draft, environ)
+    rules.check_files(draft, tokens, environ)
     if not draft.has_errors:
-        seed.check_seed(draft, members, zones, services, targets)
+        seed.check_seed(draft, members, zones, services)
 
     diagnostics, sources = _located(draft, source), {source.name: source.text, **draft.sources}
     if draft.has_errors:
@@ -105,16 +106,13 @@ def load_source(
         log=root.log,
         zones=tuple(each.command for each in zones),
         services=tuple(each for each, _ in services),
-        targets=tuple(each for each, _ in targets),
-        catalogs=tuple(map(seed.catalog_of, root.catalogs)),
-        secondary_zones=tuple(seed.source_of(zone) for zone in root.zones if zone.primary),
-        classes=tuple(each for each, _ in seed.build_classes(draft)),
-        signed_zones={zone.name: zone.dnssec for zone in root.zones if zone.dnssec is not None},
-        push_tokens={
-            target.name: table.token
-            for (target, _), table in zip(targets, root.push, strict=True)
-            if table.token is not None
+        specs=tuple(spec for _, spec, _ in seed.plain_objects(draft)),
+        signed_zones={
+            zone.name: zone.dnssec
+            for zone in root.zones
+            if isinstance(zone, ZoneTable) and zone.dnssec is not None
         },
+        push_tokens={target.name: tokens[path] for target, path in targets if path in tokens},
         tables_of=functools.partial(localized, written, source.base),
         is_rrdnsd=source.is_json,
         notes=tuple(notes),
@@ -172,7 +170,7 @@ T = TypeVar("T")
 
 
 def localized(value: T, base: Path, node: str) -> T:
-    """Return tables for a node: paths are absolute, and ``{node}`` is its name. Zones and services stay as they are."""
+    """Return tables for a node: paths are absolute, and ``{node}`` is its name. What is replicated stays as it is."""
     changed: Any = value
     if isinstance(value, str):
         changed = value.replace(NODE_PLACEHOLDER, node)
@@ -180,11 +178,11 @@ def localized(value: T, base: Path, node: str) -> T:
         changed = base / str(value).replace(NODE_PLACEHOLDER, node)
     elif isinstance(value, Secret):
         changed = value.localized(base, node)
-    elif isinstance(value, Table) and not isinstance(value, ZoneTable):
+    elif isinstance(value, LOCAL_TABLES) and not isinstance(value, ZoneTable):
         fields = {key: localized(getattr(value, key), base, node) for key in value.__struct_fields__}
         changed = msgspec.structs.replace(value, **fields)
-    elif isinstance(value, list):
-        changed = [localized(each, base, node) for each in value]
+    elif isinstance(value, list | tuple):
+        changed = type(value)(localized(item, base, node) for item in value)
     elif isinstance(value, dict):
         changed = {key: localized(entry, base, node) for key, entry in value.items()}
     return cast(T, changed)
@@ -215,10 +213,9 @@ def shared_hashes(config: Config) -> dict[str, str]:
         "dns.allow_update": None if dns.allow_update is None else [rule.text for rule in dns.allow_update],
         "dns.also_notify": [(server.address, server.key) for server in dns.also_notify],
         "dns.client_subnet": dns.client_subnet,
-        "zones and catalogs": (*config.zones, *config.catalogs, *config.secondary_zones),
+        "[[zones]]": config.zones,
         "[[services]]": config.services,
-        "push targets": config.targets,
-        "client classes": config.classes,
+        **{kind.plural: config.specs_of(kind) for kind in KINDS.values() if kind.in_file},
         "TSIG keys": sorted((key.name, key.algorithm) for key in config.tsig),
         "[[api.tokens]]": sorted(token.name for token in config.api.tokens),
     }

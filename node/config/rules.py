@@ -7,11 +7,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from node.addresses import host_of, is_any, is_loopback
-from node.config.fields import Table
 from node.config.model import Node
 from node.config.nodes import answers_at
 from node.config.parse import Draft
-from node.config.schema import CertificateTable, TsigTable
+from node.config.schema import LOCAL_TABLES, CertificateTable, TsigTable, ZoneTable
 from node.config.secret import NODE_PLACEHOLDER, Secret, SecretError
 from node.config.seed import BuiltZone, check_key, report_record
 from node.config.toml import Path as KeyPath
@@ -143,7 +142,8 @@ def check_classes(draft: Draft, services: Sequence[tuple[Service, KeyPath]], tar
 def check_signing(draft: Draft) -> None:
     """Zones can only be signed with a secret for their keys."""
     for path, zone in draft.tables("zones"):
-        if zone.dnssec is not None and not draft.root.encryption.secret and draft.is_whole("encryption"):
+        is_signed = isinstance(zone, ZoneTable) and zone.dnssec is not None
+        if is_signed and not draft.root.encryption.secret and draft.is_whole("encryption"):
             draft.error(
                 (*path, "dnssec"),
                 "signing needs a secret that all nodes have",
@@ -161,7 +161,7 @@ def check_receivers(draft: Draft) -> None:
             draft.warning((*path, "tls"), message, code="clear-mail")
 
 
-def check_files(draft: Draft, environ: Mapping[str, str]) -> None:
+def check_files(draft: Draft, push_tokens: Mapping[KeyPath, Secret], environ: Mapping[str, str]) -> None:
     """Check all secrets, and the files of [dns] and [api].
 
     A missing one is only a warning: it may come later, or another user can read it.
@@ -171,13 +171,14 @@ def check_files(draft: Draft, environ: Mapping[str, str]) -> None:
         ("dns",),
         ("encryption",),
         ("api",),
-        ("push",),
         ("tsig",),
         ("notify",),
         ("checks",),
     ):
         for path, table, secret in _secrets(draft, functools.reduce(getattr, section, draft.root), section):
             _check_secret(draft, path, table, secret, environ)
+    for path, secret in push_tokens.items():
+        _check_secret(draft, (*path, "token"), None, secret, environ)
     tls = draft.root.dns.tls
     if tls is not None:
         _check_certificate(draft, tls, environ)
@@ -197,14 +198,14 @@ def _secrets(
     """Yield the secrets below a value, each with its path and its table."""
     if isinstance(value, Secret):
         yield path, table, value
-    elif isinstance(value, Table):
+    elif isinstance(value, LOCAL_TABLES):
         for key in value.__struct_fields__:
             yield from _secrets(draft, getattr(value, key), (*path, key), value)
     elif isinstance(value, dict):
         for key, entry in value.items():
             yield from _secrets(draft, entry, (*path, key), table)
     elif isinstance(value, list):
-        is_tables = bool(value) and isinstance(value[0], Table)
+        is_tables = bool(value) and isinstance(value[0], LOCAL_TABLES)
         pairs = (
             draft.tables(*map(str, path)) if is_tables else (((*path, n), each) for n, each in enumerate(value))
         )

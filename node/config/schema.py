@@ -10,12 +10,11 @@ from urllib.parse import urlsplit
 import msgspec
 from msgspec import Meta, field
 
-from node.addresses import parse_server, parse_url
+from node.addresses import parse_url
 from node.config.errors import did_you_mean
 from node.config.fields import (
     AllowedEntry,
     ApiAddress,
-    ApiUrl,
     BindAddress,
     ClientNetwork,
     Contact,
@@ -24,7 +23,6 @@ from node.config.fields import (
     HostPort,
     HttpsUrl,
     KeyFile,
-    KeyName,
     ListenAddress,
     NetworkEntry,
     NodeAddress,
@@ -32,7 +30,6 @@ from node.config.fields import (
     ScopeText,
     SecondaryEntry,
     SecretText,
-    ServerAddress,
     StatsdPrefix,
     Table,
     Ttl,
@@ -40,16 +37,18 @@ from node.config.fields import (
     default_text,
 )
 from node.field_types import Duration, Label, Percent, Word
-from node.fields import Key, json_schemas
+from node.fields import Key, Spec, Typed, json_schemas, keys_of, type_problems
 from node.health.check import CredentialScope
 from node.health.service import HealthSettings, Service, ServiceDefaults
 from node.logs import LogFormat, LogLevel
 from node.notify.notification import NAMES, Severity, matches
-from node.state.target_types import TARGET_TYPES, TargetType
-from node.validation import Faults, Listed, Parse, Require, read
-from node.zone.catalog import read_pattern
-from node.zone.class_map import canonical_network
-from node.zone.field_types import DomainName
+from node.state.class_types import ClientClass
+from node.state.command_types import Target
+from node.state.secondary_types import SecondaryZone
+from node.text import split_lines
+from node.validation import Fault, Faults, Listed, Parse, Path, Readers, Require, read, read_value
+from node.zone.catalog import Catalog
+from node.zone.field_types import DomainName, KeyName, ServerAddress
 
 EVENTS_MAX = 64
 
@@ -91,28 +90,6 @@ else:
     MailServer = Annotated[str, Parse(_mail_server)]
 
 
-def _type_problems(table: "NotifyTable | PushTable", keys: Mapping[str, str]) -> Iterator[tuple[str, str]]:
-    """Check the keys that depend on the type; ``keys`` has those of each type, and the required ones end in ``!``."""
-    what = f'a {"push" if isinstance(table, PushTable) else "receiver"} of type "{table.type}"'
-    for word in keys[table.type].split():
-        key = word.rstrip("!")
-        if key != word and getattr(table, key) is None:
-            yield "", f'{what} needs the key "{key}", for example {key} = {_EXAMPLES[key]}'
-    own = keys[table.type].replace("!", "").split()
-    defaults = {each.name: each.default for each in msgspec.structs.fields(table)}
-    for key in dict.fromkeys(" ".join(keys.values()).replace("!", "").split()):
-        if key not in own and getattr(table, key) != defaults[key]:
-            yield key, f'{what} does not support the key "{key}"; its own keys: {", ".join(own)}'
-
-
-_EXAMPLES = {
-    "argv": '["/usr/local/bin/tell"]',
-    "sender": '"dns@example.net"',
-    "server": '"192.0.2.53"',
-    "to": '["ops@example.net"]',
-    "token": '"file:/etc/quorumdns/secrets/NAME"',
-    "url": '"https://dns.example.net"',
-}
 _RECEIVER_KEYS = {
     "webhook": "url! secret",
     "chat": "url!",
@@ -121,43 +98,67 @@ _RECEIVER_KEYS = {
 }
 
 
-class NotifyTable(Table):
-    """[[notify]]: a receiver of notifications."""
+class NotifyTable(Spec, frozen=True):
+    """A receiver of notifications. The API takes the secrets themselves where the file has references."""
 
-    name: Annotated[Word, Key("unique name")]
-    type: Annotated[Literal["webhook", "chat", "script", "mail"], Key("kind of notification")]
+    name: Annotated[Word, Key("unique name", is_id=True, public=True)]
+    type: Annotated[Literal["webhook", "chat", "script", "mail"], Key("kind of notification", public=True)]
     events: Annotated[
-        list[EventPattern],
+        tuple[EventPattern, ...],
         Listed,
-        Meta(min_length=1, max_length=EVENTS_MAX),
-        Key("event names, with the wildcards `*` and `?`; default: all"),
-    ] = default_text(["*"])
+        Typed("PATTERN"),
+        Key(
+            "event names, with the wildcards `*` and `?`; default: all",
+            min_length=1,
+            max_length=EVENTS_MAX,
+            option="--event",
+            public=True,
+        ),
+    ] = ("*",)
     services: Annotated[
-        list[ServicePattern], Listed, Meta(max_length=EVENTS_MAX), Key("names of services; default: all")
-    ] = field(default_factory=list)
-    severity: Annotated[Severity, Key("lowest severity to send")] = "warning"
+        tuple[ServicePattern, ...],
+        Listed,
+        Typed("PATTERN"),
+        Key("names of services; default: all", max_length=EVENTS_MAX, option="--service", public=True),
+    ] = ()
+    severity: Annotated[Severity, Key("lowest severity to send", public=True)] = "warning"
     url: Annotated[
-        WebhookUrl | None, Key("URL of a webhook, or a reference to it; for `chat` always a reference")
+        WebhookUrl | None,
+        Typed("URL"),
+        Key(
+            "URL of a webhook, or a reference to it; for `chat` always a reference",
+            example="https://dns.example.net",
+        ),
     ] = None
-    secret: Annotated[SecretText | None, Key("reference to the secret that signs webhooks")] = None
+    secret: Annotated[SecretText | None, Key("reference to the secret that signs webhooks", option=None)] = None
     argv: Annotated[
-        Annotated[list[Annotated[str, Meta(min_length=1)]], Meta(min_length=1, max_length=64)] | None,
-        Key("program and arguments"),
+        tuple[Annotated[str, Meta(min_length=1)], ...],
+        Key("program and arguments", min_length=1, max_length=64, option=None, example=["/usr/local/bin/tell"]),
+    ] = ()
+    server: Annotated[
+        MailServer | None,
+        Typed("HOST[:PORT]"),
+        Key("mail server, `HOST:PORT`", public=True, example="mail.example.net:587"),
     ] = None
-    server: Annotated[MailServer | None, Key("mail server, `HOST:PORT`")] = None
     tls: Annotated[
-        Literal["starttls", "implicit", "none"], Key("encryption of the connection to the mail server")
+        Literal["starttls", "implicit", "none"],
+        Key("encryption of the connection to the mail server", public=True),
     ] = "starttls"
-    user: Annotated[str | None, Key("user name at the mail server", public=True)] = None
-    password: Annotated[SecretText | None, Key("reference to the password")] = None
-    sender: Annotated[Mailbox | None, Key("sender address")] = None
-    to: Annotated[
-        Annotated[list[Mailbox], Listed, Meta(min_length=1, max_length=32)] | None, Key("recipient addresses")
+    user: Annotated[str | None, Typed("NAME"), Key("user name at the mail server", public=True)] = None
+    password: Annotated[SecretText | None, Key("reference to the password", option=None)] = None
+    sender: Annotated[
+        Mailbox | None, Typed("ADDRESS"), Key("sender address", public=True, example="dns@example.net")
     ] = None
+    to: Annotated[
+        tuple[Mailbox, ...],
+        Listed,
+        Typed("ADDRESS"),
+        Key("recipient addresses", min_length=1, max_length=32, public=True, example=["ops@example.net"]),
+    ] = ()
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Check the keys that depend on each other."""
-        yield from _type_problems(self, _RECEIVER_KEYS)
+        yield from type_problems(self, f'a receiver of type "{self.type}"', self.type, _RECEIVER_KEYS)
         if self.type == "chat" and isinstance(self.url, str):
             yield "url", 'the URL of a chat service is secret; keep it in a file: "file:/path"'
         if (self.user is None) != (self.password is None):
@@ -377,25 +378,31 @@ class ZoneTable(Table):
         IsSigned | ZoneDnssecTable,
         Key("sign the zone, also if the cluster is not empty; see [DNSSEC](dnssec.md)"),
     ] = default_text(False)
-    primary: Annotated[
-        list[Annotated[str, Require(parse_server)]],
-        Listed,
-        Key("servers to transfer the zone from; see [secondary zones](secondaries.md#secondary-zones)"),
-    ] = field(default_factory=list)
-    tsig: Annotated[KeyName | None, Key("key for transfers from the primaries")] = None
-    tls: Annotated[str | None, Key("name in the primaries' certificates; with it, transfers use TLS")] = None
-    catalog: Annotated[bool, Key("the zone is a catalog, and its members come from the same primaries")] = False
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Check that the records are in one place."""
         if self.records is not None and self.file is not None:
             yield "file", "use either records or file, not both"
-        for key in ("nameservers", "contact", "default_ttl", "negative_ttl", "records", "file", "dnssec"):
-            if self.primary and getattr(self, key) is not None:
-                yield key, f"a secondary zone gets all its records from the primary; remove {key}"
-        for key in ("tsig", "tls", "catalog"):
-            if getattr(self, key) and not self.primary:
-                yield key, f'{key} is for a secondary zone; add primary = "192.0.2.53"'
+
+    @classmethod
+    def readers(cls) -> Readers:
+        """Read a table with the key ``primary`` as a ``SecondaryZone``."""
+        own_readers = super().readers()
+
+        def read_zone(table: dict[str, Any], path: Path, faults: Faults) -> Any:
+            if zone_model(table) is SecondaryZone:
+                readers = SecondaryZone.readers()
+                misplaced = table.keys() & keys_of(cls).keys() - {"name"}
+                message = "a secondary zone gets all its records from the primary; remove {}"
+            else:
+                readers = own_readers
+                misplaced = table.keys() & keys_of(SecondaryZone).keys() - {"name"}
+                message = '{} is for a secondary zone; add primary = "192.0.2.53"'
+            faults += [Fault((*path, key), message.format(key)) for key in sorted(misplaced)]
+            rest = {key: value for key, value in table.items() if key not in misplaced}
+            return read_value(readers, rest, path, faults)
+
+        return {dict: read_zone}
 
     @classmethod
     def completed(cls, data: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -412,22 +419,9 @@ class ZoneTable(Table):
         return {**data, **hosts} | ({"contact": complete(data["contact"])} if "contact" in data else {})
 
 
-ZonePattern = Annotated[str, Parse(read_pattern)]
-
-
-class CatalogTable(Table):
-    """[[catalogs]]: a catalog zone, which tells secondaries which zones to serve."""
-
-    name: Annotated[DomainName, Key("name of the catalog zone; see [secondaries](secondaries.md)")]
-    zones: Annotated[
-        list[ZonePattern],
-        Listed,
-        Key("patterns of the members' names; `!` excludes, and the last match decides"),
-    ] = default_text(["*"])
-    group: Annotated[dict[ZonePattern, str], Key("groups of members, by pattern")] = field(default_factory=dict)
-    secondaries: Annotated[
-        list[ServerAddress], Listed, Key("servers that get NOTIFY for the catalog and its members")
-    ] = field(default_factory=list)
+def zone_model(table: Mapping[str, Any]) -> type[ZoneTable | SecondaryZone]:
+    """Return the struct that a table of [[zones]] stands for."""
+    return SecondaryZone if "primary" in table else ZoneTable
 
 
 class ExecTable(Table):
@@ -536,55 +530,28 @@ class EgressTable(Table):
             yield "probe_share", "probe_share must be at least 1%"
 
 
-_PUSH_KEYS = dict.fromkeys(TARGET_TYPES, "token! url") | {
-    "rfc2136": "server! tsig fence",
-    "powerdns": "url! token!",
-}
+class TsigTable(Spec, frozen=True, kw_only=True):
+    """A TSIG key. The API takes the secret itself where the file has a reference."""
 
-
-class PushTable(Table, kw_only=True):
-    """[[push]]: a name server or DNS API that receives our records."""
-
-    name: Annotated[Word | None, Key("name for display; default: type and server")] = None
-    type: Annotated[TargetType, Key("protocol or provider")]
-    server: Annotated[ServerAddress | None, Key("`ADDRESS:PORT` for `rfc2136`")] = None
-    url: Annotated[ApiUrl | None, Key("URL of the provider's API, if not the usual one")] = None
-    token: Annotated[SecretText | None, Key("reference to the provider's token")] = None
-    zones: Annotated[list[DomainName], Listed, Meta(min_length=1), Key("zones to push")]
-    records: Annotated[
-        Literal["services", "all"], Key("records to push: those of services, or whole zones", public=True)
-    ] = "services"
-    apex_ns: Annotated[bool, Key('with `records = "all"`: also push the NS records of the apex')] = False
-    ownership: Annotated[
-        Literal["addresses", "name"],
-        Key("records of a service's name that quorumdns manages at the target: its addresses, or all"),
-    ] = "addresses"
-    tsig: Annotated[KeyName | None, Key("name of the TSIG key for `rfc2136`")] = None
-    fence: Annotated[bool, Key("TXT record at the target that prevents outdated updates")] = False
-    min_interval: Annotated[Duration, Key("minimum time between two updates")] = 0
-    max_withdrawal: Annotated[
-        Percent, Key("maximum share of records to remove within a minute; more wait for `qdns push release`")
-    ] = 50
-
-    def problems(self) -> Iterator[tuple[str, str]]:
-        """Check the keys that depend on others."""
-        yield from _type_problems(self, _PUSH_KEYS)
-        if self.apex_ns and self.records != "all":
-            yield "apex_ns", 'apex_ns has no effect without records = "all" (--all-records)'
-
-
-class TsigTable(Table, kw_only=True):
-    """[[tsig]]: a TSIG key."""
-
-    name: Annotated[KeyName, Key("name of the key, the same on both servers")]
+    name: Annotated[KeyName, Key("name of the key, the same on both servers", is_id=True, public=True)]
     algorithm: Annotated[
-        Literal["hmac-sha1", "hmac-sha224", "hmac-sha256", "hmac-sha384", "hmac-sha512"], Key("HMAC algorithm")
+        Literal["hmac-sha1", "hmac-sha224", "hmac-sha256", "hmac-sha384", "hmac-sha512"],
+        Key("HMAC algorithm", public=True),
     ] = "hmac-sha256"
-    secret: Annotated[SecretText, Key("reference to the secret in base64")]
-    grant: Annotated[list[GrantEntry], Listed, Key("allowed updates: `NAME-PATTERN [TYPE ...]`")] = field(
-        default_factory=list
-    )
-    transfer: Annotated[bool, Key("allow transfers of all zones, as `[dns] allow_transfer` does")] = False
+    secret: Annotated[SecretText, Key("reference to the secret in base64", option=None)]
+    grant: Annotated[
+        tuple[GrantEntry, ...],
+        Listed,
+        Typed("GRANT", split_lines),  # a grant has spaces
+        Key(
+            "allowed updates: `NAME-PATTERN [TYPE ...]`",
+            public=True,
+            example=["_acme-challenge.**.example.com TXT"],
+        ),
+    ] = ()
+    transfer: Annotated[
+        bool, Key("allow transfers of all zones, as `[dns] allow_transfer` does", public=True)
+    ] = False
 
 
 class TokenTable(Table):
@@ -654,20 +621,6 @@ class ApiTable(Table):
     ] = field(default_factory=dict)
 
 
-class ClassTable(Table):
-    """[[classes]]: clients that get the same answers."""
-
-    name: Annotated[Word, Key("name of the [client class](classes.md)")]
-    networks: Annotated[
-        list[Annotated[str, Parse(canonical_network)]],
-        Listed,
-        Key("its own networks; they come before those of maps"),
-    ] = field(default_factory=list)
-    sites: Annotated[
-        list[Word], Listed, Key("sites of endpoints for the selection `nearest`, the nearest first")
-    ] = field(default_factory=list)
-
-
 class StatsdTable(Table):
     """[statsd]: a StatsD server, which gets metrics with the names of rrdnsd."""
 
@@ -695,16 +648,18 @@ class Root(Table):
     encryption: Annotated[EncryptionTable, Key("secrets that encrypt the secrets in the replicated data")] = (
         default_text({})
     )
-    zones: Annotated[list[ZoneTable], Key("zones")] = field(default_factory=list)
-    catalogs: Annotated[list[CatalogTable], Key("catalog zones")] = field(default_factory=list)
+    zones: Annotated[list[SecondaryZone | ZoneTable], Key("zones")] = field(default_factory=list)
+    catalogs: Annotated[list[Catalog], Key("catalog zones")] = field(default_factory=list)
     health: Annotated[HealthSettings, Key("defaults of services")] = default_text({})
     checks: Annotated[ChecksTable, Key("settings for probes from this machine")] = default_text({})
     egress: Annotated[EgressTable, Key("where limited clients can make this node connect to")] = default_text(
         {}
     )
     services: Annotated[list[Service], Key("names with health-checked addresses")] = field(default_factory=list)
-    classes: Annotated[list[ClassTable], Key("clients that get the same answers")] = field(default_factory=list)
-    push: Annotated[list[PushTable], Key("name servers and DNS providers that receive the records")] = field(
+    classes: Annotated[list[ClientClass], Key("clients that get the same answers")] = field(
+        default_factory=list
+    )
+    push: Annotated[list[Target], Key("name servers and DNS providers that receive the records")] = field(
         default_factory=list
     )
     tsig: Annotated[list[TsigTable], Key("TSIG keys")] = field(default_factory=list)
@@ -727,6 +682,10 @@ class Root(Table):
             **data,
             "services": [defaults.fill(table) if isinstance(table, dict) else table for table in services],
         }
+
+
+LOCAL_TABLES = (Table, NotifyTable, TsigTable)
+"""The tables that a node keeps to itself. They can have paths, references to secrets and ``{node}``."""
 
 
 def service_defaults(health: HealthSettings, dns: DnsTable) -> ServiceDefaults:

@@ -5,21 +5,22 @@ import textwrap
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Any
 from urllib.parse import urlsplit
 
 import msgspec
 
-from node.addresses import host_of, is_loopback, parse_server
-from node.config.errors import Diagnostic
+from node.addresses import host_of, is_loopback
+from node.config.errors import Diagnostic, path_text
 from node.config.model import Node
 from node.config.nodes import DNS_PORT, answers_at
 from node.config.parse import Draft
-from node.config.schema import CatalogTable, PushTable, ZoneTable
+from node.config.schema import Root, ZoneTable
+from node.config.secret import Secret, parse_secret
 from node.config.toml import Path as KeyPath
+from node.fields import Spec, keys_of
 from node.health.service import Service
-from node.state.catalogs import CATALOG
-from node.state.class_types import ClientClass
-from node.state.classes import CLASS
+from node.state.all_kinds import KINDS
 from node.state.command import (
     ENTRY_BYTES_MAX,
     Entry,
@@ -32,13 +33,11 @@ from node.state.command import (
     encode,
 )
 from node.state.command_types import Put, Target
+from node.state.kinds import Kind
 from node.state.machine import apply_entry
-from node.state.push_targets import TARGET
 from node.state.secondary_types import SecondaryZone
-from node.state.secondary_zones import SECONDARY_ZONE
 from node.state.state import Refused, State
 from node.state.zone_settings import nameservers_of, settings_of
-from node.zone.catalog import Catalog
 from node.zone.check import iter_missing_dots
 from node.zone.name import Name, from_text, to_text
 from node.zone.rrset import DEFAULT_TTL, NS, SOA
@@ -47,56 +46,61 @@ from node.zone.zone_file import BadZoneFile, ZoneFileContents, ZoneFilePosition,
 
 
 def build_targets(draft: Draft, nodes: Sequence[Node]) -> list[tuple[Target, KeyPath]]:
-    """Return the push targets with their paths in the file."""
-    taken = {each.name for each in draft.root.push if each.name}
-    built = []
-    for path, table in draft.tables("push"):
-        name = table.name or next(each for each in _candidates(table) if each not in taken)
-        taken.add(name)
-        _check_target(draft, table, path, nodes)
-        built.append((target_of(table, name), path))
+    """Return the push targets with their paths in the file. Those without a name get one, also in the draft."""
     draft.check_unique("another push target has this name", "push")
+    taken = {target.name for target in draft.root.push}
+    built = []
+    for path, target in draft.tables("push"):
+        name = target.name or next(name for name in _default_names(target) if name not in taken)
+        taken.add(name)
+        _check_target(draft, target, path, nodes)
+        built.append((target.named(name), path))
+    draft.root.push = [target for target, _ in built]
     return built
 
 
-def build_classes(draft: Draft) -> list[tuple[ClientClass, KeyPath]]:
-    """Return the client classes with their paths in the file."""
-    return [
-        (ClientClass(each.name, tuple(each.networks), tuple(each.sites)), path)
-        for path, each in draft.tables("classes")
-    ]
-
-
-def target_of(table: PushTable, name: str) -> Target:
-    """Return the push target of a table."""
-    return Target(
-        name=name,
-        kind=table.type,
-        server=table.server or "",
-        zones=tuple(table.zones),
-        records=table.records,
-        tsig=table.tsig or "",
-        url=table.url or "",
-        token=name if table.token is not None else "",
-        min_interval_ms=table.min_interval,
-        ownership=table.ownership,
-        fence=table.fence,
-        apex_ns=table.apex_ns,
-        withdrawal_percent_max=table.max_withdrawal,
-    )
-
-
-def _candidates(table: PushTable) -> Iterator[str]:
-    """Yield default names: the server or the type, with a number if that is taken."""
-    server = table.server or table.type
+def _default_names(target: Target) -> Iterator[str]:
+    """Yield the server or the type, then the same with a number: ``desec``, ``desec#2``."""
+    server = target.server or target.kind
     name = host_of(server) if server.endswith(f":{DNS_PORT}") else server
     yield name
     yield from (f"{name}#{count}" for count in itertools.count(2))
 
 
-def _check_target(draft: Draft, table: PushTable, path: KeyPath, nodes: Sequence[Node]) -> None:
-    check_key(draft, (*path, "tsig"), table.tsig)
-    parts = urlsplit(table.url or "")
+def read_push_tokens(draft: Draft, targets: Sequence[tuple[Target, KeyPath]]) -> dict[KeyPath, Secret]:
+    """Return the references to the tokens by the paths of their targets; a ``Target`` does not hold them."""
+    tokens = {}
+    for target, path in targets:
+        if not target.token:
+            continue
+        try:
+            tokens[path] = parse_secret(draft.data["push"][path[-1]]["token"])
+        except ValueError as error:
+            where = (*path, "token")
+            draft.error(where, f"{path_text(where)}: {error}", code="invalid-value")
+    return tokens
+
+
+def plain_objects(draft: Draft) -> list[tuple[Kind[Any], Spec, KeyPath]]:
+    """Return the objects of all kinds with ``in_file``, in the order of the kinds, each with its kind and path.
+
+    They are found by their type, so a new kind only needs its list in ``Root``.
+    """
+    tables_by_type: dict[type, list[tuple[KeyPath, Any]]] = {}
+    for section in keys_of(Root).values():
+        if section.is_list:
+            for path, table in draft.tables(section.name):
+                tables_by_type.setdefault(type(table), []).append((path, table))
+    objects: list[tuple[Kind[Any], Spec, KeyPath]] = []
+    for kind in KINDS.values():
+        if kind.in_file:
+            objects += [(kind, spec, path) for path, spec in tables_by_type.get(kind.spec, ())]
+    return objects
+
+
+def _check_target(draft: Draft, target: Target, path: KeyPath, nodes: Sequence[Node]) -> None:
+    check_key(draft, (*path, "tsig"), target.tsig)
+    parts = urlsplit(target.url)
     if parts.scheme == "http" and not is_loopback(parts.hostname or ""):
         draft.warning(
             (*path, "url"),
@@ -104,9 +108,9 @@ def _check_target(draft: Draft, table: PushTable, path: KeyPath, nodes: Sequence
             code="clear-token",
             suggestion="use https, or an address in a private network",
         )
-    own = next((node for node in nodes if table.server and answers_at(node, table.server)), None)
+    own = next((node for node in nodes if target.server and answers_at(node, target.server)), None)
     if own is not None:
-        message = f"{table.server} is the DNS address of {own.name}; a cluster cannot push to itself"
+        message = f"{target.server} is the DNS address of {own.name}; a cluster cannot push to itself"
         draft.error((*path, "server"), message, code="loop")
 
 
@@ -136,7 +140,7 @@ def build_zones(draft: Draft) -> list[BuiltZone]:
     draft.check_unique("this catalog is already in the file", "catalogs")
     built = []
     for path, table in draft.tables("zones"):
-        if table.primary:
+        if isinstance(table, SecondaryZone):
             check_key(draft, (*path, "tsig"), table.tsig)
             continue
         contents = _contents(draft, table, path)
@@ -145,17 +149,6 @@ def build_zones(draft: Draft) -> list[BuiltZone]:
             command = PutZone(table.name, settings, contents.rrsets)
             built.append(BuiltZone(command, path, contents.places))
     return built
-
-
-def catalog_of(table: CatalogTable) -> Catalog:
-    """Return the catalog of a table."""
-    return Catalog(table.name, tuple(table.zones), tuple(table.group.items()), tuple(table.secondaries))
-
-
-def source_of(table: ZoneTable) -> SecondaryZone:
-    """Return the secondary zone of a table with ``primary``."""
-    primaries = tuple(parse_server(each, is_tls=bool(table.tls)) for each in table.primary)
-    return SecondaryZone(table.name, primaries, table.tsig or "", table.tls or "", table.catalog)
 
 
 def _contents(draft: Draft, table: ZoneTable, path: KeyPath) -> ZoneFileContents | None:
@@ -246,7 +239,6 @@ def check_seed(
     nodes: Sequence[Node],
     zones: Sequence[BuiltZone],
     services: Sequence[tuple[Service, KeyPath]],
-    targets: Sequence[tuple[Target, KeyPath]],
 ) -> None:
     """Apply the seed to an empty state, one command at a time, so that each refusal has a path."""
     members = tuple(Member(each.name, each.raft, each.api, each.site) for each in nodes)
@@ -254,14 +246,7 @@ def check_seed(
     steps: list[tuple[Step, KeyPath]] = [
         *((zone.command, zone.path) for zone in zones),
         *((PutService(service), path) for service, path in services),
-        *((TARGET.put(target), path) for target, path in targets),
-        *((CLASS.put(each), path) for each, path in build_classes(draft)),
-        *(
-            (SECONDARY_ZONE.put(source_of(table)), path)
-            for path, table in draft.tables("zones")
-            if table.primary
-        ),
-        *((CATALOG.put(catalog_of(table)), path) for path, table in draft.tables("catalogs")),
+        *((kind.put(spec), path) for kind, spec, path in plain_objects(draft)),
     ]
     for step, path in steps:
         applied = apply_entry(state, state.index + 1, Entry(step, at_ms=0))

@@ -123,7 +123,7 @@ class Kind(Generic[S]):
     shown_as: str = ""
     """The word for it in plans, if that is not ``name``."""
     in_file: bool = False
-    """``cluster.toml`` can define such objects; ``Config`` has them under the name of the table."""
+    """``cluster.toml`` can define such objects; ``node.config.schema.Root`` has a list of them."""
     implicit: Callable[[State], Collection[Any]] = lambda _state: ()
     """Return the keys of the objects that a plan neither reports nor deletes if the file lacks them."""
 

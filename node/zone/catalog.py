@@ -3,11 +3,13 @@
 import functools
 from collections.abc import Iterator
 from hashlib import blake2b
+from typing import Annotated
 
-import msgspec
-
-from node.text import Glob
+from node.fields import Key, Spec, Typed
+from node.text import Glob, split_list
+from node.validation import Listed, Text
 from node.zone.budget import scan
+from node.zone.field_types import DomainName, ServerAddress
 from node.zone.name import NAME_BYTES_MAX, Name, parent, plain
 from node.zone.rrset import PTR, TXT, RRset
 from node.zone.zone import Replacement, Zone
@@ -19,16 +21,70 @@ CATALOG_NAME_BYTES_MAX = NAME_BYTES_MAX - len(_GROUP + _ZONES) - 1 - 2 * _LABEL_
 _glob = functools.lru_cache(maxsize=4096)(Glob)
 
 
-class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The definition of a catalog that the cluster generates."""
+def read_pattern(text: str) -> str:
+    """Return a pattern of zone names in lower case and without the final dot. Raises ``ValueError``."""
+    pattern = text.lower().rstrip(".")
+    is_plain = text.isascii() and text.isprintable() and " " not in text
+    if not is_plain or not 0 < len(pattern.removeprefix("!")) <= NAME_BYTES_MAX:
+        raise ValueError(f'{text[:80]!r} is not a pattern of zone names; write "*.example" or "!test.example"')
+    return pattern
 
-    name: Name
-    zones: tuple[str, ...]
-    """Patterns of zone names with ``*`` and ``?``; one that starts with ``!`` excludes. The last match decides."""
-    groups: tuple[tuple[str, str], ...] = ()
-    """Patterns with the group of their zones. The last match decides."""
-    secondaries: tuple[str, ...] = ()
-    """Servers (``ip:port``) that get NOTIFY for the catalog and its members."""
+
+def _read_groups(table: dict[str, str]) -> tuple[tuple[str, str], ...]:
+    return tuple((read_pattern(pattern), group) for pattern, group in table.items())
+
+
+def _typed_groups(text: str) -> dict[str, str]:
+    """Read ``shop.*=shops *.test=tests``."""
+    groups = {}
+    for word in split_list(text):
+        pattern, has_group, group = word.partition("=")
+        if not has_group:
+            raise ValueError(f'{word[:80]!r} is not PATTERN=GROUP; write "shop.*=shops"')
+        groups[pattern] = group
+    return groups
+
+
+class Catalog(Spec, frozen=True):
+    """A catalog zone that the cluster generates, which tells secondaries which zones to serve."""
+
+    name: Annotated[
+        DomainName,
+        Key(
+            "name of the catalog zone; see [secondaries](secondaries.md)",
+            is_id=True,
+            public=True,
+            example="catalog.invalid",
+        ),
+    ]
+    zones: Annotated[
+        tuple[Annotated[str, Text(read_pattern, str)], ...],
+        Listed,
+        Typed("PATTERN"),
+        Key("patterns of the members' names; `!` excludes, and the last match decides", public=True),
+    ] = ("*",)
+    groups: Annotated[
+        tuple[tuple[str, str], ...],
+        Text(_read_groups, dict, dict[str, str]),
+        Typed("PATTERN=GROUP", _typed_groups),
+        Key(
+            "groups of members, by pattern; the last match decides",
+            name="group",
+            public=True,
+            example={"shop.*": "shops"},
+        ),
+    ] = ()
+    secondaries: Annotated[
+        tuple[ServerAddress, ...],
+        Listed,
+        Typed("ADDRESS"),
+        Key(
+            "servers that get NOTIFY for the catalog and its members",
+            option="--secondary",
+            public=True,
+            example=["192.0.2.53"],
+        ),
+    ] = ()
 
     def selects(self, zone: Name) -> bool:
         """Return whether the patterns include a zone."""
@@ -44,15 +100,6 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
             if _glob(pattern).matches(plain(zone)):
                 return group
         return ""
-
-
-def read_pattern(text: str) -> str:
-    """Return a pattern of zone names in lower case and without the final dot. Raises ``ValueError``."""
-    pattern = text.lower().rstrip(".")
-    is_plain = text.isascii() and text.isprintable() and " " not in text
-    if not is_plain or not 0 < len(pattern.removeprefix("!")) <= NAME_BYTES_MAX:
-        raise ValueError(f'{text[:80]!r} is not a pattern of zone names; write "*.example" or "!test.example"')
-    return pattern
 
 
 def version_rrset(catalog: Name) -> RRset:

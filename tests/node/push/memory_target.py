@@ -55,7 +55,11 @@ def service(*texts: str, fqdn: Name = WWW, **fields: Any) -> Service:
 
 
 def target(name: str = "far", **fields: Any) -> Target:
-    return Target(name=name, kind="rfc2136", **{"server": "192.0.2.53:53", "zones": (ZONE,), **fields})
+    return Target(
+        name=name,
+        kind="rfc2136",
+        **{"server": "192.0.2.53:53", "zones": (ZONE,), "withdrawal_percent_max": 100, **fields},
+    )
 
 
 def state_of(pusher: Pusher, target: str = "far") -> str:

@@ -18,9 +18,8 @@ from node.api.problem_details import Problem
 from node.api.request_body import invalid_body, pointer
 from node.api.schemas import TsigTestResult
 from node.cluster.cluster import Cluster
-from node.config.schema import NotifyTable, PushTable, TsigTable
+from node.config.schema import NotifyTable, TsigTable
 from node.config.secret import Secret, SecretError
-from node.config.seed import target_of
 from node.daemon.dns_component import DnsComponent
 from node.daemon.dns_settings import with_tsig_keys
 from node.daemon.settings import NodeSettings, Reloaded, receiver_of, tsig_secret
@@ -37,11 +36,11 @@ from node.tls import client_context
 from node.zone.keys import CannotDecrypt
 from node.zone.name import ROOT, Name, plain
 
-T = TypeVar("T", TsigTable, NotifyTable, PushTable)
+T = TypeVar("T", TsigTable, NotifyTable, Target)
 _SECRET_KEYS: Mapping[type[Any], tuple[str, ...]] = {
     NotifyTable: ("url", "secret", "password"),
     TsigTable: ("secret",),
-    PushTable: ("token",),
+    Target: (),  # reading drops its token
 }
 """Keys that hold a reference in cluster.toml, and the secret itself here."""
 _PLACEHOLDER = "credential:value"
@@ -195,8 +194,7 @@ class ClusterTables:
         """
         token, old = data.get("token"), TARGET.find(self._cluster.state, data["name"])
         keeps = token is None and old is not None and bool(old.token)
-        table = _read(PushTable, {**data, "token": _PLACEHOLDER} if keeps else data)
-        target = target_of(table, data["name"])
+        target = _read(Target, {**data, "token": _PLACEHOLDER} if keeps else data)
         if keeps and old is not None and _purpose_of_token(old) != _purpose_of_token(target):
             raise invalid_body(
                 [("/token", "the token is required, as the present one is for another type or URL")]

@@ -123,8 +123,8 @@ def _channel(table: NotifyTable, environ: Mapping[str, str]) -> Webhook | Script
         return Chat(table.url.read_text(environ))
     if table.url is not None:
         return Webhook(_url(table.url, environ), None if table.secret is None else table.secret.read(environ))
-    if table.argv is not None:
-        return Script(tuple(table.argv))
+    if table.argv:
+        return Script(table.argv)
     assert table.server is not None  # validated: the keys depend on the type
     host, port = table.server
     return Mail(

@@ -37,7 +37,6 @@ from node.state.command import ENTRY_BYTES_MAX, BatchCommand, Command, Entry, St
 from node.state.command_types import (
     Delete,
     Put,
-    Target,
 )
 from node.state.machine import apply_entry, bad_name, over_budget_hint
 from node.state.plan import Definition, Plan, PlanDifference, TooManyDifferences, make_plan
@@ -47,7 +46,6 @@ from node.state.state import Accepted, Applied, Refused, State
 from node.state.token_scopes import whole_zones
 from node.zone.budget import describe_excess, steps_max
 from node.zone.catalog import Catalog
-from node.zone.name import plain
 from node.zone.rrset import RRset, rdata_to_text
 
 DESIRED_BYTES_MAX = 32 * 1024 * 1024
@@ -243,8 +241,6 @@ def _defined_row(value: Definition | None) -> Row | None:
             return source_definition(value)
         case Spec():
             return to_data(value)
-        case Target():
-            return _target_row(value)
         case _:
             return msgspec.structs.asdict(value)
 
@@ -252,14 +248,6 @@ def _defined_row(value: Definition | None) -> Row | None:
 def _record_row(rrset: RRset) -> Row:
     rdatas = [rdata_to_text(rrset.type, each) for each in rrset.rdatas]
     return {"ttl": rrset.ttl, "rdatas": rdatas, "disabled": rrset.disabled}
-
-
-def _target_row(target: Target) -> Row:
-    """Show a push target; ``tsig`` and ``token`` are only names of secrets."""
-    row = msgspec.structs.asdict(target)
-    del row["name"]
-    row["max_withdrawal_percent"] = row.pop("withdrawal_percent_max")
-    return row | {"zones": [plain(zone) for zone in target.zones]}
 
 
 @Route(

@@ -287,9 +287,9 @@ def _iter_models(annotation: Any) -> Iterator[type[Model]]:
 
 def _read_short_form(spec: type[Spec], text: str, path: Path, faults: Faults) -> Any:
     inner = Faults()
-    made = _read_table(spec, spec.short_form(text), (), inner)
+    parsed = _read_table(spec, spec.short_form(text), (), inner)
     faults += [replace(fault, path=path) for fault in inner]  # the text has no keys to point at
-    return INVALID if inner else made
+    return INVALID if inner else parsed
 
 
 def _read_table(spec: type[Spec], table: dict[str, Any], path: Path, faults: Faults) -> Any:
@@ -316,15 +316,16 @@ def _read_table(spec: type[Spec], table: dict[str, Any], path: Path, faults: Fau
         ]
         return INVALID
     try:
-        made = spec.from_keys(values)
-        errors = [BadKey(message, name) for name, message in made.problems()]
+        parsed = spec.from_keys(values)
+        errors = [BadKey(message, name) for name, message in parsed.problems()]
     except BadKey as error:
         errors = [error]
     if not errors:
-        return made
+        return parsed
     has_bad_keys = len(faults) > count_before
     for bad in errors:
         if bad.key or not has_bad_keys:  # what is wrong with the whole may follow from a key that was left out
+            # A key can be a path into a nested table, such as "tls/warn_expiry".
             where = (*path, *bad.key.split("/")) if bad.key else path
             faults.append(Fault(where, str(bad), bad.code, hint=bad.suggestion))
     return INVALID

@@ -14,10 +14,10 @@ import msgspec
 Path = tuple[str | int, ...]
 Code = Literal["unknown-key", "missing-key", "wrong-type", "invalid-value", "bad-healthcheck"]
 FAULTS_MAX = 5_000
-"""With so many faults the rest of a list is not read."""
+"""After this number of faults, the rest of a list is not read."""
 KEYS_MAX = 200
 INTEGER_BITS_MAX = 63
-"""What the log can hold."""
+"""Maximum size of an integer, so that the log can hold it."""
 _KINDS = {
     str: "a string",
     int: "a whole number",
@@ -44,7 +44,7 @@ class Model:
     __slots__ = ()
 
     def problems(self) -> Iterable[tuple[str, str]]:
-        """Return what is wrong although each key is right: the key, or an empty text for the whole, and a sentence."""
+        """Return the broken rules between keys, each as a key and a sentence. An empty key stands for the whole table."""
         return ()
 
     @classmethod
@@ -116,7 +116,7 @@ Listed = msgspec.Meta(extra_json_schema={"$comment": "or one text"})
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """Something that is wrong. ``known`` are the keys or values that are possible instead of what is ``given``."""
+    """An error at a path. ``known`` has the keys or values that are possible in place of ``given``."""
 
     path: Path
     message: str
@@ -127,7 +127,7 @@ class Fault:
 
 
 class Faults(list[Fault]):
-    """What is wrong, and in ``dropped`` the paths of what was left out because of it."""
+    """The errors in a document. ``dropped`` has the paths of the values that were left out because of them."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -136,15 +136,16 @@ class Faults(list[Fault]):
 
 Reader = Callable[[Any, Path, Faults], Any]
 Readers = Mapping[type, Reader]
-"""By the type of what is given."""
+"""The readers of one annotation by the type of the written value; ``object`` stands for any type."""
 M = TypeVar("M")
 INVALID: Any = object()
+"""What a reader returns for a value that it has reported; None is a valid value."""
 
 
 def read(model: type[M], value: object, faults: Faults) -> M | None:
     """Return the value as this model, None if too much is wrong with it. Invalid optional keys get their defaults."""
-    found = read_value(readers_of(model), value, (), faults)
-    return None if found is INVALID else found
+    parsed = read_value(readers_of(model), value, (), faults)
+    return None if parsed is INVALID else parsed
 
 
 def read_value(readers: Readers, value: Any, path: Path, faults: Faults) -> Any:
@@ -152,7 +153,7 @@ def read_value(readers: Readers, value: Any, path: Path, faults: Faults) -> Any:
     reader = readers.get(type(value)) or readers.get(object)
     if reader is not None:
         return reader(value, path, faults)
-    expected = " or ".join(dict.fromkeys(_KINDS[each] for each in readers if each is not NoneType))
+    expected = " or ".join(dict.fromkeys(_KINDS[kind] for kind in readers if kind is not NoneType))
     # Other numbers are not shown: a secret may have been written without quotes.
     is_shown = isinstance(value, bool) or (isinstance(value, float) and int in readers)
     given = str(value).lower() if is_shown else _KINDS.get(type(value), "a date or time")
@@ -167,9 +168,14 @@ def readers_of(kind: Any) -> Readers:
     if origin is Annotated:
         written = next((mark.written for mark in arguments if isinstance(mark, Text)), arguments[0])
         readers = {given: _marked(reader, arguments[1:]) for given, reader in readers_of(written).items()}
-        return {**readers, str: functools.partial(_text, readers[list])} if Listed in arguments else readers
+        if Listed in arguments:
+            readers[str] = functools.partial(_text, readers[list])
+        return readers
     if origin in (Union, UnionType):
-        return {given: reader for each in arguments for given, reader in readers_of(each).items()}
+        readers = {}
+        for member in arguments:  # of two members with the same written type, the last one reads it
+            readers.update(readers_of(member))
+        return readers
     if origin is Literal:
         return dict.fromkeys(map(type, arguments), functools.partial(_choice, arguments))
     if origin is list:
@@ -184,7 +190,9 @@ def readers_of(kind: Any) -> Readers:
         return {dict: functools.partial(_model, kind)}
     if kind is float:
         return {float: _same, int: _same}
-    return {object if kind is Any else kind: _integer if kind is int else _same}
+    if kind is int:
+        return {int: _integer}
+    return {object if kind is Any else kind: _same}
 
 
 def _same(value: Any, _path: Path, _faults: Faults) -> Any:
@@ -208,46 +216,46 @@ def _choice(choices: tuple[Any, ...], value: Any, path: Path, faults: Faults) ->
 def _text(read_list: Reader, value: str, path: Path, faults: Faults) -> Any:
     """Read a text as a list of this one item."""
     inner = Faults()
-    found = read_list([value], (), inner)
-    faults += [replace(each, path=path) for each in inner]
-    return found
+    items = read_list([value], (), inner)
+    faults += [replace(fault, path=path) for fault in inner]
+    return items
 
 
-def _list(items: Readers, value: list[Any], path: Path, faults: Faults) -> Any:
-    found = []
-    for number, each in enumerate(value):
+def _list(item_readers: Readers, value: list[Any], path: Path, faults: Faults) -> Any:
+    parsed = []
+    for number, written in enumerate(value):
         if len(faults) > FAULTS_MAX:
             break
-        item = read_value(items, each, (*path, number), faults)
+        item = read_value(item_readers, written, (*path, number), faults)
         if item is not INVALID:
-            found.append(item)
-        elif dict not in items:
+            parsed.append(item)
+        elif dict not in item_readers:
             return INVALID
         else:
+            # Only the bad table is left out, so that the rules between the others can still be checked.
             faults.dropped.add((*path, number))
-    return found
+    return parsed
 
 
-def _tuple(items: Readers, value: list[Any], path: Path, faults: Faults) -> Any:
-    made = _list(items, value, path, faults)
-    return INVALID if made is INVALID else tuple(made)
+def _tuple(item_readers: Readers, value: list[Any], path: Path, faults: Faults) -> Any:
+    items = _list(item_readers, value, path, faults)
+    return INVALID if items is INVALID else tuple(items)
 
 
-def _dict(values: Readers, value: dict[str, Any], path: Path, faults: Faults) -> Any:
-    found = {key: read_value(values, each, (*path, key), faults) for key, each in value.items()}
-    faults.dropped.update((*path, key) for key, each in found.items() if each is INVALID)
-    return {key: each for key, each in found.items() if each is not INVALID}
+def _dict(value_readers: Readers, value: dict[str, Any], path: Path, faults: Faults) -> Any:
+    parsed = {key: read_value(value_readers, item, (*path, key), faults) for key, item in value.items()}
+    faults.dropped.update((*path, key) for key, item in parsed.items() if item is INVALID)
+    return {key: item for key, item in parsed.items() if item is not INVALID}
 
 
 def _marked(reader: Reader, marks: tuple[Any, ...]) -> Reader:
     """Return a reader that also checks ``msgspec.Meta``, ``Limits`` and what ``Parse`` and ``Require`` say."""
-    limits = [
-        (is_within, limit, words, name == "max_length")
-        for mark in marks
-        if isinstance(mark, msgspec.Meta)
-        for name, (is_within, words) in _LIMITS.items()
-        if (limit := getattr(mark, name, None)) is not None
-    ]
+    limits = []
+    for meta in (mark for mark in marks if isinstance(mark, msgspec.Meta)):
+        for name, (is_within, words) in _LIMITS.items():
+            limit = getattr(meta, name)
+            if limit is not None:
+                limits.append((is_within, limit, words, name == "max_length"))
     steps = [mark for mark in marks if isinstance(mark, Parse | Require)]
     stored_limits = next((mark for mark in marks if isinstance(mark, Limits) and mark.has_limits), None)
     write = next((mark.write for mark in marks if isinstance(mark, Text)), str)
@@ -259,8 +267,8 @@ def _marked(reader: Reader, marks: tuple[Any, ...]) -> Reader:
         if stored_limits is not None and isinstance(value, list) and (problem := stored_limits.problem(value)):
             faults.append(Fault(path, problem))
             return INVALID
-        found = reader(value, path, faults)
-        if found is INVALID:
+        parsed = reader(value, path, faults)
+        if parsed is INVALID:
             return INVALID
         for is_within, limit, words, shows_length in limits:
             if not is_within(value, limit):
@@ -269,19 +277,21 @@ def _marked(reader: Reader, marks: tuple[Any, ...]) -> Reader:
                 return INVALID
         try:
             for step in steps:
-                made = step.function(found)
-                found = made if isinstance(step, Parse) else found
+                if isinstance(step, Parse):
+                    parsed = step.function(parsed)
+                else:
+                    step.function(parsed)
         except ValueError as error:
             faults.append(Fault(path, str(error)))
             return INVALID
         if (
             stored_limits is not None
             and not isinstance(value, list)
-            and (problem := stored_limits.problem(found, write))
+            and (problem := stored_limits.problem(parsed, write))
         ):
             faults.append(Fault(path, problem))
             return INVALID
-        return found
+        return parsed
 
     return read_marked
 
@@ -296,34 +306,36 @@ def _fields(model: type[msgspec.Struct]) -> tuple[Mapping[str, Readers], frozens
             required.add(field.encode_name)
             continue
         written = field.default_factory() if field.default is msgspec.NODEFAULT else field.default
-        made = read_value(
+        parsed = read_value(
             readers[field.encode_name], list(written) if isinstance(written, tuple) else written, (), Faults()
         )
-        if made is not INVALID and made != written:  # a default with ``Text`` has the stored form already
-            defaults[field.encode_name] = made
+        if parsed is not INVALID and parsed != written:  # a default with ``Text`` has the stored form already
+            defaults[field.encode_name] = parsed
     return readers, frozenset(required), defaults
 
 
 def _model(model: type[msgspec.Struct], value: dict[str, Any], path: Path, faults: Faults) -> Any:
-    """Read an object. A struct that is no ``Model`` has no unknown keys."""
+    """Read an object. Only a ``Model`` without ``forbid_unknown_fields`` ignores unknown keys."""
     fields, required, defaults = _fields(model)
     if len(value) > KEYS_MAX:
         faults.append(Fault(path, f"has {len(value)} keys, {KEYS_MAX} are allowed"))
         return INVALID
-    count, found = len(faults), dict(defaults)
-    for key, given in (model.completed(value) if issubclass(model, Model) else value).items():
+    count_before = len(faults)
+    values = dict(defaults)
+    written = model.completed(value) if issubclass(model, Model) else value
+    for key, given in written.items():
         readers = fields.get(key)
         if readers is not None:
-            is_plain = readers.get(type(given)) is _same
-            made = given if is_plain else read_value(readers, given, (*path, key), faults)
-            if made is INVALID:
+            is_plain = readers.get(type(given)) is _same  # saves two calls for most values of a large request
+            parsed = given if is_plain else read_value(readers, given, (*path, key), faults)
+            if parsed is INVALID:
                 faults.dropped.add((*path, key))
             else:
-                found[key] = made
+                values[key] = parsed
         elif not issubclass(model, Model) or model.__struct_config__.forbid_unknown_fields:
             faults.append(Fault((*path, key), "is not a key here", "unknown-key", key, tuple(fields)))
             faults.dropped.add((*path, key))
-    missing = required - found.keys()
+    missing = required - values.keys()
     if missing:
         faults += [
             Fault((*path, key), "is required", "missing-key")
@@ -333,13 +345,15 @@ def _model(model: type[msgspec.Struct], value: dict[str, Any], path: Path, fault
         return INVALID
     if model.__struct_fields__ != model.__struct_encode_fields__:
         names = dict(zip(model.__struct_encode_fields__, model.__struct_fields__, strict=True))
-        found = {names[key]: each for key, each in found.items()}
-    made = model(**found)
-    problems = list(made.problems()) if isinstance(made, Model) else []
-    if problems:
-        known = {each.path for each in faults[count:]}
-        # What is wrong with the whole may follow from what is wrong with a key.
-        new = [each for each in problems if (*path, each[0]) not in known and (each[0] or not known)]
-        faults += [Fault((*path, key) if key else path, message) for key, message in new]
-        return INVALID
-    return made
+        values = {names[key]: parsed for key, parsed in values.items()}
+    struct = model(**values)
+    problems = list(struct.problems()) if isinstance(struct, Model) else []
+    if not problems:
+        return struct
+    reported = {fault.path for fault in faults[count_before:]}
+    for key, message in problems:
+        if key and (*path, key) not in reported:
+            faults.append(Fault((*path, key), message))
+        elif not key and not reported:  # a problem of the whole table may follow from a bad key
+            faults.append(Fault(path, message))
+    return INVALID

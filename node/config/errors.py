@@ -29,7 +29,7 @@ _SECRET_TABLES = ("api", "checks", "cluster", "notify", "push", "tsig")
 _USER = re.compile(r"""(://)([^/@\s"']+)@""")
 """Name and password in a URL."""
 _CHECK_USER = re.compile(r"""(["'](?:[a-z]+://)?)([^"']+)@(?=\{\})""")
-"""The same before the address of a health check, where the password may hold any character."""
+"""Name and password before the address of a health check, where the password may hold any character."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,21 +69,21 @@ class ConfigError(Exception):
 
 def render(diagnostics: Iterable[Diagnostic], sources: Mapping[str, str]) -> str:
     """Return diagnostics as text in the format of rustc, at most ``DIAGNOSTICS_SHOWN_MAX``."""
-    every = list(diagnostics)
+    listed = list(diagnostics)
     lines_of = {name: text.split("\n") for name, text in sources.items()}
     blocks = [
         _render_one(diagnostic, lines_of.get(diagnostic.file, []))
-        for diagnostic in every[:DIAGNOSTICS_SHOWN_MAX]
+        for diagnostic in listed[:DIAGNOSTICS_SHOWN_MAX]
     ]
-    if len(every) > DIAGNOSTICS_SHOWN_MAX:
-        blocks.append(f"and {len(every) - DIAGNOSTICS_SHOWN_MAX} more")
+    if len(listed) > DIAGNOSTICS_SHOWN_MAX:
+        blocks.append(f"and {len(listed) - DIAGNOSTICS_SHOWN_MAX} more")
     return "\n\n".join(blocks)
 
 
 def to_json(diagnostics: Iterable[Diagnostic]) -> str:
     """Return diagnostics as a JSON array."""
     keys = ("file", "line", "column", "path", "code", "level", "message", "suggestion")
-    rows = [{key: getattr(each, key) for key in keys} | {"path": path_text(each.path)} for each in diagnostics]
+    rows = [{key: getattr(item, key) for key in keys} | {"path": path_text(item.path)} for item in diagnostics]
     return json.dumps(rows, ensure_ascii=False)
 
 
@@ -91,11 +91,9 @@ def place_of(diagnostic: Diagnostic) -> str:
     """Return ``file:line:column: `` as far as it is known."""
     if not diagnostic.file:
         return ""
-    return (
-        f"{diagnostic.file}:{diagnostic.line}:{diagnostic.column}: "
-        if diagnostic.line
-        else f"{diagnostic.file}: "
-    )
+    if not diagnostic.line:
+        return f"{diagnostic.file}: "
+    return f"{diagnostic.file}:{diagnostic.line}:{diagnostic.column}: "
 
 
 def path_text(path: Iterable[str | int]) -> str:
@@ -109,9 +107,9 @@ def path_text(path: Iterable[str | int]) -> str:
     return text
 
 
-def did_you_mean(word: str, known: Iterable[str]) -> str:
+def did_you_mean(word: str, choices: Iterable[str]) -> str:
     """Return a hint with the closest known word, and with all of them if there are at most 24."""
-    words = list(known)
+    words = list(choices)
     close = difflib.get_close_matches(word, words, n=1, cutoff=CLOSEST_RATIO)
     listed = f"one of: {', '.join(words)}" if words and len(words) <= 24 else ""
     if not close:
@@ -122,7 +120,7 @@ def did_you_mean(word: str, known: Iterable[str]) -> str:
 def _render_one(diagnostic: Diagnostic, lines: list[str]) -> str:
     head = f"{diagnostic.level}: {diagnostic.message}"
     if not diagnostic.file:
-        return head + (f"\n  = help: {diagnostic.suggestion}" if diagnostic.suggestion else "")
+        return f"{head}\n  = help: {diagnostic.suggestion}" if diagnostic.suggestion else head
     width = len(str(diagnostic.line)) if diagnostic.line else 1
     block = [head, f"{' ' * width}--> {place_of(diagnostic)[:-2]}"]
     if 1 <= diagnostic.line <= len(lines):
@@ -139,6 +137,7 @@ def _masked(line: str, diagnostic: Diagnostic) -> str:
     is_webhook = diagnostic.path[:1] == ("notify",) and diagnostic.path[-1] == "url"
     is_credential = diagnostic.path[:2] == ("checks", "credentials") and diagnostic.path[-1] in ("user", "key")
     line = _QUOTED_SECRET.sub(lambda match: match[1] + "*" * len(match[3]), line)
+    # In these lines the key does not tell whether a value is secret, so all quoted texts are masked.
     if is_misspelt or is_webhook or is_credential or "headers" in line:
         return _TEXT.sub(lambda match: match[1] + "*" * len(match[2]), line)
     for pattern in (_CHECK_USER, _USER):
@@ -149,6 +148,7 @@ def _masked(line: str, diagnostic: Diagnostic) -> str:
 def _excerpt(line: str, diagnostic: Diagnostic) -> tuple[str, str]:
     """Return an excerpt of a line and the carets below it; control characters become spaces."""
     start = max(0, diagnostic.column - 1)
+    # A long line is cut on the left only if the error would otherwise be near the end of the excerpt, or beyond it.
     left = max(0, start - EXCERPT_CHARS_MAX // 2) if start > EXCERPT_CHARS_MAX - 20 else 0
     shown = "".join(char if char.isprintable() else " " for char in line[left : left + EXCERPT_CHARS_MAX])
     marked = max(1, min(diagnostic.length, len(shown) - (start - left)))
@@ -172,10 +172,12 @@ class Findings:
         self.items.append(Diagnostic(message, code, path=path, suggestion=suggestion, level="warning"))
 
     def unknown_reference(
-        self, path: Path, message: str, name: str, known: Iterable[str], suggestion: str = ""
+        self, path: Path, message: str, name: str, choices: Iterable[str], suggestion: str = ""
     ) -> None:
         """Add an error at a name that refers to nothing; ``suggestion`` is for a name that is like no known one."""
-        self.error(path, message, code="unknown-reference", suggestion=did_you_mean(name, known) or suggestion)
+        self.error(
+            path, message, code="unknown-reference", suggestion=did_you_mean(name, choices) or suggestion
+        )
 
     def duplicates(self, values: Iterable[tuple[object, Path]], message: str) -> None:
         """Add an error at each repeated value other than None."""
@@ -197,12 +199,13 @@ _AT_KEY = ("unknown-key", "missing-key", "refused")
 
 def locate(items: Iterable[Diagnostic], index: Index, file: str) -> list[Diagnostic]:
     """Return diagnostics with line and column, errors first, in the order of the file."""
-    located = [each if each.file else _located(each, index, file) for each in dict.fromkeys(items)]
-    return sorted(located, key=lambda each: (each.level, each.file != file, each.file, each.line, each.column))
+    located = [item if item.file else _located(item, index, file) for item in dict.fromkeys(items)]
+    return sorted(located, key=lambda item: (item.level, item.file != file, item.file, item.line, item.column))
 
 
 def _located(item: Diagnostic, index: Index, file: str) -> Diagnostic:
-    span, path = index.key_span(item.path) if item.code in _AT_KEY else None, item.path
+    span = index.key_span(item.path) if item.code in _AT_KEY else None
+    path = item.path
     while span is None and path:  # a value from a short form is not in the text itself
         span, path = index.value_span(path), path[:-1]
     if span is not None and item.line:

@@ -35,6 +35,7 @@ class Table(Model, Struct, forbid_unknown_fields=True):
 
 def default_text(default: object) -> Any:
     """Return a default in the form of the file; it is parsed like a given value."""
+    # msgspec refuses a list as a default, because all instances would share it.
     return field(default=tuple(default) if isinstance(default, list) else default)
 
 

@@ -28,9 +28,12 @@ def _node(root: Root, table: NodeTable) -> Node:
     url = table.api or f"{scheme}://{join(host_of(table.raft).removesuffix('.'), API_PORT)}"
     authority = url.partition("://")[2]
     host = _listen_host(table)
-    api_listen = root.api.listen or (
-        join(host, port_of(authority)) if is_host_name(host_of(authority)) else authority
-    )
+    if root.api.listen:
+        api_listen = root.api.listen
+    elif is_host_name(host_of(authority)):
+        api_listen = join(host, port_of(authority))
+    else:
+        api_listen = authority
     dns = root.dns.listen
     if dns is None:
         dns = [f"127.0.0.1:{DNS_PORT}"] if root.zones else []
@@ -117,9 +120,10 @@ def choose(
     in_file: str = "",
     is_own: Callable[[str], bool] = is_own_host,
 ) -> tuple[Node, NodeSource]:
-    """Find this node by ``--node``, LOCAL_NODE, ``local_node`` in the file its host name or its address.
+    """Find this node by ``--node``, LOCAL_NODE, ``local_node`` in the file, its host name, or its address.
 
-    A single node is this one. Nodes are named by name, or by the ``host:port`` of their raft or api address. Raises ``UnknownNode``.
+    A single node is this one. The first three take a node's name, or the ``host:port`` of its Raft or API address.
+    Raises ``UnknownNode``.
     """
     if flag:
         return _named(nodes, flag, "--node"), "flag"
@@ -129,13 +133,13 @@ def choose(
         return _named(nodes, in_file, "local_node"), "file"
     if len(nodes) == 1:
         return nodes[0], "only"
-    found = [node for node in nodes if _has_name_of_machine(node)]  # first, as it needs no resolver
-    found = found or [node for node in nodes if is_own(host_of(node.raft))]
-    if len(found) == 1:
-        return found[0], "address"
-    candidates = ", ".join(f"{each.name} ({each.raft})" for each in found or nodes)
-    count = f"{len(found)} nodes have" if found else "no node has"
-    name = (found or nodes)[0].name
+    matches = [node for node in nodes if _has_name_of_machine(node)]  # first, as it needs no resolver
+    matches = matches or [node for node in nodes if is_own(host_of(node.raft))]
+    if len(matches) == 1:
+        return matches[0], "address"
+    candidates = ", ".join(f"{node.name} ({node.raft})" for node in matches or nodes)
+    count = f"{len(matches)} nodes have" if matches else "no node has"
+    name = (matches or nodes)[0].name
     raise UnknownNode(
         f"cannot tell which node this is: {count} an address of this machine: {candidates}",
         f"set LOCAL_NODE={name}, or use qdns run --node {name}",
@@ -143,10 +147,10 @@ def choose(
 
 
 def _named(nodes: Sequence[Node], name: str, source: str) -> Node:
-    found = [each for each in nodes if name in (each.name, each.raft, each.api.partition("://")[2])]
-    if len(found) == 1:
-        return found[0]
-    names = [each.name for each in nodes]
+    matches = [node for node in nodes if name in (node.name, node.raft, node.api.partition("://")[2])]
+    if len(matches) == 1:
+        return matches[0]
+    names = [node.name for node in nodes]
     raise UnknownNode(
         f'{source} is "{name}", which does not match a node in this file (name, or ip:port of raft or api)',
         did_you_mean(name, names) or f"nodes here: {', '.join(names)}",
@@ -157,10 +161,10 @@ def _named(nodes: Sequence[Node], name: str, source: str) -> Node:
 def answers_at(node: Node, server: str) -> bool:
     """Check whether an address is a DNS address of a node."""
     host = host_of(server)
-    everywhere = ("::" if ":" in host else "0.0.0.0") if host == host_of(node.raft) else host  # noqa: S104
-    return any(
-        port_of(listen) == port_of(server) and host_of(listen) in (host, everywhere) for listen in node.dns
-    )
+    hosts = [host]
+    if host == host_of(node.raft):  # the node has this address, so a wildcard socket gets its queries too
+        hosts.append("::" if ":" in host else "0.0.0.0")  # noqa: S104
+    return any(port_of(listen) == port_of(server) and host_of(listen) in hosts for listen in node.dns)
 
 
 def check_nodes(draft: Draft, nodes: Sequence[Node]) -> None:
@@ -179,7 +183,9 @@ def check_nodes(draft: Draft, nodes: Sequence[Node]) -> None:
     _check_secret(draft)
     _check_api(draft, nodes)
     _check_scheme(draft)
-    for node, (path, _) in zip(nodes, [*draft.tables("nodes")] or [(("nodes",), None)], strict=False):
+    # Without [[nodes]] there is one default node, which has no table of its own.
+    paths = [path for path, _ in draft.tables("nodes")] or [("nodes",)]
+    for node, path in zip(nodes, paths, strict=False):
         taken: dict[str, str] = {}
         for name, listen, where in _listeners(draft.root, node, path):
             if listen in taken:
@@ -216,7 +222,9 @@ def _check_secret(draft: Draft) -> None:
 def _check_api(draft: Draft, nodes: Sequence[Node]) -> None:
     """API addresses outside loopback need tokens, and should have TLS."""
     api = draft.root.api
-    remote = next((n for n, each in enumerate(nodes) if not is_loopback(host_of(each.api_listen))), None)
+    remote = next(
+        (number for number, node in enumerate(nodes) if not is_loopback(host_of(node.api_listen))), None
+    )
     if remote is None or not draft.is_whole("api"):
         return
     node = nodes[remote]
@@ -241,12 +249,12 @@ def _check_api(draft: Draft, nodes: Sequence[Node]) -> None:
 def _check_scheme(draft: Draft) -> None:
     """API URLs have the scheme that the API uses, unless a TLS proxy is in front of it."""
     wrong = "http:" if draft.root.api.tls is not None else "https:"
-    found = next(
-        ((path, each.api) for path, each in draft.tables("nodes") if (each.api or "").startswith(wrong)), None
-    )
-    if found is None:
+    mismatches = [
+        (path, table.api) for path, table in draft.tables("nodes") if (table.api or "").startswith(wrong)
+    ]
+    if not mismatches:
         return
-    path, url = found
+    path, url = mismatches[0]
     if wrong == "http:":
         draft.error(
             (*path, "api"),

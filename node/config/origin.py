@@ -75,16 +75,16 @@ class _Dump:
         elif inner is not None and isinstance(value, dict):
             yield from self.table(inner, value, path)
         elif inner is not None and isinstance(value, list) and value:
-            for number, each in enumerate(value):
+            for number, item in enumerate(value):
                 if path == ("zones",):
-                    yield from self.table(zone_model(each), each, (*path, number))
-                elif isinstance(each, dict):
-                    yield from self.table(inner, each, (*path, number))
+                    yield from self.table(zone_model(item), item, (*path, number))
+                elif isinstance(item, dict):
+                    yield from self.table(inner, item, (*path, number))
                 else:
-                    yield self._from_file(field, each, (*path, number))
+                    yield self._from_file(field, item, (*path, number))
         elif value is not None:
             yield self._from_file(field, value, path)
-        elif (
+        elif (  # a missing table has the defaults of its keys, unlike a missing map of tables
             inner is not None and field.default == {} and get_origin(get_args(field.annotation)[0]) is not dict
         ):
             yield from self.table(inner, {}, path)
@@ -107,7 +107,7 @@ class _Dump:
 def _public(field: Field, value: Any) -> Any:
     """Return a value without secrets. Texts with a checked form are public: of a secret they are a reference."""
     if isinstance(value, list):
-        return [_public(field, each) for each in value]
+        return [_public(field, item) for item in value]
     if isinstance(value, dict):
         return dict.fromkeys(value, HIDDEN)
     if not isinstance(value, str):
@@ -125,12 +125,14 @@ def _public(field: Field, value: Any) -> Any:
 
 
 def _is_free_text(kind: Any) -> bool:
+    """Return whether a key accepts any text, which could then be a secret."""
     if get_origin(kind) is Annotated and any(isinstance(mark, Parse | Require) for mark in get_args(kind)):
         return False
     return kind is str or any(map(_is_free_text, get_args(kind)))
 
 
 def _derived_default(config: Config, path: KeyPath) -> Any:
+    """Return a default that follows from other settings, or None."""
     match path:
         case ("raft", "data_dir"):
             return str(config.data_dir)

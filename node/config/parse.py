@@ -44,7 +44,7 @@ def find(
     for candidate in search:
         if candidate.is_file():
             return candidate, ""
-    looked = ", ".join(str(each) for each in search)
+    looked = ", ".join(str(candidate) for candidate in search)
     raise ConfigError(
         [
             Diagnostic(
@@ -141,11 +141,12 @@ class Draft(Findings):
         tables: Any = self.root
         for key in section:
             tables = getattr(tables, key)
+        # Invalid tables are missing from the list, so positions in it are not those in the file.
         paths = ((*section, number) for number in itertools.count())
         yield from zip((path for path in paths if path not in self._dropped), tables, strict=False)
 
     def check_unique(self, message: str, *section: str, key: str = "name") -> None:
-        """Add an error at each repeated value of a key."""
+        """Add an error at each repeated value of a key; empty values do not count."""
         values = [(getattr(table, key), (*path, key)) for path, table in self.tables(*section)]
         self.duplicates([(value, path) for value, path in values if value], message)
 

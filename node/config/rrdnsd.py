@@ -7,6 +7,7 @@ that begin with an underscore are comments, at any depth.
 import dataclasses
 import json
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Annotated, Any, Literal, NoReturn
 
@@ -36,7 +37,7 @@ _INTERVAL = Annotated[int, Meta(ge=100, le=86_400_000)]
 
 
 class ServiceObject(Table, kw_only=True):
-    """One of ``services``."""
+    """An item of ``services``."""
 
     fqdn: str
     healthcheck: str
@@ -47,7 +48,7 @@ class ServiceObject(Table, kw_only=True):
 
 
 class ApiObject(Table):
-    """``api``."""
+    """The object ``api``."""
 
     enabled: bool = True
 
@@ -92,7 +93,7 @@ def read(source: Source) -> ParsedFile:
     if root is None or findings.has_errors:
         _refuse(source, findings)
     tsig = _tsig(root, findings)
-    if any(port_of(each) + RAFT_PORT_OFFSET > 65_535 for each in root.nodes):
+    if any(port_of(address) + RAFT_PORT_OFFSET > 65_535 for address in root.nodes):
         findings.error(("nodes",), f"raft uses the port {RAFT_PORT_OFFSET} above, which must be at most 65535")
     if findings.has_errors:
         _refuse(source, findings)
@@ -172,16 +173,14 @@ def _tsig(root: RootObject, findings: Findings) -> list[dict[str, Any]]:
     """Parse ``[algorithm:]name:secret``, as nsupdate and knsupdate do."""
     if not root.update_credentials:
         return []
-    *before, name, _ = (
-        ["", *root.update_credentials.split(":")] if ":" in root.update_credentials else ["", "", ""]
-    )
-    algorithm = before[-1] if len(before) == 2 else "hmac-sha256"
-    try:
-        from_text(name)
-        if len(before) <= 2 and algorithm in _ALGORITHMS:
+    words = root.update_credentials.split(":")
+    if len(words) == 2:
+        words.insert(0, "hmac-sha256")
+    if len(words) == 3 and words[0] in _ALGORITHMS:
+        algorithm, name, _ = words
+        with suppress(BadName):
+            from_text(name)
             return [{"name": name, "algorithm": algorithm, "secret": CREDENTIALS}]
-    except BadName:
-        pass
     findings.error(
         ("update_credentials",),
         f'for {root.update_method} this is a TSIG key; write "hmac-sha256:name-of-the-key:secret-in-base64"',
@@ -193,7 +192,7 @@ def _tsig(root: RootObject, findings: Findings) -> list[dict[str, Any]]:
 def _data(root: RootObject, tsig: list[dict[str, Any]]) -> dict[str, Any]:
     data: dict[str, Any] = {
         "cluster": {"name": "rrdnsd"},
-        "nodes": [_node(number, each, root) for number, each in enumerate(root.nodes, start=1)],
+        "nodes": [_node(number, address, root) for number, address in enumerate(root.nodes, start=1)],
         "dns": {"listen": []},
         "health": {
             **_times(root.probe_interval_ms),
@@ -201,12 +200,16 @@ def _data(root: RootObject, tsig: list[dict[str, Any]]) -> dict[str, Any]:
             "fall": 1,
             "fail_open": "50%" if root.enable_fail_open else "0%",
         },
-        "services": [_service(each) for each in root.services],
+        "services": [_service(service) for service in root.services],
         "log": {"level": _LOG_LEVELS[root.loglevel]},
     }
-    zones = list(dict.fromkeys(each.zone for each in root.services))
+    zones = list(dict.fromkeys(service.zone for service in root.services))
     push = [_push(server, zones, tsig) for server in root.update_resolvers if zones]
-    return data | ({"push": push} if push else {}) | ({"tsig": tsig} if tsig else {})
+    if push:
+        data["push"] = push
+    if tsig:
+        data["tsig"] = tsig
+    return data
 
 
 def _node(number: int, address: str, root: RootObject) -> dict[str, Any]:
@@ -219,25 +222,29 @@ def _times(interval_ms: int) -> dict[str, str]:
     return {"interval": f"{interval_ms}ms", "timeout": f"{interval_ms // 2}ms", "recheck": f"{interval_ms}ms"}
 
 
-def _service(each: ServiceObject) -> dict[str, Any]:
-    service: dict[str, Any] = {
-        "fqdn": each.fqdn,
-        "zone": each.zone,
-        "ttl": each.ttl,
-        "healthcheck": each.healthcheck,
-        "endpoints": each.ipaddrs,
+def _service(service: ServiceObject) -> dict[str, Any]:
+    table: dict[str, Any] = {
+        "fqdn": service.fqdn,
+        "zone": service.zone,
+        "ttl": service.ttl,
+        "healthcheck": service.healthcheck,
+        "endpoints": service.ipaddrs,
     }
-    return service | ({} if each.probe_interval_ms is None else _times(each.probe_interval_ms))
+    if service.probe_interval_ms is not None:
+        table |= _times(service.probe_interval_ms)
+    return table
 
 
 def _push(server: str, zones: list[str], tsig: list[dict[str, Any]]) -> dict[str, Any]:
-    push = {
+    push: dict[str, Any] = {
         "type": "rfc2136",
         "server": server,
         "zones": zones,
-        "max_withdrawal": "100%",
+        "max_withdrawal": "100%",  # rrdnsd never holds an update back
     }
-    return push | ({"tsig": tsig[0]["name"]} if tsig else {})
+    if tsig:
+        push["tsig"] = tsig[0]["name"]
+    return push
 
 
 def _warnings(root: RootObject, source: Source) -> list[Diagnostic]:

@@ -57,8 +57,10 @@ def _check(source: Source, *, with_json: bool) -> None:
     try:
         load_source(source, {}, node="n1")
     except ConfigError as error:
-        codes = ("secret-required", "tokens-required") if with_json else ()
-        diagnostics = [each for each in error.diagnostics if each.level == "error" and each.code not in codes]
+        ignored_codes = ("secret-required", "tokens-required") if with_json else ()
+        diagnostics = [
+            item for item in error.diagnostics if item.level == "error" and item.code not in ignored_codes
+        ]
         if diagnostics:
             raise ConfigError(diagnostics, error.sources) from None
 
@@ -68,7 +70,7 @@ def _with_references(parsed: ParsedFile, credentials_file: str) -> dict[str, Any
     data = dict(parsed.data)
     if parsed.credentials is not None:
         data["tsig"] = [{**key, "secret": f"file:{credentials_file}"} for key in data["tsig"]]
-    if not all(is_loopback(host_of(each["raft"])) for each in data["nodes"]):
+    if not all(is_loopback(host_of(node["raft"])) for node in data["nodes"]):
         data["cluster"] = {**data["cluster"], "secret": "env:QDNS_RAFT_SECRET"}
         data["api"] = {"tokens": [{"name": "admin", "token": "env:QDNS_ADMIN_TOKEN"}]}
     return data
@@ -82,25 +84,31 @@ def _document(data: Mapping[str, Any], parsed: ParsedFile, name: str) -> str:
         lines.append(f"# On this machine the environment must say LOCAL_NODE={parsed.local_node}")
     for section, value in data.items():
         lines.append("")
-        lines += [f"# {_COMMENTS[section]}"] if section in _COMMENTS else []
+        if section in _COMMENTS:
+            lines.append(f"# {_COMMENTS[section]}")
         lines += _tables(section, value)
     return "".join(f"{_printable(line)}\n" for line in lines)
 
 
 def _tables(section: str, value: Any) -> list[str]:
     """Return the lines of a table, or of a list of tables."""
-    if isinstance(value, dict) and all(_is_tables(inner) for inner in value.values()) and value:
-        return [line for key, inner in value.items() for line in _tables(f"{section}.{key}", inner)]
-    if not _is_tables(value):
-        return [f"[{section}]", *_pairs(value)]
     lines: list[str] = []
-    for table in value:
-        lines += [*([""] if lines else []), f"[[{section}]]", *_pairs(table)]
+    if _is_tables(value):
+        for table in value:
+            if lines:
+                lines.append("")
+            lines += [f"[[{section}]]", *_pairs(table)]
+    elif value and all(map(_is_tables, value.values())):
+        # Such a table needs no header of its own: [[api.tokens]] implies [api].
+        for key, tables in value.items():
+            lines += _tables(f"{section}.{key}", tables)
+    else:
+        lines += [f"[{section}]", *_pairs(value)]
     return lines
 
 
 def _is_tables(value: Any) -> bool:
-    return isinstance(value, list) and bool(value) and all(isinstance(each, dict) for each in value)
+    return isinstance(value, list) and bool(value) and all(isinstance(item, dict) for item in value)
 
 
 def _pairs(table: Mapping[str, Any]) -> list[str]:

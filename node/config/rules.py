@@ -51,7 +51,7 @@ def check_shared_paths(draft: Draft) -> None:
 
 
 def check_records(draft: Draft, zones: Sequence[BuiltZone], services: Sequence[Service]) -> None:
-    """Zones have no address records for the name of a service."""
+    """Report address records that a zone has for the name of a service."""
     owners = {service.fqdn for service in services}
     for zone in zones:
         for (name, type_), place in zone.places.items():
@@ -63,7 +63,7 @@ def check_records(draft: Draft, zones: Sequence[BuiltZone], services: Sequence[S
 def check_pushed(draft: Draft, services: Sequence[Service], targets: Sequence[tuple[Target, KeyPath]]) -> None:
     """Warn of push targets that get no records."""
     for target, path in targets:
-        has_records = target.records == "all" or any(each.zone in target.zones for each in services)
+        has_records = target.records == "all" or any(service.zone in target.zones for service in services)
         if not has_records and draft.is_complete:
             message = "these zones have no services, so nothing is pushed"
             draft.warning((*path, "zones"), message, code="unused")
@@ -104,11 +104,11 @@ def check_dns(draft: Draft, nodes: Sequence[Node]) -> None:
 
 
 def _check_grants(draft: Draft) -> None:
-    """Keys in ``allow_update`` have a grant, and keys with a grant are in ``allow_update``."""
+    """Check that keys in ``allow_update`` have a grant, and that keys with a grant are in ``allow_update``."""
     update = draft.root.dns.allow_update
     if update is None or not draft.is_whole("tsig"):
         return
-    without_grant = {each.name for each in draft.root.tsig if not each.grant}
+    without_grant = {key.name for key in draft.root.tsig if not key.grant}
     for number, entry in enumerate(update):
         if entry.key in without_grant:
             draft.error(
@@ -128,9 +128,11 @@ def check_classes(draft: Draft, services: Sequence[tuple[Service, KeyPath]], tar
     """Warn that other name servers cannot answer by client class."""
     draft.check_unique("another class has this name", "classes")
     dns = draft.root.dns
-    has_secondaries = bool(dns.also_notify) or any(each.transfer for each in draft.root.tsig)
-    has_secondaries |= any(each.network is None or not each.network.is_loopback for each in dns.allow_transfer)
-    paths = [(*path, "selection") for each, path in services if each.selection == "nearest"]
+    has_secondaries = bool(dns.also_notify) or any(key.transfer for key in draft.root.tsig)
+    has_secondaries |= any(
+        entry.network is None or not entry.network.is_loopback for entry in dns.allow_transfer
+    )
+    paths = [(*path, "selection") for service, path in services if service.selection == "nearest"]
     paths += [path for path, _ in draft.tables("classes")]
     if paths and (has_secondaries or targets or draft.root.catalogs):
         message = "secondaries and push targets give everybody the answers for clients without a class"
@@ -140,7 +142,7 @@ def check_classes(draft: Draft, services: Sequence[tuple[Service, KeyPath]], tar
 
 
 def check_signing(draft: Draft) -> None:
-    """Zones can only be signed with a secret for their keys."""
+    """Check that there is a secret to encrypt the keys of signed zones."""
     for path, zone in draft.tables("zones"):
         is_signed = isinstance(zone, ZoneTable) and zone.dnssec is not None
         if is_signed and not draft.root.encryption.secret and draft.is_whole("encryption"):
@@ -204,13 +206,12 @@ def _secrets(
     elif isinstance(value, dict):
         for key, entry in value.items():
             yield from _secrets(draft, entry, (*path, key), table)
+    elif isinstance(value, list) and value and isinstance(value[0], LOCAL_TABLES):
+        for where, inner in draft.tables(*map(str, path)):
+            yield from _secrets(draft, inner, where, table)
     elif isinstance(value, list):
-        is_tables = bool(value) and isinstance(value[0], LOCAL_TABLES)
-        pairs = (
-            draft.tables(*map(str, path)) if is_tables else (((*path, n), each) for n, each in enumerate(value))
-        )
-        for where, each in pairs:
-            yield from _secrets(draft, each, where, table)
+        for number, item in enumerate(value):
+            yield from _secrets(draft, item, (*path, number), table)
 
 
 def _check_secret(draft: Draft, path: KeyPath, table: Any, secret: Secret, environ: Mapping[str, str]) -> None:
@@ -226,19 +227,21 @@ def _check_secret(draft: Draft, path: KeyPath, table: Any, secret: Secret, envir
     if path == ("cluster", "secret"):
         _check_cluster_secret(draft, value)
         return
-    least, example = SECRET_BYTES_MIN, "-hex 32"
+    bytes_min, example = SECRET_BYTES_MIN, "-hex 32"
     try:
         if isinstance(table, TsigTable):
-            value, least = secret.read_base64(environ), TSIG_SECRET_BYTES[table.algorithm]
-            example = f"-base64 {least}"
+            value, bytes_min = secret.read_base64(environ), TSIG_SECRET_BYTES[table.algorithm]
+            example = f"-base64 {bytes_min}"
         elif path[:2] == ("dns", "cookie_secret"):
             secret.read_cookie_secret(environ)
     except SecretError as error:
         draft.error(path, str(error), code="bad-secret")
         return
-    least = ENCRYPTION_SECRET_BYTES_MIN if path[0] == "encryption" else least
-    if len(value) < least and path[0] in ("api", "cluster", "encryption", "tsig"):
-        message = f"the secret has {len(value)} bytes; {least} or more are required"
+    if path[0] == "encryption":
+        bytes_min = ENCRYPTION_SECRET_BYTES_MIN
+    # Other secrets are chosen by providers and mail servers, so their length is not ours to judge.
+    if len(value) < bytes_min and path[0] in ("api", "cluster", "encryption", "tsig"):
+        message = f"the secret has {len(value)} bytes; {bytes_min} or more are required"
         suggestion = f"openssl rand {example} makes a good one"
         report = draft.error if path[0] == "encryption" else draft.warning
         report(path, message, code="short-secret", suggestion=suggestion)
@@ -258,7 +261,7 @@ def _check_cluster_secret(draft: Draft, value: bytes) -> None:
 
 
 def _check_certificate(draft: Draft, tls: CertificateTable, environ: Mapping[str, str]) -> None:
-    """Check that a certificate and its key match; ``check_secret`` reports an unreadable key."""
+    """Check that a certificate and its key match; ``_check_secret`` reports an unreadable key."""
     try:
         key = tls.key.path(environ)
     except SecretError:

@@ -1,4 +1,4 @@
-"""Build the zones and push targets that an empty cluster is seeded with."""
+"""Build the zones and plain objects that an empty cluster is seeded with."""
 
 import itertools
 import textwrap
@@ -116,10 +116,10 @@ def _check_target(draft: Draft, target: Target, path: KeyPath, nodes: Sequence[N
 
 def check_key(draft: Draft, path: KeyPath, name: str | None) -> None:
     """Check that a TSIG key has a [[tsig]] table."""
-    known = [each.name for each in draft.root.tsig]
-    if name and name not in known and draft.is_whole("tsig"):
+    key_names = [key.name for key in draft.root.tsig]
+    if name and name not in key_names and draft.is_whole("tsig"):
         message = f'there is no [[tsig]] key named "{name}"'
-        draft.unknown_reference(path, message, name, known, "add a [[tsig]] table with this name")
+        draft.unknown_reference(path, message, name, key_names, "add a [[tsig]] table with this name")
 
 
 ZONE_FILE_BYTES_MAX = 256 * 1024 * 1024
@@ -172,11 +172,11 @@ def _contents(draft: Draft, table: ZoneTable, path: KeyPath) -> ZoneFileContents
             include=lambda name: _read(draft, directory / name),
         )
     except BadZoneFile as bad:
-        for each in bad.problems:
-            report_record(draft, path, each.place, each.text)
+        for problem in bad.problems:
+            report_record(draft, path, problem.place, problem.text)
         return None
-    for each in contents.warnings:
-        report_record(draft, path, each.place, each.text, "warning")
+    for problem in contents.warnings:
+        report_record(draft, path, problem.place, problem.text, "warning")
     for finding in iter_missing_dots(contents.rrsets, table.name):
         report_record(draft, path, contents.places[finding.name, finding.type], finding.text, "warning")
     return contents
@@ -199,11 +199,11 @@ def report_record(
 ) -> None:
     """Add an error at a record of a zone, in this file or in the zone file."""
     where = (*path, "file" if place.file else "records")
-    found = Diagnostic(message, "bad-record", place.file, place.line, path=where, level=level)
+    diagnostic = Diagnostic(message, "bad-record", place.file, place.line, path=where, level=level)
     if place.file:
-        (line,) = draft.sources[place.file].split("\n")[place.line - 1 : place.line] or [""]
-        found = replace(found, column=1, length=max(1, len(line.rstrip())))
-    draft.items.append(found)
+        line = "".join(draft.sources[place.file].split("\n")[place.line - 1 : place.line])
+        diagnostic = replace(diagnostic, column=1, length=max(1, len(line.rstrip())))
+    draft.items.append(diagnostic)
 
 
 def _settings(draft: Draft, table: ZoneTable, path: KeyPath, contents: ZoneFileContents) -> ZoneSettings | None:
@@ -218,7 +218,8 @@ def _settings(draft: Draft, table: ZoneTable, path: KeyPath, contents: ZoneFileC
     if ns is not None and servers and set(servers) != set(nameservers_of(ns)):
         message = "the NS records at the top of the zone name other servers"
         draft.error((*path, "nameservers"), message, code="conflict")
-    servers = servers or (nameservers_of(ns) if ns is not None else ())
+    if not servers and ns is not None:
+        servers = nameservers_of(ns)
     zone = to_text(table.name)
     if not servers:
         suggestion = f'add: nameservers = ["ns1.{zone[:-1]}"]'
@@ -241,7 +242,7 @@ def check_seed(
     services: Sequence[tuple[Service, KeyPath]],
 ) -> None:
     """Apply the seed to an empty state, one command at a time, so that each refusal has a path."""
-    members = tuple(Member(each.name, each.raft, each.api, each.site) for each in nodes)
+    members = tuple(Member(node.name, node.raft, node.api, node.site) for node in nodes)
     state = State(members=members)
     steps: list[tuple[Step, KeyPath]] = [
         *((zone.command, zone.path) for zone in zones),
@@ -255,10 +256,10 @@ def check_seed(
             draft.error(path, applied.result.detail, code="refused", suggestion=applied.result.hint)
     commands = tuple(zone.command for zone in zones)
     objects = tuple(step for step, _ in steps if isinstance(step, Put))
-    seed = Seed(members, commands, tuple(each for each, _ in services), objects)
+    seed = Seed(members, commands, tuple(service for service, _ in services), objects)
     size = len(encode(Entry(seed, at_ms=0)))
     if size > ENTRY_BYTES_MAX:
-        biggest = max(zones, key=lambda each: len(msgspec.msgpack.encode(each.command)), default=None)
+        biggest = max(zones, key=lambda zone: len(msgspec.msgpack.encode(zone.command)), default=None)
         draft.error(
             biggest.path if biggest else ("services",),
             f"zones and services are {size // 1024} KiB together, {ENTRY_BYTES_MAX // 1024} KiB can be seeded at once",

@@ -18,7 +18,9 @@ PROBES_PER_SECOND_MAX = 4_000
 def build_services(draft: Draft, nodes: Sequence[Node]) -> list[tuple[Service, KeyPath]]:
     """Return the services with their paths in the file."""
     draft.check_unique("another service has this name", "services", key="fqdn")
-    zones = {each.name for each in draft.root.zones} | {zone for push in draft.root.push for zone in push.zones}
+    zones = {zone.name for zone in draft.root.zones}
+    for target in draft.root.push:
+        zones.update(target.zones)
     built = []
     for path, table in draft.tables("services"):
         zone = table.zone or next((name for name in iter_ancestors(table.fqdn) if name in zones), None)
@@ -31,13 +33,14 @@ def build_services(draft: Draft, nodes: Sequence[Node]) -> list[tuple[Service, K
         elif table.zone and table.zone not in zones and draft.is_complete:
             message = f"the zone {to_text(table.zone)} is neither in [[zones]] nor in a [[push]]"
             draft.warning((*path, "zone"), f"{message}: the service is not published", code="unused")
+        # Without a zone, the service stands in for it, so that one mistake gives one error.
         service = msgspec.structs.replace(table, zone=zone or table.fqdn)
         service = with_default_priorities(service, draft.data["services"][path[-1]])
         _check_service(draft, service, path, [node.name for node in nodes])
         _check_credentials(draft, service, path)
         _check_combinations(draft, service, path, nodes)
         built.append((service, path))
-    rate = sum(len(each.endpoints) * 1000 / each.interval_ms for each, _ in built)
+    rate = sum(len(service.endpoints) * 1000 / service.interval_ms for service, _ in built)
     if rate > PROBES_PER_SECOND_MAX:
         draft.warning(
             ("health", "interval"),
@@ -62,7 +65,7 @@ def _check_credentials(draft: Draft, service: Service, path: KeyPath) -> None:
 
 
 def _check_combinations(draft: Draft, service: Service, path: KeyPath, nodes: Sequence[Node]) -> None:
-    if service_problem(service):
+    if service_problem(service):  # it is reported elsewhere, and the rules below expect a valid service
         return
     voters = sum(node.role == "voter" for node in nodes) if draft.is_whole("nodes") else 0
     for key, message in find_conflicts(service, voters, draft.root.health):
@@ -76,7 +79,10 @@ def _check_service(draft: Draft, service: Service, path: KeyPath, nodes: Sequenc
     if not is_within(service.fqdn, service.zone):
         message = f"{to_text(service.fqdn)} is not inside the zone {to_text(service.zone)}"
         draft.error((*path, "zone"), message, code="outside-zone")
-    addresses = [(each.address, (*path, "endpoints", n, "address")) for n, each in enumerate(service.endpoints)]
+    addresses = [
+        (endpoint.address, (*path, "endpoints", number, "address"))
+        for number, endpoint in enumerate(service.endpoints)
+    ]
     draft.duplicates(addresses, "this address is already in the service")
     for number, endpoint in enumerate(service.endpoints):
         for position, name in enumerate(endpoint.probe_from):
@@ -88,15 +94,13 @@ def _check_service(draft: Draft, service: Service, path: KeyPath, nodes: Sequenc
     commands = draft.root.checks.exec
     for check in (service.check, *(part.check for part in service.check.parts)):
         if check.command and check.command not in commands and draft.is_whole("checks"):
-            text, hint = (
-                f'there is no command "{check.command}"',
-                f"add a table [checks.exec.{check.command}] with argv",
-            )
+            text = f'there is no command "{check.command}"'
+            hint = f"add a table [checks.exec.{check.command}] with argv"
             draft.unknown_reference((*path, "healthcheck"), text, check.command, commands, hint)
     if service.timeout_ms >= service.interval_ms:
-        own = next((each for each in ("timeout", "interval") if draft.has(*path, each)), None)
+        own_key = next((key for key in ("timeout", "interval") if draft.has(*path, key)), None)
         draft.error(
-            ("health", "timeout") if own is None else (*path, own),
+            ("health", "timeout") if own_key is None else (*path, own_key),
             f"the timeout of {service.timeout_ms} ms must be shorter than the interval of "
             f"{service.interval_ms} ms",
             code="timeout",

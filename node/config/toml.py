@@ -14,7 +14,9 @@ from typing import Any
 Path = tuple[str | int, ...]
 
 _BARE_KEY = re.compile(r"[A-Za-z0-9_-]+")
+# The second part is the time of a TOML date-time with a space: 1979-05-27 07:32:00.
 _SCALAR = re.compile(r"[^\s,\]}#]+(?: \d[^\s,\]}#]*)?")
+# Commas count as blanks, so arrays and inline tables need no code for them.
 _BLANK = re.compile(r"(?:[ \t\n\r,]|#[^\n]*)*")
 _SPACES = re.compile(r"[ \t\n\r]*")
 _ESCAPES = {"b": "\b", "t": "\t", "n": "\n", "f": "\f", "r": "\r", "e": "\x1b", '"': '"', "\\": "\\", "/": "/"}
@@ -114,7 +116,7 @@ class Index:
 
     def _key(self, position: int) -> tuple[str, int]:
         quote = self.text[position : position + 1]
-        if quote in ('"', "'") and quote:
+        if quote in ('"', "'"):
             end = _skip(_STRING_ENDS[quote], self.text, position + 1)
             raw = self.text[position + 1 : end - 1]
             return (_unescape(raw) if quote == '"' else raw), end
@@ -139,7 +141,7 @@ class Index:
             end = self._array(start, path)
         elif char == "{":
             end = self._inline_table(start, path)
-        elif char in ('"', "'") and char:
+        elif char in ('"', "'"):
             quote = char * 3 if self.text.startswith(char * 3, start) else char
             end = _skip(_STRING_ENDS[quote], self.text, start + len(quote))
         else:
@@ -174,6 +176,7 @@ def _skip(pattern: re.Pattern[str], text: str, position: int) -> int:
 
 
 def _nearest(path: Path, first: dict[Path, Span], second: dict[Path, Span]) -> Span | None:
+    """Return the span of a path or of its closest ancestor; ``first`` is preferred at each level."""
     while True:
         span = first.get(path) or second.get(path)
         if span is not None or not path:

@@ -1,1 +1,1 @@
-"""HEALTH DECISIONS. Pure: services, votes, verdicts, what is published and why."""
+"""Health decisions, without I/O: services, votes, verdicts, and which addresses are published."""

@@ -3,6 +3,7 @@
 ``{}`` is the endpoint's address and must be the whole host.
 """
 
+import itertools
 import re
 from collections.abc import Callable, Iterator, Mapping
 from fnmatch import fnmatchcase
@@ -25,11 +26,11 @@ _HOST = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9._*-]+)(:[0-9]{1,5})?|[0-9A-F
 """A name or an address, perhaps with a port."""
 REQUEST_BODY_BYTES_MAX = 16 * 1024
 REQUEST_HEAD_CHARACTERS_MAX = 16 * 1024
-"""Of the method, path, host and headers of a check together."""
+"""Maximum length of the method, path, host and headers of a check together."""
 TEXT_CHARACTERS_MAX = 64 * 1024
 STATUS_RANGES_MAX = 64
 PARTS_MAX = 8
-"""Of a composite check."""
+"""Maximum number of parts of a composite check."""
 CheckKind = Literal["http", "https", "tcp", "tls", "dns", "udp", "icmp", "grpc", "exec", "composite", "push"]
 CHECK_KINDS: tuple[CheckKind, ...] = get_args(CheckKind)
 _DAY_MS = 86_400_000
@@ -66,7 +67,7 @@ _PUBLIC_WORDS = (
 _PUBLIC_PATHS = frozenset(
     ["/", "/index.html", *(f"{base}/{word}" for base in ("", "/-", "/api") for word in _PUBLIC_WORDS.split())]
 )
-"""Any other path, and any query, may hold a token."""
+"""Paths that are too common to be secret. Any other path, and any query, may hold a token."""
 
 _USER_INFO = re.compile(r"//[^/\s\"]*@")
 
@@ -186,7 +187,7 @@ class Check(Spec, frozen=True):
         Typed("PATTERN"),
         Key("regular expression that must match the body", max_length=TEXT_CHARACTERS_MAX),
     ] = ""
-    """Searched in the first 256 KiB of the body."""
+    """The pattern is searched in the first 256 KiB of the body."""
     headers: Annotated[Headers, Key("additional HTTP headers", option=None)] = ()
     verify: Annotated[bool, Key("verification of the certificate", public=True)] = True
     send: Annotated[str, Key("data to send over TCP or UDP", max_length=TEXT_CHARACTERS_MAX)] = ""
@@ -230,6 +231,7 @@ class Check(Spec, frozen=True):
         """Return the check that one key names, with the other keys as options. Raises ``BadCheck``."""
         _refuse_hidden(values)
         check = _pop_target(values)
+        # A key with its default value counts as missing, so that it is allowed in every kind of check.
         options = {
             field: value
             for field, value in values.items()
@@ -242,7 +244,7 @@ class Check(Spec, frozen=True):
         if not requirements.verify:
             options["verify"] = False
         if requirements.warn_expiry_ms:
-            options["warn_expiry_days"] = -(-requirements.warn_expiry_ms // _DAY_MS)
+            options["warn_expiry_days"] = -(-requirements.warn_expiry_ms // _DAY_MS)  # rounded up
         return with_options(check, options)
 
     def to_keys(self) -> dict[str, Any]:
@@ -362,7 +364,8 @@ def read_check(text: str, kind: str = "tcp") -> Check:
     _require_placeholder(text, match["host"], rest)
     if any(not 33 <= ord(char) <= 126 for char in rest):
         raise BadCheck(f'"{text}" holds a character that a URL cannot hold; write it as %XX')
-    return _READERS.get(scheme, _plain)(scheme, _port(text, scheme, match["port"]), rest, text)
+    read_rest = _READERS.get(scheme, _plain)
+    return read_rest(scheme, _port(text, scheme, match["port"]), rest, text)
 
 
 def _has_user_info(text: str) -> bool:
@@ -495,8 +498,16 @@ _READERS: dict[str, Callable[[str, int, str, str], Check]] = {
 }
 
 _HTTP = (
-    *("path", "method", "host", "expect_status", "expect_body", "headers"),
-    *("body", "follow_redirects", "credentials", "verify"),
+    "path",
+    "method",
+    "host",
+    "expect_status",
+    "expect_body",
+    "headers",
+    "body",
+    "follow_redirects",
+    "credentials",
+    "verify",
 )
 OPTIONS: Mapping[str, tuple[str, ...]] = {
     "http": _HTTP,
@@ -535,11 +546,11 @@ def with_options(check: Check, options: Mapping[str, Any]) -> Check:
         require_pattern(options["expect_body"])
     if "host" in options:
         options = {**options, "host": _ascii_host(options["host"])}
-    made = msgspec.structs.replace(check, **options)
-    sentence = find_problem(made)
-    if sentence:
-        raise BadCheck(sentence)
-    return made
+    changed = msgspec.structs.replace(check, **options)
+    problem = find_problem(changed)
+    if problem:
+        raise BadCheck(problem)
+    return changed
 
 
 class CredentialScope(NamedTuple):
@@ -613,10 +624,10 @@ def _check_problem(check: Check) -> str | None:
         return "the check's port must be between 1 and 65535"
     if any(low > high or not 100 <= low <= 599 or high > 599 for low, high in check.expect_status):
         return "expect_status holds codes from 100 to 599, each range from low to high"
-    texts = (check.path, check.method, check.host, *(part for pair in check.headers for part in pair))
+    texts = (check.path, check.method, check.host, *itertools.chain.from_iterable(check.headers))
     if sum(map(len, texts)) > REQUEST_HEAD_CHARACTERS_MAX:
         return f"the check's path and headers can have at most {REQUEST_HEAD_CHARACTERS_MAX // 1024} KiB"
-    if any(char in text for text in texts for char in "\r\n\x00"):
+    if re.search(r"[\r\n\x00]", "".join(texts)):
         return "the check's path, method, host and headers cannot hold line breaks"
     if not check.path.startswith("/") or "#" in check.path:
         return "the check's path begins with / and has no #"
@@ -629,9 +640,10 @@ def _check_problem(check: Check) -> str | None:
 
 
 def _kind_problem(check: Check) -> str | None:
-    if (check.kind == "exec") != bool(check.command):
-        needs = check.kind == "exec"
-        return "an exec check needs the name of a command" if needs else "only an exec check has a command"
+    if check.kind == "exec" and not check.command:
+        return "an exec check needs the name of a command"
+    if check.kind != "exec" and check.command:
+        return "only an exec check has a command"
     if not 0 <= check.warn_expiry_days <= 3650:
         return "warn_expiry must be between 0 and 3650 days"
     if not 1 <= check.query_type <= 65_535:

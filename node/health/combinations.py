@@ -138,6 +138,7 @@ def _probe_conflicts(service: Service, defaults: HealthSettings) -> Iterator[Con
 def _vote_conflicts(service: Service, voters: int) -> Iterator[Conflict]:
     rule = service.rule
     needs = {"rule": rule.number if rule.kind == "count" else 0, "min_voters": rule.min_voters}
+    # An endpoint without ``probe_from`` gets the votes of all voters.
     counts = [len(set(endpoint.probe_from)) or voters for endpoint in service.endpoints]
     fewest = min(counts, default=voters)
     for key, needed in needs.items():
@@ -181,6 +182,7 @@ def _http_conflicts(check: Check) -> Iterator[str]:
     method = check.method.upper()
     headers = {name.lower() for name, _ in check.headers}
     statuses = {status for low, high in check.expect_status for status in range(low, high + 1)}
+    # Codes below 200 are interim responses, except for 101 Switching Protocols.
     if not statuses - {100, *range(102, 200)}:
         yield "expect_status has no final status code, so the check never passes"
     elif check.follow_redirects and statuses <= {301, 302, 303, 307, 308}:

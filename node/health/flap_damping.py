@@ -67,8 +67,8 @@ def changes_within(limit: FlapLimit, changes: Sequence[int], at_ms: int) -> tupl
     are forgotten: they would stay recent until their time has come.
     """
     changes = [change_ms for change_ms in changes if not is_in_future(change_ms, at_ms)]
-    now_ms = max(at_ms, *changes, 0) if changes else at_ms
-    recent = [each for each in changes if now_ms - each < limit.per_ms]
+    now_ms = max([at_ms, *changes])
+    recent = [change_ms for change_ms in changes if now_ms - change_ms < limit.per_ms]
     return (*recent, now_ms)[-limit.changes :]
 
 

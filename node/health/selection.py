@@ -41,7 +41,7 @@ class Selection(msgspec.Struct, frozen=True):
     counted: int
     """Number of endpoints that no operator withdrew."""
     down: int
-    """How many of them are down."""
+    """Number of counted endpoints that are down."""
 
 
 def select(
@@ -53,25 +53,31 @@ def select(
 ) -> Selection:
     """Choose the endpoints to publish from verdicts and overrides, both by address.
 
-    An undecided endpoint counts as good: nothing is withdrawn before a majority has said down. What is drained or
-    forced down is outside every count. When less than ``fail_open_percent`` of the rest are up, or fewer than
-    ``min_up``, all of the rest are kept. If all are down, a given ``when_down`` comes first. ``last`` are the addresses published before. What waits is left out
-    while enough others are up. All of that for each family alone where the service separates them.
+    - An undecided endpoint counts as good: nothing is withdrawn before the nodes have voted it down.
+    - Endpoints that are drained or forced down are in no count.
+    - If less than ``fail_open_percent`` of the others are up, or fewer than ``min_up``, all of them are kept.
+    - If all are down, a ``when_down`` other than ``auto`` decides. ``last`` has the addresses that were published before.
+    - Endpoints on hold are left out while enough others are up.
+
+    With ``separate_families``, these rules apply to IPv4 and to IPv6 separately.
     """
     families = split_families(service)
     selections = [_select(part, verdicts, overrides, last, holds) for part in families]
     if any(selection.down < selection.counted for selection in selections):
         # A family without endpoints is not down: its fallback waits until the other family needs one too.
         selections = [selection for selection, part in zip(selections, families, strict=True) if part.endpoints]
-    published = {address for each in selections for address in each.published}
-    reasons = {address: word for each in selections for address, word in each.reasons}
-    addresses = (*(each.address for each in service.endpoints), *service.fallback)
+    published: set[str] = set()
+    reasons: dict[str, Reason] = {}
+    for selection in selections:
+        published.update(selection.published)
+        reasons.update(selection.reasons)
+    addresses = (*(endpoint.address for endpoint in service.endpoints), *service.fallback)
     return Selection(
-        tuple(dict.fromkeys(each for each in addresses if each in published)),
-        any(each.fail_open for each in selections),
-        tuple((each.address, reasons[each.address]) for each in service.endpoints),
-        sum(each.counted for each in selections),
-        sum(each.down for each in selections),
+        published=tuple(dict.fromkeys(address for address in addresses if address in published)),
+        fail_open=any(selection.fail_open for selection in selections),
+        reasons=tuple((endpoint.address, reasons[endpoint.address]) for endpoint in service.endpoints),
+        counted=sum(selection.counted for selection in selections),
+        down=sum(selection.down for selection in selections),
     )
 
 
@@ -79,30 +85,30 @@ def split_families(service: Service) -> tuple[Service, ...]:
     """Return the parts of a service with their own selection: all of it, or IPv4 and IPv6."""
     if not service.separate_families:
         return (service,)
-    return tuple(_of_family(service, is_six=is_six) for is_six in (False, True))
+    return tuple(_of_family(service, is_ipv6=is_ipv6) for is_ipv6 in (False, True))
 
 
 def family_service(service: Service, address: str) -> Service:
     """Return the part of a service that an endpoint is selected in; see ``split_families``."""
     if not service.separate_families:
         return service
-    return _of_family(service, is_six=":" in address)
+    return _of_family(service, is_ipv6=":" in address)
 
 
 def would_be_empty(service: Service, before: Collection[str], after: Collection[str]) -> bool:
     """Return whether the service, or a family with its own selection, would lose its last record."""
-    families = [{False}, {True}] if service.separate_families else [{False, True}]
-    return any(
-        any((":" in each) in family for each in before) and not any((":" in each) in family for each in after)
-        for family in families
-    )
+    if not service.separate_families:
+        return bool(before) and not after
+    families_before = {":" in address for address in before}
+    families_after = {":" in address for address in after}
+    return not families_before <= families_after
 
 
-def _of_family(service: Service, *, is_six: bool) -> Service:
+def _of_family(service: Service, *, is_ipv6: bool) -> Service:
     return msgspec.structs.replace(
         service,
-        endpoints=tuple(each for each in service.endpoints if (":" in each.address) == is_six),
-        fallback=tuple(each for each in service.fallback if (":" in each) == is_six),
+        endpoints=tuple(endpoint for endpoint in service.endpoints if (":" in endpoint.address) == is_ipv6),
+        fallback=tuple(address for address in service.fallback if (":" in address) == is_ipv6),
         separate_families=False,
     )
 
@@ -114,20 +120,24 @@ def _select(
     last: Collection[str],
     holds: Mapping[str, Hold],
 ) -> Selection:
-    withdrawn = {address: _WITHDRAWN[each.kind] for address, each in overrides.items() if each.kind != "up"}
-    forced_up = {address for address, each in overrides.items() if each.kind == "up"}
-    eligible = tuple(each for each in service.endpoints if each.address not in withdrawn)
+    withdrawn = {
+        address: _WITHDRAWN[override.kind] for address, override in overrides.items() if override.kind != "up"
+    }
+    forced_up = {address for address, override in overrides.items() if override.kind == "up"}
+    eligible = tuple(endpoint for endpoint in service.endpoints if endpoint.address not in withdrawn)
     down = frozenset(
-        each.address
-        for each in eligible
-        if verdicts.get(each.address) == "down" and each.address not in forced_up
+        endpoint.address
+        for endpoint in eligible
+        if verdicts.get(endpoint.address) == "down" and endpoint.address not in forced_up
     )
     fail_open = _is_fail_open(service, len(eligible), len(down))
+    # A hold matters only for an endpoint that is up by its verdict.
     outside = forced_up | withdrawn.keys() | down
-    waiting = {address: _WAITING[each.kind] for address, each in holds.items() if address not in outside}
+    waiting = {address: _WAITING[hold.kind] for address, hold in holds.items() if address not in outside}
     ready = _remove_unready(service, eligible, down, waiting)
     chosen = eligible if fail_open else ready
     if service.mode == "active-standby":
+        # The best priority comes from the ready endpoints, so that fail-open does not prefer a dead one to its standby.
         best = min((endpoint.priority for endpoint in ready or chosen), default=0)
         chosen = tuple(endpoint for endpoint in chosen if endpoint.priority == best)
     published = tuple(endpoint.address for endpoint in _limit_answers(service, chosen, down))
@@ -135,10 +145,13 @@ def _select(
     fail_open = fail_open and not down.isdisjoint(published)
     if not published:
         published = _all_down_addresses(service, eligible, last)
-    left_out = withdrawn | {key: word for key, word in waiting.items() if key not in published}
+    left_out = withdrawn | {address: reason for address, reason in waiting.items() if address not in published}
     reasons = tuple(
-        (each.address, _reason(each.address, verdicts, frozenset(published), left_out, forced_up, fail_open))
-        for each in service.endpoints
+        (
+            endpoint.address,
+            _reason(endpoint.address, verdicts, frozenset(published), left_out, forced_up, fail_open),
+        )
+        for endpoint in service.endpoints
     )
     return Selection(published, fail_open, reasons, len(eligible), len(down))
 
@@ -147,12 +160,13 @@ def _remove_unready(
     service: Service, eligible: tuple[Endpoint, ...], down: Collection[str], waiting: Collection[str]
 ) -> tuple[Endpoint, ...]:
     """Remove endpoints that are down, and those on hold unless they are needed."""
-    up = tuple(each for each in eligible if each.address not in down)
-    rested = tuple(each for each in up if each.address not in waiting)
+    up = tuple(endpoint for endpoint in eligible if endpoint.address not in down)
+    rested = tuple(endpoint for endpoint in up if endpoint.address not in waiting)
     return rested if len(rested) >= max(1, service.min_up) else up
 
 
 def _is_fail_open(service: Service, eligible: int, down: int) -> bool:
+    """Return whether endpoints that are down stay in DNS; the arguments are numbers of endpoints."""
     up = eligible - down
     if not down or (not up and service.when_down != "auto"):
         return False
@@ -165,10 +179,11 @@ def _limit_answers(
     """Keep the best endpoints by health, then priority, then weight, in the service's order."""
     if not service.max_answers or len(chosen) <= service.max_answers:
         return chosen
-    best = sorted(chosen, key=lambda each: (each.address in down, each.priority, -each.weight))[
-        : service.max_answers
-    ]
-    return tuple(each for each in chosen if each in best)
+    ranked = sorted(
+        chosen, key=lambda endpoint: (endpoint.address in down, endpoint.priority, -endpoint.weight)
+    )
+    best = ranked[: service.max_answers]
+    return tuple(endpoint for endpoint in chosen if endpoint in best)
 
 
 def _all_down_addresses(

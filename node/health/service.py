@@ -36,7 +36,7 @@ class Override(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Maintenance(msgspec.Struct, frozen=True, omit_defaults=True):
-    """Meanwhile a service's records stay as they are, and no alarms are sent."""
+    """A period in which a service's records stay as they are and no alarms are sent."""
 
     index: int
     at_ms: int
@@ -333,7 +333,7 @@ class Service(ServiceDefaults, frozen=True):
             ),
         ]
     ] = 0
-    """Stored in ``rule``."""
+    """The value is stored in ``rule``."""
     when_down: Annotated[
         WhenDown,
         Key(
@@ -406,7 +406,7 @@ class Service(ServiceDefaults, frozen=True):
 
 def find_endpoint(service: Service, address: str) -> Endpoint | None:
     """Return the endpoint with this canonical address, or None."""
-    return next((each for each in service.endpoints if each.address == address), None)
+    return next((endpoint for endpoint in service.endpoints if endpoint.address == address), None)
 
 
 def redefined_endpoints(old: Service | None, new: Service) -> list[Endpoint]:

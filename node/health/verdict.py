@@ -54,7 +54,7 @@ class Rule(msgspec.Struct, frozen=True, omit_defaults=True):
     number: int = 0
     """Nodes for ``count``, percent for ``fraction``."""
     min_voters: int = 0
-    """Least number of votes for a decision. 0: a majority of the voters, except with the rule ``majority``."""
+    """Minimum number of votes for a decision. 0: a majority of the voters, except with the rule ``majority``."""
 
     def __str__(self) -> str:
         if self.kind == "count":
@@ -80,15 +80,15 @@ def read_rule(value: str | int, min_voters: int = 0) -> Rule:
     if digits.isascii() and digits.isdigit() and len(digits) <= 3:
         rule = Rule("fraction" if text.endswith("%") else "count", int(digits), min_voters)
     else:
-        kind = next((each for each in RULES if each == text and each not in NUMBER_NEEDED), None)
+        kind = next((word for word in RULES if word == text and word not in NUMBER_NEEDED), None)
         if kind is None:
             raise ValueError(
                 f'"{text}" is no rule: majority, any, all, regions, a number of nodes, or a share like 40%'
             )
         rule = Rule(kind, 0, min_voters)
-    sentence = rule_problem(rule)
-    if sentence:
-        raise ValueError(sentence)
+    problem = rule_problem(rule)
+    if problem:
+        raise ValueError(problem)
     return rule
 
 
@@ -136,8 +136,8 @@ def evaluate_votes(
     down = sum(not up for up in counted.values())
     if down >= needed:
         return "down"
-    # Up needs so many votes that the silent nodes could not change the result.
-    return "up" if len(counted) - down > max(0, len(counted) - needed) else last
+    # With fewer votes for down than the rule needs, one vote for up is enough. If all say down, the verdict stays.
+    return "up" if down < len(counted) else last
 
 
 def _needed_voters(rule: Rule, voters: int) -> int:
@@ -152,13 +152,14 @@ def _needed_down(rule: Rule, voters: int, counted: int) -> int:
     if rule.kind == "all":
         return counted
     if rule.kind == "fraction":
-        return max(1, -(-voters * rule.number // 100))
+        return max(1, -(-voters * rule.number // 100))  # rounded up: 40 % of 3 nodes are 2
     return rule.number
 
 
 def _decide_by_sites(
     votes: Mapping[str, bool], voters: Mapping[str, str], last: HealthVerdict
 ) -> HealthVerdict:
+    """Let each site vote as the majority of its nodes does, and return the majority of the sites."""
     regions: dict[str, list[str]] = {}
     for name, site in voters.items():
         regions.setdefault(f"site {site}" if site else f"node {name}", []).append(name)
@@ -168,7 +169,7 @@ def _decide_by_sites(
 
 
 STREAK_MAX = 1_000
-"""Streaks are counted no further: no threshold is as high."""
+"""The longest streak that is counted; ``rise`` and ``fall`` are always lower."""
 
 
 class ProbeStreak(msgspec.Struct, frozen=True):
@@ -179,17 +180,17 @@ class ProbeStreak(msgspec.Struct, frozen=True):
     bad: int = 0
 
 
-def update_streak(opinion: ProbeStreak, up: bool, rise: int, fall: int) -> ProbeStreak:
+def update_streak(streak: ProbeStreak, up: bool, rise: int, fall: int) -> ProbeStreak:
     """Return the streak after one more probe."""
-    good = min(opinion.good + 1, STREAK_MAX) if up else 0
-    bad = 0 if up else min(opinion.bad + 1, STREAK_MAX)
+    good = min(streak.good + 1, STREAK_MAX) if up else 0
+    bad = 0 if up else min(streak.bad + 1, STREAK_MAX)
     if good >= rise:
         return ProbeStreak(True, good, bad)
     if bad >= fall:
         return ProbeStreak(False, good, bad)
-    return ProbeStreak(opinion.vote, good, bad)
+    return ProbeStreak(streak.vote, good, bad)
 
 
-def wants_recheck(opinion: ProbeStreak, up: bool) -> bool:
+def wants_recheck(streak: ProbeStreak, up: bool) -> bool:
     """Return whether the latest result differs from the vote, so that the next probe should be soon."""
-    return opinion.vote is not up
+    return streak.vote is not up

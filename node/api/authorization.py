@@ -1,6 +1,6 @@
 """Scopes that each command needs.
 
-``node.api.dispatch`` checks every command here, whichever API it came from. Commands that are not listed need ``cluster:admin``.
+``node.api.dispatch`` checks every command here, whichever API it came from. A command declares its ``scope``.
 """
 
 from collections.abc import Container, Iterable, Iterator
@@ -14,33 +14,20 @@ from node.state.command import (
     ChangeZone,
     Command,
     CommitImport,
-    DeleteEndpoint,
-    DeleteService,
     DeleteZone,
-    PutEndpoint,
     PutService,
-    PutZone,
-    RecordRefusal,
     StageImport,
 )
+from node.state.command_base import ZoneCommand
 from node.state.command_types import (
     AddRdatas,
     AddUserToken,
-    ClearOverrides,
-    ControlPush,
     Delete,
     DeleteRRset,
-    EndHolds,
-    NoteDs,
     Put,
     PutRRset,
     PutUser,
     RevokeUserTokens,
-    RollKey,
-    SetMaintenance,
-    SetOverrides,
-    SignZone,
-    UnsignZone,
 )
 from node.state.state import State
 from node.state.token_scopes import Need, allows
@@ -90,43 +77,31 @@ def _is_own(user: str, command: Command) -> bool:
 
 
 def required_scopes(command: Command, state: State) -> Iterable[Need]:
-    """Return the scopes that a command needs."""
-    match command:
-        case RecordRefusal():
-            return ()
-        case Put() | Delete():
-            return (Need(KINDS[command.kind].write_scope),)
-        case ChangeClassRRset():
-            return (Need(_RECORDS, *command.key[:3]),)
-        case ChangeZone():
-            return _record_scopes(command)
-        case DeleteZone() if command.zone in state.secondary_zones:  # to create it again would promote it
-            return (Need("cluster:admin"),)
-        case (
-            PutZone()
-            | DeleteZone()
-            | StageImport()
-            | CommitImport()
-            | SignZone()
-            | RollKey()
-            | UnsignZone()
-            | NoteDs()
-        ):
-            return (Need(_RECORDS, command.zone),)
-        case PutService() | DeleteService() | PutEndpoint() | DeleteEndpoint():
-            return [Need("services:write", zone) for zone in _service_zones(command, state)]
-        case ControlPush():
-            return (Need("services:write"),)
-        case SetOverrides() | ClearOverrides() | EndHolds() | SetMaintenance():
-            return [Need("endpoints:operate", zone) for zone in _service_zones(command, state)]
-        case BatchCommand():
-            return [need for step in command.steps for need in required_scopes(step, state)]
-        case _:
-            return (Need("cluster:admin"),)
+    """Return the scopes that a command needs: its ``scope``, unless that depends on what it contains."""
+    if isinstance(command, BatchCommand):
+        needs: list[Need] = []
+        for step in command.steps:
+            needs += required_scopes(step, state)
+        return needs
+    if isinstance(command, Put | Delete):
+        return (Need(KINDS[command.kind].write_scope),)
+    if isinstance(command, ChangeClassRRset):
+        return (Need(_RECORDS, *command.key[:3]),)
+    if isinstance(command, ChangeZone):
+        return _record_scopes(command)
+    if isinstance(command, DeleteZone) and command.zone in state.secondary_zones:
+        return (Need("cluster:admin"),)  # to create it again would promote it
+    if command.scope is None:
+        return ()
+    if command.scope == "cluster:admin":  # it cannot be limited to zones
+        return (Need(command.scope),)
+    return [Need(command.scope, zone) for zone in _affected_zones(command, state)]
 
 
-def _service_zones(command: Command, state: State) -> list[Name | None]:
-    """Return the zones in which the services of a command are or would be; None if that is unknown."""
+def _affected_zones(command: Command, state: State) -> list[Name | None]:
+    """Return the zone of a command, or the zones in which its services are or would be. None stands for all zones."""
+    if isinstance(command, ZoneCommand | StageImport | CommitImport):
+        return [command.zone]
     if isinstance(command, PutService):
         zone, present = command.service.zone, state.services.get(command.service.fqdn)
         return [zone] if present is None else [zone, present.service.zone]

@@ -26,6 +26,8 @@ class BaseCommand(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="op
 
     since_format: ClassVar[int] = 1
     """The command format that a node must read to understand it."""
+    scope: ClassVar[str | None] = "cluster:admin"
+    """The scope that a client needs for it, or None; see ``node.api.authorization``."""
     is_step: ClassVar[bool] = False
     """It may be part of a batch."""
     is_automatic: ClassVar[bool] = False

@@ -14,7 +14,6 @@ import dns.tsig
 
 from node.cli.api_address import segment
 from node.cli.commands.node import dns_server, find_node
-from node.cli.commands.zone import ZONE_FILE_TYPE
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Command
 from node.cli.options import client_options
@@ -22,6 +21,7 @@ from node.cli.output import Column, Json
 from node.cli.session import Session
 from node.cli.sources.transfer import Address, iter_transfer, read_address, read_key, transfer_error
 from node.cli.times import grouped
+from node.cli.zone_files import ZONE_FILE_TYPE
 from node.dns_client import BadResponse, build_query, exchange_udp, rcode_to_text, read_response
 from node.text import pluralize
 from node.zone.name import Name, from_text

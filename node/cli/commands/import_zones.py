@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING
 import click
 
 from node.cli import terminal
-from node.cli.commands.zone import DIFF_SHOWN_MAX, FILE_BYTES_MAX
 from node.cli.errors import ExitCode, usage
 from node.cli.main import Command
 from node.cli.options import client_options, reason_option, yes_option
 from node.cli.output import Column, Json, Progress
 from node.cli.session import Session
 from node.cli.times import grouped
+from node.cli.zone_files import DIFF_SHOWN_MAX, FILE_BYTES_MAX
 from node.text import pluralize
 
 if TYPE_CHECKING:

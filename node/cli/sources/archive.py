@@ -5,10 +5,10 @@ import zipfile
 import zlib
 from pathlib import Path
 
-from node.cli.commands.zone import FILE_BYTES_MAX, zone_of
 from node.cli.errors import Failure, usage
 from node.cli.sources import technitium
 from node.cli.sources.source import Found, Skipped, SourceOptions, SourceZone
+from node.cli.zone_files import FILE_BYTES_MAX, zone_of
 from node.zone.zone_file import open_text
 
 

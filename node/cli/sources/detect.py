@@ -5,7 +5,6 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from node.cli.commands.zone import has_soa
 from node.cli.errors import Failure, os_reason, usage
 from node.cli.sources import knot, powerdns, providers
 from node.cli.sources.archive import read_archive
@@ -13,6 +12,7 @@ from node.cli.sources.named_conf import read_named_conf
 from node.cli.sources.source import Found, Skipped, SourceOptions, read_zone_files
 from node.cli.sources.tinydns import read_tinydns
 from node.cli.sources.transfer import read_address, read_transfers
+from node.cli.zone_files import has_soa
 from node.zone.zone_file import open_text
 
 HEAD_BYTES = 64 * 1024

@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-from node.cli.commands.zone import FILE_BYTES_MAX
 from node.cli.errors import ExitCode, Failure, os_reason, usage
 from node.cli.sources.providers import quote_text
 from node.cli.sources.source import (
@@ -25,6 +24,7 @@ from node.cli.sources.source import (
     read_bytes,
     read_text,
 )
+from node.cli.zone_files import FILE_BYTES_MAX
 from node.http_client import ConnectionPool, HttpError, Limits, fetch
 from node.zone.zone_file_entries import DISABLED
 

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from node.cli.commands.zone import FILE_BYTES_MAX, zone_of
 from node.cli.errors import Failure, os_reason
+from node.cli.zone_files import FILE_BYTES_MAX, zone_of
 from node.zone.zone_file import Include, open_text
 
 SIGNED = "signed there: move the key, too, before you switch"

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from node.cli.commands import zone
+from node.cli import zone_files
 from node.cli.commands.import_zones import _Preview, _read
 from node.cli.errors import Failure
 from node.cli.sources.detect import read_source
@@ -288,7 +288,7 @@ def test_folder_with_other_files(monkeypatch: pytest.MonkeyPatch) -> None:
     for name, text in files.items():
         Path("zones", name).write_text(text)
     Path("zones/large.jnl").write_bytes(bytes(1_001))
-    monkeypatch.setattr(zone, "FILE_BYTES_MAX", 1_000)
+    monkeypatch.setattr(zone_files, "FILE_BYTES_MAX", 1_000)
     preview = _read(read_source("zones", SourceOptions()), ("ns1.example.org",))
     assert ["example.org"] == [*preview.files]
     assert "0 3600 IN A 192.0.2.1" in preview.files["example.org"]

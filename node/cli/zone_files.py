@@ -1,0 +1,189 @@
+"""Reads zone files, and sends them to a node."""
+
+import functools
+import re
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from node.cli import terminal
+from node.cli.api_address import segment
+from node.cli.errors import ExitCode, Failure, os_reason, usage
+from node.cli.output import Json, Progress, report
+from node.cli.session import Session
+from node.text import pluralize
+
+if TYPE_CHECKING:
+    from node.zone.name import Name
+    from node.zone.zone_file import ZoneFileContents
+
+FILE_BYTES_MAX = 256 * 1024 * 1024
+FACTS_MAX = 50
+DIFF_SHOWN_MAX = 60
+ZONE_FILE_TYPE = "text/dns"
+_SOA = re.compile(r"^[^;\n]*\sSOA\s+\S+\s+\S+\s+[(0-9]", re.MULTILINE | re.IGNORECASE)
+_PREFIXES = ("db.", "named.", "pri.", "zone.", "master.")
+_SUFFIXES = (".zone", ".db", ".txt", ".dns", ".hosts", ".signed", ".bind", ".axfr", ".bak", ".old", ".orig")
+"""Common prefixes and suffixes of zone file names."""
+
+
+def _read(path: Path) -> str:
+    """Read a zone file. Raises ``OSError``."""
+    from node.zone.zone_file import open_text
+
+    with path.open("rb") as opened:
+        content = opened.read(FILE_BYTES_MAX + 1)
+    if len(content) > FILE_BYTES_MAX:
+        raise OSError(0, f"it is larger than {FILE_BYTES_MAX >> 20} MiB")
+    return open_text(content).read()
+
+
+def read_text(path: Path) -> str:
+    """Read a zone file. Raises ``Failure``."""
+    try:
+        return _read(path)
+    except OSError as error:
+        raise usage(f"cannot read {path}: {os_reason(error)}") from None
+
+
+def zone_files(folder: Path) -> list[Path]:
+    """Return the files of a folder that have an SOA record. Raises ``Failure``."""
+    try:
+        paths = sorted(path for path in folder.iterdir() if path.is_file() and not path.name.startswith("."))
+    except OSError as error:
+        raise usage(f"cannot read {folder}: {os_reason(error)}") from None
+    return [path for path in paths if has_soa(path)]
+
+
+def has_soa(path: Path) -> bool:
+    """Return whether a file has an SOA record. Raises ``Failure``."""
+    return _SOA.search(read_text(path)) is not None
+
+
+def zone_of(path: Path, text: str, given: str | None) -> str:
+    """Return the zone of a file: the given one, the owner of its SOA, or from the file name. Raises ``Failure``."""
+    from node.zone.zone_file import find_soa_owner
+
+    found = given or find_soa_owner(text) or _zone_of_file_name(path.name)
+    if found is None:
+        raise usage(f"{path} does not name its zone", "add --zone NAME")
+    return found.rstrip(".") or "."
+
+
+def _zone_of_file_name(name: str) -> str | None:
+    """Return the zone in a file name, None if there is none."""
+    before = ""
+    while name != before:
+        before = name
+        for suffix in _SUFFIXES:
+            name = name.removesuffix(suffix)
+        for prefix in _PREFIXES:
+            name = name.removeprefix(prefix)
+    return name if "." in name and not name.rpartition(".")[2].isdigit() else None
+
+
+def parse_file(path: Path, text: str, origin: "Name", default_ttl: int) -> "ZoneFileContents":
+    """Parse a zone file with its $INCLUDE files. Raises ``Failure`` with all errors."""
+    from node.zone.zone_file import BadZoneFile, parse
+
+    try:
+        include = functools.partial(_read_include, path.resolve().parent)
+        return parse(text, origin, default_ttl, file=str(path), include=include)
+    except BadZoneFile as bad:
+        raise bad_lines(
+            path, [f"{each.place.file}:{each.place.line}: {each.text}" for each in bad.problems]
+        ) from None
+
+
+def bad_lines(path: Path, lines: list[str]) -> Failure:
+    """Return the failure for a file with errors."""
+    more = len(lines) - FACTS_MAX
+    shown = lines[:FACTS_MAX] + ([f"and {more} more"] if more > 0 else [])
+    count = pluralize(len(lines), "line")
+    return Failure(f"{path} has errors: {count}", ExitCode.CONFIG, facts=shown)
+
+
+def _read_include(base: Path, name: str) -> str:
+    """Read an $INCLUDE file in the directory of the zone file or below it. Raises ``OSError``."""
+    if "\0" in name:
+        raise OSError(0, "a file name cannot contain a NUL character")
+    wanted = (base / name).resolve()
+    if not wanted.is_relative_to(base):
+        raise OSError(0, f"it is outside of {base}")
+    return _read(wanted)
+
+
+def import_text(
+    session: Session, zone: str, path: Path, text: str, *, dry_run: bool, yes: bool, reason: str
+) -> None:
+    """Show the changes, ask for confirmation, and import a zone file. Raises ``Failure``."""
+    content = text.encode()
+    if yes and not dry_run:  # without a question the node reads the file only once
+        reply = _put(session, zone, path, content, {}, reason)
+        if session.out.is_for_people:
+            _show(session, zone, reply)
+        report(session.out, "imported", f"{zone}  {pluralize(reply['records'], 'record')}", reply)
+        return
+    plan = _put(session, zone, path, content, {"dry_run": "true"}, "")
+    found = plan["rrsets_added"] + plan["rrsets_changed"] + plan["rrsets_removed"]
+    is_for_people = session.out.is_for_people
+    if is_for_people:
+        _show(session, zone, plan)
+    if dry_run:
+        if not is_for_people:
+            session.out.document(plan)
+        if found:
+            raise click.exceptions.Exit(ExitCode.DIFFERENT)
+        return
+    if found or plan["is_new"]:
+        _ask(zone)
+    condition = {} if plan["base_serial"] is None else {"if_serial": str(plan["base_serial"])}
+    reply = _put(session, zone, path, content, condition, reason)
+    report(session.out, "imported", f"{zone}  {pluralize(plan['records'], 'record')}", reply)
+
+
+def _ask(zone: str) -> None:
+    if not sys.stdin.isatty():
+        raise usage(
+            f"{zone} was not changed: confirmation needs a terminal",
+            "add --yes, or --dry-run to see the changes",
+        )
+    if not click.confirm(f"Apply these changes to {zone}?", err=True, default=False):
+        raise usage(f"{zone} was not changed")
+
+
+def _show(session: Session, zone: str, plan: Json) -> None:
+    lines = plan["diff"]
+    for line in lines[:DIFF_SHOWN_MAX]:
+        session.out.line(line)
+    if len(lines) > DIFF_SHOWN_MAX or plan["diff_is_cut"]:
+        session.out.line(f"... and more: -o json shows {len(lines)} lines")
+    for finding in plan["findings"]:
+        session.out.line(f"# {finding}")
+    state = "new" if plan["is_new"] else f"serial {plan['base_serial']}"
+    counts = ", ".join(f"{plan[f'rrsets_{what}']} {what}" for what in ("added", "changed", "removed"))
+    session.out.line(f"{zone}   {state}   {pluralize(plan['records'], 'record')} in the file; RRsets: {counts}")
+
+
+def _put(
+    session: Session, zone: str, path: Path, content: bytes, params: dict[str, str], reason: str
+) -> dict[str, Any]:
+    _, stream = terminal.standard_streams()
+    progress = Progress("sending" if "dry_run" in params else "importing", stream)
+    try:
+        return session.client.upload(
+            f"/v1/zones/{segment(zone)}/file",
+            content,
+            ZONE_FILE_TYPE,
+            params=params,
+            reason=reason,
+            sent=progress.add,
+        )
+    except Failure as failure:
+        if failure.code is ExitCode.CONFIG:
+            raise bad_lines(path, [f"{path}:{line}" for line in failure.facts]) from None
+        raise
+    finally:
+        progress.end()

@@ -145,7 +145,8 @@ def _operation(route: Route) -> Schema:
     }
     if route.scope is not None:
         operation["security"] = [{"token": []}, {}]
-        operation["description"] = f"Scope: `{route.scope}`."
+        scope = "admin" if route.scope == "cluster:admin" else route.scope  # the name that operators grant
+        operation["description"] = f"Scope: `{scope}`."
     if route.body is not None:
         name = route.body.__name__ + ("Spec" if issubclass(route.body, Spec) else "")
         schema = {"$ref": _REFERENCE.format(name=name)}

@@ -138,7 +138,7 @@ def test_check_does_not_carry_secrets_away(api: Api, check: dict[str, Any], addr
     """Also if only other nodes have the credentials."""
     api = Api(api.cluster, check_refusal=partial(CheckPermissions().refusal, is_limited=True))
     path, headers = "/v1/services/thief.example.org", bearer(session_of(api))
-    body = {"check": check, "endpoints": [{"address": address}]}
+    body = {"healthcheck": check, "endpoints": [{"address": address}]}
     response = api.put(path, json=body, headers=headers)
     assert status == response.status_code, response.text
     assert 200 == api.put(path, json=body, headers=headers | {"Qdns-Confirmation": PASSWORD}).status_code

@@ -18,7 +18,9 @@ COMPLETION_TIMEOUT_S = 0.15
 Completer = Callable[[click.Context, click.Parameter, str], list[str]]
 
 
-def _completer(path: str, key: str) -> Completer:
+def make_completer(path: str, key: str) -> Completer:
+    """Return the completion with the values at ``key`` in the items of a list."""
+
     def complete(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
         names = _names(ctx.find_object(Session) or Session(), path, key)
         return [name for name in names if name.startswith(incomplete)]
@@ -35,14 +37,14 @@ def _names(session: Session, path: str, key: str) -> list[str]:
         return []
 
 
-complete_zones = _completer("/v1/zones", "zone")
-complete_signed_zones = _completer("/v1/dnssec", "zone")
-complete_services = _completer("/v1/services", "fqdn")
-complete_tokens = _completer("/v1/tokens", "name")
-complete_targets = _completer("/v1/push", "target")
-complete_receivers = _completer("/v1/notify", "receiver")
-complete_classes = _completer("/v1/classes", "name")
-complete_tsig_keys = _completer("/v1/tsig", "name")
+complete_zones = make_completer("/v1/zones", "zone")
+complete_signed_zones = make_completer("/v1/dnssec", "zone")
+complete_services = make_completer("/v1/services", "fqdn")
+complete_tokens = make_completer("/v1/tokens", "name")
+complete_targets = make_completer("/v1/push", "target")
+complete_receivers = make_completer("/v1/notify", "receiver")
+complete_classes = make_completer("/v1/classes", "name")
+complete_tsig_keys = make_completer("/v1/tsig", "name")
 
 
 def complete_nodes(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:

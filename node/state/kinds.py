@@ -93,12 +93,18 @@ class Kind(Generic[S]):
     """None if ``apply`` enforces a limit."""
     list_command: str
     """The hint for a client that names an unknown object."""
+    path: str = ""
+    """The path of the list in the API. Empty if the objects are shown only as parts of others."""
     describe: Callable[[S], str]
     """Return a short text for events and plans. It never has a secret."""
     problem: Callable[[S], str | None]
     """Return why a spec is invalid in any State, or None."""
     apply: Callable[[Draft, Edit[S]], Refused | None] = store
     """Refuse a valid edit that conflicts with the State, or ``store`` it and carry out what follows from it."""
+    force_put: str = ""
+    """What ``force`` allows when a client puts an object; empty if the usual routes and commands do not offer it."""
+    force_delete: str = ""
+    """The same for deleting an object."""
     restore: Callable[[dict[Any, Any], State, int], dict[Any, Any]] | None = None
     """Check and adapt valid rows of a backup, given the content so far and the log index. Raises ``ValueError``."""
 

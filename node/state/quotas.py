@@ -77,6 +77,7 @@ QUOTA: Kind[Quota] = Kind(
     key=lambda quota: quota.key,
     count_max=QUOTAS_MAX,
     list_command="qdns quota list",
+    path="/v1/quotas",
     describe=lambda quota: ", ".join(f"{limit} {value}" for limit, value in quota.limits),
     problem=quota_problem,
     apply=_apply,

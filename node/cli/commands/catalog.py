@@ -4,9 +4,7 @@ import base64
 import re
 import shlex
 import zlib
-from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 from urllib.parse import urlsplit
 
 import click
@@ -14,11 +12,12 @@ import click
 from node.addresses import is_any, is_loopback, join, parse_endpoint
 from node.cli.api_address import segment
 from node.cli.errors import usage
-from node.cli.main import Group
-from node.cli.options import client_options, complete_zones, reason_option, yes_option
-from node.cli.output import Column, Json, Printer, confirm, report
+from node.cli.kind_commands import changed_spec, command_group, object_path
+from node.cli.options import client_options, complete_zones, reason_option
+from node.cli.output import Column, Json, Printer, report
 from node.cli.session import Session
 from node.cli.status_view import split_replicas
+from node.state.catalogs import CATALOG
 from node.text import pluralize
 
 Address = tuple[str, int]
@@ -35,34 +34,9 @@ COLUMNS = (
     Column("ZONES", "zones"),
     Column("SECONDARIES", "secondaries", flexible=True),
 )
-_CREATE = "qdns catalog create catalog.invalid --secondary 203.0.113.53"
+_ABOUT = """Manage catalog zones for secondaries.
 
-
-@click.group(cls=Group, example=_CREATE)
-def catalog() -> None:
-    """Manage catalog zones for secondaries.
-
-    A catalog lists zones (RFC 9432). Secondaries that follow it add and delete these zones by themselves.
-    """
-
-
-def _path(name: str) -> str:
-    return f"/v1/catalogs/{segment(name)}"
-
-
-@catalog.command("list", example="qdns catalog list")
-@client_options
-def list_catalogs(session: Session) -> None:
-    """List the catalogs that the cluster makes."""
-    session.show_list("/v1/catalogs", COLUMNS, "name")
-
-
-@catalog.command("show", example="qdns catalog show catalog.invalid")
-@click.argument("name")
-@client_options
-def show_catalog(session: Session, name: str) -> None:
-    """Show a catalog with its members."""
-    session.out.show(session.client.get(_path(name)), _show)
+A catalog lists zones (RFC 9432). Secondaries that follow it add and delete these zones by themselves."""
 
 
 def _show(row: Json, out: Printer) -> None:
@@ -79,71 +53,18 @@ def _show(row: Json, out: Printer) -> None:
     )
 
 
-def _definition_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    for option in (
-        click.option("--force", is_flag=True, help="Allow patterns that match no zone or remove most members."),
-        click.option(
-            "--group", multiple=True, metavar="PATTERN=GROUP", help="Group of some members; repeatable."
-        ),
-        click.option(
-            "--secondary",
-            "secondaries",
-            multiple=True,
-            metavar="ADDRESS",
-            help="Server that gets NOTIFY; repeatable.",
-        ),
-        click.option(
-            "--zones", multiple=True, metavar="PATTERN", help="Members; !PATTERN excludes; repeatable (*)."
-        ),
-    ):
-        command = option(command)
-    return command
-
-
-def _body(present: Json, *, force: bool = False, **lists: tuple[str, ...]) -> Json:
-    """Return the present definition with the given lists; an empty text clears one. Raises ``Failure``."""
-    given: Json = {key: list(filter(None, texts)) for key, texts in lists.items() if texts}
-    if "group" in given:
-        if not all("=" in each for each in given["group"]):
-            raise usage("--group needs a pattern and a group", "--group '*.example=signed'")
-        given["group"] = dict(each.split("=", 1) for each in given["group"])
-    return (
-        {key: present[key] for key in ("zones", "group", "secondaries") if key in present}
-        | given
-        | {"force": force}
-    )
-
-
-@catalog.command("create", example=_CREATE)
-@click.argument("name")
-@_definition_options
-@reason_option
-@client_options
-def create_catalog(session: Session, name: str, reason: str, **given: Any) -> None:
-    """Create a catalog.
-
-    Of several patterns that match a zone, the last one decides.
-    """
-    body, hint = _body({"zones": ["*"]}, **given), f"qdns catalog show {name}"
-    reply = session.client.create(f"catalog {name}", _path(name), body, reason=reason, hint=hint)
-    report(session.out, "created", f"catalog {name}", reply)
-
-
-@catalog.command("set", example="qdns catalog set catalog.invalid --zones '*' --zones '!*.internal'")
-@click.argument("name")
-@_definition_options
-@reason_option
-@client_options
-def set_catalog(session: Session, name: str, reason: str, **given: Any) -> None:
-    """Change a catalog.
-
-    Each option replaces its whole list; '' clears it. Secondaries delete the zones that no longer match.
-    """
-    row = session.client.get(_path(name))
-    reply = session.client.write(
-        "PUT", _path(name), _body(row, **given), reason=reason, unchanged_since=row["index"]
-    )
-    report(session.out, "changed", f"catalog {name}", reply)
+catalog = command_group(
+    CATALOG,
+    COLUMNS,
+    about=_ABOUT,
+    example="catalog.invalid --secondary 203.0.113.53",
+    notes={
+        "create": "Of several patterns that match a zone, the last one decides.",
+        "set": "Each option replaces its whole list; '' clears it. Secondaries delete the zones that no longer match.",
+        "delete": "Its members stay in the cluster. Secondaries delete them when they drop the catalog.",
+    },
+    write=_show,
+)
 
 
 @catalog.command("move", example="qdns catalog move example.org second.invalid")
@@ -156,40 +77,28 @@ def move_zone(session: Session, zone: str, name: str, reason: str) -> None:
 
     The old catalog names the new one (coo) until you run qdns catalog set on it.
     """
-    member, new = session.client.get(f"/v1/zones/{segment(zone)}"), session.client.get(_path(name))
+    member, new = (
+        session.client.get(f"/v1/zones/{segment(zone)}"),
+        session.client.get(object_path(CATALOG, name)),
+    )
     zone = member["zone"]
     steps = [(new, zone)]
     if member["catalog"] not in (None, new["name"]):
-        steps.insert(0, (session.client.get(_path(member["catalog"])), f"!{zone}"))
-    operations = [
-        {
-            "method": "PUT",
-            "path": _path(row["name"]),
-            "if_match": f'"{row["index"]}"',
-            "body": _body(
-                row, force=True, zones=(*(each for each in row["zones"] if each.lstrip("!") != zone), pattern)
-            ),
-        }
-        for row, pattern in steps
-    ]
+        steps.insert(0, (session.client.get(object_path(CATALOG, member["catalog"])), f"!{zone}"))
+    operations = []
+    for row, pattern in steps:
+        others = [present for present in row["zones"] if present.lstrip("!") != zone]
+        body = changed_spec(CATALOG, row, {"zones": [*others, pattern], "force": True})
+        operations.append(
+            {
+                "method": "PUT",
+                "path": object_path(CATALOG, row["name"]),
+                "if_match": f'"{row["index"]}"',
+                "body": body,
+            }
+        )
     reply = session.client.write("POST", "/v1/batch", {"operations": operations}, reason=reason)
     report(session.out, "moved", f"zone {zone} to {name}", reply)
-
-
-@catalog.command("delete", example="qdns catalog delete catalog.invalid --force")
-@click.argument("name")
-@click.option("--force", is_flag=True, help="Delete it although it has members.")
-@yes_option
-@reason_option
-@client_options
-def delete_catalog(session: Session, name: str, force: bool, yes: bool, reason: str) -> None:
-    """Delete a catalog.
-
-    Its members stay in the cluster. Secondaries delete them when they drop the catalog.
-    """
-    confirm("delete catalog", name, yes=yes)
-    reply = session.client.write("DELETE", _path(name) + ("?force=true" if force else ""), reason=reason)
-    report(session.out, "deleted", f"catalog {name}", reply)
 
 
 @catalog.command("config", example="qdns catalog config catalog.invalid --for bind --key ns-xfr.key")
@@ -224,7 +133,7 @@ def print_config(
         raise usage(f"--tls is for bind and nsd, not for {server}")
     if static and server != "nsd":
         raise usage(f"--static is for nsd; {server} follows the catalog")
-    row = session.client.get(_path(name))
+    row = session.client.get(object_path(CATALOG, name))
     primaries = [_read_address(each, 853 if tls else 53) for each in primary]
     primaries = primaries or [(host, 853 if tls else port) for host, port in _node_addresses(session)]
     first = zlib.crc32((listen or "").encode()) % len(primaries)  # secondaries prefer different nodes

@@ -8,11 +8,12 @@ import click
 from node.cli.api_address import segment
 from node.cli.commands.record import write_rrsets
 from node.cli.errors import os_reason, usage
-from node.cli.main import Group
+from node.cli.kind_commands import command_group, object_path
 from node.cli.options import client_options, complete_classes, reason_option, yes_option
 from node.cli.output import Column, Json, Printer, confirm, report
 from node.cli.session import Session
 from node.cli.times import grouped
+from node.state.classes import CLASS
 from node.text import split_list
 
 COLUMNS = (
@@ -32,20 +33,13 @@ MAP_COLUMNS = (
 _SET = "qdns class set office 10.0.0.0/8 2001:db8::/32\nqdns class set eu --sites fra,nyc"
 
 
-@click.group("class", cls=Group, example=_SET)
-def class_() -> None:
-    """Give groups of clients their own answers.
+_ABOUT = """Give groups of clients their own answers.
 
-    A class has networks. It gets its own records (qdns record set --for CLASS), and the nearest site of services with the
-    selection nearest.
-    """
+A class has networks. It gets its own records (qdns record set --for CLASS), and the nearest site of services with the
+selection nearest."""
 
-
-@class_.command("list", example="qdns class list")
-@client_options
-def list_classes(session: Session) -> None:
-    """List client classes."""
-    session.show_list("/v1/classes", COLUMNS, "name")
+# The other commands differ from the usual ones: show also takes an address, set also creates, and delete does not ask.
+class_ = command_group(CLASS, COLUMNS, about=_ABOUT, example="office", verbs=("list",))
 
 
 @class_.command("show", example="qdns class show office\nqdns class show 203.0.113.9")
@@ -58,7 +52,7 @@ def show_class(session: Session, name: str) -> None:
             session.client.get(f"/v1/clients/{segment(name)}"), lambda row, out: out.line(row["text"])
         )
         return
-    row = session.client.get(f"/v1/classes/{segment(name)}")
+    row = session.client.get(object_path(CLASS, name))
     session.out.show(
         row | {"records": list(session.client.items("/v1/class-rrsets", class_name=name))}, _write_class
     )
@@ -89,7 +83,7 @@ def set_class(
     """
     if networks and no_networks:
         raise usage("--no-networks does not go with a NETWORK", "leave out one of them")
-    path = f"/v1/classes/{segment(name)}"
+    path = object_path(CLASS, name)
     before = session.client.find(path) or {"networks": [], "sites": []}
     body: Json = {
         "networks": list(networks) if networks or no_networks else before["networks"],
@@ -113,7 +107,7 @@ def set_class(
 @client_options
 def delete_class(session: Session, name: str, reason: str) -> None:
     """Delete a class without records or maps."""
-    reply = session.client.write("DELETE", f"/v1/classes/{segment(name)}", reason=reason)
+    reply = session.client.write("DELETE", object_path(CLASS, name), reason=reason)
     report(session.out, "deleted", f"class {name}", reply, can_undo=True)
 
 

@@ -7,17 +7,17 @@ import click
 from node.addresses import parse_url
 from node.cli.api_address import segment
 from node.cli.errors import usage
-from node.cli.main import Group
+from node.cli.kind_commands import command_group, object_path
 from node.cli.options import (
     SECRET_FILE,
     client_options,
     complete_receivers,
     read_secret,
     reason_option,
-    yes_option,
 )
-from node.cli.output import Column, Json, age_column, confirm, report, state_column
+from node.cli.output import Column, Json, age_column, report, state_column
 from node.cli.session import Session
+from node.state.sealed_tables import RECEIVER
 
 _STATES = {"ok": "● ok", "failing": "✕ failing", "new": "◐ new", "unreadable": "✕ unreadable"}
 
@@ -37,16 +37,13 @@ COLUMNS = (
 )
 
 
-@click.group(cls=Group, example="qdns notify list")
-def notify() -> None:
-    """Manage notification receivers."""
-
-
-@notify.command("list", example="qdns notify list -o wide")
-@client_options
-def list_notify(session: Session) -> None:
-    """List receivers and their state."""
-    session.show_list("/v1/notify", COLUMNS, "receiver")
+notify = command_group(
+    RECEIVER,
+    COLUMNS,
+    about="Manage notification receivers.",
+    example="ops",
+    verbs=("list", "delete"),  # add reads secrets from files or prompts, and they are never shown again
+)
 
 
 @notify.command(
@@ -91,7 +88,7 @@ def add_notify(session: Session, receiver: str, type_: str, reason: str, **optio
     body: Json = {"type": type_, **_secrets(type_, options)}
     body |= {key: list(value) if isinstance(value, tuple) else value for key, value in options.items() if value}
     hint = f"qdns notify delete {receiver}   or choose another name"
-    path = f"/v1/notify/{segment(receiver)}"
+    path = object_path(RECEIVER, receiver)
     reply = session.client.create(f"receiver {receiver}", path, body, reason=reason, hint=hint)
     report(session.out, "added", f"receiver {receiver}", reply)
     if session.out.is_for_people:
@@ -114,18 +111,6 @@ def _secrets(type_: str, options: dict[str, Any]) -> Json:
     if options["user"] or password_file:
         found["password"] = read_secret(password_file, "--password-file", "Password")
     return found
-
-
-@notify.command("delete", example="qdns notify delete ops --yes")
-@click.argument("receiver", shell_complete=complete_receivers)
-@yes_option
-@reason_option
-@client_options
-def delete_notify(session: Session, receiver: str, yes: bool, reason: str) -> None:
-    """Delete a notification receiver."""
-    confirm("delete receiver", receiver, yes=yes)
-    reply = session.client.write("DELETE", f"/v1/notify/{segment(receiver)}", reason=reason)
-    report(session.out, "deleted", f"receiver {receiver}", reply)
 
 
 @notify.command("test", example="qdns notify test ops")

@@ -7,19 +7,19 @@ import click
 
 from node.cli.api_address import segment
 from node.cli.errors import ExitCode
-from node.cli.main import Group
+from node.cli.kind_commands import command_group, object_path
 from node.cli.options import (
     SECRET_FILE,
     client_options,
     complete_targets,
     read_secret,
     reason_option,
-    yes_option,
 )
-from node.cli.output import Column, Json, Printer, age_column, confirm, report, state_column
+from node.cli.output import Column, Json, Printer, age_column, report, state_column
 from node.cli.session import Session
 from node.cli.status_view import PUSH_STATES
 from node.cli.times import ago
+from node.state.push_targets import TARGET
 from node.state.target_types import TARGET_TYPES
 
 COLUMNS = (
@@ -55,29 +55,6 @@ def _terms(row: Json) -> str:
     return f"{records}, ownership {row['ownership']}{fence}, max withdrawal {row['max_withdrawal_percent']}%"
 
 
-@click.group(cls=Group, example="qdns push list")
-def push() -> None:
-    """Manage push targets.
-
-    A push target is another name server or DNS provider that receives the cluster's records.
-    """
-
-
-@push.command("list", example="qdns push list -o wide")
-@client_options
-def list_push(session: Session) -> None:
-    """List push targets and their state."""
-    session.show_list("/v1/push", COLUMNS, "target")
-
-
-@push.command("show", example="qdns push show knot-eu")
-@click.argument("target", shell_complete=complete_targets)
-@client_options
-def show_push(session: Session, target: str) -> None:
-    """Show a push target and its last attempts."""
-    session.out.show(session.client.get(f"/v1/push/{segment(target)}"), _show)
-
-
 def _show(row: Json, out: Printer) -> None:
     out.heading("   ".join((row["target"], row["kind"], row["server"] or "-")))
     out.fields(
@@ -105,6 +82,17 @@ def _show(row: Json, out: Printer) -> None:
     if row["attempts"]:
         out.line()
         out.table(row["attempts"], ATTEMPT_COLUMNS)
+
+
+push = command_group(
+    TARGET,
+    COLUMNS,
+    about="Manage push targets.\n\nA push target is another name server or DNS provider that receives the cluster's records.",
+    example="knot-eu",
+    verbs=("list", "show", "delete"),  # add reads the token from a file or a prompt
+    notes={"show": "It includes the last attempts.", "delete": "Its records stay on the server."},
+    write=_show,
+)
 
 
 @push.command(
@@ -146,31 +134,12 @@ def add_push(
     if type_ != "rfc2136" or secret_file:
         body["token"] = read_secret(secret_file, "--secret-file", "API token")
     hint = f"qdns push delete {target}   or choose another name"
-    path = f"/v1/push/{segment(target)}"
+    path = object_path(TARGET, target)
     report(
         session.out,
         "added",
         target,
         session.client.create(f"push target {target}", path, body, reason=reason, hint=hint),
-    )
-
-
-@push.command("delete", example="qdns push delete knot-eu --yes")
-@click.argument("target", shell_complete=complete_targets)
-@yes_option
-@reason_option
-@client_options
-def delete_push(session: Session, target: str, yes: bool, reason: str) -> None:
-    """Delete a push target.
-
-    Its records stay on the server.
-    """
-    confirm("delete push target", target, yes=yes)
-    report(
-        session.out,
-        "deleted",
-        target,
-        session.client.write("DELETE", f"/v1/push/{segment(target)}", reason=reason),
     )
 
 

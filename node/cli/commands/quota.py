@@ -1,4 +1,7 @@
-"""The command ``qdns quota``."""
+"""The command ``qdns quota``.
+
+It does not use ``command_group``: options name a quota, and it is set and reset, not created and deleted.
+"""
 
 import re
 from typing import Any

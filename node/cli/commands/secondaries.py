@@ -1,4 +1,7 @@
-"""The commands of ``qdns zone`` about other name servers."""
+"""The commands of ``qdns zone`` about other name servers.
+
+They do not use ``command_group``: ``qdns zone`` lists, shows and deletes secondary zones with all others.
+"""
 
 import time
 

@@ -5,12 +5,12 @@ import secrets
 
 import click
 
-from node.cli.api_address import segment
-from node.cli.main import Group
+from node.cli.kind_commands import command_group, object_path
 from node.cli.options import client_options, complete_tokens, for_option, reason_option, yes_option
 from node.cli.output import Column, Json, age_column, confirm, report
 from node.cli.session import Session
 from node.cli.times import until
+from node.state.tokens import TOKEN
 
 SECRET_BYTES = 32
 
@@ -32,16 +32,15 @@ COLUMNS = (
 )
 
 
-@click.group(cls=Group, example="qdns token list")
-def token() -> None:
-    """Manage API tokens."""
-
-
-@token.command("list", example="qdns token list")
-@client_options
-def list_tokens(session: Session) -> None:
-    """List API tokens without their secrets."""
-    session.show_list("/v1/tokens", COLUMNS, "name")
+token = command_group(
+    TOKEN,
+    COLUMNS,
+    about="Manage API tokens.",
+    example="ci",
+    verbs=("list",),  # create makes the secret and prints it, and a token is revoked, not deleted
+    notes={"list": "Their secrets are not shown."},
+)
+list_tokens = token.commands["list"]
 
 
 @token.command(
@@ -72,7 +71,7 @@ def create_token(
     if for_s is not None:
         body["expires_in_s"] = max(1, round(for_s))
     hint = f"qdns token revoke {name}   or choose another name"
-    path = f"/v1/tokens/{segment(name)}"
+    path = object_path(TOKEN, name)
     reply = session.client.create(f"token {name}", path, body, reason=reason, hint=hint)
     if not session.out.is_for_people:
         session.out.document({"name": name, "token": secret, **reply})
@@ -93,5 +92,5 @@ def create_token(
 def revoke_token(session: Session, name: str, yes: bool, reason: str) -> None:
     """Revoke an API token."""
     confirm("revoke token", name, yes=yes)
-    reply = session.client.write("DELETE", f"/v1/tokens/{segment(name)}", reason=reason)
+    reply = session.client.write("DELETE", object_path(TOKEN, name), reason=reason)
     report(session.out, "revoked", f"token {name}", reply)

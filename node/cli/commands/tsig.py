@@ -9,17 +9,17 @@ import click
 
 from node.cli.api_address import segment
 from node.cli.errors import ExitCode, usage
-from node.cli.main import Group
+from node.cli.kind_commands import command_group, object_path
 from node.cli.options import (
     SECRET_FILE,
     client_options,
     complete_tsig_keys,
     read_secret,
     reason_option,
-    yes_option,
 )
-from node.cli.output import Column, Json, confirm, report
+from node.cli.output import Column, Json
 from node.cli.session import Session
+from node.state.sealed_tables import TSIG_KEY
 
 ALGORITHMS = ("hmac-sha1", "hmac-sha224", "hmac-sha256", "hmac-sha384", "hmac-sha512")
 
@@ -37,19 +37,14 @@ COLUMNS = (
 )
 
 
-@click.group(cls=Group, example="qdns tsig list")
-def tsig() -> None:
-    """Manage TSIG keys.
-
-    Other name servers and clients sign updates, transfers and pushes with them.
-    """
-
-
-@tsig.command("list", example="qdns tsig list")
-@client_options
-def list_tsig(session: Session) -> None:
-    """List TSIG keys without their secrets."""
-    session.show_list("/v1/tsig", COLUMNS, "name")
+tsig = command_group(
+    TSIG_KEY,
+    COLUMNS,
+    about="Manage TSIG keys.\n\nOther name servers and clients sign updates, transfers and pushes with them.",
+    example="ns-xfr",
+    verbs=("list", "delete"),  # create makes the secret and prints it
+    notes={"list": "Their secrets are not shown."},
+)
 
 
 @tsig.command("create", example="(umask 077; qdns tsig create ns-xfr --transfer > ns-xfr.key)")
@@ -100,7 +95,7 @@ def create_tsig(
     body: Json = {"secret": secret, "algorithm": algorithm, "grant": list(grant), "transfer": transfer}
     hint = f"qdns tsig delete {name}   or choose another name"
     reply = session.client.create(
-        f"TSIG key {name}", f"/v1/tsig/{segment(name)}", body, reason=reason, hint=hint
+        f"TSIG key {name}", object_path(TSIG_KEY, name), body, reason=reason, hint=hint
     )
     if not session.out.is_for_people:
         session.out.document({"name": name, "algorithm": algorithm, "secret": secret, **reply})
@@ -119,18 +114,6 @@ def _read_clause(text: str, path: Path, name: str) -> tuple[str, str]:
     if found.lower() != name.lower().rstrip("."):
         raise usage(f"the key in {path} is called {found}, not {name}", "both servers must use the same name")
     return str(key.algorithm).rstrip(".").lower(), base64.b64encode(key.secret).decode()
-
-
-@tsig.command("delete", example="qdns tsig delete ns-xfr --yes")
-@click.argument("name", shell_complete=complete_tsig_keys)
-@yes_option
-@reason_option
-@client_options
-def delete_tsig(session: Session, name: str, yes: bool, reason: str) -> None:
-    """Delete a TSIG key."""
-    confirm("delete TSIG key", name, yes=yes)
-    reply = session.client.write("DELETE", f"/v1/tsig/{segment(name)}", reason=reason)
-    report(session.out, "deleted", f"TSIG key {name}", reply)
 
 
 @tsig.command("test", example="qdns tsig test ns-xfr")

@@ -6,10 +6,11 @@ import click
 
 from node.cli.api_address import segment
 from node.cli.errors import usage
-from node.cli.main import Group
-from node.cli.options import client_options, reason_option, yes_option
-from node.cli.output import Column, Json, age_column, confirm, report
+from node.cli.kind_commands import command_group, object_path
+from node.cli.options import client_options, reason_option
+from node.cli.output import Column, Json, age_column, report
 from node.cli.session import Session
+from node.state.users import USER
 
 COLUMNS = (
     Column("NAME", "name"),
@@ -21,16 +22,15 @@ COLUMNS = (
 )
 
 
-@click.group(cls=Group, example="qdns user list")
-def user() -> None:
-    """Manage users who log in with a password."""
-
-
-@user.command("list", example="qdns user list")
-@client_options
-def list_users(session: Session) -> None:
-    """List users."""
-    session.show_list("/v1/users", COLUMNS, "name")
+user = command_group(
+    USER,
+    COLUMNS,
+    about="Manage users who log in with a password.",
+    example="alice",
+    verbs=("list", "delete"),  # create and change ask for the password
+    notes={"delete": "All sessions and tokens of the user end."},
+)
+list_users = user.commands["list"]
 
 
 @user.command("create", example="qdns user create alice --scope write")
@@ -52,7 +52,7 @@ def create_user(session: Session, name: str, scopes: tuple[str, ...], reason: st
     """
     body: Json = {"scopes": list(scopes), "password_hash": _read_password_hash(name)}
     hint = f"qdns user change {name}   or choose another name"
-    reply = session.client.create(f"user {name}", f"/v1/users/{segment(name)}", body, reason=reason, hint=hint)
+    reply = session.client.create(f"user {name}", object_path(USER, name), body, reason=reason, hint=hint)
     report(session.out, "created", f"user {name}", reply)
 
 
@@ -77,7 +77,7 @@ def change_user(session: Session, name: str, scopes: tuple[str, ...], has_passwo
     body: Json = {"scopes": list(scopes)} if scopes else {}
     if has_password:
         body["password_hash"] = _read_password_hash(name)
-    path = f"/v1/users/{segment(name)}"
+    path = object_path(USER, name)
     present = session.client.get(path)
     reply = session.client.write("PUT", path, body, reason=reason, unchanged_since=present["index"])
     report(session.out, "changed", f"user {name}", reply)
@@ -91,18 +91,6 @@ def log_out_user(session: Session, name: str, reason: str) -> None:
     """End all sessions of a user."""
     reply = session.client.write("DELETE", f"/v1/users/{segment(name)}/sessions", reason=reason)
     report(session.out, "logged out", f"user {name}", reply)
-
-
-@user.command("delete", example="qdns user delete alice --yes")
-@click.argument("name")
-@yes_option
-@reason_option
-@client_options
-def delete_user(session: Session, name: str, yes: bool, reason: str) -> None:
-    """Delete a user with all sessions and tokens."""
-    confirm("delete user", name, yes=yes)
-    reply = session.client.write("DELETE", f"/v1/users/{segment(name)}", reason=reason)
-    report(session.out, "deleted", f"user {name}", reply)
 
 
 def _read_password_hash(name: str) -> str:

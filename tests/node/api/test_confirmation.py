@@ -128,13 +128,13 @@ def test_session_of_a_token_ends(api: Api) -> None:
 @pytest.mark.parametrize(
     ("check", "address", "status"),
     [
-        ({"kind": "http", "port": 80}, "192.0.2.66", 200),
-        ({"kind": "http", "port": 80}, "169.254.169.254", 403),
+        ("http://{}:80/", "192.0.2.66", 200),
+        ("http://{}:80/", "169.254.169.254", 403),
         ({"kind": "https", "port": 443, "credentials": "monitor"}, "192.0.2.66", 403),
         ({"kind": "exec", "command": "ask-database"}, "192.0.2.66", 403),
     ],
 )
-def test_check_does_not_carry_secrets_away(api: Api, check: dict[str, Any], address: str, status: int) -> None:
+def test_check_does_not_carry_secrets_away(api: Api, check: object, address: str, status: int) -> None:
     """Also if only other nodes have the credentials."""
     api = Api(api.cluster, check_refusal=partial(CheckPermissions().refusal, is_limited=True))
     path, headers = "/v1/services/thief.example.org", bearer(session_of(api))

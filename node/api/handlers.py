@@ -1,5 +1,7 @@
 """Imports all modules with handlers, which registers their routes."""
-# ruff: noqa: F401
+
+import importlib
+import pkgutil
 
 from starlette.responses import RedirectResponse, Response
 
@@ -25,33 +27,14 @@ import node.api.external_dns
 import node.api.openapi
 import node.api.powerdns.cryptokeys
 import node.api.powerdns.handlers
-import node.api.v1.audit
-import node.api.v1.bulk
-import node.api.v1.catalogs
-import node.api.v1.classes
-import node.api.v1.dnssec
-import node.api.v1.events
-import node.api.v1.nodes
-import node.api.v1.notify
-import node.api.v1.overrides
-import node.api.v1.push
-import node.api.v1.quotas
-import node.api.v1.records
-import node.api.v1.rrsets
-import node.api.v1.search
-import node.api.v1.secondary_zones
-import node.api.v1.services
-import node.api.v1.status
-import node.api.v1.tokens
-import node.api.v1.tsig
-import node.api.v1.users
-import node.api.v1.zone_files
-import node.api.v1.zone_imports
-import node.api.v1.zones
+import node.api.v1
 from node.api.context import ApiContext
 from node.api.http_types import Request
 from node.api.problem_details import Problem
 from node.api.routes import Route
+
+for _module in pkgutil.iter_modules(node.api.v1.__path__, f"{node.api.v1.__name__}."):
+    importlib.import_module(_module.name)
 
 
 @Route("GET", "/dash", None, documented=False)

@@ -15,6 +15,7 @@ from node.api.problem_details import render_problem
 from node.api.routes import KEY_CHARACTERS_MAX, ROUTES, Route
 from node.api.schemas import SPEC_IN_ROW
 from node.fields import Spec, json_schemas, keys_of
+from node.state.all_kinds import KINDS
 
 Schema = dict[str, Any]
 _REFERENCE = "#/components/schemas/{name}"
@@ -107,6 +108,10 @@ def describe(version: str) -> Schema:
         schemas |= _spec_schemas(spec)
     for row, spec in SPEC_IN_ROW.items():
         schemas[row.__name__]["properties"] |= schemas[f"{spec.__name__}Spec"]["properties"]
+    for kind in KINDS.values():
+        if kind.force_put:
+            force = {"type": "boolean", "default": False, "description": kind.force_put}
+            schemas[f"{kind.spec.__name__}Spec"]["properties"]["force"] = force
     return {
         "openapi": "3.1.0",
         "info": {"title": "quorumdns", "version": version, "license": {"name": "Apache-2.0"}},

@@ -80,18 +80,6 @@ class Token(TypedDict):
     index: Index
 
 
-class User(TypedDict):
-    """A user without the hash of the password."""
-
-    name: str
-    scopes: list[str]
-    password: Annotated[bool, msgspec.Meta(description="whether the user has one")]
-    sessions: int
-    changed_at: Timestamp
-    changed_by: str
-    index: Index
-
-
 class TsigKey(TypedDict):
     """A TSIG key without its secret."""
 

@@ -56,7 +56,8 @@ def make_options(fields: Iterable["Field"], *, show_defaults: bool = True) -> li
 
     options = []
     for field in fields:
-        text = field.help + ("; repeatable" if field.is_list else "")
+        is_repeatable = field.is_list or (dict in field.readers and field.nested is None)
+        text = field.help + ("; repeatable" if is_repeatable else "")
         attributes: dict[str, Any]
         if field.is_flag:
             attributes = {"is_flag": True, "flag_value": not field.default, "default": None}
@@ -64,7 +65,7 @@ def make_options(fields: Iterable["Field"], *, show_defaults: bool = True) -> li
         elif field.choices:
             attributes = {"type": click.Choice(field.choices)}
         else:
-            attributes = {"type": _Written(field), "metavar": field.metavar, "multiple": field.is_list}
+            attributes = {"type": _Written(field), "metavar": field.metavar, "multiple": is_repeatable}
         default = write_typed(field.default)
         if show_defaults and default and not field.is_flag:
             text += f" ({default})"
@@ -76,9 +77,12 @@ def given_keys(values: dict[str, Any]) -> Json:
     """Return the written form of the options that were given."""
     written: Json = {}
     for name, value in values.items():
-        if isinstance(value, tuple):  # a repeatable option: each use gives a list
+        if isinstance(value, tuple):  # a repeatable option: each use gives a list or a table
             for items in value:
-                written.setdefault(name, []).extend(items)
+                if isinstance(items, dict):
+                    written.setdefault(name, {}).update(items)
+                else:
+                    written.setdefault(name, []).extend(items)
         elif value is not None:
             written[name] = value
     return written

@@ -15,7 +15,7 @@ from node.api.problem_details import Problem, invalid_body
 from node.api.rows import format_time
 from node.api.v1.responses import write_response
 from node.api.v1.tokens import has_no_other_way
-from node.api.v1.users import user_rows
+from node.api.v1.users import USERS
 from node.passwords import hash_password, password_problem
 from node.state.command import Command
 from node.state.command_types import Delete, PutUser, RevokeUserTokens
@@ -39,7 +39,7 @@ def get_account(context: ApiContext, request: Request) -> Response:
             for each in reversed(sessions)
             if each.spec.expires_ms > context.cluster.now_ms()
         ],
-        users=user_rows(context) if identity.has_scope("cluster:admin") else [],
+        users=USERS.show_all(context, context.state()) if identity.has_scope("cluster:admin") else [],
     )  # fmt: skip
 
 

@@ -10,6 +10,7 @@ from node.api.dashboard.preview import call_api, propose_or_preview, read_number
 from node.api.http_types import Reply, Request, compute_if_large
 from node.api.problem_details import Problem
 from node.api.v1 import classes
+from node.api.v1.classes import CLASSES
 from node.state.classes import iter_class_rrsets
 from node.text import split_list
 
@@ -24,7 +25,7 @@ def list_classes(context: ApiContext, request: Request) -> Response:
         found = problem.detail
     return render_page(
         "classes.html.j2", context, request, part="zones", command="qdns class list",
-        classes=classes.class_rows(state), maps=classes.map_rows(state), address=address, found=found,
+        classes=CLASSES.show_all(context, state), maps=classes.map_rows(state), address=address, found=found,
     )  # fmt: skip
 
 
@@ -32,7 +33,8 @@ def list_classes(context: ApiContext, request: Request) -> Response:
 def get_class(context: ApiContext, request: Request) -> Reply:
     """Show a class with its records."""
     state, name = context.state(), request.values["class"]
-    known = classes.named_class(state, name)
+    known = CLASSES.show(context, CLASSES.find_key(state, name), state)
+    assert known is not None
 
     def show() -> Response:
         rows = classes.rrset_rows(state, (each for each in iter_class_rrsets(state) if each.class_name == name))
@@ -55,10 +57,10 @@ def change_class(context: ApiContext, request: Request) -> Reply:
     if action == "unload":
         title, proposal = "Delete the map", call_api(classes.delete_map, context, request, {"map": name})
     elif action == "delete":
-        title, proposal = "Delete the class", call_api(classes.delete_class, context, request, {"class": name})
+        title, proposal = "Delete the class", call_api(CLASSES.delete, context, request, {"name": name})
     else:
         body = {key: split_list(sent.get(key, "")) for key in ("networks", "sites")}
-        title, proposal = "Set the class", call_api(classes.put_class, context, request, {"class": name}, body)
+        title, proposal = "Set the class", call_api(CLASSES.put, context, request, {"name": name}, body)
         action = "set"
     return propose_or_preview(
         context, request, proposal, part="zones", title=f"{title} {name}",
@@ -69,7 +71,7 @@ def change_class(context: ApiContext, request: Request) -> Reply:
 @form("/classes/{class}", "records:write", is_heavy=True)
 def change_records(context: ApiContext, request: Request) -> Reply:
     """Replace or delete an RRset of a class, or change the class."""
-    sent, name = request.form, classes.named_class(context.state(), request.values["class"])["name"]
+    sent, name = request.form, CLASSES.find_key(context.state(), request.values["class"])
     if sent.get("action") != "records":
         return change_class(context, request)
     values = {"zone": "-", "name": sent.get("name", ""), "type": sent.get("type", "").upper(), "class": name}

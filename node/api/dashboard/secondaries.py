@@ -12,7 +12,7 @@ from node.api.dashboard.zones import read_field
 from node.api.http_types import Reply, Request, compute_if_large
 from node.api.names import read_name
 from node.api.rows import source_row
-from node.api.v1.catalogs import catalog_rows, delete_catalog, put_catalog, survey_page
+from node.api.v1.catalogs import CATALOGS, survey_page
 from node.api.v1.secondary_zones import promote_zone, put_source, refresh_zone
 from node.text import split_list
 from node.zone.name import plain
@@ -33,7 +33,7 @@ def show_catalogs(context: ApiContext, request: Request) -> Reply:
     state = context.state()
 
     def show() -> Response:
-        rows = catalog_rows(state)
+        rows = CATALOGS.show_all(context, state)
         name = request.form.get("edit") or request.query.get("edit")
         return render_page(
             "catalogs.html.j2", context, request, part="zones", command="qdns catalog list", catalogs=rows,
@@ -49,11 +49,11 @@ def post_catalog(context: ApiContext, request: Request) -> Reply:
     sent = request.form
     name = plain(read_field("name", lambda: read_name(sent.get("edit") or sent.get("name", ""))))
     if "delete" in sent:
-        proposal = call_api(delete_catalog, context, request, {"name": name}, query={"force": "true"})
+        proposal = call_api(CATALOGS.delete, context, request, {"name": name}, query={"force": "true"})
     else:
         body: dict[str, Any] = {key: split_list(sent.get(key, "")) for key in ("zones", "secondaries")}
         body["group"] = dict(each.partition("=")[::2] for each in split_list(sent.get("group", "")))
-        proposal = call_api(put_catalog, context, request, {"name": name}, body)
+        proposal = call_api(CATALOGS.put, context, request, {"name": name}, body)
     return propose_or_preview(
         context, request, proposal, part="zones", title=f"Catalog {name}", command="qdns catalog list",
         next_path="/catalogs",

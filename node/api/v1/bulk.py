@@ -27,7 +27,6 @@ from node.api.problem_details import Problem, refusal_problem
 from node.api.request_body import read_model
 from node.api.routes import Route, find_route
 from node.api.rows import Row, settings_row, source_definition
-from node.api.v1.catalogs import catalog_definition
 from node.api.v1.responses import write_response
 from node.api.zone_access import identity_on
 from node.fields import Spec, hide_secrets, to_data
@@ -47,7 +46,6 @@ from node.state.staging import split_steps
 from node.state.state import Accepted, Applied, Refused, State
 from node.state.token_scopes import whole_zones
 from node.zone.budget import describe_excess, steps_max
-from node.zone.catalog import Catalog
 from node.zone.name import plain
 from node.zone.rrset import RRset, rdata_to_text
 
@@ -238,8 +236,6 @@ def _defined_row(value: Definition | None) -> Row | None:
             return _record_row(value)
         case ZoneSettings():
             return settings_row(value)
-        case Catalog():
-            return catalog_definition(value)
         case SecondaryZone():
             return source_definition(value)
         case Spec():

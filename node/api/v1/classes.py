@@ -2,12 +2,12 @@
 
 import base64
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
-from typing import Annotated, TypedDict
+from typing import Annotated, Self, TypedDict
 
 import msgspec
-from msgspec import Meta, field
+from msgspec import Meta
 from starlette.responses import Response
 
 from node.addresses import read_plain
@@ -21,9 +21,10 @@ from node.api.query_params import list_page, read_name_pattern
 from node.api.request_body import Body, read_model
 from node.api.routes import Route, name_parameter
 from node.api.rows import Row, rrset_row
+from node.api.v1.kinds import Status, add_routes
 from node.api.v1.responses import live_object_response, propose_write
 from node.api.v1.rrsets import read_patch, read_path, with_rdatas
-from node.state import classes
+from node.state import classes, command_types
 from node.state.class_types import (
     ChangeClassRRset,
     ClassMap,
@@ -37,24 +38,11 @@ from node.state.classes import CLASS
 from node.state.command_types import Change, DeleteRRset, PutRRset
 from node.state.state import State
 from node.text import Glob
-from node.validation import Parse
 from node.zone import class_map
 from node.zone.name import plain
 from node.zone.rrset import make_rrset
 
 RRSET_PATH = "/v1/zones/{zone}/rrsets/{name}/{type}/for/{class}"
-
-
-class ClassBody(Body):
-    """A client class."""
-
-    networks: Annotated[
-        list[Annotated[str, Parse(class_map.canonical_network)]],
-        Meta(max_length=classes.NETWORKS_MAX, examples=[["10.0.0.0/8"]]),
-    ] = field(default_factory=list)
-    sites: Annotated[list[str], Meta(max_length=classes.SITES_MAX, description="the nearest first")] = field(
-        default_factory=list
-    )
 
 
 class ClassMapBody(Body):
@@ -71,17 +59,6 @@ class ClassMapBody(Body):
         ),
     ]
     source: Annotated[str, Meta(description="for people")] = ""
-
-
-class ClassRow(TypedDict):
-    """A client class."""
-
-    name: str
-    networks: list[str]
-    sites: list[str]
-    maps: list[str]
-    rrsets: int
-    index: schemas.Index
 
 
 class ClassMapRow(TypedDict):
@@ -119,59 +96,29 @@ class ClassRRsetRow(TypedDict):
     index: schemas.Index
 
 
-def class_rows(state: State) -> list[Row]:
-    """Show all classes."""
-    counts = Counter(each.class_name for each in classes.iter_class_rrsets(state))
-    return [
-        {
-            **msgspec.structs.asdict(state.classes[name].spec),
-            "maps": sorted(each.name for each in state.class_maps.values() if name in each.classes),
-            "rrsets": counts[name],
-            "index": state.classes[name].index,
-        }
-        for name in sorted(state.classes)
-    ]
+class ClassStatus(Status):
+    """What uses a client class."""
+
+    maps: list[str]
+    rrsets: int
+
+    @classmethod
+    def of(
+        cls, _context: ApiContext, state: State, rows: Sequence[command_types.Row[ClientClass]]
+    ) -> Iterator[Self]:
+        """Yield the maps and the number of RRsets of each class."""
+        counts = Counter(rrset.class_name for rrset in classes.iter_class_rrsets(state))
+        for row in rows:
+            name = row.spec.name
+            maps = sorted(loaded.name for loaded in state.class_maps.values() if name in loaded.classes)
+            yield cls(maps, counts[name])
+
+
+CLASSES = add_routes(CLASS, status=ClassStatus)
 
 
 def _named(rows: Iterable[Row], name: str) -> Row | None:
     return next((each for each in rows if each["name"] == name), None)
-
-
-def named_class(state: State, name: str) -> Row:
-    """Show a class. Raises ``Problem``."""
-    row = _named(class_rows(state), name)
-    if row is None:
-        raise Problem("not_found", f"there is no class {name[:63]}", "qdns class list")
-    return row
-
-
-@Route("GET", "/v1/classes", "read", returns=list[ClassRow])
-def list_classes(context: ApiContext, request: Request) -> Response:
-    """List the client classes."""
-    state = context.state()
-    return json_response(list_page(request, class_rows(state), "name"), state.index)
-
-
-@Route("GET", "/v1/classes/{class}", "read", returns=ClassRow)
-def get_class(context: ApiContext, request: Request) -> Response:
-    """Show a client class."""
-    row = named_class(context.state(), request.values["class"])
-    return live_object_response(row, row["index"], context.state().index)
-
-
-@Route("PUT", "/v1/classes/{class}", "cluster:admin", ClassBody)
-def put_class(context: ApiContext, request: Request) -> Proposal:
-    """Create or replace a client class."""
-    name, body = request.values["class"], read_model(ClassBody, request)
-    command = CLASS.put(ClientClass(name, tuple(body.networks), tuple(body.sites)))
-    return propose_write(context, request, command, lambda state: _named(class_rows(state), name))
-
-
-@Route("DELETE", "/v1/classes/{class}", "cluster:admin")
-def delete_class(context: ApiContext, request: Request) -> Proposal:
-    """Delete a client class that has no records and is in no map."""
-    name = request.values["class"]
-    return propose_write(context, request, CLASS.delete(name), lambda state: _named(class_rows(state), name))
 
 
 def read_client(text: str) -> str:
@@ -289,7 +236,7 @@ def list_rrsets(context: ApiContext, request: Request) -> Reply:
     state, query = context.state(), request.query
     zone = named_zone(state, query["zone"]).name if query.get("zone") else None
     type_ = read_type(query["type"]) if query.get("type") else None
-    name = named_class(state, query["class_name"])["name"] if query.get("class_name") else None
+    name = CLASSES.find_key(state, query["class_name"]) if query.get("class_name") else None
     pattern = Glob(read_name_pattern(request).removesuffix(".") or "*")
     found = (
         each

@@ -24,7 +24,6 @@ from node.api.rows import Row
 from node.api.schemas import SPEC_IN_ROW, Index
 from node.api.v1.responses import live_object_response, propose_write
 from node.fields import hide_secrets, to_data
-from node.state import command_types
 from node.state.kinds import Kind, key_text
 from node.state.state import TABLES, State
 from node.zone.name import Name
@@ -34,7 +33,7 @@ class Status(msgspec.Struct):
     """What a response says about an object besides its spec. Subclasses add the fields."""
 
     @classmethod
-    def of(cls, _context: ApiContext, _state: State, rows: Sequence[command_types.Row[Any]]) -> Iterator[Self]:
+    def of(cls, _context: ApiContext, _state: State, rows: Sequence[Any]) -> Iterator[Self]:
         """Yield the status of each row. It gets all rows at once, so that it can share work between them."""
         for _ in rows:
             yield cls()

@@ -1,4 +1,7 @@
-"""/v1/notify."""
+"""/v1/notify.
+
+``add_routes`` does not fit: the State has receivers only in sealed form, and the list includes those of this node's file.
+"""
 
 from starlette.responses import Response
 
@@ -13,21 +16,22 @@ from node.api.routes import Route
 from node.api.rows import receiver_rows
 from node.api.v1.responses import delete_table, put_table
 from node.state.notification import NotificationError
+from node.state.sealed_tables import RECEIVER
 
 
-@Route("GET", "/v1/notify", "read", returns=list[schemas.Receiver])
+@Route("GET", "/v1/notify", RECEIVER.read_scope, returns=list[schemas.Receiver])
 def list_notify(context: ApiContext, request: Request) -> Response:
     """List the notification receivers."""
     return json_response(list_page(request, receiver_rows(context), "receiver"), context.state().index)
 
 
-@Route("PUT", "/v1/notify/{name}", "cluster:admin", ReceiverBody, has_secrets=True, is_heavy=True)
+@Route("PUT", "/v1/notify/{name}", RECEIVER.write_scope, ReceiverBody, has_secrets=True, is_heavy=True)
 def put_notify(context: ApiContext, request: Request) -> Proposal:
     """Create or replace a notification receiver."""
     return put_table(context, request, "receiver", read_model(ReceiverBody, request))
 
 
-@Route("DELETE", "/v1/notify/{name}", "cluster:admin")
+@Route("DELETE", "/v1/notify/{name}", RECEIVER.write_scope)
 def delete_notify(context: ApiContext, request: Request) -> Proposal:
     """Delete a notification receiver."""
     return delete_table(context, request, "receiver", request.values["name"])

@@ -1,4 +1,7 @@
-"""/v1/push."""
+"""/v1/push.
+
+``add_routes`` does not fit: a write also seals the token, and /v1/status shows targets in the same form as the list.
+"""
 
 from functools import partial
 from typing import Any, Literal
@@ -27,13 +30,13 @@ from node.zone.name import Name, plain
 from node.zone.rrset import RRset, rdata_to_text, type_to_text
 
 
-@Route("GET", "/v1/push", "read", returns=list[schemas.PushTarget])
+@Route("GET", "/v1/push", TARGET.read_scope, returns=list[schemas.PushTarget])
 def list_push(context: ApiContext, request: Request) -> Response:
     """List the push targets."""
     return json_response(list_page(request, push_rows(context), "target"), context.state().index)
 
 
-@Route("GET", "/v1/push/{name}", "read", returns=schemas.PushTarget)
+@Route("GET", "/v1/push/{name}", TARGET.read_scope, returns=schemas.PushTarget)
 def get_push(context: ApiContext, request: Request) -> Response:
     """Show a push target."""
     state, target = context.state(), find_target(context, request)
@@ -43,7 +46,7 @@ def get_push(context: ApiContext, request: Request) -> Response:
     )
 
 
-@Route("GET", "/v1/push/{name}/diff", "read", returns=schemas.PushDiff)
+@Route("GET", "/v1/push/{name}/diff", TARGET.read_scope, returns=schemas.PushDiff)
 async def get_diff(context: ApiContext, request: Request) -> Response:
     """Show the differences between a push target and its desired records."""
     target, index = find_target(context, request), context.state().index
@@ -69,7 +72,7 @@ async def diff_rows(context: ApiContext, target: str) -> list[Row]:
     return [_change_row(zone, change) for zone, change in changes or ()]
 
 
-@Route("PUT", "/v1/push/{name}", "cluster:admin", PushBody, has_secrets=True)
+@Route("PUT", "/v1/push/{name}", TARGET.write_scope, PushBody, has_secrets=True)
 def put_push(context: ApiContext, request: Request) -> Proposal:
     """Create or replace a push target."""
     name, body = request.values["name"], msgspec.to_builtins(read_model(PushBody, request))
@@ -81,7 +84,7 @@ def put_push(context: ApiContext, request: Request) -> Proposal:
     return propose_write(context, request, command, partial(_show, name))
 
 
-@Route("DELETE", "/v1/push/{name}", "cluster:admin")
+@Route("DELETE", "/v1/push/{name}", TARGET.write_scope)
 def delete_push(context: ApiContext, request: Request) -> Proposal:
     """Delete a push target; its records stay on the server."""
     name = find_target(context, request).name

@@ -1,4 +1,7 @@
-"""/v1/quotas."""
+"""/v1/quotas.
+
+``add_routes`` does not fit: a quota has two kinds of names, and it exists before it is set, with the default limits.
+"""
 
 from typing import Annotated
 
@@ -45,7 +48,7 @@ class ClientQuotaBody(Body):
     )
 
 
-@Route("GET", "/v1/quotas", "cluster:admin", returns=list[schemas.Quota])
+@Route("GET", "/v1/quotas", QUOTA.read_scope, returns=list[schemas.Quota])
 def list_quotas(context: ApiContext, request: Request) -> Response:
     """List the defaults, and the quotas of single zones and clients."""
     state = context.state()
@@ -53,27 +56,27 @@ def list_quotas(context: ApiContext, request: Request) -> Response:
     return json_response(list_page(request, [_row(state, *key) for key in sorted(keys)], "id"), state.index)
 
 
-@Route("GET", "/v1/quotas/zones/{zone}", "cluster:admin", returns=schemas.Quota)
+@Route("GET", "/v1/quotas/zones/{zone}", QUOTA.read_scope, returns=schemas.Quota)
 def get_zone_quota(context: ApiContext, request: Request) -> Response:
     """Show the quota of a zone, or with * the default."""
     state = context.state()
     return json_response(_row(state, "zone", _zone_name(request)), state.index)
 
 
-@Route("PUT", "/v1/quotas/zones/{zone}", "cluster:admin", ZoneQuotaBody)
+@Route("PUT", "/v1/quotas/zones/{zone}", QUOTA.write_scope, ZoneQuotaBody)
 def put_zone_quota(_context: ApiContext, request: Request) -> Proposal:
     """Replace the quota of a zone, or with * the default."""
     return _propose("zone", _zone_name(request), read_model(ZoneQuotaBody, request))
 
 
-@Route("GET", "/v1/quotas/clients/{client}", "cluster:admin", returns=schemas.Quota)
+@Route("GET", "/v1/quotas/clients/{client}", QUOTA.read_scope, returns=schemas.Quota)
 def get_client_quota(context: ApiContext, request: Request) -> Response:
     """Show the quota of a client, or with * the default."""
     state = context.state()
     return json_response(_row(state, "client", _client_name(request)), state.index)
 
 
-@Route("PUT", "/v1/quotas/clients/{client}", "cluster:admin", ClientQuotaBody)
+@Route("PUT", "/v1/quotas/clients/{client}", QUOTA.write_scope, ClientQuotaBody)
 def put_client_quota(_context: ApiContext, request: Request) -> Proposal:
     """Replace the quota of a client, or with * the default.
 

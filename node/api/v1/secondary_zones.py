@@ -1,4 +1,7 @@
-"""/v1/zones/{zone}/source, refresh and promote."""
+"""/v1/zones/{zone}/source, refresh and promote.
+
+``add_routes`` does not fit: /v1/zones lists, shows and deletes secondary zones with all others.
+"""
 
 from functools import partial
 from typing import Annotated
@@ -13,7 +16,6 @@ from node.api.problem_details import Problem, invalid_body
 from node.api.request_body import Body, read_model
 from node.api.routes import FLAG, Route
 from node.api.rows import source_row
-from node.api.v1.catalogs import read_each
 from node.api.v1.responses import propose_write, write_response
 from node.state.secondary_types import PromoteZone, RequestRefresh, SecondaryZone
 from node.state.secondary_zones import SECONDARY_ZONE
@@ -30,14 +32,17 @@ class SourceBody(Body):
     replace: Annotated[bool, Meta(description="allow a zone that is the cluster's own")] = False
 
 
-@Route("PUT", "/v1/zones/{zone}/source", "cluster:admin", SourceBody)
+@Route("PUT", "/v1/zones/{zone}/source", SECONDARY_ZONE.write_scope, SourceBody)
 def put_source(context: ApiContext, request: Request) -> Proposal:
     """Create a secondary zone, or change its primaries."""
     name, body = read_name(request.values["zone"]), read_model(SourceBody, request)
     key = body.tsig.lower().rstrip(".")
     if body.tsig and key not in {each.name for each in context.tsig_keys()}:
         raise invalid_body([("/tsig", f"there is no TSIG key {key[:80]}; create it: qdns tsig create")])
-    primaries = read_each("primaries", partial(parse_server, is_tls=bool(body.tls)), body.primaries)
+    try:
+        primaries = tuple(parse_server(primary, is_tls=bool(body.tls)) for primary in body.primaries)
+    except ValueError as error:
+        raise invalid_body([("/primaries", str(error))]) from None
     command = SECONDARY_ZONE.put(
         SecondaryZone(name, primaries, key, body.tls, body.is_catalog), force=body.replace
     )

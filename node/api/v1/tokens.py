@@ -1,4 +1,7 @@
-"""/v1/tokens."""
+"""/v1/tokens.
+
+``add_routes`` does not fit: the list includes the tokens of users and of this node's file.
+"""
 
 from functools import partial
 
@@ -23,7 +26,7 @@ from node.state.tokens import TOKEN, find_token
 _ADMIN = Need("cluster:admin")
 
 
-@Route("GET", "/v1/tokens", "cluster:admin", returns=list[schemas.Token])
+@Route("GET", "/v1/tokens", TOKEN.read_scope, returns=list[schemas.Token])
 def list_tokens(context: ApiContext, request: Request) -> Response:
     """List the tokens, without their secrets."""
     rows = list_page(request, token_rows(context), "name")
@@ -46,7 +49,7 @@ def token_rows(context: ApiContext) -> list[Row]:
     ]
 
 
-@Route("GET", "/v1/tokens/{name}", "cluster:admin", returns=schemas.Token)
+@Route("GET", "/v1/tokens/{name}", TOKEN.read_scope, returns=schemas.Token)
 def get_token(context: ApiContext, request: Request) -> Response:
     """Show a token."""
     state = context.state()
@@ -54,7 +57,7 @@ def get_token(context: ApiContext, request: Request) -> Response:
     return live_object_response(_row(context, name, known), known.index, state.index)
 
 
-@Route("PUT", "/v1/tokens/{name}", "cluster:admin", TokenBody)
+@Route("PUT", "/v1/tokens/{name}", TOKEN.write_scope, TokenBody)
 def put_token(context: ApiContext, request: Request) -> Proposal:
     """Create or replace a token."""
     name, body = request.values["name"], read_model(TokenBody, request)
@@ -68,7 +71,7 @@ def put_token(context: ApiContext, request: Request) -> Proposal:
     return propose_write(context, request, command, partial(_show, context, name))
 
 
-@Route("DELETE", "/v1/tokens/{name}", "cluster:admin")
+@Route("DELETE", "/v1/tokens/{name}", TOKEN.write_scope)
 def delete_token(context: ApiContext, request: Request) -> Proposal:
     """Revoke a token."""
     name, known = _known(context.state(), request)

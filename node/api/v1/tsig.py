@@ -1,4 +1,7 @@
-"""/v1/tsig."""
+"""/v1/tsig.
+
+``add_routes`` does not fit: the State has the keys only in sealed form, and the list includes those of this node's file.
+"""
 
 from starlette.responses import Response
 
@@ -12,21 +15,22 @@ from node.api.request_body import read_model
 from node.api.routes import Route
 from node.api.rows import Row, sealed_index
 from node.api.v1.responses import delete_table, put_table
+from node.state.sealed_tables import TSIG_KEY
 
 
-@Route("GET", "/v1/tsig", "read", returns=list[schemas.TsigKey])
+@Route("GET", "/v1/tsig", TSIG_KEY.read_scope, returns=list[schemas.TsigKey])
 def list_tsig(context: ApiContext, request: Request) -> Response:
     """List the TSIG keys, without their secrets."""
     return json_response(list_page(request, tsig_rows(context), "name"), context.state().index)
 
 
-@Route("PUT", "/v1/tsig/{name}", "cluster:admin", TsigBody, has_secrets=True)
+@Route("PUT", "/v1/tsig/{name}", TSIG_KEY.write_scope, TsigBody, has_secrets=True)
 def put_tsig(context: ApiContext, request: Request) -> Proposal:
     """Create or replace a TSIG key."""
     return put_table(context, request, "tsig", read_model(TsigBody, request))
 
 
-@Route("DELETE", "/v1/tsig/{name}", "cluster:admin")
+@Route("DELETE", "/v1/tsig/{name}", TSIG_KEY.write_scope)
 def delete_tsig(context: ApiContext, request: Request) -> Proposal:
     """Delete a TSIG key."""
     return delete_table(context, request, "tsig", request.values["name"].lower().rstrip("."))

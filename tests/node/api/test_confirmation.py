@@ -129,8 +129,8 @@ def test_session_of_a_token_ends(api: Api) -> None:
     [
         ("http://{}:80/", "192.0.2.66", 200),
         ("http://{}:80/", "169.254.169.254", 403),
-        ({"kind": "https", "port": 443, "credentials": "monitor"}, "192.0.2.66", 403),
-        ({"kind": "exec", "command": "ask-database"}, "192.0.2.66", 403),
+        ({"url": "https://{}:443/", "credentials": "monitor"}, "192.0.2.66", 403),
+        ({"exec": "ask-database"}, "192.0.2.66", 403),
     ],
 )
 def test_check_does_not_carry_secrets_away(api: Api, check: object, address: str, status: int) -> None:

@@ -1,11 +1,9 @@
-"""What holds for every kind of plain object. A new kind needs only an entry in ``EXAMPLES``."""
+"""What holds for every kind of plain object. A new kind needs only an entry in ``tests.support.kind_examples``."""
 
-from dataclasses import dataclass
 from typing import Any
 
 import msgspec
 import pytest
-from msgspec.structs import replace
 
 from node.api.authorization import require_allowed
 from node.api.http_types import Identity
@@ -14,7 +12,6 @@ from node.state import snapshot
 from node.state.all_kinds import KINDS, changes
 from node.state.audit_log import find_entry
 from node.state.backup import pieces_for_log
-from node.state.class_types import ClientClass
 from node.state.command import (
     BatchCommand,
     Command,
@@ -27,58 +24,17 @@ from node.state.command import (
     ZoneSettings,
     encode,
 )
-from node.state.command_types import ApiToken, Delete, Put, PutUser, SealedTable, Target
+from node.state.command_types import ApiToken, Delete, Put, Target
 from node.state.comparison import compare
 from node.state.kinds import Kind, key_text
 from node.state.machine import apply
 from node.state.plan import DesiredState, Plan, make_plan
-from node.state.quota_types import Quota
-from node.state.secondary_types import SecondaryZone
-from node.state.state import Accepted, Applied, Refused, State, User, ZoneView
+from node.state.state import Accepted, Applied, Refused, State, ZoneView
 from node.state.undo import find_differences, plan_undo
 from node.state.zone_view import update_view
-from node.zone.catalog import Catalog
 from node.zone.name import Name, from_text
+from tests.support.kind_examples import EXAMPLES, put
 
-
-@dataclass(frozen=True)
-class Example:
-    """A spec, other values for some of its fields, and what its kind does not do."""
-
-    spec: Any
-    other_values: dict[str, Any]
-    cannot_undo: tuple[str, ...] = ()
-    """Some of ``create``, ``change`` and ``delete``."""
-    is_hidden: bool = True
-    """Whether a client of another zone sees nothing of it."""
-
-    @property
-    def other_spec(self) -> Any:
-        return replace(self.spec, **self.other_values)
-
-
-EXAMPLES = {
-    "catalog": Example(Catalog(from_text("catalog.invalid"), ("*",)), {"secondaries": ("192.0.2.53:53",)}),
-    "class": Example(ClientClass("office", ("10.0.0.0/8",)), {"sites": ("fra",)}, is_hidden=False),
-    "push-token": Example(
-        SealedTable("push", "cloud", b"one"),
-        {"sealed": b"two"},
-        cannot_undo=("create", "delete"),  # it comes and goes with its target
-    ),
-    "quota": Example(Quota("client", "ci", (("writes_per_s", 5),)), {"limits": (("writes_per_s", 6),)}),
-    "receiver": Example(SealedTable("receiver", "ops", b"one", "webhook"), {"sealed": b"two"}),
-    "secondary-zone": Example(SecondaryZone(from_text("example.net"), ("192.0.2.53:53",)), {"tsig": "key"}),
-    "target": Example(Target("knot", "rfc2136", "192.0.2.53:53"), {"fence": True}),
-    "token": Example(
-        ApiToken("ci", b"\x01" * 32, ("read",)), {"sha256": b"\x02" * 32}, cannot_undo=("change", "delete")
-    ),
-    "tsig": Example(
-        SealedTable("tsig", "key", b"one", "hmac-sha256"), {"sealed": b"two"}, cannot_undo=("change", "delete")
-    ),
-    "user": Example(
-        User("alice", ("read",), "", "", ()), {"scopes": ("write",)}, cannot_undo=("create", "change", "delete")
-    ),
-}
 ZONE = PutZone(from_text("example.org"), ZoneSettings((from_text("ns.test"),), from_text("host.test")))
 MEMBERS = (Member("ns1"),)
 for_all_kinds = pytest.mark.parametrize("kind", KINDS.values(), ids=KINDS)
@@ -100,12 +56,6 @@ def refusal(state: State, command: Command) -> str:
     result = attempt(state, command).result
     assert isinstance(result, Refused)
     return result.code
-
-
-def put(kind: Kind[Any], spec: Any, if_index: int | None = None) -> Command:
-    if isinstance(spec, User):  # users keep their own command
-        return PutUser(spec.name, spec.scopes, if_index=if_index)
-    return kind.put(spec, if_index)
 
 
 EMPTY = run(State(), Seed(MEMBERS, (ZONE,)), KINDS["token"].put(ApiToken("admin", bytes(32), ("admin",))))

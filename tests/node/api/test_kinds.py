@@ -1,0 +1,95 @@
+"""The routes of every kind of plain object. A new kind needs only an entry in ``tests.support.kind_examples``."""
+
+import base64
+import hashlib
+import re
+from typing import Any
+
+import pytest
+
+from node.api.routes import ROUTES
+from node.fields import hide_secrets, to_data
+from node.state.all_kinds import KINDS
+from node.state.command_types import ApiToken, PutUser
+from node.state.kinds import Kind, key_text
+from node.state.tokens import TOKEN
+from tests.support.kind_examples import EXAMPLES, kinds_with, put
+
+
+def name_of(kind: Kind[Any]) -> str:
+    return key_text(kind.key(EXAMPLES[kind.name].spec))
+
+
+def log_in(api: Any, scope: str) -> dict[str, str]:
+    """Create a token, and return the headers of its requests."""
+    name = scope.replace(":", "-")
+    secret = f"qdns_{name}_1"
+    api.cluster.do(TOKEN.put(ApiToken(name, hashlib.sha256(secret.encode()).digest(), (scope,)), force=True))
+    return {"Authorization": f"Bearer {secret}"}
+
+
+@pytest.mark.parametrize("kind", kinds_with("list"))
+def test_list_and_get(api: Any, kind: Kind[Any]) -> None:
+    headers, path = log_in(api, "admin"), f"{kind.path}/{name_of(kind)}"
+    missing = api.get(path, headers=headers)
+    assert (404, kind.list_command) == (missing.status_code, missing.json()["hint"])
+    api.cluster.do(put(kind, EXAMPLES[kind.name].spec))
+    shown = api.get(path, headers=headers)
+    assert f'"{api.cluster.state.index}"' == shown.headers["ETag"]
+    listed = api.get(f"{kind.path}?fields=index", headers=headers).json()["items"]
+    assert {"index": shown.json()["index"]} in listed
+
+
+@pytest.mark.parametrize("kind", kinds_with("write routes"))
+def test_put_and_delete(api: Any, kind: Kind[Any]) -> None:
+    example, path = EXAMPLES[kind.name], f"{kind.path}/{name_of(kind)}"
+    key = kind.key(example.spec)
+    for spec in (example.spec, example.other_spec):
+        assert api.put(path, json=to_data(spec)).json()["changed"]
+        assert spec == kind.find(api.cluster.state, key)
+        assert hide_secrets(kind.spec, to_data(spec)).items() <= api.get(path).json().items()
+
+    body = to_data(example.spec)
+    stale = api.put(path, json=body, headers={"If-Match": '"1"'})
+    assert (412, api.get(path).json()) == (stale.status_code, stale.json()["present"])
+    for wrong_key, value in (("name", "other"), ("unknown", 1), ("force", "yes")):
+        refused = api.put(path, json=body | {wrong_key: value})
+        assert [f"/{wrong_key}"] == [error["pointer"] for error in refused.json()["errors"]]
+    assert example.other_spec == kind.find(api.cluster.state, key)
+
+    assert 200 == api.call("DELETE", f"{path}?force=true").status_code
+    assert kind.find(api.cluster.state, key) is None
+    assert 404 == api.call("DELETE", path).status_code
+
+
+@pytest.mark.parametrize("name", [name for name, kind in KINDS.items() if kind.path])
+def test_refusal_without_the_scope(api: Any, name: str) -> None:
+    kind = KINDS[name]
+    api.cluster.do(put(kind, EXAMPLES[name].spec))
+    below = {"read": "heartbeat", "cluster:admin": "write"}  # scopes that are not enough
+    reader, writer = (log_in(api, below[scope]) for scope in (kind.read_scope, kind.write_scope))
+    before = api.cluster.state
+    routes = [
+        route for route in ROUTES if f"{route.pattern}/".startswith(f"{kind.path}/") and route.method != "POST"
+    ]
+    assert {"GET", "PUT"} <= {route.method for route in routes}
+    for route in routes:
+        is_read = route.method == "GET"
+        assert (kind.read_scope if is_read else kind.write_scope) == route.scope
+        path = re.sub(r"\{\w+\}", "example", route.pattern)
+        response = api.call(route.method, path, headers=reader if is_read else writer)
+        assert (403, True) == (response.status_code, "lacks the scope" in response.text)
+    assert kind.rows(before) is kind.rows(api.cluster.state)
+
+
+def test_hashes_are_not_shown(api: Any) -> None:
+    headers = log_in(api, "admin")
+    password = "$argon2id$v=19$m=19456,t=2,p=1$c2FsdHNhbHRzYWx0c2FsdA$" + "A" * 43
+    api.cluster.do(PutUser("alice", ("read",), password))
+    assert password == api.cluster.state.users["alice"].password
+    digest = api.cluster.state.tokens["admin"].spec.sha256
+    for path in ("/v1/users", "/v1/users/alice", "/v1/tokens", "/v1/tokens/admin"):
+        response = api.get(path, headers=headers)
+        assert 200 == response.status_code
+        for secret in (password, digest.hex(), base64.b64encode(digest).decode()):
+            assert secret not in response.text

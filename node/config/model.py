@@ -1,11 +1,13 @@
 """The configuration after parsing and validation."""
 
+import itertools
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Literal
+from typing import Annotated, Any, Literal
 
 from node.addresses import host_of, is_host_name, read_plain
+from node.config.effects import APPLY, RELOAD, RESTART, Effect
 from node.config.errors import Diagnostic
 from node.config.schema import (
     ApiTable,
@@ -23,12 +25,10 @@ from node.config.schema import (
     ZoneDnssecTable,
 )
 from node.config.secret import Secret
-from node.fields import Spec
 from node.health.service import Service, ServiceDefaults
 from node.state.all_kinds import KINDS
 from node.state.command import Member, PutZone, Seed
 from node.state.command_types import Put, Target
-from node.state.kinds import Kind, S
 from node.state.push_targets import TARGET
 from node.zone.name import Name, from_text
 from node.zone.rrset import AAAA, A
@@ -65,31 +65,31 @@ class Config:
     """None for text without a file."""
     base: Path
     """Directory where relative paths start."""
-    nodes: tuple[Node, ...]
-    node: Node
+    nodes: Annotated[tuple[Node, ...], RESTART]
+    node: Annotated[Node, Effect("restart", "nodes")]
     """This node."""
     node_source: NodeSource
-    data_dir: Path
-    cluster: ClusterTable
-    raft: RaftTable
-    dns: DnsTable
-    encryption: EncryptionTable
-    service_defaults: ServiceDefaults
-    checks: ChecksTable
-    egress: EgressTable
-    api: ApiTable
-    tsig: Sequence[TsigTable]
-    notify: Sequence[NotifyTable]
-    statsd: StatsdTable | None
-    log: LogTable
-    zones: tuple[PutZone, ...]
+    data_dir: Annotated[Path, Effect("restart", "raft.data_dir")]
+    cluster: Annotated[ClusterTable, RESTART]
+    raft: Annotated[RaftTable, RESTART]
+    dns: Annotated[DnsTable, RELOAD]
+    encryption: Annotated[EncryptionTable, RESTART]
+    service_defaults: Annotated[ServiceDefaults, Effect("apply", "defaults of services")]
+    checks: Annotated[ChecksTable, RESTART]
+    egress: Annotated[EgressTable, RESTART]
+    api: Annotated[ApiTable, RELOAD]
+    tsig: Annotated[Sequence[TsigTable], RELOAD]
+    notify: Annotated[Sequence[NotifyTable], RELOAD]
+    statsd: Annotated[StatsdTable | None, RESTART]
+    log: Annotated[LogTable, RELOAD]
+    zones: Annotated[tuple[PutZone, ...], APPLY]
     """Zones to seed an empty cluster with."""
-    services: tuple[Service, ...]
-    specs: tuple[Spec, ...]
-    """The objects of the kinds with ``in_file``, such as catalogs and push targets."""
-    signed_zones: Mapping[Name, ZoneDnssecTable]
+    services: Annotated[tuple[Service, ...], APPLY]
+    specs: Annotated[Mapping[str, tuple[Any, ...]], Effect("apply", per_key=True)]
+    """The objects of the kinds with ``in_file``, in the order of the file, by ``Kind.plural``."""
+    signed_zones: Annotated[Mapping[Name, ZoneDnssecTable], Effect("restart", "zones.dnssec")]
     """Zones that the leader signs, whether or not this file seeded them."""
-    push_tokens: Mapping[str, Secret]
+    push_tokens: Annotated[Mapping[str, Secret], Effect("reload", "push.token")]
     """API tokens by push target; they are never replicated."""
     tables_of: Callable[[str], Root] = field(compare=False, repr=False)
     """Tables for the node of a name, without zones and services."""
@@ -105,10 +105,10 @@ class Config:
 
     def node_addresses(self) -> dict[str, tuple[str, ...]]:
         """Return the IP addresses that the zones in this file give to the host names of nodes."""
-        hosts = [host for node in self.nodes if is_host_name(host := host_of(node.raft))]
-        owners = {from_text(host): host for host in hosts}
+        hosts = [host_of(node.raft) for node in self.nodes]
+        owners = {from_text(host): host for host in hosts if is_host_name(host)}
         addresses: dict[str, tuple[str, ...]] = {}
-        for rrset in (rrset for zone in self.zones for rrset in zone.rrsets):
+        for rrset in itertools.chain.from_iterable(zone.rrsets for zone in self.zones):
             if rrset.type in (A, AAAA) and rrset.name in owners:
                 host = owners[rrset.name]
                 addresses[host] = (*addresses.get(host, ()), *(str(read_plain(data)) for data in rrset.rdatas))
@@ -116,17 +116,13 @@ class Config:
 
     def seed(self) -> Seed:
         """Return the command that seeds an empty cluster."""
-        members = tuple(Member(each.name, each.raft, each.api, each.site) for each in self.nodes)
+        members = tuple(Member(node.name, node.raft, node.api, node.site) for node in self.nodes)
         return Seed(members, self.zones, self.services, self.objects, self.service_defaults)
-
-    def specs_of(self, kind: Kind[S]) -> tuple[S, ...]:
-        """Return the objects of one kind, in the order of the file."""
-        return tuple(spec for spec in self.specs if isinstance(spec, kind.spec))
 
     @property
     def targets(self) -> tuple[Target, ...]:
         """The push targets."""
-        return self.specs_of(TARGET)
+        return self.specs[TARGET.plural]
 
     @property
     def objects(self) -> tuple[Put, ...]:
@@ -134,5 +130,5 @@ class Config:
         commands: list[Put] = []
         for kind in KINDS.values():
             if kind.in_file:
-                commands += map(kind.put, self.specs_of(kind))
+                commands += map(kind.put, self.specs[kind.plural])
         return tuple(commands)

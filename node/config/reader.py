@@ -37,8 +37,8 @@ def load(
     ``node`` is the value of --node. A ``.json`` file is read as rrdnsd's. Without ``needs_node`` a machine that
     is none of the nodes gets the first node, ``node_source`` "unknown" and a warning. Raises ``ConfigError``.
     """
-    found, note = find(path, environ)
-    return load_source(read(found, note), environ, node, needs_node=needs_node)
+    file, note = find(path, environ)
+    return load_source(read(file, note), environ, node, needs_node=needs_node)
 
 
 def loads(
@@ -56,7 +56,8 @@ def load_source(
     file = rrdnsd.read(source) if source.is_json else rrdnsd.ParsedFile(parse_toml(source))
     draft = Draft(file.data, source.base)
     draft.items += file.warnings
-    written, members = draft.root, build_nodes(draft.root)
+    written = draft.root  # with ``{node}`` and relative paths, for ``Config.tables_of``
+    members = build_nodes(written)
     check_nodes(draft, members)
     own, node_source = _choose(draft, source, members, node, environ, file.local_node, needs_node=needs_node)
     rules.check_shared_paths(draft)
@@ -66,20 +67,22 @@ def load_source(
         root.tsig = [msgspec.structs.replace(key, secret=secret) for key in root.tsig]
 
     zones = seed.build_zones(draft)
-    services = build_services(draft, members)
+    services_with_paths = build_services(draft, members)
+    services = [service for service, _ in services_with_paths]
     targets = seed.build_targets(draft, members)
     tokens = localized(seed.read_push_tokens(draft, targets), source.base, own.name)
     rules.check_dns(draft, members)
     rules.check_signing(draft)
-    rules.check_classes(draft, services, [each for each, _ in targets])
+    rules.check_classes(draft, services_with_paths)
     rules.check_receivers(draft)
-    rules.check_records(draft, zones, [each for each, _ in services])
-    rules.check_pushed(draft, [each for each, _ in services], targets)
+    rules.check_records(draft, zones, services)
+    rules.check_pushed(draft, services, targets)
     rules.check_files(draft, tokens, environ)
-    if not draft.has_errors:
-        seed.check_seed(draft, members, zones, services)
+    if not draft.has_errors:  # the state would refuse most of them again, with a less exact position
+        seed.check_seed(draft, members, zones, services_with_paths)
 
-    diagnostics, sources = _located(draft, source), {source.name: source.text, **draft.sources}
+    diagnostics = _located(draft, source)
+    sources = {source.name: source.text, **draft.sources}
     if draft.has_errors:
         raise ConfigError(diagnostics, sources)
     notes = [source.note] if source.note else []
@@ -104,9 +107,13 @@ def load_source(
         notify=root.notify,
         statsd=root.statsd,
         log=root.log,
-        zones=tuple(each.command for each in zones),
-        services=tuple(each for each, _ in services),
-        specs=tuple(spec for _, spec, _ in seed.plain_objects(draft)),
+        zones=tuple(zone.command for zone in zones),
+        services=tuple(services),
+        specs={
+            kind.plural: tuple(spec for spec, _ in seed.objects_of(draft, kind))
+            for kind in KINDS.values()
+            if kind.in_file
+        },
         signed_zones={
             zone.name: zone.dnssec
             for zone in root.zones
@@ -191,7 +198,7 @@ def localized(value: T, base: Path, node: str) -> T:
 def _located(draft: Draft, source: Source) -> list[Diagnostic]:
     """Return all errors and warnings; the index of keys is built only if one of them needs its line."""
     if all(item.file for item in draft.items):
-        return sorted(draft.items, key=lambda each: each.level)
+        return sorted(draft.items, key=lambda item: item.level)
     items = draft.items
     if source.is_json:
         items = [item if item.file else rrdnsd.with_json_path(item, source.name) for item in items]
@@ -215,7 +222,7 @@ def shared_hashes(config: Config) -> dict[str, str]:
         "dns.client_subnet": dns.client_subnet,
         "[[zones]]": config.zones,
         "[[services]]": config.services,
-        **{kind.plural: config.specs_of(kind) for kind in KINDS.values() if kind.in_file},
+        **config.specs,
         "TSIG keys": sorted((key.name, key.algorithm) for key in config.tsig),
         "[[api.tokens]]": sorted(token.name for token in config.api.tokens),
     }

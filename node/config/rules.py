@@ -124,7 +124,7 @@ def _check_grants(draft: Draft) -> None:
             draft.warning((*path, "grant"), message, code="unused")
 
 
-def check_classes(draft: Draft, services: Sequence[tuple[Service, KeyPath]], targets: Sequence[Target]) -> None:
+def check_classes(draft: Draft, services: Sequence[tuple[Service, KeyPath]]) -> None:
     """Warn that other name servers cannot answer by client class."""
     draft.check_unique("another class has this name", "classes")
     dns = draft.root.dns
@@ -134,7 +134,7 @@ def check_classes(draft: Draft, services: Sequence[tuple[Service, KeyPath]], tar
     )
     paths = [(*path, "selection") for service, path in services if service.selection == "nearest"]
     paths += [path for path, _ in draft.tables("classes")]
-    if paths and (has_secondaries or targets or draft.root.catalogs):
+    if paths and (has_secondaries or draft.root.push or draft.root.catalogs):
         message = "secondaries and push targets give everybody the answers for clients without a class"
         draft.warning(
             paths[0], message, code="one-answer", suggestion="delegate names with classes to the nodes only"

@@ -5,7 +5,6 @@ import textwrap
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
 from urllib.parse import urlsplit
 
 import msgspec
@@ -18,7 +17,7 @@ from node.config.parse import Draft
 from node.config.schema import Root, ZoneTable
 from node.config.secret import Secret, parse_secret
 from node.config.toml import Path as KeyPath
-from node.fields import Spec, keys_of
+from node.fields import keys_of
 from node.health.service import Service
 from node.state.all_kinds import KINDS
 from node.state.command import (
@@ -33,7 +32,7 @@ from node.state.command import (
     encode,
 )
 from node.state.command_types import Put, Target
-from node.state.kinds import Kind
+from node.state.kinds import Kind, S
 from node.state.machine import apply_entry
 from node.state.secondary_types import SecondaryZone
 from node.state.state import Refused, State
@@ -81,21 +80,14 @@ def read_push_tokens(draft: Draft, targets: Sequence[tuple[Target, KeyPath]]) ->
     return tokens
 
 
-def plain_objects(draft: Draft) -> list[tuple[Kind[Any], Spec, KeyPath]]:
-    """Return the objects of all kinds with ``in_file``, in the order of the kinds, each with its kind and path.
-
-    They are found by their type, so a new kind only needs its list in ``Root``.
-    """
-    tables_by_type: dict[type, list[tuple[KeyPath, Any]]] = {}
+def objects_of(draft: Draft, kind: Kind[S]) -> Iterator[tuple[S, KeyPath]]:
+    """Yield the objects of a kind with their paths. They are found by their type, so a kind only needs a list in ``Root``."""
     for section in keys_of(Root).values():
-        if section.is_list:
-            for path, table in draft.tables(section.name):
-                tables_by_type.setdefault(type(table), []).append((path, table))
-    objects: list[tuple[Kind[Any], Spec, KeyPath]] = []
-    for kind in KINDS.values():
-        if kind.in_file:
-            objects += [(kind, spec, path) for path, spec in tables_by_type.get(kind.spec, ())]
-    return objects
+        if not section.is_list:
+            continue
+        for path, table in draft.tables(section.name):
+            if isinstance(table, kind.spec):
+                yield table, path
 
 
 def _check_target(draft: Draft, target: Target, path: KeyPath, nodes: Sequence[Node]) -> None:
@@ -247,8 +239,10 @@ def check_seed(
     steps: list[tuple[Step, KeyPath]] = [
         *((zone.command, zone.path) for zone in zones),
         *((PutService(service), path) for service, path in services),
-        *((kind.put(spec), path) for kind, spec, path in plain_objects(draft)),
     ]
+    for kind in KINDS.values():
+        if kind.in_file:
+            steps += [(kind.put(spec), path) for spec, path in objects_of(draft, kind)]
     for step, path in steps:
         applied = apply_entry(state, state.index + 1, Entry(step, at_ms=0))
         state = applied.state

@@ -20,13 +20,13 @@ from node.api.cancellation import raise_if_cancelled, until_cancelled
 from node.api.check_permissions import require_permitted_checks
 from node.api.confirmation import require_confirmation
 from node.api.context import ApiContext
-from node.api.http_types import SAFE_METHODS, Download, Proposal, Reply, Request, encode, json_response
+from node.api.http_types import SAFE_METHODS, Download, Proposal, Reply, Request, json_response
+from node.api.json_encoding import encode
 from node.api.models import BatchBody, Operation
 from node.api.problem_details import Problem, refusal_problem
 from node.api.request_body import read_model
 from node.api.routes import Route, find_route
 from node.api.rows import Row, settings_row, source_definition
-from node.api.v1.catalogs import catalog_definition
 from node.api.v1.responses import write_response
 from node.api.zone_access import identity_on
 from node.fields import Spec, hide_secrets, to_data
@@ -45,7 +45,6 @@ from node.state.staging import split_steps
 from node.state.state import Accepted, Applied, Refused, State
 from node.state.token_scopes import whole_zones
 from node.zone.budget import describe_excess, steps_max
-from node.zone.catalog import Catalog
 from node.zone.rrset import RRset, rdata_to_text
 
 DESIRED_BYTES_MAX = 32 * 1024 * 1024
@@ -59,12 +58,12 @@ def get_backup(context: ApiContext, request: Request) -> Download:
     Raises ``Problem`` while there is none.
     """
     require_confirmation(context, request)
-    state, at_ms = context.state(), context.now_ms()
+    state, at_ms = context.state(), context.cluster.now_ms()
     if not state.seeded:
         raise Problem("not_ready", "this cluster has no data yet", "qdns status")
 
     def pieces() -> Iterator[bytes]:
-        header = backup.make_header(state, context.cluster, context.node, context.version, at_ms)
+        header = backup.make_header(state, context.cluster_name, context.node, context.version, at_ms)
         yield from backup.encode(header, snapshot.dump(state))
         context.counters.backup_at_ms = at_ms
 
@@ -152,11 +151,11 @@ def _try_command(state: State, command: Command, request: Request, context: ApiC
     identity = request.identity
     entry = Entry(
         command,
-        context.now_ms(),
+        context.cluster.now_ms(),
         own_zones=whole_zones(identity.scopes),
         has_small_budget=identity.has_small_budget,
     )
-    applied = apply_entry(state, state.index + 1, entry, context.keyring)
+    applied = apply_entry(state, state.index + 1, entry, context.cluster.keyring)
     if isinstance(applied.result, Refused):
         raise refusal_problem(applied.result)
     return applied
@@ -235,8 +234,6 @@ def _defined_row(value: Definition | None) -> Row | None:
             return _record_row(value)
         case ZoneSettings():
             return settings_row(value)
-        case Catalog():
-            return catalog_definition(value)
         case SecondaryZone():
             return source_definition(value)
         case Spec():

@@ -1,4 +1,7 @@
-"""/v1/push."""
+"""/v1/push.
+
+``add_routes`` does not fit: a write also seals the token, and /v1/status shows targets in the same form as the list.
+"""
 
 from functools import partial
 from typing import Any, Literal
@@ -7,7 +10,7 @@ import msgspec
 from starlette.responses import Response
 
 from node.api import schemas
-from node.api.context import ApiContext, PushChange
+from node.api.context import ApiContext
 from node.api.http_types import Proposal, Request, json_response
 from node.api.models import PushBody
 from node.api.problem_details import Problem
@@ -16,22 +19,24 @@ from node.api.request_body import read_model
 from node.api.routes import Route
 from node.api.rows import Row, push_row, push_rows
 from node.api.v1.responses import live_object_response, propose_write, require_not_in_file
+from node.push.delivery import Replacement
+from node.push.errors import PushError
 from node.state.command import BatchCommand
 from node.state.command_types import ControlPush, Target
 from node.state.push_targets import TARGET
 from node.state.sealed_tables import PUSH_TOKEN
 from node.state.state import State
-from node.zone.name import plain
+from node.zone.name import Name, plain
 from node.zone.rrset import RRset, rdata_to_text, type_to_text
 
 
-@Route("GET", "/v1/push", "read", returns=list[schemas.PushTarget])
+@Route("GET", "/v1/push", TARGET.read_scope, returns=list[schemas.PushTarget])
 def list_push(context: ApiContext, request: Request) -> Response:
     """List the push targets."""
     return json_response(list_page(request, push_rows(context), "target"), context.state().index)
 
 
-@Route("GET", "/v1/push/{name}", "read", returns=schemas.PushTarget)
+@Route("GET", "/v1/push/{name}", TARGET.read_scope, returns=schemas.PushTarget)
 def get_push(context: ApiContext, request: Request) -> Response:
     """Show a push target."""
     state, target = context.state(), find_target(context, request)
@@ -41,7 +46,7 @@ def get_push(context: ApiContext, request: Request) -> Response:
     )
 
 
-@Route("GET", "/v1/push/{name}/diff", "read", returns=schemas.PushDiff)
+@Route("GET", "/v1/push/{name}/diff", TARGET.read_scope, returns=schemas.PushDiff)
 async def get_diff(context: ApiContext, request: Request) -> Response:
     """Show the differences between a push target and its desired records."""
     target, index = find_target(context, request), context.state().index
@@ -60,22 +65,26 @@ def diff_note(target: Target) -> str:
 
 async def diff_rows(context: ApiContext, target: str) -> list[Row]:
     """Read a push target and return what a push would replace. Raises ``Problem``."""
-    return [_change_row(each) for each in await context.push_diff(target)]
+    try:
+        changes = await context.pusher.diff(target)
+    except PushError as error:
+        raise Problem("unreachable", str(error), f"qdns push show {target}") from None
+    return [_change_row(zone, change) for zone, change in changes or ()]
 
 
-@Route("PUT", "/v1/push/{name}", "cluster:admin", PushBody, has_secrets=True)
+@Route("PUT", "/v1/push/{name}", TARGET.write_scope, PushBody, has_secrets=True)
 def put_push(context: ApiContext, request: Request) -> Proposal:
     """Create or replace a push target."""
     name, body = request.values["name"], msgspec.to_builtins(read_model(PushBody, request))
     require_not_in_file(context, "push", name)  # else its token could be sent to another server
-    target, token = context.push_target(
+    target, token = context.tables.push_target(
         {"name": name, **{key: each for key, each in body.items() if each is not None}}
     )
     command = TARGET.put(target) if token is None else BatchCommand((TARGET.put(target), PUSH_TOKEN.put(token)))
     return propose_write(context, request, command, partial(_show, name))
 
 
-@Route("DELETE", "/v1/push/{name}", "cluster:admin")
+@Route("DELETE", "/v1/push/{name}", TARGET.write_scope)
 def delete_push(context: ApiContext, request: Request) -> Proposal:
     """Delete a push target; its records stay on the server."""
     name = find_target(context, request).name
@@ -128,9 +137,9 @@ def find_target(context: ApiContext, request: Request) -> Target:
     return target
 
 
-def _change_row(change: PushChange) -> dict[str, Any]:
+def _change_row(zone: Name, change: Replacement) -> dict[str, Any]:
     return {
-        "zone": plain(change.zone),
+        "zone": plain(zone),
         "name": plain(change.name),
         "type": type_to_text(change.type) if change.type else "",
         "before": _records(change.before),

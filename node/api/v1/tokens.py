@@ -1,4 +1,7 @@
-"""/v1/tokens."""
+"""/v1/tokens.
+
+``add_routes`` does not fit: the list includes the tokens of users and of this node's file.
+"""
 
 from functools import partial
 
@@ -23,7 +26,7 @@ from node.state.tokens import TOKEN, find_token
 _ADMIN = Need("cluster:admin")
 
 
-@Route("GET", "/v1/tokens", "cluster:admin", returns=list[schemas.Token])
+@Route("GET", "/v1/tokens", TOKEN.read_scope, returns=list[schemas.Token])
 def list_tokens(context: ApiContext, request: Request) -> Response:
     """List the tokens, without their secrets."""
     rows = list_page(request, token_rows(context), "name")
@@ -42,11 +45,11 @@ def token_rows(context: ApiContext) -> list[Row]:
     return [
         *(_row(context, name, state.tokens[name]) for name in sorted(state.tokens)),
         *of_users,
-        *map(_file_row, context.tokens),
+        *map(_file_row, context.file.tokens),
     ]
 
 
-@Route("GET", "/v1/tokens/{name}", "cluster:admin", returns=schemas.Token)
+@Route("GET", "/v1/tokens/{name}", TOKEN.read_scope, returns=schemas.Token)
 def get_token(context: ApiContext, request: Request) -> Response:
     """Show a token."""
     state = context.state()
@@ -54,13 +57,13 @@ def get_token(context: ApiContext, request: Request) -> Response:
     return live_object_response(_row(context, name, known), known.index, state.index)
 
 
-@Route("PUT", "/v1/tokens/{name}", "cluster:admin", TokenBody)
+@Route("PUT", "/v1/tokens/{name}", TOKEN.write_scope, TokenBody)
 def put_token(context: ApiContext, request: Request) -> Proposal:
     """Create or replace a token."""
     name, body = request.values["name"], read_model(TokenBody, request)
-    if any(each.name == name for each in context.tokens):
+    if any(each.name == name for each in context.file.tokens):
         raise Problem("conflict", f"{name} is a token of this node's configuration")
-    expires_ms = context.now_ms() + body.expires_in_s * 1000 if body.expires_in_s is not None else 0
+    expires_ms = context.cluster.now_ms() + body.expires_in_s * 1000 if body.expires_in_s is not None else 0
     token = ApiToken(
         name, bytes.fromhex(body.sha256), tuple(" ".join(each.split()) for each in body.scopes), expires_ms
     )
@@ -68,7 +71,7 @@ def put_token(context: ApiContext, request: Request) -> Proposal:
     return propose_write(context, request, command, partial(_show, context, name))
 
 
-@Route("DELETE", "/v1/tokens/{name}", "cluster:admin")
+@Route("DELETE", "/v1/tokens/{name}", TOKEN.write_scope)
 def delete_token(context: ApiContext, request: Request) -> Proposal:
     """Revoke a token."""
     name, known = _known(context.state(), request)
@@ -80,7 +83,7 @@ def delete_token(context: ApiContext, request: Request) -> Proposal:
 
 def has_no_other_way(context: ApiContext, request: Request) -> bool:
     """Return whether only the cluster's users and tokens can be administrators; then the last one stays."""
-    in_file = any(allows(each.scopes, _ADMIN) for each in context.tokens)
+    in_file = any(allows(each.scopes, _ADMIN) for each in context.file.tokens)
     return not in_file and not request.client.startswith(UNIX)
 
 
@@ -106,7 +109,7 @@ def _row(context: ApiContext, name: str, known: TokenState) -> Row:
         "created_at": format_time(known.at_ms),
         "created_by": known.actor,
         "expires_at": format_time(token.expires_ms),
-        "expired": bool(token.expires_ms) and token.expires_ms <= context.now_ms(),
+        "expired": bool(token.expires_ms) and token.expires_ms <= context.cluster.now_ms(),
         "last_used_on": format_day(known.used_day),
         "index": known.index,
     }

@@ -160,7 +160,7 @@ def test_failover_to_down_endpoint(api: Api) -> None:
 def test_refresh(api: Api) -> None:
     """Every target that follows the service's zone is read anew."""
     asked: list[str] = []
-    api.context = replace(api.context, refresh_target=lambda name: asked.append(name) is None)
+    api.context.pusher.refresh = lambda name: asked.append(name) is None
     assert ["knot"] == api.call("POST", f"{WWW}/refresh").json()["targets"]
     assert ["knot"] == asked
     assert 404 == api.call("POST", "/v1/services/none.example.org/refresh").status_code
@@ -206,7 +206,8 @@ def test_no_problems_during_maintenance(api: Api) -> None:
 def test_scope(api: Api, scope: str, status: int) -> None:
     """Operating has a scope of its own, which writers of services and administrators have too."""
     digest = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad"  # of "abc"
-    api.context = replace(api.context, tokens=(Token("ops", digest, (scope,)),), trusted_loopback=False)
+    api.context.file.tokens = (Token("ops", digest, (scope,)),)
+    api.context = replace(api.context, trusted_loopback=False)
     headers = {"Authorization": "Bearer abc"}
     assert status == api.put(f"{WWW}/endpoints/{ONE}/drain", headers=headers).status_code
     if scope == "endpoints:operate":

@@ -36,6 +36,7 @@ from node.validation import INVALID, Fault, Faults, Limits, Listed, Model, Path,
 HIDDEN = "(hidden)"
 """Replaces a value that may be secret."""
 Schema = dict[str, Any]
+_ACRONYMS = ("ns", "tls", "tsig", "ttl", "url")
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +71,10 @@ class Typed:
 
     metavar: str
     function: Callable[[str], Any] | None = None
+    write: Callable[[Any], str] | None = None
+    """The reverse of ``function``, if ``write_typed`` is not."""
+    is_lines: bool = False
+    """Whether a form offers several lines."""
 
 
 Inline = object()
@@ -169,7 +174,8 @@ class Field:
     @property
     def label(self) -> str:
         """The label in a form, such as ``Min up``."""
-        return self.name.replace("_", " ").capitalize().replace("Ttl", "TTL")
+        label = " ".join(word.upper() if word in _ACRONYMS else word for word in self.name.split("_"))
+        return label[0].upper() + label[1:]
 
     @property
     def metavar(self) -> str:
@@ -195,6 +201,19 @@ class Field:
             item_readers = validation.readers_of(get_args(kind)[0])
             return [_read_word(word, item_readers) for word in split_list(text)]
         return _read_word(text, self.readers)
+
+    def write_typed(self, value: Any) -> str:
+        """Return a written value as people type it; None is the empty text."""
+        typed = _find_mark(self.annotation, Typed)
+        if typed is not None and typed.write is not None and value is not None:
+            return typed.write(value)
+        return write_typed(value)
+
+    @property
+    def is_lines(self) -> bool:
+        """Whether a form offers several lines for the value."""
+        typed = _find_mark(self.annotation, Typed)
+        return typed is not None and typed.is_lines
 
 
 def _read_word(word: str, readers: Readers) -> Any:
@@ -348,24 +367,35 @@ def find_problem(spec: Spec) -> str | None:
     return None
 
 
+def fields_of_type(spec: type[Spec], own: str, keys_by_type: Mapping[Any, str]) -> list[Field]:
+    """Return the keys that an object of the type ``own`` can have.
+
+    ``keys_by_type`` has the keys that depend on the type, like ``{"webhook": "url! secret"}``; ``!`` marks a required one.
+    """
+    own_words = keys_by_type[own].split()
+    dependent_names = " ".join(keys_by_type.values()).replace("!", "").split()
+    fields = []
+    for name, field in keys_of(spec).items():
+        if f"{name}!" in own_words:
+            fields.append(replace(field, is_required=True))
+        elif name in own_words or name not in dependent_names:
+            fields.append(field)
+    return fields
+
+
 def type_problems(
     spec: Spec, what: str, own: str, keys_by_type: Mapping[Any, str]
 ) -> Iterator[tuple[str, str]]:
-    """Check the keys of an object whose type, ``own``, decides which keys it has.
-
-    ``keys_by_type`` is like ``{"webhook": "url! secret"}``, where ``!`` marks a required key. ``what`` begins the messages.
-    """
-    words = keys_by_type[own].split()
-    own_names = [word.rstrip("!") for word in words]
-    dependent_names = " ".join(keys_by_type.values()).replace("!", "").split()
+    """Check the keys that depend on the type; see ``fields_of_type``. ``what`` begins the messages."""
+    own_fields = {field.name: field for field in fields_of_type(type(spec), own, keys_by_type)}
     for name, field in keys_of(type(spec)).items():
-        if name not in dependent_names:
-            continue
         is_given = field.write(getattr(spec, field.attribute)) != field.default
-        if f"{name}!" in words and not is_given:
+        if name not in own_fields:
+            if is_given:
+                own_names = ", ".join(keys_by_type[own].replace("!", "").split())
+                yield name, f'{what} does not support the key "{name}"; its own keys: {own_names}'
+        elif own_fields[name].is_required and not is_given:
             yield "", f'{what} needs the key "{name}", for example {name} = {json.dumps(field.key.example)}'
-        elif is_given and name not in own_names:
-            yield name, f'{what} does not support the key "{name}"; its own keys: {", ".join(own_names)}'
 
 
 @functools.cache

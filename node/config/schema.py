@@ -91,12 +91,13 @@ else:
     MailServer = Annotated[str, Parse(_mail_server)]
 
 
-_RECEIVER_KEYS = {
+RECEIVER_KEYS = {
     "webhook": "url! secret",
     "chat": "url!",
     "script": "argv!",
     "mail": "server! sender! to! tls user password",
 }
+"""The keys that depend on the type of a receiver; see ``fields_of_type``."""
 
 
 class NotifyTable(Spec, frozen=True):
@@ -127,11 +128,13 @@ class NotifyTable(Spec, frozen=True):
         WebhookUrl | None,
         Typed("URL"),
         Key(
-            "URL of a webhook, or a reference to it; for `chat` always a reference",
+            "URL of the webhook or chat service; in the file a reference to it, unless a webhook's has no secret",
             example="https://dns.example.net",
         ),
     ] = None
-    secret: Annotated[SecretText | None, Key("reference to the secret that signs webhooks", option=None)] = None
+    secret: Annotated[
+        SecretText | None, Key("secret that signs webhooks; in the file a reference to it", option=None)
+    ] = None
     argv: Annotated[
         tuple[Annotated[str, Meta(min_length=1)], ...],
         Key("program and arguments", min_length=1, max_length=64, option=None, example=["/usr/local/bin/tell"]),
@@ -146,7 +149,9 @@ class NotifyTable(Spec, frozen=True):
         Key("encryption of the connection to the mail server", public=True),
     ] = "starttls"
     user: Annotated[str | None, Typed("NAME"), Key("user name at the mail server", public=True)] = None
-    password: Annotated[SecretText | None, Key("reference to the password", option=None)] = None
+    password: Annotated[
+        SecretText | None, Key("password at the mail server; in the file a reference to it", option=None)
+    ] = None
     sender: Annotated[
         Mailbox | None, Typed("ADDRESS"), Key("sender address", public=True, example="dns@example.net")
     ] = None
@@ -159,7 +164,7 @@ class NotifyTable(Spec, frozen=True):
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Check the keys that depend on each other."""
-        yield from type_problems(self, f'a receiver of type "{self.type}"', self.type, _RECEIVER_KEYS)
+        yield from type_problems(self, f'a receiver of type "{self.type}"', self.type, RECEIVER_KEYS)
         if self.type == "chat" and isinstance(self.url, str):
             yield "url", 'the URL of a chat service is secret; keep it in a file: "file:/path"'
         if (self.user is None) != (self.password is None):
@@ -424,9 +429,12 @@ class ZoneTable(Table):
             is_short = isinstance(host, str) and host and not set(".@") & set(host)
             return f"{host}.{data['name'].lstrip('.')}" if is_short else host
 
-        servers = data.get("nameservers")
-        hosts = {"nameservers": [complete(each) for each in servers]} if isinstance(servers, list) else {}
-        return {**data, **hosts} | ({"contact": complete(data["contact"])} if "contact" in data else {})
+        table = dict(data)
+        if isinstance(data.get("nameservers"), list):
+            table["nameservers"] = [complete(host) for host in data["nameservers"]]
+        if "contact" in data:
+            table["contact"] = complete(data["contact"])
+        return table
 
 
 def zone_model(table: Mapping[str, Any]) -> type[ZoneTable | SecondaryZone]:
@@ -548,11 +556,11 @@ class TsigTable(Spec, frozen=True, kw_only=True):
         Literal["hmac-sha1", "hmac-sha224", "hmac-sha256", "hmac-sha384", "hmac-sha512"],
         Key("HMAC algorithm", public=True),
     ] = "hmac-sha256"
-    secret: Annotated[SecretText, Key("reference to the secret in base64", option=None)]
+    secret: Annotated[SecretText, Key("secret in base64; in the file a reference to it", option=None)]
     grant: Annotated[
         tuple[GrantEntry, ...],
         Listed,
-        Typed("GRANT", split_lines),  # a grant has spaces
+        Typed("GRANT", split_lines, "\n".join, is_lines=True),  # a grant has spaces
         Key(
             "allowed updates: `NAME-PATTERN [TYPE ...]`",
             public=True,
@@ -660,6 +668,7 @@ class Root(Table):
     encryption: Annotated[EncryptionTable, Key("secrets that encrypt the secrets in the replicated data")] = (
         default_text({})
     )
+    # ``ZoneTable.readers`` reads both types, so it must be the last one.
     zones: Annotated[list[SecondaryZone | ZoneTable], Key("zones")] = field(default_factory=list)
     catalogs: Annotated[list[Catalog], Key("catalog zones")] = field(default_factory=list)
     health: Annotated[HealthSettings, Key("defaults of services")] = default_text({})

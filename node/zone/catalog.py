@@ -45,6 +45,10 @@ def _typed_groups(text: str) -> dict[str, str]:
     return groups
 
 
+def _write_groups(groups: dict[str, str]) -> str:
+    return " ".join(f"{pattern}={group}" for pattern, group in groups.items())
+
+
 class Catalog(Spec, frozen=True):
     """A catalog zone that the cluster generates, which tells secondaries which zones to serve."""
 
@@ -66,7 +70,7 @@ class Catalog(Spec, frozen=True):
     groups: Annotated[
         tuple[tuple[str, str], ...],
         Text(_read_groups, dict, dict[str, str]),
-        Typed("PATTERN=GROUP", _typed_groups),
+        Typed("PATTERN=GROUP", _typed_groups, _write_groups),
         Key(
             "groups of members, by pattern; the last match decides",
             name="group",

@@ -6,13 +6,14 @@ from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.dashboard.layout import form, page, render_page
-from node.api.dashboard.preview import call_api, propose_or_preview, read_numbers
+from node.api.dashboard.preview import call_api, propose_or_preview, read_fields, read_numbers
 from node.api.http_types import Reply, Request, compute_if_large
 from node.api.problem_details import Problem
 from node.api.v1 import classes
 from node.api.v1.classes import CLASSES
+from node.fields import options
+from node.state.class_types import ClientClass
 from node.state.classes import iter_class_rrsets
-from node.text import split_list
 
 
 @page("/classes")
@@ -26,6 +27,7 @@ def list_classes(context: ApiContext, request: Request) -> Response:
     return render_page(
         "classes.html.j2", context, request, part="zones", command="qdns class list",
         classes=CLASSES.show_all(context, state), maps=classes.map_rows(state), address=address, found=found,
+        class_keys=options(ClientClass),
     )  # fmt: skip
 
 
@@ -41,7 +43,7 @@ def get_class(context: ApiContext, request: Request) -> Reply:
         edited = next((row for row in rows if row["key"] == request.query.get("edit")), {})
         return render_page(
             "class.html.j2", context, request, part="zones", command=f"qdns class show {name}",
-            known=known, rows=rows, edited=edited,
+            known=known, rows=rows, edited=edited, class_keys=options(ClientClass),
         )  # fmt: skip
 
     return compute_if_large(known["rrsets"], show)
@@ -59,7 +61,7 @@ def change_class(context: ApiContext, request: Request) -> Reply:
     elif action == "delete":
         title, proposal = "Delete the class", call_api(CLASSES.delete, context, request, {"name": name})
     else:
-        body = {key: split_list(sent.get(key, "")) for key in ("networks", "sites")}
+        body = read_fields(sent, ClientClass, {})
         title, proposal = "Set the class", call_api(CLASSES.put, context, request, {"name": name}, body)
         action = "set"
     return propose_or_preview(

@@ -13,7 +13,7 @@ from node.api.cluster_status import compute_with_status
 from node.api.context import ApiContext
 from node.api.dashboard.charts import chart
 from node.api.dashboard.layout import form, page, redirect_after, render_page
-from node.api.dashboard.receivers import edit_target
+from node.api.dashboard.receivers import edit_target, settings_of_type
 from node.api.http_types import Compute, Download, Reply, Request, compute_if_large
 from node.api.peers import PeerAnswer
 from node.api.problem_details import Problem
@@ -33,6 +33,8 @@ from node.api.v1.nodes import (
     read_steps,
 )
 from node.api.v1.search import find_rows
+from node.fields import to_data
+from node.state.command_types import TARGET_KEYS, Target
 from node.state.older_events import iter_kept_events
 from node.state.state import Event, State, event_matches
 from node.state.target_types import TARGET_TYPES
@@ -164,7 +166,9 @@ def list_push(context: ApiContext, request: Request) -> Response:
     """Show the push targets with the last attempt of each node."""
     return render_page(
         "push.html.j2", context, request, part="push", command="qdns push list", targets=push_rows(context),
-        definitions=context.state().targets, types=TARGET_TYPES,
+        definitions=context.state().targets, types=TARGET_TYPES, to_data=to_data,
+        server_keys=settings_of_type(Target, "rfc2136", TARGET_KEYS),
+        provider_keys=settings_of_type(Target, "desec", TARGET_KEYS),  # all providers have the same keys
     )  # fmt: skip
 
 

@@ -3,7 +3,7 @@
 import base64
 import json
 import secrets
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from shlex import quote
@@ -14,31 +14,40 @@ from starlette.responses import Response
 from node.api.authentication import require_scope
 from node.api.context import ApiContext
 from node.api.dashboard.layout import form, page, render_page
-from node.api.dashboard.preview import call_api, propose_or_preview, show_after
+from node.api.dashboard.preview import call_api, propose_or_preview, read_fields, show_after
 from node.api.http_types import Handler, Proposal, Reply, Request
-from node.api.models import PushBody, ReceiverBody
 from node.api.problem_details import Problem, invalid_body
 from node.api.rows import Row, receiver_rows
 from node.api.v1.notify import delete_notify, put_notify, send_test
 from node.api.v1.push import delete_push, put_push
 from node.api.v1.tsig import delete_tsig, put_tsig, tsig_rows
-from node.state.command_types import SealedKind, purpose
+from node.config.schema import RECEIVER_KEYS, NotifyTable, TsigTable
+from node.fields import Field, Spec, fields_of_type, keys_of, options
+from node.state.command_types import SealedKind, Target, purpose
 from node.state.sealed_tables import SEALED_KINDS
-from node.text import split_list
 from node.zone.keys import CannotDecrypt
 
 SECRET_BYTES = 32
 """For HMAC-SHA256 (RFC 8945 section 6)."""
-_LISTS = ("events", "services", "to", "zones")
 _SUBSCRIPTION = ("severity", "events", "services", "to")
 """What can change of a receiver. Its server cannot: that would get the present password."""
+_RIGHTS = [field for field in options(TsigTable) if field.name != "algorithm"]
+"""The fields of a TSIG key. The node makes the secret, and so chooses the algorithm."""
 _VERBS = {"add": "New", "change": "Change", "delete": "Delete"}
 
 
-def _read_fields(request: Request, keys: tuple[str, ...]) -> dict[str, Any]:
-    """Return the fields that are not empty, with lists split."""
-    sent = request.form
-    return {key: split_list(sent[key]) if key in _LISTS else sent[key] for key in keys if sent.get(key)}
+def settings_of_type(spec: type[Spec], own: str, keys_by_type: Mapping[Any, str]) -> list[Field]:
+    """Return the fields of the form for a receiver or push target of one type, without name and type."""
+    return [field for field in fields_of_type(spec, own, keys_by_type) if field.name not in ("name", "type")]
+
+
+def _read_with_secrets(sent: Mapping[str, str], spec: type[Spec]) -> Row:
+    """Return the body for a form. Secrets have no option, and are taken as they were typed. Raises ``Problem``."""
+    body = read_fields(sent, spec, {})
+    for name, field in keys_of(spec).items():
+        if not field.key.public and sent.get(name):
+            body[name] = sent[name]
+    return body
 
 
 def _read_action(request: Request) -> tuple[str, str]:
@@ -92,9 +101,7 @@ def _notify_page(context: ApiContext, request: Request, tested: str = "") -> Res
     for row in rows if request.identity.has_scope("cluster:admin") else ():
         with suppress(Problem):  # it is in the file, or its row says what is wrong
             body = _decrypt(context, "receiver", row["receiver"])
-            row["settings"] = {
-                key: " ".join(body.get(key, ())) if key in _LISTS else body[key] for key in _SUBSCRIPTION
-            }
+            row["settings"] = {key: body.get(key) for key in _SUBSCRIPTION}
     return render_page(
         "notify.html.j2",
         context,
@@ -102,6 +109,8 @@ def _notify_page(context: ApiContext, request: Request, tested: str = "") -> Res
         part="notify",
         command="qdns notify list",
         receivers=rows,
+        new_keys={own: settings_of_type(NotifyTable, own, RECEIVER_KEYS) for own in RECEIVER_KEYS},
+        subscription=_SUBSCRIPTION,
         tested=tested,
     )
 
@@ -113,8 +122,10 @@ def post_notify(context: ApiContext, request: Request) -> Reply:
         return _test(context, request)
     action, name = _read_action(request)
     before = _decrypt(context, "receiver", name) if action == "change" else {}
-    body = {key: value for key, value in before.items() if key not in _SUBSCRIPTION}
-    body |= _read_fields(request, _SUBSCRIPTION if before else ReceiverBody.__struct_fields__)
+    body = _read_with_secrets(request.form, NotifyTable)
+    if before:
+        kept = {key: value for key, value in before.items() if key not in _SUBSCRIPTION}
+        body = kept | {key: value for key, value in body.items() if key in _SUBSCRIPTION}
     return propose_or_preview(
         context, request, _call(context, request, put_notify, delete_notify, body), part="notify",
         title=f"{_VERBS[action]} receiver {name}", command="qdns notify list", next_path="/notify",
@@ -131,8 +142,7 @@ async def _test(context: ApiContext, request: Request) -> Response:
 def edit_target(context: ApiContext, request: Request) -> Reply:
     """Preview or make the change of a push target in a form. Raises ``Problem``."""
     action, name = _read_action(request)
-    body = _read_fields(request, PushBody.__struct_fields__)
-    body |= {checkbox: checkbox in request.form for checkbox in ("fence", "apex_ns")}
+    body = _read_with_secrets(request.form, Target)
     shown = ("type", "server", "url", "tsig", "zones", "records") if action == "add" else ()
     return propose_or_preview(
         context, request, _call(context, request, put_push, delete_push, body), part="push",
@@ -153,7 +163,7 @@ def _tsig_page(
 ) -> Response:
     return render_page(
         "tsig.html.j2", context, request, part="push", command="qdns tsig list",
-        keys=tsig_rows(context), created=created, tested=tested, tested_key=request.form.get("name"),
+        keys=tsig_rows(context), rights=_RIGHTS, created=created, tested=tested, tested_key=request.form.get("name"),
     )  # fmt: skip
 
 
@@ -165,12 +175,12 @@ def post_tsig(context: ApiContext, request: Request) -> Reply:
     action, name = _read_action(request)
     secret = base64.b64encode(secrets.token_bytes(SECRET_BYTES)).decode()
     before = _decrypt(context, "tsig", name) if action == "change" else {}
-    grant = [each.strip() for each in request.form.get("grant", "").splitlines() if each.strip()]
-    body = {"secret": secret} | before | {"transfer": "transfer" in request.form, "grant": grant}
+    sent = {field.name: request.form.get(field.name, "") for field in _RIGHTS}
+    body = read_fields(sent, TsigTable, {"secret": secret} | before)
     reply = propose_or_preview(
         context, request, _call(context, request, put_tsig, delete_tsig, body), part="push",
         title=f"{_VERBS[action]} TSIG key {name}", command="qdns tsig list", next_path="/tsig",
-        details=_difference(before, body, ("transfer", "grant") if before else ()),
+        details=_difference(before, body, tuple(sent) if before else ()),
         no_undo="The cluster keeps no former versions of a key, because their secrets may be stolen.",
     )  # fmt: skip
     show = partial(_tsig_page, context, created={"name": name, "secret": secret})

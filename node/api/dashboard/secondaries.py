@@ -1,20 +1,22 @@
 """Catalogs, the serials of secondaries, and secondary zones."""
 
 from shlex import quote
-from typing import Any
 
 from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.dashboard.layout import form, page, redirect_after, render_page, url_part
-from node.api.dashboard.preview import call_api, propose_or_preview
+from node.api.dashboard.preview import call_api, propose_or_preview, read_fields
 from node.api.dashboard.zones import read_field
 from node.api.http_types import Reply, Request, compute_if_large
 from node.api.names import read_name
 from node.api.rows import source_row
 from node.api.v1.catalogs import CATALOGS, survey_page
 from node.api.v1.secondary_zones import promote_zone, put_source, refresh_zone
-from node.text import split_list
+from node.fields import options, to_data
+from node.state.secondary_types import SecondaryZone
+from node.state.secondary_zones import SECONDARY_ZONE
+from node.zone.catalog import Catalog
 from node.zone.name import plain
 
 
@@ -37,7 +39,7 @@ def show_catalogs(context: ApiContext, request: Request) -> Reply:
         name = request.form.get("edit") or request.query.get("edit")
         return render_page(
             "catalogs.html.j2", context, request, part="zones", command="qdns catalog list", catalogs=rows,
-            edited=next((row for row in rows if row["name"] == name), None),
+            edited=next((row for row in rows if row["name"] == name), None), catalog_keys=options(Catalog),
         )  # fmt: skip
 
     return compute_if_large(len(state.zones), show)
@@ -51,8 +53,7 @@ def post_catalog(context: ApiContext, request: Request) -> Reply:
     if "delete" in sent:
         proposal = call_api(CATALOGS.delete, context, request, {"name": name}, query={"force": "true"})
     else:
-        body: dict[str, Any] = {key: split_list(sent.get(key, "")) for key in ("zones", "secondaries")}
-        body["group"] = dict(each.partition("=")[::2] for each in split_list(sent.get("group", "")))
+        body = read_fields(sent, Catalog, {})
         proposal = call_api(CATALOGS.put, context, request, {"name": name}, body)
     return propose_or_preview(
         context, request, proposal, part="zones", title=f"Catalog {name}", command="qdns catalog list",
@@ -64,9 +65,11 @@ def post_catalog(context: ApiContext, request: Request) -> Reply:
 def show_source(context: ApiContext, request: Request) -> Response:
     """Show the form for a new secondary zone, or for the one in ``zone``."""
     name = request.form.get("zone") or request.query.get("zone")
+    source = SECONDARY_ZONE.find(context.state(), read_name(name)) if name else None
     return render_page(
         "source.html.j2", context, request, part="zones", command="qdns zone follow ZONE --primary ADDRESS",
         name=name, source=source_row(context.state(), read_name(name)) if name else None,
+        source_keys=options(SecondaryZone), present=to_data(source) if source else {},
     )  # fmt: skip
 
 
@@ -81,8 +84,7 @@ def post_source(context: ApiContext, request: Request) -> Reply:
     if sent.get("action") == "promote":
         proposal, title = call_api(promote_zone, context, request, values), f"Make {name} the cluster's own"
     else:
-        body: dict[str, Any] = {key: sent.get(key, "") for key in ("tsig", "tls")}
-        body |= {"primaries": split_list(sent.get("primaries", "")), "is_catalog": "is_catalog" in sent}
+        body = read_fields(sent, SecondaryZone, {})
         proposal = call_api(put_source, context, request, values, body)
     return propose_or_preview(
         context, request, proposal, part="zones", title=title, command=f"qdns zone show {quote(name)}", next_path="/zones"

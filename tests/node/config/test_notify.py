@@ -27,7 +27,7 @@ def test_webhook(tmp_path) -> None:
 def test_script_and_mail(monkeypatch) -> None:
     script = accepted(notify('type = "script"', 'argv = ["/bin/page", "a b"]', 'services = "*.Example.com."'))
     assert Script(("/bin/page", "a b")) == notifier_settings(script, {}).receivers["ops"].channel
-    assert ["*.example.com"] == script.notify[0].services
+    assert ("*.example.com",) == script.notify[0].services
     lines = (
         'type = "mail"',
         'server = "[2001:db8::1]"',

@@ -206,6 +206,8 @@ def test_load_time_is_linear():
         ("[dns]\nrate_limit = false\n", Difference(reload=("dns.rate_limit",))),
         ('[health]\ninterval = "9s"\n', Difference(("health.interval",), apply=("defaults of services",))),
         (SERVICE, Difference(apply=("services",))),
+        ('[[classes]]\nname = "office"\n', Difference(apply=("classes",))),
+        ('[[zones]]\nname = "b.test"\nprimary = "192.0.2.53"\n', Difference(apply=("secondary zones",))),
         ('[[tsig]]\nname = "k"\nsecret = "env:K"\n', Difference(reload=("tsig",))),
         (
             '[[notify]]\nname = "ops"\ntype = "webhook"\nurl = "https://a.example/"\n',
@@ -240,7 +242,7 @@ def test_compare_reports_every_setting():
     plain_fields = [
         each.name
         for each in fields(Config)
-        if each.name not in (*_ORIGINS, *_SECTIONS, "node", "service_defaults")
+        if each.name not in (*_ORIGINS, *_SECTIONS, "node", "service_defaults", "specs")
     ]
     changed = {name: replace(config, **{name: ("other",)}) for name in plain_fields}
     for section in _SECTIONS:

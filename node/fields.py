@@ -259,6 +259,7 @@ def _find_keys(model: type) -> Mapping[str, Field]:
             continue
         lacks_default = attribute in stored and stored[attribute].required
         is_required = key.required or (lacks_default and not key.optional)
+        default: Any
         if key.required:
             default = msgspec.NODEFAULT
         elif attribute not in stored:

@@ -61,7 +61,7 @@ EXAMPLES = {
     "secondary-zone": Example(
         SecondaryZone(from_text("example.net"), ("192.0.2.53:53",)), {"tsig": "key"}, lacks=BY_HAND
     ),
-    "target": Example(Target("knot", "rfc2136", "192.0.2.53:53"), {"fence": True}, lacks=OWN_WRITES),
+    "target": Example(Target("far", "rfc2136", "192.0.2.53:53"), {"fence": True}, lacks=OWN_WRITES),
     "token": Example(
         ApiToken("ci", b"\x01" * 32, ("read",)),
         {"sha256": b"\x02" * 32},

@@ -55,6 +55,7 @@ NOW_MS = 1_700_000_000_000
 VALUES = {"zone": "example.org", "type": "A", "fqdn": "www.example.org", "address": "192.0.2.10", "index": "1"}
 VALUES |= {"class": "office", "map": "regions", "client": "ci"}
 NAMES = {
+    "classes": "office",
     "nodes": "ns1",
     "zones": "a.example.org",
     "push": "knot",
@@ -180,11 +181,11 @@ WRITES: tuple[tuple[str, str, Mapping[str, Any]], ...] = (
     ("PATCH", "/v1/zones/{zone}/rrsets/{name}/{type}", {"json": {"add": ["192.0.2.8"]}}),
     ("DELETE", "/v1/zones/{zone}/rrsets/{name}/{type}", {}),
     ("PUT", "/v1/zones/{zone}", {"json": {"nameservers": ["ns1.example.org"], "negative_ttl": 9}}),
-    ("PUT", "/v1/classes/{class}", {"json": {"sites": ["fra"]}}),
+    ("PUT", "/v1/classes/{name}", {"json": {"sites": ["fra"]}}),
     ("PUT", RRSET_PATH, {"json": {"rdatas": ["192.0.2.9"]}}),
     ("PATCH", RRSET_PATH, {"json": {"add": ["192.0.2.8"]}}),
     ("DELETE", RRSET_PATH, {}),
-    ("DELETE", "/v1/classes/{class}", {}),
+    ("DELETE", "/v1/classes/{name}", {}),
     ("PUT", "/v1/class-maps/{map}", {"json": map_body()}),
     ("DELETE", "/v1/class-maps/{map}", {}),
     ("PUT", ENDPOINT, {"json": {"name": "first"}}),

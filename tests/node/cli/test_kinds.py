@@ -34,10 +34,10 @@ def typed_options(spec: Any, before: Any = None) -> str:
 @pytest.mark.parametrize("kind", kinds_with("list"))
 def test_list(run_commands: Any, cluster: Any, kind: Kind[Any], monkeypatch: pytest.MonkeyPatch) -> None:
     spec = EXAMPLES[kind.name].spec
-    cluster.do(put(kind, spec))
     secret = "qdns_admin_1"
     cluster.do(TOKEN.put(ApiToken("admin", hashlib.sha256(secret.encode()).digest(), ("admin",)), force=True))
     monkeypatch.setenv("QDNS_TOKEN", secret)
+    cluster.do(put(kind, spec))
     command = kind.list_command.removeprefix("qdns ")
     for result in run_commands(command, f"{command} -o name"):
         assert key_text(kind.key(spec)) in result.out.split(), result.err

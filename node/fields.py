@@ -389,14 +389,17 @@ def type_problems(
 ) -> Iterator[tuple[str, str]]:
     """Check the keys that depend on the type; see ``fields_of_type``. ``what`` begins the messages."""
     own_fields = {field.name: field for field in fields_of_type(type(spec), own, keys_by_type)}
-    for name, field in keys_of(type(spec)).items():
-        is_given = field.write(getattr(spec, field.attribute)) != field.default
-        if name not in own_fields:
-            if is_given:
-                own_names = ", ".join(keys_by_type[own].replace("!", "").split())
-                yield name, f'{what} does not support the key "{name}"; its own keys: {own_names}'
-        elif own_fields[name].is_required and not is_given:
+    keys = keys_of(type(spec))
+    given = [
+        name for name, field in keys.items() if field.write(getattr(spec, field.attribute)) != field.default
+    ]
+    for name, field in own_fields.items():
+        if field.is_required and name not in given:
             yield "", f'{what} needs the key "{name}", for example {name} = {json.dumps(field.key.example)}'
+    own_names = ", ".join(keys_by_type[own].replace("!", "").split())
+    for name in given:
+        if name not in own_fields:
+            yield name, f'{what} does not support the key "{name}"; its own keys: {own_names}'
 
 
 @functools.cache

@@ -12,8 +12,8 @@ from typing import Any, TypeVar
 import msgspec
 import structlog
 
-from node import validation
-from node.api.problem_details import Problem, invalid_body, pointer
+from node.api.problem_details import Problem, invalid_body
+from node.api.request_body import read_data
 from node.api.schemas import TsigTestResult
 from node.cluster.cluster import Cluster
 from node.config.schema import NotifyTable, TsigTable
@@ -254,13 +254,10 @@ def _read_sealed(kind: SealedKind, data: Mapping[str, Any]) -> TsigTable | Notif
 def _read(model: type[T], data: Mapping[str, Any]) -> T:
     """Read a table as the one of cluster.toml, but with the secrets themselves. Raises ``Problem``."""
     secrets = {key: data[key] for key in _SECRET_KEYS[model] if isinstance(data.get(key), str)}
-    faults = validation.Faults()
     placeholders = dict.fromkeys(secrets, _PLACEHOLDER)
     if data.get("type") == "script":
         raise invalid_body([("/type", "a script runs on the nodes, so it can only be in cluster.toml")])
-    table = validation.read(model, {**data, **placeholders}, faults)
-    if table is None or faults:
-        raise invalid_body([(pointer(each.path), each.message) for each in faults])
+    table = read_data(model, {**data, **placeholders})
     given = {key: Secret(f"cluster:{key}", value.encode()) for key, value in secrets.items()}
     return msgspec.structs.replace(table, **given)
 

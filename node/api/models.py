@@ -154,58 +154,6 @@ class UserBody(Body):
     ) = None
 
 
-class ReceiverBody(Body):
-    """A notification receiver, with the keys of ``[[notify]]`` in cluster.toml."""
-
-    type: Literal["webhook", "chat", "mail"]
-    events: Annotated[list[str], Meta(description="patterns of event names", examples=[["service.*"]])] = field(
-        default_factory=lambda: ["*"]
-    )
-    services: Annotated[list[str], Meta(description="patterns of service names; empty: all")] = field(
-        default_factory=list
-    )
-    severity: Annotated[str, Meta(description="minimum: info, warning or critical")] = "warning"
-    url: Annotated[str | None, Meta(description="of a webhook or chat service; never shown again")] = None
-    secret: Annotated[str | None, Meta(description="that signs webhook requests")] = None
-    server: Annotated[str | None, Meta(examples=["mail.example.net:587"])] = None
-    tls: str = "starttls"
-    user: str | None = None
-    password: str | None = None
-    sender: str | None = None
-    to: list[str] | None = None
-
-
-class PushBody(Body):
-    """A push target, with the keys of ``[[push]]`` in cluster.toml."""
-
-    type: Annotated[str, Meta(examples=["rfc2136"])]
-    zones: Annotated[list[str], Meta(min_length=1)]
-    server: Annotated[str | None, Meta(description="for rfc2136", examples=["192.0.2.53:53"])] = None
-    url: str | None = None
-    token: Annotated[
-        str | None, Meta(description="of the service; never shown again. Omitted: the present one stays")
-    ] = None
-    tsig: Annotated[str | None, Meta(description="name of a TSIG key")] = None
-    records: str = "services"
-    apex_ns: Annotated[bool, Meta(description="with all records: also the NS records of the apex")] = False
-    ownership: str = "addresses"
-    fence: bool = False
-    min_interval: Annotated[str, Meta(examples=["5s"])] = "0s"
-    max_withdrawal: Annotated[str, Meta(examples=["50%"])] = "50%"
-
-
-class TsigBody(Body):
-    """A TSIG key, with the keys of ``[[tsig]]`` in cluster.toml."""
-
-    secret: Annotated[str, Meta(description="in base64")]
-    algorithm: str = "hmac-sha256"
-    grant: Annotated[
-        list[str],
-        Meta(description="updates that it may send", examples=[["_acme-challenge.**.example.com TXT"]]),
-    ] = field(default_factory=list)
-    transfer: Annotated[bool, Meta(description="whether it may transfer all zones")] = False
-
-
 class ReplaceBody(Body):
     """New addresses of a node that starts with an empty data directory."""
 

@@ -45,6 +45,14 @@ def read_object(request: Request) -> dict[str, Any]:
     return read_data(dict[str, Any], _read_json(request.body))
 
 
+def read_named(request: Request, name: str) -> dict[str, Any]:
+    """Return the body without null values, and with the name that the path gives. Raises ``Problem``."""
+    body = {key: value for key, value in read_object(request).items() if value is not None}
+    if body.setdefault("name", name) != name:
+        raise invalid_body([("/name", "must be the name in the path")])
+    return body
+
+
 def read_data(model: type[Model], data: object) -> Model:
     """Read decoded JSON as this model. Raises ``Problem`` with all errors and their JSON pointers."""
     faults = Faults()

@@ -26,7 +26,7 @@ from node.api.models import BatchBody, Operation
 from node.api.problem_details import Problem, refusal_problem
 from node.api.request_body import read_model
 from node.api.routes import Route, find_route
-from node.api.rows import Row, settings_row, source_definition
+from node.api.rows import Row, settings_row
 from node.api.v1.responses import write_response
 from node.api.zone_access import identity_on
 from node.fields import Spec, hide_secrets, to_data
@@ -40,7 +40,6 @@ from node.state.command_types import (
 )
 from node.state.machine import apply_entry, bad_name, over_budget_hint
 from node.state.plan import Definition, Plan, PlanDifference, TooManyDifferences, make_plan
-from node.state.secondary_types import SecondaryZone
 from node.state.staging import split_steps
 from node.state.state import Accepted, Applied, Refused, State
 from node.state.token_scopes import whole_zones
@@ -234,8 +233,6 @@ def _defined_row(value: Definition | None) -> Row | None:
             return _record_row(value)
         case ZoneSettings():
             return settings_row(value)
-        case SecondaryZone():
-            return source_definition(value)
         case Spec():
             return to_data(value)
         case _:

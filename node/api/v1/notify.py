@@ -8,13 +8,12 @@ from starlette.responses import Response
 from node.api import schemas
 from node.api.context import ApiContext
 from node.api.http_types import Proposal, Request, json_response
-from node.api.models import ReceiverBody
 from node.api.problem_details import Problem
 from node.api.query_params import list_page
-from node.api.request_body import read_model
 from node.api.routes import Route
 from node.api.rows import receiver_rows
 from node.api.v1.responses import delete_table, put_table
+from node.config.schema import NotifyTable
 from node.state.notification import NotificationError
 from node.state.sealed_tables import RECEIVER
 
@@ -25,10 +24,10 @@ def list_notify(context: ApiContext, request: Request) -> Response:
     return json_response(list_page(request, receiver_rows(context), "receiver"), context.state().index)
 
 
-@Route("PUT", "/v1/notify/{name}", RECEIVER.write_scope, ReceiverBody, has_secrets=True, is_heavy=True)
+@Route("PUT", "/v1/notify/{name}", RECEIVER.write_scope, NotifyTable, has_secrets=True, is_heavy=True)
 def put_notify(context: ApiContext, request: Request) -> Proposal:
     """Create or replace a notification receiver."""
-    return put_table(context, request, "receiver", read_model(ReceiverBody, request))
+    return put_table(context, request, "receiver")
 
 
 @Route("DELETE", "/v1/notify/{name}", RECEIVER.write_scope)

@@ -6,16 +6,14 @@
 from functools import partial
 from typing import Any, Literal
 
-import msgspec
 from starlette.responses import Response
 
 from node.api import schemas
 from node.api.context import ApiContext
 from node.api.http_types import Proposal, Request, json_response
-from node.api.models import PushBody
 from node.api.problem_details import Problem
 from node.api.query_params import list_page
-from node.api.request_body import read_model
+from node.api.request_body import read_named
 from node.api.routes import Route
 from node.api.rows import Row, push_row, push_rows
 from node.api.v1.responses import live_object_response, propose_write, require_not_in_file
@@ -72,14 +70,12 @@ async def diff_rows(context: ApiContext, target: str) -> list[Row]:
     return [_change_row(zone, change) for zone, change in changes or ()]
 
 
-@Route("PUT", "/v1/push/{name}", TARGET.write_scope, PushBody, has_secrets=True)
+@Route("PUT", "/v1/push/{name}", TARGET.write_scope, Target, has_secrets=True)
 def put_push(context: ApiContext, request: Request) -> Proposal:
     """Create or replace a push target."""
-    name, body = request.values["name"], msgspec.to_builtins(read_model(PushBody, request))
+    name = request.values["name"]
     require_not_in_file(context, "push", name)  # else its token could be sent to another server
-    target, token = context.tables.push_target(
-        {"name": name, **{key: each for key, each in body.items() if each is not None}}
-    )
+    target, token = context.tables.push_target(read_named(request, name))
     command = TARGET.put(target) if token is None else BatchCommand((TARGET.put(target), PUSH_TOKEN.put(token)))
     return propose_write(context, request, command, partial(_show, name))
 

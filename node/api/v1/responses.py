@@ -9,7 +9,7 @@ from starlette.responses import Response
 from node.api.context import ApiContext
 from node.api.http_types import Proposal, Request, etag, index_headers, json_response
 from node.api.problem_details import Problem, refusal_problem
-from node.api.request_body import Body, is_unchanged, read_condition
+from node.api.request_body import is_unchanged, read_condition, read_named
 from node.api.rows import Row
 from node.state.command import BatchCommand, Command
 from node.state.command_types import SealedKind
@@ -45,10 +45,9 @@ def propose_write(
     return Proposal(command, write_response, refuse)
 
 
-def put_table(context: ApiContext, request: Request, kind: SealedKind, body: Body) -> Proposal:
+def put_table(context: ApiContext, request: Request, kind: SealedKind) -> Proposal:
     """Create or replace the receiver or TSIG key that the path names. Raises ``Problem``."""
-    data = {key: value for key, value in msgspec.to_builtins(body).items() if value is not None}
-    table = context.tables.seal(kind, {**data, "name": request.values["name"]})
+    table = context.tables.seal(kind, read_named(request, request.values["name"]))
     require_not_in_file(context, kind, table.name)
     return propose_write(
         context, request, SEALED_KINDS[kind].put(table), partial(_show_table, kind, table.name)

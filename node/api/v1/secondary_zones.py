@@ -4,16 +4,13 @@
 """
 
 from functools import partial
-from typing import Annotated
 
-from msgspec import Meta
-
-from node.addresses import parse_server
 from node.api.context import ApiContext
 from node.api.http_types import Parameter, Proposal, Request
 from node.api.names import named_zone, read_name
 from node.api.problem_details import Problem, invalid_body
-from node.api.request_body import Body, read_model
+from node.api.query_params import read_flag
+from node.api.request_body import read_data, read_named
 from node.api.routes import FLAG, Route
 from node.api.rows import source_row
 from node.api.v1.responses import propose_write, write_response
@@ -22,30 +19,20 @@ from node.state.secondary_zones import SECONDARY_ZONE
 from node.zone.name import plain
 
 
-class SourceBody(Body):
-    """Where a secondary zone comes from."""
-
-    primaries: Annotated[list[str], Meta(description="addresses, by default with port 53, or 853 with tls")]
-    tsig: Annotated[str, Meta(description="name of the TSIG key")] = ""
-    tls: Annotated[str, Meta(description="use TLS; the name in the primaries' certificates")] = ""
-    is_catalog: Annotated[bool, Meta(description="its members become secondary zones")] = False
-    replace: Annotated[bool, Meta(description="allow a zone that is the cluster's own")] = False
-
-
-@Route("PUT", "/v1/zones/{zone}/source", SECONDARY_ZONE.write_scope, SourceBody)
+@Route(
+    "PUT",
+    "/v1/zones/{zone}/source",
+    SECONDARY_ZONE.write_scope,
+    SecondaryZone,
+    query=(Parameter("replace", FLAG, "allow a zone that is the cluster's own"),),
+)
 def put_source(context: ApiContext, request: Request) -> Proposal:
     """Create a secondary zone, or change its primaries."""
-    name, body = read_name(request.values["zone"]), read_model(SourceBody, request)
-    key = body.tsig.lower().rstrip(".")
-    if body.tsig and key not in {each.name for each in context.tsig_keys()}:
-        raise invalid_body([("/tsig", f"there is no TSIG key {key[:80]}; create it: qdns tsig create")])
-    try:
-        primaries = tuple(parse_server(primary, is_tls=bool(body.tls)) for primary in body.primaries)
-    except ValueError as error:
-        raise invalid_body([("/primaries", str(error))]) from None
-    command = SECONDARY_ZONE.put(
-        SecondaryZone(name, primaries, key, body.tls, body.is_catalog), force=body.replace
-    )
+    name = read_name(request.values["zone"])
+    source = read_data(SecondaryZone, read_named(request, plain(name)))
+    if source.tsig and source.tsig not in {key.name for key in context.tsig_keys()}:
+        raise invalid_body([("/tsig", f"there is no TSIG key {source.tsig[:80]}; create it: qdns tsig create")])
+    command = SECONDARY_ZONE.put(source, force=bool(read_flag(request, "replace")))
     return propose_write(context, request, command, partial(source_row, name=name))
 
 

@@ -9,12 +9,11 @@ from node.api import schemas
 from node.api.cluster_tables import TsigKey
 from node.api.context import ApiContext
 from node.api.http_types import Proposal, Request, json_response
-from node.api.models import TsigBody
 from node.api.query_params import list_page
-from node.api.request_body import read_model
 from node.api.routes import Route
 from node.api.rows import Row, sealed_index
 from node.api.v1.responses import delete_table, put_table
+from node.config.schema import TsigTable
 from node.state.sealed_tables import TSIG_KEY
 
 
@@ -24,10 +23,10 @@ def list_tsig(context: ApiContext, request: Request) -> Response:
     return json_response(list_page(request, tsig_rows(context), "name"), context.state().index)
 
 
-@Route("PUT", "/v1/tsig/{name}", TSIG_KEY.write_scope, TsigBody, has_secrets=True)
+@Route("PUT", "/v1/tsig/{name}", TSIG_KEY.write_scope, TsigTable, has_secrets=True)
 def put_tsig(context: ApiContext, request: Request) -> Proposal:
     """Create or replace a TSIG key."""
-    return put_table(context, request, "tsig", read_model(TsigBody, request))
+    return put_table(context, request, "tsig")
 
 
 @Route("DELETE", "/v1/tsig/{name}", TSIG_KEY.write_scope)

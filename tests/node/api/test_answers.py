@@ -244,7 +244,7 @@ WRITES: tuple[tuple[str, str, Mapping[str, Any]], ...] = (
     ("POST", "/v1/audit/{index}/undo", {"json": {}}),
     ("PUT", "/v1/push/{name}", {"json": {"type": "rfc2136", "server": "192.0.2.53", "zones": ["example.org"]}}),
     ("DELETE", "/v1/push/{name}", {}),
-    ("PUT", "/v1/zones/{zone}/source", {"json": {"primaries": ["127.0.0.1:1"], "replace": True}}),
+    ("PUT", "/v1/zones/{zone}/source", {"json": {"primary": ["127.0.0.1:1"]}, "params": {"replace": "true"}}),
     ("POST", "/v1/zones/{zone}/refresh", {}),
     ("POST", "/v1/zones/{zone}/promote", {}),
     ("DELETE", "/v1/zones/{zone}", {}),

@@ -37,7 +37,7 @@ def token_session_of(api: Api) -> str:
     [
         ("PUT", "/v1/tokens/thief", TOKEN),
         ("PUT", "/v1/users/thief", {"scopes": ["admin"]}),
-        ("PUT", "/v1/zones/example.net/source", {"primaries": ["192.0.2.1"]}),
+        ("PUT", "/v1/zones/example.net/source", {"primary": ["192.0.2.1"]}),
         ("PUT", "/v1/nodes/thief", {"raft": "192.0.2.1:7300"}),
         ("POST", "/v1/nodes/ns2/replace", {}),
         ("GET", "/v1/backup", None),

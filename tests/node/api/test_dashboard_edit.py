@@ -280,8 +280,8 @@ def test_catalog(api: Api) -> None:
 
 def test_secondary_zone(api: Api) -> None:
     path = "/secondary-zone"
-    assert "is not an address" in send(api, path, name="example.net", primaries="ns.example.net").text
-    commit(api, path, "from 127.0.0.1:53", name="example.net", primaries="127.0.0.1")
+    assert "is not an address" in send(api, path, name="example.net", primary="ns.example.net").text
+    commit(api, path, "from 127.0.0.1:53", name="example.net", primary="127.0.0.1")
     assert "empty · secondary of 127.0.0.1:53" in text(api.get("/zones/example.net").text)
     assert 303 == send(api, path, zone="example.net", action="refresh", index="").status_code
     assert "never transferred" in send(api, path, zone="example.net", action="promote", index="").text

@@ -9,7 +9,7 @@ from node.cli.main import Command
 from node.cli.output import Json
 
 if TYPE_CHECKING:
-    from node.fields import Field
+    from node.fields import Field, Spec
 
 
 class SpecCommand(Command):
@@ -71,6 +71,17 @@ def make_options(fields: Iterable["Field"], *, show_defaults: bool = True) -> li
             text += f" ({default})"
         options.append(click.Option([field.flag, field.name], help=f"{text}.", **attributes))
     return options
+
+
+def public_options(spec: "type[Spec]", *, without: tuple[str, ...] = ()) -> list[click.Option]:
+    """Return the options of a command that writes a whole object. A secret has none: others could see it in ``ps``."""
+    from node.fields import options
+
+    fields = [field for field in options(spec) if field.key.public and field.name not in without]
+    made_options = make_options(fields)
+    for field, option in zip(fields, made_options, strict=True):
+        option.required = field.is_required
+    return made_options
 
 
 def given_keys(values: dict[str, Any]) -> Json:

@@ -17,6 +17,7 @@ from node.cli.options import (
 )
 from node.cli.output import Column, Json, age_column, report, state_column
 from node.cli.session import Session
+from node.cli.spec_options import SpecCommand, given_keys, public_options
 from node.state.sealed_tables import RECEIVER
 
 _STATES = {"ok": "● ok", "failing": "✕ failing", "new": "◐ new", "unreadable": "✕ unreadable"}
@@ -46,8 +47,16 @@ notify = command_group(
 )
 
 
+def _add_options() -> list[click.Option]:
+    from node.config.schema import NotifyTable
+
+    return public_options(NotifyTable, without=("type",))
+
+
 @notify.command(
     "add",
+    cls=SpecCommand,
+    load_options=_add_options,
     example=(
         "qdns notify add team chat --url-file slack-url --severity critical\n"
         "qdns notify add ops webhook --url https://hooks.example.net/dns --secret-file hook-secret\n"
@@ -56,11 +65,6 @@ notify = command_group(
 )
 @click.argument("receiver")
 @click.argument("type_", metavar="TYPE", type=click.Choice(["chat", "webhook", "mail"]))
-@click.option("--event", "events", multiple=True, metavar="PATTERN", help="Events (all); repeatable.")
-@click.option("--service", "services", multiple=True, metavar="PATTERN", help="Services (all); repeatable.")
-@click.option(
-    "--severity", type=click.Choice(["info", "warning", "critical"]), help="Minimum severity (warning)."
-)
 @click.option("--url", metavar="URL", help="URL of a webhook, if it contains no secret.")
 @click.option(
     "--url-file", type=SECRET_FILE, metavar="FILE", help="File with the URL (prompt); - is standard input."
@@ -68,16 +72,9 @@ notify = command_group(
 @click.option(
     "--secret-file", type=SECRET_FILE, metavar="FILE", help="File with the secret that signs webhooks."
 )
-@click.option("--server", metavar="HOST[:PORT]", help="Mail server.")
-@click.option(
-    "--tls", type=click.Choice(["starttls", "implicit", "none"]), help="TLS to the mail server (starttls)."
-)
-@click.option("--user", metavar="NAME", help="User at the mail server.")
 @click.option(
     "--password-file", type=SECRET_FILE, metavar="FILE", help="File with the user's password (prompt)."
 )
-@click.option("--sender", metavar="ADDRESS", help="Sender of mails.")
-@click.option("--to", multiple=True, metavar="ADDRESS", help="Recipient of mails; repeatable.")
 @reason_option
 @client_options
 def add_notify(session: Session, receiver: str, type_: str, reason: str, **options: Any) -> None:
@@ -86,7 +83,7 @@ def add_notify(session: Session, receiver: str, type_: str, reason: str, **optio
     The cluster stores it encrypted. TYPE chat sends to Slack, Teams, Telegram, Matrix, ntfy, PagerDuty and others.
     """
     body: Json = {"type": type_, **_secrets(type_, options)}
-    body |= {key: list(value) if isinstance(value, tuple) else value for key, value in options.items() if value}
+    body |= given_keys(options)
     hint = f"qdns notify delete {receiver}   or choose another name"
     path = object_path(RECEIVER, receiver)
     reply = session.client.create(f"receiver {receiver}", path, body, reason=reason, hint=hint)

@@ -17,6 +17,7 @@ from node.cli.options import (
 )
 from node.cli.output import Column, Json, Printer, age_column, report, state_column
 from node.cli.session import Session
+from node.cli.spec_options import SpecCommand, given_keys, public_options
 from node.cli.status_view import PUSH_STATES
 from node.cli.times import ago
 from node.state.push_targets import TARGET
@@ -97,6 +98,8 @@ push = command_group(
 
 @push.command(
     "add",
+    cls=SpecCommand,
+    load_options=lambda: public_options(TARGET.spec, without=("type", "records")),
     example=(
         "qdns push add knot-eu rfc2136 --server 192.0.2.53 --tsig push --zone example.org\n"
         "qdns push add dns desec --secret-file desec-token --zone example.org"
@@ -104,14 +107,8 @@ push = command_group(
 )
 @click.argument("target")
 @click.argument("type_", metavar="TYPE", type=click.Choice(TARGET_TYPES))
-@click.option("--zone", "zones", multiple=True, required=True, metavar="ZONE", help="Zone to push; repeatable.")
-@click.option("--server", metavar="IP[:PORT]", help="Name server, for rfc2136.")
-@click.option("--tsig", metavar="KEY", help="TSIG key, for rfc2136.")
-@click.option("--url", metavar="URL", help="URL of the API, for powerdns.")
 @click.option("--secret-file", type=SECRET_FILE, metavar="FILE", help="File with the API token (prompt).")
 @click.option("--all-records", is_flag=True, help="Push all records, not only those of services.")
-@click.option("--apex-ns", is_flag=True, help="With --all-records: also the NS records of the apex.")
-@click.option("--fence", is_flag=True, help="Prevent delayed updates with a TXT record.")
 @reason_option
 @client_options
 def add_push(
@@ -127,10 +124,7 @@ def add_push(
 
     The cluster stores its token encrypted. Check the differences with qdns push diff.
     """
-    body: Json = {
-        key: list(value) if isinstance(value, tuple) else value for key, value in options.items() if value
-    }
-    body |= {"type": type_, "records": "all" if all_records else "services"}
+    body = given_keys(options) | {"type": type_, "records": "all" if all_records else "services"}
     if type_ != "rfc2136" or secret_file:
         body["token"] = read_secret(secret_file, "--secret-file", "API token")
     hint = f"qdns push delete {target}   or choose another name"

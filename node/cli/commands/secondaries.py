@@ -13,6 +13,7 @@ from node.cli.main import Command
 from node.cli.options import client_options, complete_tsig_keys, complete_zones, reason_option, yes_option
 from node.cli.output import Column, Json, confirm, report, state_column
 from node.cli.session import Session
+from node.cli.spec_options import SpecCommand, given_keys, public_options
 from node.cli.times import ago, span, until
 from node.text import pluralize
 
@@ -99,34 +100,33 @@ def _await_refresh(session: Session, name: str, index: int) -> None:
         click.echo(f"warning: {source['problem']}", err=True)
 
 
-@click.command("follow", cls=Command, example="qdns zone follow example.net --primary 192.0.2.53 --tsig ns-xfr")
+def _follow_options() -> list[click.Option]:
+    from node.state.secondary_types import SecondaryZone
+
+    return public_options(SecondaryZone, without=("tsig",))  # that one completes the names of keys
+
+
+@click.command(
+    "follow",
+    cls=SpecCommand,
+    load_options=_follow_options,
+    example="qdns zone follow example.net --primary 192.0.2.53 --tsig ns-xfr",
+)
 @click.argument("name", metavar="ZONE")
-@click.option(
-    "--primary",
-    "primaries",
-    multiple=True,
-    required=True,
-    metavar="ADDRESS",
-    help="Server that has the zone; repeatable.",
-)
 @click.option("--tsig", metavar="KEY", shell_complete=complete_tsig_keys, help="Name of the TSIG key.")
-@click.option("--tls", metavar="NAME", help="Use TLS; the name in the primaries' certificates.")
-@click.option(
-    "--catalog", "is_catalog", is_flag=True, default=None, help="It is a catalog: transfer its members too."
-)
 @click.option("--replace", is_flag=True, help="Give up a zone of the cluster, with its records.")
 @reason_option
 @client_options
-def follow_zone(session: Session, name: str, reason: str, **given: object) -> None:
+def follow_zone(session: Session, name: str, replace: bool, reason: str, **given: object) -> None:
     """Be a secondary for another server's zone.
 
     Run it again to change the primaries; --tsig and --tls stay, unless you give ''. Exit code 10 if the transfer fails.
     """
     path = f"/v1/zones/{segment(name)}"
     present = (session.client.find(path) or {}).get("source") or {}
-    body = {key: present[key] for key in given if key in present}
-    body |= {key: value for key, value in given.items() if value is not None}
-    reply = session.client.write("PUT", f"{path}/source", body, reason=reason)
+    kept = {"tsig": present.get("tsig"), "tls": present.get("tls"), "catalog": present.get("is_catalog")}
+    query = "?replace=true" if replace else ""
+    reply = session.client.write("PUT", f"{path}/source{query}", kept | given_keys(given), reason=reason)
     report(session.out, "following", f"zone {name}", reply)
     _await_refresh(session, name, reply["index"])
 

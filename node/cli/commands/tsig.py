@@ -4,6 +4,7 @@ import base64
 import hashlib
 import secrets
 from pathlib import Path
+from typing import Any
 
 import click
 
@@ -19,6 +20,7 @@ from node.cli.options import (
 )
 from node.cli.output import Column, Json
 from node.cli.session import Session
+from node.cli.spec_options import SpecCommand, given_keys, public_options
 from node.state.sealed_tables import TSIG_KEY
 
 ALGORITHMS = ("hmac-sha1", "hmac-sha224", "hmac-sha256", "hmac-sha384", "hmac-sha512")
@@ -47,21 +49,19 @@ tsig = command_group(
 )
 
 
-@tsig.command("create", example="(umask 077; qdns tsig create ns-xfr --transfer > ns-xfr.key)")
+def _create_options() -> list[click.Option]:
+    from node.config.schema import TsigTable
+
+    return public_options(TsigTable)
+
+
+@tsig.command(
+    "create",
+    cls=SpecCommand,
+    load_options=_create_options,
+    example="(umask 077; qdns tsig create ns-xfr --transfer > ns-xfr.key)",
+)
 @click.argument("name")
-@click.option("--transfer", is_flag=True, help="Allow transfers of all zones.")
-@click.option(
-    "--grant",
-    multiple=True,
-    metavar="GRANT",
-    help="Allowed updates: a name pattern and types, such as '**.example.com A AAAA'; repeatable.",
-)
-@click.option(
-    "--algorithm",
-    type=click.Choice(ALGORITHMS),
-    default="hmac-sha256",
-    help="HMAC algorithm (hmac-sha256).",
-)
 @click.option(
     "--secret-file",
     type=SECRET_FILE,
@@ -70,19 +70,12 @@ tsig = command_group(
 )
 @reason_option
 @client_options
-def create_tsig(
-    session: Session,
-    name: str,
-    transfer: bool,
-    grant: tuple[str, ...],
-    algorithm: str,
-    secret_file: Path | None,
-    reason: str,
-) -> None:
+def create_tsig(session: Session, name: str, secret_file: Path | None, reason: str, **options: Any) -> None:
     """Create a TSIG key and print it.
 
     The output is a key clause, which BIND, dig -k and nsupdate -k read. The secret cannot be shown again.
     """
+    algorithm = options["algorithm"] or "hmac-sha256"
     if secret_file is None:
         digest_bytes = hashlib.new(
             algorithm.removeprefix("hmac-")
@@ -92,7 +85,7 @@ def create_tsig(
         secret = read_secret(secret_file, "--secret-file", "Secret")
         if "{" in secret:
             algorithm, secret = _read_clause(secret, secret_file, name)
-    body: Json = {"secret": secret, "algorithm": algorithm, "grant": list(grant), "transfer": transfer}
+    body = given_keys(options) | {"secret": secret, "algorithm": algorithm}
     hint = f"qdns tsig delete {name}   or choose another name"
     reply = session.client.create(
         f"TSIG key {name}", object_path(TSIG_KEY, name), body, reason=reason, hint=hint

@@ -82,8 +82,8 @@ def add_notify(session: Session, receiver: str, type_: str, reason: str, **optio
 
     The cluster stores it encrypted. TYPE chat sends to Slack, Teams, Telegram, Matrix, ntfy, PagerDuty and others.
     """
-    body: Json = {"type": type_, **_secrets(type_, options)}
-    body |= given_keys(options)
+    secrets = _secrets(type_, options)
+    body = given_keys(options) | secrets | {"type": type_}
     hint = f"qdns notify delete {receiver}   or choose another name"
     path = object_path(RECEIVER, receiver)
     reply = session.client.create(f"receiver {receiver}", path, body, reason=reason, hint=hint)

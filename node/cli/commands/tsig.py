@@ -23,8 +23,6 @@ from node.cli.session import Session
 from node.cli.spec_options import SpecCommand, given_keys, public_options
 from node.state.sealed_tables import TSIG_KEY
 
-ALGORITHMS = ("hmac-sha1", "hmac-sha224", "hmac-sha256", "hmac-sha384", "hmac-sha512")
-
 
 def _rights(row: Json) -> str:
     return "; ".join((*(["transfer"] if row["transfer"] else []), *row["grant"])) or "-"

@@ -2,8 +2,11 @@
 
 import pytest
 
+from node import validation
 from node.daemon.settings import node_settings
+from node.fields import to_data
 from node.push.settings import token_key
+from node.state.command_types import Target
 from tests.node.config.helpers import MINIMAL, SERVICE, accepted, errors_of, warnings_of
 
 ZONES = 'zones = ["example.com"]\n'
@@ -108,3 +111,11 @@ def test_warning_for_unencrypted_token():
     assert any("not encrypted" in message for _, _, message in warnings_of(text))
     on_loopback = push('type = "powerdns"', 'url = "http://127.0.0.1:8081"', 'token = "env:T"')
     assert not any("not encrypted" in message for _, _, message in warnings_of(on_loopback))
+
+
+def test_a_target_never_holds_or_writes_its_token():
+    written = {"name": "far", "type": "desec", "zones": ["a.test"], "token": "s3cret"}
+    target = validation.read(Target, written, validation.Faults())
+    assert "far" == target.token
+    assert "s3cret" not in repr(target)
+    assert "token" not in to_data(target)

@@ -12,8 +12,8 @@ from typing import Any, TypeVar
 import msgspec
 import structlog
 
-from node.api.problem_details import Problem, invalid_body
-from node.api.request_body import read_data
+from node import validation
+from node.api.problem_details import Problem, body_with_faults, invalid_body
 from node.api.schemas import TsigTestResult
 from node.cluster.cluster import Cluster
 from node.config.schema import NotifyTable, TsigTable
@@ -257,7 +257,10 @@ def _read(model: type[T], data: Mapping[str, Any]) -> T:
     placeholders = dict.fromkeys(secrets, _PLACEHOLDER)
     if data.get("type") == "script":
         raise invalid_body([("/type", "a script runs on the nodes, so it can only be in cluster.toml")])
-    table = read_data(model, {**data, **placeholders})
+    faults = validation.Faults()
+    table = validation.read(model, {**data, **placeholders}, faults)
+    if table is None or faults:
+        raise body_with_faults(faults)
     given = {key: Secret(f"cluster:{key}", value.encode()) for key, value in secrets.items()}
     return msgspec.structs.replace(table, **given)
 

@@ -1,5 +1,6 @@
 """Errors as application/problem+json (RFC 9457)."""
 
+import difflib
 from collections.abc import Mapping
 from http import HTTPStatus
 from typing import Any
@@ -8,10 +9,13 @@ from starlette.responses import Response
 
 from node.api.json_encoding import PROBLEM, encode
 from node.state.state import Refused, State
+from node.validation import Fault, Faults
 from raft.proposal import NotCommitted, Unknown
 
 FAULTS_MAX = 50
 """Maximum number of errors of a body that a response lists."""
+_FAULT_CHARACTERS_MAX = 1_000
+"""Maximum length of a pointer and of a message: both can hold a key or a value as long as the body."""
 
 _STATUS = {
     "bad_request": 400,
@@ -124,3 +128,23 @@ def invalid_body(faults: list[tuple[str, str]], count: int = 0) -> Problem:
 def pointer(location: tuple[int | str, ...]) -> str:
     """Write a location in the body as a JSON pointer (RFC 6901)."""
     return "".join("/" + str(part).replace("~", "~0").replace("/", "~1") for part in location)
+
+
+def body_with_faults(faults: Faults) -> Problem:
+    """Return the problem for what ``validation.read`` found in a body, with JSON pointers."""
+    shown = [
+        (pointer(fault.path)[:_FAULT_CHARACTERS_MAX], _message(fault)[:_FAULT_CHARACTERS_MAX])
+        for fault in faults[:FAULTS_MAX]
+    ]
+    return invalid_body(shown, len(faults))
+
+
+def _message(fault: Fault) -> str:
+    if fault.hint:
+        return f"{fault.message}; {fault.hint}"
+    if not fault.path and fault.message.startswith(("must ", "has ")):  # other messages have a subject
+        return f"the body {fault.message}"
+    if fault.code != "unknown-key":
+        return fault.message + (f"; it can be {', '.join(map(str, fault.known))}" if fault.known else "")
+    close = difflib.get_close_matches(str(fault.given)[:_FAULT_CHARACTERS_MAX], fault.known, 1)
+    return fault.message + (f"; did you mean {close[0]}?" if close else "")

@@ -66,14 +66,15 @@ def zone_of(path: Path, text: str, given: str | None) -> str:
     """Return the zone of a file: the given one, the owner of its SOA, or from the file name. Raises ``Failure``."""
     from node.zone.zone_file import find_soa_owner
 
-    found = given or find_soa_owner(text) or _zone_of_file_name(path.name)
-    if found is None:
+    name = given or find_soa_owner(text) or _zone_of_file_name(path.name)
+    if name is None:
         raise usage(f"{path} does not name its zone", "add --zone NAME")
-    return found.rstrip(".") or "."
+    return name.rstrip(".") or "."
 
 
 def _zone_of_file_name(name: str) -> str | None:
     """Return the zone in a file name, None if there is none."""
+    # A name can have several of them: db.example.org.signed is the file of example.org.
     before = ""
     while name != before:
         before = name
@@ -81,6 +82,7 @@ def _zone_of_file_name(name: str) -> str | None:
             name = name.removesuffix(suffix)
         for prefix in _PREFIXES:
             name = name.removeprefix(prefix)
+    # A name such as db.192.168.1 is short for a reverse zone, and not the name of one.
     return name if "." in name and not name.rpartition(".")[2].isdigit() else None
 
 
@@ -93,7 +95,7 @@ def parse_file(path: Path, text: str, origin: "Name", default_ttl: int) -> "Zone
         return parse(text, origin, default_ttl, file=str(path), include=include)
     except BadZoneFile as bad:
         raise bad_lines(
-            path, [f"{each.place.file}:{each.place.line}: {each.text}" for each in bad.problems]
+            path, [f"{problem.place.file}:{problem.place.line}: {problem.text}" for problem in bad.problems]
         ) from None
 
 
@@ -109,10 +111,10 @@ def _read_include(base: Path, name: str) -> str:
     """Read an $INCLUDE file in the directory of the zone file or below it. Raises ``OSError``."""
     if "\0" in name:
         raise OSError(0, "a file name cannot contain a NUL character")
-    wanted = (base / name).resolve()
-    if not wanted.is_relative_to(base):
+    path = (base / name).resolve()
+    if not path.is_relative_to(base):
         raise OSError(0, f"it is outside of {base}")
-    return _read(wanted)
+    return _read(path)
 
 
 def import_text(
@@ -127,18 +129,19 @@ def import_text(
         report(session.out, "imported", f"{zone}  {pluralize(reply['records'], 'record')}", reply)
         return
     plan = _put(session, zone, path, content, {"dry_run": "true"}, "")
-    found = plan["rrsets_added"] + plan["rrsets_changed"] + plan["rrsets_removed"]
+    changes = plan["rrsets_added"] + plan["rrsets_changed"] + plan["rrsets_removed"]
     is_for_people = session.out.is_for_people
     if is_for_people:
         _show(session, zone, plan)
     if dry_run:
         if not is_for_people:
             session.out.document(plan)
-        if found:
+        if changes:
             raise click.exceptions.Exit(ExitCode.DIFFERENT)
         return
-    if found or plan["is_new"]:
+    if changes or plan["is_new"]:
         _ask(zone)
+    # With the serial of the preview, the node refuses the import if the zone has changed since.
     condition = {} if plan["base_serial"] is None else {"if_serial": str(plan["base_serial"])}
     reply = _put(session, zone, path, content, condition, reason)
     report(session.out, "imported", f"{zone}  {pluralize(plan['records'], 'record')}", reply)

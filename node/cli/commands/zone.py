@@ -72,7 +72,7 @@ def import_zone(
 
         import_tree(session, etcd, zone, dry_run=dry_run, yes=yes, reason=reason)
         return
-    if any(Path(each).is_dir() for each in what) or len(_files(what, zone)) > 1:
+    if any(Path(name).is_dir() for name in what) or len(_files(what, zone)) > 1:
         raise usage("name one zone file", "qdns import FOLDER")
     _import_all(session, what, zone, dry_run=dry_run, yes=yes, reason=reason)
 
@@ -121,11 +121,12 @@ def _for_each(files: list[tuple[Path, str | None]], work: Callable[[Path, str | 
 
 def _files(what: tuple[str, ...], zone: str | None) -> list[tuple[Path, str | None]]:
     """Return the files, with those of folders, and the given zone. Raises ``Failure``."""
+    # Two arguments are ZONE FILE, unless the first one is a file or folder, too.
     if len(what) == 2 and zone is None and not Path(what[0]).exists():
         return [(Path(what[1]), what[0])]
-    paths = [
-        found for name in what for found in (zone_files(Path(name)) if Path(name).is_dir() else [Path(name)])
-    ]
+    paths = []
+    for path in map(Path, what):
+        paths += zone_files(path) if path.is_dir() else [path]
     if not paths or (zone is not None and len(paths) > 1):
         raise usage("name one zone file, or several without --zone", "qdns zone import ZONE FILE")
     return [(path, zone) for path in paths]
@@ -139,12 +140,12 @@ def _with_includes(session: Session, path: Path, text: str, zone: str) -> str:
     from node.zone.rrset import DEFAULT_TTL
     from node.zone.zone_file import format_zone_file
 
-    known = session.client.find(_path(zone)) or {}
+    existing = session.client.find(_path(zone)) or {}
     origin = from_text(zone)
-    contents = parse_file(path, text, origin, int(known.get("default_ttl") or DEFAULT_TTL))
+    contents = parse_file(path, text, origin, int(existing.get("default_ttl") or DEFAULT_TTL))
     if session.out.is_for_people:
-        for each in contents.warnings:
-            session.out.line(f"# warning: {each}")
+        for warning in contents.warnings:
+            session.out.line(f"# warning: {warning}")
     return format_zone_file(contents.rrsets, origin)
 
 
@@ -217,15 +218,16 @@ def _check_file(path: Path, zone: str | None) -> list[Json]:
     text = read_text(path)
     origin = from_text(zone_of(path, text, zone))
     contents = parse_file(path, text, origin, 5)
-    changed = [
-        _row("warning", each.name or origin, each.type, f"{each.text} ({each.place})")
-        for each in contents.warnings
+    warnings = [
+        _row("warning", warning.name or origin, warning.type, f"{warning.text} ({warning.place})")
+        for warning in contents.warnings
     ]
-    found = []
-    for each in check_zone(contents.rrsets, origin, now_s=int(time.time()), signatures_max=sys.maxsize):
-        place = contents.places.get((each.name, each.type))
-        found.append(_row(each.level, each.name, each.type, f"{each.text} ({place})" if place else each.text))
-    return changed + found
+    findings = []
+    for finding in check_zone(contents.rrsets, origin, now_s=int(time.time()), signatures_max=sys.maxsize):
+        place = contents.places.get((finding.name, finding.type))
+        message = f"{finding.text} ({place})" if place else finding.text
+        findings.append(_row(finding.level, finding.name, finding.type, message))
+    return warnings + findings
 
 
 def _row(level: str, name: "Name", type_: int, text: str) -> Json:
@@ -247,7 +249,8 @@ qdns zone create customer.example --template customer.template"""
 
 def _kind(row: Json) -> str:
     status = (row.get("source") or {}).get("status", "loaded")
-    return f"{row.get('kind', 'primary')}{'' if status == 'loaded' else f', {status}'}"
+    kind = str(row.get("kind", "primary"))
+    return kind if status == "loaded" else f"{kind}, {status}"
 
 
 COLUMNS = (
@@ -353,11 +356,10 @@ def create_zone(
     if not nameservers and not template:
         raise usage("a zone needs name servers", "add --ns NAME, or --template ZONE")
     body: Json = {"nameservers": list(nameservers)} if nameservers else {}
-    body |= {"template": template} if template else {}
-    body |= {"contact": contact} if contact else {}
-    body |= {"serial_policy": serial_policy} if serial_policy else {}
-    ttls = (("default_ttl", default_ttl), ("negative_ttl", negative_ttl))
-    body |= {key: int(value) for key, value in ttls if value is not None}
+    texts = {"template": template, "contact": contact, "serial_policy": serial_policy}
+    body |= {key: text for key, text in texts.items() if text}
+    ttls = {"default_ttl": default_ttl, "negative_ttl": negative_ttl}
+    body |= {key: int(ttl) for key, ttl in ttls.items() if ttl is not None}
     hint = f"qdns zone show {name}"
     reply = session.client.create(f"zone {name}", _path(name), body, reason=reason, hint=hint)
     report(session.out, "created", f"zone {name}", reply)

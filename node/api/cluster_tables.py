@@ -12,8 +12,8 @@ from typing import Any, TypeVar
 import msgspec
 import structlog
 
+from node.api.body_data import read_data
 from node.api.problem_details import Problem, invalid_body
-from node.api.request_body import read_data
 from node.api.schemas import TsigTestResult
 from node.cluster.cluster import Cluster
 from node.config.schema import NotifyTable, TsigTable

@@ -4,7 +4,6 @@ An object's ETag is the log index of its last change in double quotes. The condi
 the command is applied; here it is only read.
 """
 
-import difflib
 import re
 from collections.abc import Callable
 from typing import Any, TypeVar
@@ -12,10 +11,10 @@ from typing import Any, TypeVar
 import msgspec
 
 from node import validation
+from node.api.body_data import read_data
 from node.api.cancellation import raise_if_cancelled
 from node.api.http_types import Request, etag
-from node.api.problem_details import FAULTS_MAX, Problem, invalid_body, pointer
-from node.validation import Fault, Faults
+from node.api.problem_details import Problem, invalid_body
 
 
 class Body(validation.Model, msgspec.Struct, forbid_unknown_fields=True):
@@ -28,8 +27,6 @@ class Body(validation.Model, msgspec.Struct, forbid_unknown_fields=True):
 
 Model = TypeVar("Model")
 
-_FAULT_CHARACTERS_MAX = 1_000
-"""Of a pointer and of a sentence: both can hold a key or a value as long as the body."""
 _PART_BYTES_MAX = 64 * 1024
 _VALUES_MAX = 300_000
 """Ten thousand changes of records have fewer."""
@@ -51,19 +48,6 @@ def read_named(request: Request, name: str) -> dict[str, Any]:
     if body.setdefault("name", name) != name:
         raise invalid_body([("/name", "must be the name in the path")])
     return body
-
-
-def read_data(model: type[Model], data: object) -> Model:
-    """Read decoded JSON as this model. Raises ``Problem`` with all errors and their JSON pointers."""
-    faults = Faults()
-    made = validation.read(model, data, faults)
-    if faults or made is None:
-        shown = [
-            (pointer(each.path)[:_FAULT_CHARACTERS_MAX], _message(each)[:_FAULT_CHARACTERS_MAX])
-            for each in faults[:FAULTS_MAX]
-        ]
-        raise invalid_body(shown, len(faults))
-    return made
 
 
 def _read_json(body: bytes) -> object:
@@ -97,17 +81,6 @@ def _line_and_column(body: bytes, position: int) -> str:
     before = body[:position]
     line, column = before.count(b"\n") + 1, position - before.rfind(b"\n")
     return f"at line {line}, column {column}"
-
-
-def _message(fault: Fault) -> str:
-    if fault.hint:
-        return f"{fault.message}; {fault.hint}"
-    if not fault.path and fault.message.startswith(("must ", "has ")):  # other messages have a subject
-        return f"the body {fault.message}"
-    if fault.code != "unknown-key":
-        return fault.message + (f"; it can be {', '.join(map(str, fault.known))}" if fault.known else "")
-    close = difflib.get_close_matches(str(fault.given)[:_FAULT_CHARACTERS_MAX], fault.known, 1)
-    return fault.message + (f"; did you mean {close[0]}?" if close else "")
 
 
 def read_condition(request: Request, present_index: Callable[[], int]) -> int | None:

@@ -13,12 +13,13 @@ from typing import Any, Self
 
 import msgspec
 
+from node.api.body_data import read_data
 from node.api.context import ApiContext
 from node.api.http_types import Handler, Parameter, Proposal, Reply, Request, compute_if_large, json_response
 from node.api.names import read_name
 from node.api.problem_details import Problem, invalid_body
 from node.api.query_params import list_page, read_flag
-from node.api.request_body import read_data, read_object
+from node.api.request_body import read_object
 from node.api.routes import FLAG, Route
 from node.api.rows import Row
 from node.api.schemas import SPEC_IN_ROW, Index

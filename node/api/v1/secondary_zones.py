@@ -5,12 +5,13 @@
 
 from functools import partial
 
+from node.api.body_data import read_data
 from node.api.context import ApiContext
 from node.api.http_types import Parameter, Proposal, Request
 from node.api.names import named_zone, read_name
 from node.api.problem_details import Problem, invalid_body
 from node.api.query_params import read_flag
-from node.api.request_body import read_data, read_named
+from node.api.request_body import read_named
 from node.api.routes import FLAG, Route
 from node.api.rows import source_row
 from node.api.v1.responses import propose_write, write_response

@@ -16,6 +16,7 @@ from starlette.responses import Response
 
 from node.api import schemas
 from node.api.authorization import missing_scope
+from node.api.body_data import read_data
 from node.api.context import ApiContext
 from node.api.http_types import (
     Parameter,
@@ -36,7 +37,7 @@ from node.api.query_params import (
     read_flag,
     read_limit,
 )
-from node.api.request_body import Body, read_data, read_model, read_object
+from node.api.request_body import Body, read_model, read_object
 from node.api.routes import FLAG, SHORT_BYTES_MAX, VERDICT, Route, name_parameter
 from node.api.rows import Row, definition_row, format_time, make_row, service_row
 from node.api.v1.responses import live_object_response, propose_write

@@ -11,10 +11,10 @@ from typing import Any, TypeVar
 import msgspec
 
 from node import validation
+from node.api.body_data import read_data
 from node.api.cancellation import raise_if_cancelled
 from node.api.http_types import Request, etag
-from node.api.problem_details import Problem, body_with_faults, invalid_body
-from node.validation import Faults
+from node.api.problem_details import Problem, invalid_body
 
 
 class Body(validation.Model, msgspec.Struct, forbid_unknown_fields=True):
@@ -48,15 +48,6 @@ def read_named(request: Request, name: str) -> dict[str, Any]:
     if body.setdefault("name", name) != name:
         raise invalid_body([("/name", "must be the name in the path")])
     return body
-
-
-def read_data(model: type[Model], data: object) -> Model:
-    """Read decoded JSON as this model. Raises ``Problem`` with all errors and their JSON pointers."""
-    faults = Faults()
-    made = validation.read(model, data, faults)
-    if faults or made is None:
-        raise body_with_faults(faults)
-    return made
 
 
 def _read_json(body: bytes) -> object:

@@ -36,6 +36,7 @@ from node.validation import INVALID, Fault, Faults, Limits, Listed, Model, Path,
 HIDDEN = "(hidden)"
 """Replaces a value that may be secret."""
 Schema = dict[str, Any]
+_ACRONYMS = ("ns", "tls", "tsig", "ttl", "url")
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,10 +55,14 @@ class Key(Limits):
     """Whether the key names the object. The API has it in the path, and ``qdns`` as an argument."""
     optional: bool = False
     """Whether the key may be missing although the field has no default; ``from_keys`` supplies the value."""
+    required: bool = False
+    """Whether people must write the key although the field has a default."""
     option: str | None = ""
     """Option of ``qdns``, if it is not ``--`` and the name. None: no option and no field in the form."""
     group: str = "Other"
     """Heading in the form."""
+    example: Any = None
+    """A written value, for the message about a missing key and as a hint in the form."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,6 +71,10 @@ class Typed:
 
     metavar: str
     function: Callable[[str], Any] | None = None
+    write: Callable[[Any], str] | None = None
+    """The reverse of ``function``, if ``write_typed`` is not."""
+    is_lines: bool = False
+    """Whether a form offers several lines."""
 
 
 Inline = object()
@@ -165,7 +174,8 @@ class Field:
     @property
     def label(self) -> str:
         """The label in a form, such as ``Min up``."""
-        return self.name.replace("_", " ").capitalize().replace("Ttl", "TTL")
+        label = " ".join(word.upper() if word in _ACRONYMS else word for word in self.name.split("_"))
+        return label[0].upper() + label[1:]
 
     @property
     def metavar(self) -> str:
@@ -191,6 +201,19 @@ class Field:
             item_readers = validation.readers_of(get_args(kind)[0])
             return [_read_word(word, item_readers) for word in split_list(text)]
         return _read_word(text, self.readers)
+
+    def write_typed(self, value: Any) -> str:
+        """Return a written value as people type it; None is the empty text."""
+        typed = _find_mark(self.annotation, Typed)
+        if typed is not None and typed.write is not None and value is not None:
+            return typed.write(value)
+        return write_typed(value)
+
+    @property
+    def is_lines(self) -> bool:
+        """Whether a form offers several lines for the value."""
+        typed = _find_mark(self.annotation, Typed)
+        return typed is not None and typed.is_lines
 
 
 def _read_word(word: str, readers: Readers) -> Any:
@@ -234,8 +257,12 @@ def _find_keys(model: type) -> Mapping[str, Field]:
         key = _find_mark(annotation, Key)
         if key is None:
             continue
-        is_required = attribute in stored and stored[attribute].required and not key.optional
-        if attribute not in stored:
+        lacks_default = attribute in stored and stored[attribute].required
+        is_required = key.required or (lacks_default and not key.optional)
+        default: Any
+        if key.required:
+            default = msgspec.NODEFAULT
+        elif attribute not in stored:
             default = getattr(model, attribute, msgspec.NODEFAULT)
         elif stored[attribute].default_factory is not msgspec.NODEFAULT:
             default = stored[attribute].default_factory()
@@ -280,9 +307,9 @@ def _iter_models(annotation: Any) -> Iterator[type[Model]]:
 
 def _read_short_form(spec: type[Spec], text: str, path: Path, faults: Faults) -> Any:
     inner = Faults()
-    made = _read_table(spec, spec.short_form(text), (), inner)
+    parsed = _read_table(spec, spec.short_form(text), (), inner)
     faults += [replace(fault, path=path) for fault in inner]  # the text has no keys to point at
-    return INVALID if inner else made
+    return INVALID if inner else parsed
 
 
 def _read_table(spec: type[Spec], table: dict[str, Any], path: Path, faults: Faults) -> Any:
@@ -309,15 +336,16 @@ def _read_table(spec: type[Spec], table: dict[str, Any], path: Path, faults: Fau
         ]
         return INVALID
     try:
-        made = spec.from_keys(values)
-        errors = [BadKey(message, name) for name, message in made.problems()]
+        parsed = spec.from_keys(values)
+        errors = [BadKey(message, name) for name, message in parsed.problems()]
     except BadKey as error:
         errors = [error]
     if not errors:
-        return made
+        return parsed
     has_bad_keys = len(faults) > count_before
     for bad in errors:
         if bad.key or not has_bad_keys:  # what is wrong with the whole may follow from a key that was left out
+            # A key can be a path into a nested table, such as "tls/warn_expiry".
             where = (*path, *bad.key.split("/")) if bad.key else path
             faults.append(Fault(where, str(bad), bad.code, hint=bad.suggestion))
     return INVALID
@@ -338,6 +366,40 @@ def find_problem(spec: Spec) -> str | None:
     for name, message in spec.problems():
         return f"{name} {message}".lstrip()
     return None
+
+
+def fields_of_type(spec: type[Spec], own: str, keys_by_type: Mapping[Any, str]) -> list[Field]:
+    """Return the keys that an object of the type ``own`` can have.
+
+    ``keys_by_type`` has the keys that depend on the type, like ``{"webhook": "url! secret"}``; ``!`` marks a required one.
+    """
+    own_words = keys_by_type[own].split()
+    dependent_names = " ".join(keys_by_type.values()).replace("!", "").split()
+    fields = []
+    for name, field in keys_of(spec).items():
+        if f"{name}!" in own_words:
+            fields.append(replace(field, is_required=True))
+        elif name in own_words or name not in dependent_names:
+            fields.append(field)
+    return fields
+
+
+def type_problems(
+    spec: Spec, what: str, own: str, keys_by_type: Mapping[Any, str]
+) -> Iterator[tuple[str, str]]:
+    """Check the keys that depend on the type; see ``fields_of_type``. ``what`` begins the messages."""
+    own_fields = {field.name: field for field in fields_of_type(type(spec), own, keys_by_type)}
+    keys = keys_of(type(spec))
+    given = [
+        name for name, field in keys.items() if field.write(getattr(spec, field.attribute)) != field.default
+    ]
+    for name, field in own_fields.items():
+        if field.is_required and name not in given:
+            yield "", f'{what} needs the key "{name}", for example {name} = {json.dumps(field.key.example)}'
+    own_names = ", ".join(keys_by_type[own].replace("!", "").split())
+    for name in given:
+        if name not in own_fields:
+            yield name, f'{what} does not support the key "{name}"; its own keys: {own_names}'
 
 
 @functools.cache

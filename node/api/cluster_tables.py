@@ -12,13 +12,12 @@ from typing import Any, TypeVar
 import msgspec
 import structlog
 
-from node import validation
-from node.api.problem_details import Problem, invalid_body, pointer
+from node.api.body_data import read_data
+from node.api.problem_details import Problem, invalid_body
 from node.api.schemas import TsigTestResult
 from node.cluster.cluster import Cluster
-from node.config.schema import NotifyTable, PushTable, TsigTable
+from node.config.schema import NotifyTable, TsigTable
 from node.config.secret import Secret, SecretError
-from node.config.seed import target_of
 from node.config.tsig import TsigSecret, tsig_secret
 from node.dns.server.component import DnsComponent
 from node.dns.server.settings import DnsComponentSettings, with_tsig_keys
@@ -35,11 +34,11 @@ from node.tls import client_context
 from node.zone.keys import CannotDecrypt
 from node.zone.name import ROOT, Name, plain
 
-T = TypeVar("T", TsigTable, NotifyTable, PushTable)
+T = TypeVar("T", TsigTable, NotifyTable, Target)
 _SECRET_KEYS: Mapping[type[Any], tuple[str, ...]] = {
     NotifyTable: ("url", "secret", "password"),
     TsigTable: ("secret",),
-    PushTable: ("token",),
+    Target: (),  # reading drops its token
 }
 """Keys that hold a reference in cluster.toml, and the secret itself here."""
 _PLACEHOLDER = "credential:value"
@@ -212,8 +211,7 @@ class ClusterTables:
         """
         token, old = data.get("token"), TARGET.find(self._cluster.state, data["name"])
         keeps = token is None and old is not None and bool(old.token)
-        table = _read(PushTable, {**data, "token": _PLACEHOLDER} if keeps else data)
-        target = target_of(table, data["name"])
+        target = _read(Target, {**data, "token": _PLACEHOLDER} if keeps else data)
         if keeps and old is not None and _purpose_of_token(old) != _purpose_of_token(target):
             raise invalid_body(
                 [("/token", "the token is required, as the present one is for another type or URL")]
@@ -256,13 +254,10 @@ def _read_sealed(kind: SealedKind, data: Mapping[str, Any]) -> TsigTable | Notif
 def _read(model: type[T], data: Mapping[str, Any]) -> T:
     """Read a table as the one of cluster.toml, but with the secrets themselves. Raises ``Problem``."""
     secrets = {key: data[key] for key in _SECRET_KEYS[model] if isinstance(data.get(key), str)}
-    faults = validation.Faults()
     placeholders = dict.fromkeys(secrets, _PLACEHOLDER)
     if data.get("type") == "script":
         raise invalid_body([("/type", "a script runs on the nodes, so it can only be in cluster.toml")])
-    table = validation.read(model, {**data, **placeholders}, faults)
-    if table is None or faults:
-        raise invalid_body([(pointer(each.path), each.message) for each in faults])
+    table = read_data(model, {**data, **placeholders})
     given = {key: Secret(f"cluster:{key}", value.encode()) for key, value in secrets.items()}
     return msgspec.structs.replace(table, **given)
 

@@ -9,7 +9,7 @@ from node.cli.main import Command
 from node.cli.output import Json
 
 if TYPE_CHECKING:
-    from node.fields import Field
+    from node.fields import Field, Spec
 
 
 class SpecCommand(Command):
@@ -56,7 +56,8 @@ def make_options(fields: Iterable["Field"], *, show_defaults: bool = True) -> li
 
     options = []
     for field in fields:
-        text = field.help + ("; repeatable" if field.is_list else "")
+        is_repeatable = field.is_list or (dict in field.readers and field.nested is None)
+        text = field.help + ("; repeatable" if is_repeatable else "")
         attributes: dict[str, Any]
         if field.is_flag:
             # The default None tells a flag that is not given from one that sets its key to False.
@@ -66,7 +67,7 @@ def make_options(fields: Iterable["Field"], *, show_defaults: bool = True) -> li
         elif field.choices:
             attributes = {"type": click.Choice(field.choices)}
         else:
-            attributes = {"type": _Written(field), "metavar": field.metavar, "multiple": field.is_list}
+            attributes = {"type": _Written(field), "metavar": field.metavar, "multiple": is_repeatable}
         default = write_typed(field.default)
         if show_defaults and default and not field.is_flag:
             text += f" ({default})"
@@ -74,13 +75,27 @@ def make_options(fields: Iterable["Field"], *, show_defaults: bool = True) -> li
     return options
 
 
+def public_options(spec: "type[Spec]", *, without: tuple[str, ...] = ()) -> list[click.Option]:
+    """Return the options of a command that writes a whole object. A secret has none: others could see it in ``ps``."""
+    from node.fields import options
+
+    fields = [field for field in options(spec) if field.key.public and field.name not in without]
+    made_options = make_options(fields)
+    for field, option in zip(fields, made_options, strict=True):
+        option.required = field.is_required
+    return made_options
+
+
 def given_keys(values: dict[str, Any]) -> Json:
     """Return the written form of the options that were given."""
     written: Json = {}
     for name, value in values.items():
-        if isinstance(value, tuple):  # a repeatable option: each use gives a list
+        if isinstance(value, tuple):  # a repeatable option: each use gives a list or a table
             for items in value:
-                written.setdefault(name, []).extend(items)
+                if isinstance(items, dict):
+                    written.setdefault(name, {}).update(items)
+                else:
+                    written.setdefault(name, []).extend(items)
         elif value is not None:
             written[name] = value
     return written

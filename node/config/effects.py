@@ -21,6 +21,8 @@ class Effect:
     """A restart of the node, a reload, or ``qdns apply`` for what the cluster has had a copy of since it was seeded."""
     name: str = ""
     """Name of the setting in the log, if it is not that of the field."""
+    per_key: bool = False
+    """The field is a mapping, and each of its keys is the name of a setting."""
 
 
 RESTART, RELOAD, APPLY = Effect("restart"), Effect("reload"), Effect("apply")
@@ -35,7 +37,9 @@ def iter_changes(old: Any, new: Any, prefix: str = "", inherited: Effect | None 
         if effect is None or before == after:
             continue
         name = prefix + (effect.name or field)
-        if isinstance(before, Table) and isinstance(after, Table):
+        if effect.per_key:
+            yield from (Effect(effect.action, key) for key in before if before[key] != after[key])
+        elif isinstance(before, Table) and isinstance(after, Table):
             yield from iter_changes(before, after, f"{name}.", Effect(effect.action))
         else:
             yield Effect(effect.action, name)

@@ -22,8 +22,9 @@ from node.addresses import (
 from node.config.secret import Secret, parse_secret
 from node.state.token_scopes import read_scope
 from node.validation import Model, Parse, Require
+from node.zone.field_types import parse_key_name
 from node.zone.grant import Grant, grant_from_text
-from node.zone.name import Name, from_text, to_text
+from node.zone.name import Name, from_text
 
 ADDRESS_PLACEHOLDER = "{address}"
 
@@ -34,6 +35,7 @@ class Table(Model, Struct, forbid_unknown_fields=True):
 
 def default_text(default: object) -> Any:
     """Return a default in the form of the file; it is parsed like a given value."""
+    # msgspec refuses a list as a default, because all instances would share it.
     return field(default=tuple(default) if isinstance(default, list) else default)
 
 
@@ -66,14 +68,6 @@ def _https_url(text: str) -> str:
     if url.startswith("http:") and not is_loopback(urlsplit(url).hostname or ""):
         raise ValueError("the URL must begin with https://")
     return url
-
-
-def parse_key_name(text: str) -> str:
-    """Parse the name of a TSIG key, a domain name (RFC 8945 section 4.2); return it in lower case."""
-    name = to_text(from_text(text)).rstrip(".")
-    if not name:
-        raise ValueError("a key needs a name")
-    return name
 
 
 def _contact(text: str) -> Name:
@@ -112,19 +106,15 @@ def _prefix(text: str) -> None:
         raise ValueError(f'{text!r} is not a valid prefix; write "rrdnsd" or "dns.prod"')
 
 
-KeyName = Annotated[str, Parse(parse_key_name)]
 NodeAddress = Annotated[str, Parse(parse_node_address)]
 BindAddress = Annotated[str, Parse(_bind_address)]
 ListenAddress = Annotated[str, Parse(_listen_address)]
 ScopeText = Annotated[str, Parse(_scope)]
-ServerAddress = Annotated[str, Parse(parse_server)]
 HostPort = Annotated[str, Require(_host_port)]
 StatsdPrefix = Annotated[str, Require(_prefix)]
 ApiAddress = Annotated[str, Parse(parse_api_url)]
-ApiUrl = Annotated[str, Parse(parse_url)]
-"""Base URL of the HTTP API of a DNS service."""
 HttpsUrl = Annotated[str, Parse(_https_url)]
-"""As ``ApiUrl``, without TLS only on loopback."""
+"""A URL; plain HTTP is only allowed on loopback."""
 Ttl = Annotated[int, Meta(ge=1, le=604_800)]
 
 if TYPE_CHECKING:  # the type after parsing

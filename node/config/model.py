@@ -1,9 +1,10 @@
 """The configuration after parsing and validation."""
 
+import itertools
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
 from node.addresses import host_of, is_host_name, read_plain
 from node.config.effects import APPLY, RELOAD, RESTART, Effect
@@ -26,11 +27,9 @@ from node.config.schema import (
 from node.config.secret import Secret
 from node.health.service import Service, ServiceDefaults
 from node.state.all_kinds import KINDS
-from node.state.class_types import ClientClass
 from node.state.command import Member, PutZone, Seed
 from node.state.command_types import Put, Target
-from node.state.secondary_types import SecondaryZone
-from node.zone.catalog import Catalog
+from node.state.push_targets import TARGET
 from node.zone.name import Name, from_text
 from node.zone.rrset import AAAA, A
 
@@ -84,12 +83,10 @@ class Config:
     statsd: Annotated[StatsdTable | None, RESTART]
     log: Annotated[LogTable, RELOAD]
     zones: Annotated[tuple[PutZone, ...], APPLY]
-    """Zones, services and push targets to seed an empty cluster with."""
+    """Zones to seed an empty cluster with."""
     services: Annotated[tuple[Service, ...], APPLY]
-    targets: Annotated[tuple[Target, ...], Effect("apply", "push")]
-    catalogs: Annotated[tuple[Catalog, ...], APPLY]
-    secondary_zones: Annotated[tuple[SecondaryZone, ...], Effect("apply", "zones")]
-    classes: Annotated[tuple[ClientClass, ...], APPLY]
+    specs: Annotated[Mapping[str, tuple[Any, ...]], Effect("apply", per_key=True)]
+    """The objects of the kinds with ``in_file``, in the order of the file, by ``Kind.plural``."""
     signed_zones: Annotated[Mapping[Name, ZoneDnssecTable], Effect("restart", "zones.dnssec")]
     """Zones that the leader signs, whether or not this file seeded them."""
     push_tokens: Annotated[Mapping[str, Secret], Effect("reload", "push.token")]
@@ -108,10 +105,10 @@ class Config:
 
     def node_addresses(self) -> dict[str, tuple[str, ...]]:
         """Return the IP addresses that the zones in this file give to the host names of nodes."""
-        hosts = [host for node in self.nodes if is_host_name(host := host_of(node.raft))]
-        owners = {from_text(host): host for host in hosts}
+        hosts = [host_of(node.raft) for node in self.nodes]
+        owners = {from_text(host): host for host in hosts if is_host_name(host)}
         addresses: dict[str, tuple[str, ...]] = {}
-        for rrset in (rrset for zone in self.zones for rrset in zone.rrsets):
+        for rrset in itertools.chain.from_iterable(zone.rrsets for zone in self.zones):
             if rrset.type in (A, AAAA) and rrset.name in owners:
                 host = owners[rrset.name]
                 addresses[host] = (*addresses.get(host, ()), *(str(read_plain(data)) for data in rrset.rdatas))
@@ -119,8 +116,13 @@ class Config:
 
     def seed(self) -> Seed:
         """Return the command that seeds an empty cluster."""
-        members = tuple(Member(each.name, each.raft, each.api, each.site) for each in self.nodes)
+        members = tuple(Member(node.name, node.raft, node.api, node.site) for node in self.nodes)
         return Seed(members, self.zones, self.services, self.objects, self.service_defaults)
+
+    @property
+    def targets(self) -> tuple[Target, ...]:
+        """The push targets."""
+        return self.specs[TARGET.plural]
 
     @property
     def objects(self) -> tuple[Put, ...]:
@@ -128,5 +130,5 @@ class Config:
         commands: list[Put] = []
         for kind in KINDS.values():
             if kind.in_file:
-                commands += map(kind.put, getattr(self, kind.table))
+                commands += map(kind.put, self.specs[kind.plural])
         return tuple(commands)

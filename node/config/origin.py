@@ -9,7 +9,7 @@ from node.config import rrdnsd
 from node.config.errors import path_text
 from node.config.model import Config, NodeSource
 from node.config.parse import Source, parse_toml
-from node.config.schema import Root
+from node.config.schema import Root, zone_model
 from node.config.toml import Index, toml_value
 from node.config.toml import Path as KeyPath
 from node.fields import HIDDEN, Field, keys_of
@@ -75,14 +75,16 @@ class _Dump:
         elif inner is not None and isinstance(value, dict):
             yield from self.table(inner, value, path)
         elif inner is not None and isinstance(value, list) and value:
-            for number, each in enumerate(value):
-                if isinstance(each, dict):
-                    yield from self.table(inner, each, (*path, number))
+            for number, item in enumerate(value):
+                if path == ("zones",):
+                    yield from self.table(zone_model(item), item, (*path, number))
+                elif isinstance(item, dict):
+                    yield from self.table(inner, item, (*path, number))
                 else:
-                    yield self._from_file(field, each, (*path, number))
+                    yield self._from_file(field, item, (*path, number))
         elif value is not None:
             yield self._from_file(field, value, path)
-        elif (
+        elif (  # a missing table has the defaults of its keys, unlike a missing map of tables
             inner is not None and field.default == {} and get_origin(get_args(field.annotation)[0]) is not dict
         ):
             yield from self.table(inner, {}, path)
@@ -105,28 +107,32 @@ class _Dump:
 def _public(field: Field, value: Any) -> Any:
     """Return a value without secrets. Texts with a checked form are public: of a secret they are a reference."""
     if isinstance(value, list):
-        return [_public(field, each) for each in value]
+        return [_public(field, item) for item in value]
     if isinstance(value, dict):
         return dict.fromkeys(value, HIDDEN)
     if not isinstance(value, str):
         return value
+    if (
+        field.name == "url" and field.key.hide is None and "://" in value
+    ):  # the path of a webhook URL is often a secret
+        parts = urlsplit(value)
+        return f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}/..."
     if field.key.public:
         return value
     if field.key.hide is not None or field.name in ("healthcheck", "parts"):
         return hide_path(value)
-    if field.name == "url" and "://" in value:  # the path of a webhook URL is often a secret
-        parts = urlsplit(value)
-        return f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}/..."
     return HIDDEN if _is_free_text(field.annotation) else value
 
 
 def _is_free_text(kind: Any) -> bool:
+    """Return whether a key accepts any text, which could then be a secret."""
     if get_origin(kind) is Annotated and any(isinstance(mark, Parse | Require) for mark in get_args(kind)):
         return False
     return kind is str or any(map(_is_free_text, get_args(kind)))
 
 
 def _derived_default(config: Config, path: KeyPath) -> Any:
+    """Return a default that follows from other settings, or None."""
     match path:
         case ("raft", "data_dir"):
             return str(config.data_dir)

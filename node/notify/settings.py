@@ -96,7 +96,7 @@ class NotifierSettings:
 
 def receiver_of(table: NotifyTable, environ: Mapping[str, str]) -> Receiver:
     """Return the receiver with its secrets. Raises ``SecretError``."""
-    subscription = Subscription(tuple(table.events), tuple(table.services), table.severity)
+    subscription = Subscription(table.events, table.services, table.severity)
     return Receiver(table.name, _channel(table, environ), subscription)
 
 
@@ -107,8 +107,8 @@ def _channel(table: NotifyTable, environ: Mapping[str, str]) -> Webhook | Script
         return Chat(table.url.read_text(environ))
     if table.url is not None:
         return Webhook(_url(table.url, environ), None if table.secret is None else table.secret.read(environ))
-    if table.argv is not None:
-        return Script(tuple(table.argv))
+    if table.argv:
+        return Script(table.argv)
     assert table.server is not None  # validated: the keys depend on the type
     host, port = table.server
     return Mail(
@@ -116,7 +116,7 @@ def _channel(table: NotifyTable, environ: Mapping[str, str]) -> Webhook | Script
         port or _MAIL_PORTS[table.tls],
         table.tls,
         table.sender or "",
-        tuple(table.to or ()),
+        table.to,
         table.user or "",
         table.password.read_text(environ) if table.password else "",
     )

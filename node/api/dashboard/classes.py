@@ -6,12 +6,14 @@ from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.dashboard.layout import form, page, render_page
-from node.api.dashboard.preview import call_api, propose_or_preview, read_numbers
+from node.api.dashboard.preview import call_api, propose_or_preview, read_fields, read_numbers
 from node.api.http_types import Reply, Request, compute_if_large
 from node.api.problem_details import Problem
 from node.api.v1 import classes
+from node.api.v1.classes import CLASSES
+from node.fields import options
+from node.state.class_types import ClientClass
 from node.state.classes import iter_class_rrsets
-from node.text import split_list
 
 
 @page("/classes")
@@ -24,7 +26,8 @@ def list_classes(context: ApiContext, request: Request) -> Response:
         found = problem.detail
     return render_page(
         "classes.html.j2", context, request, part="zones", command="qdns class list",
-        classes=classes.class_rows(state), maps=classes.map_rows(state), address=address, found=found,
+        classes=CLASSES.show_all(context, state), maps=classes.map_rows(state), address=address, found=found,
+        class_keys=options(ClientClass),
     )  # fmt: skip
 
 
@@ -32,14 +35,15 @@ def list_classes(context: ApiContext, request: Request) -> Response:
 def get_class(context: ApiContext, request: Request) -> Reply:
     """Show a class with its records."""
     state, name = context.state(), request.values["class"]
-    known = classes.named_class(state, name)
+    known = CLASSES.show(context, CLASSES.find_key(state, name), state)
+    assert known is not None
 
     def show() -> Response:
         rows = classes.rrset_rows(state, (each for each in iter_class_rrsets(state) if each.class_name == name))
         edited = next((row for row in rows if row["key"] == request.query.get("edit")), {})
         return render_page(
             "class.html.j2", context, request, part="zones", command=f"qdns class show {name}",
-            known=known, rows=rows, edited=edited,
+            known=known, rows=rows, edited=edited, class_keys=options(ClientClass),
         )  # fmt: skip
 
     return compute_if_large(known["rrsets"], show)
@@ -55,10 +59,10 @@ def change_class(context: ApiContext, request: Request) -> Reply:
     if action == "unload":
         title, proposal = "Delete the map", call_api(classes.delete_map, context, request, {"map": name})
     elif action == "delete":
-        title, proposal = "Delete the class", call_api(classes.delete_class, context, request, {"class": name})
+        title, proposal = "Delete the class", call_api(CLASSES.delete, context, request, {"name": name})
     else:
-        body = {key: split_list(sent.get(key, "")) for key in ("networks", "sites")}
-        title, proposal = "Set the class", call_api(classes.put_class, context, request, {"class": name}, body)
+        body = read_fields(sent, ClientClass, {})
+        title, proposal = "Set the class", call_api(CLASSES.put, context, request, {"name": name}, body)
         action = "set"
     return propose_or_preview(
         context, request, proposal, part="zones", title=f"{title} {name}",
@@ -69,7 +73,7 @@ def change_class(context: ApiContext, request: Request) -> Reply:
 @form("/classes/{class}", "records:write", is_heavy=True)
 def change_records(context: ApiContext, request: Request) -> Reply:
     """Replace or delete an RRset of a class, or change the class."""
-    sent, name = request.form, classes.named_class(context.state(), request.values["class"])["name"]
+    sent, name = request.form, CLASSES.find_key(context.state(), request.values["class"])
     if sent.get("action") != "records":
         return change_class(context, request)
     values = {"zone": "-", "name": sent.get("name", ""), "type": sent.get("type", "").upper(), "class": name}

@@ -26,8 +26,7 @@ from node.api.models import BatchBody, Operation
 from node.api.problem_details import Problem, refusal_problem
 from node.api.request_body import read_model
 from node.api.routes import Route, find_route
-from node.api.rows import Row, settings_row, source_definition
-from node.api.v1.catalogs import catalog_definition
+from node.api.rows import Row, settings_row
 from node.api.v1.responses import write_response
 from node.api.zone_access import identity_on
 from node.fields import Spec, hide_secrets, to_data
@@ -38,17 +37,13 @@ from node.state.command import ENTRY_BYTES_MAX, BatchCommand, Command, Entry, St
 from node.state.command_types import (
     Delete,
     Put,
-    Target,
 )
 from node.state.machine import apply_entry, bad_name, over_budget_hint
 from node.state.plan import Definition, Plan, PlanDifference, TooManyDifferences, make_plan
-from node.state.secondary_types import SecondaryZone
 from node.state.staging import split_steps
 from node.state.state import Accepted, Applied, Refused, State
 from node.state.token_scopes import whole_zones
 from node.zone.budget import describe_excess, steps_max
-from node.zone.catalog import Catalog
-from node.zone.name import plain
 from node.zone.rrset import RRset, rdata_to_text
 
 DESIRED_BYTES_MAX = 32 * 1024 * 1024
@@ -238,14 +233,8 @@ def _defined_row(value: Definition | None) -> Row | None:
             return _record_row(value)
         case ZoneSettings():
             return settings_row(value)
-        case Catalog():
-            return catalog_definition(value)
-        case SecondaryZone():
-            return source_definition(value)
         case Spec():
             return to_data(value)
-        case Target():
-            return _target_row(value)
         case _:
             return msgspec.structs.asdict(value)
 
@@ -253,14 +242,6 @@ def _defined_row(value: Definition | None) -> Row | None:
 def _record_row(rrset: RRset) -> Row:
     rdatas = [rdata_to_text(rrset.type, each) for each in rrset.rdatas]
     return {"ttl": rrset.ttl, "rdatas": rdatas, "disabled": rrset.disabled}
-
-
-def _target_row(target: Target) -> Row:
-    """Show a push target; ``tsig`` and ``token`` are only names of secrets."""
-    row = msgspec.structs.asdict(target)
-    del row["name"]
-    row["max_withdrawal_percent"] = row.pop("withdrawal_percent_max")
-    return row | {"zones": [plain(zone) for zone in target.zones]}
 
 
 @Route(

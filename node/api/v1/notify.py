@@ -1,33 +1,36 @@
-"""/v1/notify."""
+"""/v1/notify.
+
+``add_routes`` does not fit: the State has receivers only in sealed form, and the list includes those of this node's file.
+"""
 
 from starlette.responses import Response
 
 from node.api import schemas
 from node.api.context import ApiContext
 from node.api.http_types import Proposal, Request, json_response
-from node.api.models import ReceiverBody
 from node.api.problem_details import Problem
 from node.api.query_params import list_page
-from node.api.request_body import read_model
 from node.api.routes import Route
 from node.api.rows import receiver_rows
 from node.api.v1.responses import delete_table, put_table
+from node.config.schema import NotifyTable
 from node.state.notification import NotificationError
+from node.state.sealed_tables import RECEIVER
 
 
-@Route("GET", "/v1/notify", "read", returns=list[schemas.Receiver])
+@Route("GET", "/v1/notify", RECEIVER.read_scope, returns=list[schemas.Receiver])
 def list_notify(context: ApiContext, request: Request) -> Response:
     """List the notification receivers."""
     return json_response(list_page(request, receiver_rows(context), "receiver"), context.state().index)
 
 
-@Route("PUT", "/v1/notify/{name}", "cluster:admin", ReceiverBody, has_secrets=True, is_heavy=True)
+@Route("PUT", "/v1/notify/{name}", RECEIVER.write_scope, NotifyTable, has_secrets=True, is_heavy=True)
 def put_notify(context: ApiContext, request: Request) -> Proposal:
     """Create or replace a notification receiver."""
-    return put_table(context, request, "receiver", read_model(ReceiverBody, request))
+    return put_table(context, request, "receiver")
 
 
-@Route("DELETE", "/v1/notify/{name}", "cluster:admin")
+@Route("DELETE", "/v1/notify/{name}", RECEIVER.write_scope)
 def delete_notify(context: ApiContext, request: Request) -> Proposal:
     """Delete a notification receiver."""
     return delete_table(context, request, "receiver", request.values["name"])

@@ -1,18 +1,19 @@
-"""/v1/push."""
+"""/v1/push.
+
+``add_routes`` does not fit: a write also seals the token, and /v1/status shows targets in the same form as the list.
+"""
 
 from functools import partial
 from typing import Any, Literal
 
-import msgspec
 from starlette.responses import Response
 
 from node.api import schemas
 from node.api.context import ApiContext
 from node.api.http_types import Proposal, Request, json_response
-from node.api.models import PushBody
 from node.api.problem_details import Problem
 from node.api.query_params import list_page
-from node.api.request_body import read_model
+from node.api.request_body import read_named
 from node.api.routes import Route
 from node.api.rows import Row, push_row, push_rows
 from node.api.v1.responses import live_object_response, propose_write, require_not_in_file
@@ -27,13 +28,13 @@ from node.zone.name import Name, plain
 from node.zone.rrset import RRset, rdata_to_text, type_to_text
 
 
-@Route("GET", "/v1/push", "read", returns=list[schemas.PushTarget])
+@Route("GET", "/v1/push", TARGET.read_scope, returns=list[schemas.PushTarget])
 def list_push(context: ApiContext, request: Request) -> Response:
     """List the push targets."""
     return json_response(list_page(request, push_rows(context), "target"), context.state().index)
 
 
-@Route("GET", "/v1/push/{name}", "read", returns=schemas.PushTarget)
+@Route("GET", "/v1/push/{name}", TARGET.read_scope, returns=schemas.PushTarget)
 def get_push(context: ApiContext, request: Request) -> Response:
     """Show a push target."""
     state, target = context.state(), find_target(context, request)
@@ -43,7 +44,7 @@ def get_push(context: ApiContext, request: Request) -> Response:
     )
 
 
-@Route("GET", "/v1/push/{name}/diff", "read", returns=schemas.PushDiff)
+@Route("GET", "/v1/push/{name}/diff", TARGET.read_scope, returns=schemas.PushDiff)
 async def get_diff(context: ApiContext, request: Request) -> Response:
     """Show the differences between a push target and its desired records."""
     target, index = find_target(context, request), context.state().index
@@ -69,19 +70,17 @@ async def diff_rows(context: ApiContext, target: str) -> list[Row]:
     return [_change_row(zone, change) for zone, change in changes or ()]
 
 
-@Route("PUT", "/v1/push/{name}", "cluster:admin", PushBody, has_secrets=True)
+@Route("PUT", "/v1/push/{name}", TARGET.write_scope, Target, has_secrets=True)
 def put_push(context: ApiContext, request: Request) -> Proposal:
     """Create or replace a push target."""
-    name, body = request.values["name"], msgspec.to_builtins(read_model(PushBody, request))
+    name = request.values["name"]
     require_not_in_file(context, "push", name)  # else its token could be sent to another server
-    target, token = context.tables.push_target(
-        {"name": name, **{key: each for key, each in body.items() if each is not None}}
-    )
+    target, token = context.tables.push_target(read_named(request, name))
     command = TARGET.put(target) if token is None else BatchCommand((TARGET.put(target), PUSH_TOKEN.put(token)))
     return propose_write(context, request, command, partial(_show, name))
 
 
-@Route("DELETE", "/v1/push/{name}", "cluster:admin")
+@Route("DELETE", "/v1/push/{name}", TARGET.write_scope)
 def delete_push(context: ApiContext, request: Request) -> Proposal:
     """Delete a push target; its records stay on the server."""
     name = find_target(context, request).name

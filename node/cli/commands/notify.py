@@ -7,17 +7,18 @@ import click
 from node.addresses import parse_url
 from node.cli.api_address import segment
 from node.cli.errors import usage
-from node.cli.main import Group
+from node.cli.kind_commands import command_group, object_path
 from node.cli.options import (
     SECRET_FILE,
     client_options,
     complete_receivers,
     read_secret,
     reason_option,
-    yes_option,
 )
-from node.cli.output import Column, Json, age_column, confirm, report, state_column
+from node.cli.output import Column, Json, age_column, report, state_column
 from node.cli.session import Session
+from node.cli.spec_options import SpecCommand, given_keys, public_options
+from node.state.sealed_tables import RECEIVER
 
 _STATES = {"ok": "● ok", "failing": "✕ failing", "new": "◐ new", "unreadable": "✕ unreadable"}
 
@@ -37,20 +38,25 @@ COLUMNS = (
 )
 
 
-@click.group(cls=Group, example="qdns notify list")
-def notify() -> None:
-    """Manage notification receivers."""
+notify = command_group(
+    RECEIVER,
+    COLUMNS,
+    about="Manage notification receivers.",
+    example="ops",
+    verbs=("list", "delete"),  # add reads secrets from files or prompts, and they are never shown again
+)
 
 
-@notify.command("list", example="qdns notify list -o wide")
-@client_options
-def list_notify(session: Session) -> None:
-    """List receivers and their state."""
-    session.show_list("/v1/notify", COLUMNS, "receiver")
+def _add_options() -> list[click.Option]:
+    from node.config.schema import NotifyTable
+
+    return public_options(NotifyTable, without=("type",))
 
 
 @notify.command(
     "add",
+    cls=SpecCommand,
+    load_options=_add_options,
     example=(
         "qdns notify add team chat --url-file slack-url --severity critical\n"
         "qdns notify add ops webhook --url https://hooks.example.net/dns --secret-file hook-secret\n"
@@ -59,11 +65,6 @@ def list_notify(session: Session) -> None:
 )
 @click.argument("receiver")
 @click.argument("type_", metavar="TYPE", type=click.Choice(["chat", "webhook", "mail"]))
-@click.option("--event", "events", multiple=True, metavar="PATTERN", help="Events (all); repeatable.")
-@click.option("--service", "services", multiple=True, metavar="PATTERN", help="Services (all); repeatable.")
-@click.option(
-    "--severity", type=click.Choice(["info", "warning", "critical"]), help="Minimum severity (warning)."
-)
 @click.option("--url", metavar="URL", help="URL of a webhook, if it contains no secret.")
 @click.option(
     "--url-file", type=SECRET_FILE, metavar="FILE", help="File with the URL (prompt); - is standard input."
@@ -71,16 +72,9 @@ def list_notify(session: Session) -> None:
 @click.option(
     "--secret-file", type=SECRET_FILE, metavar="FILE", help="File with the secret that signs webhooks."
 )
-@click.option("--server", metavar="HOST[:PORT]", help="Mail server.")
-@click.option(
-    "--tls", type=click.Choice(["starttls", "implicit", "none"]), help="TLS to the mail server (starttls)."
-)
-@click.option("--user", metavar="NAME", help="User at the mail server.")
 @click.option(
     "--password-file", type=SECRET_FILE, metavar="FILE", help="File with the user's password (prompt)."
 )
-@click.option("--sender", metavar="ADDRESS", help="Sender of mails.")
-@click.option("--to", multiple=True, metavar="ADDRESS", help="Recipient of mails; repeatable.")
 @reason_option
 @client_options
 def add_notify(session: Session, receiver: str, type_: str, reason: str, **options: Any) -> None:
@@ -88,10 +82,10 @@ def add_notify(session: Session, receiver: str, type_: str, reason: str, **optio
 
     The cluster stores it encrypted. TYPE chat sends to Slack, Teams, Telegram, Matrix, ntfy, PagerDuty and others.
     """
-    body: Json = {"type": type_, **_secrets(type_, options)}
-    body |= {key: list(value) if isinstance(value, tuple) else value for key, value in options.items() if value}
+    secrets = _secrets(type_, options)
+    body = given_keys(options) | secrets | {"type": type_}
     hint = f"qdns notify delete {receiver}   or choose another name"
-    path = f"/v1/notify/{segment(receiver)}"
+    path = object_path(RECEIVER, receiver)
     reply = session.client.create(f"receiver {receiver}", path, body, reason=reason, hint=hint)
     report(session.out, "added", f"receiver {receiver}", reply)
     if session.out.is_for_people:
@@ -114,18 +108,6 @@ def _secrets(type_: str, options: dict[str, Any]) -> Json:
     if options["user"] or password_file:
         found["password"] = read_secret(password_file, "--password-file", "Password")
     return found
-
-
-@notify.command("delete", example="qdns notify delete ops --yes")
-@click.argument("receiver", shell_complete=complete_receivers)
-@yes_option
-@reason_option
-@client_options
-def delete_notify(session: Session, receiver: str, yes: bool, reason: str) -> None:
-    """Delete a notification receiver."""
-    confirm("delete receiver", receiver, yes=yes)
-    reply = session.client.write("DELETE", f"/v1/notify/{segment(receiver)}", reason=reason)
-    report(session.out, "deleted", f"receiver {receiver}", reply)
 
 
 @notify.command("test", example="qdns notify test ops")

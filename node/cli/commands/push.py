@@ -7,19 +7,20 @@ import click
 
 from node.cli.api_address import segment
 from node.cli.errors import ExitCode
-from node.cli.main import Group
+from node.cli.kind_commands import command_group, object_path
 from node.cli.options import (
     SECRET_FILE,
     client_options,
     complete_targets,
     read_secret,
     reason_option,
-    yes_option,
 )
-from node.cli.output import Column, Json, Printer, age_column, confirm, report, state_column
+from node.cli.output import Column, Json, Printer, age_column, report, state_column
 from node.cli.session import Session
+from node.cli.spec_options import SpecCommand, given_keys, public_options
 from node.cli.status_view import PUSH_STATES
 from node.cli.times import ago
+from node.state.push_targets import TARGET
 from node.state.target_types import TARGET_TYPES
 
 COLUMNS = (
@@ -55,29 +56,6 @@ def _terms(row: Json) -> str:
     return f"{records}, ownership {row['ownership']}{fence}, max withdrawal {row['max_withdrawal_percent']}%"
 
 
-@click.group(cls=Group, example="qdns push list")
-def push() -> None:
-    """Manage push targets.
-
-    A push target is another name server or DNS provider that receives the cluster's records.
-    """
-
-
-@push.command("list", example="qdns push list -o wide")
-@client_options
-def list_push(session: Session) -> None:
-    """List push targets and their state."""
-    session.show_list("/v1/push", COLUMNS, "target")
-
-
-@push.command("show", example="qdns push show knot-eu")
-@click.argument("target", shell_complete=complete_targets)
-@client_options
-def show_push(session: Session, target: str) -> None:
-    """Show a push target and its last attempts."""
-    session.out.show(session.client.get(f"/v1/push/{segment(target)}"), _show)
-
-
 def _show(row: Json, out: Printer) -> None:
     out.heading("   ".join((row["target"], row["kind"], row["server"] or "-")))
     out.fields(
@@ -107,8 +85,21 @@ def _show(row: Json, out: Printer) -> None:
         out.table(row["attempts"], ATTEMPT_COLUMNS)
 
 
+push = command_group(
+    TARGET,
+    COLUMNS,
+    about="Manage push targets.\n\nA push target is another name server or DNS provider that receives the cluster's records.",
+    example="knot-eu",
+    verbs=("list", "show", "delete"),  # add reads the token from a file or a prompt
+    notes={"show": "It includes the last attempts.", "delete": "Its records stay on the server."},
+    write=_show,
+)
+
+
 @push.command(
     "add",
+    cls=SpecCommand,
+    load_options=lambda: public_options(TARGET.spec, without=("type", "records")),
     example=(
         "qdns push add knot-eu rfc2136 --server 192.0.2.53 --tsig push --zone example.org\n"
         "qdns push add dns desec --secret-file desec-token --zone example.org"
@@ -116,14 +107,8 @@ def _show(row: Json, out: Printer) -> None:
 )
 @click.argument("target")
 @click.argument("type_", metavar="TYPE", type=click.Choice(TARGET_TYPES))
-@click.option("--zone", "zones", multiple=True, required=True, metavar="ZONE", help="Zone to push; repeatable.")
-@click.option("--server", metavar="IP[:PORT]", help="Name server, for rfc2136.")
-@click.option("--tsig", metavar="KEY", help="TSIG key, for rfc2136.")
-@click.option("--url", metavar="URL", help="URL of the API, for powerdns.")
 @click.option("--secret-file", type=SECRET_FILE, metavar="FILE", help="File with the API token (prompt).")
 @click.option("--all-records", is_flag=True, help="Push all records, not only those of services.")
-@click.option("--apex-ns", is_flag=True, help="With --all-records: also the NS records of the apex.")
-@click.option("--fence", is_flag=True, help="Prevent delayed updates with a TXT record.")
 @reason_option
 @client_options
 def add_push(
@@ -139,38 +124,16 @@ def add_push(
 
     The cluster stores its token encrypted. Check the differences with qdns push diff.
     """
-    body: Json = {
-        key: list(value) if isinstance(value, tuple) else value for key, value in options.items() if value
-    }
-    body |= {"type": type_, "records": "all" if all_records else "services"}
+    body = given_keys(options) | {"type": type_, "records": "all" if all_records else "services"}
     if type_ != "rfc2136" or secret_file:
         body["token"] = read_secret(secret_file, "--secret-file", "API token")
     hint = f"qdns push delete {target}   or choose another name"
-    path = f"/v1/push/{segment(target)}"
+    path = object_path(TARGET, target)
     report(
         session.out,
         "added",
         target,
         session.client.create(f"push target {target}", path, body, reason=reason, hint=hint),
-    )
-
-
-@push.command("delete", example="qdns push delete knot-eu --yes")
-@click.argument("target", shell_complete=complete_targets)
-@yes_option
-@reason_option
-@client_options
-def delete_push(session: Session, target: str, yes: bool, reason: str) -> None:
-    """Delete a push target.
-
-    Its records stay on the server.
-    """
-    confirm("delete push target", target, yes=yes)
-    report(
-        session.out,
-        "deleted",
-        target,
-        session.client.write("DELETE", f"/v1/push/{segment(target)}", reason=reason),
     )
 
 

@@ -239,7 +239,7 @@ def _check_secret(draft: Draft, path: KeyPath, table: Any, secret: Secret, envir
         return
     if path[0] == "encryption":
         bytes_min = ENCRYPTION_SECRET_BYTES_MIN
-    # Other secrets are chosen by providers and mail servers, so their length is not ours to judge.
+    # Other secrets are chosen by providers and mail servers, so their length is not checked.
     if len(value) < bytes_min and path[0] in ("api", "cluster", "encryption", "tsig"):
         message = f"the secret has {len(value)} bytes; {bytes_min} or more are required"
         suggestion = f"openssl rand {example} makes a good one"

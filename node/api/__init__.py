@@ -1,1 +1,1 @@
-"""THE HTTP API and the dashboard."""
+"""The HTTP API and the dashboard."""

@@ -1,4 +1,6 @@
-"""Tokens, login throttling, token use. ``docs/security.md`` describes the threats.
+"""Finds out who a client is, limits log-in attempts, and records the use of tokens.
+
+``docs/security.md`` describes the threats.
 
 A browser on this machine is a client on loopback, too, and any page can make it send requests here. So a client without
 a token must name this server by address or as localhost (DNS rebinding), and a write must not come from a page of
@@ -6,6 +8,14 @@ another site.
 
 A token decides alone. Without one, users of the Unix socket are administrators, and so are clients on this machine while
 there are no tokens at all.
+
+A secret is one of these:
+
+- a token from the configuration file, or one from the log;
+- a token that a user made, limited by the user's own scopes;
+- the session of a user, which the log stores as a token of that user without scopes;
+- the session of a token (``node.api.token_sessions``);
+- the token with which nodes read each other's status.
 """
 
 import asyncio
@@ -37,7 +47,7 @@ from node.state.users import token_rights
 from raft.proposal import Committed
 
 LOCAL_READER = Identity("local", ("read",), is_from_log=True)
-"""The same before this node has caught up: the log may contain a token that it has not read yet."""
+"""A client on this machine may only read until this node has caught up: the log may hold a token that it has not seen."""
 COOKIE = "qdns_token"
 """Cookie with the session of a dashboard user; it permits reading and the dashboard's forms."""
 LEADER_CONTACT_S_MAX = 0.25
@@ -67,6 +77,8 @@ def identify(context: ApiContext, request: Request, *, has_caught_up: bool = Fal
         return Identity(f"local:{request.client.removeprefix(UNIX)}", ("admin",))
     if is_open:
         host = request.headers.get("host", "localhost")
+        # A page of evil.example whose name now resolves to 127.0.0.1 comes from loopback, but sends its own
+        # name as Host.
         if is_local_host(host):
             return LOCAL if has_caught_up or context.cluster.status().ready else LOCAL_READER
         detail = f"without a token, use the address of this node or localhost, not {host!r}"
@@ -82,10 +94,9 @@ def identify(context: ApiContext, request: Request, *, has_caught_up: bool = Fal
 
 def _identify_token(context: ApiContext, request: Request, secret: str) -> Identity:
     if context.node_token and hmac.compare_digest(secret.encode(), context.node_token.encode()):
-        is_own_status = request.route.pattern == "/v1/status" and request.query.get("scope") in (
-            "local",
-            "monitor",
-        )
+        # The status of the whole cluster is not included: it names zones and services.
+        is_local_scope = request.query.get("scope") in ("local", "monitor")
+        is_own_status = request.route.pattern == "/v1/status" and is_local_scope
         if not is_own_status and request.route.pattern not in _NODE_PATHS:
             raise Problem(
                 "forbidden", "the token of the nodes reads only a node's status and statistics", _HINT
@@ -103,8 +114,11 @@ async def authenticate_again(context: ApiContext, request: Request) -> None:
     Otherwise a node that was offline would accept tokens that have been revoked since.
     """
     replica, scope = context.cluster.status(), request.route.scope
-    is_heard = replica.has_quorum and replica.stale_s is not None and replica.stale_s <= LEADER_CONTACT_S_MAX
-    is_current = replica.ready and is_heard and replica.applied_index >= replica.commit_index
+    has_leader_contact = (
+        replica.has_quorum and replica.stale_s is not None and replica.stale_s <= LEADER_CONTACT_S_MAX
+    )
+    is_current = replica.ready and has_leader_contact and replica.applied_index >= replica.commit_index
+    # Tokens from the file and users of the Unix socket do not depend on the log.
     if scope is None or not request.identity.is_from_log or is_current:
         return
     outcome = await context.cluster.read_index(READ_INDEX_TIMEOUT_S)
@@ -120,6 +134,7 @@ def require_same_site(request: Request) -> None:
         return
     origin = request.headers.get("origin")
     is_foreign = origin is not None and _host_of(origin) != request.headers.get("host", "").lower()
+    # "same-site" is refused, too: it covers other subdomains and ports, which may belong to somebody else.
     if is_foreign or request.headers.get("sec-fetch-site") in ("cross-site", "same-site"):
         raise Problem("forbidden", "requests from pages of other sites are refused")
 
@@ -178,10 +193,13 @@ def request_secret(request: Request) -> str | None:
     if scheme.lower() == "basic":
         return _password(secret)
     if scheme:
+        # Another scheme gives an empty secret, not None: the client must not pass as one without a token.
         return secret.strip() if scheme.lower() == "bearer" else ""
     if "x-api-key" in request.headers:
         return request.headers["x-api-key"]
-    return None if request.is_write and not request.route.is_form else cookie_secret(request)
+    if request.is_write and not request.route.is_form:
+        return None  # browsers add the cookie by themselves, and only forms have a CSRF token
+    return cookie_secret(request)
 
 
 def _password(credentials: str) -> str:
@@ -198,8 +216,11 @@ def cookie_secret(request: Request) -> str | None:
 
 def read_cookie(request: Request, name: str) -> str | None:
     """Return the value of a cookie, or None."""
-    pairs = (part.strip().partition("=") for part in request.headers.get("cookie", "").split(";"))
-    return next((value for key, _, value in pairs if key == name), None)
+    for pair in request.headers.get("cookie", "").split(";"):
+        key, _, value = pair.strip().partition("=")
+        if key == name:
+            return value
+    return None
 
 
 def find_identity(context: ApiContext, secret: str) -> Identity | None:
@@ -211,29 +232,34 @@ def find_identity(context: ApiContext, secret: str) -> Identity | None:
     session = find_token_session(context, secret)
     if session is None:
         return _find_by_hash(context, hash_secret(secret), user_name)
+    # The session has no rights of its own: it stops working as soon as its token is revoked or expires.
     identity = _find_by_hash(context, session.token_sha256, user_name)
     return None if identity is None else replace(identity, is_session=True, is_from_log=True)
 
 
 def _find_by_hash(context: ApiContext, digest: bytes, user_name: str) -> Identity | None:
-    found, now_ms = None, context.cluster.now_ms()
+    identity, now_ms = None, context.cluster.now_ms()
+    # Neither loop ends at a match, so the time does not tell which token it was.
     for token in context.file.tokens:
         if hmac.compare_digest(digest.hex(), token.sha256.lower()):
-            found = Identity(token.name, token.scopes)
-    for known in context.state().whole.tokens.values():
-        each = known.spec
-        if hmac.compare_digest(digest, each.sha256) and (not each.expires_ms or now_ms < each.expires_ms):
-            found = Identity(each.name, each.scopes, is_from_log=True)
-    return found or _find_user_identity(context, user_name, digest)
+            identity = Identity(token.name, token.scopes)
+    for stored in context.state().whole.tokens.values():
+        spec = stored.spec
+        if hmac.compare_digest(digest, spec.sha256) and (not spec.expires_ms or now_ms < spec.expires_ms):
+            identity = Identity(spec.name, spec.scopes, is_from_log=True)
+    return identity or _find_user_identity(context, user_name, digest)
 
 
 def _find_user_identity(context: ApiContext, user_name: str, digest: bytes) -> Identity | None:
     user = context.state().whole.users.get(user_name)
-    for token in (each.spec for each in user.tokens) if user is not None else ():
+    if user is None:
+        return None
+    for stored in user.tokens:
+        token = stored.spec
         is_current = not token.expires_ms or context.cluster.now_ms() < token.expires_ms
-        if user is None or not is_current or not hmac.compare_digest(digest, token.sha256):
+        if not is_current or not hmac.compare_digest(digest, token.sha256):
             continue
-        if not token.scopes:
+        if not token.scopes:  # a session, which has whatever scopes its user has now
             return Identity(user.name, user.scopes, is_from_log=True, user=user.name, is_session=True)
         return Identity(f"{user.name}/{token.name}", token_rights(user, token), is_from_log=True)
     return None
@@ -287,7 +313,7 @@ def too_many_logins(who: str, wait_s: int) -> Problem:
 
 
 DELAY_S = (0.5, 3.0)
-"""A random time between these, so that seldom two nodes record the same use."""
+"""A use is recorded after a random delay in this range, so that two nodes seldom record the same one."""
 RETRY_S = 600.0
 TIMEOUT_S = 4.0
 
@@ -328,27 +354,29 @@ class TokenUses:
         return self._context.cluster.now_ms() // DAY_MS
 
     def _is_unrecorded(self, name: str) -> bool:
-        known = find_token(self._context.state(), name)
-        if known is None or not self._context.cluster.status().ready:
+        token = find_token(self._context.state(), name)
+        if token is None or not self._context.cluster.status().ready:
             return False
-        return known.used_day < self._today() or self._is_ahead(name)
+        return token.used_day < self._today() or self._is_ahead(name)
 
     def _is_ahead(self, name: str) -> bool:
         """Return whether this node must correct a future day."""
         today = self._today()
-        known = find_token(self._context.state(), name)
-        is_later = known is not None and known.used_day > today + DAYS_APART_MAX
+        token = find_token(self._context.state(), name)
+        is_later = token is not None and token.used_day > today + DAYS_APART_MAX
         is_leader = self._context.cluster.status().leader == self._context.node
         return is_later and is_leader and self._corrected.get(name) != today
 
     async def _record_pending(self) -> None:
         while self._pending:
             await asyncio.sleep(random.uniform(*self._settle_s))  # noqa: S311
-            seen = frozenset(self._pending)
-            names = tuple(sorted(filter(self._is_unrecorded, seen)))
+            # Another node may have recorded some during the delay. Names that arrive during the write stay for
+            # the next round.
+            batch = frozenset(self._pending)
+            names = tuple(sorted(filter(self._is_unrecorded, batch)))
             if names and not await self._write_uses(names):
                 self._delay(names)
-            self._pending -= seen
+            self._pending -= batch
 
     async def _write_uses(self, names: tuple[str, ...]) -> bool:
         today, ahead = self._today(), [name for name in names if self._is_ahead(name)]
@@ -371,17 +399,18 @@ def find_user_by_password(context: ApiContext, request: Request, name: str, pass
 
     Takes as long for an unknown user. Call it in the thread for passwords.
 
-    While many addresses guess the password of a user, each has one try a minute. So none can lock another one out.
+    While many addresses guess the password of a user, each has one try a minute. So nobody can lock the user out.
     """
     attempts, now_s = context.login_attempts, time.monotonic()
-    anywhere, here = f"wrong {name[:100]}", f"{request.network} {name[:100]}"
-    tries = 1 if attempts.wait_s(anywhere, now_s) else ATTEMPTS_MAX
-    wait_s = attempts.wait_s(request.network, now_s) or attempts.wait_s(here, now_s, tries)
+    # Failures are counted twice: for the user from all addresses, and for the user from this one.
+    user_key, user_and_network_key = f"wrong {name[:100]}", f"{request.network} {name[:100]}"
+    tries = 1 if attempts.wait_s(user_key, now_s) else ATTEMPTS_MAX
+    wait_s = attempts.wait_s(request.network, now_s) or attempts.wait_s(user_and_network_key, now_s, tries)
     if wait_s:
         raise too_many_logins(f"from {request.network}", wait_s)
     user = context.state().users.get(name)
     if is_password(password, user.password if user is not None else ""):
         return user
-    attempts.add(anywhere, now_s)
-    attempts.add(here, now_s)
+    attempts.add(user_key, now_s)
+    attempts.add(user_and_network_key, now_s)
     return None

@@ -11,10 +11,10 @@ FREE_BYTES = 64 * 1024
 
 
 PUBLIC_BYTES_MAX = 4_096
-"""Of requests that need no token: a login form."""
+"""The limit for requests that need no token; it is enough for a login form."""
 FORM_BYTES_MAX = 64 * 1024
 READER_BYTES_MAX = 1024 * 1024
-"""Of clients that may only read."""
+"""The limit for clients that may only read, on routes that accept longer bodies."""
 
 
 def body_bytes_max(route: Operation, identity: Identity) -> int | None:
@@ -38,17 +38,17 @@ class BodyBudget:
     @contextlib.contextmanager
     def reserve(self) -> Iterator[Callable[[int], None]]:
         """Yield a function that takes the length of the body read so far. It raises ``Problem`` at the limit."""
-        mine = 0
+        reserved = 0
 
         def grow(size: int) -> None:
-            nonlocal mine
-            more = max(0, size - FREE_BYTES) - mine
+            nonlocal reserved
+            more = max(0, size - FREE_BYTES) - reserved
             if more > self._bytes_max - self._bytes:
                 raise Problem("busy", "too many long bodies are being read", "try again")
             self._bytes += more
-            mine += more
+            reserved += more
 
         try:
             yield grow
         finally:
-            self._bytes -= mine
+            self._bytes -= reserved

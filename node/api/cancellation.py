@@ -12,7 +12,7 @@ from typing import TypeVar
 T = TypeVar("T")
 
 SLICE_S = 0.002
-"""After this time the thread sleeps, so that the event loop and Raft can run."""
+"""After working for this many seconds, a thread sleeps, so that the event loop and Raft can run."""
 PAUSE_S = 0.0002
 WORK_S_MAX = 30.0
 """Processor time that one request may use."""
@@ -55,6 +55,7 @@ def raise_if_cancelled() -> None:
         return
     if time.thread_time() > _thread.ends_s:
         raise TimeLimitExceeded
+    # Sleeping releases the GIL at once; a waiting thread would otherwise have to force a switch.
     time.sleep(PAUSE_S)
     _thread.slice_began_s = time.perf_counter()
 

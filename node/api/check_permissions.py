@@ -50,6 +50,8 @@ def _may_send_secrets(check: Check) -> bool:
 
 
 def _iter_new_probes(command: Command, state: State) -> Iterator[tuple[Service, Endpoint]]:
+    """Yield the endpoints whose probe a command adds or changes, each with its service."""
+    # A step of a batch sees the services as the steps before it have left them; None marks a deleted one.
     changed: dict[Name, Service | None] = {}
 
     def find(fqdn: Name) -> Service | None:

@@ -52,62 +52,67 @@ def find_problems(
     """
     now_ms, nodes = context.cluster.now_ms(), status["nodes"]
     own = next(row for row in nodes if row["name"] == context.node)
-    of_zones = [
-        *find_signing_problems(state, now_ms // 1000),
-        *(
-            problem_row(fault.code, fault.severity, fault.text, "qdns zone show", fault.subject)
-            for fault in find_record_faults(context.zone_checks, state, now_ms // 1000)
-        ),
-        *(
-            problem
-            for known in unsettled_services(state)
-            for problem in find_service_problems(state, service_row(known), known, now_ms)
-        ),
-    ]
-    if isinstance(state, ZoneView):
+    zone_problems = list(_find_zone_problems(context, state, now_ms))
+    if isinstance(state, ZoneView):  # a client of some zones learns only what affects their answers
         if replica.is_diverged:
-            of_zones.append(problem_row("state_diverged", "critical", DIVERGED_TEXT, "qdns status"))
-        return sorted([*find_quorum_problems(replica, own), *of_zones], key=_rank)
-    of_nodes = [
-        (row, problem | {"subject": row["name"]})
-        for row in nodes
-        for problem in find_node_problems(row, is_cut_off=row is not own and replica.has_quorum)
-    ]
-    of_replicas = [problem for row, problem in of_nodes if row["member_role"] == "replica"]
+            zone_problems.append(problem_row("state_diverged", "critical", DIVERGED_TEXT, "qdns status"))
+        return sorted([*find_quorum_problems(replica, own), *zone_problems], key=_rank)
+    member_problems: list[Row] = []
+    replica_problems: list[Row] = []
+    fault_problems: list[Row] = []
+    for row in nodes:
+        role_problems = replica_problems if row["member_role"] == "replica" else member_problems
+        for problem in find_node_problems(row, is_cut_off=row is not own and replica.has_quorum):
+            role_problems.append(problem | {"subject": row["name"]})
+        fault_problems += find_fault_problems(row)
+    push_problems: list[Row] = []
+    for row in status["pushes"]:
+        push_problems += find_push_problems(state, row, now_ms)
     problems = [
         *find_digest_problems(nodes),
         *find_consistency_problems(nodes),
         *find_restore_problems(state),
         *find_replication_problems(nodes),
         *find_quorum_problems(replica, own),
-        *(problem for row, problem in of_nodes if row["member_role"] != "replica"),
-        *(_summarize(of_replicas) if is_for_people else of_replicas),
-        *(problem for row in nodes for problem in find_fault_problems(row)),
+        *member_problems,
+        *(_summarize(replica_problems) if is_for_people else replica_problems),
+        *fault_problems,
         *find_format_problems(state, nodes),
         *find_trust_problems(nodes),
         *find_clock_problems(replica),
         *find_token_problems(state, context.file.tokens, now_ms),
         *find_config_problems(context, state, nodes),
-        *of_zones,
-        *(each for row in status["pushes"] for each in find_push_problems(state, row, now_ms)),
+        *zone_problems,
+        *push_problems,
         *find_receiver_problems(context),
         *find_transfer_problems(state, nodes),
     ]
     if is_for_people:
-        listed = {(problem["code"], problem["subject"]) for problem in (*problems, *of_replicas)}
-        relayed = (
-            problem for row in nodes if row["role"] == "leader" for problem in read_replica_problems(row)
-        )
+        listed = {(problem["code"], problem["subject"]) for problem in (*problems, *replica_problems)}
+        # The leader's status carries what the replicas have found themselves.
+        relayed: list[Row] = []
+        for row in nodes:
+            if row["role"] == "leader":
+                relayed += read_replica_problems(row)
         problems += _summarize(
             [problem for problem in relayed if (problem["code"], problem["subject"]) not in listed]
         )
     return sorted(problems, key=_rank)
 
 
-def _summarize(of_replicas: list[Row]) -> Iterator[Row]:
+def _find_zone_problems(context: ApiContext, state: State, now_ms: int) -> Iterator[Row]:
+    """Yield the problems of signatures, records and services."""
+    yield from find_signing_problems(state, now_ms // 1000)
+    for fault in find_record_faults(context.zone_checks, state, now_ms // 1000):
+        yield problem_row(fault.code, fault.severity, fault.text, "qdns zone show", fault.subject)
+    for stored in unsettled_services(state):
+        yield from find_service_problems(state, service_row(stored), stored, now_ms)
+
+
+def _summarize(replica_problems: list[Row]) -> Iterator[Row]:
     """Yield the problems of replicas; one that many have appears once, with their number."""
     by_code: dict[str, list[Row]] = defaultdict(list)
-    for problem in of_replicas:
+    for problem in replica_problems:
         by_code[problem["code"]].append(problem)
     for problems in by_code.values():
         if len(problems) <= REPLICA_PROBLEMS_MAX:
@@ -123,5 +128,7 @@ def _rank(problem: Row) -> int:
 
 def health_of(problems: list[Row]) -> str:
     """Return healthy, degraded or critical."""
-    severities = {each["severity"] for each in problems}
-    return "critical" if "critical" in severities else "degraded" if "warning" in severities else "healthy"
+    severities = {problem["severity"] for problem in problems}
+    if "critical" in severities:
+        return "critical"
+    return "degraded" if "warning" in severities else "healthy"

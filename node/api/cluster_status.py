@@ -118,12 +118,13 @@ def _own_state(context: ApiContext, status: RaftStatus) -> str:
 
 
 def _own_error(context: ApiContext, status: RaftStatus) -> str:
+    freshness = context.dns.freshness
     if status.halt is not None:
-        expiry = f"{context.dns.freshness.not_ready_reason()}; " if context.dns.freshness.is_expired() else ""
+        expiry = f"{freshness.not_ready_reason()}; " if freshness.is_expired() else ""
         return expiry + status.halt.reason
-    return context.dns.freshness.not_ready_reason() or (
-        "" if status.ready else context.dns.freshness.outdated_reason()
-    )
+    if status.ready:
+        return freshness.not_ready_reason()
+    return freshness.not_ready_reason() or freshness.outdated_reason()
 
 
 def _consistency_row(status: RaftStatus, skipped_index: int | None) -> schemas.Consistency:
@@ -168,10 +169,12 @@ async def compute_with_status(
 
     Of the replicas, only those in ``replicas`` are asked, and only for their status. A large document is built and shown in a thread.
     """
-    answers, *more = await asyncio.gather(context.peers.ask(replicas=replicas), *map(context.peers.ask, paths))
+    answers, *path_answers = await asyncio.gather(
+        context.peers.ask(replicas=replicas), *map(context.peers.ask, paths)
+    )
     state, context = context.state(), context.for_thread()
     rows = ROWS_PER_OBJECT * (len(state.services) + len(state.zones))
-    return compute_if_large(rows, lambda: show(context, build_status(context, answers), *more))
+    return compute_if_large(rows, lambda: show(context, build_status(context, answers), *path_answers))
 
 
 def build_status(context: ApiContext, answers: Mapping[str, PeerAnswer]) -> Row:
@@ -217,8 +220,8 @@ def readable_row(state: State, node: Row) -> Row:
 
 
 def _member_row(state: State, status: RaftStatus, name: str, url: str) -> Row:
-    roles = {each.name: (each, "voter") for each in state.members}
-    roles |= {each.member.name: (each.member, each.role) for each in state.learners}
+    roles = {voter.name: (voter, "voter") for voter in state.members}
+    roles |= {learner.member.name: (learner.member, learner.role) for learner in state.learners}
     member, role = roles.get(name, (Member(name), "replica" if name in status.replica_names else "voter"))
     return {"name": name, "member_role": role, "site": member.site, "api": url or member.api}
 
@@ -227,15 +230,18 @@ def node_rows(context: ApiContext, answers: Mapping[str, PeerAnswer], *, has_dig
     """Return a row for each node; for an unreachable one it says why."""
     state, replica = context.state(), context.cluster.status()
     peers = {peer.name: peer for peer in (*replica.peers, *replica.learners)}
-    commit = max([replica.commit_index, *(_number(answer, "commit_index") for answer in answers.values())])
+    # This node may itself be behind, so lags are measured against the highest commit index that any node
+    # reports.
+    commit_index = max(
+        [replica.commit_index, *(_number(answer, "commit_index") for answer in answers.values())]
+    )
     reports = best_reports(replica, answers)
     announced = {name: announced_url(peer) for name, peer in peers.items()}
     rows = []
     for name in node_names(context, state):
-        answer, member = (
-            answers.get(name, PeerAnswer(error="its API address is unknown")),
-            _member_row(state, replica, name, announced.get(name, "")),
-        )
+        answer = answers.get(name, PeerAnswer(error="its API address is unknown"))
+        member = _member_row(state, replica, name, announced.get(name, ""))
+        # Replicas are usually not asked; their rows come from the report of a voter.
         is_reported = member["member_role"] == "replica" and name != context.node and answer.row is None
         if name == context.node:
             row = local_row(context, has_digest=has_digest) | {"round_trip_ms": None}
@@ -244,12 +250,14 @@ def node_rows(context: ApiContext, answers: Mapping[str, PeerAnswer], *, has_dig
         elif answer.row is None:
             row = _EMPTY | member | _silent_row(context, answer.error, peers.get(name))
         else:
+            # ``_EMPTY`` supplies the keys that a node of another version does not send.
             row = _EMPTY | dict(answer.row) | member
             if name in peers and not peers[name].connected:
                 row |= _unreachable(context, peers[name], f"no Raft connection with {peers[name].address}")
         if not is_reported:
+            # For a silent node, ``commit_index`` holds the match index, which only the leader knows.
             index = row["applied_index"] if answer.row or name == context.node else row["commit_index"]
-            row["lag_entries"] = max(0, commit - index) if isinstance(index, int) else None
+            row["lag_entries"] = max(0, commit_index - index) if isinstance(index, int) else None
         row.pop("replicas", None)
         offset_s = replica.clock.offsets_s.get(name)
         row["clock_offset_s"] = None if offset_s is None else round(offset_s, 3)
@@ -262,7 +270,7 @@ def node_rows(context: ApiContext, answers: Mapping[str, PeerAnswer], *, has_dig
 def _replica_row(
     context: ApiContext, reported: tuple[str, schemas.ReplicaReport] | None, failed: PeerAnswer | None
 ) -> Row:
-    """Return what is known of a replica that was not asked, or whose request has ``failed``."""
+    """Return what is known of a replica that was not asked, or that gave no status; ``failed`` then says why."""
     if reported is None:
         return {"state": "unknown", "error": "no voter has reported on it"}
     row = reported_row(*reported, context.cluster.now_ms())
@@ -273,8 +281,10 @@ def _replica_row(
 
 def node_names(context: ApiContext, state: State) -> list[str]:
     """Return the names of all nodes, from the State or the configuration."""
-    known = (*(member.name for member in state.members), *(each.member.name for each in state.learners))
-    return list(dict.fromkeys((*(known or context.directory.configured_urls), context.node)))
+    names = [member.name for member in state.members] + [learner.member.name for learner in state.learners]
+    if not names:  # the cluster is not seeded yet
+        names = list(context.directory.configured_urls)
+    return list(dict.fromkeys([*names, context.node]))
 
 
 def _number(answer: PeerAnswer, key: str) -> int:
@@ -328,7 +338,7 @@ _PORTS = {"http": ":80", "https": ":443"}
 
 @dataclass(frozen=True, slots=True)
 class NodeLink:
-    """Another node."""
+    """A link from a page to another node."""
 
     name: str
     href: str
@@ -365,7 +375,7 @@ def cors_headers(context: ApiContext, request: Request) -> dict[str, str]:
 
 def linked_origins(links: Iterable[NodeLink]) -> tuple[str, ...]:
     """Return the other origins that a page's scripts may query."""
-    return tuple(sorted({each.origin for each in links if each.ready}))
+    return tuple(sorted({link.origin for link in links if link.ready}))
 
 
 def _node_link(name: str, url: str, request: Request) -> NodeLink | None:
@@ -373,7 +383,8 @@ def _node_link(name: str, url: str, request: Request) -> NodeLink | None:
     if origin is None or (request.is_tls and not origin.startswith("https:")):
         return None
     base = origin + urlsplit(url).path.rstrip("/")
+    # ``done`` shows the result of a form, which is not part of the page to link to.
     query = {key: value for key, value in request.query.items() if key != "done"}
     href = f"{base}{request.path}" + (f"?{urlencode(query)}" if query else "")
-    is_alike = origin.startswith("https:") == request.is_tls and "[" not in origin
-    return NodeLink(name, href, f"{base}/readyz" if is_alike else "", origin)
+    may_query = origin.startswith("https:") == request.is_tls and "[" not in origin
+    return NodeLink(name, href, f"{base}/readyz" if may_query else "", origin)

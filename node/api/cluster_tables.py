@@ -87,6 +87,7 @@ class ClusterTables:
         self._pusher = pusher
         self._notifier = notifier
         self._seen = State()
+        """The State whose tables are in use."""
         self._keys = own.push.tsig
         self.unreadable: dict[tuple[SealedKind, str], str] = {}
         """Tables that this node cannot use, and why."""
@@ -99,6 +100,7 @@ class ClusterTables:
     def state_changed(self) -> None:
         """Use the tables of the newest State."""
         state = self._cluster.state
+        # The State is immutable, so a table that did not change is the same object.
         has_new_secrets = any(kind.rows(state) is not kind.rows(self._seen) for kind in SEALED_KINDS.values())
         if has_new_secrets or state.targets is not self._seen.targets:
             self._apply()
@@ -114,7 +116,7 @@ class ClusterTables:
         for sealed_kind, kind in SEALED_KINDS.items():
             sealed_tables |= {(sealed_kind, name): row.spec for name, row in kind.rows(self._seen).items()}
         for key, sealed in sorted(sealed_tables.items()):
-            if self.is_in_file(*key):
+            if self.is_in_file(*key):  # the file has priority
                 continue
             try:
                 match self._decrypt(sealed):
@@ -127,7 +129,7 @@ class ClusterTables:
                         tokens[token_key(self._cluster.state.targets[sealed.name].spec)] = token
             except (CannotDecrypt, SecretError, Problem) as error:
                 unreadable[key] = str(error)
-                if key not in self.unreadable:
+                if key not in self.unreadable:  # log it once, not after every change
                     logger.warning("cluster_table.unreadable", kind=key[0], name=key[1], detail=str(error))
         self.unreadable = unreadable
         self._dns.reload(with_tsig_keys(own.dns, keys, tables))
@@ -140,10 +142,8 @@ class ClusterTables:
         """Return a table, or the token of a push target. Raises ``CannotDecrypt`` and ``Problem``."""
         keyring = self._cluster.keyring
         if sealed.kind != "push":
-            return _read_sealed(
-                sealed.kind,
-                msgspec.json.decode(keyring.decrypt(purpose(sealed.kind, sealed.name), sealed.sealed)),
-            )
+            plaintext = keyring.decrypt(purpose(sealed.kind, sealed.name), sealed.sealed)
+            return _read_sealed(sealed.kind, msgspec.json.decode(plaintext))
         target = TARGET.find(self._cluster.state, sealed.name)
         if target is None:
             raise CannotDecrypt("there is no such push target")
@@ -162,7 +162,7 @@ class ClusterTables:
         """Return all TSIG keys that this node knows, by name and without secrets."""
         respond = self._dns.settings.respond
         access = respond.access
-        found = (
+        keys = (
             TsigKey(
                 plain(name),
                 plain(key.algorithm),
@@ -171,7 +171,7 @@ class ClusterTables:
             )
             for name, key in respond.keys.items()
         )
-        return tuple(sorted(found, key=lambda each: each.name))
+        return tuple(sorted(keys, key=lambda key: key.name))
 
     async def test_tsig(self, name: str) -> list[TsigTestResult]:
         """Send a signed query to the push targets and primaries that use a key. Raises ``Problem``."""
@@ -194,7 +194,9 @@ class ClusterTables:
                 return {"server": server, "ok": False, "detail": str(explain_failure(error, server, zone))}
             return {"server": server, "ok": True, "detail": f"{server} accepts the key"}
 
-        return await asyncio.gather(*(ask(*each) for each in sorted(servers)[:TESTED_SERVERS_MAX]))
+        return await asyncio.gather(
+            *(ask(server, tls_name) for server, tls_name in sorted(servers)[:TESTED_SERVERS_MAX])
+        )
 
     def seal(self, kind: SealedKind, data: Mapping[str, Any]) -> SealedTable:
         """Validate a table with its secrets and encrypt it. Raises ``Problem``."""
@@ -211,10 +213,11 @@ class ClusterTables:
         Without a token, the present one stays if it is for the same URL. Raises ``Problem``.
         """
         token, old = data.get("token"), TARGET.find(self._cluster.state, data["name"])
-        keeps = token is None and old is not None and bool(old.token)
-        table = _read(PushTable, {**data, "token": _PLACEHOLDER} if keeps else data)
+        keeps_token = token is None and old is not None and bool(old.token)
+        # The placeholder satisfies the check that such a target has a token.
+        table = _read(PushTable, {**data, "token": _PLACEHOLDER} if keeps_token else data)
         target = target_of(table, data["name"])
-        if keeps and old is not None and _purpose_of_token(old) != _purpose_of_token(target):
+        if keeps_token and old is not None and _purpose_of_token(old) != _purpose_of_token(target):
             raise invalid_body(
                 [("/token", "the token is required, as the present one is for another type or URL")]
             )
@@ -222,30 +225,32 @@ class ClusterTables:
             return target, None
         return target, self._encrypt("push", target.name, _purpose_of_token(target), token.encode())
 
-    def _encrypt(self, kind: SealedKind, name: str, use: bytes, secret: bytes, about: str = "") -> SealedTable:
+    def _encrypt(
+        self, kind: SealedKind, name: str, key_purpose: bytes, secret: bytes, about: str = ""
+    ) -> SealedTable:
         try:
-            return SealedTable(kind, name, self._cluster.keyring.encrypt(use, secret), about)
+            return SealedTable(kind, name, self._cluster.keyring.encrypt(key_purpose, secret), about)
         except CannotDecrypt as error:
             raise Problem("conflict", f"this node cannot encrypt it: {error}", _KEYRING_HINT) from None
 
 
 def _servers_with_key(state: State, name: str) -> dict[tuple[str, str], Name]:
     """Return one zone of each server that gets requests with a key, by address and name for TLS."""
-    servers = {
-        (primary, each.spec.tls): zone
-        for zone, each in state.secondary_zones.items()
-        if each.spec.tsig == name
-        for primary in each.spec.primaries
-    }
+    servers: dict[tuple[str, str], Name] = {}
+    for zone, secondary in state.secondary_zones.items():
+        if secondary.spec.tsig == name:
+            for primary in secondary.spec.primaries:
+                servers[primary, secondary.spec.tls] = zone
     for row in state.targets.values():
         target = row.spec
         if target.server and target.tsig.lower().rstrip(".") == name:
-            zones = target.zones or [each.service.zone for each in state.services.values()] or state.zones
+            zones = target.zones or [stored.service.zone for stored in state.services.values()] or state.zones
             servers[target.server, ""] = min(zones, default=ROOT)
     return servers
 
 
 def _purpose_of_token(target: Target) -> bytes:
+    """Return what a token is encrypted for. It includes the URL, so a changed target cannot send the token elsewhere."""
     return purpose("push", " ".join(token_key(target)))
 
 
@@ -257,12 +262,14 @@ def _read(model: type[T], data: Mapping[str, Any]) -> T:
     """Read a table as the one of cluster.toml, but with the secrets themselves. Raises ``Problem``."""
     secrets = {key: data[key] for key in _SECRET_KEYS[model] if isinstance(data.get(key), str)}
     faults = validation.Faults()
+    # The model accepts only references to secrets. So it is validated with placeholders, and gets the secrets
+    # afterwards.
     placeholders = dict.fromkeys(secrets, _PLACEHOLDER)
     if data.get("type") == "script":
         raise invalid_body([("/type", "a script runs on the nodes, so it can only be in cluster.toml")])
     table = validation.read(model, {**data, **placeholders}, faults)
     if table is None or faults:
-        raise invalid_body([(pointer(each.path), each.message) for each in faults])
+        raise invalid_body([(pointer(fault.path), fault.message) for fault in faults])
     given = {key: Secret(f"cluster:{key}", value.encode()) for key, value in secrets.items()}
     return msgspec.structs.replace(table, **given)
 

@@ -3,6 +3,10 @@
 The confirmation is what the session began with: the password or the token. It comes with the request and counts only
 for that one, so there is no time in which a stolen session has more rights. Users of an identity provider log in there
 again. Their browser then gets a second cookie for a few minutes, which is useless without the session.
+
+The dispatcher calls ``confirm`` before the handler if a secret came with the request, and ``require_confirmation`` for
+each command. Handlers that give access without a command, such as the download of a backup, call it themselves. Clients
+that send a token never confirm: the token already outlives any session.
 """
 
 import hashlib
@@ -54,6 +58,7 @@ class Unconfirmed(Problem):
 def gives_access(context: ApiContext, identity: Identity, command: Command) -> bool:
     """Return whether a command can let somebody read or change data after the session has ended."""
     state = context.state().whole
+    # Such a probe keeps running after the session, and could send a node's secrets to an address of a thief.
     if identity.has_scope("cluster:admin") and has_privileged_probe(context, command, state):
         return True
     steps = command.steps if isinstance(command, BatchCommand) else (command,)
@@ -69,6 +74,7 @@ def _step_gives_access(command: Command, state: State) -> bool:
         return command.verb in KINDS[command.kind].needs_confirmation
     if command.gives_access is not None:
         return command.gives_access
+    # A command that does not declare it is assumed to give access if only an administrator may send it.
     return any(need.word == "cluster:admin" for need in needed_scopes(command, state))
 
 
@@ -77,9 +83,9 @@ def missing_confirmation(context: ApiContext, request: Request) -> Method | None
     if not request.identity.is_session or request.is_confirmed:
         return None
     user = context.state().whole.users.get(request.identity.user)
-    if user is None:
+    if user is None:  # the session of a token has no user
         return "token"
-    if not user.subject:
+    if not user.subject:  # only users of an identity provider have one
         return "password"
     return None if _has_logged_in_again(context, request, user) else "oidc"
 
@@ -100,7 +106,7 @@ def confirm(context: ApiContext, request: Request, secret: str) -> None:
     if method is None:
         return
     if method == "oidc":
-        raise Unconfirmed(method)
+        raise Unconfirmed(method)  # such a user has no password here; only the cookie confirms
     attempts, now_s = context.login_attempts, time.monotonic()
     wait_s = attempts.wait_s(request.network, now_s)
     if wait_s:
@@ -127,10 +133,12 @@ def confirmation_cookie(context: ApiContext, user: UserState, *, is_https: bool)
 def _has_logged_in_again(context: ApiContext, request: Request, user: UserState) -> bool:
     expires_ms, _, signature = (read_cookie(request, COOKIE) or "").partition(".")
     is_ours = hmac.compare_digest(signature.encode(), _sign(context, user, expires_ms).encode())
+    # The signature is checked first, so ``int`` only reads a text that this node wrote.
     return is_ours and context.cluster.now_ms() < int(expires_ms)
 
 
 def _sign(context: ApiContext, user: UserState, expires_ms: str) -> str:
-    """The first field is empty, so that no CSRF token, which has the same key, is such a signature."""
+    """Return the signature of a confirmation cookie; it is valid only in this process."""
+    # CSRF tokens have the same key and begin with a name. The empty first field keeps them from passing as signatures.
     fields = ("", user.name, user.subject, expires_ms)
     return hmac.new(context.form_key, "\0".join(fields).encode(), hashlib.sha256).hexdigest()

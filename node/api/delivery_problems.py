@@ -14,21 +14,23 @@ PUSH_DELAY_MS_MAX = 5_000
 
 
 def find_transfer_problems(state: State, nodes: list[Row]) -> Iterator[Row]:
-    """One lost primary may have thousands of zones, so each kind of problem names only the first."""
-    troubled = [(name, each) for name, each in state.secondary_zones.items() if each.problem]
-    for code, what, found in (
-        ("zone_expired", "expired", [name for name, each in troubled if each.status == "expired"]),
-        (
-            "refresh_failed",
-            "not refreshed",
-            [name for name, each in troubled if each.failures and each.status != "expired"],
-        ),
-        ("members_left_out", "followed in part", [name for name, each in troubled if not each.failures]),
+    """Yield the problems of secondary zones, and of the secondaries of our zones.
+
+    One lost primary may have thousands of zones, so each kind of problem names only the first.
+    """
+    troubled = {name: zone for name, zone in state.secondary_zones.items() if zone.problem}
+    expired = [name for name, zone in troubled.items() if zone.status == "expired"]
+    failing = [name for name, zone in troubled.items() if zone.failures and zone.status != "expired"]
+    incomplete = [name for name, zone in troubled.items() if not zone.failures]
+    for code, what, names in (
+        ("zone_expired", "expired", expired),
+        ("refresh_failed", "not refreshed", failing),
+        ("members_left_out", "followed in part", incomplete),
     ):
-        if found:
-            first = min(found)
-            more = f" and {len(found) - 1} more are" if len(found) > 1 else " is"
-            text = f"the secondary zone {plain(first)}{more} {what}: {state.secondary_zones[first].problem}"
+        if names:
+            first = min(names)
+            more = f" and {len(names) - 1} more are" if len(names) > 1 else " is"
+            text = f"the secondary zone {plain(first)}{more} {what}: {troubled[first].problem}"
             command = f"qdns zone show {plain(first)}"
             yield problem_row(code, "critical" if what == "expired" else "warning", text, command)
     for row in nodes:
@@ -37,6 +39,7 @@ def find_transfer_problems(state: State, nodes: list[Row]) -> Iterator[Row]:
 
 
 def find_push_problems(state: State, row: Row, now_ms: int) -> Iterator[Row]:
+    """Yield the problem of a push target, if it has one."""
     name, since_ms = row["target"], entry_time_ms(state, row["desired_index"])
     show, since_at = ("qdns push show", name), format_time(since_ms)
     if row["state"] == "held":
@@ -54,11 +57,10 @@ def find_push_problems(state: State, row: Row, now_ms: int) -> Iterator[Row]:
 
 
 def find_receiver_problems(context: ApiContext) -> Iterator[Row]:
-    for each in context.receivers():
-        progress = each.progress
+    """Yield a problem for each receiver whose last notification failed."""
+    for receiver in context.receivers():
+        progress = receiver.progress
         if progress is not None and progress.failures:
             tries = pluralize(progress.failures, "failed attempt")
-            text = (
-                f"notifications to {each.name} fail: {tries}, the last from {progress.node}: {progress.detail}"
-            )
-            yield problem_row("receiver_failing", "warning", text, "qdns notify test", each.name)
+            text = f"notifications to {receiver.name} fail: {tries}, the last from {progress.node}: {progress.detail}"
+            yield problem_row("receiver_failing", "warning", text, "qdns notify test", receiver.name)

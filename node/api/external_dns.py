@@ -104,18 +104,20 @@ def adjust_rrsets(context: ApiContext, request: Request) -> Response:
     """Return the desired RRsets as they will be listed. Wrong ones stay as they are, so that a typo deletes nothing."""
     state, rows, problems = context.state(), [], []
     given = [] if request.body.strip() == b"null" else read_model(list[WebhookRRset], request)
-    for each in until_cancelled(given):
+    for desired in until_cancelled(given):
         rrset = None
         try:
-            name, type_ = read_name(each.name), read_type(each.type)
+            name, type_ = read_name(desired.name), read_type(desired.type)
             zone = _writable_zone(state, request, name, type_)
             if zone is not None:
+                # If reading the desired RRset fails, the present one is returned, so external-dns sees nothing
+                # to change.
                 rrset = zone.get(name, type_)
-                rrset = _read_rrset(state, zone, each)
+                rrset = _read_rrset(state, zone, desired)
         except Problem as problem:
-            problems.append(f"{each.name[:255]}: {problem.detail}")
+            problems.append(f"{desired.name[:255]}: {problem.detail}")
         if rrset is not None:
-            rows.append(encode(_row(rrset) | {"labels": each.labels or {}}))
+            rows.append(encode(_row(rrset) | {"labels": desired.labels or {}}))
     if problems:
         logger.warning("external_dns.ignored", count=len(problems), first=problems[0])
     return _list_response(rows)
@@ -126,12 +128,13 @@ def change_rrsets(context: ApiContext, request: Request) -> Proposal | Response:
     """Apply all changes or none. Names outside of writable zones are ignored: ownership records of an apex can be there."""
     state, body = context.state(), read_model(WebhookChanges, request)
     changes: dict[Name, list[Change]] = defaultdict(list)
+    # ``update_old`` is not needed: ``update_new`` replaces the whole RRset.
     for change, given in ((RemoveRdatas, body.delete), (PutRRset, body.update_new), (AddRdatas, body.create)):
-        for each in until_cancelled(given or ()):
-            zone = closest_zone(state, read_name(each.name))
+        for webhook_rrset in until_cancelled(given or ()):
+            zone = closest_zone(state, read_name(webhook_rrset.name))
             if zone is not None and not is_read_only(state, zone):
-                changes[zone.name].append(change(_read_rrset(state, zone, each)))
-    steps = tuple(ChangeZone(zone, tuple(each)) for zone, each in changes.items())
+                changes[zone.name].append(change(_read_rrset(state, zone, webhook_rrset)))
+    steps = tuple(ChangeZone(zone, tuple(zone_changes)) for zone, zone_changes in changes.items())
     return Proposal(BatchCommand(steps), no_content, _refuse) if steps else Response(status_code=204)
 
 
@@ -157,7 +160,7 @@ def _read_rrset(state: State, zone: Zone, given: WebhookRRset) -> RRset:
     if not rdatas or not 0 <= given.ttl <= TTL_MAX:
         raise Problem("invalid", f"a record needs a target and a TTL of at most {TTL_MAX}")
     if type_ == CNAME:  # external-dns deletes its addresses when it adds a CNAME
-        has_others = any(each.type not in (A, AAAA, CNAME) for each in own_rrsets(state, zone, name))
+        has_others = any(other.type not in (A, AAAA, CNAME) for other in own_rrsets(state, zone, name))
         if has_others or len(set(rdatas)) > 1:
             raise Problem("invalid", "a CNAME must be the only record of its name")
     present = zone.get(name, type_)
@@ -170,7 +173,8 @@ def _read_rrset(state: State, zone: Zone, given: WebhookRRset) -> RRset:
 def _row(rrset: RRset) -> Row:
     targets = [record_content(rrset.type, rdata) for rdata in rrset.rdatas]
     if rrset.type in _WITHOUT_FINAL_DOT:
-        targets = [each if each.split()[-1] == "." else each.removesuffix(".") for each in targets]
+        # The root keeps its dot, as in the null MX record "0 .".
+        targets = [target if target.split()[-1] == "." else target.removesuffix(".") for target in targets]
     type_ = type_to_text(rrset.type)
     return {"dnsName": plain(rrset.name), "recordType": type_, "recordTTL": rrset.ttl, "targets": targets}
 

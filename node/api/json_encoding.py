@@ -18,14 +18,15 @@ def encode(value: object) -> bytes:
 
 def _encoded(value: object) -> Iterator[bytes]:
     raise_if_cancelled()
-    if isinstance(value, dict) and any(isinstance(each, list) for each in value.values()):
-        for number, (key, each) in enumerate(value.items()):
+    if isinstance(value, dict) and any(isinstance(member, list) for member in value.values()):
+        for number, (key, member) in enumerate(value.items()):
             yield b"%s%s:" % (b"," if number else b"{", msgspec.json.encode(str(key)))
-            yield from _encoded(each)
+            yield from _encoded(member)
         yield b"}"
     elif isinstance(value, list) and len(value) > _ROWS_PER_PART:
         for begin in range(0, len(value), _ROWS_PER_PART):
             raise_if_cancelled()
+            # Each part is encoded as a list, whose brackets are cut off.
             yield (b"," if begin else b"[") + msgspec.json.encode(value[begin : begin + _ROWS_PER_PART])[1:-1]
         yield b"]"
     else:

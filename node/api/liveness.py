@@ -9,12 +9,14 @@ from node.probe.prober import Prober
 from node.timers import next_period
 
 LOG_SILENT_S_MAX = 5.0
-"""One log entry may take a second or two."""
+"""The Raft thread counts as blocked after this many seconds; one log entry may take a second or two."""
 OVERDUE_FRACTION = 10
 """The prober is unhealthy if more than one probe in ten is overdue."""
 
 
 class LivenessChecks:
+    """Checks whether the components of this node still work."""
+
     def __init__(
         self, cluster: Cluster, dns: SelfCheck, prober: Prober, worker_problem: Callable[[], str] = str
     ) -> None:

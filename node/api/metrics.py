@@ -21,8 +21,8 @@ if TYPE_CHECKING:
     from prometheus_client.core import Metric
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
+# Only the first zones, endpoints and push targets have metrics of their own; the others are only counted.
 ZONES_MAX = 1_000
-"""The first zones in canonical order have metrics of their own, the others are only counted. So with the next two."""
 ENDPOINTS_MAX = 1_000
 TARGETS_MAX = 100
 ROLES = ("leader", "follower", "candidate", "learner")
@@ -43,7 +43,7 @@ _DNS_COUNTERS = (
     ("native_responses", "Responses found by the compiled reader."),
 )
 Samples = Iterable[tuple[Sequence[str], float]]
-"""Label values, and the number there."""
+"""The samples of a metric: label values, each with their number."""
 
 
 class ContextCollector:
@@ -67,7 +67,9 @@ def expose(context: ApiContext) -> bytes:
 
 
 def _fill(family: Any, samples: float | Samples) -> Metric:
-    for values, number in [((), samples)] if isinstance(samples, int | float) else samples:
+    if isinstance(samples, int | float):
+        samples = [((), samples)]
+    for values, number in samples:
         family.add_metric(values, number)
     metric: Metric = family
     return metric
@@ -128,7 +130,7 @@ def _node_metrics(context: ApiContext) -> Iterator[Metric]:
     if answers:
         yield _gauge("dns_udp_workers", "Running UDP workers.", answers.get("udp_workers", 0))
         for key, name, help_, label in _DNS_MAPPINGS:
-            yield _counter(name, help_, [((each,), count) for each, count in answers[key].items()], label)
+            yield _counter(name, help_, [((value,), count) for value, count in answers[key].items()], label)
         for name, help_ in _DNS_COUNTERS:
             yield _counter(f"dns_{name}", help_, answers.get(name, 0))
     requests = sorted(context.requests.answered.items())
@@ -165,18 +167,18 @@ def _raft_metrics(context: ApiContext) -> Iterator[Metric]:
     peers = (*replica.peers, *replica.learners)
     yield _gauge("raft_peers", "Other nodes of the cluster; on a replica, without other replicas.", len(peers))
     yield _gauge(
-        "raft_connected_peers", "Other nodes that are connected.", sum(each.connected for each in peers)
+        "raft_connected_peers", "Other nodes that are connected.", sum(peer.connected for peer in peers)
     )
-    connected = [((each.name,), each.connected) for each in peers]
+    connected = [((peer.name,), peer.connected) for peer in peers]
     yield _gauge("raft_peer_connected", "Whether the other node is connected.", connected, "peer")
     halted = [((peer.name,), peer.halt is not None) for peer in peers]
     yield _gauge("raft_peer_halted", "Whether the other node has halted.", halted, "peer")
-    distances = [((each.name,), each.round_trip_s) for each in peers if each.round_trip_s is not None]
+    distances = [((peer.name,), peer.round_trip_s) for peer in peers if peer.round_trip_s is not None]
     yield _gauge("raft_peer_round_trip_seconds", "Round-trip time to the other node.", distances, "peer")
-    heard = [((each.name,), each.last_contact_s) for each in peers if each.last_contact_s is not None]
+    heard = [((peer.name,), peer.last_contact_s) for peer in peers if peer.last_contact_s is not None]
     text = "Seconds since the last message from the other node."
     yield _gauge("raft_peer_last_contact_seconds", text, heard, "peer")
-    matching = [((each.name,), each.match_index) for each in peers if each.match_index is not None]
+    matching = [((peer.name,), peer.match_index) for peer in peers if peer.match_index is not None]
     lags = [(name, max(0, replica.commit_index - index)) for name, index in matching]
     text = "Log entries the other node is behind; only on the leader."
     yield _gauge("raft_peer_lag_entries", text, lags, "peer")
@@ -202,16 +204,20 @@ def _counter_metrics(context: ApiContext) -> Iterator[Metric]:
     if counts.backup_at_ms:
         text = "Last complete backup taken from this node, in seconds since the Unix epoch."
         yield _gauge("backup_last_success_timestamp_seconds", text, counts.backup_at_ms / 1000)
-    known = [((each.name,), each.progress) for each in context.receivers() if each.progress is not None]
+    receivers = [
+        ((receiver.name,), receiver.progress)
+        for receiver in context.receivers()
+        if receiver.progress is not None
+    ]
     yield _gauge(
         "notification_consecutive_failures",
         "Failed attempts in a row to notify a receiver.",
-        [(name, progress.failures) for name, progress in known],
+        [(name, progress.failures) for name, progress in receivers],
         "receiver",
     )
-    delivered = [(name, progress.delivered) for name, progress in known]
+    delivered = [(name, progress.delivered) for name, progress in receivers]
     yield _counter("notifications_delivered", "Notifications that a receiver accepted.", delivered, "receiver")
-    abandoned = [(name, progress.abandoned) for name, progress in known]
+    abandoned = [(name, progress.abandoned) for name, progress in receivers]
     text = "Notifications that were dropped after too many attempts."
     yield _counter("notifications_abandoned", text, abandoned, "receiver")
     answers = context.answers()
@@ -228,6 +234,7 @@ def _request_seconds(answers: Mapping[str, Any]) -> Metric:
     for limit_us in BUCKETS_US:
         count = counts.get(limit_us, 0)
         total += count
+        # A bucket reaches from half its limit to its limit, so its middle is at three quarters.
         sum_s += count * limit_us * 0.75 / 1e6
         rows.append((f"{limit_us / 1e6:g}", float(total)))
     family = HistogramMetricFamily(
@@ -243,7 +250,7 @@ def _state_metrics(context: ApiContext) -> Iterator[Metric]:
     state = context.state()
     services, pushes = _first_services(state), push_rows(context)
     shown = sum(len(service["endpoints"]) for service in services)
-    count = sum(len(known.endpoints) for known in state.services.values())
+    count = sum(len(stored.endpoints) for stored in state.services.values())
     yield _gauge("zones", "Zones.", len(state.zones))
     yield _gauge("rrsets", "RRsets of all zones.", sum(zone.rrset_count for zone in state.zones.values()))
     yield _gauge("services", "Services.", len(state.services))
@@ -296,19 +303,21 @@ def _service_metrics(services: Sequence[Row]) -> Iterator[Metric]:
     text = "Whether a service is in fail-open: addresses that are down stay in DNS."
     fail_open = [((row["fqdn"],), row["fail_open"]) for row in services]
     yield _gauge("service_fail_open", text, fail_open, "service")
-    endpoints = [
-        ((service["fqdn"], each["address"]), each) for service in services for each in service["endpoints"]
-    ]
+    verdicts: list[tuple[Sequence[str], float]] = []
+    published, up, times = [], [], []
+    for service in services:
+        for endpoint in service["endpoints"]:
+            key = (service["fqdn"], endpoint["address"])
+            verdicts += _one_of(key, VERDICTS, endpoint["verdict"])
+            published.append((key, endpoint["published"]))
+            for vote in endpoint["votes"]:
+                up.append(((*key, vote["node"]), vote["up"]))
+                times.append(((*key, vote["node"]), vote["latency_ms"] / 1000))
     labels = ("service", "address")
-    verdicts = [sample for key, each in endpoints for sample in _one_of(key, VERDICTS, each["verdict"])]
     text = "1 for the endpoint's current verdict, 0 for the others."
     yield _gauge("endpoint_verdict", text, verdicts, *labels, "verdict")
-    published = [(key, each["published"]) for key, each in endpoints]
     yield _gauge("endpoint_published", "Whether an endpoint is published in DNS.", published, *labels)
-    votes = [((*key, vote["node"]), vote) for key, each in endpoints for vote in each["votes"]]
-    up = [(key, vote["up"]) for key, vote in votes]
     yield _gauge("endpoint_vote_up", "A node's health vote: 1 up, 0 down.", up, *labels, "node")
-    times = [(key, vote["latency_ms"] / 1000) for key, vote in votes]
     text = "Duration of the probe behind a node's health vote."
     yield _gauge("endpoint_probe_seconds", text, times, *labels, "node")
 
@@ -317,7 +326,9 @@ def _push_metrics(state: State, rows: Sequence[Row]) -> Iterator[Metric]:
     def samples(key: str) -> Samples:
         return [((row["target"],), row[key]) for row in rows]
 
-    states = [sample for row in rows for sample in _one_of((row["target"],), PUSH_STATES, row["state"])]
+    states: list[tuple[Sequence[str], float]] = []
+    for row in rows:
+        states += _one_of((row["target"],), PUSH_STATES, row["state"])
     text = "1 for the push target's current state, 0 for the others."
     yield _gauge("push_state", text, states, "target", "state")
     text = "Log index that a push target should have."

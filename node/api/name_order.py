@@ -17,7 +17,7 @@ ORDERS_MAX = 64
 ROWS_IN_EVENT_LOOP_MAX = 2_000
 """A zone with more RRsets is listed in threads."""
 ROWS_PER_OBJECT = 50
-"""Encoding a service or a zone takes about as long as so many RRsets."""
+"""The number of RRsets that take about as long to encode as one service or zone."""
 _BEHIND_ALL_LABELS = b"\xff" * 64
 
 
@@ -40,10 +40,10 @@ class NameOrder:
     def below(self, zone: Zone, name: Name) -> Iterator[Name]:
         """Yield ``name`` and every name of the zone below it."""
         prefix = sort_key(name)
-        for each in self.after(zone, name):
-            if sort_key(each)[: len(prefix)] != prefix:
+        for candidate in self.after(zone, name):
+            if sort_key(candidate)[: len(prefix)] != prefix:
                 return
-            yield each
+            yield candidate
 
     def children(self, zone: Zone, name: Name) -> Iterator[Name]:
         """Yield the names directly below ``name``, passing over what lies below each of them."""
@@ -55,6 +55,7 @@ class NameOrder:
                 return
             raise_if_cancelled()
             yield names[position]
+            # Jump past the child's whole subtree: no label sorts after this one, which is longer than any.
             position = bisect_left(names, (*key, _BEHIND_ALL_LABELS), key=sort_key)
 
     def _names(self, zone: Zone) -> list[Name]:
@@ -70,10 +71,13 @@ class NameOrder:
 
     def _brought_up(self, zone: Zone) -> list[Name]:
         with self._lock:
-            known, names = self._orders.get(zone.name, (None, []))
-        if known is not zone:
-            deltas = None if known is None else _deltas_since(zone, known)
-            names = _sorted(zone) if deltas is None else _carried(zone, names, deltas)
+            cached_zone, names = self._orders.get(zone.name, (None, []))
+        if cached_zone is not zone:
+            deltas = None if cached_zone is None else _deltas_since(zone, cached_zone)
+            if deltas is None:
+                names = list(until_cancelled(sort_names(until_cancelled(zone.nodes))))
+            else:
+                names = _updated(zone, names, deltas)
         with self._lock:
             self._orders[zone.name] = (zone, names)
             self._orders.move_to_end(zone.name)
@@ -82,34 +86,32 @@ class NameOrder:
         return names
 
 
-def _sorted(zone: Zone) -> list[Name]:
-    return list(until_cancelled(sort_names(until_cancelled(zone.nodes))))
-
-
-def _deltas_since(zone: Zone, known: Zone) -> list[Delta] | None:
+def _deltas_since(zone: Zone, older: Zone) -> list[Delta] | None:
     """Return what led from one version to the other, or None when the history does not say."""
-    if not known.history:
+    if not older.history:
         return None
-    last = known.history[-1]
+    last = older.history[-1]
     for count, delta in enumerate(reversed(zone.history)):
         if delta is last or (delta.index, delta.serial_to) == (last.index, last.serial_to):
             return list(zone.history[len(zone.history) - count :])
     return None
 
 
-def _carried(zone: Zone, names: list[Name], deltas: list[Delta]) -> list[Name]:
+def _updated(zone: Zone, names: list[Name], deltas: list[Delta]) -> list[Name]:
     """Bring an ordered list up to date: names that came or went, with the empty ones between."""
-    touched = {rrset.name for delta in deltas for rrset in (*delta.removed, *delta.added)}
-    names = list(names)
+    touched: set[Name] = set()
+    for delta in deltas:
+        touched.update(rrset.name for rrset in (*delta.removed, *delta.added))
+    names = list(names)  # other threads may still be reading the old list
     for name in touched:
-        for each in _up_to(name, zone.name):
-            key = sort_key(each)
+        for ancestor in _up_to(name, zone.name):
+            key = sort_key(ancestor)
             position = bisect_left(names, key, key=sort_key)
-            is_listed = position < len(names) and names[position] == each
-            if is_listed and each not in zone.nodes:
+            is_listed = position < len(names) and names[position] == ancestor
+            if is_listed and ancestor not in zone.nodes:
                 del names[position]
-            elif not is_listed and each in zone.nodes:
-                insort(names, each, key=sort_key)
+            elif not is_listed and ancestor in zone.nodes:
+                insort(names, ancestor, key=sort_key)
     return names
 
 

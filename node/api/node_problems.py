@@ -23,7 +23,10 @@ STALE_S_MAX = 10.0
 
 
 def find_node_problems(row: Row, *, is_cut_off: bool) -> Iterator[Row]:
-    """``is_cut_off`` says whether the node is isolated if it has no quorum."""
+    """Yield the problems in the status row of a node.
+
+    ``is_cut_off`` is true if the node that asks has a quorum: another node without one is then isolated.
+    """
     name, show = row["name"], ("qdns node show", row["name"])
     if row["state"] == "unreachable":
         since = f" since {row['since_at'][11:19]} UTC" if row.get("since_at") else ""
@@ -108,11 +111,11 @@ def _probe_problems(name: str, probes: Mapping[str, Any]) -> Iterator[Row]:
 
 
 def find_format_problems(state: State, nodes: list[Row]) -> Iterator[Row]:
-    """New log formats wait until all voters and learners are upgraded."""
+    """Report the voters and learners that must be upgraded before a new log format can be used."""
     newest = newest_read(nodes)
-    holders = nodes_blocking_upgrade(newest, nodes) if newest > state.format else ()
-    if holders:
-        text = f"log format {newest} is blocked by {', '.join(holders)}; upgrade these nodes (present format: {state.format})"
+    blocking = nodes_blocking_upgrade(newest, nodes) if newest > state.format else ()
+    if blocking:
+        text = f"log format {newest} is blocked by {', '.join(blocking)}; upgrade these nodes (present format: {state.format})"
         yield problem_row("format_blocked", "warning", text, "qdns nodes -o wide")
 
 
@@ -146,13 +149,14 @@ def _offset_text(offset_s: float) -> str:
 
 
 def find_config_problems(context: ApiContext, state: State, nodes: list[Row]) -> Iterator[Row]:
-    """Report nodes whose configurations differ from each other, or from the members, which count."""
+    """Report configuration files that differ from each other, or from the cluster's list of members."""
     by_hash: dict[frozenset[tuple[str, str]], list[str]] = defaultdict(list)
     for row in nodes:
         if row.get("config_hashes"):
             by_hash[frozenset(row["config_hashes"].items())].append(row["name"])
     if len(by_hash) > 1:
-        sides = " and ".join(", ".join(each) for each in sorted(by_hash.values(), key=len))
+        sides = " and ".join(", ".join(names) for names in sorted(by_hash.values(), key=len))
+        # A pair of setting and hash that not all nodes have names a setting that differs.
         not_shared = frozenset.union(*by_hash) - frozenset.intersection(*by_hash)
         settings = ", ".join(sorted({setting for setting, _ in not_shared}))
         text = f"the configuration files of {sides} differ in settings that must be equal: {settings}"
@@ -160,14 +164,14 @@ def find_config_problems(context: ApiContext, state: State, nodes: list[Row]) ->
     if not context.configured or not state.members:
         return
     voters = {member.name: member.raft for member in state.members}
-    known = voters | {each.member.name: each.member.raft for each in state.learners}
+    addresses = voters | {learner.member.name: learner.member.raft for learner in state.learners}
     differences = [
-        *(f"{name} is in the file but not a member" for name in context.configured if name not in known),
+        *(f"{name} is in the file but not a member" for name in context.configured if name not in addresses),
         *(f"{name} is a member but not in the file" for name in voters if name not in context.configured),
         *(
-            f"{name} is at {known[name]}, not at {address} as in the file"
+            f"{name} is at {addresses[name]}, not at {address} as in the file"
             for name, address in context.configured.items()
-            if known.get(name, "") not in ("", address)
+            if addresses.get(name, "") not in ("", address)
         ),
     ]
     if differences:

@@ -124,14 +124,15 @@ class Peers:
         if task is None or (task.done() and now_s - asked_at_s > CACHE_S):
             task = asyncio.create_task(self._ask_all(path, urls))
             self._keep(question, now_s, task)
+        # Other clients may share the task, so one that disconnects must not cancel it.
         return await asyncio.shield(task)
 
     def _keep(self, question: _Question, now_s: float, task: asyncio.Task[Mapping[str, PeerAnswer]]) -> None:
         """Remember a request, and forget outdated ones."""
         self._asked = {
-            each: (at_s, kept)
-            for each, (at_s, kept) in self._asked.items()
-            if not kept.done() or now_s - at_s <= CACHE_S
+            earlier: (at_s, request)
+            for earlier, (at_s, request) in self._asked.items()
+            if not request.done() or now_s - at_s <= CACHE_S
         }
         self._asked[question] = now_s, task
 
@@ -171,6 +172,7 @@ class Peers:
             threading.Thread(target=run, name="api-peers", daemon=True).start()
         except RuntimeError as error:  # the limit of threads is reached
             finished.set_result(PeerAnswer(error=str(error)))
+        # The thread keeps its slot until it really ends, even if the caller has given up.
         return await asyncio.shield(finished)
 
     def _ask(self, url: str, path: str, token: str) -> PeerAnswer:

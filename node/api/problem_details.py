@@ -110,7 +110,7 @@ def render_problem(problem: Problem, _state: State) -> Response:
 
 
 def invalid_body(faults: list[tuple[str, str]], count: int = 0) -> Problem:
-    """Return the problem for errors, pairs of JSON pointer and message, of ``count`` in all."""
+    """Return the problem for pairs of JSON pointer and message; ``count`` is the total if ``faults`` has only some."""
     first = " ".join(part for part in faults[0] if part)
     others = max(count, len(faults)) - 1
     more = f" (and {others} more)" if others else ""

@@ -14,13 +14,13 @@ def problem_row(
     *,
     since_at: str | None = None,
 ) -> Row:
-    """Return a problem with the command to go on with, and what that command is about."""
-    next_ = command.split() + ([subject] if subject else [])
+    """Return a problem. ``command`` is what an operator runs next, and ``subject`` is added as its last argument."""
+    arguments = command.split() + ([subject] if subject else [])
     return {
         "code": code,
         "subject": subject,
         "severity": severity,
         "text": text,
         "since_at": since_at,
-        "next": next_,
+        "next": arguments,
     }

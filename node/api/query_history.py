@@ -24,6 +24,7 @@ class QueryHistory:
         last = step_number(now_ms)
         totals = {step: sum(counts["rcodes"].values()) for step, counts in self._samples}
         steps = range(last - STEPS, last)
+        # The counters only grow, so the responses of a step are the difference between its sample and the next.
         return [
             totals[step + 1] - totals[step] if {step, step + 1} <= totals.keys() else None for step in steps
         ]

@@ -23,28 +23,28 @@ from raft.proposal import Committed
 INDEX_MAX = 2**63 - 1
 
 
-def read_limit(request: Request, usual: int = 100) -> int:
+def read_limit(request: Request, default: int = 100) -> int:
     """Read ``?limit=``. Raises ``Problem``."""
-    return read_count(request, "limit", usual, 1, LIMIT_MAX)
+    return read_count(request, "limit", default, 1, LIMIT_MAX)
 
 
-def read_count(request: Request, key: str, usual: int, low: int = 0, high: int = INDEX_MAX) -> int:
+def read_count(request: Request, key: str, default: int, low: int = 0, high: int = INDEX_MAX) -> int:
     """Read a whole number of the query. Raises ``Problem``."""
     text = request.query.get(key)
     if text is None:
-        return usual
+        return default
     if text.isascii() and text.isdigit() and len(text) <= 19 and low <= int(text) <= high:
         return int(text)
     raise Problem("bad_request", f"{key}={text} is not a whole number from {low} to {high}")
 
 
 def page_of_names(names: Iterable[Name], request: Request, limit: int) -> tuple[list[Name], str | None]:
-    """Cut a page out of names in canonical order; also return what to go on after, None at the end."""
+    """Cut a page out of names in canonical order; also return ``after`` for the next page, None at the end."""
     ordered = list(sort_names(names))
     after = request.query.get("after")
     start = 0 if after is None else bisect_right(ordered, sort_key(read_name(after)), key=sort_key)
-    cut = ordered[start : start + limit]
-    return cut, plain(cut[-1]) if start + limit < len(ordered) else None
+    page = ordered[start : start + limit]
+    return page, plain(page[-1]) if start + limit < len(ordered) else None
 
 
 _DURATION = re.compile(r"(\d{1,9}(?:\.\d{1,3})?)(ms|s|m|h)?")
@@ -72,9 +72,11 @@ async def wait_until_fresh(context: ApiContext, request: Request) -> None:
             raise Problem(problem.code, detail, "omit consistency=leader to read the data of this node")
     index = read_count(request, "min_index", 0)
     if index and not await context.cluster.wait_applied(index, FRESH_TIMEOUT_S):
-        here = context.state().index
+        applied_index = context.state().index
         raise Problem(
-            "not_ready", f"this node is at index {here}, not yet at {index}", "try again, or another node"
+            "not_ready",
+            f"this node is at index {applied_index}, not yet at {index}",
+            "try again, or another node",
         )
 
 
@@ -89,12 +91,12 @@ Row = Mapping[str, Any]
 
 def check_parameters(request: Request) -> None:
     """Refuse impossible values, and unknown parameters of a list. Raises ``Problem``."""
-    known = {each.name: each.schema for each in request.route.parameters}
+    schemas = {parameter.name: parameter.schema for parameter in request.route.parameters}
     for name, text in request.query.items():
-        schema = known.get(name)
+        schema = schemas.get(name)
         if schema is None:
-            if "limit" in known:
-                raise Problem("bad_request", f"unknown parameter {name[:40]}; known are {', '.join(known)}")
+            if "limit" in schemas:  # only lists have it
+                raise Problem("bad_request", f"unknown parameter {name[:40]}; known are {', '.join(schemas)}")
         elif text not in schema.get("enum", (text,)):
             raise Problem("bad_request", f"{name}={text[:40]} is none of {', '.join(schema['enum'])}")
         elif schema.get("type") == "integer":
@@ -104,34 +106,34 @@ def check_parameters(request: Request) -> None:
 def list_response(request: Request, items: Sequence[Row], after: str | None) -> Row:
     """Return a page of a list with the keys in ``fields``. Raises ``Problem``."""
     fields = _read_fields(request)
-    rows = items if fields is None else [{key: each[key] for key in fields if key in each} for each in items]
+    rows = items if fields is None else [{key: item[key] for key in fields if key in item} for item in items]
     return {"items": rows, "next": after}
 
 
 def list_page(request: Request, items: Sequence[Row], key: str) -> Row:
     """Cut a page out of all items, whose names are at ``key``. Raises ``Problem``."""
     limit, after = read_limit(request, LIMIT_MAX), request.query.get("after")
-    names = [str(each[key]) for each in items]
+    names = [str(item[key]) for item in items]
     if after in names:
         items = items[names.index(after) + 1 :]
-    elif after is not None:  # it went between two pages
-        items = [each for each, name in zip(items, names, strict=True) if name > after]
-    cut = items[:limit]
-    return list_response(request, cut, str(cut[-1][key]) if len(items) > limit else None)
+    elif after is not None:  # the item was deleted between two pages
+        items = [item for item, name in zip(items, names, strict=True) if name > after]
+    page = items[:limit]
+    return list_response(request, page, str(page[-1][key]) if len(items) > limit else None)
 
 
 def _read_fields(request: Request) -> list[str] | None:
     if "fields" not in request.query:
         return None
     (row,) = get_args(request.route.returns)
-    known = list(get_type_hints(row))
+    keys = list(get_type_hints(row))
     if row in SPEC_IN_ROW:
-        known += keys_of(SPEC_IN_ROW[row])
-    fields = list(dict.fromkeys(each.strip() for each in request.query["fields"].split(",")))
-    for each in fields:
-        if each not in known:
+        keys += keys_of(SPEC_IN_ROW[row])
+    fields = list(dict.fromkeys(text.strip() for text in request.query["fields"].split(",")))
+    for field in fields:
+        if field not in keys:
             raise Problem(
-                "bad_request", f"fields={each[:40]} is not a key of these items; known are {', '.join(known)}"
+                "bad_request", f"fields={field[:40]} is not a key of these items; known are {', '.join(keys)}"
             )
     return fields
 
@@ -154,4 +156,4 @@ def filter_by_name(request: Request, items: Iterable[T], name_of: Callable[[T], 
     """Return the items whose name, without the final dot, fits ``name``. Raises ``Problem``."""
     text = read_name_pattern(request).removesuffix(".")
     pattern = Glob(text)
-    return [each for each in items if not text or pattern.matches(name_of(each))]
+    return [item for item in items if not text or pattern.matches(name_of(item))]

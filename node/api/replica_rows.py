@@ -52,6 +52,7 @@ def best_reports(status: RaftStatus, answers: Mapping[str, PeerAnswer]) -> dict[
             (name for name, answer in answers.items() if (answer.row or {}).get("role") == "leader"), None
         )
     best: dict[str, tuple[str, ReplicaReport]] = {}
+    # The best reporter sorts last, so its reports overwrite the others.
     for reporter in sorted(by_node, key=lambda name: (name == leader, name == status.node)):
         best |= {replica: (reporter, report) for replica, report in by_node[reporter].items()}
     return best

@@ -1,4 +1,4 @@
-"""Replication lag and leader terms of the last hours.
+"""Replication lag and leader terms of the recent past.
 
 A node knows its own lag, and as leader also that of the others. The dashboard queries every node and shows the greatest
 lag that any of them reports. Steps follow the wall clock, so that the reports of several nodes match.
@@ -15,10 +15,10 @@ Lags = dict[str, list[int | None]]
 
 STEP_S = 10
 STEPS = 90
-"""A quarter of an hour."""
+"""The number of steps that are kept: a quarter of an hour."""
 LEADERS_MAX = 50
 RECORD_INTERVAL_S = 0.25
-"""A leader for a shorter time may go unseen."""
+"""Seconds between two samples. A node that leads for a shorter time may be missed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +61,7 @@ class ReplicationHistory:
             self._leader_terms.append(LeaderTerm(replica.term, replica.leader, now_ms, began=self._was_ready))
         self._was_ready = self._was_ready or replica.ready
         step = step_number(now_ms)
+        # The list is a ring: a slot that still holds an old step is emptied before it is used.
         step_lags = self._steps[step % STEPS]
         if step_lags.step != step:
             step_lags.step, step_lags.lags = step, {}
@@ -70,11 +71,12 @@ class ReplicationHistory:
     def lags(self, now_ms: int) -> Lags:
         """Return the lags of the last steps; the newest one is not over."""
         last = step_number(now_ms)
-        steps = [
-            step_lags.lags if (step_lags := self._steps[step % STEPS]).step == step else {}
-            for step in range(last - STEPS + 1, last + 1)
-        ]
-        names = dict.fromkeys(name for lags in steps for name in sorted(lags))
+        steps: list[dict[str, int]] = []
+        names: dict[str, None] = {}
+        for step in range(last - STEPS + 1, last + 1):
+            slot = self._steps[step % STEPS]
+            steps.append(slot.lags if slot.step == step else {})
+            names |= dict.fromkeys(sorted(steps[-1]))
         return {name: [lags.get(name) for lags in steps] for name in names}
 
 
@@ -95,21 +97,21 @@ def _lags(replica: RaftStatus) -> Iterator[tuple[str, int]]:
 
 def merge_lags(reports: Iterable[Lags]) -> Lags:
     """Return the greatest reported lag of each node in each step."""
-    found: Lags = {}
+    merged: Lags = {}
     for report in reports:
         for name, lags in report.items():
-            known = found.get(name, [None] * STEPS)
-            found[name] = [_max_lag(one, other) for one, other in zip(known, lags, strict=True)]
-    return found
+            earlier = merged.get(name, [None] * STEPS)
+            merged[name] = [_max_lag(first, second) for first, second in zip(earlier, lags, strict=True)]
+    return merged
 
 
-def _max_lag(one: int | None, other: int | None) -> int | None:
-    return other if one is None else one if other is None else max(one, other)
+def _max_lag(first: int | None, second: int | None) -> int | None:
+    return max((lag for lag in (first, second) if lag is not None), default=None)
 
 
 def merge_leader_terms(leader_terms: Iterable[LeaderTerm]) -> Sequence[LeaderTerm]:
     """Return one report for each term, newest first: the earliest one, preferably of a node that saw it begin."""
-    found: dict[int, LeaderTerm] = {}
-    for each in sorted(leader_terms, key=lambda each: (each.term, not each.began, each.at_ms, each.leader)):
-        found.setdefault(each.term, each)
-    return sorted(found.values(), key=lambda each: each.term, reverse=True)
+    by_term: dict[int, LeaderTerm] = {}
+    for report in sorted(leader_terms, key=lambda seen: (seen.term, not seen.began, seen.at_ms, seen.leader)):
+        by_term.setdefault(report.term, report)
+    return sorted(by_term.values(), key=lambda seen: seen.term, reverse=True)

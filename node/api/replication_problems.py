@@ -12,7 +12,7 @@ from node.text import pluralize
 from raft.status import RaftStatus
 
 REPAIRED_WARNING_S = 60
-"""A repair may take less than a second. It stays a warning for so long, so that monitoring sees it."""
+"""A repair may take less than a second. It stays a warning for this many seconds, so that monitoring sees it."""
 
 
 def find_digest_problems(nodes: list[Row]) -> Iterator[Row]:
@@ -35,7 +35,9 @@ def find_digest_problems(nodes: list[Row]) -> Iterator[Row]:
 def find_consistency_problems(nodes: list[Row]) -> Iterator[Row]:
     """Report what the nodes have found by comparing their digests, and entries that they could not apply."""
     reports = {row["name"]: row["consistency"] for row in nodes if row["consistency"]}
-    differing = {name: index for report in reports.values() for name, index in report["differing"].items()}
+    differing: dict[str, int] = {}
+    for report in reports.values():
+        differing |= report["differing"]
     for name, index in sorted(differing.items()):
         if name in reports and name not in reports[name]["differing"] and _is_just_repaired(reports[name]):
             continue  # the others learn of the repair with the next comparison
@@ -80,6 +82,7 @@ def _repair_text(report: Row | None) -> str:
 
 
 def find_restore_problems(state: State) -> Iterator[Row]:
+    """Report a restore that is still running."""
     if state.restoring is not None:
         pieces = pluralize(state.restoring.next, "piece")
         text = f"restoring the backup {state.restoring.source}: {pieces} done; DNS starts afterwards"
@@ -107,6 +110,7 @@ def find_replication_problems(nodes: list[Row]) -> Iterator[Row]:
 
 
 def find_quorum_problems(replica: RaftStatus, own: Row) -> Iterator[Row]:
+    """Report that this node has halted, or has no quorum or no leader; ``own`` is its status row."""
     answers = f"DNS queries are answered from log index {own['applied_index']}, writes are refused"
     if own["state"] in ("starting", "expired"):
         answers = "DNS queries get SERVFAIL, writes are refused"
@@ -115,7 +119,7 @@ def find_quorum_problems(replica: RaftStatus, own: Row) -> Iterator[Row]:
         yield problem_row("data_outdated", "critical", text, "qdns node show", replica.node)
     elif not replica.has_quorum and not replica.stalled_s:
         reached, count = replica.reached_voters, len(replica.voters)
-        is_late = 2 * reached > count
+        is_late = 2 * reached > count  # a majority is connected, and still there is no quorum
         why = "the other nodes reply too late" if is_late else f"this node reaches {reached} of {count} nodes"
         text = f"no quorum: {why}; {answers}, and failover is frozen"
         yield problem_row("no_quorum", "critical", text, "qdns node list")

@@ -4,6 +4,7 @@ An object's ETag is the log index of its last change in double quotes. The condi
 the command is applied; here it is only read.
 """
 
+import codecs
 import difflib
 import re
 from collections.abc import Callable
@@ -29,10 +30,10 @@ class Body(validation.Model, msgspec.Struct, forbid_unknown_fields=True):
 Model = TypeVar("Model")
 
 _FAULT_CHARACTERS_MAX = 1_000
-"""Of a pointer and of a sentence: both can hold a key or a value as long as the body."""
+"""Pointers and messages are cut to this length: both can hold a key or a value as long as the body."""
 _PART_BYTES_MAX = 64 * 1024
 _VALUES_MAX = 300_000
-"""Ten thousand changes of records have fewer."""
+"""Maximum number of values in a body; ten thousand changes of records have fewer."""
 
 
 def read_model(model: type[Model], request: Request) -> Model:
@@ -48,22 +49,23 @@ def read_object(request: Request) -> dict[str, Any]:
 def read_data(model: type[Model], data: object) -> Model:
     """Read decoded JSON as this model. Raises ``Problem`` with all errors and their JSON pointers."""
     faults = Faults()
-    made = validation.read(model, data, faults)
-    if faults or made is None:
+    value = validation.read(model, data, faults)
+    if faults or value is None:
         shown = [
-            (pointer(each.path)[:_FAULT_CHARACTERS_MAX], _message(each)[:_FAULT_CHARACTERS_MAX])
-            for each in faults[:FAULTS_MAX]
+            (pointer(fault.path)[:_FAULT_CHARACTERS_MAX], _message(fault)[:_FAULT_CHARACTERS_MAX])
+            for fault in faults[:FAULTS_MAX]
         ]
         raise invalid_body(shown, len(faults))
-    return made
+    return value
 
 
 def _read_json(body: bytes) -> object:
     """Read JSON (RFC 8259). Raises ``Problem``."""
+    # Counting commas bounds the number of objects before any of them is built.
     if body.count(b",") >= _VALUES_MAX:
         raise Problem("bad_request", f"the body has more than {_VALUES_MAX} values")
     try:
-        return _decode(body.removeprefix(b"\xef\xbb\xbf"))
+        return _decode(body.removeprefix(codecs.BOM_UTF8))
     except (msgspec.MsgspecError, RecursionError) as error:
         text = str(error).removeprefix("JSON is malformed: ")
         text = re.sub(r"\(byte (\d+)\)", lambda match: _line_and_column(body, int(match[1])), text)
@@ -76,11 +78,11 @@ def _decode(text: bytes | msgspec.Raw) -> object:
     if len(memoryview(text)) > _PART_BYTES_MAX:
         first = bytes(text).lstrip()[:1]
         if first == b"[":
-            return [_decode(each) for each in msgspec.json.decode(text, type=list[msgspec.Raw])]
+            return [_decode(item) for item in msgspec.json.decode(text, type=list[msgspec.Raw])]
         if first == b"{":
             return {
-                key: _decode(each)
-                for key, each in msgspec.json.decode(text, type=dict[str, msgspec.Raw]).items()
+                key: _decode(member)
+                for key, member in msgspec.json.decode(text, type=dict[str, msgspec.Raw]).items()
             }
     return msgspec.json.decode(text)
 
@@ -127,5 +129,5 @@ def read_condition(request: Request, present_index: Callable[[], int]) -> int | 
 
 def is_unchanged(request: Request, index: int) -> bool:
     """Return whether a read can be answered with 304 Not Modified (RFC 9110 section 13.1.2)."""
-    known = request.headers.get("if-none-match", "").strip()
-    return known == "*" or etag(index) in (tag.strip().removeprefix("W/") for tag in known.split(","))
+    tags = request.headers.get("if-none-match", "").strip()
+    return tags == "*" or etag(index) in (tag.strip().removeprefix("W/") for tag in tags.split(","))

@@ -21,73 +21,74 @@ _OVERRIDES = {
 
 
 def unsettled_services(state: State) -> Iterator[ServiceState]:
-    """Yield, by name, the services of which there may be something to say; rows for all would take long.
+    """Yield, by name, the services that may have a problem or a note; rows for all would take long.
 
     A new problem of a service whose endpoints are all up needs its condition here, too.
     """
     names = [
         fqdn
-        for fqdn, known in state.services.items()
-        if known.maintenance is not None
-        or known.overrides
-        or known.is_down
+        for fqdn, stored in state.services.items()
+        if stored.maintenance is not None
+        or stored.overrides
+        or stored.is_down
         or any(
             endpoint.verdict != "up" or endpoint.hold is not None or endpoint.withdrawn_votes
-            for _, endpoint in known.endpoints
+            for _, endpoint in stored.endpoints
         )
-        or any(find_idle_settings(known.service, len(state.members)))
+        or any(find_idle_settings(stored.service, len(state.members)))
     ]
     return (state.services[fqdn] for fqdn in until_cancelled(sort_names(names)))
 
 
-def find_service_problems(state: State, row: Row, known: ServiceState, now_ms: int) -> Iterator[Row]:
+def find_service_problems(state: State, row: Row, stored: ServiceState, now_ms: int) -> Iterator[Row]:
+    """Yield the problems and notes of a service; ``row`` is its ``service_row``."""
     fqdn, maintenance = row["fqdn"], row["maintenance"]
     if maintenance is not None:
         yield _maintenance_note(row, maintenance)
-    for endpoint in row["endpoints"]:
-        yield from _endpoint_notes(fqdn, endpoint)
-    for conflict in find_idle_settings(known.service, len(state.members)):
+    for endpoint_row in row["endpoints"]:
+        yield from _endpoint_notes(fqdn, endpoint_row)
+    for conflict in find_idle_settings(stored.service, len(state.members)):
         yield problem_row(
             "setting_without_effect", "warning", f"{fqdn}: {conflict.message}", "qdns service edit", fqdn
         )
     if maintenance is not None and maintenance["active"]:
-        return
-    judged = [each for each in row["endpoints"] if each["override"] is None]
-    down = [each for each in judged if each["verdict"] == "down"]
-    since_at = max((each["since_at"] for each in down if each["since_at"]), default=None)
-    if known.is_down:
+        return  # endpoints are expected to fail during maintenance
+    judged = [endpoint for endpoint in row["endpoints"] if endpoint["override"] is None]
+    down = [endpoint for endpoint in judged if endpoint["verdict"] == "down"]
+    since_at = max((endpoint["since_at"] for endpoint in down if endpoint["since_at"]), default=None)
+    if stored.is_down:
         text = f"{fqdn} is down: all {len(judged)} endpoints are down; {_published_text(row)}"
         yield problem_row("service_down", "critical", text, "qdns service show", fqdn, since_at=since_at)
     elif row["fail_open"]:
         text = f"{fqdn}: {len(down)} of {len(judged)} endpoints are down; all stay published (fail-open)"
         yield problem_row("fail_open", "warning", text, "qdns service show", fqdn, since_at=since_at)
     else:
-        for each in down:
-            against = sum(not vote["up"] for vote in each["votes"])
-            voters = len(each["probe_from"]) or len(state.members)
-            text = f"{fqdn} {each['address']} is withdrawn: {against} of {voters} nodes voted down"
+        for endpoint in down:
+            against = sum(not vote["up"] for vote in endpoint["votes"])
+            voters = len(endpoint["probe_from"]) or len(state.members)
+            text = f"{fqdn} {endpoint['address']} is withdrawn: {against} of {voters} nodes voted down"
             yield problem_row(
-                "endpoint_down", "warning", text, "qdns service show", fqdn, since_at=each["since_at"]
+                "endpoint_down", "warning", text, "qdns service show", fqdn, since_at=endpoint["since_at"]
             )
-    yield from _frozen_problems(state, known, fqdn)
-    undecided = [each["address"] for each in judged if each["verdict"] == "undecided"]
-    patience_ms = UNDECIDED_INTERVALS * max(known.service.interval_ms, known.service.timeout_ms)
-    defined_ms = entry_time_ms(state, known.index)
+    yield from _frozen_problems(state, stored, fqdn)
+    undecided = [endpoint["address"] for endpoint in judged if endpoint["verdict"] == "undecided"]
+    patience_ms = UNDECIDED_INTERVALS * max(stored.service.interval_ms, stored.service.timeout_ms)
+    defined_ms = entry_time_ms(state, stored.index)
     if undecided and (now_ms - defined_ms >= patience_ms or is_in_future(defined_ms, now_ms)):
         text = f"{fqdn}: no majority yet for {', '.join(undecided)}; they stay published until then"
         since_at = format_time(defined_ms)
         yield problem_row("undecided", "warning", text, "qdns service show", fqdn, since_at=since_at)
 
 
-def _frozen_problems(state: State, known: ServiceState, fqdn: str) -> Iterator[Row]:
+def _frozen_problems(state: State, stored: ServiceState, fqdn: str) -> Iterator[Row]:
     """Report endpoints that keep an old verdict, because too few nodes can check them."""
-    if known.service.check.kind == "push":  # nodes that get no heartbeat have no vote, and need none
+    if stored.service.check.kind == "push":  # nodes that get no heartbeat have no vote, and need none
         return
-    overridden = dict(known.overrides)
+    overridden = dict(stored.overrides)
     frozen = {
         address: health
-        for endpoint, (address, health) in zip(known.service.endpoints, known.endpoints, strict=True)
-        if address not in overridden and _is_frozen(state, known, endpoint, health)
+        for endpoint, (address, health) in zip(stored.service.endpoints, stored.endpoints, strict=True)
+        if address not in overridden and _is_frozen(state, stored, endpoint, health)
     }
     if not frozen:
         return
@@ -102,7 +103,7 @@ def _frozen_problems(state: State, known: ServiceState, fqdn: str) -> Iterator[R
     yield problem_row("failover_frozen", "critical", text, "qdns service show", fqdn, since_at=since_at)
 
 
-def _is_frozen(state: State, known: ServiceState, endpoint: Endpoint, health: EndpointState) -> bool:
+def _is_frozen(state: State, stored: ServiceState, endpoint: Endpoint, health: EndpointState) -> bool:
     """Return whether the verdict would stay even if all nodes that still vote voted against it."""
     if not health.withdrawn_votes or health.verdict == "undecided":
         return False
@@ -111,8 +112,9 @@ def _is_frozen(state: State, known: ServiceState, endpoint: Endpoint, health: En
         for member in state.members
         if not endpoint.probe_from or member.name in endpoint.probe_from
     }
+    # A vote is true for "up". So every remaining vote is set to the opposite of the verdict.
     against = {node: health.verdict == "down" for node, _ in health.votes}
-    return evaluate_votes(known.service.rule, against, sites, health.verdict) == health.verdict
+    return evaluate_votes(stored.service.rule, against, sites, health.verdict) == health.verdict
 
 
 def _maintenance_note(row: Row, maintenance: Row) -> Row:
@@ -120,7 +122,7 @@ def _maintenance_note(row: Row, maintenance: Row) -> Row:
     if not maintenance["active"]:
         text = f"{fqdn} will be in maintenance from {maintenance['from_at']}{_author_text(maintenance)}"
         return problem_row("maintenance_planned", "note", text, command)
-    down = sum(each["verdict"] == "down" for each in row["endpoints"])
+    down = sum(endpoint["verdict"] == "down" for endpoint in row["endpoints"])
     meanwhile = f"; {down} of {len(row['endpoints'])} endpoints are down" if down else ""
     text = f"{fqdn} is in maintenance{_author_text(maintenance)}; its records are frozen{meanwhile}"
     return problem_row("maintenance", "note", text, command, since_at=maintenance["from_at"])
@@ -154,10 +156,10 @@ def _author_text(row: Row) -> str:
 
 def _published_text(row: Row) -> str:
     """Return which addresses of a service that is down are published, as text."""
-    addresses = {each["address"] for each in row["endpoints"]}
+    addresses = {endpoint["address"] for endpoint in row["endpoints"]}
     if not row["published"]:
         return "no address is published"
     if not addresses.issuperset(row["published"]):
         return "its fallback addresses are published"
-    whole = len(row["published"]) == len(addresses)
-    return "all stay published" if whole else f"{len(row['published'])} of them stay published"
+    has_all = len(row["published"]) == len(addresses)
+    return "all stay published" if has_all else f"{len(row['published'])} of them stay published"

@@ -73,7 +73,13 @@ def ds_texts(state: State, zone: Name) -> list[str]:
     The CDS records name them (RFC 7344). A new zone has none until resolvers have forgotten unsigned answers.
     """
     cds, signing = state.zones[zone].get(zone, CDS), state.signing[zone]
-    rdatas = cds.rdatas if cds else (signing.ds_key.ds(zone),) if signing.wants_ds else ()
+    if cds:
+        rdatas = cds.rdatas
+    elif signing.wants_ds:
+        rdatas = (signing.ds_key.ds(zone),)
+    else:
+        return []
+    # A CDS of only zeros asks the parent to delete the DS (RFC 8078 section 4).
     return [rdata_to_text(DS, rdata) for rdata in rdatas if any(rdata)]
 
 

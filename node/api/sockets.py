@@ -28,7 +28,7 @@ def open_listener(text: str) -> socket.socket:
 
 
 def _open_tcp_socket(host: str, port: int) -> socket.socket:
-    """Raises ``OSError``, also where the machine does not know the address family."""
+    """Bind and listen. Raises ``OSError``, also where the machine does not know the address family."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     bound = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)  # asyncio sets TCP_NODELAY by it
     try:
@@ -46,13 +46,13 @@ def _open_tcp_socket(host: str, port: int) -> socket.socket:
 
 def _open_unix_socket(path: str) -> socket.socket:
     """Listen on a Unix socket that only its owner and group reach; a dead one is replaced."""
-    place = Path(path)
+    socket_path = Path(path)
     bound = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
-        if place.is_socket() and not _is_in_use(path):
-            place.unlink()
+        if socket_path.is_socket() and not _is_in_use(path):
+            socket_path.unlink()
         bound.bind(path)
-        place.chmod(0o660)
+        socket_path.chmod(0o660)
         bound.listen(1024)
         bound.setblocking(False)
     except OSError as error:
@@ -108,20 +108,20 @@ class ApiSettings:
     listen: tuple[str, ...] = ("127.0.0.1:7380",)
     """``ip:port``, ``[ip6]:port`` or ``unix:/path``; port 0 takes a free one."""
     tls: ssl.SSLContext | None = None
-    """For the TCP addresses; None for plain HTTP."""
+    """The TLS context for the TCP addresses; None for plain HTTP."""
     handshake_s: int = 5
     body_bytes_max: int = 512 * 1024
-    """Of routes without a limit of their own: the longest RRset, with every byte escaped."""
+    """The limit for routes without their own. It fits the longest RRset, with every byte escaped."""
     bodies_bytes_max: int = 320 * 1024 * 1024
-    """Of all long bodies that are held at one time: the longest zone file and some more."""
+    """The limit for all long bodies that are held at one time. It fits the longest zone file and some more."""
     connections_max: int = 1024
-    """Over TCP, and as many over the Unix socket; more than streams and waiting requests use together."""
+    """The limit for TCP, and separately for the Unix socket. It is more than streams and waiting requests use together."""
     connections_per_address_max: int = 512
-    """Of clients that are not authenticated."""
+    """The limit for unauthenticated connections from one address."""
     streams_max: int = 200
     waiting_max: int = 400
-    """Blocking queries and watches at a time."""
+    """Maximum number of blocking queries and watches at one time."""
     keep_alive_s: int = 30
     stop_s: int = 3
     send_time_s: float = 30.0
-    """A stream ends if its client reads nothing for so long."""
+    """A stream ends if its client reads nothing for this many seconds."""

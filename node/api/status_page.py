@@ -9,7 +9,7 @@ from node.zone.name import Name, to_text
 
 SPAN_MS = 30 * 86_400_000
 CACHE_MS = 5_000
-"""Anybody may read the page, so its content is made at most so often."""
+"""Anybody may read the page, so its content is reused for this many milliseconds."""
 _KINDS = ("service.created", "service.down", "service.up", "verdict.changed")
 
 
@@ -19,7 +19,7 @@ class PublicStatus:
 
     title: str
     word: str
-    """up, degraded, down, maintenance or unknown"""
+    """The state in a word: up, degraded, down, maintenance or unknown."""
     percent: float | None
     """Share of ``known_ms`` in which an endpoint was up."""
     known_ms: int
@@ -46,29 +46,29 @@ def _statuses(state: State, services: Mapping[str, Name], now_ms: int) -> list[P
     events = _events_by_service(state, set(map(to_text, services.values())), since_ms)
     rows = []
     for title, fqdn in services.items():
-        known = state.services.get(fqdn)
-        if known is None or _is_undecided(known):
-            rows.append(PublicStatus(title, "unknown" if known is None else _word(known), None, 0))
+        stored = state.services.get(fqdn)
+        if stored is None or _is_undecided(stored):
+            rows.append(PublicStatus(title, "unknown" if stored is None else _word(stored), None, 0))
             continue
-        up_ms, known_ms = _up_and_known_ms(known, events[to_text(fqdn)], since_ms, now_ms)
-        rows.append(PublicStatus(title, _word(known), 100 * up_ms / known_ms if known_ms else None, known_ms))
+        up_ms, known_ms = _up_and_known_ms(stored, events[to_text(fqdn)], since_ms, now_ms)
+        rows.append(PublicStatus(title, _word(stored), 100 * up_ms / known_ms if known_ms else None, known_ms))
     return rows
 
 
-def _is_undecided(known: ServiceState) -> bool:
+def _is_undecided(stored: ServiceState) -> bool:
     """Return whether nothing is known yet: no endpoint has a verdict or an override."""
-    has_verdict = any(endpoint.verdict != "undecided" for _, endpoint in known.endpoints)
-    return not (has_verdict or known.overrides or known.is_down)
+    has_verdict = any(endpoint.verdict != "undecided" for _, endpoint in stored.endpoints)
+    return not (has_verdict or stored.overrides or stored.is_down)
 
 
-def _word(known: ServiceState) -> str:
-    if known.maintenance is not None and known.maintenance.active:
+def _word(stored: ServiceState) -> str:
+    if stored.maintenance is not None and stored.maintenance.active:
         return "maintenance"
-    if known.is_down:
+    if stored.is_down:
         return "down"
-    if _is_undecided(known):
+    if _is_undecided(stored):
         return "unknown"
-    return "degraded" if any(each.verdict == "down" for _, each in known.endpoints) else "up"
+    return "degraded" if any(endpoint.verdict == "down" for _, endpoint in stored.endpoints) else "up"
 
 
 def _events_by_service(state: State, fqdns: set[str], since_ms: int) -> dict[str, list[Event]]:
@@ -82,18 +82,19 @@ def _events_by_service(state: State, fqdns: set[str], since_ms: int) -> dict[str
     return events
 
 
-def _up_and_known_ms(known: ServiceState, events: list[Event], since_ms: int, now_ms: int) -> tuple[int, int]:
+def _up_and_known_ms(stored: ServiceState, events: list[Event], since_ms: int, now_ms: int) -> tuple[int, int]:
     """Return for how long a service was up, and for how long its state was known.
 
     The time before its creation does not count. Nor does the time after it, until an endpoint is up or all are down.
     """
     changes = list(takewhile(lambda event: event.kind != "service.created", events))
-    if len(changes) < len(events):
+    if len(changes) < len(events):  # the service was created within the span
         decided = [
             event for event in changes if event.kind == "service.down" or event.data.get("after") == "up"
         ]
         since_ms = decided[-1].at_ms if decided else now_ms
-    up_ms, until_ms, is_down = 0, now_ms, known.is_down
+    # Go back from now: before a "service.up" the service was down, and before a "service.down" it was up.
+    up_ms, until_ms, is_down = 0, now_ms, stored.is_down
     for event in changes:
         if event.kind in ("service.down", "service.up"):
             at_ms = min(max(event.at_ms, since_ms), until_ms)  # the clocks of nodes differ

@@ -26,11 +26,12 @@ async def start_token_session(context: ApiContext, token: str, name: str) -> str
     """Return the secret of a new session for a valid token. Like that of a token, it has the name in it."""
     secret, now_ms = f"qdns_{name}_{secrets.token_hex(32)}", context.cluster.now_ms()
     session = TokenSession(hash_secret(secret), hash_secret(token), now_ms + SESSION_MS)
-    attempts, what, now_s = context.login_attempts, f"to log in with {name}", time.monotonic()
-    if not attempts.wait_s(what, now_s):  # else a token that may only read could keep the log busy
-        attempts.add(what, now_s)
+    attempts, attempt_key, now_s = context.login_attempts, f"to log in with {name}", time.monotonic()
+    if not attempts.wait_s(attempt_key, now_s):  # else a token that may only read could keep the log busy
+        attempts.add(attempt_key, now_s)
         if await _commit(context, AddTokenSession(session.sha256, session.token_sha256, session.expires_ms)):
             return secret
+    # There is no quorum, or there were too many log-ins: only this node knows the session.
     context.local_sessions.by_hash = with_session(context.local_sessions.by_hash, session, now_ms)
     return secret
 

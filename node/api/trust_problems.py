@@ -49,8 +49,8 @@ def find_token_problems(state: State, in_file: Sequence[Token], now_ms: int) -> 
 
     A cluster without admin tokens is administered over the Unix socket.
     """
-    ends = [each.spec.expires_ms for each in state.tokens.values() if is_administrator(each.spec)]
-    in_file_too = any(allows(each.scopes, Need("cluster:admin")) for each in in_file)
+    ends = [stored.spec.expires_ms for stored in state.tokens.values() if is_administrator(stored.spec)]
+    in_file_too = any(allows(token.scopes, Need("cluster:admin")) for token in in_file)
     if not ends or has_administrator(state) or in_file_too:
         return
     last_ms, command = max(ends), "qdns token create NAME --scope admin"

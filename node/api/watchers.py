@@ -31,5 +31,6 @@ class Watchers:
         self._next_change.set()
 
     def _wake(self, _state: State, _changed: Changed | None) -> None:
+        # Those who wait now hold the old event; later ones wait for the next change on a new one.
         self._next_change.set()
         self._next_change = asyncio.Event()

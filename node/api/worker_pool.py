@@ -15,9 +15,9 @@ from node.api.cancellation import WORK_S_MAX, RequestCancelled, TimeLimitExceede
 from node.api.http_types import wait_forever
 from node.api.problem_details import Problem
 
+# These limits count running and waiting requests; further ones get status 503.
 ROW_JOBS_MAX = 64
 PAST_JOBS_MAX = 16
-"""Running and waiting requests; further ones get status 503."""
 T = TypeVar("T")
 
 
@@ -68,14 +68,14 @@ class WorkerPool:
         task = asyncio.create_task(self._run_job(job))
         self._tasks[task] = job
         task.add_done_callback(self._job_ended)
-        leaving = asyncio.ensure_future(wait_disconnected())
+        disconnected = asyncio.ensure_future(wait_disconnected())
         try:
-            await asyncio.wait((task, leaving), return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait((task, disconnected), return_when=asyncio.FIRST_COMPLETED)
         finally:
-            leaving.cancel()
+            disconnected.cancel()
             _cancel(task, job)
-        found: T = self._result(task)
-        return found
+        result: T = self._result(task)
+        return result
 
     def close(self) -> None:
         """Start no more jobs, and let running ones end between two rows."""
@@ -120,7 +120,7 @@ class WorkerPool:
             raise _stopping_problem() from None
         except TimeLimitExceeded:
             detail = f"this takes more than {WORK_S_MAX:.0f} s of processor time, which is the limit"
-            raise Problem("too_large", f"{detail}", "split the request") from None
+            raise Problem("too_large", detail, "split the request") from None
 
 
 def make_worker_pools() -> dict[str, WorkerPool]:
@@ -138,6 +138,8 @@ def make_worker_pools() -> dict[str, WorkerPool]:
 def _cancel(task: "asyncio.Task[Any]", job: _Job) -> None:
     """Drop a waiting job, or let a running one end."""
     job.cancelled.set()
+    # The task of a running job is not cancelled: it must hold its place in the pool until its thread is really
+    # free.
     if not job.has_started:
         task.cancel()
 

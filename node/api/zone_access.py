@@ -22,6 +22,7 @@ from node.state.token_scopes import without_zones, zones_of
 from node.state.zone_view import update_view
 
 VIEWS_MAX = 256
+# Each base path has its subpaths, separated by spaces; "." is the base path itself.
 _PATHS = {
     "/": ". account tokens audit audit/export undo/{index} events query search records new-zone new-service",
     "/zones": ". {zone} {zone}/edit {zone}/file {zone}/check",
@@ -45,11 +46,17 @@ _PATHS = {
     "/api/v1/servers/localhost": ". config statistics search-data zones",
     "/api/v1/servers/localhost/zones/{id}": ". metadata notify rectify export cryptokeys cryptokeys/{key}",
 }
-ZONE_PATHS = frozenset(
-    base if each == "." else f"{base.rstrip('/')}/{each}"
-    for base, below in _PATHS.items()
-    for each in below.split()
-)
+
+
+def _list_zone_paths() -> frozenset[str]:
+    paths = set()
+    for base, subpaths in _PATHS.items():
+        for subpath in subpaths.split():
+            paths.add(base if subpath == "." else f"{base.rstrip('/')}/{subpath}")
+    return frozenset(paths)
+
+
+ZONE_PATHS = _list_zone_paths()
 
 
 def identity_on(route: Operation, identity: Identity) -> Identity:
@@ -69,19 +76,23 @@ class ZoneViews:
     def __init__(self, context: ApiContext) -> None:
         self._context = context
         self._latest = lru_cache(VIEWS_MAX)(lambda zones: [ZoneView(readable=zones)])
-        """The last view of some zones. Threads may overwrite each other's: any one is a correct start for the next."""
+        """For each set of zones, a list that holds only its last view.
+
+        Threads may overwrite each other's view: any one is a correct start for the next.
+        """
 
     def context_of(self, request: Request) -> ApiContext:
         """Return the context for the handler of an authenticated request."""
         scope, user = request.route.scope, request.identity.user
         zones = zones_of(request.identity.scopes, "heartbeat" if scope == "heartbeat" else "read")
-        if scope is None or zones is None:
+        if scope is None or zones is None:  # None: the client may read all zones
             return self._context
         latest = self._latest(zones)
 
         def state() -> State:
             view = latest[0] = update_view(latest[0], self._context.state())
-            own = view.whole.users.get(user)
-            return view if own is None else msgspec.structs.replace(view, users=Map({user: own}))
+            # Clients with the same zones share a view, so the client's own user is added only to a copy.
+            own_user = view.whole.users.get(user)
+            return view if own_user is None else msgspec.structs.replace(view, users=Map({user: own_user}))
 
         return replace(self._context, state=state, is_limited=True)

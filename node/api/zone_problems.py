@@ -15,12 +15,12 @@ from node.zone.signer import read_parameters
 from node.zone.zone import Zone
 
 SIGNATURE_DAYS = 7
-"""Signatures that end sooner are a problem: the leader renews them 10 days before."""
+"""Signatures that end within this many days are a problem: the leader renews them 10 days before."""
 DAY_S = 86_400
 SECONDARY_SIGNATURE_S = DAY_S
-"""The same for secondary zones: other signers renew later, Knot DNS by default less than two days before."""
+"""In secondary zones, signatures that end within this many seconds are a problem: other signers renew later, Knot DNS by default less than two days before."""
 SCAN_NAMES_MAX = 10_000
-"""Names whose signatures one call of ``scan_signatures`` reads."""
+"""Maximum number of names whose signatures one call of ``scan_signatures`` reads."""
 RESCAN_S = 600.0
 """Minimum time between two scans of a zone that changes."""
 
@@ -92,12 +92,12 @@ class ZoneChecks:
                 scan = self._scans[name] = _Scan(zone.digest, now_s, _iter_ends(zone), former_name=former_name)
             if scan.ends is None:
                 continue
-            read = list(islice(scan.ends, left))
-            candidates = [(end_s, owner) for end_s, owner in read if end_s is not None]
+            ends = list(islice(scan.ends, left))
+            candidates = [(end_s, owner) for end_s, owner in ends if end_s is not None]
             scan.first = min([*candidates, *filter(None, [scan.first])], default=None)
-            left -= len(read)
+            left -= len(ends)
             if not left:
-                return
+                return  # the next call continues this scan
             scan.ends = scan.former_name = None
 
 
@@ -172,5 +172,6 @@ def _first_end_s(zone: Zone, name: Name) -> int | None:
     by_type: dict[bytes, int] = {}
     for rdata in signatures.rdatas:  # RFC 4034 section 3.1
         covered, end_s = rdata[:2], int.from_bytes(rdata[8:12], "big")
+        # An RRset is valid as long as any of its signatures is, so the latest one of each type counts.
         by_type[covered] = max(end_s, by_type.get(covered, 0))
     return min(by_type.values(), default=None)

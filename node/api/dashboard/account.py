@@ -1,4 +1,4 @@
-"""The page with the own password and sessions, and for administrators the users."""
+"""The account page: a user's own password and sessions, and for administrators all users."""
 
 from functools import partial
 from shlex import quote
@@ -26,18 +26,19 @@ PATH = "/account"
 
 @page(PATH)
 def get_account(context: ApiContext, request: Request) -> Response:
-    """Show the own sessions, and the users."""
+    """Show the client's sessions, and to administrators the users."""
     identity, state = request.identity, context.state()
     user = state.users.get(identity.user)
-    sessions = [each for each in user.tokens if not each.spec.scopes] if user is not None else []
+    # A session is stored as a token without scopes.
+    sessions = [token for token in user.tokens if not token.spec.scopes] if user is not None else []
     return render_page(
         "account.html.j2", context, request, part="account", command="qdns user list",
         user=identity.user, scopes=identity.scopes,
         has_password=user is not None and bool(user.password),
         sessions=[
-            {"started_at": format_time(each.at_ms), "ends_at": format_time(each.spec.expires_ms)}
-            for each in reversed(sessions)
-            if each.spec.expires_ms > context.cluster.now_ms()
+            {"started_at": format_time(session.at_ms), "ends_at": format_time(session.spec.expires_ms)}
+            for session in reversed(sessions)
+            if session.spec.expires_ms > context.cluster.now_ms()
         ],
         users=user_rows(context) if identity.has_scope("cluster:admin") else [],
     )  # fmt: skip
@@ -45,9 +46,9 @@ def get_account(context: ApiContext, request: Request) -> Response:
 
 @form(PATH, "read")
 def post_account(context: ApiContext, request: Request) -> Reply:
-    """Change the own password, end sessions, or manage users.
+    """Change the client's password, end sessions, or manage users.
 
-    No limit that a stolen session can use up may prevent the first two. Both end the own session, and log-ins are limited.
+    No limit that a stolen session can use up may prevent the first two. Both end the client's session, and log-ins are limited.
     """
     sent, user = request.form, request.identity.user
     match sent.get("action"):
@@ -58,8 +59,8 @@ def post_account(context: ApiContext, request: Request) -> Reply:
         case "put-user":
             return Compute(partial(_put_user, context, request), kind="passwords")
         case "delete-user":
-            guarded = has_no_other_way(context, request)
-            return _preview(context, request, USER.delete(sent.get("user", ""), force=not guarded))
+            keeps_administrator = has_no_other_way(context, request)
+            return _preview(context, request, USER.delete(sent.get("user", ""), force=not keeps_administrator))
         case action:
             raise Problem("bad_request", f"{action!r} is no action of this page")
 
@@ -69,12 +70,12 @@ def _propose(command: Command) -> Proposal:
 
 
 def _change_password(context: ApiContext, request: Request) -> Proposal:
-    """Change the own password, which ends all sessions."""
+    """Change the client's password, which ends all sessions."""
     user = find_user_by_password(context, request, request.identity.user, request.form.get("current", ""))
     if user is None:
         raise invalid_body([("/current", "this is not your password")])
     count_attempt(context, f"to log in as {user.name}")
-    request.is_confirmed = True
+    request.is_confirmed = True  # the current password is the confirmation
     return _propose(PutUser(user.name, password=_read_password(request), if_index=user.index))
 
 
@@ -92,21 +93,29 @@ def _put_user(context: ApiContext, request: Request) -> Proposal | Response:
     sent = request.form
     scopes = read_scopes(sent) or None
     password = _read_password(request) if sent.get("password") else None
-    guarded = has_no_other_way(context, request)
+    keeps_administrator = has_no_other_way(context, request)
     return _preview(
-        context, request, PutUser(sent.get("user", ""), scopes, password, keeps_administrator=guarded)
+        context,
+        request,
+        PutUser(sent.get("user", ""), scopes, password, keeps_administrator=keeps_administrator),
     )
 
 
 def _preview(context: ApiContext, request: Request, command: PutUser | Delete) -> Proposal | Response:
     name = request.form.get("user", "")
-    known = context.state().users.get(name)
-    verb = "delete" if isinstance(command, Delete) else "change" if known else "create"
-    before = known.scopes if known else ()
-    after = () if isinstance(command, Delete) else command.scopes or before
+    user = context.state().users.get(name)
+    before = user.scopes if user else ()
+    if isinstance(command, Delete):
+        verb = "delete"
+        details = [f"-{scope}" for scope in before]
+    else:
+        verb = "change" if user else "create"
+        after = command.scopes or before
+        details = [f"-{scope}" for scope in before if scope not in after]
+        details += [f"+{scope}" for scope in after if scope not in before]
     return propose_or_preview(
         context, request, Proposal(command, write_response), part="account", next_path=PATH,
         title=f"{verb.capitalize()} user {name}", command=f"qdns user {verb} {quote(name)}",
-        details=[*(f"-{each}" for each in before if each not in after), *(f"+{each}" for each in after if each not in before)],
+        details=details,
         no_undo="The cluster keeps no former passwords and sessions.",
     )  # fmt: skip

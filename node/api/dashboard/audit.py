@@ -18,7 +18,7 @@ from node.state.zone_view import readable_audit
 ENTRIES_SHOWN = 50
 CHANGES_SHOWN = 200
 _TIMES = {"since": "T00:00:00Z", "until": "T23:59:59.999Z"}
-"""The form has days."""
+"""The form has only dates. These times make both days count in full."""
 
 
 @page("/audit")
@@ -53,9 +53,8 @@ def get_verification(context: ApiContext, request: Request) -> Compute:
 def get_export(context: ApiContext, request: Request) -> Download:
     """Download all entries that the filters select, one JSON object on each line."""
     state, query = context.state(), _read_filters(request)[1]
-    audit_page(
-        AuditLog(), replace(request, query=query)
-    )  # a wrong filter is refused before the download begins
+    # A trial on an empty log refuses a wrong filter now: once the download has begun, no error can be sent.
+    audit_page(AuditLog(), replace(request, query=query))
 
     def lines() -> Iterator[bytes]:
         log = readable_audit(state)
@@ -76,12 +75,12 @@ def get_undo(context: ApiContext, request: Request) -> Compute:
 def _undo_page(context: ApiContext, request: Request) -> Response:
     plan, state = plan_entry_undo(context, request)
     row, index = plan_row(plan, state.index), request.values["index"]
-    changes = [each for each in row["changes"] if each["change"] != "left"]
+    changes = [change for change in row["changes"] if change["change"] != "left"]
     return render_page(
         "records_plan.html.j2", context, request, part="events", command=f"qdns undo {index}",
         title=f"Undo index {index}", action=f"/undo/{index}", back=("/audit", "Audit log"),
         changes=changes[:CHANGES_SHOWN], count=len(changes),
-        kept=[each for each in row["changes"] if each["change"] == "left"][:CHANGES_SHOWN],
+        kept=[change for change in row["changes"] if change["change"] == "left"][:CHANGES_SHOWN],
         sent={"plan": row["plan"]},
     )  # fmt: skip
 

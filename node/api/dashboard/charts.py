@@ -45,14 +45,14 @@ def chart(series: Mapping[str, Sequence[int | None]], step_s: int, unit_word: st
     top = unit * _GRID_LINES
     count = max((len(values) for values in series.values()), default=1)
     axis = f" {unit_word}" if len(unit_word) <= _AXIS_UNIT_CHARACTERS_MAX else ""
-    rows = tuple((_y(each * unit, top), f"{each * unit}{axis}") for each in range(_GRID_LINES + 1))
+    rows = tuple((_y(line * unit, top), f"{line * unit}{axis}") for line in range(_GRID_LINES + 1))
     return Chart(
         tuple(
             Line(node, number, _path(values, top), _text(values, unit_word))
             for number, (node, values) in enumerate(series.items())
         ),
         rows,
-        tuple((_x(place, count), label) for place, label in _columns(count, step_s)),
+        tuple((_x(position, count), label) for position, label in _columns(count, step_s)),
     )
 
 
@@ -68,41 +68,44 @@ def _unit(highest: int) -> int:
 
 def _columns(count: int, step_s: int) -> list[tuple[int, str]]:
     """Return positions on the time axis, with labels."""
-    found = []
-    for part in range(5):
-        place = round((count - 1) * part / 4)
-        back_s = (count - 1 - place) * step_s
-        text = (
-            "now" if not back_s else f"-{round(back_s / 60)} min" if back_s < 7200 else f"-{back_s // 3600} h"
-        )
-        found.append((place, text))
-    return found
+    columns = []
+    for quarter in range(5):
+        position = round((count - 1) * quarter / 4)
+        back_s = (count - 1 - position) * step_s
+        if not back_s:
+            label = "now"
+        elif back_s < 7200:
+            label = f"-{round(back_s / 60)} min"
+        else:
+            label = f"-{back_s // 3600} h"
+        columns.append((position, label))
+    return columns
 
 
 def _path(values: Sequence[int | None], top: int) -> str:
     """Return the path; a single value between gaps becomes a short dash."""
     parts, is_drawn = [], False
-    for place, value in enumerate(values):
+    for position, value in enumerate(values):
         if value is None:
             is_drawn = False
             continue
-        x, y = _x(place, len(values)), _y(value, top)
+        x, y = _x(position, len(values)), _y(value, top)
         parts.append(f"L{x:.1f} {y:.1f}" if is_drawn else f"M{x:.1f} {y:.1f}h1")
         is_drawn = True
     return "".join(parts)
 
 
 def _text(values: Sequence[int | None], unit_word: str) -> str:
-    known = [value for value in values if value is not None]
-    if not known:
+    measured = [value for value in values if value is not None]
+    if not measured:
         return "nothing measured"
-    if min(known) == max(known):
-        return f"{known[-1]} {unit_word} throughout"
-    return f"{known[-1]} {unit_word} at last, {min(known)} to {max(known)} {unit_word}"
+    if min(measured) == max(measured):
+        return f"{measured[-1]} {unit_word} throughout"
+    return f"{measured[-1]} {unit_word} at last, {min(measured)} to {max(measured)} {unit_word}"
 
 
-def _x(place: int, count: int) -> float:
-    return round(LEFT + (WIDTH - LEFT - RIGHT) * place / max(1, count - 1), 1)
+def _x(position: int, count: int) -> float:
+    return round(LEFT + (WIDTH - LEFT - RIGHT) * position / max(1, count - 1), 1)
 
 
 def _y(value: int, top: int) -> float:
@@ -122,13 +125,17 @@ class Uptime:
     """Part of the span with a known verdict."""
 
 
-def uptime(state: State, fqdn: Name, known: tuple[str, EndpointState], now_ms: int, span_ms: int) -> Uptime:
+def uptime(
+    state: State, fqdn: Name, addressed_endpoint: tuple[str, EndpointState], now_ms: int, span_ms: int
+) -> Uptime:
     """Return the uptime of an endpoint in the span before now, from the events in the State."""
-    address, endpoint = known
-    known_ms = events_since_ms(state)
-    begins_ms = max(now_ms - span_ms, now_ms if known_ms is None else known_ms)
+    address, endpoint = addressed_endpoint
+    oldest_ms = events_since_ms(state)
+    begins_ms = max(now_ms - span_ms, now_ms if oldest_ms is None else oldest_ms)
+    # Go back from now: each event ends a period with ``verdict``, and tells the verdict before it.
     up_ms, decided_ms, until_ms, verdict = 0, 0, now_ms, str(endpoint.verdict)
     for event in _changes(state, to_text(fqdn), address):
+        # The clocks of nodes differ, so a time is clamped to keep the periods in order.
         at_ms = min(max(event.at_ms, begins_ms), until_ms)
         up_ms += (until_ms - at_ms) * (verdict == "up")
         decided_ms += (until_ms - at_ms) * (verdict != "undecided")
@@ -159,12 +166,13 @@ _WORST = {"down": 2, "up": 1, "undecided": 0}
 def verdict_timelines(state: State, now_ms: int, fqdns: Iterable[Name]) -> dict[tuple[Name, str], list[str]]:
     """Return the worst verdict of each minute of the last hour, oldest first, for each endpoint of some services."""
     changes = _recent_changes(state, now_ms - TIMELINE_MINUTES * MINUTE_MS)
-    return {
-        (fqdn, address): _timeline(changes.get((to_text(fqdn), address), []), known, now_ms)
-        for fqdn in fqdns
-        if fqdn in state.services
-        for address, known in state.services[fqdn].endpoints
-    }
+    timelines = {}
+    for fqdn in fqdns:
+        if fqdn not in state.services:
+            continue
+        for address, endpoint in state.services[fqdn].endpoints:
+            timelines[fqdn, address] = _timeline(changes.get((to_text(fqdn), address), []), endpoint, now_ms)
+    return timelines
 
 
 def _recent_changes(state: State, since_ms: int) -> dict[tuple[str, str], list[Event]]:
@@ -178,16 +186,16 @@ def _recent_changes(state: State, since_ms: int) -> dict[tuple[str, str], list[E
     return changes
 
 
-def _timeline(changes: list[Event], known: EndpointState, now_ms: int) -> list[str]:
+def _timeline(changes: list[Event], endpoint: EndpointState, now_ms: int) -> list[str]:
     """Go back from now, from one change of the verdict to the one before."""
     cells: list[str] = []
-    verdict: str = known.verdict
-    left = list(reversed(changes))
+    verdict: str = endpoint.verdict
+    remaining = list(reversed(changes))
     for cell in range(TIMELINE_MINUTES):
         begins_ms = now_ms - (cell + 1) * MINUTE_MS
         worst = verdict
-        while left and left[-1].at_ms >= begins_ms:
-            verdict = left.pop().data["before"]
+        while remaining and remaining[-1].at_ms >= begins_ms:
+            verdict = remaining.pop().data["before"]
             worst = max(worst, verdict, key=lambda word: _WORST.get(word, 0))
         cells.append(worst)
     return cells[::-1]

@@ -94,7 +94,7 @@ def render_problem_page(problem: Problem, state: State) -> Response:
         status_code=problem.status,
         detail=problem.detail,
         hint=problem.hint,
-        errors=[f"{each['pointer'].removeprefix('/')}: {each['message']}" for each in problem.errors],
+        errors=[f"{error['pointer'].removeprefix('/')}: {error['message']}" for error in problem.errors],
     )
     response.headers.update(problem.headers)
     return response
@@ -102,6 +102,7 @@ def render_problem_page(problem: Problem, state: State) -> Response:
 
 def form_token(context: ApiContext, request: Request) -> str:
     """Return the CSRF token of this client's forms."""
+    # The cookie is included, so the token of one session is useless in another.
     who = f"{request.identity.name}\0{cookie_secret(request) or ''}".encode()
     return hmac.new(context.form_key, who, hashlib.sha256).hexdigest()
 
@@ -116,13 +117,14 @@ def read_form(context: ApiContext, request: Request) -> None:
     if not hmac.compare_digest(sent.get(FIELD, "").encode(), form_token(context, request).encode()):
         detail = "this form is outdated: the node has restarted"
         raise Problem("forbidden", detail, "go back, reload the page, and send it again")
-    if _SEALED in sent:
+    if _SEALED in sent:  # the secret fields that ``fields_to_repeat`` has encrypted for a preview
         try:
             sent |= json.loads(
                 Keyring(context.form_key).decrypt(sent[FIELD].encode(), bytes.fromhex(sent.pop(_SEALED)))
             )
         except (CannotDecrypt, ValueError):
             raise Problem("bad_request", "this is not a preview of the dashboard") from None
+    # The confirmation is taken out of the form, so that no page shows it again or repeats it in a hidden field.
     request.confirmation = sent.pop("confirmation", "")
     request.form = sent
     if sent.get("step") == "back":  # from a preview: the form is shown like a refused one, without an error
@@ -136,9 +138,9 @@ def fields_to_repeat(context: ApiContext, request: Request) -> dict[str, str]:
     sent = {key: value for key, value in request.form.items() if key not in (FIELD, "step", "reason")}
     hidden = {key: sent.pop(key) for key in _SECRET_FIELDS if key in sent}
     if hidden:
-        sent[_SEALED] = (
-            Keyring(context.form_key).encrypt(request.form[FIELD].encode(), json.dumps(hidden).encode()).hex()
-        )
+        # The CSRF token is the purpose of the encryption, so only a form of the same client can use the result.
+        sealed = Keyring(context.form_key).encrypt(request.form[FIELD].encode(), json.dumps(hidden).encode())
+        sent[_SEALED] = sealed.hex()
     return sent
 
 
@@ -162,7 +164,10 @@ def render_template(
     asked: Sequence[str] = (),
     **values: Any,
 ) -> Response:
-    """Render a template as a page; ``shown_index`` is the log index that it shows, ``linked_origins`` are origins of other nodes."""
+    """Render a template as a page.
+
+    ``shown_index`` is the log index that it shows. ``asked`` has the origins of other nodes that its scripts may query.
+    """
     body = _environment().get_template(template).render(**values)
     policy = _POLICY.format(asked=" ".join(("'self'", *asked)))
     headers = {} if shown_index is None else index_headers(shown_index)
@@ -171,10 +176,9 @@ def render_template(
 
 def static_file(name: str) -> Response | None:
     """Return a static file, or None."""
-    found = _STATIC.get(name)
-    if found is None:
+    if name not in _STATIC:
         return None
-    body, content_type = found
+    body, content_type = _STATIC[name]
     return Response(body, headers={"Cache-Control": "max-age=31536000, immutable"}, media_type=content_type)
 
 
@@ -216,11 +220,13 @@ def describe_timeline(cells: list[str], span: str = "1h") -> str:
 
 
 def _load_static() -> dict[str, tuple[bytes, str]]:
-    return {
-        each.name: (each.read_bytes(), _TYPES[each.name.rpartition(".")[2]])
-        for each in (files("node.api") / "static").iterdir()
-        if each.name.rpartition(".")[2] in _TYPES
-    }
+    """Return the content and media type of the static files, by name."""
+    static = {}
+    for path in (files("node.api") / "static").iterdir():
+        suffix = path.name.rpartition(".")[2]
+        if suffix in _TYPES:
+            static[path.name] = (path.read_bytes(), _TYPES[suffix])
+    return static
 
 
 def _static_url(name: str) -> str:
@@ -255,13 +261,13 @@ def render_page(
     template: str, context: ApiContext, request: Request, *, part: str, command: str, **values: Any
 ) -> Response:
     """Render a page of the dashboard; ``part`` is its menu item, ``command`` shows the same in the terminal."""
-    state, elsewhere = context.state(), node_links(context, request)
+    state, links = context.state(), node_links(context, request)
     frame: dict[str, Any] = {
         "cluster": context.cluster_name,
         "node": context.node,
         "who": request.identity.name,
         "logged_in": "cookie" in request.headers and request.identity.name != "local",
-        "others": elsewhere,
+        "others": links,
         "moves": request.identity == LOCAL,
         "part": part,
         "reads_all": not isinstance(state, ZoneView),
@@ -275,12 +281,13 @@ def render_page(
         "refused": _form_problem(request),
         "typed": request.form if request.form_problem else {},
     }
+    # A problem without a detail is the button "back" of a preview, which is no error.
     status = request.form_problem.status if request.form_problem and request.form_problem.detail else 200
     return render_template(
         template,
         status_code=status,
         shown_index=state.index,
-        asked=linked_origins(elsewhere),
+        asked=linked_origins(links),
         **frame,
         **values,
     )
@@ -291,7 +298,10 @@ def _form_problem(request: Request) -> dict[str, Any] | None:
     problem = request.form_problem
     if problem is None:
         return None
-    errors = {each["pointer"].removeprefix("/").partition("/")[0]: each["message"] for each in problem.errors}
+    # The first segment of a pointer is the field: /rdatas/2 belongs to ``rdatas``.
+    errors = {
+        error["pointer"].removeprefix("/").partition("/")[0]: error["message"] for error in problem.errors
+    }
     fields = {name: message for name, message in errors.items() if name in request.form}
     return {"text": "" if fields else problem.detail, "hint": "" if fields else problem.hint, "fields": fields}
 

@@ -1,4 +1,4 @@
-"""Log in and out, static files."""
+"""Log-in, log-out and the static files of the dashboard."""
 
 import re
 import secrets
@@ -10,16 +10,8 @@ from urllib.parse import parse_qs, urlsplit
 import structlog
 from starlette.responses import RedirectResponse, Response
 
-from node.api.authentication import (
-    COOKIE,
-    BadToken,
-    cookie_secret,
-    find_identity,
-    find_user_by_password,
-    new_user_token,
-    token_name,
-    too_many_logins,
-)
+from node.api import authentication
+from node.api.authentication import BadToken
 from node.api.context import ATTEMPTS_MAX, ApiContext
 from node.api.dashboard.layout import render_problem_page, static_file
 from node.api.http_types import Compute, Identity, Proposal, Reply, Request
@@ -38,10 +30,10 @@ OWN_PAGE = re.compile(r"/(?![/\\])[\x21-\x7e]{0,2000}")
 @Route("GET", "/static/{name}", None, documented=False)
 def get_static(_context: ApiContext, request: Request) -> Response:
     """Return a static file of the dashboard."""
-    found = static_file(request.values["name"])
-    if found is None:
+    response = static_file(request.values["name"])
+    if response is None:
         raise Problem("not_found", "there is no such file")
-    return found
+    return response
 
 
 @Route("POST", "/login", None, render_problem=render_problem_page, documented=False)
@@ -54,7 +46,7 @@ def log_in(context: ApiContext, request: Request) -> Reply:
     user, password, secret = (fields.get(key, [""])[0].strip() for key in ("user", "password", "token"))
     if user:
         return Compute(partial(_log_in_user, context, request, user, password), kind="passwords")
-    identity = find_identity(context, secret)
+    identity = authentication.find_identity(context, secret)
     if identity is None or identity.is_session:  # else a stolen session could confirm its own requests
         raise BadToken("unauthorized", "Unknown or expired token.")
     return _log_in_token(context, request, secret, identity.name)
@@ -65,7 +57,7 @@ async def _log_in_token(context: ApiContext, request: Request, token: str, name:
 
 
 def _log_in_user(context: ApiContext, request: Request, name: str, password: str) -> Proposal:
-    user = find_user_by_password(context, request, name, password)
+    user = authentication.find_user_by_password(context, request, name, password)
     if user is None:
         raise BadToken("unauthorized", "Wrong name or password.")
     count_attempt(context, f"to log in as {name}")
@@ -83,8 +75,14 @@ def start_session(
 
     ``account`` creates or changes the user first, as the identity provider wants it.
     """
-    secret, token = new_user_token(user.name, secrets.token_hex(8), (), context.cluster.now_ms() + SESSION_MS)
+    # Empty scopes mark the token as a session.
+    secret, token = authentication.new_user_token(
+        user.name, secrets.token_hex(8), (), context.cluster.now_ms() + SESSION_MS
+    )
+    # The route needs no token, so the dispatcher has not set an identity. The command is checked and audited as
+    # this user's.
     request.identity = Identity(user.name, user.scopes, is_from_log=True, user=user.name)
+    # With the user's index, the log refuses the session if the password was changed while it was being checked.
     command = AddUserToken(user.name, token, user.index if account is None else None, account)
     return Proposal(command, lambda _state, _accepted: respond(secret))
 
@@ -97,7 +95,7 @@ def count_attempt(context: ApiContext, what: str, limit: int = ATTEMPTS_MAX) -> 
     attempts, now_s = context.login_attempts, time.monotonic()
     wait_s = attempts.wait_s(what, now_s, limit)
     if wait_s:
-        raise too_many_logins(what, wait_s)
+        raise authentication.too_many_logins(what, wait_s)
     attempts.add(what, now_s)
 
 
@@ -108,7 +106,7 @@ def _enter(request: Request, secret: str) -> Response:
 
 def login_cookie(secret: str, *, is_https: bool) -> str:
     """Return the cookie that holds a session."""
-    return f"{COOKIE}={secret}; {_COOKIE_FLAGS}{'; Secure' if is_https else ''}"
+    return f"{authentication.COOKIE}={secret}; {_COOKIE_FLAGS}{'; Secure' if is_https else ''}"
 
 
 def is_https(request: Request) -> bool:
@@ -123,23 +121,24 @@ def asked_page(request: Request) -> str:
         came_from = urlsplit(request.headers.get("referer", ""))
     except ValueError:
         return "/"
-    place = came_from.path + (f"?{came_from.query}" if came_from.query else "")
+    path = came_from.path + (f"?{came_from.query}" if came_from.query else "")
     is_ours = came_from.netloc.lower() == request.headers.get("host", "").lower()
-    return place if is_ours and OWN_PAGE.fullmatch(place) and not came_from.path.startswith("/login") else "/"
+    if is_ours and OWN_PAGE.fullmatch(path) and not came_from.path.startswith("/login"):
+        return path
+    return "/"
 
 
 @Route("POST", "/logout", None, render_problem=render_problem_page, documented=False)
 async def log_out(context: ApiContext, request: Request) -> Response:
     """End the session and delete the cookie; without a quorum only the cookie."""
-    secret = cookie_secret(request) or ""
+    secret = authentication.cookie_secret(request) or ""
     await end_token_session(context, secret)
-    identity = find_identity(context, secret)
+    identity = authentication.find_identity(context, secret)
     if identity is not None and identity.user:
         request.identity = identity
         try:
-            await request.submit(
-                request, RevokeUserTokens(identity.user, (token_name(secret).partition("/")[2],))
-            )
+            session_name = authentication.token_name(secret).partition("/")[2]
+            await request.submit(request, RevokeUserTokens(identity.user, (session_name,)))
         except Problem as problem:
             logger.warning("logout.failed", user=identity.user, detail=problem.detail)
-    return RedirectResponse("/", 303, {"Set-Cookie": f"{COOKIE}=; {_COOKIE_FLAGS}; Max-Age=0"})
+    return RedirectResponse("/", 303, {"Set-Cookie": f"{authentication.COOKIE}=; {_COOKIE_FLAGS}; Max-Age=0"})

@@ -54,15 +54,16 @@ def post_new_zone(context: ApiContext, request: Request) -> Reply:
         return redirect_after(
             Proposal(BatchCommand(tuple(steps)), write_response), f"/zones/{url_part(plain(apex))}"
         )
-    own = [fqdn for fqdn in state.services if fqdn not in context.state().services]
-    lines = [
-        f"{plain(rrset.name)} {rrset.ttl} {type_to_text(rrset.type)} {rdata_to_text(rrset.type, rdata)}"
-        for rrset in state.zones[apex].iter_rrsets()
-        for rdata in (rrset.rdatas if rrset.name not in own else ())
-    ]
+    new_services = [fqdn for fqdn in state.services if fqdn not in context.state().services]
+    lines = []
+    for rrset in state.zones[apex].iter_rrsets():
+        if rrset.name in new_services:
+            continue  # the preview lists services separately
+        head = f"{plain(rrset.name)} {rrset.ttl} {type_to_text(rrset.type)}"
+        lines += [f"{head} {rdata_to_text(rrset.type, rdata)}" for rdata in rrset.rdatas]
     return render_page(
         "new_zone_preview.html.j2", context, request, part="zones", command=f"qdns zone create {plain(apex)}",
-        zone=plain(apex), lines=lines, services=[service_row(state.services[fqdn]) for fqdn in own],
+        zone=plain(apex), lines=lines, services=[service_row(state.services[fqdn]) for fqdn in new_services],
         sent={key: sent.get(key, "") for key in ("name", *_FIELDS)},
     )  # fmt: skip
 
@@ -75,14 +76,18 @@ def _plan(context: ApiContext, request: Request, apex: Name) -> tuple[list[Step]
     if addresses and not check:
         raise invalid_body([("/check", "enter a health check, such as http://{}:80/")])
     writes: list[tuple[Handler, str, dict[str, Any]]] = [(put_zone, plain(apex), zone)]
-    writes += [(put_service, f"www.{plain(apex)}", service)] if check else []
+    if check:
+        writes.append((put_service, f"www.{plain(apex)}", service))
     steps: list[Step] = []
     state = context.state()
+    # Each handler plans on the State after the one before, so the service finds its new zone.
     for handler, name, body in writes:
         values, query = {"zone": name, "fqdn": name}, {"replace_records": "true"}
         headers = {**request.headers, "if-none-match": "*"}
-        alone = replace(request, values=values, query=query, headers=headers, body=json.dumps(body).encode())
-        proposal = handler(with_state(context, state), alone)
+        api_request = replace(
+            request, values=values, query=query, headers=headers, body=json.dumps(body).encode()
+        )
+        proposal = handler(with_state(context, state), api_request)
         assert isinstance(proposal, Proposal)
         state = state_after(state, proposal.command, request, context)
         command = proposal.command

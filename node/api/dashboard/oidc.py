@@ -34,9 +34,9 @@ COOKIE = "qdns_oidc"
 LIMITS = Limits(deadline_s=10.0, body_bytes=1024 * 1024, silence_s=5.0)
 CLOCK_SKEW_S = 60
 REQUESTS_MAX = 60
-"""From one address in a minute. A log-in takes two, and a whole office may share the address."""
+"""Maximum number of requests from one address in a minute. A log-in takes two, and a whole office may share the address."""
 _COOKIE_FLAGS = f"Path={PATH}; HttpOnly; SameSite=Lax"
-"""Lax: the browser comes back from the provider's site."""
+"""SameSite must be Lax, because the browser comes back from the provider's site."""
 _ALGORITHMS = [
     "RS256",
     "RS384",
@@ -65,13 +65,13 @@ def _begin(settings: OidcSettings, request: Request) -> Response:
     redirect_uri = f"{'https' if is_https(request) else 'http'}://{host}{PATH}/callback"
     # With max_age, the provider must tell when the user has logged in (OpenID Connect Core section 3.1.2.1).
     options = {"prompt": "login", "max_age": CLOCK_SKEW_S} if "confirm" in request.query else {}
-    begun = _ask_provider(lambda: _client(settings).create_authorization_url(redirect_uri, **options))
-    kept = {key: begun[key] for key in ("state", "nonce", "code_verifier")}
+    authorization = _ask_provider(lambda: _client(settings).create_authorization_url(redirect_uri, **options))
+    login = {key: authorization[key] for key in ("state", "nonce", "code_verifier")}
     if options:
-        kept["confirm"] = "yes"
-    cookie = urlencode(kept | {"redirect_uri": redirect_uri, "page": asked_page(request)})
+        login["confirm"] = "yes"
+    cookie = urlencode(login | {"redirect_uri": redirect_uri, "page": asked_page(request)})
     flags = f"{_COOKIE_FLAGS}; Max-Age=600" + ("; Secure" if is_https(request) else "")
-    return RedirectResponse(begun["url"], 303, {"Set-Cookie": f"{COOKIE}={cookie}; {flags}"})
+    return RedirectResponse(authorization["url"], 303, {"Set-Cookie": f"{COOKIE}={cookie}; {flags}"})
 
 
 @Route("GET", f"{PATH}/callback", None, render_problem=render_problem_page, documented=False)
@@ -81,23 +81,28 @@ def finish_login(context: ApiContext, request: Request) -> Compute:
 
 
 def _finish(context: ApiContext, settings: OidcSettings, request: Request) -> Proposal | Response:
-    kept = dict(parse_qsl(read_cookie(request, COOKIE) or ""))
-    if not kept.get("state") or request.query.get("state") != kept["state"]:
+    login = dict(parse_qsl(read_cookie(request, COOKIE) or ""))
+    # Only the browser that began the log-in has its state. So nobody can log a victim in to another account
+    # with a link.
+    if not login.get("state") or request.query.get("state") != login["state"]:
         raise Problem("forbidden", "this log-in was begun elsewhere or has taken too long", "log in again")
     if "error" in request.query:
         text = request.query.get("error_description") or request.query["error"]
         raise Problem("forbidden", f"{settings.table.issuer} refused the log-in: {text[:200]}", "log in again")
-    claims = _ask_provider(partial(_read_claims, settings, kept, request.query.get("code", "")))
+    claims = _ask_provider(partial(_read_claims, settings, login, request.query.get("code", "")))
     name, scopes = read_user(settings, claims)
-    if any(name == each.name for each in context.file.tokens):
+    if any(name == token.name for token in context.file.tokens):
         raise Problem("conflict", f"{name} is a token of this node's configuration")
     count_attempt(context, f"to log in as {name[:100]}")
-    subject, guarded = f"{settings.table.issuer} {claims['sub']}", has_no_other_way(context, request)
-    account = PutUser(name, scopes, subject=subject, keeps_administrator=guarded)
+    subject, keeps_administrator = (
+        f"{settings.table.issuer} {claims['sub']}",
+        has_no_other_way(context, request),
+    )
+    account = PutUser(name, scopes, subject=subject, keeps_administrator=keeps_administrator)
     user = context.state().users.get(name) or UserState(name, scopes)
 
-    is_tls = request.is_tls or kept.get("redirect_uri", "").startswith("https:")
-    if "confirm" in kept:
+    is_tls = request.is_tls or login.get("redirect_uri", "").startswith("https:")
+    if "confirm" in login:
         _require_fresh_login(context, user, subject, claims)
         text = f"Confirmed for {COOKIE_S // 60} minutes. Close this tab, and continue in the other one."
         return PlainTextResponse(
@@ -106,7 +111,7 @@ def _finish(context: ApiContext, settings: OidcSettings, request: Request) -> Pr
 
     def respond(secret: str) -> Response:
         # A redirect would still belong to the provider's site, and the browser would not send the new cookie.
-        page = kept.get("page", "")
+        page = login.get("page", "")
         response = Response(
             "Logged in.", headers={"Refresh": f"0; url={page if OWN_PAGE.fullmatch(page) else '/'}"}
         )
@@ -132,6 +137,7 @@ def _require_fresh_login(context: ApiContext, user: UserState, subject: str, cla
 
 def read_user(settings: OidcSettings, claims: dict[str, Any]) -> tuple[str, tuple[str, ...]]:
     """Return the name and scopes for the claims of an ID token. Raises ``Problem`` if they have none."""
+    # At some providers, users can enter any address. An unverified one must give neither a name nor a role.
     if claims.get("email_verified") is not True:
         claims = {key: value for key, value in claims.items() if key != "email"}
     name = claims.get(settings.table.user_claim)
@@ -213,19 +219,20 @@ def _send(request: requests.PreparedRequest) -> requests.Response:
     return fetch(request.method or "GET", request.url or "", LIMITS, headers=headers, body=body, tls=tls)
 
 
-def _read_claims(settings: OidcSettings, kept: dict[str, str], code: str) -> dict[str, Any]:
+def _read_claims(settings: OidcSettings, login: dict[str, str], code: str) -> dict[str, Any]:
     """Exchange the code for an ID token, verify it, and add what only the UserInfo endpoint tells."""
     client = _client(settings)
-    token = client.fetch_access_token(kept["redirect_uri"], code=code, code_verifier=kept["code_verifier"])
+    token = client.fetch_access_token(login["redirect_uri"], code=code, code_verifier=login["code_verifier"])
     metadata = client.server_metadata
+    # The provider's own list may have "none", or HS256, whose key is the client secret.
     metadata["id_token_signing_alg_values_supported"] = _ALGORITHMS
     options = {
         "iss": {"essential": True, "value": metadata["issuer"]},
         "aud": {"essential": True, "value": settings.table.client_id},
-        "nonce": {"essential": True, "value": kept["nonce"]},
+        "nonce": {"essential": True, "value": login["nonce"]},
     }
-    claims = dict(client.parse_id_token(token, kept["nonce"], claims_options=options, leeway=CLOCK_SKEW_S))
-    more = dict(client.userinfo(token=token)) if "userinfo_endpoint" in metadata else claims
-    if more.get("sub") != claims["sub"]:  # OpenID Connect Core section 5.3.2
+    claims = dict(client.parse_id_token(token, login["nonce"], claims_options=options, leeway=CLOCK_SKEW_S))
+    user_info = dict(client.userinfo(token=token)) if "userinfo_endpoint" in metadata else claims
+    if user_info.get("sub") != claims["sub"]:  # OpenID Connect Core section 5.3.2
         raise ValueError("the UserInfo endpoint told of another user")
-    return more | claims
+    return user_info | claims  # the signed claims have priority

@@ -60,7 +60,7 @@ async def get_cluster(context: ApiContext, request: Request) -> Reply:
             "cluster.html.j2", context, request, part="cluster", command="qdns node list",
             status=status, span_min=STEP_S * STEPS // 60,
             lag=chart(_lag_series(status["nodes"], lags), STEP_S, "entries"),
-            leader_terms=[leader_row(each) for each in leader_terms[:LEADER_TERMS_SHOWN]],
+            leader_terms=[leader_row(term) for term in leader_terms[:LEADER_TERMS_SHOWN]],
         )  # fmt: skip
 
     return await compute_with_status(context, show, REPLICATION_HISTORY_PATH)
@@ -69,14 +69,14 @@ async def get_cluster(context: ApiContext, request: Request) -> Reply:
 def _lag_series(nodes: list[Row], lags: Lags) -> Lags:
     """Return one series for each voter and learner, and one for all replicas."""
     series: Lags = {}
-    of_replicas = []
+    replica_lags = []
     for node in nodes:
         steps = lags.get(node["name"], [None] * STEPS)
         if node["member_role"] == "replica":
-            of_replicas.append({"slowest replica": steps})
+            replica_lags.append({"slowest replica": steps})
         else:
             series[node["name"]] = steps
-    return series | merge_lags(of_replicas)
+    return series | merge_lags(replica_lags)
 
 
 @page("/queries")
@@ -90,14 +90,16 @@ async def get_queries(context: ApiContext, request: Request) -> Response:
     for row in rows:
         series |= read_steps(row, "responses", step_number(context.cluster.now_ms()))
     rates = {
-        name: [None if each is None else round(each / STEP_S) for each in steps]
+        name: [None if count is None else round(count / STEP_S) for count in steps]
         for name, steps in series.items()
     }
+    titles = {"rcodes": "Response codes", "types": "Types", "names": "Names in a sample"}
+    tables = [(title, _sum_counts(row.get(key) for row in rows)) for key, title in titles.items()]
     return render_page(
         "queries.html.j2", context, request, part="queries", command="qdns status",
         span_min=STEP_S * STEPS // 60, rates=chart(rates, STEP_S, "/s"),
         asks_all=asks_all, missing_replicas=len(replicas - {row["name"] for row in rows}),
-        tables=[(title, _sum_counts(row.get(key) for row in rows)) for title, key in (("Response codes", "rcodes"), ("Types", "types"), ("Names in a sample", "names"))],
+        tables=tables,
     )  # fmt: skip
 
 
@@ -105,7 +107,9 @@ def _sum_counts(reports: Iterable[object]) -> list[tuple[str, int, float]]:
     """Return names with their count and percentage over all nodes, the greatest first."""
     counts = Counter[str]()
     for report in reports:
-        for name, count in report.items() if isinstance(report, dict) else ():
+        if not isinstance(report, dict):
+            continue  # a node of another version may send something else
+        for name, count in report.items():
             counts[str(name)] += count if isinstance(count, int) else 0
     total = counts.total()
     return [(name, count, 100 * count / total) for name, count in counts.most_common() if count > 0]
@@ -133,19 +137,19 @@ def list_events(context: ApiContext, request: Request) -> Reply:
 
 
 def _events_page(context: ApiContext, state: State, request: Request, patterns: list[Glob]) -> Response:
-    kind, of = (request.query.get(key, "").strip() for key in ("kind", "of"))
+    kind, subject = (request.query.get(key, "").strip() for key in ("kind", "of"))
     before = read_count(request, "before", 0)
 
     def is_wanted(event: Event) -> bool:
-        is_shown = (not before or event.index < before) and of.lower() in event.subject.lower()
+        is_shown = (not before or event.index < before) and subject.lower() in event.subject.lower()
         return is_shown and event_matches(event, patterns)
 
-    found = list(islice(filter(is_wanted, until_cancelled(iter_kept_events(state))), EVENTS_SHOWN + 1))
+    events = list(islice(filter(is_wanted, until_cancelled(iter_kept_events(state))), EVENTS_SHOWN + 1))
     return render_page(
         "events.html.j2", context, request, part="events",
         command=f"qdns event list --kind {quote(kind)}" if kind else "qdns event list --follow",
-        events=[event_row(event) for event in found[:EVENTS_SHOWN]], kind=kind, of=of, before=before,
-        older=found[EVENTS_SHOWN].index + 1 if len(found) > EVENTS_SHOWN else None,
+        events=[event_row(event) for event in events[:EVENTS_SHOWN]], kind=kind, of=subject, before=before,
+        older=events[EVENTS_SHOWN].index + 1 if len(events) > EVENTS_SHOWN else None,
         kinds=sorted({event.kind for event in state.events.values()}),
     )  # fmt: skip
 
@@ -188,7 +192,7 @@ def post_action(context: ApiContext, request: Request) -> Reply:
     """Pause, resume, refresh or release a push target. Administrators can also add, change and delete them."""
     if request.form.get("action") in ("add", "change", "delete"):
         return edit_target(context, request)
-    action = next((each for each in ACTIONS if each == request.form.get("action")), None)
+    action = next((name for name in ACTIONS if name == request.form.get("action")), None)
     if action is None:
         raise Problem("bad_request", f"{request.form.get('action')!r} is none of {', '.join(ACTIONS)}")
     request.values = {"name": request.form.get("name", "")}
@@ -204,17 +208,20 @@ def get_query(context: ApiContext, request: Request) -> Response | Compute:
 def _query_page(context: ApiContext, request: Request) -> Response:
     name, at, client = (request.query.get(key, "").strip() for key in ("name", "at", "from"))
     type_ = request.query.get("type", "A")
-    found, error, command = None, "", "qdns explain NAME"
+    explanation, error, command = None, "", "qdns explain NAME"
     if name:
         try:
-            found = explanation_row(context, request)
-            command = f"qdns explain {quote(name)} {quote(type_)}{f' --at {quote(at)}' if at else ''}"
-            command += f" --from {quote(client)}" if client else ""
+            explanation = explanation_row(context, request)
+            command = f"qdns explain {quote(name)} {quote(type_)}"
+            if at:
+                command += f" --at {quote(at)}"
+            if client:
+                command += f" --from {quote(client)}"
         except Problem as problem:
             error = problem.detail
     return render_page(
         "query.html.j2", context, request, part="query", command=command,
-        name=name, type=type_, client=client, at=at, types=TYPES, found=found, error=error,
+        name=name, type=type_, client=client, at=at, types=TYPES, found=explanation, error=error,
     )  # fmt: skip
 
 
@@ -225,12 +232,15 @@ def get_search(context: ApiContext, request: Request) -> Compute:
 
 
 def _search_page(context: ApiContext, request: Request) -> Response:
-    words, found, is_cut, error = request.query.get("q", "").strip(), list[Row](), False, ""
+    words = request.query.get("q", "").strip()
+    matches: list[Row] = []
+    is_cut, error = False, ""
     try:
-        found, is_cut = find_rows(context, words, read_limit(request)) if words else ([], False)
+        if words:
+            matches, is_cut = find_rows(context, words, read_limit(request))
     except Problem as problem:
         error = problem.detail
     return render_page(
         "search.html.j2", context, request, part="search", command=f"qdns find {quote(words) or 'WORD'}",
-        words=words, found=found, is_cut=is_cut, error=error,
+        words=words, found=matches, is_cut=is_cut, error=error,
     )  # fmt: skip

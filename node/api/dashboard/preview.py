@@ -37,12 +37,20 @@ def call_api(
     The form's ``index`` is that of the object's last change when the form was shown, 0 for a new object.
     """
     index = request.form.get("index", "")
-    condition = {"if-none-match": "*"} if index == "0" else {"if-match": f'"{index}"'} if index else {}
     content = b"" if body is None else json.dumps(body).encode()
-    headers = {**request.headers, **condition}
+    headers = {**request.headers, **condition_headers(index)}
     proposal = handler(context, replace(request, values=values, body=content, headers=headers, query=query))
     assert isinstance(proposal, Proposal)
     return proposal
+
+
+def condition_headers(index: str) -> dict[str, str]:
+    """Return the headers that make a write fail if its object has changed since this index; "0" is for a new object."""
+    if not index:
+        return {}
+    if index == "0":
+        return {"if-none-match": "*"}
+    return {"if-match": f'"{index}"'}
 
 
 def read_numbers(sent: Mapping[str, str], *fields: str) -> dict[str, int]:
@@ -82,7 +90,7 @@ def read_fields(sent: Mapping[str, str], spec: type[Spec], present: Mapping[str,
 def read_scopes(sent: Mapping[str, str]) -> tuple[str, ...]:
     """Read the field ``scopes``: one on each line, or with semicolons between them."""
     lines = sent.get("scopes", "").replace(";", "\n").splitlines()
-    return tuple(" ".join(each.split()) for each in lines if each.strip())
+    return tuple(" ".join(line.split()) for line in lines if line.strip())
 
 
 def show_after(
@@ -117,6 +125,8 @@ def propose_or_preview(
     """
     if request.form.get("step") == "commit":
         return redirect_after(proposal, next_path)
+    # A preview never reaches the dispatcher's checks of commands, so it makes them itself: it must refuse what
+    # the commit would.
     require_allowed(request.identity, proposal.command, context.state().whole)
     require_permitted_checks(context, request.identity, proposal.command, context.state().whole)
     changes, events, can_undo = list[Row](), list[Row](), True
@@ -125,8 +135,9 @@ def propose_or_preview(
         entry = find_entry(after.audit, after.index)
         can_undo = entry is not None and bool(entry.changes) and not read_changes(entry).missing
         if entry is not None:
-            changes = [change_row(each) for each in find_differences(entry, raise_if_cancelled)]
-        events = [event_row(each) for each in iter_events_after(after, after.index - 1)]
+            changes = [change_row(difference) for difference in find_differences(entry, raise_if_cancelled)]
+        events = [event_row(event) for event in iter_events_after(after, after.index - 1)]
+    # The preview asks for the password already, so that the commit needs no further page.
     confirmation = missing_confirmation(context, request)
     if confirmation is not None and not gives_access(context, request.identity, proposal.command):
         confirmation = None

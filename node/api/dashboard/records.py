@@ -34,25 +34,21 @@ def post_records(context: ApiContext, request: Request) -> Reply:
     sent, state = request.form, context.state()
     body: dict[str, Any] = {key: sent.get(key, "") for key in _TEXTS}
     body["new_ttl"] = read_seconds(sent, "new_ttl")
-    change = replace(request, body=json.dumps(body).encode())
-    model = read_model(RecordsBody, change)
+    api_request = replace(request, body=json.dumps(body).encode())
+    model = read_model(RecordsBody, api_request)
     plan = plan_records(state, model)
     if sent.get("step") == "commit":
         reply = propose_plan(plan, model.plan, state)
         return redirect_after(reply, "/events", "at") if isinstance(reply, Proposal) else reply
     try_plan(plan, state, request, context)
     row = plan_row(plan, state.index)
-    changes = [each for each in row["changes"] if each["change"] != "left"]
+    changes = [change for change in row["changes"] if change["change"] != "left"]
+    selection = {key: value for key, value in body.items() if value and key != "plan"}
     return render_page(
         "records_plan.html.j2", context, request, part="zones",
         command=_COMMAND, title="Change records", action="/records",
-        back=(f"/records?{_query(body)}", "Change the selection"),
+        back=(f"/records?{urlencode(selection)}", "Change the selection"),
         changes=changes[:CHANGES_SHOWN], count=len(changes),
-        kept=[each for each in row["changes"] if each["change"] == "left"][:CHANGES_SHOWN],
+        kept=[change for change in row["changes"] if change["change"] == "left"][:CHANGES_SHOWN],
         sent={key: value for key, value in body.items() if value not in ("", None)} | {"plan": row["plan"]},
     )  # fmt: skip
-
-
-def _query(body: dict[str, Any]) -> str:
-    """Return the fields of the form as a query."""
-    return urlencode({key: value for key, value in body.items() if value and key != "plan"})

@@ -14,14 +14,7 @@ from node.api.http_types import Reply, Request
 from node.api.names import read_name
 from node.api.problem_details import Problem, invalid_body
 from node.api.rows import Row
-from node.api.v1.services import (
-    delete_endpoint,
-    delete_service,
-    find_service,
-    full_row,
-    put_endpoint,
-    put_service,
-)
+from node.api.v1 import services
 from node.fields import form_fields, options, to_data, write_typed
 from node.health.check import BadCheck, read_check, write_check
 from node.health.service import Endpoint, Service
@@ -38,9 +31,9 @@ def get_new_service(context: ApiContext, request: Request) -> Response:
 @page("/services/{fqdn}/edit")
 def get_service_edit(context: ApiContext, request: Request) -> Response:
     """Show the forms for a service and its endpoints."""
-    known = find_service(context.state(), request.values["fqdn"])
+    stored = services.find_service(context.state(), request.values["fqdn"])
     return _edit_page(
-        context, request, full_row(known, with_secrets=request.identity.may_change(known.service))
+        context, request, services.full_row(stored, with_secrets=request.identity.may_change(stored.service))
     )
 
 
@@ -58,6 +51,7 @@ def _edit_page(context: ApiContext, request: Request, service: Row | None) -> Re
 @form("/new-service", "services:write", is_heavy=True)
 def post_new_service(context: ApiContext, request: Request) -> Reply:
     """Preview or create a service."""
+    # Index 0 makes the write fail if the service exists already.
     sent = request.form = {"index": "0", **request.form}
     if not sent.get("fqdn"):
         raise invalid_body([("/fqdn", "enter the name of the service")])
@@ -65,7 +59,7 @@ def post_new_service(context: ApiContext, request: Request) -> Reply:
     body = _read_settings(sent, {}) | {"endpoints": split_list(sent.get("endpoints", ""))}
     query = {"replace_records": "true"} if "replace_records" in sent else {}
     return propose_or_preview(
-        context, request, call_api(put_service, context, request, {"fqdn": fqdn}, body, query), part="services",
+        context, request, call_api(services.put_service, context, request, {"fqdn": fqdn}, body, query), part="services",
         title=f"New service {fqdn}", command=f"qdns service create {quote(fqdn)}",
         next_path=f"/services/{url_part(fqdn)}",
     )  # fmt: skip
@@ -75,22 +69,22 @@ def post_new_service(context: ApiContext, request: Request) -> Reply:
 def post_service_edit(context: ApiContext, request: Request) -> Reply:
     """Preview or make a change: ``action`` is settings, endpoint, remove or delete."""
     sent = request.form
-    row = full_row(find_service(context.state(), request.values["fqdn"]))
+    row = services.full_row(services.find_service(context.state(), request.values["fqdn"]))
     fqdn, address, action = row["fqdn"], sent.get("address", ""), sent.get("action")
     values, next_path = {"fqdn": fqdn, "address": address}, f"/services/{url_part(fqdn)}/edit"
     if action == "settings":
         title, command = f"Settings of {fqdn}", f"qdns service edit {fqdn}"
-        proposal = call_api(put_service, context, request, values, _read_settings(sent, row))
+        proposal = call_api(services.put_service, context, request, values, _read_settings(sent, row))
     elif action == "endpoint":
         title, command = f"Endpoint {address} of {fqdn}", f"qdns endpoint add {fqdn} {quote(address)}"
-        proposal = call_api(put_endpoint, context, request, values, _read_endpoint(sent, row))
+        proposal = call_api(services.put_endpoint, context, request, values, _read_endpoint(sent, row))
     elif action == "remove":
         title, command = f"Remove {address} from {fqdn}", f"qdns endpoint remove {fqdn} {quote(address)}"
-        proposal = call_api(delete_endpoint, context, request, values)
+        proposal = call_api(services.delete_endpoint, context, request, values)
     elif action == "delete":
         title, command, next_path = f"Delete service {fqdn}", f"qdns service delete {fqdn}", "/services"
         query = {"keep_records": "true"} if "keep_records" in sent else {}
-        proposal = call_api(delete_service, context, request, values, query=query)
+        proposal = call_api(services.delete_service, context, request, values, query=query)
     else:
         raise Problem("bad_request", f"{action!r} is none of settings, endpoint, remove, delete")
     return propose_or_preview(

@@ -86,11 +86,12 @@ def _read_action(sent: Mapping[str, str], fqdn: str) -> tuple[Handler, dict[str,
 
 @page("/")
 async def get_overview(context: ApiContext, request: Request) -> Reply:
-    """Show the status of the cluster; clients of some zones begin with these."""
+    """Show the status of the cluster. A client that may read only some zones is sent to their list."""
     if isinstance(context.state(), ZoneView):
         return RedirectResponse("/zones", 303)
 
     def show(context: ApiContext, status: Row) -> Response:
+        # Services with a problem sort first, so they are the last to be cut off.
         shown = sorted(status["services"], key=_is_healthy)[:SERVICES_SHOWN]
         _add_details(context, shown, status)
         return render_page(
@@ -105,32 +106,30 @@ async def get_overview(context: ApiContext, request: Request) -> Reply:
 def _add_details(context: ApiContext, services: list[Row], status: Row) -> None:
     """Add what only the pages show: timelines, votes by node, and push targets of the service."""
     state = context.state()
-    timelines = verdict_timelines(
-        state, context.cluster.now_ms(), [read_name(each["fqdn"]) for each in services]
-    )
+    timelines = verdict_timelines(state, context.cluster.now_ms(), [read_name(row["fqdn"]) for row in services])
     for service in services:
         fqdn, zone = read_name(service["fqdn"]), read_name(service["zone"])
         for endpoint in service["endpoints"]:
-            endpoint["by_node"] = {each["node"]: each for each in endpoint["votes"]}
+            endpoint["by_node"] = {vote["node"]: vote for vote in endpoint["votes"]}
             endpoint["held"] = _has_no_majority(endpoint, len(state.members))
             # The Raft thread may have added the endpoint after the timelines were made.
             endpoint["cells"] = timelines.get((fqdn, endpoint["address"]), ["undecided"] * TIMELINE_MINUTES)
         service["pushes"] = [
-            each
-            for each in status["pushes"]
-            if each["target"] in state.targets and state.targets[each["target"]].spec.covers(zone)
+            push
+            for push in status["pushes"]
+            if push["target"] in state.targets and state.targets[push["target"]].spec.covers(zone)
         ]
 
 
 def _is_healthy(service: Row) -> bool:
     return not service["fail_open"] and all(
-        each["verdict"] == "up" and not each["override"] for each in service["endpoints"]
+        endpoint["verdict"] == "up" and not endpoint["override"] for endpoint in service["endpoints"]
     )
 
 
 def _has_no_majority(endpoint: Row, members: int) -> bool:
     """Return whether the verdict is an old one, because no majority of the present votes confirms it."""
-    agreeing = sum(each["up"] == (endpoint["verdict"] == "up") for each in endpoint["votes"])
+    agreeing = sum(vote["up"] == (endpoint["verdict"] == "up") for vote in endpoint["votes"])
     needed = quorum(len(endpoint["probe_from"]) or members)
     return bool(endpoint["verdict"] != "undecided" and agreeing < needed)
 
@@ -140,7 +139,9 @@ def _without_replicas(status: Row) -> list[Row]:
 
 
 def _counts(status: Row) -> Row:
-    endpoints = [each for service in status["services"] for each in service["endpoints"]]
+    endpoints: list[Row] = []
+    for service in status["services"]:
+        endpoints += service["endpoints"]
     nodes = _without_replicas(status)
     replicas = [node for node in status["nodes"] if node["member_role"] == "replica"]
     lags = [node["lag_entries"] for node in replicas if node["lag_entries"] is not None]
@@ -154,8 +155,8 @@ def _counts(status: Row) -> Row:
             node["name"] == status["node"] and node["state"] == "halted" for node in status["nodes"]
         ),
         "endpoints": len(endpoints),
-        "published": sum(each["published"] for each in endpoints),
-        "withdrawn": sum(each["verdict"] == "down" and not each["published"] for each in endpoints),
+        "published": sum(endpoint["published"] for endpoint in endpoints),
+        "withdrawn": sum(endpoint["verdict"] == "down" and not endpoint["published"] for endpoint in endpoints),
     }
 
 
@@ -178,20 +179,20 @@ def list_services(context: ApiContext, request: Request) -> Reply:
 @page("/services/{fqdn}")
 async def get_service(context: ApiContext, request: Request) -> Reply:
     """Show a service, with the probes of each node."""
-    known = find_service(context.state(), request.values["fqdn"])
-    name, span = plain(known.service.fqdn), request.query.get("span", "1h")
+    stored = find_service(context.state(), request.values["fqdn"])
+    name, span = plain(stored.service.fqdn), request.query.get("span", "1h")
     if span not in SPANS:
         raise Problem("bad_request", f"span={span} is none of {', '.join(SPANS)}")
 
     def show(context: ApiContext, status: Row, answers: Answers) -> Response:
-        with_secrets = request.identity.may_change(known.service)
-        row = full_row(known, with_secrets=with_secrets)
+        with_secrets = request.identity.may_change(stored.service)
+        row = full_row(stored, with_secrets=with_secrets)
         _add_details(context, [row], status)
         nodes = _without_replicas(status)
         names = [node["name"] for node in nodes]
-        _add_probes(row, names, _probe_histories(context, known, answers, span), span)
-        _add_uptime(context, known, row)
-        fqdn = to_text(known.service.fqdn)
+        _add_probes(row, names, _probe_histories(context, stored, answers, span), span)
+        _add_uptime(context, stored, row)
+        fqdn = to_text(stored.service.fqdn)
 
         def is_wanted(event: Event) -> bool:
             return event.data.get("service") == fqdn or event.subject.partition(" ")[0] == fqdn
@@ -206,13 +207,13 @@ async def get_service(context: ApiContext, request: Request) -> Reply:
 
 
 def _probe_histories(
-    context: ApiContext, known: ServiceState, answers: Answers, span: str
+    context: ApiContext, stored: ServiceState, answers: Answers, span: str
 ) -> dict[str, Mapping[str, Any]]:
     """Return the probes of each node by address."""
-    fqdn, (count, minutes) = known.service.fqdn, SPANS[span]
+    fqdn, (count, minutes) = stored.service.fqdn, SPANS[span]
     own = {
         address: probe_interval_rows(context.prober.history.cells(fqdn, address, count, minutes))
-        for address, _ in known.endpoints
+        for address, _ in stored.endpoints
     }
     return {name: _read_history(answer, count) for name, answer in answers.items()} | {context.node: own}
 
@@ -240,7 +241,7 @@ def _add_probes(row: Row, names: list[str], histories: Mapping[str, Mapping[str,
         cells = {name: histories.get(name, {}).get(endpoint["address"], [None] * count) for name in names}
         endpoint["by_node_cells"] = {name: _summary(cells[name]) for name in names}
         latencies = {
-            name: [each["mean_ms"] if each and each["good"] else None for each in cells[name]] for name in names
+            name: [cell["mean_ms"] if cell and cell["good"] else None for cell in cells[name]] for name in names
         }
         endpoint["chart"] = chart(latencies, minutes * 60)
 
@@ -265,14 +266,14 @@ def _verdict_label(cell: Row | None) -> str:
     return "some" if cell["good"] else "down"
 
 
-def _add_uptime(context: ApiContext, known: ServiceState, row: Row) -> None:
+def _add_uptime(context: ApiContext, stored: ServiceState, row: Row) -> None:
     """Add the share of a day, a week and a month in which each endpoint was up, as far as the events tell."""
-    state, now_ms, by_address = context.state(), context.cluster.now_ms(), dict(known.endpoints)
+    state, now_ms, by_address = context.state(), context.cluster.now_ms(), dict(stored.endpoints)
     for endpoint in row["endpoints"]:
         pair = (endpoint["address"], by_address[endpoint["address"]])
         endpoint["uptime"] = []
         for label, span_ms in SPANS_MS.items():
-            found = uptime(state, known.service.fqdn, pair, now_ms, span_ms)
-            is_whole = found.known_ms >= span_ms * 0.99
-            known_text = "" if is_whole else format_duration(found.known_ms // 1000)
-            endpoint["uptime"].append({"span": label, "percent": found.percent, "known": known_text})
+            share = uptime(state, stored.service.fqdn, pair, now_ms, span_ms)
+            is_whole = share.known_ms >= span_ms * 0.99
+            known_text = "" if is_whole else format_duration(share.known_ms // 1000)
+            endpoint["uptime"].append({"span": label, "percent": share.percent, "known": known_text})

@@ -11,15 +11,8 @@ from node.api.http_types import Compute, Download, Proposal, Reply, Request
 from node.api.names import named_zone
 from node.api.problem_details import Problem
 from node.api.rows import zone_row
+from node.api.v1 import zone_files
 from node.api.v1.responses import write_response
-from node.api.v1.zone_files import (
-    GeneratedRecords,
-    finding_rows,
-    get_file,
-    plan_file,
-    require_any_scope,
-    try_import,
-)
 from node.api.v1.zones import delete_zone, put_zone
 from node.state.staging import PART_CHANGES
 from node.text import pluralize, split_list
@@ -50,7 +43,7 @@ def get_zone_check(context: ApiContext, request: Request) -> Compute:
     return Compute(
         lambda: render_page(
             "zone_check.html.j2", context, request, part="zones", command=f"qdns zone check {name}",
-            zone=name, findings=finding_rows(state, zone),
+            zone=name, findings=zone_files.finding_rows(state, zone),
         )
     )  # fmt: skip
 
@@ -58,7 +51,7 @@ def get_zone_check(context: ApiContext, request: Request) -> Compute:
 @page("/zones/{zone}/file")
 def get_zone_file(context: ApiContext, request: Request) -> Download:
     """Download a zone file."""
-    return get_file(context, request)
+    return zone_files.get_file(context, request)
 
 
 @form("/zones/{zone}/edit", "records:write", is_heavy=True, body_bytes_max=FILE_BYTES_MAX)
@@ -91,26 +84,30 @@ def post_zone_edit(context: ApiContext, request: Request) -> Reply:
 
 def import_file(context: ApiContext, request: Request, apex: Name) -> Proposal | Response:
     """Preview or make the changes of a zone file in the form's field ``file``. Raises ``Problem``."""
-    require_any_scope(request.identity, apex)
+    zone_files.require_any_scope(request.identity, apex)
     state = context.state()
-    plan = plan_file(
-        state, apex, request.form.get("file", "").encode(), GeneratedRecords(state, request.identity)
+    plan = zone_files.plan_file(
+        state, apex, request.form.get("file", "").encode(), zone_files.GeneratedRecords(state, request.identity)
     )
     if request.form.get("step") != "commit":
-        plan = try_import(plan, request, context)
+        plan = zone_files.try_import(plan, request, context)
     row, name = plan.row(), plain(apex)
-    request.form = {"serial": str(plan.base_serial), **request.form}  # of the preview
+    # A preview adds the zone's serial to the form, and the commit sends it back.
+    request.form = {"serial": str(plan.base_serial), **request.form}
     if request.form["serial"] != str(plan.base_serial):
         raise Problem("precondition", f"{name} changed since the preview", "look at the changes again")
+    notes = list(row["findings"])
+    if row["diff_is_cut"]:
+        notes.append("Only the first differences are shown.")
     command = plan.at_once(PART_CHANGES)
     if command is None:
-        id_ = uuid4().hex
-        parts = tuple(plan.parts(id_))
-        proposal = Proposal(plan.commit(id_, len(parts)), write_response, staging=parts)
+        import_id = uuid4().hex
+        parts = tuple(plan.parts(import_id))
+        proposal = Proposal(plan.commit(import_id, len(parts)), write_response, staging=parts)
     else:
         proposal = Proposal(command, write_response)
     return propose_or_preview(
         context, request, proposal, part="zones", title=f"Import zone file of {name}",
         command=f"qdns zone import {name} FILE", next_path=f"/zones/{url_part(name)}",
-        lines=row["diff"], notes=[*row["findings"], *(["Only the first differences are shown."] if row["diff_is_cut"] else [])],
+        lines=row["diff"], notes=notes,
     )  # fmt: skip

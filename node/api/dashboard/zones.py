@@ -11,7 +11,7 @@ from starlette.responses import Response
 from node.api.cluster_status import node_rows
 from node.api.context import ApiContext
 from node.api.dashboard.layout import form, page, redirect_after, render_page, url_part
-from node.api.dashboard.preview import call_api, propose_or_preview, read_numbers
+from node.api.dashboard.preview import call_api, condition_headers, propose_or_preview, read_numbers
 from node.api.http_types import Handler, Proposal, Reply, Request, compute_if_large
 from node.api.names import named_zone, read_name, read_type
 from node.api.problem_details import Problem, invalid_body
@@ -46,8 +46,8 @@ async def list_zones(context: ApiContext, request: Request) -> Reply:
 
     def show() -> Response:
         word = request.query.get("q", "").strip().lower()
-        found = (name for name in state.zones if not word or word in to_text(name))
-        names, after = page_of_names(found, request, read_limit(request, 200))
+        matching = (name for name in state.zones if not word or word in to_text(name))
+        names, after = page_of_names(matching, request, read_limit(request, 200))
         rows = [_zone_row(state, name, nodes, replicas) for name in names]
         return render_page(
             "zones.html.j2", context, request, part="zones", command="qdns zone list",
@@ -61,13 +61,14 @@ def _zone_row(state: State, name: Name, nodes: list[Row], replicas: list[Row]) -
     """Show a zone; a node that has applied its last change has its serial."""
     zone = state.zones[name]
     row = zone_row(state, zone)
-    changed = zone.history[-1].index if zone.history else row["index"]
+    changed_index = zone.history[-1].index if zone.history else row["index"]
     applied = {node["name"]: node["applied_index"] for node in nodes}
     # Of a replica that was not asked, the leader knows only which entries it has received.
     indexes = [node["applied_index"] or node["commit_index"] or 0 for node in replicas]
     return row | {
-        "nodes": {node: each and each >= changed for node, each in applied.items()},
-        "current_replicas": sum(index >= changed for index in indexes),
+        # None stays None: the index of a node that does not answer is unknown.
+        "nodes": {node: index and index >= changed_index for node, index in applied.items()},
+        "current_replicas": sum(index >= changed_index for index in indexes),
     }
 
 
@@ -86,8 +87,9 @@ def _zone_page(context: ApiContext, state: State, zone: Zone, request: Request) 
         name, type_ = read_name(row["name"]), read_type(row["type"])
         row["may_edit"] = allows(scopes, Need("records:write", zone.name, name, type_))
     apex = to_text(zone.name)
-    of_classes = sorted(
-        (each for each in iter_class_rrsets(state) if each.zone == zone.name), key=lambda each: each.key
+    class_rrsets = sorted(
+        (stored for stored in iter_class_rrsets(state) if stored.zone == zone.name),
+        key=lambda stored: stored.key,
     )
     events = newest_event_rows(
         state, EVENTS_SHOWN, lambda event: event.kind.startswith(("zone.", "dnssec.")) and event.subject == apex
@@ -97,7 +99,7 @@ def _zone_page(context: ApiContext, state: State, zone: Zone, request: Request) 
         zone=zone_row(state, zone), rows=rows, after=after, events=events,
         query=dict(request.query), may_add=includes_in_zone(scopes, "records:write", zone.name),
         edited=_edited(context, state, zone, request), is_signed=zone.is_signed,
-        class_rows=rrset_rows(state, of_classes[:CLASS_RRSETS_SHOWN]), class_count=len(of_classes),
+        class_rows=rrset_rows(state, class_rrsets[:CLASS_RRSETS_SHOWN]), class_count=len(class_rrsets),
         usage=zone_usage(state, zone.name), quota=zone_limits(state, zone.name),
         may_sign=allows(scopes, Need("records:write", zone.name)),
         dnssec=signing_row(state, zone.name) if zone.name in state.signing else None,
@@ -127,9 +129,9 @@ def post_record(context: ApiContext, request: Request) -> Reply:
         return _change_signing(context, request, plain(zone.name))
     name = read_field("name", lambda: _name_in(zone, sent.get("name") or "@"))
     type_ = read_field("type", lambda: read_type(sent.get("type", "")))
-    change = _as_request(request, zone, name, type_)
+    api_request = _as_request(request, zone, name, type_)
     is_deletion = "delete" in sent or not sent.get("rdatas", "").strip()
-    proposal = (rrsets.delete_rrset if is_deletion else rrsets.put_rrset)(context, change)
+    proposal = (rrsets.delete_rrset if is_deletion else rrsets.put_rrset)(context, api_request)
     if sent.get("step") == "commit":
         return redirect_after(proposal, f"/zones/{url_part(plain(zone.name))}")
     return _preview(context, request, zone, name, type_, proposal)
@@ -183,14 +185,15 @@ def _as_request(request: Request, zone: Zone, name: Name, type_: int) -> Request
             rdatas = [rdata_to_text(type_, rdata) for rdata in present.rdatas] + rdatas
             ttl = present.ttl if ttl is None else ttl
             body = {"comment": body["comment"] or present.comment, "disabled": present.disabled}
-    body |= {"rdatas": rdatas} | ({} if ttl is None else {"ttl": ttl})
+    body["rdatas"] = rdatas
+    if ttl is not None:
+        body["ttl"] = ttl
     index = sent.get("index") or str(zone.nodes[name].index if present is not None else 0)
-    condition = {"if-none-match": "*"} if index == "0" else {"if-match": f'"{index}"'}
     return replace(
         request,
         values={"zone": plain(zone.name), "name": to_text(name), "type": type_to_text(type_)},
         body=json.dumps(body).encode(),
-        headers={**request.headers, **condition},
+        headers={**request.headers, **condition_headers(index)},
     )
 
 
@@ -224,5 +227,7 @@ def _lines(rrset: RRset | None) -> list[str]:
     """Return the records of an RRset, one on each line."""
     if rrset is None:
         return []
-    note = f"{' (disabled)' if rrset.disabled else ''}{f'  ; {rrset.comment}' if rrset.comment else ''}"
+    note = " (disabled)" if rrset.disabled else ""
+    if rrset.comment:
+        note += f"  ; {rrset.comment}"
     return [f"{rrset.ttl} {rdata_to_text(rrset.type, rdata)}{note}" for rdata in rrset.rdatas]

@@ -1,10 +1,17 @@
-r"""Keys, values, parameters and errors.
+r"""Maps DNS names and records to the keys and values of etcd, and reads its parameters and writes its errors.
 
-A key contains the labels of a name in reversed order, then the type in upper case. Special characters in labels are
-escaped as in zone files (``a\.b``).
+A key contains the labels of a name in reversed order, then the type in upper case::
+
+    /helix/org/example/www        the name www.example.org: a directory of its RRsets and the names below it
+    /helix/org/example/www/A      its A RRset: a value if it has one record, else a directory of records
+    /helix/org/example/www/A/web1 one record in that directory, called a member
+
+An SRV RRset is one value, a JSON list, however many records it has. An RRset whose records were written as members stays
+a directory even with one record. Zones do not appear in the tree. Special characters in labels are escaped as in zone
+files (``a\.b``).
 
 The records of an RRset have neither an order nor names. So their keys are stored in the comment of the RRset, each with a
-hash of its record. Records without such a key are numbered from 1.
+hash of its record: ``[keys web1=1a2b3c4d web2=5e6f7a8b]``. Records without such a key are numbered from 1.
 """
 
 import hashlib
@@ -89,6 +96,8 @@ def render_etcd_problem(problem: Problem, state: State) -> Response:
     """Return a problem in the error format of etcd."""
     code = problem.etcd_code if isinstance(problem, EtcdProblem) else _CODES.get(problem.code, RAFT)
     status, message = _MESSAGES[code]
+    # These keep their own HTTP status. Most have no code in etcd, and a client must not take them for an
+    # internal error.
     if problem.code in (
         "forbidden",
         "too_many",
@@ -138,7 +147,7 @@ def read_form(request: Request) -> Form:
         )
     except ValueError as error:
         raise EtcdProblem(INVALID_FORM, f"the body is not a form: {error}") from None
-    fields = {**request.query, **dict(pairs)}
+    fields = {**request.query, **dict(pairs)}  # the body has priority
     refresh = _flag(fields, "refresh") or False
     if refresh and fields.get("value"):
         raise EtcdProblem(VALUE_ON_REFRESH, "a refresh leaves the value alone")
@@ -191,7 +200,6 @@ def _number(fields: dict[str, str], key: str) -> int | None:
 ROOT_STEP = "helix"
 _TYPE = re.compile(r"[A-Z][A-Z0-9-]*")
 _PROTOCOLS = (b"_tcp", b"_udp", b"_sctp", b"_dccp", b"_tls")
-_SRV = 33
 
 
 @dataclass(frozen=True, slots=True)
@@ -228,15 +236,17 @@ def read_key(raw: str) -> Key:
 def key_text(name: Name, type_: int | None = None, member: str | None = None) -> str:
     """Write the key of a name, of an RRset, or of one of its records."""
     steps = [_label_text(label) for label in reversed(list(iter_labels(name)))]
-    steps += [] if type_ is None else [type_to_text(type_)]
-    steps += [] if member is None else [member]
+    if type_ is not None:
+        steps.append(type_to_text(type_))
+    if member is not None:
+        steps.append(member)
     return "/".join(["", ROOT_STEP, *steps])
 
 
 def srv_order_problem(key: Key) -> str | None:
     """Return a sentence when the steps of an SRV key are in the order of the name instead of reversed."""
     first = next(iter_labels(key.name), b"")
-    if key.type != _SRV or first not in _PROTOCOLS:
+    if key.type != SRV or first not in _PROTOCOLS:
         return None
     return f"{key}: the protocol comes before the service, as in /helix/com/example/_tcp/_sip/SRV"
 
@@ -249,6 +259,7 @@ def _step(raw: str, step: str) -> str:
 
 
 def _read_type(step: str) -> int | None:
+    """Return the type that a step names, or None for a label: ``MX`` is the type, and ``mx`` a label."""
     if not _TYPE.fullmatch(step):
         return None
     try:
@@ -278,6 +289,7 @@ def _name(raw: str, labels: list[bytes]) -> Name:
 
 
 def _label_text(label: bytes) -> str:
+    # A slash in a label would begin a new step, so it gets the decimal escape of zone files.
     return to_text(from_labels([label]))[:-1].replace("/", "\\047")
 
 
@@ -298,23 +310,25 @@ def has_keys(rrset: RRset) -> bool:
 def members(rrset: RRset) -> dict[str, bytes]:
     """Return every record by its key."""
     by_hash = {_hash(rdata): rdata for rdata in rrset.rdatas}
-    chosen = {key: by_hash[digest] for key, digest in _read_keys(rrset.comment).items() if digest in by_hash}
-    rest = [rdata for rdata in rrset.rdatas if rdata not in chosen.values()]
+    # A key whose record was removed through another API has no matching hash, and is ignored.
+    by_key = {key: by_hash[digest] for key, digest in _read_keys(rrset.comment).items() if digest in by_hash}
+    unnamed = [rdata for rdata in rrset.rdatas if rdata not in by_key.values()]
     number = 0
-    for rdata in rest:
+    for rdata in unnamed:
         number += 1
-        while str(number) in chosen:
+        while str(number) in by_key:
             number += 1
-        chosen[str(number)] = rdata
-    return dict(sorted(chosen.items(), key=lambda item: (len(item[0]), item[0])))
+        by_key[str(number)] = rdata
+    # Shorter keys come first, so that 2 is before 10.
+    return dict(sorted(by_key.items(), key=lambda item: (len(item[0]), item[0])))
 
 
 def with_members(rrset: RRset, by_key: dict[str, bytes]) -> RRset:
     """Return the RRset with these records and keys; the rest of the comment stays."""
     keys = "".join(f" {key}={_hash(rdata)}" for key, rdata in by_key.items())
     comment = f"{plain_comment(rrset)} [keys{keys}]".lstrip()
-    made = make_rrset(rrset.name, rrset.type, rrset.ttl, list(by_key.values()))
-    return msgspec.structs.replace(made, comment=comment, disabled=rrset.disabled)
+    changed = make_rrset(rrset.name, rrset.type, rrset.ttl, list(by_key.values()))
+    return msgspec.structs.replace(changed, comment=comment, disabled=rrset.disabled)
 
 
 def plain_comment(rrset: RRset) -> str:
@@ -337,13 +351,13 @@ _SOA_FIELDS = ("Ns", "Mbox", "Serial", "Refresh", "Retry", "Expire", "Minttl")
 
 
 def read_value(type_: int, text: str) -> list[bytes]:
-    """Read a value; several records only of a JSON list of SRV. Raises ``EtcdProblem``."""
+    """Return the records in a value; only a JSON list of SRV records has several. Raises ``EtcdProblem``."""
     if not text:
         raise EtcdProblem(INVALID_FIELD, "value is empty")
     try:
-        return [rdata_from_input(type_, each, ROOT) for each in _texts(type_, text)]
+        return [rdata_from_input(type_, record_text, ROOT) for record_text in _texts(type_, text)]
     except BadRdata as error:
-        raise EtcdProblem(INVALID_FIELD, f"{error}") from None
+        raise EtcdProblem(INVALID_FIELD, str(error)) from None
 
 
 def is_one_value(rrset: RRset) -> bool:

@@ -1,4 +1,7 @@
-"""GET and watches.
+"""Reads and watches of the etcd API: shows a State as a tree of keys (see ``node.api.etcd.keys``).
+
+etcd's indexes are our log indexes. The State keeps one index for each name, not for each RRset, so all keys of a name share
+their ``modifiedIndex``. A watch finds its changes in the histories of the zones.
 
 An answer to a write describes that write and nothing that other clients did before the answer was made: a client
 that takes another one's ``modifiedIndex`` for its own would believe that it holds a lock.
@@ -9,6 +12,7 @@ from bisect import bisect_left
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from functools import cached_property
+from math import ceil
 from typing import Any
 
 from starlette.responses import PlainTextResponse, Response
@@ -16,25 +20,8 @@ from starlette.responses import PlainTextResponse, Response
 from node.api.authentication import require_same_zones
 from node.api.cancellation import until_cancelled
 from node.api.context import ApiContext
-from node.api.etcd.keys import (
-    CLEARED,
-    INVALID_FIELD,
-    LEADER_ELECT,
-    NOT_DIR,
-    NOT_FOUND,
-    EtcdProblem,
-    Form,
-    Key,
-    etcd_route,
-    has_keys,
-    is_one_value,
-    key_text,
-    members,
-    read_form,
-    read_key,
-    write_records,
-    write_value,
-)
+from node.api.etcd import keys
+from node.api.etcd.keys import EtcdProblem, Form, Key
 from node.api.http_types import Reply, Request, compute_if_large, json_response
 from node.api.json_encoding import JSON
 from node.api.names import closest_zone
@@ -48,7 +35,7 @@ from node.zone.zone import Delta, Zone, sort_names, zone_at
 
 Node = dict[str, Any]
 Change = dict[str, object]
-"""``action``, ``node`` and perhaps ``prevNode``."""
+"""A change as etcd reports it: ``action``, ``node`` and perhaps ``prevNode``."""
 
 NODES_MAX = 50_000
 
@@ -66,31 +53,36 @@ class KeyTree:
         if key.type is None:
             node = self._directory(key.name, recursive=recursive)
             if not node["nodes"] and key.name != ROOT and not self.is_made(key.name):
-                raise EtcdProblem(NOT_FOUND, str(key))
+                raise EtcdProblem(keys.NOT_FOUND, str(key))
             return node
         rrset, index = self.rrset(key)
         if rrset is None:
-            raise EtcdProblem(NOT_FOUND, str(key))
+            raise EtcdProblem(keys.NOT_FOUND, str(key))
         zone = closest_zone(self._state, key.name)
         assert zone is not None
         if key.member is None:
             return self._rrset_node(zone.name, rrset, index)
         if not is_directory(rrset):
-            raise EtcdProblem(NOT_DIR, key_text(key.name, key.type))
-        by_key = members(rrset)
+            raise EtcdProblem(keys.NOT_DIR, keys.key_text(key.name, key.type))
+        by_key = keys.members(rrset)
         if key.member not in by_key:
-            raise EtcdProblem(NOT_FOUND, str(key))
-        leaf = _leaf(str(key), write_records(rrset.type, (by_key[key.member],)), index)
+            raise EtcdProblem(keys.NOT_FOUND, str(key))
+        leaf = _leaf(str(key), keys.write_records(rrset.type, (by_key[key.member],)), index)
         return leaf | self._lease(LeaseKey(zone.name, key.name, key.type, by_key[key.member]))
 
     def is_made(self, name: Name) -> bool:
         """Return whether a client created the directory, so that it exists even if it is empty."""
         zone = closest_zone(self._state, name)
+        # Such a directory is stored as a lease of its subtree, even if it never expires.
         return zone is not None and LeaseKey(zone.name, name) in self._state.leases
 
     def _lease(self, key: LeaseKey) -> Node:
-        known = lease_left_s(self._context, self._state, key)
-        return {} if known is None else expiration(known[1], self._context.cluster.now_ms())
+        """Return the fields that a lease adds to a node; none without a lease."""
+        lease = lease_left_s(self._context, self._state, key)
+        if lease is None:
+            return {}
+        _, left_s = lease
+        return expiration(left_s, self._context.cluster.now_ms())
 
     def _rrset_node(self, zone: Name, rrset: RRset, index: int) -> Node:
         """Show an RRset with its leases."""
@@ -99,10 +91,13 @@ class KeyTree:
             return node
         node |= self._lease(LeaseKey(zone, rrset.name, rrset.type))
         if "nodes" in node:
-            keys = (LeaseKey(zone, rrset.name, rrset.type, rdata) for rdata in members(rrset).values())
-            for child, key in zip(node["nodes"], keys, strict=True):
+            lease_keys = (
+                LeaseKey(zone, rrset.name, rrset.type, rdata) for rdata in keys.members(rrset).values()
+            )
+            for child, key in zip(node["nodes"], lease_keys, strict=True):
                 child.update(self._lease(key))
         else:
+            # A value has no children, so it shows the lease of its record itself.
             node |= self._lease(LeaseKey(zone, rrset.name, rrset.type, rrset.rdatas[0]))
         return node
 
@@ -140,7 +135,7 @@ class KeyTree:
         """Show a directory without its children."""
         zone = closest_zone(self._state, name) if self._state.leases else None
         fields = {} if zone is None else self._lease(LeaseKey(zone.name, name))
-        return {"key": key_text(name), "dir": True} | indexes(index) | fields
+        return {"key": keys.key_text(name), "dir": True} | indexes(index) | fields
 
     def _own_nodes(self, name: Name) -> tuple[int, list[Node]]:
         zone = closest_zone(self._state, name)
@@ -154,17 +149,19 @@ class KeyTree:
     def _children(self, name: Name) -> list[Name]:
         """Return the names with one more label that have records or names below them."""
         depth = len(sort_key(name)) + 1
-        found = set(self._made_children.get(name, ()))
+        children = set(self._made_children.get(name, ()))
         for zone in self._state.zones.values():
             if is_within(name, zone.name):
-                found.update(
-                    each
-                    for each in self._context.order.children(zone, name)
-                    if zone.nodes[each].children or own_rrsets(self._state, zone, each)
+                children.update(
+                    child
+                    for child in self._context.order.children(zone, name)
+                    if zone.nodes[child].children or own_rrsets(self._state, zone, child)
                 )
             elif is_within(zone.name, name):
-                found.add(from_labels(list(iter_labels(zone.name))[-depth:]))
-        return list(until_cancelled(sort_names(found)))
+                # A zone further down makes the names above it directories: example.org gives /helix the child
+                # "org".
+                children.add(from_labels(list(iter_labels(zone.name))[-depth:]))
+        return list(until_cancelled(sort_names(children)))
 
     @cached_property
     def _made_children(self) -> dict[Name, set[Name]]:
@@ -173,10 +170,10 @@ class KeyTree:
         for key in self._state.leases:
             name = key.name
             while key.type == SUBTREE and name != ROOT:
-                above = children.setdefault(parent(name), set())
-                if name in above:
-                    break
-                above.add(name)
+                siblings = children.setdefault(parent(name), set())
+                if name in siblings:
+                    break  # an earlier directory has added all names further up
+                siblings.add(name)
                 name = parent(name)
         return children
 
@@ -188,31 +185,31 @@ class KeyTree:
     def _count(self, nodes: int) -> None:
         self._shown += nodes
         if self._shown > NODES_MAX:
-            raise EtcdProblem(INVALID_FIELD, f"more than {NODES_MAX} keys; ask for a part of the tree")
+            raise EtcdProblem(keys.INVALID_FIELD, f"more than {NODES_MAX} keys; ask for a part of the tree")
 
 
 def expiration(left_s: float, now_ms: int) -> Node:
-    """Return etcd's ``ttl`` and ``expiration`` of a lease that ends in so many seconds."""
+    """Return etcd's ``ttl`` and ``expiration`` of a lease that ends in ``left_s`` seconds."""
     seconds, milliseconds = divmod(now_ms + int(left_s * 1000), 1000)
     moment = f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%S}.{milliseconds:03d}000000Z"
-    return {"expiration": moment, "ttl": max(1, -int(-left_s // 1))}
+    return {"expiration": moment, "ttl": max(1, ceil(left_s))}
 
 
 def is_directory(rrset: RRset) -> bool:
     """Return whether an RRset is a directory of records."""
-    return has_keys(rrset) or not is_one_value(rrset)
+    return keys.has_keys(rrset) or not keys.is_one_value(rrset)
 
 
 def rrset_node(rrset: RRset, index: int, *, with_children: bool) -> Node:
     """Show an RRset as a key with a value, or as a directory of records."""
-    text = key_text(rrset.name, rrset.type)
+    text = keys.key_text(rrset.name, rrset.type)
     if not is_directory(rrset):
-        return _leaf(text, write_value(rrset), index)
+        return _leaf(text, keys.write_value(rrset), index)
     node = {"key": text, "dir": True} | indexes(index)
     if with_children:
         node["nodes"] = [
-            _leaf(f"{text}/{key}", write_records(rrset.type, (rdata,)), index)
-            for key, rdata in members(rrset).items()
+            _leaf(f"{text}/{key}", keys.write_records(rrset.type, (rdata,)), index)
+            for key, rdata in keys.members(rrset).items()
         ]
     return node
 
@@ -245,6 +242,7 @@ def written_node(
     context: ApiContext, state: State, key: Key, value: str, index: int, ttl_s: int | None
 ) -> Node:
     """Return the node of a key after the write at this log index."""
+    # A write that changed nothing leaves the earlier index of the name in place.
     node: Node = {"key": str(key), "value": value} | indexes(rrset_at(state, key, index)[1] or index)
     return node | (expiration(ttl_s, context.cluster.now_ms()) if ttl_s else {})
 
@@ -268,22 +266,25 @@ def find_change(state: State, key: Key, since: int, *, recursive: bool) -> Chang
 
     Raises ``EtcdProblem`` if older changes may be missing.
     """
-    found: tuple[int, Change] | None = None
+    earliest: tuple[int, Change] | None = None
     for name in sorted(state.zones):
         zone = state.zones[name]
         if not is_within(key.name, zone.name) and not (recursive and is_within(zone.name, key.name)):
             continue
         change = _in_zone(zone, key, since, recursive)
-        if change is not None and (found is None or change[0] < found[0]):
-            found = change
-    return found[1] if found is not None else None
+        if change is not None and (earliest is None or change[0] < earliest[0]):
+            earliest = change
+    return earliest[1] if earliest is not None else None
 
 
 def _in_zone(zone: Zone, key: Key, since: int, recursive: bool) -> tuple[int, Change] | None:
     if not zone.history or zone.history[-1].index < since:
         return None
+    # A history that begins at serial 1 is taken as complete: the zone had no earlier changes.
     if zone.history[0].index > since and zone.history[0].serial_from != 1:
-        raise EtcdProblem(CLEARED, f"the history of this zone does not reach back to {since}; read it again")
+        raise EtcdProblem(
+            keys.CLEARED, f"the history of this zone does not reach back to {since}; read it again"
+        )
     start = bisect_left(zone.history, since, key=lambda delta: delta.index)
     for delta in zone.history[start:]:
         change = _in_delta(delta, key, recursive)
@@ -293,7 +294,7 @@ def _in_zone(zone: Zone, key: Key, since: int, recursive: bool) -> tuple[int, Ch
 
 
 def _in_delta(delta: Delta, key: Key, recursive: bool) -> Change | None:
-    """Return the first watched change; changes of the SOA do not count."""
+    """Return the first watched change in a delta. A replaced RRset is both removed and added, and is reported as "set"."""
     if delta.expired:
         return _expired(delta, key, recursive)
     removed = {(rrset.name, rrset.type): rrset for rrset in delta.removed}
@@ -304,7 +305,7 @@ def _in_delta(delta: Delta, key: Key, recursive: bool) -> Change | None:
     added = {(rrset.name, rrset.type) for rrset in delta.added}
     for rrset in delta.removed:
         if (rrset.name, rrset.type) not in added and _is_watched(rrset, key, recursive):
-            return _change("delete", {"key": key_text(rrset.name, rrset.type)}, rrset, delta.index)
+            return _change("delete", {"key": keys.key_text(rrset.name, rrset.type)}, rrset, delta.index)
     return None
 
 
@@ -315,16 +316,16 @@ def _expired(delta: Delta, key: Key, recursive: bool) -> Change | None:
         if lease.type == SUBTREE:
             is_watched = is_within(key.name, lease.name) or (recursive and is_within(lease.name, key.name))
             if is_watched and (key.type is None or (key.name, key.type) in before):
-                node: Node = {"key": key_text(lease.name), "dir": True}
+                node: Node = {"key": keys.key_text(lease.name), "dir": True}
                 return _change("expire", node, None, delta.index)
             continue
         rrset = before.get((lease.name, lease.type))
         if rrset is None or not _is_watched(rrset, key, recursive):
             continue
-        by_key = {rdata: member for member, rdata in members(rrset).items()} if is_directory(rrset) else {}
+        by_key = {rdata: member for member, rdata in keys.members(rrset).items()} if is_directory(rrset) else {}
         member = by_key.get(lease.rdata)
         if key.member is None or key.member == member or not lease.rdata:
-            node = {"key": key_text(lease.name, lease.type, member)}
+            node = {"key": keys.key_text(lease.name, lease.type, member)}
             return _change("expire", node, rrset if member is None else None, delta.index)
     return None
 
@@ -334,7 +335,7 @@ def _is_watched(rrset: RRset, key: Key, recursive: bool) -> bool:
         return False
     if key.type is not None:
         return (rrset.name, rrset.type) == (key.name, key.type)
-    if rrset.type == SOA:
+    if rrset.type == SOA:  # its serial changes with every write, which would wake all watches of directories
         return False
     return is_within(rrset.name, key.name) if recursive else rrset.name == key.name
 
@@ -349,10 +350,10 @@ def _change(action: str, node: Node, before: RRset | None, index: int) -> Change
 WATCH_S = 300.0
 
 
-@etcd_route("GET", "/v2/keys/{key...}", "read")
+@keys.etcd_route("GET", "/v2/keys/{key...}", "read")
 def get_key(context: ApiContext, request: Request) -> Reply:
     """Show or watch a key (etcd v2)."""
-    key, form = read_key(request.values["key"]), read_form(request)
+    key, form = keys.read_key(request.values["key"]), keys.read_form(request)
     if not form.wait:
         state = context.state()
 
@@ -360,10 +361,9 @@ def get_key(context: ApiContext, request: Request) -> Reply:
             node = KeyTree(context, state).find(key, recursive=form.recursive)
             return etcd_response(context, {"action": "get", "node": node}, state.index)
 
-        is_record = key.type is not None
-        return compute_if_large(
-            0 if is_record else sum(zone.rrset_count for zone in state.zones.values()), work
-        )
+        if key.type is not None:  # one RRset is never much work
+            return work()
+        return compute_if_large(sum(zone.rrset_count for zone in state.zones.values()), work)
     return _watch(context, request, key, form)
 
 
@@ -378,33 +378,33 @@ async def _watch(context: ApiContext, request: Request, key: Key, form: Form) ->
             return etcd_response(context, change, state.index)
         if not await context.watchers.wait(ends_s - time.monotonic()):
             return Response(headers=headers(context, context.state().index), media_type=JSON)
-        require_same_zones(context, request)
+        require_same_zones(context, request)  # the token may have been revoked or changed during the wait
 
 
-@etcd_route("GET", "/version", None)
+@keys.etcd_route("GET", "/version", None)
 def get_version(_context: ApiContext, _request: Request) -> Response:
     """The version it behaves like (etcd v2)."""
     return json_response({"etcdserver": "2.3.8", "etcdcluster": "2.3.0"})
 
 
-@etcd_route("GET", "/v2/members", "read")
+@keys.etcd_route("GET", "/v2/members", "read")
 def list_members(context: ApiContext, request: Request) -> Response:
     """The nodes (etcd v2)."""
     state = context.state()
     return etcd_response(context, {"members": _members(state, context, request)}, state.index)
 
 
-@etcd_route("GET", "/v2/members/leader", "read")
+@keys.etcd_route("GET", "/v2/members/leader", "read")
 def get_leader(context: ApiContext, request: Request) -> Response:
     """The leader (etcd v2)."""
     state, leader = context.state(), context.cluster.status().leader
     for member in _members(state, context, request):
         if member["name"] == leader:
             return etcd_response(context, member, state.index)
-    raise EtcdProblem(LEADER_ELECT, "no leader: an election is in progress, or this node is cut off")
+    raise EtcdProblem(keys.LEADER_ELECT, "no leader: an election is in progress, or this node is cut off")
 
 
-@etcd_route("GET", "/v2/machines", "read")
+@keys.etcd_route("GET", "/v2/machines", "read")
 def list_machines(context: ApiContext, request: Request) -> Response:
     """The nodes' URLs (etcd v2)."""
     state = context.state()
@@ -412,7 +412,7 @@ def list_machines(context: ApiContext, request: Request) -> Response:
     return PlainTextResponse(", ".join(urls), headers=headers(context, state.index))
 
 
-@etcd_route("GET", "/v2/stats/self", "read")
+@keys.etcd_route("GET", "/v2/stats/self", "read")
 def get_statistics(context: ApiContext, _request: Request) -> Response:
     """Role of this node (etcd v2)."""
     replica = context.cluster.status()

@@ -70,7 +70,7 @@ def post_cryptokey(context: ApiContext, request: Request) -> Proposal:
     """PowerDNS: Sign the zone with a new or an imported key."""
     zone = find_zone(context.state(), request).name
     body = read_model(CryptokeyBody, request)
-    if body.privatekey or body.content:
+    if body.privatekey or body.content:  # whoever knows the key can sign even after the token is revoked
         require_scope(request.identity, "cluster:admin")
     algorithm = _ALGORITHMS.get(str(body.algorithm).lower())
     if algorithm is None:
@@ -118,11 +118,9 @@ def _rows(state: State, zone: Name) -> list[Row]:
 
 
 def _row(state: State, zone: Name, key: ZoneKey) -> Row:
-    ds = (
-        [text for text in ds_texts(state, zone) if text.startswith(f"{key.tag} ")]
-        if zone in state.zones
-        else []
-    )
+    ds = []
+    if zone in state.zones:
+        ds = [text for text in ds_texts(state, zone) if text.startswith(f"{key.tag} ")]
     return {
         "type": "Cryptokey",
         "id": key.tag,

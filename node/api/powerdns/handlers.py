@@ -1,5 +1,6 @@
-"""Paths and search."""
+"""The routes of the PowerDNS API for servers, zones and search."""
 
+from collections.abc import Collection
 from itertools import islice
 
 from starlette.responses import PlainTextResponse, Response
@@ -105,8 +106,11 @@ def list_statistics(context: ApiContext, _request: Request) -> Response:
 @powerdns_route("GET", "/api/v1/servers/localhost/zones", "read")
 def list_zones(context: ApiContext, request: Request) -> Reply:
     """PowerDNS: list the zones."""
-    state, wanted = context.state(), request.query.get("zone")
-    names = state.zones if wanted is None else [each for each in (read_name(wanted),) if each in state.zones]
+    state = context.state()
+    names: Collection[Name] = state.zones
+    if "zone" in request.query:
+        apex = read_name(request.query["zone"])
+        names = [apex] if apex in state.zones else []
 
     def work() -> Response:
         return json_response([zone_row(state.zones[name]) for name in until_cancelled(sort_names(names))])
@@ -133,6 +137,7 @@ def get_zone(context: ApiContext, request: Request) -> Reply:
 def _whole_zone(context: ApiContext, state: State, zone: Zone) -> Response:
     """Encode a zone row by row, so that other threads can run in between."""
     rows = b",".join(encode(row) for row in iter_rrset_rows(state, context.order, zone))
+    # The closing brace is cut off, so that ``rrsets`` can be added as the last member.
     head = encode(zone_row(zone)).rstrip(b"}\n")
     return Response(b'%s,"rrsets":[%s]}\n' % (head, rows), media_type=JSON)
 
@@ -144,16 +149,16 @@ def post_zone(context: ApiContext, request: Request) -> Proposal:
     _require_primary(body.kind)
     apex = read_name(body.name)
     rrsets = [
-        read_rrset(context.state(), apex, each, position) for position, each in enumerate(body.rrsets or [])
+        read_rrset(context.state(), apex, change, position) for position, change in enumerate(body.rrsets or [])
     ]
-    for each in body.nameservers or []:
-        if not each.endswith("."):
-            raise Problem("invalid", f"Nameserver is not canonical: '{each}'", "it needs a final dot")
-    settings = _settings(apex, [read_name(each) for each in body.nameservers or []], rrsets)
-    if body.account:
-        if not any(each.type == SOA for each in rrsets):
+    for server in body.nameservers or []:
+        if not server.endswith("."):
+            raise Problem("invalid", f"Nameserver is not canonical: '{server}'", "it needs a final dot")
+    settings = _settings(apex, [read_name(server) for server in body.nameservers or []], rrsets)
+    if body.account:  # it is kept in the comment of the SOA, so the zone needs an explicit one
+        if not any(rrset.type == SOA for rrset in rrsets):
             rrsets.append(soa_with_serial(apex_rrsets(apex, settings)[0], 1))
-        rrsets = [with_account(each, body.account) if each.type == SOA else each for each in rrsets]
+        rrsets = [with_account(rrset, body.account) if rrset.type == SOA else rrset for rrset in rrsets]
 
     def answer(state: State, accepted: Accepted) -> Response:
         present = state.zones.get(apex)  # None: another client has deleted it since
@@ -197,7 +202,7 @@ def put_zone(context: ApiContext, request: Request) -> Response | Proposal:
         steps.append(sign(context, zone.name, SignBody()) if body.dnssec else unsign(context, zone.name))
     if not steps:
         return Response(status_code=204)
-    return Proposal(BatchCommand(tuple(steps)) if steps[1:] else steps[0], no_content, can_replan=True)
+    return Proposal(BatchCommand(tuple(steps)) if len(steps) > 1 else steps[0], no_content, can_replan=True)
 
 
 @powerdns_route("DELETE", "/api/v1/servers/localhost/zones/{id}", "records:write")
@@ -228,7 +233,7 @@ def export_zone(context: ApiContext, request: Request) -> Reply:
 
     def work() -> Response:
         own = (own_rrset(state, zone.name, rrset) for rrset in until_cancelled(zone.iter_rrsets()))
-        return PlainTextResponse(format_zone_file((each for each in own if each is not None), zone.name))
+        return PlainTextResponse(format_zone_file((rrset for rrset in own if rrset is not None), zone.name))
 
     return compute_if_large(zone.rrset_count, work)
 
@@ -251,13 +256,14 @@ def _require_primary(kind: str | None) -> None:
 
 
 def _settings(apex: Name, nameservers: list[Name], rrsets: list[RRset]) -> ZoneSettings:
-    usual = default_settings(apex)
+    defaults = default_settings(apex)
     at_apex = [rrset for rrset in rrsets if (rrset.name, rrset.type) == (apex, NS)]
     names = nameservers or [from_wire(rdata) for rrset in at_apex for rdata in rrset.rdatas]
-    return ZoneSettings(nameservers=tuple(names) or usual.nameservers, contact=usual.contact)
+    return ZoneSettings(nameservers=tuple(names) or defaults.nameservers, contact=defaults.contact)
 
 
 def no_content(_state: State, accepted: Accepted) -> Response:
+    """Answer a committed write with status 204 and its log index."""
     return Response(status_code=204, headers={"Qdns-Index": str(accepted.index)})
 
 
@@ -293,35 +299,39 @@ def search(context: ApiContext, request: Request) -> Reply:
     limit = read_count(request, "max", 100, 1, 1_000)
     state = context.state()
     count = sum(zone.rrset_count for zone in state.zones.values())
-    return compute_if_large(count, lambda: json_response(_found(context, state, Glob(pattern), kind, limit)))
+    return compute_if_large(
+        count, lambda: json_response(_search_rows(context, state, Glob(pattern), kind, limit))
+    )
 
 
-def _found(context: ApiContext, state: State, pattern: Glob, kind: str, limit: int) -> list[Row]:
+def _search_rows(context: ApiContext, state: State, pattern: Glob, kind: str, limit: int) -> list[Row]:
     """Return zones, then records; comments are not searched."""
     zones = [state.zones[name] for name in sort_names(state.zones)]
-    found = [_zone_row(zone) for zone in zones if pattern.matches(_text(zone).removesuffix("."))]
-    found = found if kind in ("all", "zone") else []
-    for zone in zones if kind in ("all", "record") else ():
-        if len(found) >= limit:
-            break
-        found += _records(context, state, zone, pattern, limit - len(found))
-    return found[:limit]
+    rows: list[Row] = []
+    if kind in ("all", "zone"):
+        rows += [_zone_row(zone) for zone in zones if pattern.matches(_text(zone).removesuffix("."))]
+    if kind in ("all", "record"):
+        for zone in zones:
+            if len(rows) >= limit:
+                break
+            rows += _records(context, state, zone, pattern, limit - len(rows))
+    return rows[:limit]
 
 
 def _records(context: ApiContext, state: State, zone: Zone, pattern: Glob, limit: int) -> list[Row]:
-    found: list[Row] = []
+    matches: list[Row] = []
     for row in islice(iter_rrset_rows(state, context.order, zone), _RRSETS_MAX):
         owner = row["name"].removesuffix(".")
-        found += [
+        matches += [
             {"object_type": "record", "zone": _text(zone), "zone_id": _text(zone)}
             | {key: row[key] for key in ("name", "type", "ttl")}
             | record
             for record in row["records"]
             if pattern.matches(owner) or pattern.matches(record["content"][:_CONTENT_CHARACTERS_MAX].lower())
         ]
-        if len(found) >= limit:
+        if len(matches) >= limit:
             break
-    return found
+    return matches
 
 
 def _zone_row(zone: Zone) -> Row:

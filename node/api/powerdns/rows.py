@@ -112,106 +112,118 @@ def account_of(zone: Zone) -> str:
 def build_command(state: State, zone: Name, given: Sequence[RRsetChange], identity: Identity) -> Command | None:
     """Return the command for the changes, None without any. Raises ``Problem``."""
     changes: list[Change] = []
-    endpoints: dict[Name, Service] = {}
-    for position, each in enumerate(given):
-        name, type_ = read_name(each.name), _read_type(each)
-        known = state.services.get(name) if type_ in (A, AAAA) else None
-        if known is None:
-            changes.append(_change(state, zone, each, name, type_, f"/rrsets/{position}"))
+    services: dict[Name, Service] = {}
+    for position, rrset_change in enumerate(given):
+        name, type_ = read_name(rrset_change.name), _read_type(rrset_change)
+        stored = state.services.get(name) if type_ in (A, AAAA) else None
+        if stored is None:
+            changes.append(_change(state, zone, rrset_change, name, type_, f"/rrsets/{position}"))
             continue
-        service = _with_addresses(endpoints.get(name, known.service), each, type_)
-        if service != known.service:
-            endpoints[name] = service
-    if not endpoints:
+        service = _with_addresses(services.get(name, stored.service), rrset_change, type_)
+        if service != stored.service:
+            services[name] = service
+    if not services:
         return ChangeZone(zone, tuple(changes)) if changes else None
-    return _service_command(state, endpoints, changes, identity)
+    return _service_command(state, services, changes, identity)
 
 
-def read_rrset(state: State, zone: Name, each: RRsetChange, position: int) -> RRset:
+def read_rrset(state: State, zone: Name, rrset_change: RRsetChange, position: int) -> RRset:
     """Return an RRset of a new zone. Raises ``Problem``."""
-    change = _change(state, zone, each, read_name(each.name), _read_type(each), f"/rrsets/{position}")
+    change = _change(
+        state, zone, rrset_change, read_name(rrset_change.name), _read_type(rrset_change), f"/rrsets/{position}"
+    )
     if isinstance(change, PutRRset):
         return change.rrset
-    raise Problem("invalid", f"{each.name} {each.type}: a new zone starts with records, not with changes")
+    raise Problem(
+        "invalid", f"{rrset_change.name} {rrset_change.type}: a new zone starts with records, not with changes"
+    )
 
 
-def _read_type(each: RRsetChange) -> int:
+def _read_type(rrset_change: RRsetChange) -> int:
     """Read a record type. Raises ``Problem``, also for ALIAS, which only PowerDNS has."""
-    if each.type.upper() == "ALIAS":
+    if rrset_change.type.upper() == "ALIAS":
         raise Problem(
             "invalid",
-            f"{each.name}: ALIAS records are not supported",
+            f"{rrset_change.name}: ALIAS records are not supported",
             "use a CNAME record, or A and AAAA records",
         )
-    return read_type(each.type)
+    return read_type(rrset_change.type)
 
 
-def _change(state: State, zone: Name, each: RRsetChange, name: Name, type_: int, where: str) -> Change:
-    word = each.changetype.upper()
-    records = each.records or []
+def _change(state: State, zone: Name, rrset_change: RRsetChange, name: Name, type_: int, where: str) -> Change:
+    change_type = rrset_change.changetype.upper()
+    records = rrset_change.records or []
     present = state.zones[zone].get(name, type_) if zone in state.zones else None
-    if word == "REPLACE" and each.records is None and present is not None:
-        return PutRRset(msgspec.structs.replace(present, comment=_comment(each, present)))
-    if word == "DELETE" or (word == "REPLACE" and not records):
+    # Without the key ``records``, only the comments change. An empty list deletes the RRset.
+    if change_type == "REPLACE" and rrset_change.records is None and present is not None:
+        return PutRRset(msgspec.structs.replace(present, comment=_comment(rrset_change, present)))
+    if change_type == "DELETE" or (change_type == "REPLACE" and not records):
         # PowerDNS-Admin creates a zone without name servers, then deletes all that its template lacks.
         if present and (name, type_) == (zone, NS) and present.rdatas == default_settings(zone).nameservers:
             return PutRRset(present)
         return DeleteRRset(name, type_)
-    if word not in ("REPLACE", "EXTEND", "PRUNE"):
+    if change_type not in ("REPLACE", "EXTEND", "PRUNE"):
         raise Problem(
-            "invalid", f"{where}/changetype {each.changetype} is none of REPLACE, DELETE, EXTEND, PRUNE"
+            "invalid", f"{where}/changetype {rrset_change.changetype} is none of REPLACE, DELETE, EXTEND, PRUNE"
         )
     rdatas = read_rdatas(type_, [record.content for record in records], None, f"{where}/records")
-    rrset = make_rrset(name, type_, _ttl(state, zone, each, name, type_), rdatas)
-    if word == "EXTEND":
+    rrset = make_rrset(name, type_, _ttl(state, zone, rrset_change, name, type_), rdatas)
+    if change_type == "EXTEND":
         return AddRdatas(rrset)
-    if word == "PRUNE":
+    if change_type == "PRUNE":
         return RemoveRdatas(rrset)
     return PutRRset(
-        msgspec.structs.replace(rrset, comment=_comment(each, present), disabled=_is_disabled(each))
+        msgspec.structs.replace(
+            rrset, comment=_comment(rrset_change, present), disabled=_is_disabled(rrset_change)
+        )
     )
 
 
-def _ttl(state: State, zone: Name, each: RRsetChange, name: Name, type_: int) -> int:
+def _ttl(state: State, zone: Name, rrset_change: RRsetChange, name: Name, type_: int) -> int:
     """Return the ttl given, else the present one, else the zone's default."""
-    if each.ttl is not None:
-        return each.ttl
-    known = state.zones.get(zone)
-    present = known.get(name, type_) if known is not None else None
+    if rrset_change.ttl is not None:
+        return rrset_change.ttl
+    present_zone = state.zones.get(zone)
+    present = present_zone.get(name, type_) if present_zone is not None else None
     return present.ttl if present is not None else default_ttl(state, zone)
 
 
-def _comment(each: RRsetChange, present: RRset | None) -> str:
+def _comment(rrset_change: RRsetChange, present: RRset | None) -> str:
     """Return the comments as one; some programs send empty ones. Without the key, the comment stays."""
-    if each.comments is None and present is not None:
+    if rrset_change.comments is None and present is not None:
         return plain_comment(present)
-    texts = [comment.content for comment in each.comments or [] if comment.content]
+    texts = [comment.content for comment in rrset_change.comments or [] if comment.content]
     return "; ".join(texts)[:COMMENT_CHARACTERS_MAX]
 
 
-def _is_disabled(each: RRsetChange) -> bool:
-    words = {record.disabled for record in each.records or []}
-    if len(words) > 1:
+def _is_disabled(rrset_change: RRsetChange) -> bool:
+    flags = {record.disabled for record in rrset_change.records or []}
+    if len(flags) > 1:
         raise Problem(
-            "invalid", f"{each.name} {each.type}: either all records of an RRset are disabled or none is"
+            "invalid",
+            f"{rrset_change.name} {rrset_change.type}: either all records of an RRset are disabled or none is",
         )
-    return words == {True}
+    return flags == {True}
 
 
-def _with_addresses(service: Service, each: RRsetChange, type_: int) -> Service:
+def _with_addresses(service: Service, rrset_change: RRsetChange, type_: int) -> Service:
     """Return the service with these addresses of one family; present endpoints stay as they are."""
-    given = [_address(record.content) for record in each.records or []]
+    given = [_address(record.content) for record in rrset_change.records or []]
     present = {endpoint.address: endpoint for endpoint in service.endpoints if _is_of(endpoint.address, type_)}
-    word = each.changetype.upper()
-    if word == "EXTEND":
-        wanted = [*present, *given]
-    elif word == "PRUNE":
-        wanted = [address for address in present if address not in given]
+    change_type = rrset_change.changetype.upper()
+    if change_type == "EXTEND":
+        addresses = [*present, *given]
+    elif change_type == "PRUNE":
+        addresses = [address for address in present if address not in given]
     else:
-        wanted = [] if word == "DELETE" else given
-    kept = [each for each in service.endpoints if not _is_of(each.address, type_) or each.address in wanted]
-    added = [Endpoint(address) for address in dict.fromkeys(wanted) if address not in present]
-    ttl = each.ttl if each.ttl is not None and word == "REPLACE" else service.ttl
+        addresses = [] if change_type == "DELETE" else given
+    kept = [
+        endpoint
+        for endpoint in service.endpoints
+        if not _is_of(endpoint.address, type_) or endpoint.address in addresses
+    ]
+    added = [Endpoint(address) for address in dict.fromkeys(addresses) if address not in present]
+    ttl = rrset_change.ttl if rrset_change.ttl is not None and change_type == "REPLACE" else service.ttl
     return msgspec.structs.replace(service, endpoints=(*kept, *added), ttl=ttl)
 
 
@@ -227,25 +239,23 @@ def _address(text: str) -> str:
 
 
 def _service_command(
-    state: State, endpoints: dict[Name, Service], changes: list[Change], identity: Identity
+    state: State, services: dict[Name, Service], changes: list[Change], identity: Identity
 ) -> PutService:
-    name, service = next(iter(endpoints.items()))
-    known: ServiceState = state.services[name]
-    if changes or len(endpoints) > 1:
-        text = f"{to_text(name)} {'/'.join(type_to_text(t) for t in (A, AAAA))} belongs to the service {plain(name)}"
+    name, service = next(iter(services.items()))
+    if changes or len(services) > 1:
+        text = f"{to_text(name)} A/AAAA belongs to the service {plain(name)}"
         raise Problem("invalid", f"{text}: change its endpoints in a request of their own")
     try:
         require_scope(identity, "services:write")
     except Problem as problem:
         text = f"{to_text(name)} belongs to the service {plain(name)}: {problem.detail}"
         raise Problem("invalid", text) from None
-    return PutService(service, known.index)
+    return PutService(service, state.services[name].index)
 
 
 Row = dict[str, Any]
 
 SERVER = "/api/v1/servers/localhost"
-_FAMILIES = ((A, 4), (AAAA, 6))
 
 
 def zone_row(zone: Zone) -> Row:
@@ -278,22 +288,23 @@ def zone_row(zone: Zone) -> Row:
 
 def iter_rrset_rows(state: State, order: NameOrder, zone: Zone) -> Iterator[Row]:
     """Show every RRset of a zone in canonical order, those of services with all their endpoints."""
-    services = {name for name, each in state.services.items() if each.service.zone == zone.name}
+    services = {name for name, stored in state.services.items() if stored.service.zone == zone.name}
     for name in order.after(zone, None):
         services.discard(name)
         yield from name_rows(state, zone, name)
+    # These services have no record in the zone, for example because all their endpoints are withdrawn.
     for name in sorted(services):
         yield from name_rows(state, zone, name)
 
 
 def name_rows(state: State, zone: Zone, name: Name) -> Iterator[Row]:
     """Show the RRsets of one name."""
-    known = state.services.get(name)
+    stored = state.services.get(name)
     for rrset in own_rrsets(state, zone, name):
-        if known is None or rrset.type not in (A, AAAA):
+        if stored is None or rrset.type not in (A, AAAA):
             yield _rrset_row(rrset)
-    if known is not None:
-        yield from _service_rows(known)
+    if stored is not None:
+        yield from _service_rows(stored)
 
 
 def _rrset_row(rrset: RRset) -> Row:
@@ -306,19 +317,23 @@ def _rrset_row(rrset: RRset) -> Row:
 
 def record_content(type_: int, rdata: bytes) -> str:
     """Write a record. A text that was cut only for its length is one string, as PowerDNS keeps it."""
+    # A long text is stored as strings of 255 bytes, each after a length byte. It was cut only for its length if
+    # every piece of 256 bytes is exactly one string.
     pieces = [rdata[start : start + 256] for start in range(0, len(rdata), 256)]
-    if type_ != TXT or len(pieces) < 2 or any(len(each) != each[0] + 1 for each in pieces):
+    if type_ != TXT or len(pieces) < 2 or any(len(piece) != piece[0] + 1 for piece in pieces):
         return rdata_to_text(type_, rdata)
-    return f'"{"".join(rdata_to_text(type_, each)[1:-1] for each in pieces)}"'
+    return f'"{"".join(rdata_to_text(type_, piece)[1:-1] for piece in pieces)}"'
 
 
-def _service_rows(known: ServiceState) -> Iterator[Row]:
-    service = known.service
+def _service_rows(stored: ServiceState) -> Iterator[Row]:
+    service = stored.service
     comment = f"decided by the health of the service {plain(service.fqdn)}"
-    for type_, version in _FAMILIES:
-        addresses = [each.address for each in service.endpoints if (":" in each.address) == (version == 6)]
+    for type_ in (A, AAAA):
+        addresses = [endpoint.address for endpoint in service.endpoints if _is_of(endpoint.address, type_)]
         if addresses:
-            records = [{"content": each, "disabled": each not in known.published} for each in addresses]
+            records = [
+                {"content": address, "disabled": address not in stored.published} for address in addresses
+            ]
             yield _row(service.fqdn, type_, service.ttl, records, comment)
 
 

@@ -25,7 +25,7 @@ from node.state.undo import find_differences, plan_undo
 from node.state.zone_view import find_readable_entry, readable_audit
 
 PAGE_CHANGES_MAX = 2_000
-"""A page ends after so many changes, whatever its limit is."""
+"""A page ends after this number of changes, whatever its limit is."""
 _TIME = {"type": "string", "format": "date-time"}
 _HASH = re.compile(r"([0-9]{1,18}):([0-9a-f]{40})")
 
@@ -63,7 +63,7 @@ def audit_page(log: AuditLog, request: Request) -> tuple[list[Row], str | None]:
         raise_if_cancelled()
         if not since_ms <= entry.at_ms <= until_ms or query.get("actor", entry.actor) != entry.actor:
             continue
-        if patterns and not any(each.matches(kind) for each in patterns for kind, _, _ in entry.events):
+        if patterns and not any(pattern.matches(kind) for pattern in patterns for kind, _, _ in entry.events):
             continue
         if name is not None and not is_about(entry, name):
             continue
@@ -74,9 +74,9 @@ def audit_page(log: AuditLog, request: Request) -> tuple[list[Row], str | None]:
     return items, None
 
 
-def _read_time(request: Request, key: str, usual: int) -> int:
+def _read_time(request: Request, key: str, default_ms: int) -> int:
     text = request.query.get(key)
-    at_ms = parse_time(text) if text else usual
+    at_ms = parse_time(text) if text else default_ms
     if at_ms is None:
         raise Problem("bad_request", f"{key}={text} is not a time, such as 2026-11-22T14:00:00Z")
     return at_ms
@@ -90,7 +90,7 @@ def _entry_row(log: AuditLog, number: int, entry: AuditEntry) -> Row:
         "actor": entry.actor,
         "reason": entry.reason,
         "events": [{"kind": kind, "subject": subject, "text": text} for kind, subject, text in entry.events],
-        "changes": [change_row(each) for each in find_differences(entry, raise_if_cancelled)],
+        "changes": [change_row(difference) for difference in find_differences(entry, raise_if_cancelled)],
         "can_undo": number >= log.first_own and bool(entry.changes),
         "hash": f"{number}:{entry.hash.hex()}",
     }
@@ -113,15 +113,15 @@ def verify_hashes(log: AuditLog, noted: str) -> Row:
     """Verify the chain of hashes, and a hash that was noted earlier unless it is empty. Raises ``Problem``."""
     changed = first_changed(log, raise_if_cancelled)
     problem = "" if changed is None else f"entry {changed} was changed after it was made"
-    made = log.next - 1
-    if not problem and made != len(log.entries) + log.dropped:
-        problem = f"{made} entries were made and {log.dropped} dropped, but the log has {len(log.entries)}"
-    number, digest = _read_noted(noted) if noted else (made, log.hash.hex())
+    newest = log.next - 1
+    if not problem and newest != len(log.entries) + log.dropped:
+        problem = f"{newest} entries were made and {log.dropped} dropped, but the log has {len(log.entries)}"
+    number, digest = _read_noted(noted) if noted else (newest, log.hash.hex())
     first = chain_start(log, number) if number in log.entries else number + 1
     return {
         "entries": len(log.entries),
         "oldest": log.oldest,
-        "hash": f"{made}:{log.hash.hex()}",
+        "hash": f"{newest}:{log.hash.hex()}",
         "problem": problem or _compare_noted(log, number, digest),
         "chained": number + 1 - first,
         "dropped": log.dropped,

@@ -52,7 +52,7 @@ from node.zone.name import plain
 from node.zone.rrset import RRset, rdata_to_text
 
 DESIRED_BYTES_MAX = 32 * 1024 * 1024
-"""A file with 100,000 records. Its differences must fit into one log entry."""
+"""The limit is enough for a file with 100,000 records. Its differences must fit into one log entry."""
 
 
 @Route("GET", "/v1/backup", "cluster:admin")
@@ -82,7 +82,8 @@ def get_backup(context: ApiContext, request: Request) -> Download:
 
 
 def _fits_in_batch(command: Command) -> bool:
-    """Some changes of plain objects cannot be undone, so an undo would restore only a part of the batch."""
+    """Return whether a command can be a step of a batch."""
+    # Some changes of plain objects cannot be undone, so an undo would restore only a part of the batch.
     if isinstance(command, Put | Delete):
         return command.verb in KINDS[command.kind].in_batch
     return command.is_step
@@ -123,14 +124,16 @@ def _step(context: ApiContext, request: Request, operation: Operation) -> Step:
     route, values = find_route(operation.method, operation.path)
     if operation.method in SAFE_METHODS or not operation.path.startswith("/v1/") or route.scope is None:
         raise Problem("invalid", f"{operation.method} {operation.path} is not a write of /v1")
-    alone_only = Problem("invalid", f"{operation.method} {operation.path} is not possible in a batch")
+    not_in_batch = Problem("invalid", f"{operation.method} {operation.path} is not possible in a batch")
     if not route.makes_entry:
-        raise alone_only
+        raise not_in_batch
+    # The batch itself needs only the scope ``read``, so each operation is checked as if it came alone. The
+    # dispatcher checks the conditions of the scopes on the finished command.
     require_scope(identity_on(route, request.identity), route.scope)
     conditions = {"if-match": operation.if_match, "if-none-match": operation.if_none_match}
     headers = {key: value for key, value in conditions.items() if value is not None}
     body = b"" if operation.body is None else encode(operation.body)
-    alone = replace(
+    single_request = replace(
         request,
         method=operation.method,
         path=operation.path,
@@ -140,9 +143,9 @@ def _step(context: ApiContext, request: Request, operation: Operation) -> Step:
         headers=headers,
         body=body,
     )
-    reply = route.handler(context, alone)
+    reply = route.handler(context, single_request)
     if not isinstance(reply, Proposal) or not _fits_in_batch(reply.command):
-        raise alone_only
+        raise not_in_batch
     return reply.command
 
 
@@ -192,7 +195,7 @@ def _unconditional(step: Step, base: State) -> Step:
 def _problem_at(problem: Problem, number: int) -> Problem:
     """Return the problem with the number of its operation."""
     where = f"/operations/{number}"
-    errors = tuple({**each, "pointer": f"{where}/body{each.get('pointer', '')}"} for each in problem.errors)
+    errors = tuple({**error, "pointer": f"{where}/body{error.get('pointer', '')}"} for error in problem.errors)
     return Problem(problem.code, f"{where}: {problem.detail}", problem.hint, errors, problem.headers)
 
 
@@ -201,27 +204,38 @@ CHANGES = ("added", "changed", "removed", "left")
 
 def plan_row(plan: Plan, index: int) -> Row:
     """Show a plan that was made at this log index."""
-    counts = Counter[str](each.change for each in plan.differences)
+    counts = Counter[str](difference.change for difference in plan.differences)
     return {
         "index": index,
         "plan": plan.digest,
-        "changes": [change_row(each) for each in until_cancelled(plan.differences)],
+        "changes": [change_row(difference) for difference in until_cancelled(plan.differences)],
         "counts": {change: counts[change] for change in CHANGES},
     }
 
 
-def change_row(each: PlanDifference) -> Row:
+def change_row(difference: PlanDifference) -> Row:
     """Show a difference; of a changed object only the changed keys."""
-    before, after = (_defined_row(value) for value in (each.before, each.after))
-    if each.change == "changed" and each.kind != "record" and before is not None and after is not None:
+    before, after = (_defined_row(value) for value in (difference.before, difference.after))
+    if (
+        difference.change == "changed"
+        and difference.kind != "record"
+        and before is not None
+        and after is not None
+    ):
         keys = [key for key in after if before[key] != after[key]]
         if len(keys) > 1:  # endpoints are separate changes, except their order
             keys = [key for key in keys if key != "endpoints"]
         before, after = ({key: row[key] for key in keys} for row in (before, after))
-    _hide_secrets(before, each.before)
-    _hide_secrets(after, each.after)
-    row = {"change": each.change, "kind": each.kind, "name": each.name, "before": before, "after": after}
-    return row | {"text": each.text}
+    _hide_secrets(before, difference.before)
+    _hide_secrets(after, difference.after)
+    row = {
+        "change": difference.change,
+        "kind": difference.kind,
+        "name": difference.name,
+        "before": before,
+        "after": after,
+    }
+    return row | {"text": difference.text}
 
 
 def _hide_secrets(row: Row | None, value: Definition | None) -> None:
@@ -251,7 +265,7 @@ def _defined_row(value: Definition | None) -> Row | None:
 
 
 def _record_row(rrset: RRset) -> Row:
-    rdatas = [rdata_to_text(rrset.type, each) for each in rrset.rdatas]
+    rdatas = [rdata_to_text(rrset.type, rdata) for rdata in rrset.rdatas]
     return {"ttl": rrset.ttl, "rdatas": rdatas, "disabled": rrset.disabled}
 
 
@@ -274,9 +288,9 @@ def _target_row(target: Target) -> Row:
 )
 def post_plan(context: ApiContext, request: Request) -> Response:
     """Compare the cluster with a configuration file, as qdns plan sends it."""
-    asked = _read(request)
+    plan_request = _read(request)
     state = context.state()
-    plan = _plan(asked, state)
+    plan = _plan(plan_request, state)
     try_plan(plan, state, request, context)
     return json_response(plan_row(plan, state.index), state.index)
 
@@ -284,13 +298,13 @@ def post_plan(context: ApiContext, request: Request) -> Response:
 @Route("POST", "/v1/apply", "read", returns=schemas.Applied, body_bytes_max=DESIRED_BYTES_MAX, is_heavy=True)
 def post_apply(context: ApiContext, request: Request) -> Reply:
     """Apply a configuration file, as qdns apply sends it; needs the scopes of all changes."""
-    asked, state = _read(request), context.state()
-    return propose_plan(_plan(asked, state), asked.plan, state)
+    plan_request, state = _read(request), context.state()
+    return propose_plan(_plan(plan_request, state), plan_request.plan, state)
 
 
-def propose_plan(plan: Plan, agreed: str, state: State) -> Reply:
-    """Propose the steps of a plan. Raises ``Problem`` if ``agreed`` is the digest of another one; empty for any."""
-    if agreed and agreed != plan.digest:
+def propose_plan(plan: Plan, agreed_digest: str, state: State) -> Reply:
+    """Propose the steps of a plan. Raises ``Problem`` if ``agreed_digest`` is the digest of another one; empty for any."""
+    if agreed_digest and agreed_digest != plan.digest:
         raise Problem("precondition", "the cluster changed since the plan was made", "make the plan again")
     if not plan.steps:
         return json_response(plan_row(plan, state.index) | {"changed": False})
@@ -308,23 +322,23 @@ def propose_plan(plan: Plan, agreed: str, state: State) -> Reply:
     return Proposal(command, answer, refuse, can_replan=True, staging=staging)
 
 
-def _plan(asked: wire.PlanRequest, state: State) -> Plan:
+def _plan(plan_request: wire.PlanRequest, state: State) -> Plan:
     """Compare the file with the State. Raises ``Problem``."""
     try:
-        return make_plan(state, asked.desired, prune=asked.prune, pause=raise_if_cancelled)
+        return make_plan(state, plan_request.desired, prune=plan_request.prune, pause=raise_if_cancelled)
     except TooManyDifferences as error:
         hint = "import large zones on their own: qdns zone import"
-        raise Problem("too_large", f"{error}", hint) from None
+        raise Problem("too_large", str(error), hint) from None
 
 
 def _read(request: Request) -> wire.PlanRequest:
     """Read the request of ``qdns plan``. Raises ``Problem``."""
     try:
-        asked = wire.decode(request.body, raise_if_cancelled)
+        plan_request = wire.decode(request.body, raise_if_cancelled)
     except wire.BadPlanRequest as error:
         raise Problem("invalid", f"the body cannot be used: {error}") from None
-    for command in (*asked.desired.zones, *asked.desired.services):
-        wrong = bad_name(command)
-        if wrong is not None:
-            raise Problem("invalid", f"{wrong[:20].hex()} is not a name in its canonical form")
-    return asked
+    for command in (*plan_request.desired.zones, *plan_request.desired.services):
+        invalid_name = bad_name(command)
+        if invalid_name is not None:
+            raise Problem("invalid", f"{invalid_name[:20].hex()} is not a name in its canonical form")
+    return plan_request

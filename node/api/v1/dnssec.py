@@ -25,7 +25,7 @@ from node.zone.name import Name, plain
 from node.zone.zone import sort_names
 
 DS_SEEN_TTL_S = 86_400
-"""Assumed for a DS that a person has seen."""
+"""The TTL in seconds that is assumed for a DS that a person has confirmed."""
 KEY_CHARACTERS_MAX = 10_000
 _DNSSEC = "/v1/zones/{zone}/dnssec"
 _FORCE = Parameter("force", FLAG, "true: remove the signatures at once, although the parent zone has a DS")
@@ -81,12 +81,12 @@ def put_dnssec(context: ApiContext, request: Request) -> Proposal:
     """Sign a zone with a new key or an imported one."""
     zone = named_zone(context.state(), request.values["zone"]).name
     body = read_model(SignBody, request)
-    if body.private_key:  # who knows it can sign even after his token is revoked
+    if body.private_key:  # whoever knows the key can sign even after the token is revoked
         require_scope(request.identity, "cluster:admin")
 
     def answer(state: State, accepted: Accepted) -> Response:
         apex = state.zones[zone].nodes[zone].rrsets  # qdns zone check looks at all TTLs
-        warnings = [each.text for each in iter_signing_findings(apex, zone)]
+        warnings = [finding.text for finding in iter_signing_findings(apex, zone)]
         warnings += replica_warnings(context.cluster.status())
         if zone in state.signing and state.signing[zone].step == "signing":
             warnings.append(

@@ -1,7 +1,7 @@
 """/v1/events, /v1/explain."""
 
-from collections.abc import Callable
-from itertools import chain, islice
+from collections.abc import Callable, Iterator
+from itertools import islice
 
 from starlette.responses import Response
 
@@ -26,6 +26,7 @@ from node.state.service_explanation import explain_address
 from node.state.state import State, event_matches, has_gap, iter_events_after
 from node.text import Glob
 from node.zone.name import Name, plain
+from node.zone.rrset import RRset
 
 
 @Route(
@@ -68,17 +69,26 @@ def explanation_row(context: ApiContext, request: Request) -> Row:
     try:
         if address is not None:
             state = state_at(state, index).state if index else state
-            nodes = until_cancelled(node for zone in state.zones.values() for node in zone.nodes.values())
-            of_classes = (each.rrset for each in iter_class_rrsets(state))
-            found = explain_address(
-                state, address, chain((rrset for node in nodes for rrset in node.rrsets), of_classes)
-            )
+            explanation = explain_address(state, address, _iter_all_rrsets(state))
         else:
             name, type_ = _read_question(request)
-            found = explain_at(state, name, type_, index) if index else explain(state, name, type_, client)
+            explanation = (
+                explain_at(state, name, type_, index) if index else explain(state, name, type_, client)
+            )
     except HistoryUnavailable as error:
         raise not_held_problem(error) from None
-    return make_row(schemas.Explanation, found, node=context.node, name=found.name.removesuffix(".") or ".")
+    return make_row(
+        schemas.Explanation, explanation, node=context.node, name=explanation.name.removesuffix(".") or "."
+    )
+
+
+def _iter_all_rrsets(state: State) -> Iterator[RRset]:
+    """Yield the RRsets of all zones, then those for classes of clients."""
+    for zone in state.zones.values():
+        for node in until_cancelled(zone.nodes.values()):
+            yield from node.rrsets
+    for stored in iter_class_rrsets(state):
+        yield stored.rrset
 
 
 def _address(request: Request) -> str | None:
@@ -103,7 +113,7 @@ def not_held_problem(error: HistoryUnavailable) -> Problem:
 PATTERNS_MAX = 20
 PATTERNS_CHARACTERS_MAX = 1_000
 _PATTERNS_PER_ROW = 4
-"""Encoding an event takes as long as matching so many patterns."""
+"""The number of patterns that take as long to match as one event takes to encode."""
 
 
 @Route(
@@ -129,6 +139,7 @@ def list_events(context: ApiContext, request: Request) -> Reply:
     """List events, or stream them as server-sent events."""
     state = context.state()
     if "text/event-stream" in request.headers.get("accept", ""):
+        # A browser that reconnects sends the same URL again, so the header has priority over ``after``.
         last = request.headers.get("last-event-id") or request.query.get("after")
         index, number = _read_cursor(last) if last else (state.index, None)
         return EventStream(index, number, lambda: may_still_read(context, request), context.state)
@@ -141,8 +152,10 @@ def list_events(context: ApiContext, request: Request) -> Reply:
 
 def _page(state: State, after: str | None, patterns: list[Glob], limit: int) -> Response:
     if after is None:
-        matching = (each for each in until_cancelled(iter_kept_events(state)) if event_matches(each, patterns))
-        newest = [event_row(each) for each in islice(matching, limit)]
+        matching = (
+            event for event in until_cancelled(iter_kept_events(state)) if event_matches(event, patterns)
+        )
+        newest = [event_row(event) for event in islice(matching, limit)]
         return json_response({"items": newest[::-1], "next": None}, state.index)
     index, number = _read_cursor(after)
     following = (
@@ -150,10 +163,10 @@ def _page(state: State, after: str | None, patterns: list[Glob], limit: int) -> 
         for event in until_cancelled(iter_events_after(state, index, number))
         if event_matches(event, patterns)
     )
-    found = list(islice(following, limit + 1))
-    cut = found[:limit]
-    cursor = f"{cut[-1].index}.{cut[-1].number}" if len(found) > limit else None
-    items = [event_row(each) for each in cut]
+    events = list(islice(following, limit + 1))
+    page = events[:limit]
+    cursor = f"{page[-1].index}.{page[-1].number}" if len(events) > limit else None
+    items = [event_row(event) for event in page]
     return json_response({"items": items, "next": cursor, "gap": has_gap(state, index)}, state.index)
 
 
@@ -168,28 +181,29 @@ def get_entry(context: ApiContext, request: Request) -> Compute:
 def entry_row(context: ApiContext, state: State, index: int) -> Row:
     """Return what a log entry changed. Raises ``Problem``."""
     try:
-        found = entry_details(state, index)
+        details = entry_details(state, index)
     except HistoryUnavailable as error:
         raise not_held_problem(error) from None
     return make_row(
         schemas.LogEntry,
-        found,
+        details,
         node=context.node,
-        at=format_time(found.at_ms),
-        events=[event_row(each) for each in found.events],
+        at=format_time(details.at_ms),
+        events=[event_row(event) for event in details.events],
         services=[
-            make_row(schemas.ServiceChange, each, service=plain(each.service)) for each in found.services
+            make_row(schemas.ServiceChange, change, service=plain(change.service))
+            for change in details.services
         ],
-        records=[make_row(schemas.RecordChange, each, zone=plain(each.zone)) for each in found.records],
+        records=[make_row(schemas.RecordChange, change, zone=plain(change.zone)) for change in details.records],
     )
 
 
 def read_patterns(text: str) -> list[Glob]:
     """Read patterns such as ``verdict.*,push.failed``. Raises ``Problem``."""
-    patterns = [each.strip() for each in text.split(",") if each.strip()]
+    patterns = [part.strip() for part in text.split(",") if part.strip()]
     if len(patterns) > PATTERNS_MAX or len(text) > PATTERNS_CHARACTERS_MAX:
         raise Problem("bad_request", f"kind holds at most {PATTERNS_MAX} patterns")
-    return [Glob(each) for each in patterns]
+    return [Glob(pattern) for pattern in patterns]
 
 
 def _read_cursor(text: str) -> tuple[int, int | None]:

@@ -11,7 +11,7 @@ from starlette.responses import Response
 
 from node import logs
 from node.addresses import parse_node_address
-from node.api import schemas
+from node.api import replication_history, schemas
 from node.api.authentication import authenticate_again
 from node.api.cluster_status import node_rows
 from node.api.confirmation import require_confirmation
@@ -21,15 +21,7 @@ from node.api.models import LogBody, NodeBody, ReplaceBody
 from node.api.peers import PeerAnswer
 from node.api.problem_details import Problem, outcome_problem
 from node.api.query_params import list_page
-from node.api.replication_history import (
-    STEP_S,
-    STEPS,
-    Lags,
-    LeaderTerm,
-    merge_lags,
-    merge_leader_terms,
-    step_number,
-)
+from node.api.replication_history import Lags, LeaderTerm
 from node.api.request_body import read_model
 from node.api.routes import Route
 from node.api.rows import Row, format_time, parse_time
@@ -50,10 +42,10 @@ def get_replication_history(context: ApiContext, _request: Request) -> Response:
     now_ms = context.cluster.now_ms()
     row: Row = {
         "name": context.node,
-        "step_s": STEP_S,
-        "step": step_number(now_ms),
+        "step_s": replication_history.STEP_S,
+        "step": replication_history.step_number(now_ms),
         "lag_entries": context.replication_history.lags(now_ms),
-        "leaders": [leader_row(each) for each in context.replication_history.leader_terms],
+        "leaders": [leader_row(term) for term in context.replication_history.leader_terms],
     }
     return json_response(row, context.state().index)
 
@@ -64,17 +56,12 @@ def merge_histories(
     """Return lags and leaders as this node and the others saw them."""
     now_ms = context.cluster.now_ms()
     rows = [answer.row for answer in answers.values() if answer.row is not None]
-    lags = merge_lags(
-        [
-            context.replication_history.lags(now_ms),
-            *(read_steps(row, "lag_entries", step_number(now_ms)) for row in rows),
-        ]
-    )
-    leader_terms = [
-        *context.replication_history.leader_terms,
-        *(each for row in rows for each in _read_leader_terms(row)),
-    ]
-    return lags, merge_leader_terms(leader_terms)
+    lags = [context.replication_history.lags(now_ms)]
+    leader_terms = list(context.replication_history.leader_terms)
+    for row in rows:
+        lags.append(read_steps(row, "lag_entries", replication_history.step_number(now_ms)))
+        leader_terms += _read_leader_terms(row)
+    return replication_history.merge_lags(lags), replication_history.merge_leader_terms(leader_terms)
 
 
 def leader_row(term: LeaderTerm) -> Row:
@@ -96,8 +83,8 @@ def query_history_row(context: ApiContext) -> Row:
     now_ms, history = context.cluster.now_ms(), context.query_history
     return {
         "name": context.node,
-        "step_s": STEP_S,
-        "step": step_number(now_ms),
+        "step_s": replication_history.STEP_S,
+        "step": replication_history.step_number(now_ms),
         "responses": {context.node: history.responses(now_ms)},
         "rcodes": history.counts("rcodes"),
         "types": history.counts("types"),
@@ -108,12 +95,18 @@ def query_history_row(context: ApiContext) -> Row:
 def read_steps(row: Mapping[str, object], key: str, last_step: int) -> Lags:
     """Return series of numbers in a peer's answer, in our steps; a node of another version may send something else."""
     reported, step = row.get(key), row.get("step")
-    if row.get("step_s") != STEP_S or not isinstance(reported, dict) or not isinstance(step, int):
+    if (
+        row.get("step_s") != replication_history.STEP_S
+        or not isinstance(reported, dict)
+        or not isinstance(step, int)
+    ):
         return {}
     return {
         str(name): _shifted(lags, last_step - step)
         for name, lags in reported.items()
-        if isinstance(lags, list) and len(lags) == STEPS and all(_is_lag(each) for each in lags)
+        if isinstance(lags, list)
+        and len(lags) == replication_history.STEPS
+        and all(_is_lag(lag) for lag in lags)
     }
 
 
@@ -122,18 +115,27 @@ def _is_lag(value: object) -> bool:
 
 
 def _shifted(lags: list[int | None], steps: int) -> list[int | None]:
-    """Move values so many steps into the past: the other clock may be in another step."""
-    return [lags[place] if 0 <= (place := each + steps) < STEPS else None for each in range(STEPS)]
+    """Move values into the past by a number of steps: the other node's clock may be in another step."""
+    return [
+        lags[position] if 0 <= position < replication_history.STEPS else None
+        for position in range(steps, steps + replication_history.STEPS)
+    ]
 
 
 def _read_leader_terms(row: Mapping[str, object]) -> Iterable[LeaderTerm]:
     reported = row.get("leaders")
-    for each in reported if isinstance(reported, list) else ():
-        if not isinstance(each, dict):
+    if not isinstance(reported, list):
+        return
+    for leader_report in reported:
+        if not isinstance(leader_report, dict):
             continue
-        term, leader, at_ms = each.get("term"), each.get("leader"), parse_time(each.get("at"))
+        term, leader, at_ms = (
+            leader_report.get("term"),
+            leader_report.get("leader"),
+            parse_time(leader_report.get("at")),
+        )
         if isinstance(term, int) and isinstance(leader, str) and at_ms is not None:
-            yield LeaderTerm(term, leader, at_ms, began=each.get("began") is True)
+            yield LeaderTerm(term, leader, at_ms, began=leader_report.get("began") is True)
 
 
 @Route("GET", "/v1/log", "read", returns=schemas.LogLevel)
@@ -180,14 +182,14 @@ async def get_node(context: ApiContext, request: Request) -> Response:
 @Route("PUT", "/v1/nodes/{name}", "cluster:admin", NodeBody, returns=schemas.NodeAdded)
 async def put_node(context: ApiContext, request: Request) -> Response:
     """Add a node, or change its addresses."""
-    body, known = read_model(NodeBody, request), _known(context.state(), request)
+    body, present = read_model(NodeBody, request), _named_member(context.state(), request)
     member = Member(
-        known.name,
-        api=body.api if body.api is not None else known.api,
-        site=body.site if body.site is not None else known.site,
+        present.name,
+        api=body.api if body.api is not None else present.api,
+        site=body.site if body.site is not None else present.site,
     )
     role: Literal["learner", "replica"] = "replica" if body.role == "replica" else "learner"
-    is_new = known not in _members(context.state())
+    is_new = present not in _members(context.state())
     index = await change_nodes(context, request, "add", raft=_raft_address(body.raft), role=role, member=member)
     return _response(index, is_new=is_new)
 
@@ -202,8 +204,8 @@ async def delete_node(context: ApiContext, request: Request) -> Response:
 async def replace_node(context: ApiContext, request: Request) -> Response:
     """Replace a node by one with an empty data directory."""
     body = read_model(ReplaceBody, request) if request.body else ReplaceBody()
-    known = _known(context.state(), request)
-    member = Member(known.name, api=body.api if body.api is not None else known.api, site=known.site)
+    present = _named_member(context.state(), request)
+    member = Member(present.name, api=body.api if body.api is not None else present.api, site=present.site)
     raft = _raft_address(body.raft) if body.raft else ""
     return _response(await change_nodes(context, request, "replace", raft=raft, member=member))
 
@@ -224,7 +226,8 @@ async def change_nodes(
     member: Member | None = None,
 ) -> int:
     """Change the member that the path names; return the log index. Raises ``Problem``."""
-    name = _known(context.state(), request).name
+    name = _named_member(context.state(), request).name
+    # A change of members is not a command, so it does not pass the checks of ``Dispatcher._submit``.
     await authenticate_again(context, request)
     if kind in ("add", "replace"):  # a member gets all data
         require_confirmation(context, request)
@@ -238,7 +241,7 @@ async def change_nodes(
     raise outcome_problem(outcome)
 
 
-def _known(state: State, request: Request) -> Member:
+def _named_member(state: State, request: Request) -> Member:
     """Return the member that the path names, or a new one. Raises ``Problem``."""
     name = request.values["name"]
     is_word = name.replace("-", "").replace("_", "").isalnum() and name.isascii()

@@ -1,4 +1,4 @@
-"""Drain, force, maintenance, failover, refresh."""
+"""What operators do to services: drain, force, maintenance, failover and refresh."""
 
 import ipaddress
 from collections.abc import Collection, Iterator, Sequence
@@ -110,27 +110,25 @@ class FailoverBody(TimedBody, kw_only=True):
 
 def find_endpoints(state: State, patterns: list[str]) -> tuple[EndpointKey, ...]:
     """Return the endpoints that match any pattern, in order. Raises ``Problem``."""
-    found: dict[EndpointKey, None] = {}
+    endpoints: dict[EndpointKey, None] = {}
     services = [state.services[fqdn].service for fqdn in sort_names(state.services)]
     for pattern in dict.fromkeys(patterns):
-        before = len(found)
+        before = len(endpoints)
         matching = list(_matching(services, pattern))
-        found |= dict.fromkeys(matching)
+        endpoints |= dict.fromkeys(matching)
         if not matching:
             raise Problem("not_found", f"no endpoint matches {pattern}", "qdns endpoint list")
-        if len(found) > ENDPOINTS_MAX:
-            many = (
-                f"{pattern} matches {len(found) - before} endpoints, at most {ENDPOINTS_MAX} can change at once"
-            )
-            raise Problem("invalid", many)
-    return tuple(found)
+        if len(endpoints) > ENDPOINTS_MAX:
+            detail = f"{pattern} matches {len(endpoints) - before} endpoints, at most {ENDPOINTS_MAX} can change at once"
+            raise Problem("invalid", detail)
+    return tuple(endpoints)
 
 
 def matches_endpoint(endpoint: Endpoint, pattern: str) -> bool:
     """Return whether an address, a name, a pattern of these, a network, ``tag:`` or ``site:`` matches the endpoint."""
     kind, colon, value = pattern.partition(":")
     if colon and kind == "tag":
-        return any(fnmatchcase(each.lower(), value.lower()) for each in endpoint.tags)
+        return any(fnmatchcase(tag.lower(), value.lower()) for tag in endpoint.tags)
     if colon and kind == "site":
         return bool(endpoint.site) and fnmatchcase(endpoint.site.lower(), value.lower())
     if "/" in pattern:
@@ -232,12 +230,12 @@ def delete_force(context: ApiContext, request: Request) -> Proposal:
 def post_overrides(context: ApiContext, request: Request) -> Proposal:
     """Drain, force or release many endpoints, all or nothing."""
     body = read_model(OverridesBody, request)
-    places = find_endpoints(context.state(), body.endpoints)
+    keys = find_endpoints(context.state(), body.endpoints)
     if body.action == "failback":
-        return _overrides_proposal(EndHolds(places), places)
+        return _overrides_proposal(EndHolds(keys), keys)
     if body.action == "release":
-        return _overrides_proposal(ClearOverrides(places), places)
-    return _set_overrides(context, places, _KINDS[body.action], body)
+        return _overrides_proposal(ClearOverrides(keys), keys)
+    return _set_overrides(context, keys, _KINDS[body.action], body)
 
 
 @Route(
@@ -247,26 +245,31 @@ def put_failover(context: ApiContext, request: Request) -> Proposal:
     """Publish only some endpoints of a service."""
     body = read_model(FailoverBody, request)
     service = find_service(context.state(), request.values["fqdn"]).service
-    chosen = [each for each in service.endpoints if matches_endpoint(each, body.to)]
+    chosen = [endpoint for endpoint in service.endpoints if matches_endpoint(endpoint, body.to)]
     if not chosen:
-        known = ", ".join(f"{each.address} {each.name}".strip() for each in service.endpoints)
-        detail = f"{plain(service.fqdn)} has no endpoint {body.to}; it has {known or 'none'}"
+        listing = ", ".join(f"{endpoint.address} {endpoint.name}".strip() for endpoint in service.endpoints)
+        detail = f"{plain(service.fqdn)} has no endpoint {body.to}; it has {listing or 'none'}"
         raise Problem("not_found", detail, "qdns service show NAME")
-    wanted = tuple(EndpointKey(service.fqdn, each.address) for each in chosen)
-    others = tuple(EndpointKey(service.fqdn, each.address) for each in service.endpoints if each not in chosen)
+    chosen_keys = tuple(EndpointKey(service.fqdn, endpoint.address) for endpoint in chosen)
+    others = tuple(
+        EndpointKey(service.fqdn, endpoint.address) for endpoint in service.endpoints if endpoint not in chosen
+    )
     if not others:
-        return _overrides_proposal(ClearOverrides(wanted), wanted)
+        return _overrides_proposal(ClearOverrides(chosen_keys), chosen_keys)
     until_ms = body.until_ms(context.cluster.now_ms())
-    command = SetOverrides(others, "down", until_ms, allow_empty=body.allow_empty, cleared=wanted)
-    return _overrides_proposal(command, (*wanted, *others))
+    # The chosen endpoints are not forced up: they lose their overrides, and their health checks still decide.
+    command = SetOverrides(others, "down", until_ms, allow_empty=body.allow_empty, cleared=chosen_keys)
+    return _overrides_proposal(command, (*chosen_keys, *others))
 
 
 @Route("DELETE", "/v1/services/{fqdn}/failover", "endpoints:operate", returns=schemas.OverridesChanged)
 def delete_failover(context: ApiContext, request: Request) -> Reply:
     """End a failover."""
-    known = find_service(context.state(), request.values["fqdn"])
+    stored = find_service(context.state(), request.values["fqdn"])
     forced = tuple(
-        EndpointKey(known.service.fqdn, address) for address, each in known.overrides if each.kind != "drain"
+        EndpointKey(stored.service.fqdn, address)
+        for address, override in stored.overrides
+        if override.kind != "drain"
     )
     if forced:
         return _overrides_proposal(ClearOverrides(forced, ("up", "down")), forced)
@@ -309,13 +312,13 @@ def delete_maintenance(context: ApiContext, request: Request) -> Proposal:
 def post_refresh(context: ApiContext, request: Request) -> Response:
     """Compare the push targets of a service now."""
     state = context.state()
-    known = find_service(state, request.values["fqdn"])
+    stored = find_service(state, request.values["fqdn"])
     names = [
         name
         for name in sorted(state.targets)
-        if state.targets[name].spec.covers(known.service.zone) and context.pusher.refresh(name)
+        if state.targets[name].spec.covers(stored.service.zone) and context.pusher.refresh(name)
     ]
-    return json_response({"service": plain(known.service.fqdn), "targets": names}, state.index)
+    return json_response({"service": plain(stored.service.fqdn), "targets": names}, state.index)
 
 
 def _optional(model: type[Model], request: Request) -> Model:
@@ -323,42 +326,42 @@ def _optional(model: type[Model], request: Request) -> Model:
 
 
 def _read_endpoint(context: ApiContext, request: Request) -> EndpointKey:
-    known, address = find_service(context.state(), request.values["fqdn"]), read_address(request)
-    if address not in dict(known.endpoints):
-        detail = f"{plain(known.service.fqdn)} has no endpoint {address}"
+    stored, address = find_service(context.state(), request.values["fqdn"]), read_address(request)
+    if address not in dict(stored.endpoints):
+        detail = f"{plain(stored.service.fqdn)} has no endpoint {address}"
         raise Problem("not_found", detail, "qdns endpoint list")
-    return EndpointKey(known.service.fqdn, address)
+    return EndpointKey(stored.service.fqdn, address)
 
 
 def _set_overrides(
-    context: ApiContext, places: Sequence[EndpointKey], kind: OverrideKind, body: DrainBody
+    context: ApiContext, keys: Sequence[EndpointKey], kind: OverrideKind, body: DrainBody
 ) -> Proposal:
     until_ms = body.until_ms(context.cluster.now_ms())
     return _overrides_proposal(
-        SetOverrides(tuple(places), kind, until_ms, body.allow_empty, body.automated), places
+        SetOverrides(tuple(keys), kind, until_ms, body.allow_empty, body.automated), keys
     )
 
 
 def _clear_overrides(context: ApiContext, request: Request, *kinds: OverrideKind) -> Proposal:
-    place = _read_endpoint(context, request)
-    return _overrides_proposal(ClearOverrides((place,), kinds), (place,))
+    key = _read_endpoint(context, request)
+    return _overrides_proposal(ClearOverrides((key,), kinds), (key,))
 
 
-def _overrides_proposal(command: Command, places: Sequence[EndpointKey]) -> Proposal:
+def _overrides_proposal(command: Command, keys: Sequence[EndpointKey]) -> Proposal:
     def answer(state: State, accepted: Accepted) -> Response:
-        state = _state_at_write(state, accepted, {place.fqdn for place in places})
-        return write_response(state, accepted, endpoints=[_changed_endpoint(state, place) for place in places])
+        state = _state_at_write(state, accepted, {key.fqdn for key in keys})
+        return write_response(state, accepted, endpoints=[_changed_endpoint(state, key) for key in keys])
 
     return Proposal(command, answer)
 
 
 def _maintenance_proposal(command: SetMaintenance) -> Proposal:
     def answer(state: State, accepted: Accepted) -> Response:
-        known = _state_at_write(state, accepted, {command.fqdn}).services.get(command.fqdn)
+        stored = _state_at_write(state, accepted, {command.fqdn}).services.get(command.fqdn)
         row: Row = {"service": plain(command.fqdn), "maintenance": None}
-        if known is not None:
-            counts = {"published": len(known.published), "endpoints": len(known.endpoints)}
-            row |= counts | {"maintenance": maintenance_row(known.maintenance)}
+        if stored is not None:
+            counts = {"published": len(stored.published), "endpoints": len(stored.endpoints)}
+            row |= counts | {"maintenance": maintenance_row(stored.maintenance)}
         return write_response(state, accepted, **row)
 
     return Proposal(command, answer)
@@ -372,9 +375,9 @@ def _state_at_write(state: State, accepted: Accepted, fqdns: Collection[Name]) -
         return state
 
 
-def _changed_endpoint(state: State, place: EndpointKey) -> Row:
-    known, row = state.services.get(place.fqdn), {"service": plain(place.fqdn), "address": place.address}
-    if known is None:
+def _changed_endpoint(state: State, key: EndpointKey) -> Row:
+    stored, row = state.services.get(key.fqdn), {"service": plain(key.fqdn), "address": key.address}
+    if stored is None:
         return row | {"published": False, "ttl": None, "override": None}
-    override = override_row(dict(known.overrides).get(place.address))
-    return row | {"published": place.address in known.published, "ttl": known.ttl, "override": override}
+    override = override_row(dict(stored.overrides).get(key.address))
+    return row | {"published": key.address in stored.published, "ttl": stored.ttl, "override": override}

@@ -38,6 +38,7 @@ def propose_write(
 
     condition = read_condition(request, present_index)
     if condition is not None and isinstance(command, BatchCommand):
+        # The first step writes the object that the path names.
         first = msgspec.structs.replace(command.steps[0], if_index=condition)
         command = BatchCommand((first, *command.steps[1:]))
     elif condition is not None and hasattr(command, "if_index"):

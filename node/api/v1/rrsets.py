@@ -9,19 +9,10 @@ import msgspec
 from msgspec import Meta
 from starlette.responses import Response
 
-from node.api import schemas
+from node.api import names, schemas
 from node.api.context import ApiContext
 from node.api.http_types import Parameter, Proposal, Reply, Request, compute_if_large, json_response
 from node.api.models import RRsetBody, RRsetPatch
-from node.api.names import (
-    closest_zone,
-    default_ttl,
-    named_zone,
-    no_zone_problem,
-    read_name,
-    read_rdatas,
-    read_type,
-)
 from node.api.problem_details import Problem
 from node.api.query_params import list_response, read_flag, read_limit, read_name_pattern
 from node.api.request_body import Body, read_model
@@ -63,15 +54,15 @@ def cleanup(context: ApiContext, request: Request) -> Proposal:
 def _challenge_record(context: ApiContext, request: Request) -> tuple[Name, RRset]:
     """Return the zone and the one record that the body names. Raises ``Problem``."""
     body = read_model(ChallengeBody, request)
-    name, value = read_name(body.fqdn), body.value.encode()
+    name, value = names.read_name(body.fqdn), body.value.encode()
     state = context.state()
-    zone = closest_zone(state, name)
+    zone = names.closest_zone(state, name)
     if zone is None:
-        raise no_zone_problem(state, name)
+        raise names.no_zone_problem(state, name)
     if len(value) > 255:
         raise Problem("invalid", f"the value has {len(value)} bytes, 255 fit")
     present = zone.get(name, TXT)
-    ttl = present.ttl if present is not None else default_ttl(state, zone.name)
+    ttl = present.ttl if present is not None else names.default_ttl(state, zone.name)
     return zone.name, make_rrset(name, TXT, ttl, [bytes((len(value),)) + value])
 
 
@@ -98,7 +89,7 @@ def lease_left_s(context: ApiContext, state: State, key: LeaseKey) -> tuple[int,
 def list_rrsets(context: ApiContext, request: Request) -> Reply:
     """List the RRsets of a zone."""
     state = context.state()
-    zone = named_zone(state, request.values["zone"])
+    zone = names.named_zone(state, request.values["zone"])
     return compute_if_large(zone.rrset_count, lambda: _page(context, state, zone, request))
 
 
@@ -110,7 +101,7 @@ def _page(context: ApiContext, state: State, zone: Zone, request: Request) -> Re
 def matching_rows(
     context: ApiContext, state: State, zone: Zone, request: Request
 ) -> tuple[list[Row], str | None]:
-    """Return the rows that the query asks for, and what to go on after, None at the end. Raises ``Problem``."""
+    """Return the rows that the query asks for, and ``after`` for the next page, None at the end. Raises ``Problem``."""
     limit = read_limit(request)
     items: list[Row] = []
     last = None
@@ -126,17 +117,18 @@ def _iter_matching(
     context: ApiContext, state: State, zone: Zone, request: Request
 ) -> Iterator[tuple[RRset, int]]:
     """Yield the RRsets the query asks for, each with the index of its name's last change."""
-    type_ = read_type(request.query["type"]) if request.query.get("type") else None
+    type_ = names.read_type(request.query["type"]) if request.query.get("type") else None
     published = read_flag(request, "published")
-    wanted = read_name_pattern(request)
-    pattern = Glob(_dotted(wanted)) if wanted and not _is_one_name(wanted) else None
+    name_text = read_name_pattern(request)
+    pattern = Glob(_dotted(name_text)) if name_text and not _is_one_name(name_text) else None
     start, start_type = _read_after(request.query.get("after"))
-    names = _named(zone, wanted) if _is_one_name(wanted) else context.order.after(zone, start)
-    for name in names:
+    candidates = _named(zone, name_text) if _is_one_name(name_text) else context.order.after(zone, start)
+    for name in candidates:
         if pattern is not None and not pattern.matches(to_text(name)):
             continue
         for rrset in own_rrsets(state, zone, name):
             is_wanted = type_ in (None, rrset.type) and published in (None, not rrset.disabled)
+            # The page before ended at ``start``, perhaps among its types.
             if is_wanted and (name != start or rrset.type > start_type):
                 yield rrset, zone.nodes[name].index
 
@@ -147,7 +139,7 @@ def _is_one_name(pattern: str) -> bool:
 
 
 def _named(zone: Zone, text: str) -> list[Name]:
-    name = read_name(text, zone.name)
+    name = names.read_name(text, zone.name)
     return [name] if name in zone.nodes else []
 
 
@@ -161,7 +153,7 @@ def _read_after(text: str | None) -> tuple[Name | None, int]:
         return None, 0
     name, _, type_ = text.rpartition("/")
     try:
-        return from_text(name), read_type(type_)
+        return from_text(name), names.read_type(type_)
     except (BadName, Problem):
         raise Problem("bad_request", f"after={text} is not the next of a previous page") from None
 
@@ -183,8 +175,8 @@ def put_rrset(context: ApiContext, request: Request) -> Proposal:
     """Replace an RRset."""
     zone, name, type_ = _write_target(context, request)
     body = read_model(RRsetBody, request)
-    ttl = default_ttl(context.state(), zone) if body.ttl is None else body.ttl
-    rrset = make_rrset(name, type_, ttl, read_rdatas(type_, body.rdatas, zone, "/rdatas"))
+    ttl = names.default_ttl(context.state(), zone) if body.ttl is None else body.ttl
+    rrset = make_rrset(name, type_, ttl, names.read_rdatas(type_, body.rdatas, zone, "/rdatas"))
     rrset = msgspec.structs.replace(rrset, comment=body.comment, disabled=body.disabled)
     lease = () if body.lease_s is None else (LeaseRequest(LeaseKey(zone, name, type_), body.lease_s),)
     command = ChangeZone(zone, (PutRRset(rrset),), leases=lease)
@@ -208,8 +200,9 @@ def patch_rrset(context: ApiContext, request: Request) -> Proposal:
     present = _find_rrset(context.state(), zone, name, type_)
     ttl = body.ttl
     if ttl is None:
-        ttl = present.ttl if present is not None else default_ttl(context.state(), zone)
+        ttl = present.ttl if present is not None else names.default_ttl(context.state(), zone)
     changes = read_patch(body, zone, name, type_, ttl)
+    # ``read_patch`` puts the addition last.
     added = changes[-1].rrset.rdatas if body.add and body.lease_s is not None else ()
     leases = tuple(LeaseRequest(LeaseKey(zone, name, type_, rdata), body.lease_s) for rdata in added)
     return _propose(context, request, ChangeZone(zone, changes, leases=leases), name, type_)
@@ -222,10 +215,12 @@ def read_patch(
     changes: list[AddRdatas | RemoveRdatas] = []
     if body.remove:
         changes.append(
-            RemoveRdatas(make_rrset(name, type_, ttl, read_rdatas(type_, body.remove, zone, "/remove")))
+            RemoveRdatas(make_rrset(name, type_, ttl, names.read_rdatas(type_, body.remove, zone, "/remove")))
         )
     if body.add:
-        changes.append(AddRdatas(make_rrset(name, type_, ttl, read_rdatas(type_, body.add, zone, "/add"))))
+        changes.append(
+            AddRdatas(make_rrset(name, type_, ttl, names.read_rdatas(type_, body.add, zone, "/add")))
+        )
     if not changes:
         raise Problem("invalid", "nothing to add and nothing to remove")
     return tuple(changes)
@@ -241,7 +236,7 @@ def _propose(context: ApiContext, request: Request, command: ChangeZone, name: N
 
 def with_rdatas(proposal: Proposal, changes: tuple[Change, ...]) -> Proposal:
     """Answer with the records as they were understood."""
-    written = [each.rrset for each in changes if not isinstance(each, DeleteRRset)]
+    written = [change.rrset for change in changes if not isinstance(change, DeleteRRset)]
     rdatas = [rdata_to_text(rrset.type, rdata) for rrset in written for rdata in rrset.rdatas]
     return replace(proposal, answer=partial(write_response, rdatas=rdatas)) if written else proposal
 
@@ -253,17 +248,20 @@ def present_row(context: ApiContext, state: State, zone: Name, name: Name, type_
 
 
 def _row(context: ApiContext, state: State, zone: Name, rrset: RRset, index: int) -> Row:
-    whole = lease_left_s(context, state, LeaseKey(zone, rrset.name, rrset.type))
+    rrset_lease = lease_left_s(context, state, LeaseKey(zone, rrset.name, rrset.type))
     row: Row = rrset_row(state, rrset, index) | {
-        "lease_s": whole[0] if whole else None,
-        "lease_left_s": round(whole[1], 1) if whole else None,
+        "lease_s": rrset_lease[0] if rrset_lease else None,
+        "lease_left_s": round(rrset_lease[1], 1) if rrset_lease else None,
         "record_leases": [],
     }
-    for rdata in rrset.rdatas if state.leases else ():
-        known = lease_left_s(context, state, LeaseKey(zone, rrset.name, rrset.type, rdata))
-        if known is not None:
+    if not state.leases:
+        return row
+    for rdata in rrset.rdatas:
+        times = lease_left_s(context, state, LeaseKey(zone, rrset.name, rrset.type, rdata))
+        if times is not None:
+            lease_s, left_s = times
             text = rdata_to_text(rrset.type, rdata)
-            lease = {"rdata": text, "lease_s": known[0], "lease_left_s": round(known[1], 1)}
+            lease = {"rdata": text, "lease_s": lease_s, "lease_left_s": round(left_s, 1)}
             row["record_leases"].append(lease)
     return row
 
@@ -276,17 +274,17 @@ def _write_target(context: ApiContext, request: Request) -> tuple[Name, Name, in
 def read_path(state: State, request: Request) -> tuple[Zone, Name, int]:
     """Return zone, name and type of the path. Raises ``Problem``."""
     name = _name(state, request)
-    return named_zone(state, request.values["zone"], name), name, read_type(request.values["type"])
+    return names.named_zone(state, request.values["zone"], name), name, names.read_type(request.values["type"])
 
 
 def _name(state: State, request: Request) -> Name:
     """Read the name of the path; ``@`` is the zone's own."""
     text, zone = request.values["name"], request.values["zone"]
     if text == "@" and zone != "-":
-        return named_zone(state, zone).name
-    return read_name(text)
+        return names.named_zone(state, zone).name
+    return names.read_name(text)
 
 
 def _find_rrset(state: State, zone: Name, name: Name, type_: int) -> RRset | None:
-    known = state.zones.get(zone)
-    return None if known is None else find_own_rrset(state, known, name, type_)
+    present_zone = state.zones.get(zone)
+    return None if present_zone is None else find_own_rrset(state, present_zone, name, type_)

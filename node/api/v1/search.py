@@ -51,7 +51,7 @@ from node.zone.zone import Zone, sort_names
 _READABLE_TYPES = frozenset({NS, CNAME, SOA, PTR, MX, TXT, SRV, DNAME, CAA})
 """Types whose names and strings can be found in the wire format."""
 _ADDRESS = re.compile(r"(?<![0-9a-f])[0-9a-f]*[.:][0-9a-f.:]+(?:/[0-9]{1,3})?")
-"""It begins only where digits begin. Else a long record would take minutes, while no other thread runs."""
+"""Finds what may be an address or network. A match begins only where digits begin: else a long record would take minutes, while no other thread runs."""
 T = TypeVar("T")
 
 
@@ -59,19 +59,21 @@ class SearchQuery:
     """Words that a match has, in any order. One may be an address or network, and one a record type in capitals."""
 
     def __init__(self, text: str) -> None:
-        """Raise ``Problem`` if there is nothing to look for."""
+        """Read the words of a search. Raises ``Problem`` if there is nothing to look for."""
         words = text.split()
         if not words or len(text) > PATTERN_CHARACTERS_MAX:
             detail = f"enter 1 to {PATTERN_CHARACTERS_MAX} characters to search for"
             raise Problem("invalid", detail, "part of a name or record, an address or a network")
         self.network, words = _take(words, _read_network)
         ends = (self.network.network_address, self.network.broadcast_address) if self.network else ()
-        self._first, self._last = [each.packed for each in ends] or (b"", b"")
+        self._first, self._last = [address.packed for address in ends] or (b"", b"")
         self.type, words = _take(words, _read_type)
         self._words = [_ascii(word.lower()) for word in words]
+        # The quick filter ``may_match`` looks for one word only. A long one that is not a number matches the
+        # fewest names.
         self._longest = max(self._words, key=lambda word: (not word.isdigit(), len(word)), default="")
         self._part = max(self._longest.encode().split(b"."), key=len)
-        """In the wire format, a length (RFC 1035 section 3.1) stands for each dot."""
+        """The longest label of that word. Dots cannot be searched: the wire format has lengths (RFC 1035 section 3.1)."""
         is_address_part = _ADDRESS.fullmatch(self._longest) is not None
         self._ignored_types = GENERATED_TYPES if is_address_part else GENERATED_TYPES | {A, AAAA}
 
@@ -83,7 +85,7 @@ class SearchQuery:
     def may_match(self, name: Name, node: NameNode) -> bool:
         """Return whether a name can have a match; a zone may have a million, so this is fast."""
         if self.network is not None:
-            return any(self.has_address(each, rdata) for each in node.plain for rdata in each.rdatas)
+            return any(self.has_address(rrset, rdata) for rrset in node.plain for rdata in rrset.rdatas)
         if self.type is not None and node.get(self.type) is None:
             return False
         if name.find(self._part) >= 0:
@@ -106,13 +108,14 @@ class SearchQuery:
         if self.network is None:
             return True
         if rrset.type in (A, AAAA):
+            # Packed addresses of one family compare like their numbers.
             return len(rdata) == len(self._first) and self._first <= rdata <= self._last
         if rrset.type == PTR:
             return _overlaps(_reverse_address(rrset.name), self.network)
         if rrset.type in GENERATED_TYPES or (rrset.type in _READABLE_TYPES and rrset.type != TXT):
             return False
         text = re.sub("ip[46]:", " ", rdata_to_text(rrset.type, rdata).lower())  # SPF (RFC 7208 section 5.6)
-        return any(_overlaps(_read_network(each), self.network) for each in _ADDRESS.findall(text))
+        return any(_overlaps(_read_network(address), self.network) for address in _ADDRESS.findall(text))
 
 
 def _take(words: list[str], read: Callable[[str], T | None]) -> tuple[T | None, list[str]]:
@@ -140,8 +143,8 @@ def _read_network(text: str) -> Network | None:
     return network if mapped is None or network.prefixlen < 128 else ipaddress.ip_network(mapped)
 
 
-def _overlaps(one: Network | None, other: Network) -> bool:
-    return one is not None and one.version == other.version and one.overlaps(other)
+def _overlaps(network: Network | None, other: Network) -> bool:
+    return network is not None and network.version == other.version and network.overlaps(other)
 
 
 def _ascii(word: str) -> str:
@@ -154,6 +157,7 @@ def _ascii(word: str) -> str:
 
 def _reverse_address(name: Name) -> Network | None:
     """Return the address that a name in a reverse zone stands for."""
+    # Two empty labels are added, so that a name with fewer than two can be unpacked, too.
     top, kind, *labels = [*list(iter_labels(name))[::-1], b"", b""]
     texts = [label.decode("latin-1") for label in labels if label]
     if (top, kind) == (b"arpa", b"in-addr") and len(texts) == 4:
@@ -168,28 +172,30 @@ def search(state: State, query: SearchQuery) -> Iterator[Row]:
     for fqdn in sorted(state.services, key=sort_key):
         yield from _service_rows(state.services[fqdn], query)
     zones = [state.zones[name] for name in sort_names(until_cancelled(state.zones))]
-    for zone in zones if query.network is None and query.type is None else ():
-        if query.matches(plain(zone.name)):
-            yield _row("zone", zone.name, zone.name, "", f"serial {zone.serial}")
+    if query.network is None and query.type is None:
+        for zone in zones:
+            if query.matches(plain(zone.name)):
+                yield _row("zone", zone.name, zone.name, "", f"serial {zone.serial}")
     for zone in zones:
         yield from _record_rows(state, zone, query)
-    for each in sorted(iter_class_rrsets(state), key=lambda each: sort_key(each.rrset.name)):
-        if query.type in (None, each.rrset.type):
-            yield from _rrset_rows(each.zone, each.rrset, query, f"for {each.class_name}")
+    for class_rrset in sorted(iter_class_rrsets(state), key=lambda stored: sort_key(stored.rrset.name)):
+        if query.type in (None, class_rrset.rrset.type):
+            yield from _rrset_rows(class_rrset.zone, class_rrset.rrset, query, f"for {class_rrset.class_name}")
 
 
-def _service_rows(known: ServiceState, query: SearchQuery) -> Iterator[Row]:
-    service = known.service
+def _service_rows(stored: ServiceState, query: SearchQuery) -> Iterator[Row]:
+    service = stored.service
     for endpoint in service.endpoints:
         type_ = AAAA if ":" in endpoint.address else A
         text = " ".join((plain(service.fqdn), endpoint.address, endpoint.name, *endpoint.tags))
-        is_near = query.network is None or _overlaps(_read_network(endpoint.address), query.network)
-        if is_near and query.type in (None, type_) and query.matches(text):
-            place = "in DNS" if endpoint.address in known.published else "not in DNS"
-            reason = dict(current_selection(known).reasons).get(endpoint.address, "")
+        is_in_network = query.network is None or _overlaps(_read_network(endpoint.address), query.network)
+        if is_in_network and query.type in (None, type_) and query.matches(text):
+            place = "in DNS" if endpoint.address in stored.published else "not in DNS"
+            reason = dict(current_selection(stored).reasons).get(endpoint.address, "")
             note = ", ".join(filter(None, (endpoint.name, place, reason)))
-            found = type_to_text(type_), endpoint.address, note, known.ttl
-            yield _row("endpoint", service.zone, service.fqdn, *found)
+            yield _row(
+                "endpoint", service.zone, service.fqdn, type_to_text(type_), endpoint.address, note, stored.ttl
+            )
 
 
 def _record_rows(state: State, zone: Zone, query: SearchQuery) -> Iterator[Row]:
@@ -218,8 +224,8 @@ def _row(
 
 def find_rows(context: ApiContext, text: str, limit: int) -> tuple[list[Row], bool]:
     """Return the first matches, and whether there are more. Raises ``Problem``."""
-    found = list(islice(search(context.state(), SearchQuery(text)), limit + 1))
-    return found[:limit], len(found) > limit
+    rows = list(islice(search(context.state(), SearchQuery(text)), limit + 1))
+    return rows[:limit], len(rows) > limit
 
 
 @Route(

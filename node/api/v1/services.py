@@ -14,7 +14,7 @@ import msgspec
 from msgspec import Meta
 from starlette.responses import Response
 
-from node.api import schemas
+from node.api import query_params, schemas
 from node.api.authorization import missing_scope
 from node.api.context import ApiContext
 from node.api.http_types import (
@@ -28,28 +28,13 @@ from node.api.http_types import (
 from node.api.name_order import ROWS_PER_OBJECT
 from node.api.names import closest_zone, no_zone_problem, read_name
 from node.api.problem_details import Problem, invalid_body
-from node.api.query_params import (
-    filter_by_name,
-    list_page,
-    list_response,
-    page_of_names,
-    read_flag,
-    read_limit,
-)
 from node.api.request_body import Body, read_data, read_model, read_object
 from node.api.routes import FLAG, SHORT_BYTES_MAX, VERDICT, Route, name_parameter
 from node.api.rows import Row, definition_row, format_time, make_row, service_row
 from node.api.v1.responses import live_object_response, propose_write
 from node.fields import options, to_data
+from node.health import combinations
 from node.health.check import describe_check
-from node.health.combinations import (
-    adapt_priorities,
-    endpoint_conflicts,
-    find_conflicts,
-    next_priority,
-    with_default_priorities,
-    with_priorities_by_order,
-)
 from node.health.service import Endpoint, Service, Simulated, canonical_address, find_endpoint, service_problem
 from node.probe.history import Cell
 from node.state.command import BatchCommand, ChangeZone, DeleteEndpoint, DeleteService, PutEndpoint, PutService
@@ -79,26 +64,29 @@ def list_services(context: ApiContext, request: Request) -> Reply:
 
 
 def _page(state: State, request: Request) -> Response:
-    verdict, published = request.query.get("verdict"), read_flag(request, "published")
-    found = [
+    verdict, published = request.query.get("verdict"), query_params.read_flag(request, "published")
+    matching = [
         fqdn
-        for fqdn in filter_by_name(request, state.services, plain)
+        for fqdn in query_params.filter_by_name(request, state.services, plain)
         if published in (None, bool(state.services[fqdn].published))
-        and (verdict is None or any(each.verdict == verdict for _, each in state.services[fqdn].endpoints))
+        and (
+            verdict is None
+            or any(endpoint.verdict == verdict for _, endpoint in state.services[fqdn].endpoints)
+        )
     ]
-    names, after = page_of_names(found, request, read_limit(request, 1_000))
+    names, after = query_params.page_of_names(matching, request, query_params.read_limit(request, 1_000))
     shown = (state.services[name] for name in names)
-    rows = [full_row(each, with_secrets=request.identity.may_change(each.service)) for each in shown]
-    return json_response(list_response(request, rows, after), state.index)
+    rows = [full_row(stored, with_secrets=request.identity.may_change(stored.service)) for stored in shown]
+    return json_response(query_params.list_response(request, rows, after), state.index)
 
 
 @Route("GET", "/v1/services/{fqdn}", "read", returns=schemas.Service)
 def get_service(context: ApiContext, request: Request) -> Response:
     """Show a service."""
     state = context.state()
-    known = find_service(state, request.values["fqdn"])
-    row = full_row(known, with_secrets=request.identity.may_change(known.service))
-    return live_object_response(row, known.index, state.index)
+    stored = find_service(state, request.values["fqdn"])
+    row = full_row(stored, with_secrets=request.identity.may_change(stored.service))
+    return live_object_response(row, stored.index, state.index)
 
 
 @Route(
@@ -119,25 +107,31 @@ def put_service(context: ApiContext, request: Request) -> Proposal:
     fqdn = read_name(request.values["fqdn"])
     state = context.state()
     service = _read_service(state, fqdn, _with_file_keys(read_object(request)))
-    known = state.services.get(fqdn)
-    is_replacing = read_flag(request, "replace_records")
-    records = _conflicting_records(state, service) if is_replacing and known is None else []
+    stored = state.services.get(fqdn)
+    is_replacing = query_params.read_flag(request, "replace_records")
+    records = _conflicting_records(state, service) if is_replacing and stored is None else []
     if is_replacing and not service.endpoints:
-        addresses = [address for rrset in records for address in _addresses_of(rrset)]
-        present = known.service.endpoints if known is not None else tuple(map(Endpoint, addresses))
-        service = msgspec.structs.replace(service, endpoints=present)
-        if known is None:
-            service = with_priorities_by_order(service)
-    if known is not None:
-        service = adapt_priorities(service, known.service)
-    _refuse_conflicts(state, service, known.service if known is not None else None)
+        if stored is not None:
+            service = msgspec.structs.replace(service, endpoints=stored.service.endpoints)
+        else:
+            endpoints: list[Endpoint] = []
+            for rrset in records:
+                endpoints += map(Endpoint, _addresses_of(rrset))
+            service = combinations.with_priorities_by_order(
+                msgspec.structs.replace(service, endpoints=tuple(endpoints))
+            )
+    if stored is not None:
+        service = combinations.adapt_priorities(service, stored.service)
+    _refuse_conflicts(state, service, stored.service if stored is not None else None)
     proposal = propose_write(context, request, PutService(service), partial(_show, fqdn))
     if not is_replacing:
         return proposal
     command = proposal.command
     if records:
-        changes = tuple(DeleteRRset(fqdn, each.type) for each in records)
-        as_seen = tuple(Prerequisite("rrset-equals", fqdn, each.type, each.rdatas) for each in records)
+        changes = tuple(DeleteRRset(fqdn, record.type) for record in records)
+        # The records are deleted only if they are still as they were read. If not, the handler runs again, so
+        # no address is lost.
+        as_seen = tuple(Prerequisite("rrset-equals", fqdn, record.type, record.rdatas) for record in records)
         command = BatchCommand((ChangeZone(service.zone, changes, as_seen), cast("PutService", command)))
     return replace(proposal, command=command, can_replan=True)
 
@@ -149,7 +143,7 @@ def _read_service(state: State, fqdn: Name, body: Row) -> Service:
     if service.fqdn != fqdn:
         raise invalid_body([("/fqdn", "must be the name in the path")])
     service = msgspec.structs.replace(service, zone=service.zone or _zone_of(state, fqdn))
-    return with_default_priorities(service, written)
+    return combinations.with_default_priorities(service, written)
 
 
 def _with_file_keys(body: Row) -> Row:
@@ -169,8 +163,8 @@ def _refuse_conflicts(state: State, service: Service, before: Service | None) ->
     if service_problem(service):
         return  # the command is refused with this more basic error
     voters, defaults = len(state.members), state.whole.service_defaults
-    old = set() if before is None else set(find_conflicts(before, voters, defaults))
-    conflicts = find_conflicts(service, voters, defaults)
+    old = set() if before is None else set(combinations.find_conflicts(before, voters, defaults))
+    conflicts = combinations.find_conflicts(service, voters, defaults)
     errors = [("", conflict.message) for conflict in conflicts if conflict not in old]
     if errors:
         raise invalid_body(errors)
@@ -179,8 +173,10 @@ def _refuse_conflicts(state: State, service: Service, before: Service | None) ->
 def _conflicting_records(state: State, service: Service) -> list[RRset]:
     """Return the A, AAAA and CNAME records of a service's name, which conflict with the service."""
     zone = state.zones.get(service.zone)
-    found = [] if zone is None else [zone.get(service.fqdn, type_) for type_ in (A, AAAA, CNAME)]
-    return [rrset for rrset in found if rrset is not None]
+    if zone is None:
+        return []
+    rrsets = [zone.get(service.fqdn, type_) for type_ in (A, AAAA, CNAME)]
+    return [rrset for rrset in rrsets if rrset is not None]
 
 
 def _addresses_of(rrset: RRset) -> list[str]:
@@ -197,7 +193,7 @@ def _addresses_of(rrset: RRset) -> list[str]:
 def delete_service(context: ApiContext, request: Request) -> Proposal:
     """Delete a service and its records."""
     fqdn = read_name(request.values["fqdn"])
-    command = DeleteService(fqdn, keep_records=bool(read_flag(request, "keep_records")))
+    command = DeleteService(fqdn, keep_records=bool(query_params.read_flag(request, "keep_records")))
     return propose_write(context, request, command, partial(_show, fqdn))
 
 
@@ -214,34 +210,36 @@ def delete_service(context: ApiContext, request: Request) -> Proposal:
 def list_endpoints(context: ApiContext, request: Request) -> Response:
     """List a service's endpoints."""
     state = context.state()
-    known = find_service(state, request.values["fqdn"])
-    verdict, published = request.query.get("verdict"), read_flag(request, "published")
+    stored = find_service(state, request.values["fqdn"])
+    verdict, published = request.query.get("verdict"), query_params.read_flag(request, "published")
     rows = [
-        each
-        for each in service_row(known)["endpoints"]
-        if verdict in (None, each["verdict"]) and published in (None, each["published"])
+        endpoint
+        for endpoint in service_row(stored)["endpoints"]
+        if verdict in (None, endpoint["verdict"]) and published in (None, endpoint["published"])
     ]
-    value = list_page(request, rows, "address")
-    return live_object_response(value, known.index, state.index)
+    value = query_params.list_page(request, rows, "address")
+    return live_object_response(value, stored.index, state.index)
 
 
 @Route("PUT", "/v1/services/{fqdn}/endpoints/{address}", "services:write", Endpoint)
 def put_endpoint(context: ApiContext, request: Request) -> Proposal:
     """Add or change an endpoint."""
     fqdn, address = read_name(request.values["fqdn"]), read_address(request)
-    known = context.state().services.get(fqdn)
+    stored = context.state().services.get(fqdn)
     body = read_object(request) if request.body else {}
     endpoint = read_data(Endpoint, {"address": address} | body)
     if endpoint.address != address:
         raise invalid_body([("/address", "must be the address in the path")])
-    if known is not None:  # else the command is refused, unless a batch creates the service first
-        present = find_endpoint(known.service, address)
+    if stored is not None:  # else the command is refused, unless a batch creates the service first
+        present = find_endpoint(stored.service, address)
         if present is not None and not request.body:
             endpoint = present
         elif body.get("priority") is None:  # it keeps its own: a new tag must not activate a standby
-            priority = next_priority(known.service) if present is None else present.priority
+            priority = combinations.next_priority(stored.service) if present is None else present.priority
             endpoint = msgspec.structs.replace(endpoint, priority=priority)
-        errors = [("", conflict.message) for conflict in endpoint_conflicts(known.service, endpoint)]
+        errors = [
+            ("", conflict.message) for conflict in combinations.endpoint_conflicts(stored.service, endpoint)
+        ]
         if errors and request.body:
             raise invalid_body(errors)
     return propose_write(context, request, PutEndpoint(fqdn, endpoint), partial(_show, fqdn))
@@ -255,10 +253,10 @@ def delete_endpoint(context: ApiContext, request: Request) -> Proposal:
     return propose_write(context, request, command, partial(_show, fqdn))
 
 
-def full_row(known: ServiceState, *, with_secrets: bool = True) -> Row:
+def full_row(stored: ServiceState, *, with_secrets: bool = True) -> Row:
     """Show a service; only clients that may change it see the secrets of its check."""
-    definition = definition_row(known.service, with_secrets=with_secrets)
-    return service_row(known) | definition | {"index": known.index}
+    definition = definition_row(stored.service, with_secrets=with_secrets)
+    return service_row(stored) | definition | {"index": stored.index}
 
 
 def _show(fqdn: Name, state: State) -> Row | None:
@@ -268,10 +266,10 @@ def _show(fqdn: Name, state: State) -> Row | None:
 def find_service(state: State, text: str) -> ServiceState:
     """Return the service with this name. Raises ``Problem``."""
     fqdn = read_name(text)
-    known = state.services.get(fqdn)
-    if known is None:
+    stored = state.services.get(fqdn)
+    if stored is None:
         raise Problem("not_found", f"there is no service {plain(fqdn)}", "qdns service list")
-    return known
+    return stored
 
 
 def _zone_of(state: State, fqdn: Name) -> Name:
@@ -279,9 +277,9 @@ def _zone_of(state: State, fqdn: Name) -> Name:
     zone = closest_zone(state, fqdn)
     if zone is not None:
         return zone.name
-    known = state.services.get(fqdn)
-    if known is not None:
-        return known.service.zone
+    stored = state.services.get(fqdn)
+    if stored is not None:
+        return stored.service.zone
     problem = no_zone_problem(state, fqdn)
     raise Problem("invalid", problem.detail, 'say which: "zone"; one that is not ours is pushed to only')
 
@@ -305,13 +303,14 @@ def read_address(request: Request) -> str:
 def post_heartbeat(context: ApiContext, request: Request) -> Response:
     """Send a heartbeat of an endpoint."""
     state = context.state()
-    known, address = find_service(state, request.values["fqdn"]), read_address(request)
-    service = known.service
+    stored, address = find_service(state, request.values["fqdn"]), read_address(request)
+    service = stored.service
     text = plain(service.fqdn)
     need = Need("heartbeat", service.zone, service.fqdn)
+    # A heartbeat is not a command, so the dispatcher does not check the conditions of its scope.
     if not allows(request.identity.scopes, need):
         raise missing_scope(request.identity, need)
-    endpoint = dict(known.endpoints).get(address)
+    endpoint = dict(stored.endpoints).get(address)
     if endpoint is None:
         raise Problem("not_found", f"{text} has no endpoint {address}", "qdns endpoint list")
     if service.check.kind != "push":
@@ -327,13 +326,13 @@ def post_heartbeat(context: ApiContext, request: Request) -> Response:
         "node": context.node,
         "lease_s": service.check.lease_s,
         "verdict": endpoint.verdict,
-        "published": address in known.published,
+        "published": address in stored.published,
     }
     return json_response(row | {"index": state.index}, state.index)
 
 
 SPANS = {"1h": (60, 1), "24h": (96, 15)}
-"""By name: how many cells, and how many minutes each takes."""
+"""For each span of the probe history: the number of cells, and the minutes in one cell."""
 
 
 @Route(
@@ -351,8 +350,8 @@ def get_probe_history(context: ApiContext, request: Request) -> Response:
     text = request.query.get("service")
     if not text:
         raise Problem("bad_request", "service is missing: /v1/probe-history?service=www.example.org&span=1h")
-    known, span = find_service(context.state(), text), request.query.get("span", "1h")
-    fqdn, (count, minutes) = known.service.fqdn, SPANS[span]
+    stored, span = find_service(context.state(), text), request.query.get("span", "1h")
+    fqdn, (count, minutes) = stored.service.fqdn, SPANS[span]
     row: Row = {
         "name": context.node,
         "service": plain(fqdn),
@@ -360,7 +359,7 @@ def get_probe_history(context: ApiContext, request: Request) -> Response:
         "step_s": minutes * 60,
         "endpoints": {
             address: probe_interval_rows(context.prober.history.cells(fqdn, address, count, minutes))
-            for address, _ in known.endpoints
+            for address, _ in stored.endpoints
         },
     }
     return json_response(row, context.state().index)
@@ -369,8 +368,8 @@ def get_probe_history(context: ApiContext, request: Request) -> Response:
 def probe_interval_rows(cells: Sequence[Cell | None]) -> list[Row | None]:
     """Show probes; null where there were none."""
     return [
-        None if each is None else dict(zip(("probes", "good", "mean_ms", "longest_ms"), each, strict=True))
-        for each in cells
+        None if cell is None else dict(zip(("probes", "good", "mean_ms", "longest_ms"), cell, strict=True))
+        for cell in cells
     ]
 
 
@@ -393,7 +392,7 @@ class SimulationBody(Body):
 
     def service(self, present: Service) -> Service:
         """Return the service with these settings. Raises ``Problem``."""
-        return adapt_priorities(read_data(Service, to_data(present) | self.settings), present)
+        return combinations.adapt_priorities(read_data(Service, to_data(present) | self.settings), present)
 
 
 @Route(
@@ -406,36 +405,45 @@ class SimulationBody(Body):
 async def post_simulation(context: ApiContext, request: Request) -> Response:
     """Compare withdrawals under other settings."""
     state = context.state()
-    known = find_service(state, request.values["fqdn"])
+    stored = find_service(state, request.values["fqdn"])
     body = read_model(SimulationBody, request)
-    other = body.service(known.service)
-    _refuse_conflicts(state, other, known.service)
+    other = body.service(stored.service)
+    _refuse_conflicts(state, other, stored.service)
     now_ms = context.cluster.now_ms()
     since_ms = now_ms - round(body.since_s * 1000)
     async with context.imports.acquire(request.identity.name) as has_slot:
         if not has_slot:
             raise Problem("busy", "this node has too many simulations and imports", "try again")
-        found = await asyncio.to_thread(simulate, state, known, other, since_ms, now_ms)
+        simulation = await asyncio.to_thread(simulate, state, stored, other, since_ms, now_ms)
     row = make_row(
         schemas.Simulation,
-        found,
-        service=plain(known.service.fqdn),
+        simulation,
+        service=plain(stored.service.fqdn),
         index=state.index,
-        begins_at=format_time(found.begins_ms),
-        withdrawals=sum(each.present is not None for each in found.rows),
-        would_be=sum(each.other is not None for each in found.rows),
-        rows=[_comparison_row(each) for each in found.rows],
+        begins_at=format_time(simulation.begins_ms),
+        withdrawals=sum(comparison.present is not None for comparison in simulation.rows),
+        would_be=sum(comparison.other is not None for comparison in simulation.rows),
+        rows=[_comparison_row(comparison) for comparison in simulation.rows],
     )
     return json_response(row, state.index)
 
 
-def _comparison_row(each: Comparison) -> Row:
-    change = "same" if each.present and each.other else "gone" if each.present else "new"
-    present, other = (_withdrawal_row(withdrawal) for withdrawal in (each.present, each.other))
-    return {"endpoint": each.address, "change": change, "present": present, "other": other}
+def _comparison_row(comparison: Comparison) -> Row:
+    if not comparison.present:
+        change = "new"
+    elif comparison.other:
+        change = "same"
+    else:
+        change = "gone"
+    present, other = (_withdrawal_row(withdrawal) for withdrawal in (comparison.present, comparison.other))
+    return {"endpoint": comparison.address, "change": change, "present": present, "other": other}
 
 
-def _withdrawal_row(each: Withdrawal | None) -> Row | None:
-    if each is None:
+def _withdrawal_row(withdrawal: Withdrawal | None) -> Row | None:
+    if withdrawal is None:
         return None
-    return {"out_at": format_time(each.out_ms), "back_at": format_time(each.back_ms), "reason": each.reason}
+    return {
+        "out_at": format_time(withdrawal.out_ms),
+        "back_at": format_time(withdrawal.back_ms),
+        "reason": withdrawal.reason,
+    }

@@ -64,13 +64,11 @@ async def get_readyz(context: ApiContext, request: Request) -> Response:
     that works.
     """
     problems = await context.liveness.check()
-    former = (
-        "the UDP workers still have the answers from before the restart"
-        if context.dns.has_former_answers()
-        else ""
-    )
+    node_problem = problems["dns"]
+    if not node_problem and context.dns.has_former_answers():
+        node_problem = "the UDP workers still have the answers from before the restart"
     parts = [
-        ("node", problems["dns"] or former),
+        ("node", node_problem),
         ("store", problems["raft"] or context.dns.freshness.not_ready_reason()),
     ]
     if context.cluster.status().is_diverged:
@@ -102,9 +100,9 @@ async def get_health(context: ApiContext, request: Request) -> Response:
 
 
 def _expects_etcd_health(request: Request) -> bool:
-    """``etcdctl cluster-health`` sends no Accept header; it has the user agent of Go's library."""
+    """Return whether the client expects the JSON of etcd's health check."""
     accept = request.headers.get("accept")
-    if accept is None:
+    if accept is None:  # ``etcdctl cluster-health`` sends none; it has the user agent of Go's library
         return request.headers.get("user-agent", "").startswith("Go-http-client/")
     return "application/json" in accept
 

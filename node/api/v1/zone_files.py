@@ -53,14 +53,14 @@ FILE_BYTES_MAX = 256 * 1024 * 1024
 DIFF_LINES_MAX = 1_000
 FINDINGS_SHOWN_MAX = 100
 SIGNATURES_MAX = 1_000
-"""So many signatures are verified before an import; ``qdns zone check FILE`` verifies all."""
+"""Maximum number of signatures that are verified before an import; ``qdns zone check FILE`` verifies all."""
 SINGLE_ENTRY_CHANGES_MAX = 2_000
 """A smaller import is one ordinary change, with history; a larger one is staged."""
 
 _UNSIGNED = "warning: the zone is signed now and the file is not; while the parent zone has a DS record, resolvers reject it"
 
 TRIED_CHANGES_MAX = 100_000
-"""A preview runs an import of up to so many RRsets on a copy of the State. Freeing a larger copy would stop all threads."""
+"""A preview runs an import of up to this number of RRsets on a copy of the State. Freeing a larger copy would stop all threads."""
 
 _UNTRIED = f"warning: more than {TRIED_CHANGES_MAX} RRsets change, too many to try in advance; the import may still be refused"
 
@@ -73,11 +73,12 @@ class ImportPlan:
 
     zone: Name
     create: ZoneSettings | None
-    """Of a zone that does not exist yet."""
+    """The settings of the zone if it does not exist yet."""
     base_serial: int | None
+    """The serial of the zone that was compared; None for a new zone."""
     serial: int | None
-    """The file's own."""
-    found: list[RRsetDifference]
+    """The serial in the file."""
+    differences: list[RRsetDifference]
     records: int
     findings: tuple[str, ...]
     is_hashed: bool = False
@@ -87,15 +88,18 @@ class ImportPlan:
 
     def row(self, lines_max: int = DIFF_LINES_MAX) -> dict[str, Any]:
         """Show what would change."""
-        lines = list(islice(iter_diff_lines(self.found, self.zone, lines_max + 1), lines_max + 1))
+        lines = list(islice(iter_diff_lines(self.differences, self.zone, lines_max + 1), lines_max + 1))
         return {
             "zone": plain(self.zone),
             "is_new": self.create is not None,
             "base_serial": self.base_serial,
             "records": self.records,
-            "rrsets_added": sum(each.before is None for each in self.found),
-            "rrsets_changed": sum(each.before is not None and each.after is not None for each in self.found),
-            "rrsets_removed": sum(each.after is None for each in self.found),
+            "rrsets_added": sum(difference.before is None for difference in self.differences),
+            "rrsets_changed": sum(
+                difference.before is not None and difference.after is not None
+                for difference in self.differences
+            ),
+            "rrsets_removed": sum(difference.after is None for difference in self.differences),
             "diff": lines[:lines_max],
             "diff_is_cut": len(lines) > lines_max,
             "findings": list(self.findings),
@@ -107,13 +111,13 @@ class ImportPlan:
 
     def at_once(self, changes_max: int) -> Command | None:
         """Return one command for all changes, or None if it would be too large."""
-        changes = [_change(each) for each in self.found]
-        weight = sum(map(self._weight, self.found))
+        changes = [_change(difference) for difference in self.differences]
+        weight = sum(map(self._weight, self.differences))
         if weight > changes_max or sum(map(change_bytes, changes)) > PART_BYTES:
             return None
         if self.create is None:
             return ChangeZone(self.zone, tuple(changes), if_serial=self.base_serial, serial=self.serial)
-        rrsets = tuple(each.after for each in self.found if each.after is not None)
+        rrsets = tuple(difference.after for difference in self.differences if difference.after is not None)
         return PutZone(self.zone, self.create, rrsets, if_index=0)
 
     def _weight(self, difference: RRsetDifference) -> int:
@@ -124,11 +128,11 @@ class ImportPlan:
             if rrset is not None
         )
 
-    def parts(self, id_: str) -> Iterator[StageImport]:
+    def parts(self, import_id: str) -> Iterator[StageImport]:
         """Return the commands that stage the changes."""
-        changes = map(_change, self.found)
+        changes = map(_change, self.differences)
         return stage_changes(
-            id_,
+            import_id,
             self.zone,
             changes,
             self.base_serial,
@@ -137,9 +141,9 @@ class ImportPlan:
             is_signed=self.is_signed,
         )
 
-    def commit(self, id_: str, parts: int) -> CommitImport:
+    def commit(self, import_id: str, parts: int) -> CommitImport:
         """Return the command that applies the staged changes."""
-        return CommitImport(id_, self.zone, parts, self.serial)
+        return CommitImport(import_id, self.zone, parts, self.serial)
 
 
 class GeneratedRecords:
@@ -186,7 +190,7 @@ def plan_file(
             before_generate=partial(generated.add, apex),
         )
     except BadZoneFile as bad:
-        raise invalid_body([(str(each.place), each.text) for each in bad.problems]) from None
+        raise invalid_body([(str(problem.place), problem.text) for problem in bad.problems]) from None
     if not contents.rrsets:
         raise Problem("invalid", "there is no record in the file")
     rrsets = contents.rrsets
@@ -200,9 +204,9 @@ def plan_file(
 
 def _without_signatures(rrsets: tuple[RRset, ...]) -> tuple[RRset, ...]:
     """Return the RRsets of a file for a zone that the cluster signs, without what another signer made."""
-    if not any(each.type == RRSIG for each in rrsets):
+    if not any(rrset.type == RRSIG for rrset in rrsets):
         return rrsets
-    return tuple(each for each in rrsets if each.type not in SIGNING_TYPES)
+    return tuple(rrset for rrset in rrsets if rrset.type not in SIGNING_TYPES)
 
 
 def _findings(
@@ -214,46 +218,47 @@ def _findings(
     shows_lines: bool,
 ) -> tuple[str, ...]:
     """Return the warnings of the parser, then the problems of the zone."""
-    found = [f"warning: {each}" for each in contents.warnings]
+    texts = [f"warning: {warning}" for warning in contents.warnings]
     if rrsets is not contents.rrsets:
-        found.append(_SIGNED_HERE)
+        texts.append(_SIGNED_HERE)
     now_s = int(time.time())
     checked = check_zone(rrsets, apex, _pause, now_s=now_s, signatures_max=SIGNATURES_MAX)
     if is_signed_here:
         checked += iter_signing_findings(rrsets, apex)
-    for each in checked[:FINDINGS_SHOWN_MAX]:
-        place = contents.places.get((each.name, each.type)) if shows_lines else None
-        found.append(str(each) if place is None else f"{each} ({place})")
-    return tuple(found)
+    for finding in checked[:FINDINGS_SHOWN_MAX]:
+        place = contents.places.get((finding.name, finding.type)) if shows_lines else None
+        texts.append(str(finding) if place is None else f"{finding} ({place})")
+    return tuple(texts)
 
 
 def _plan(state: State, apex: Name, rrsets: tuple[RRset, ...], findings: tuple[str, ...]) -> ImportPlan:
     zone = state.zones.get(apex)
-    soa = next((each for each in rrsets if each.type == SOA and each.name == apex), None)
+    soa = next((rrset for rrset in rrsets if rrset.type == SOA and rrset.name == apex), None)
+    # An SOA record ends with five 32-bit numbers, of which the serial is the first (RFC 1035 section 3.3.13).
     serial = int.from_bytes(soa.rdatas[0][-20:-16], "big") if soa is not None else None
     create = None if zone is not None else new_zone_settings(rrsets, apex)
-    is_signed = any(each.type == RRSIG and each.name == apex for each in rrsets)
+    is_signed = any(rrset.type == RRSIG and rrset.name == apex for rrset in rrsets)
     is_left_alone = _unmanaged_filter(state, apex, is_signed=is_signed)
     present = Zone(apex, 0) if zone is None else _with_own_apex(state, zone)
     kept = [] if zone is None or is_signed else _kept_rrsets(state, zone, rrsets)
-    found = zone_differences(present, [*rrsets, *kept], is_left_alone, _pause, is_signed=is_signed)
-    if zone is not None and found:
+    differences = zone_differences(present, [*rrsets, *kept], is_left_alone, _pause, is_signed=is_signed)
+    if zone is not None and differences:
         _require_newer(state, zone, serial, is_signed=is_signed)
         if is_signed_elsewhere(state, zone) and not is_signed:
             findings = (_UNSIGNED, *findings)
-    records = sum(len(each.rdatas) for each in rrsets)
+    records = sum(len(rrset.rdatas) for rrset in rrsets)
     base_serial = None if zone is None else zone.serial
     is_hashed = apex in state.signing and state.signing[apex].nsec3
     return ImportPlan(
-        apex, create, base_serial, serial, found, records, findings, is_hashed, apex in state.signing
+        apex, create, base_serial, serial, differences, records, findings, is_hashed, apex in state.signing
     )
 
 
 def _kept_rrsets(state: State, zone: Zone, given: tuple[RRset, ...]) -> list[RRset]:
     """Return the RRsets that the file lacks and the cluster needs for its signed zones."""
-    kept = [each for each in zone.iter_rrsets() if is_kept(state, zone.name, each)] if state.signing else []
-    places = {(each.name, each.type) for each in given} if kept else set()
-    return [each for each in kept if (each.name, each.type) not in places]
+    kept = [rrset for rrset in zone.iter_rrsets() if is_kept(state, zone.name, rrset)] if state.signing else []
+    places = {(rrset.name, rrset.type) for rrset in given} if kept else set()
+    return [rrset for rrset in kept if (rrset.name, rrset.type) not in places]
 
 
 def _with_own_apex(state: State, zone: Zone) -> Zone:
@@ -266,8 +271,8 @@ def _with_own_apex(state: State, zone: Zone) -> Zone:
 
 def _require_newer(state: State, zone: Zone, serial: int | None, *, is_signed: bool) -> None:
     """Refuse changes without a newer serial in a zone that keeps the serials of its files. Raises ``Problem``."""
-    keeps = is_signed or state.serial_policies.get(zone.name) == "keep"
-    if not keeps or (serial is not None and is_newer(serial, zone.serial)):
+    keeps_serial = is_signed or state.serial_policies.get(zone.name) == "keep"
+    if not keeps_serial or (serial is not None and is_newer(serial, zone.serial)):
         return
     why = "its signature covers it" if is_signed else "this zone keeps the serials of its files"
     raise Problem(
@@ -290,6 +295,7 @@ def _unmanaged_filter(state: State, apex: Name, *, is_signed: bool) -> Callable[
             return False
         if (name, type_) in leased:
             return True
+        # A directory of the etcd API with a lease covers all names below it.
         leases = (state.leases.get(LeaseKey(apex, above)) for above in iter_ancestors(name))
         return any(lease is not None and lease.ttl_s > 0 for lease in leases)
 
@@ -307,7 +313,7 @@ ZONE_FILE_TYPE = "text/dns"
 """RFC 4027."""
 SMALL_FILE_BYTES = 64 * 1024
 IMPORT_WAIT_S = 20.0
-"""A small file waits so long while others are read; a large one would wait with all its memory."""
+"""A small file waits up to this many seconds while others are read; a large one would wait with all its memory."""
 ATTEMPTS_MAX = 3
 """An import is planned again if the zone changed meanwhile, unless the client sent ``if_serial``."""
 _PAUSE_S = 0.0005
@@ -352,17 +358,17 @@ def finding_rows(state: State, zone: Zone) -> list[Row]:
     """Check all records of a zone, and show what is wrong."""
     if not is_served(state, zone.name):
         return []
-    found = check_zone(zone.iter_rrsets(), zone.name, _pause, now_s=int(time.time()))
+    findings = check_zone(zone.iter_rrsets(), zone.name, _pause, now_s=int(time.time()))
     if zone.name in state.signing:
-        found += iter_signing_findings(zone.iter_rrsets(), zone.name)
+        findings += iter_signing_findings(zone.iter_rrsets(), zone.name)
     return [
         {
-            "level": each.level,
-            "name": plain(each.name),
-            "type": type_to_text(each.type) if each.type else None,
-            "text": each.text,
+            "level": finding.level,
+            "name": plain(finding.name),
+            "type": type_to_text(finding.type) if finding.type else None,
+            "text": finding.text,
         }
-        for each in found
+        for finding in findings
     ]
 
 
@@ -413,8 +419,8 @@ async def put_file(context: ApiContext, request: Request) -> Response:
                 await release_plan(plan)
                 return json_response(row, state.index)
             result = await _apply_plan(context, request, plan)
-            is_lost = isinstance(result, Refused) and result.code == "precondition"
-            if not is_lost or if_serial is not None or attempt == ATTEMPTS_MAX - 1:
+            is_outdated = isinstance(result, Refused) and result.code == "precondition"
+            if not is_outdated or if_serial is not None or attempt == ATTEMPTS_MAX - 1:
                 response = await asyncio.to_thread(_import_response, plan, result)
                 await release_plan(plan)
                 return response
@@ -423,9 +429,9 @@ async def put_file(context: ApiContext, request: Request) -> Response:
 
 def try_import(plan: ImportPlan, request: Request, context: ApiContext) -> ImportPlan:
     """Run an import on a copy of the State, or add a finding if it is too large. Raises ``Problem`` as the import would."""
-    if len(plan.found) > TRIED_CHANGES_MAX:
+    if len(plan.differences) > TRIED_CHANGES_MAX:
         return plan.as_untried()
-    if plan.found or plan.create:
+    if plan.differences or plan.create:
         try_commands(_iter_commands(context, plan), request, context)
     return plan
 
@@ -437,16 +443,16 @@ def _iter_commands(context: ApiContext, plan: ImportPlan) -> Iterator[Command]:
     if command is not None:
         yield command
         return
-    id_, parts = uuid4().hex, 0
-    for part in plan.parts(id_):
+    import_id, parts = uuid4().hex, 0
+    for part in plan.parts(import_id):
         yield part
         parts += 1
-    yield plan.commit(id_, parts)
+    yield plan.commit(import_id, parts)
 
 
 async def release_plan(plan: ImportPlan) -> None:
     """Free the changes of a plan outside the event loop, which they would stop for seconds."""
-    await asyncio.to_thread(free_gradually, plan.found, _pause)
+    await asyncio.to_thread(free_gradually, plan.differences, _pause)
 
 
 async def _apply_plan(context: ApiContext, request: Request, plan: ImportPlan) -> Accepted | Refused:
@@ -463,7 +469,7 @@ async def _apply_plan(context: ApiContext, request: Request, plan: ImportPlan) -
 def _import_response(plan: ImportPlan, result: Accepted | Refused) -> Response:
     if isinstance(result, Refused):
         raise refusal_problem(result)
-    body = {"index": result.index, "serial": result.serial, "changed": bool(plan.found or plan.create)}
+    body = {"index": result.index, "serial": result.serial, "changed": bool(plan.differences or plan.create)}
     return json_response(body | plan.row(), headers={"Qdns-Index": str(result.index)})
 
 

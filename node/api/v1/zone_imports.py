@@ -17,16 +17,9 @@ from node.api.names import read_name
 from node.api.problem_details import Problem, refusal_problem
 from node.api.query_params import read_flag
 from node.api.routes import FLAG, Route
+from node.api.v1 import zone_files
 from node.api.v1.bulk import try_commands
-from node.api.v1.zone_files import (
-    FILE_BYTES_MAX,
-    TRIED_CHANGES_MAX,
-    GeneratedRecords,
-    ImportPlan,
-    plan_file,
-    release_plan,
-    require_any_scope,
-)
+from node.api.v1.zone_files import ImportPlan
 from node.state.command import BatchCommand, StageImport, Step
 from node.state.staging import batch_parts
 from node.state.state import Refused, State
@@ -35,9 +28,9 @@ from node.zone.name import Name, plain
 
 LINE_BYTES_MAX = 64 * 1024 * 1024
 DIFF_LINES_MAX = 10_000
-"""Of all zones together. New zones have none."""
+"""Maximum number of lines of differences for all zones together. New zones have none."""
 FINDINGS_MAX = 20
-"""Of each zone."""
+"""Maximum number of findings that are shown for each zone."""
 
 
 class ZoneFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -55,7 +48,7 @@ class ZoneFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     "records:write",
     returns=schemas.ZoneImports,
     query=(Parameter("dry_run", FLAG, "true: only return what would change"),),
-    body_bytes_max=FILE_BYTES_MAX,
+    body_bytes_max=zone_files.FILE_BYTES_MAX,
 )
 async def put_files(context: ApiContext, request: Request) -> Response:
     """Replace many zones with zone files at once.
@@ -71,7 +64,7 @@ async def put_files(context: ApiContext, request: Request) -> Response:
             return await _apply_all(context, request, plans, refused, is_dry_run=is_dry_run)
         finally:
             for plan in plans:
-                await release_plan(plan)
+                await zone_files.release_plan(plan)
 
 
 async def _apply_all(
@@ -81,8 +74,8 @@ async def _apply_all(
     if refused and not is_dry_run:
         zone, reason = next(iter(refused.items()))
         raise Problem("invalid", f"{zone}: {reason}", "send the other zones without it")
-    changed = [plan for plan in plans if plan.found or plan.create]
-    if is_dry_run and sum(len(plan.found) for plan in changed) > TRIED_CHANGES_MAX:
+    changed = [plan for plan in plans if plan.differences or plan.create]
+    if is_dry_run and sum(len(plan.differences) for plan in changed) > zone_files.TRIED_CHANGES_MAX:
         plans = [plan.as_untried() for plan in plans]
     elif is_dry_run and changed:
         await asyncio.to_thread(try_commands, _commands(context.state(), changed), request, context)
@@ -101,7 +94,7 @@ def _plan_all(state: State, request: Request) -> tuple[list[ImportPlan], dict[st
     """Compare all zones with their files; return the reasons for those that cannot be imported. Raises ``Problem``."""
     plans: dict[Name, ImportPlan] = {}
     refused: dict[str, str] = {}
-    generated = GeneratedRecords(state, request.identity)
+    generated = zone_files.GeneratedRecords(state, request.identity)
     for number, line in enumerate(_iter_lines(request.body), 1):
         raise_if_cancelled()
         time.sleep(0)  # lets other threads run
@@ -110,12 +103,12 @@ def _plan_all(state: State, request: Request) -> tuple[list[ImportPlan], dict[st
         except (msgspec.DecodeError, ValueError) as error:
             raise Problem("bad_request", f"line {number}: {error}") from None
         apex = read_name(given.zone)
-        require_any_scope(request.identity, apex)
+        zone_files.require_any_scope(request.identity, apex)
         if apex in plans or number > IMPORTS_MAX:
             why = "is there twice" if apex in plans else f"is more than the limit of {IMPORTS_MAX} zones"
             raise Problem("invalid", f"line {number}: {given.zone} {why}")
         try:
-            plan = plan_file(state, apex, given.file.encode(), generated, shows_lines=False)
+            plan = zone_files.plan_file(state, apex, given.file.encode(), generated, shows_lines=False)
         except Problem as problem:
             refused[plain(apex)] = problem.detail
             continue
@@ -156,5 +149,6 @@ def _commands(state: State, plans: list[ImportPlan]) -> Iterator[BatchCommand]:
                 yield part
             commits.append(plan.commit(f"{group}.{number}", parts))
 
+    # ``stage`` fills ``commits`` while it is consumed, so the last batch is complete only afterwards.
     yield from batch_parts(state, stage())
     yield BatchCommand(tuple(commits))

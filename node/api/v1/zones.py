@@ -77,18 +77,18 @@ def put_zone(context: ApiContext, request: Request) -> Proposal:
     body = read_model(ZoneBody, request)
     given = {key: getattr(body, key) for key in _TIMES if getattr(body, key) is not None}
     if body.nameservers:
-        given["nameservers"] = tuple(read_host(each, apex) for each in body.nameservers)
+        given["nameservers"] = tuple(read_host(server, apex) for server in body.nameservers)
     if body.contact:
         given["contact"] = read_contact(body.contact, apex)
-    settings, rrsets = (
-        _copy_template(context.state(), body.template, apex)
-        if body.template
-        else (ZoneSettings((), _hostmaster(apex)), ())
-    )
+    if body.template:
+        settings, rrsets = _copy_template(context.state(), body.template, apex)
+    else:
+        settings, rrsets = ZoneSettings((), _hostmaster(apex)), ()
     command = PutZone(apex, replace(settings, **given), rrsets, serial_policy=body.serial_policy)
     proposal = propose_write(context, request, command, partial(_show, apex))
     if not body.template:
         return proposal
+    # A template must not overwrite a zone that another client creates in the meantime.
     return dataclasses.replace(proposal, command=replace(command, if_index=0))
 
 
@@ -101,9 +101,10 @@ def _copy_template(state: State, text: str, apex: Name) -> tuple[ZoneSettings, t
         raise Problem("conflict", f"{plain(apex)} exists already; a template is only for a new zone")
     template = named_zone(state, text)
     settings = zone_settings(template)
+    # The number of RRsets is known at once, so the records of a large zone are never counted.
     is_long = template.rrset_count > TEMPLATE_RECORDS_MAX
-    own = () if is_long else (each for each in template.iter_rrsets() if each.type not in SIGNING_TYPES)
-    if is_long or sum(len(each.rdatas) for each in own) > TEMPLATE_RECORDS_MAX:
+    own = () if is_long else (rrset for rrset in template.iter_rrsets() if rrset.type not in SIGNING_TYPES)
+    if is_long or sum(len(rrset.rdatas) for rrset in own) > TEMPLATE_RECORDS_MAX:
         detail = f"{plain(template.name)} has more than {TEMPLATE_RECORDS_MAX} records, too many for a template"
         raise Problem("invalid", detail)
 
@@ -112,9 +113,12 @@ def _copy_template(state: State, text: str, apex: Name) -> tuple[ZoneSettings, t
 
     def copy(rrset: RRset) -> RRset:
         texts = [rdata_to_text(rrset.type, rdata, template.name) for rdata in rrset.rdatas]
-        rdatas = [rdata_from_text(rrset.type, each.replace("{zone}", plain(apex)), apex) for each in texts]
-        made = make_rrset(move(rrset.name), rrset.type, rrset.ttl, rdatas)
-        return replace(made, comment=rrset.comment, disabled=rrset.disabled)
+        rdatas = [
+            rdata_from_text(rrset.type, record_text.replace("{zone}", plain(apex)), apex)
+            for record_text in texts
+        ]
+        moved = make_rrset(move(rrset.name), rrset.type, rrset.ttl, rdatas)
+        return replace(moved, comment=rrset.comment, disabled=rrset.disabled)
 
     try:
         rrsets = tuple(map(copy, _iter_copied(state, template)))

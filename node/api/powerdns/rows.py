@@ -119,6 +119,7 @@ def build_command(state: State, zone: Name, given: Sequence[RRsetChange], identi
         if stored is None:
             changes.append(_change(state, zone, rrset_change, name, type_, f"/rrsets/{position}"))
             continue
+        _require_change_type(rrset_change, f"/rrsets/{position}")
         service = _with_addresses(services.get(name, stored.service), rrset_change, type_)
         if service != stored.service:
             services[name] = service
@@ -150,6 +151,13 @@ def _read_type(rrset_change: RRsetChange) -> int:
     return read_type(rrset_change.type)
 
 
+def _require_change_type(rrset_change: RRsetChange, where: str) -> None:
+    """Refuse an unknown ``changetype``. Raises ``Problem``."""
+    given = rrset_change.changetype
+    if given.upper() not in ("REPLACE", "DELETE", "EXTEND", "PRUNE"):
+        raise Problem("invalid", f"{where}/changetype {given} is none of REPLACE, DELETE, EXTEND, PRUNE")
+
+
 def _change(state: State, zone: Name, rrset_change: RRsetChange, name: Name, type_: int, where: str) -> Change:
     change_type = rrset_change.changetype.upper()
     records = rrset_change.records or []
@@ -162,10 +170,7 @@ def _change(state: State, zone: Name, rrset_change: RRsetChange, name: Name, typ
         if present and (name, type_) == (zone, NS) and present.rdatas == default_settings(zone).nameservers:
             return PutRRset(present)
         return DeleteRRset(name, type_)
-    if change_type not in ("REPLACE", "EXTEND", "PRUNE"):
-        raise Problem(
-            "invalid", f"{where}/changetype {rrset_change.changetype} is none of REPLACE, DELETE, EXTEND, PRUNE"
-        )
+    _require_change_type(rrset_change, where)
     rdatas = read_rdatas(type_, [record.content for record in records], None, f"{where}/records")
     rrset = make_rrset(name, type_, _ttl(state, zone, rrset_change, name, type_), rdatas)
     if change_type == "EXTEND":
@@ -211,6 +216,8 @@ def _with_addresses(service: Service, rrset_change: RRsetChange, type_: int) -> 
     given = [_address(record.content) for record in rrset_change.records or []]
     present = {endpoint.address: endpoint for endpoint in service.endpoints if _is_of(endpoint.address, type_)}
     change_type = rrset_change.changetype.upper()
+    if change_type == "REPLACE" and rrset_change.records is None:
+        return service  # only the comments were sent, and a service has none of its own
     if change_type == "EXTEND":
         addresses = [*present, *given]
     elif change_type == "PRUNE":

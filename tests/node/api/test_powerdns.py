@@ -218,6 +218,20 @@ def test_change_service(cluster: FakeCluster) -> None:
     assert ["192.0.2.10", "2001:db8::12", "192.0.2.99"] == addresses
 
 
+@pytest.mark.parametrize(
+    ("fields", "status"),
+    [
+        ({"changetype": "REPLACE", "comments": [{"content": "ours"}]}, 204),
+        ({"changetype": "UPDATE", "records": [{"content": "192.0.2.99"}]}, 422),
+    ],
+)
+def test_service_keeps_its_endpoints(api: Api, fields: dict[str, Any], status: int) -> None:
+    """Neither a change of only the comments nor an unknown changetype replaces the endpoints of a service."""
+    before = api.cluster.state.services[WWW].service
+    assert status == patch(api, {"name": "www.example.org.", "type": "A"} | fields).status_code
+    assert before == api.cluster.state.services[WWW].service
+
+
 def test_unauthorized_is_plain_text(cluster: FakeCluster) -> None:
     """A wrong key is answered in plain text, as clients expect; on an open loopback any key will do."""
     api = Api(cluster, trusted_loopback=False)

@@ -171,7 +171,7 @@ def _seconds(fields: dict[str, str]) -> int | None:
     text = fields.get("ttl")
     if not text:
         return None if text is None else 0
-    if not (text.isascii() and text.isdigit() and 1 <= int(text[:12]) <= LEASE_S_MAX):
+    if not (text.isascii() and text.isdigit() and len(text) <= 12 and 1 <= int(text) <= LEASE_S_MAX):
         raise EtcdProblem(
             TTL_NOT_NUMBER,
             f"ttl={text} is not a number of seconds from 1 to {LEASE_S_MAX}",

@@ -63,7 +63,9 @@ def test_key_with_a_ttl(timed: Timed) -> None:
     assert (404, 100) == error(timed.api.get(FOO))
 
 
-@pytest.mark.parametrize("ttl", ["0", "-1", "soon", "NaN", "1.5", "99999999999999999999"])
+@pytest.mark.parametrize(
+    "ttl", ["0", "-1", "soon", "NaN", "1.5", "99999999999999999999", "000000000001" + "0" * 20]
+)
 def test_ttl_is_a_number_of_seconds(timed: Timed, ttl: str) -> None:
     """E2: no ttl of 0, below 0 or that is not a number (202)."""
     assert (400, 202) == error(set_(timed.api, "/org/example/foo/A", "192.0.2.1", ttl=ttl))

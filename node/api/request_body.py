@@ -4,6 +4,7 @@ An object's ETag is the log index of its last change in double quotes. The condi
 the command is applied; here it is only read.
 """
 
+import codecs
 import re
 from collections.abc import Callable
 from typing import Any, TypeVar
@@ -29,7 +30,7 @@ Model = TypeVar("Model")
 
 _PART_BYTES_MAX = 64 * 1024
 _VALUES_MAX = 300_000
-"""Ten thousand changes of records have fewer."""
+"""Maximum number of values in a body; ten thousand changes of records have fewer."""
 
 
 def read_model(model: type[Model], request: Request) -> Model:
@@ -52,10 +53,11 @@ def read_named(request: Request, name: str) -> dict[str, Any]:
 
 def _read_json(body: bytes) -> object:
     """Read JSON (RFC 8259). Raises ``Problem``."""
+    # Counting commas bounds the number of objects before any of them is built.
     if body.count(b",") >= _VALUES_MAX:
         raise Problem("bad_request", f"the body has more than {_VALUES_MAX} values")
     try:
-        return _decode(body.removeprefix(b"\xef\xbb\xbf"))
+        return _decode(body.removeprefix(codecs.BOM_UTF8))
     except (msgspec.MsgspecError, RecursionError) as error:
         text = str(error).removeprefix("JSON is malformed: ")
         text = re.sub(r"\(byte (\d+)\)", lambda match: _line_and_column(body, int(match[1])), text)
@@ -68,11 +70,11 @@ def _decode(text: bytes | msgspec.Raw) -> object:
     if len(memoryview(text)) > _PART_BYTES_MAX:
         first = bytes(text).lstrip()[:1]
         if first == b"[":
-            return [_decode(each) for each in msgspec.json.decode(text, type=list[msgspec.Raw])]
+            return [_decode(item) for item in msgspec.json.decode(text, type=list[msgspec.Raw])]
         if first == b"{":
             return {
-                key: _decode(each)
-                for key, each in msgspec.json.decode(text, type=dict[str, msgspec.Raw]).items()
+                key: _decode(member)
+                for key, member in msgspec.json.decode(text, type=dict[str, msgspec.Raw]).items()
             }
     return msgspec.json.decode(text)
 
@@ -108,5 +110,5 @@ def read_condition(request: Request, present_index: Callable[[], int]) -> int | 
 
 def is_unchanged(request: Request, index: int) -> bool:
     """Return whether a read can be answered with 304 Not Modified (RFC 9110 section 13.1.2)."""
-    known = request.headers.get("if-none-match", "").strip()
-    return known == "*" or etag(index) in (tag.strip().removeprefix("W/") for tag in known.split(","))
+    tags = request.headers.get("if-none-match", "").strip()
+    return tags == "*" or etag(index) in (tag.strip().removeprefix("W/") for tag in tags.split(","))

@@ -12,6 +12,7 @@ from hypothesis import HealthCheck, settings
 from raft.event_loop import EventLoop
 from scripts.build_native import build
 
+pytest.register_assert_rewrite("tests.support")
 pytest_plugins = ["tests.support.forbidden_skips"]
 
 ALWAYS = settings(deadline=None, suppress_health_check=list(HealthCheck), print_blob=True)

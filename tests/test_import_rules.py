@@ -1,0 +1,61 @@
+"""Rules for imports that the contracts in pyproject.toml cannot express."""
+
+import ast
+from graphlib import CycleError, TopologicalSorter
+from pathlib import Path
+
+import pytest
+
+from tests.support.repository import ROOT
+
+RUNS_OTHER_TESTS = "tests.sim.test_mutations"
+"""This module breaks Raft on purpose, and checks that the tests of other modules then fail."""
+
+
+def module_name(path: Path) -> str:
+    return ".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__")
+
+
+def imported_modules(source: str, modules: set[str]) -> set[str]:
+    """Return those of the modules that the source imports, also in functions and under ``TYPE_CHECKING``."""
+    names = set()
+    for statement in ast.walk(ast.parse(source)):
+        if isinstance(statement, ast.Import):
+            names.update(alias.name for alias in statement.names)
+        elif isinstance(statement, ast.ImportFrom):
+            for alias in statement.names:
+                # "from a import b" imports either the module a.b, or a name of the module a.
+                submodule = f"{statement.module}.{alias.name}"
+                names.add(submodule if submodule in modules else statement.module)
+    return names & modules
+
+
+def import_graph(*folders: str) -> dict[str, set[str]]:
+    """Return, for each module in the folders, the modules in them that it imports."""
+    paths = {}
+    for folder in folders:
+        paths.update({module_name(path): path for path in (ROOT / folder).rglob("*.py")})
+    modules = set(paths)
+    return {name: imported_modules(path.read_text(), modules) for name, path in paths.items()}
+
+
+def test_every_form_of_import_is_found() -> None:
+    source = "import a.b\nfrom a import c\nif TYPE_CHECKING:\n    from a.d import Name\nimport os"
+    assert {"a.b", "a.c", "a.d"} == imported_modules(source, {"a", "a.b", "a.c", "a.d", "a.e"})
+
+
+def test_no_circle_of_imports() -> None:
+    graph = import_graph("node", "raft")
+    assert "node.state.state" in graph["node.state.machine"]
+    try:
+        TopologicalSorter(graph).prepare()
+    except CycleError as error:
+        pytest.fail("circle of imports: " + " -> ".join(reversed(error.args[1])))
+
+
+def test_test_modules_are_not_imported() -> None:
+    """Shared code belongs in tests/support."""
+    graph = import_graph("tests", "scripts")
+    test_modules = {name for name in graph if name.rpartition(".")[2].startswith("test_")}
+    importers = {name for name, imported in graph.items() if imported & test_modules}
+    assert {RUNS_OTHER_TESTS} == importers

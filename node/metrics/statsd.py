@@ -6,35 +6,26 @@ the sum over all nodes is right.
 
 import asyncio
 import contextlib
+import math
 import socket
 import time
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
-from typing import Literal
 
 import structlog
 
+from node.addresses import host_of, port_of
+from node.config.schema import StatsdTable
 from node.faults import Fault, faults
 from node.metrics.counters import NodeCounters
 
 logger = structlog.get_logger()
 
 PACKET_BYTES_MAX = 1_432
-"""Fits into an Ethernet frame with IPv6."""
+"""A packet of this size fits into an Ethernet frame with IPv6."""
 PERIOD_S = 1.0
 TIMES_MAX = 500
-"""Probe times per period; of more, a sample is sent with its rate."""
+"""Maximum number of probe times per period. If there are more, a sample is sent with its rate."""
 RESOLVE_EVERY_S = 60.0
-
-
-@dataclass(frozen=True, slots=True)
-class StatsdSettings:
-    """``prefix`` is put before every name; with ``datadog``, services are tags."""
-
-    host: str
-    port: int
-    prefix: str = ""
-    tags: Literal["none", "datadog"] = "none"
 
 
 class Statsd:
@@ -42,13 +33,13 @@ class Statsd:
 
     def __init__(
         self,
-        settings: StatsdSettings,
+        table: StatsdTable,
         counters: NodeCounters,
         load_factor: Callable[[], float],
         is_leader: Callable[[], bool],
         clock_s: Callable[[], float] = time.monotonic,
     ) -> None:
-        self._settings = settings
+        self._table = table
         self._counters = counters
         self._load_factor = load_factor
         self._is_leader = is_leader
@@ -58,7 +49,7 @@ class Statsd:
         self._sent_votes = counters.votes_received
         self._address: tuple[socket.AddressFamily, tuple[str, int]] | None = None
         self._resolved_s = float("-inf")
-        self._is_known = True
+        self._is_resolved = True
         self._socket: socket.socket | None = None
 
     async def run(self) -> None:
@@ -105,15 +96,16 @@ class Statsd:
         if fetched:
             yield self._line("fetch.cnt", f"{fetched}|c")
         recent = self._counters.recent_probes()
-        step = -(-len(recent) // TIMES_MAX) if recent else 1
+        # With 1,200 times, every third one is sent with "@0.3333", and the server counts it three times.
+        step = max(1, math.ceil(len(recent) / TIMES_MAX))
         rate = f"|@{1 / step:.4g}" if step > 1 else ""
         for service, _, took_s in recent[::step]:
             for name in ("probe_time_msec", "probe.duration"):
                 yield self._line(name, f"{took_s * 1000:.3f}|ms{rate}", service)
 
     def _line(self, name: str, value: str, service: str = "") -> bytes:
-        prefix = f"{self._settings.prefix}." if self._settings.prefix else ""
-        tags = f"|#service:{service}" if service and self._settings.tags == "datadog" else ""
+        prefix = f"{self._table.prefix}." if self._table.prefix else ""
+        tags = f"|#service:{service}" if service and self._table.tags == "datadog" else ""
         return f"{prefix}{name}:{value}{tags}".encode()
 
     async def _resolve(self) -> None:
@@ -122,21 +114,19 @@ class Statsd:
         if now - self._resolved_s < RESOLVE_EVERY_S:
             return
         self._resolved_s = now
-        settings = self._settings
+        host, port = host_of(self._table.server), port_of(self._table.server)
         try:
-            found = await asyncio.get_running_loop().getaddrinfo(
-                settings.host, settings.port, type=socket.SOCK_DGRAM
-            )
+            addresses = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_DGRAM)
         except OSError as error:
-            if self._is_known:
-                logger.warning("statsd.unknown_host", host=settings.host, detail=str(error))
-            text = f"StatsD may get no metrics: the name {settings.host} does not resolve"
+            if self._is_resolved:
+                logger.warning("statsd.unknown_host", host=host, detail=str(error))
+            text = f"StatsD may get no metrics: the name {host} does not resolve"
             faults.begin(Fault("statsd_unknown", "warning", text))
-            self._is_known = False
+            self._is_resolved = False
             return
         faults.end("statsd_unknown")
-        self._is_known = True
-        family, _, _, _, address = found[0]
+        self._is_resolved = True
+        family, _, _, _, address = addresses[0]
         if self._address is None or self._address[0] != family:
             self.close()
             self._socket = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC)

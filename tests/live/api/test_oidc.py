@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from node.api.context import OidcSettings
 from node.api.server import ApiServer
 from node.state.command_types import ApiToken
 from node.state.tokens import TOKEN
 from tests.live.api.test_browser import CHROMIUM, page_of, run_in_thread
 from tests.node.api.conftest import SEED, FakeCluster
+from tests.support.config_tables import oidc_settings
 from tests.support.ports import free_ports
 
 FOLDER = Path(__file__).parent.parent.parent.parent / ".ci" / "oidc"
@@ -49,7 +49,7 @@ def test_log_in() -> None:
     cluster.do(TOKEN.put(ApiToken("admin", bytes(32), ("admin",))))
     issuer = f"http://localhost:{free_ports(1)[0]}"
     roles = (("groups", "dns*", ("records:write zone=example.org",)),)
-    settings = OidcSettings(issuer, "quorumdns", SECRET, "openid profile", "preferred_username", roles)
+    settings = oidc_settings(issuer, "quorumdns", SECRET, "openid profile", "preferred_username", roles)
     assert NODE is not None
     provider = subprocess.Popen(
         [NODE, "--input-type=module", "-e", PROVIDER],
@@ -79,7 +79,7 @@ def test_log_in() -> None:
     try:
         assert provider.stdout is not None
         assert b"ready\n" == provider.stdout.readline()
-        run_in_thread(cluster, log_in, oidc=lambda: settings)
+        run_in_thread(cluster, log_in, file__oidc=settings)
     finally:
         provider.kill()
         provider.wait()

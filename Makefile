@@ -54,7 +54,7 @@ native:  ## the compiled reader of answers, where there is a C compiler
 	$(PYTHON) scripts/build_native.py
 
 bench:
-	$(PYTHON) scripts/bench.py
+	$(PYTHON) -m scripts.bench
 
 run:  ## one node, no configuration, with a demo
 	$(PYTHON) -m node dev --with-demo

@@ -10,7 +10,7 @@ import click
 
 from node.cli.errors import ExitCode
 from node.cli.main import COMMANDS, cli
-from node.version import version
+from node.util.version import version
 
 FILES = (
     ("./cluster.toml, /etc/quorumdns/cluster.toml", "The configuration; the first that is there."),

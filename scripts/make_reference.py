@@ -8,14 +8,14 @@ import sys
 from pathlib import Path
 
 from node.config import schema
-from node.fields import json_schemas, reference
 from node.health.check import Check, Part, TlsRequirements
 from node.health.flap_damping import FlapLimit
 from node.health.service import Endpoint, HealthSettings, Service
-from node.state.class_types import ClientClass
-from node.state.command_types import Target
-from node.state.secondary_types import SecondaryZone
-from node.validation import Model
+from node.state.model.class_types import ClientClass
+from node.state.model.command_types import Target
+from node.state.model.secondary_types import SecondaryZone
+from node.util.fields import json_schemas, reference
+from node.util.validation import Model
 from node.zone.catalog import Catalog
 
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "configuration.md"

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
-from node.faults import faults
+from node.util.faults import faults
 from raft.event_loop import EventLoop
 from scripts.build_native import build
 

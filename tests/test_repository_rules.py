@@ -17,7 +17,7 @@ SOURCES = sorted([*ROOT.glob("node/**/*.py"), *ROOT.glob("raft/**/*.py")])
 SINGLE_IMPORTERS = {
     "pysyncobj": ("raft/",),
     "dnslib": ("node/dns/message.py", "node/dns_client.py"),
-    "http.client": ("node/http_client.py",),
+    "http.client": ("node/util/http_client.py",),
     "urllib.request": (),
     "dns": (
         "node/zone/rrset.py",

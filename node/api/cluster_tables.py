@@ -12,9 +12,9 @@ from typing import Any, TypeVar
 import msgspec
 import structlog
 
-from node.api.body_data import read_data
-from node.api.problem_details import Problem, invalid_body
-from node.api.schemas import TsigTestResult
+from node.api.http.body_data import read_data
+from node.api.http.problem_details import Problem, invalid_body
+from node.api.v1.schemas import TsigTestResult
 from node.cluster.cluster import Cluster
 from node.config.schema import NotifyTable, TsigTable
 from node.config.secret import Secret, SecretError
@@ -26,11 +26,11 @@ from node.notify.notifier import Notifier
 from node.notify.settings import Chat, NotifierSettings, Receiver, receiver_of
 from node.push.pusher import Pusher
 from node.push.settings import PusherSettings, token_key
-from node.state.command_types import SealedKind, SealedTable, Target, purpose
-from node.state.push_targets import TARGET
-from node.state.sealed_tables import ABOUT_CHARACTERS_MAX, SEALED_KINDS
+from node.state.apply.push_targets import TARGET
+from node.state.apply.sealed_tables import ABOUT_CHARACTERS_MAX, SEALED_KINDS
+from node.state.model.command_types import SealedKind, SealedTable, Target, purpose
 from node.state.state import State
-from node.tls import client_context
+from node.util.tls import client_context
 from node.zone.keys import CannotDecrypt
 from node.zone.name import ROOT, Name, plain
 

@@ -17,14 +17,14 @@ from typing import Any, Literal, Self
 from immutables import Map
 
 from node.api.cluster_tables import ClusterTables, TsigKey
-from node.api.liveness import LivenessChecks
+from node.api.http.watchers import Watchers
+from node.api.monitoring.liveness import LivenessChecks
+from node.api.monitoring.query_history import QueryHistory
+from node.api.monitoring.replication_history import ReplicationHistory
+from node.api.monitoring.status_page import StatusPage
+from node.api.monitoring.zone_problems import ZoneChecks
 from node.api.name_order import NameOrder
 from node.api.peers import PeerDirectory, Peers
-from node.api.query_history import QueryHistory
-from node.api.replication_history import ReplicationHistory
-from node.api.status_page import StatusPage
-from node.api.watchers import Watchers
-from node.api.zone_problems import ZoneChecks
 from node.cluster.cluster import Cluster
 from node.cluster.lease_ttl import LeaseAwareZones
 from node.config.schema import OidcTable
@@ -34,10 +34,10 @@ from node.notify.alarms import Alarms
 from node.notify.notifier import Notifier
 from node.probe.prober import Prober
 from node.push.pusher import Pusher
-from node.state.command import FORMAT
-from node.state.command_types import SealedKind
-from node.state.notification_progress import ReceiverStatus
-from node.state.push_targets import PushProgress
+from node.state.apply.notification_progress import ReceiverStatus
+from node.state.apply.push_targets import PushProgress
+from node.state.model.command import FORMAT
+from node.state.model.command_types import SealedKind
 from node.state.state import State, TokenSession
 from node.zone.name import Name
 
@@ -59,7 +59,7 @@ class RequestCounts:
 
 @dataclass(frozen=True, slots=True)
 class Token:
-    """An API token: name, SHA-256 of the secret in hexadecimal, and scopes as in ``node.state.token_scopes``."""
+    """An API token: name, SHA-256 of the secret in hexadecimal, and scopes as in ``node.state.model.token_scopes``."""
 
     name: str
     sha256: str

@@ -12,21 +12,21 @@ import msgspec
 import structlog
 from starlette.responses import Response
 
-from node.api.cancellation import until_cancelled
 from node.api.context import ApiContext
-from node.api.http_types import Proposal, Reply, Request, compute_if_large
-from node.api.json_encoding import encode
-from node.api.names import closest_zone, default_ttl, read_name, read_rdatas, read_type
+from node.api.http.cancellation import until_cancelled
+from node.api.http.http_types import Proposal, Reply, Request, compute_if_large
+from node.api.http.json_encoding import encode
+from node.api.http.names import closest_zone, default_ttl, read_name, read_rdatas, read_type
+from node.api.http.problem_details import Problem, problem_response
+from node.api.http.request_body import Body, read_model
+from node.api.http.routes import Route
 from node.api.powerdns.handlers import no_content
 from node.api.powerdns.rows import Row, record_content
-from node.api.problem_details import Problem, problem_response
-from node.api.request_body import Body, read_model
-from node.api.routes import Route
-from node.state.command import ENTRY_BYTES_MAX, BatchCommand, ChangeZone
-from node.state.command_types import AddRdatas, Change, PutRRset, RemoveRdatas
-from node.state.signing import own_rrsets
+from node.state.apply.signing import own_rrsets
+from node.state.model.command import ENTRY_BYTES_MAX, BatchCommand, ChangeZone
+from node.state.model.command_types import AddRdatas, Change, PutRRset, RemoveRdatas
+from node.state.model.token_scopes import Need, allows
 from node.state.state import Refused, State, is_read_only
-from node.state.token_scopes import Need, allows
 from node.zone.name import ROOT, Name, plain
 from node.zone.rrset import AAAA, CNAME, RDATAS_MAX, TTL_MAX, A, RRset, make_rrset, type_to_text
 from node.zone.zone import Zone

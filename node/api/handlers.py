@@ -24,14 +24,14 @@ import node.api.dashboard.zones
 import node.api.etcd.reads
 import node.api.etcd.writes
 import node.api.external_dns
-import node.api.openapi
 import node.api.powerdns.cryptokeys
 import node.api.powerdns.handlers
 import node.api.v1
+import node.api.v1.openapi
 from node.api.context import ApiContext
-from node.api.http_types import Request
-from node.api.problem_details import Problem
-from node.api.routes import Route
+from node.api.http.http_types import Request
+from node.api.http.problem_details import Problem
+from node.api.http.routes import Route
 
 for _module in pkgutil.iter_modules(node.api.v1.__path__, f"{node.api.v1.__name__}."):
     importlib.import_module(_module.name)

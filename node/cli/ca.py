@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from node.addresses import host_of
 from node.cli.atomic_files import PRIVATE, NewFile, keep_copy, replace, write_new
 from node.cli.errors import ExitCode, Failure, usage
+from node.util.addresses import host_of
 
 if TYPE_CHECKING:
     from cryptography import x509
@@ -315,7 +315,7 @@ def _replace_pair(files: CertificateFiles, present: "x509.Certificate", pair: "K
 
 def _read(path: Path) -> "list[x509.Certificate]":
     """Read the certificates of a file. Raises ``Failure``."""
-    from node.tls import BadCertificate, read_certificates
+    from node.util.tls import BadCertificate, read_certificates
 
     try:
         return read_certificates(path)

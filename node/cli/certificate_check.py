@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Literal
 
 from node.config.errors import Diagnostic
 from node.config.secret import SecretError
-from node.text import pluralize
+from node.util.text import pluralize
 
 if TYPE_CHECKING:
     from node.config.model import Config, Node
@@ -63,7 +63,7 @@ def _check_node(config: "Config", node: "Node", files: "TlsFiles") -> Iterator[D
 
 def _check_apis(config: "Config") -> Iterator[Diagnostic]:
     """Yield API certificates that expire soon or have expired; clients refuse them, nodes start with them."""
-    from node.tls import BadCertificate, read_certificates
+    from node.util.tls import BadCertificate, read_certificates
     from raft.tls import WARN_DAYS
 
     for node in config.nodes:

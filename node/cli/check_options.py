@@ -7,8 +7,8 @@ import click
 from node.cli.errors import usage
 from node.cli.output import Json
 from node.cli.spec_options import given_keys, make_options
-from node.fields import keys_of, options
 from node.health.check import REQUEST_BODY_BYTES_MAX, BadCheck, Check, has_option, read_check, write_check
+from node.util.fields import keys_of, options
 
 _FLAGS = {"headers": "--header", "body": "--body-file"}
 """Options whose form differs from that of their key."""

@@ -12,7 +12,7 @@ from typing import Any
 import iso3166
 import maxminddb
 
-from node.text import split_list
+from node.util.text import split_list
 from node.zone.class_map import (
     CLASSES_MAX,
     COMPRESSED_BYTES_MAX,

@@ -10,7 +10,6 @@ from typing import Any
 
 import click
 
-from node import fields
 from node.cli.api_address import segment
 from node.cli.errors import usage
 from node.cli.main import Group
@@ -19,6 +18,7 @@ from node.cli.output import Column, Json, Printer, confirm, or_dash, report
 from node.cli.session import Session
 from node.cli.spec_options import given_keys, make_options
 from node.state.kinds import Kind
+from node.util import fields
 
 Writer = Callable[[Json, Printer], None]
 

@@ -191,7 +191,7 @@ COMMANDS: CommandModules = {
 
 def _show_version(ctx: click.Context, _: click.Parameter, value: bool) -> None:
     if value:
-        from node.version import version
+        from node.util.version import version
 
         print(f"quorumdns {version()}")
         ctx.exit()

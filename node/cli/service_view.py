@@ -6,7 +6,7 @@ from typing import Any
 from node.cli import status_view
 from node.cli.output import Column, Printer, age_column
 from node.cli.times import age_s, clock, short_span
-from node.text import pluralize
+from node.util.text import pluralize
 
 Json = Mapping[str, Any]
 

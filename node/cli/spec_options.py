@@ -9,7 +9,7 @@ from node.cli.main import Command
 from node.cli.output import Json
 
 if TYPE_CHECKING:
-    from node.fields import Field, Spec
+    from node.util.fields import Field, Spec
 
 
 class SpecCommand(Command):
@@ -37,7 +37,7 @@ class _Written(click.ParamType[Any]):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         """Read and check the text."""
-        from node.validation import Faults, read_value
+        from node.util.validation import Faults, read_value
 
         try:
             written = self._field.read_typed(value)
@@ -52,7 +52,7 @@ class _Written(click.ParamType[Any]):
 
 def make_options(fields: Iterable["Field"], *, show_defaults: bool = True) -> list[click.Option]:
     """Return an option for each key. The command gets its value under the name of the key; see ``given_keys``."""
-    from node.fields import write_typed
+    from node.util.fields import write_typed
 
     options = []
     for field in fields:
@@ -77,7 +77,7 @@ def make_options(fields: Iterable["Field"], *, show_defaults: bool = True) -> li
 
 def public_options(spec: "type[Spec]", *, without: tuple[str, ...] = ()) -> list[click.Option]:
     """Return the options of a command that writes a whole object. A secret has none: others could see it in ``ps``."""
-    from node.fields import options
+    from node.util.fields import options
 
     fields = [field for field in options(spec) if field.key.public and field.name not in without]
     made_options = make_options(fields)

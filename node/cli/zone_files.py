@@ -13,7 +13,7 @@ from node.cli.api_address import segment
 from node.cli.errors import ExitCode, Failure, os_reason, usage
 from node.cli.output import Json, Progress, report
 from node.cli.session import Session
-from node.text import pluralize
+from node.util.text import pluralize
 
 if TYPE_CHECKING:
     from node.zone.name import Name

@@ -10,13 +10,13 @@ from dataclasses import dataclass
 import structlog
 
 from node.cluster.cluster import Cluster
-from node.state.command import ClearVotes, ExpireImports, Seed, SetFormat
-from node.state.command_types import ApplySchedule
+from node.state.apply.overrides import due_services
+from node.state.apply.tokens import has_future_tokens
+from node.state.model.command import ClearVotes, ExpireImports, Seed, SetFormat
+from node.state.model.command_types import ApplySchedule
 from node.state.node_tags import THIS_PROGRAM, NodeTags, decode
-from node.state.overrides import due_services
 from node.state.state import Accepted, Refused, State
-from node.state.tokens import has_future_tokens
-from node.timers import next_period
+from node.util.timers import next_period
 from raft.proposal import Committed, NotCommitted, Outcome
 from raft.status import RaftStatus
 

@@ -21,10 +21,10 @@ import msgspec
 import structlog
 
 from node.cluster.cluster import Cluster
-from node.state.command import ExpireLeases, LeasePeriod
-from node.state.leases import names_below
+from node.state.apply.leases import names_below
+from node.state.model.command import ExpireLeases, LeasePeriod
 from node.state.state import Changed, State
-from node.timers import next_period
+from node.util.timers import next_period
 from node.zone.lease import SUBTREE, LeaseKey, without_record
 from node.zone.name import Name, iter_ancestors
 from node.zone.rrset import AAAA, CNAME, NS, SOA, A, RRset

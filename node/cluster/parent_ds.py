@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from node.addresses import host_of, join, port_of
 from node.dns_client import (
     NOERROR,
     NXDOMAIN,
@@ -14,7 +13,8 @@ from node.dns_client import (
     rcode_to_text,
     resolve_parent_servers,
 )
-from node.egress import EgressPolicy
+from node.util.addresses import host_of, join, port_of
+from node.util.egress import EgressPolicy
 from node.zone.name import Name, plain
 from node.zone.rrset import DS, BadRdata, rdata_from_wire
 

@@ -1,7 +1,7 @@
 """Retry one write until its outcome is known.
 
 Every write has a request ID: the client's random name and a running number. All retries carry the same one, and the
-State applies the first that is committed (``node.state.deduplication``). So a write may be retried although the outcome
+State applies the first that is committed (``node.state.apply.deduplication``). So a write may be retried although the outcome
 of the previous try is unknown.
 
 ``NotCommitted`` means that no try can be committed any more. ``Unknown`` means that one still may: once the outcome of
@@ -16,7 +16,7 @@ from itertools import count
 
 import msgspec
 
-from node.state.command import (
+from node.state.model.command import (
     CastVotes,
     ClearVotes,
     Entry,
@@ -28,7 +28,7 @@ from node.state.command import (
     StartRestore,
     encode,
 )
-from node.state.command_types import ApplySchedule, KeepSignatures, NoteDs, ReportPush, WithdrawVotes
+from node.state.model.command_types import ApplySchedule, KeepSignatures, NoteDs, ReportPush, WithdrawVotes
 from node.state.state import Accepted, Refused
 from raft.proposal import Committed, NotCommitted, Outcome, Unknown
 

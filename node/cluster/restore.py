@@ -18,7 +18,7 @@ import structlog
 
 from node.cluster.cluster import Cluster
 from node.state.backup import SERIAL_STEP_MAX, BackupHeader, BackupReader, BadBackup, pieces_for_log
-from node.state.command import Command, Member, RestorePieces, StartRestore
+from node.state.model.command import Command, Member, RestorePieces, StartRestore
 from node.state.node_tags import decode
 from node.state.snapshot import BadState
 from node.state.state import Refused, State

@@ -15,12 +15,12 @@ import structlog
 from node.cluster.cluster import Cluster
 from node.cluster.parent_ds import DsUnknown, ParentDs, find_parent_ds
 from node.config.schema import ZoneDnssecTable
-from node.faults import Fault, faults
-from node.state.command import Command
-from node.state.command_types import KeepSignatures, NoteDs, SignZone
-from node.state.signing import PASS_STEPS, signing_work
+from node.state.apply.signing import PASS_STEPS, signing_work
+from node.state.model.command import Command
+from node.state.model.command_types import KeepSignatures, NoteDs, SignZone
 from node.state.state import Accepted, State, ZoneSigning, parent_zone
-from node.timers import next_period
+from node.util.faults import Fault, faults
+from node.util.timers import next_period
 from node.zone.delegation_signer import matches_no_key
 from node.zone.keys import ALGORITHMS, ZoneKey, is_ds_of
 from node.zone.name import Name, parent, plain

@@ -7,7 +7,7 @@ import structlog
 
 from node.state.node_tags import NodeTags, decode
 from node.state.state import State
-from node.text import pluralize
+from node.util.text import pluralize
 from raft.status import RaftStatus
 
 logger = structlog.get_logger()

@@ -9,7 +9,9 @@ from urllib.parse import urlsplit
 
 from msgspec import Meta, Struct, field
 
-from node.addresses import (
+from node.config.secret import Secret, parse_secret
+from node.state.model.token_scopes import read_scope
+from node.util.addresses import (
     Network,
     is_loopback,
     join,
@@ -19,9 +21,7 @@ from node.addresses import (
     parse_server,
     parse_url,
 )
-from node.config.secret import Secret, parse_secret
-from node.state.token_scopes import read_scope
-from node.validation import Model, Parse, Require
+from node.util.validation import Model, Parse, Require
 from node.zone.field_types import parse_key_name
 from node.zone.grant import Grant, grant_from_text
 from node.zone.name import Name, from_text

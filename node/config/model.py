@@ -6,7 +6,6 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
-from node.addresses import host_of, is_host_name, read_plain
 from node.config.effects import APPLY, RELOAD, RESTART, Effect
 from node.config.errors import Diagnostic
 from node.config.schema import (
@@ -27,9 +26,10 @@ from node.config.schema import (
 from node.config.secret import Secret
 from node.health.service import Service, ServiceDefaults
 from node.state.all_kinds import KINDS
-from node.state.command import Member, PutZone, Seed
-from node.state.command_types import Put, Target
-from node.state.push_targets import TARGET
+from node.state.apply.push_targets import TARGET
+from node.state.model.command import Member, PutZone, Seed
+from node.state.model.command_types import Put, Target
+from node.util.addresses import host_of, is_host_name, read_plain
 from node.zone.name import Name, from_text
 from node.zone.rrset import AAAA, A
 

@@ -6,13 +6,13 @@ import socket
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
-from node.addresses import host_of, is_host_name, is_loopback, join, port_of
 from node.config.errors import did_you_mean
 from node.config.fields import ADDRESS_PLACEHOLDER
 from node.config.model import Node, NodeSource
 from node.config.parse import Draft
 from node.config.schema import NodeTable, Root
 from node.config.toml import Path as KeyPath
+from node.util.addresses import host_of, is_host_name, is_loopback, join, port_of
 
 RAFT_PORT, API_PORT, DNS_PORT = 7300, 7380, 53
 

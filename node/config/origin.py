@@ -12,10 +12,10 @@ from node.config.parse import Source, parse_toml
 from node.config.schema import Root, zone_model
 from node.config.toml import Index, toml_value
 from node.config.toml import Path as KeyPath
-from node.fields import HIDDEN, Field, keys_of
 from node.health.check import hide_path
 from node.health.service import Service, ServiceDefaults
-from node.validation import Model, Parse, Require
+from node.util.fields import HIDDEN, Field, keys_of
+from node.util.validation import Model, Parse, Require
 
 _LOG_VARIABLES: dict[KeyPath, str] = {("log", "level"): "QDNS_LOG_LEVEL", ("log", "format"): "QDNS_LOG_FORMAT"}
 OriginKind = Literal["default", "file", "environment", "flag"]

@@ -9,11 +9,11 @@ from typing import Any, TypeVar, cast
 
 import tomli
 
-from node import validation
 from node.config.errors import ConfigError, Diagnostic, Findings, did_you_mean, path_text
 from node.config.schema import Root
 from node.config.toml import Path as KeyPath
-from node.validation import Faults, Model
+from node.util import validation
+from node.util.validation import Faults, Model
 
 FILE_BYTES_MAX = 16 * 1024 * 1024
 SEARCH = (Path("cluster.toml"), Path("/etc/quorumdns/cluster.toml"))

@@ -19,8 +19,8 @@ from node.config.schema import LOCAL_TABLES, Root, ZoneTable, service_defaults
 from node.config.secret import NODE_PLACEHOLDER, Secret
 from node.config.services import build_services
 from node.config.toml import Index
-from node.logs import LogFormat, LogLevel
 from node.state.all_kinds import KINDS
+from node.util.logs import LogFormat, LogLevel
 
 _LOG_VARIABLES = {"QDNS_LOG_LEVEL": ("level", LogLevel), "QDNS_LOG_FORMAT": ("format", LogFormat)}
 

@@ -13,13 +13,13 @@ from typing import Annotated, Any, Literal, NoReturn
 
 from msgspec import Meta, field
 
-from node.addresses import host_of, join, port_of
 from node.config.errors import ConfigError, Diagnostic, Findings, locate, path_text
 from node.config.fields import NodeAddress, Table, default_text
 from node.config.parse import Source, read_table
 from node.config.toml import Index
 from node.config.toml import Path as KeyPath
-from node.validation import Faults
+from node.util.addresses import host_of, join, port_of
+from node.util.validation import Faults
 from node.zone.name import BadName, from_text
 
 RAFT_PORT_OFFSET = 1000

@@ -7,12 +7,12 @@ from typing import Any
 
 import tomli
 
-from node.addresses import host_of, is_loopback
 from node.config.errors import ConfigError
 from node.config.parse import Source
 from node.config.reader import load_source
 from node.config.rrdnsd import ParsedFile, read
 from node.config.toml import toml_value
+from node.util.addresses import host_of, is_loopback
 
 _COMMENTS = {
     "nodes": "rrdnsd's port is the API's here; the nodes talk to each other on the port 1000 above.",

@@ -6,7 +6,6 @@ import ssl
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from node.addresses import host_of, is_any, is_loopback
 from node.config.model import Node
 from node.config.nodes import answers_at
 from node.config.parse import Draft
@@ -15,8 +14,9 @@ from node.config.secret import NODE_PLACEHOLDER, Secret, SecretError
 from node.config.seed import BuiltZone, check_key, report_record
 from node.config.toml import Path as KeyPath
 from node.health.service import Service
-from node.state.command_types import Target
-from node.tls import BadCertificate, load_key_pair
+from node.state.model.command_types import Target
+from node.util.addresses import host_of, is_any, is_loopback
+from node.util.tls import BadCertificate, load_key_pair
 from node.zone.name import to_text
 from node.zone.rrset import AAAA, CNAME, A, type_to_text
 

@@ -10,7 +10,6 @@ from urllib.parse import urlsplit
 import msgspec
 from msgspec import Meta, field
 
-from node.addresses import parse_url
 from node.config.effects import RELOAD, RESTART
 from node.config.errors import did_you_mean
 from node.config.fields import (
@@ -37,17 +36,18 @@ from node.config.fields import (
     WebhookUrl,
     default_text,
 )
-from node.field_types import Duration, Label, Percent, Word
-from node.fields import Key, Spec, Typed, json_schemas, keys_of, type_problems
 from node.health.check import CredentialScope
 from node.health.service import HealthSettings, Service, ServiceDefaults
-from node.logs import LogFormat, LogLevel
-from node.state.class_types import ClientClass
-from node.state.command_types import Target
+from node.state.model.class_types import ClientClass
+from node.state.model.command_types import Target
+from node.state.model.secondary_types import SecondaryZone
 from node.state.notification import NAMES, Severity, matches
-from node.state.secondary_types import SecondaryZone
-from node.text import split_lines
-from node.validation import Fault, Faults, Listed, Parse, Path, Readers, Require, read, read_value
+from node.util.addresses import parse_url
+from node.util.field_types import Duration, Label, Percent, Word
+from node.util.fields import Key, Spec, Typed, json_schemas, keys_of, type_problems
+from node.util.logs import LogFormat, LogLevel
+from node.util.text import split_lines
+from node.util.validation import Fault, Faults, Listed, Parse, Path, Readers, Require, read, read_value
 from node.zone.catalog import Catalog
 from node.zone.field_types import DomainName, KeyName, ServerAddress
 

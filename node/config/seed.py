@@ -9,7 +9,6 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from node.addresses import host_of, is_loopback
 from node.config.errors import Diagnostic, path_text
 from node.config.model import Node
 from node.config.nodes import DNS_PORT, answers_at
@@ -17,10 +16,11 @@ from node.config.parse import Draft
 from node.config.schema import Root, ZoneTable
 from node.config.secret import Secret, parse_secret
 from node.config.toml import Path as KeyPath
-from node.fields import keys_of
 from node.health.service import Service
 from node.state.all_kinds import KINDS
-from node.state.command import (
+from node.state.kinds import Kind, S
+from node.state.machine import apply_entry
+from node.state.model.command import (
     ENTRY_BYTES_MAX,
     Entry,
     Member,
@@ -31,12 +31,12 @@ from node.state.command import (
     ZoneSettings,
     encode,
 )
-from node.state.command_types import Put, Target
-from node.state.kinds import Kind, S
-from node.state.machine import apply_entry
-from node.state.secondary_types import SecondaryZone
+from node.state.model.command_types import Put, Target
+from node.state.model.secondary_types import SecondaryZone
+from node.state.model.zone_settings import nameservers_of, settings_of
 from node.state.state import Refused, State
-from node.state.zone_settings import nameservers_of, settings_of
+from node.util.addresses import host_of, is_loopback
+from node.util.fields import keys_of
 from node.zone.check import iter_missing_dots
 from node.zone.name import Name, from_text, to_text
 from node.zone.rrset import DEFAULT_TTL, NS, SOA

@@ -6,15 +6,15 @@ import socket
 from collections.abc import Mapping
 
 from node.api.context import ApiContext
-from node.api.replication_history import RECORD_INTERVAL_S
+from node.api.http.sockets import ApiError, ApiSettings
+from node.api.monitoring.replication_history import RECORD_INTERVAL_S
 from node.api.server import ApiServer
-from node.api.sockets import ApiError, ApiSettings
-from node.certificate_expiry import watch_expiry
 from node.config.model import Config
 from node.daemon.settings import Secrets
-from node.tasks import start_task
-from node.timers import next_period
-from node.tls import HTTP, BadCertificate, Certificate, CertificateFiles
+from node.util.certificate_expiry import watch_expiry
+from node.util.tasks import start_task
+from node.util.timers import next_period
+from node.util.tls import HTTP, BadCertificate, Certificate, CertificateFiles
 
 
 class ApiComponent:

@@ -6,7 +6,7 @@ from functools import partial
 
 from node.health.check import Check
 from node.health.service import Endpoint, Service
-from node.state.command import PutZone, ZoneSettings
+from node.state.model.command import PutZone, ZoneSettings
 from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset
 

@@ -6,10 +6,10 @@ import socket
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from urllib.parse import urlsplit
 
-from node.addresses import is_host_name
 from node.config.model import Config
-from node.egress import EgressPolicy
 from node.state.state import State
+from node.util.addresses import is_host_name
+from node.util.egress import EgressPolicy
 
 RESOLVE_S = 30.0
 _SCHEME_PORTS = {"http": 80, "https": 443}

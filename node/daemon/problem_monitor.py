@@ -1,6 +1,6 @@
 """Looks for the problems of ``qdns status`` without being asked, and passes them to metrics, log and receivers.
 
-A new problem needs no change here: add it to ``node.api.cluster_problems``, or report it to ``node.faults``.
+A new problem needs no change here: add it to ``node.api.monitoring.cluster_problems``, or report it to ``node.util.faults``.
 """
 
 import asyncio
@@ -12,18 +12,18 @@ from itertools import chain
 
 import structlog
 
-from node.api.cluster_status import find_own_problems
 from node.api.context import ApiContext
+from node.api.monitoring.cluster_status import find_own_problems
+from node.api.monitoring.replica_rows import read_replica_problems
 from node.api.peers import PeerAnswer, Peers
-from node.api.replica_rows import read_replica_problems
-from node.api.rows import Row
+from node.api.v1.rows import Row
 from node.notify.alarms import Alarms, ClusterView, Send
 from node.notify.problems import ROUND_S, ProblemTracker, SeenProblem
 from node.push.pusher import desired_index
-from node.state.command_types import ReportNode
-from node.state.push_targets import PushProgress
-from node.tasks import start_task
-from node.timers import next_period
+from node.state.apply.push_targets import PushProgress
+from node.state.model.command_types import ReportNode
+from node.util.tasks import start_task
+from node.util.timers import next_period
 from node.zone.name import BadName, from_text
 from raft.proposal import Committed
 

@@ -11,8 +11,8 @@ from node.config.errors import ConfigError, render
 from node.config.model import Config
 from node.config.reader import load
 from node.daemon.settings import Secrets, StartError, read_secrets
-from node.faults import Fault, faults
-from node.logs import set_level
+from node.util.faults import Fault, faults
+from node.util.logs import set_level
 
 
 @dataclass(frozen=True, slots=True)

@@ -26,15 +26,15 @@ from node.config.tsig import tsig_secret
 from node.daemon.demo import Demo
 from node.daemon.systemd import Sockets
 from node.dns.server.settings import dns_settings
-from node.faults import Fault, faults
 from node.notify.settings import (
     NotifierSettings,
     receiver_of,
 )
 from node.push.settings import PusherSettings, token_key
 from node.state.node_tags import NodeTags
-from node.tls import CertificateFiles
-from node.version import version
+from node.util.faults import Fault, faults
+from node.util.tls import CertificateFiles
+from node.util.version import version
 from node.zone.keys import Keyring
 from raft.identity import NodeIdentity
 from raft.secret import derive_key

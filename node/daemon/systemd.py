@@ -18,7 +18,7 @@ import structlog
 from node.cluster.startup import waits_for
 from node.state.node_tags import NodeTags
 from node.state.state import State
-from node.text import describe_halt
+from node.util.text import describe_halt
 from raft.status import RaftStatus
 
 logger = structlog.get_logger()

@@ -4,8 +4,8 @@ import ipaddress
 from collections.abc import Container, Mapping
 from dataclasses import dataclass, field
 
-from node.addresses import Network, is_in
 from node.dns.tsig import key_text
+from node.util.addresses import Network, is_in
 from node.zone.grant import Grant
 from node.zone.name import Name, iter_ancestors, iter_labels, to_text
 from node.zone.rrset import ANY, DS, KEY_TYPES, NS, type_to_text

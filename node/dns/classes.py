@@ -14,9 +14,9 @@ from immutables import Map
 
 from node.dns.lookup import STEPS_MAX, zone_for
 from node.dns.tree_walk import NameStatus, VaryingNode, enabled_rrset, locate, signatures
-from node.state.audit import changed_keys
-from node.state.class_types import ClassRRset, ClassState
-from node.state.classes import compile_stack, healthy_sites, zone_conflict
+from node.state.apply.classes import compile_stack, healthy_sites, zone_conflict
+from node.state.changes.audit import changed_keys
+from node.state.model.class_types import ClassRRset, ClassState
 from node.state.state import ServiceState, State
 from node.zone.class_map import make_stack
 from node.zone.keys import Keyring, ZoneKey

@@ -2,7 +2,7 @@
 
 import hmac
 
-from node.addresses import read_plain
+from node.util.addresses import read_plain
 
 COOKIE = 10
 """Option code in EDNS."""

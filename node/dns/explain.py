@@ -8,13 +8,13 @@ import msgspec
 from node.dns.classes import ClassView, ClassViews
 from node.dns.lookup import STEPS_MAX, Kind, lookup, zone_for
 from node.dns.tree_walk import NameLocation, NameStatus, enabled_rrset, locate
-from node.state.classes import match_client, unserved_reason
-from node.state.health_evaluation import format_some, names_without_records
-from node.state.history import state_at
-from node.state.leases import describe_lease
+from node.state.apply.classes import match_client, unserved_reason
+from node.state.apply.health_evaluation import format_some, names_without_records
+from node.state.apply.leases import describe_lease
+from node.state.changes.history import state_at
 from node.state.service_explanation import Explanation, Line, delivery_lines, explain_service
 from node.state.state import State, is_loaded, is_served
-from node.text import pluralize
+from node.util.text import pluralize
 from node.zone.name import NAME_BYTES_MAX, Name, is_within, to_text
 from node.zone.name_tree import NameNode
 from node.zone.rrset import (

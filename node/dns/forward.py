@@ -3,11 +3,11 @@
 import struct
 from dataclasses import dataclass
 
-from node.addresses import is_in
 from node.dns import message
 from node.dns.message import ExtendedError, Response
 from node.dns.query import HEADER_BYTES, OPT, QUERY, RECURSION_DESIRED, Query, parse
 from node.dns.query_types import NOT_AUTHORITATIVE, PROHIBITED, Exchange
+from node.util.addresses import is_in
 
 _AA, _TC, _RA = 0x0400, 0x0200, 0x0080
 _PASSED_ON = RECURSION_DESIRED | 0x0030

@@ -13,7 +13,7 @@ import mmap
 from dataclasses import dataclass
 from enum import Enum
 
-from node.addresses import Network, prefix_of, read_plain
+from node.util.addresses import Network, prefix_of, read_plain
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,9 +12,9 @@ from urllib.parse import quote
 
 import msgspec
 
-from node.field_types import Duration, Word
-from node.fields import HIDDEN, BadKey, Inline, Key, Spec, Typed, find_problem, keys_of
-from node.validation import Require, Text
+from node.util.field_types import Duration, Word
+from node.util.fields import HIDDEN, BadKey, Inline, Key, Spec, Typed, find_problem, keys_of
+from node.util.validation import Require, Text
 from node.zone.field_types import NO_NAME, DomainName, RecordType
 from node.zone.name import BadName, Name, from_text, plain, to_text
 from node.zone.rrset import BadRdata, type_from_text, type_to_text

@@ -8,10 +8,10 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from node.fields import keys_of
 from node.health.check import Check
 from node.health.selection import split_families
 from node.health.service import Endpoint, HealthSettings, Service
+from node.util.fields import keys_of
 from node.zone.name import ROOT
 from node.zone.rrset import rdata_from_input
 

@@ -10,10 +10,10 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from node.field_types import Duration, parse_duration_ms, typed_duration, write_duration
-from node.fields import Key, Spec, Typed, to_data
-from node.times import is_in_future
-from node.validation import Text
+from node.util.field_types import Duration, parse_duration_ms, typed_duration, write_duration
+from node.util.fields import Key, Spec, Typed, to_data
+from node.util.times import is_in_future
+from node.util.validation import Text
 
 FailbackKind = Literal["auto", "after", "manual"]
 HoldKind = Literal["flapping", "failback"]

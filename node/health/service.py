@@ -10,12 +10,12 @@ from typing import Annotated, Any, ClassVar, Literal, Self
 
 import msgspec
 
-from node.field_types import WORD, Duration, Label, Percent, Seconds, Word
-from node.fields import Key, Spec, Typed, find_problem, to_data
 from node.health.check import Check
 from node.health.flap_damping import Failback, FailbackText, FlapLimitOrOff, is_valid_failback
 from node.health.verdict import Rule, read_rule, rule_problem, write_rule
-from node.validation import Listed, Text
+from node.util.field_types import WORD, Duration, Label, Percent, Seconds, Word
+from node.util.fields import Key, Spec, Typed, find_problem, to_data
+from node.util.validation import Listed, Text
 from node.zone.field_types import NO_NAME, DomainName
 from node.zone.name import is_wildcard, is_within
 

@@ -9,7 +9,7 @@ from typing import Literal, get_args
 
 import msgspec
 
-from node.text import pluralize
+from node.util.text import pluralize
 
 HealthVerdict = Literal["up", "down", "undecided"]
 

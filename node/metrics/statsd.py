@@ -13,10 +13,10 @@ from collections.abc import Callable, Iterator
 
 import structlog
 
-from node.addresses import host_of, port_of
 from node.config.schema import StatsdTable
-from node.faults import Fault, faults
 from node.metrics.counters import NodeCounters
+from node.util.addresses import host_of, port_of
+from node.util.faults import Fault, faults
 
 logger = structlog.get_logger()
 

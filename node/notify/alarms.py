@@ -14,14 +14,14 @@ import msgspec
 import structlog
 from msgspec.structs import replace
 
-from node.faults import Fault, faults
 from node.notify.problems import ROUND_S, ProblemKey, ProblemTracker, SeenProblem
 from node.notify.schedule import back_off_s, is_subscribed
 from node.notify.settings import Mail, NotifierSettings, Receiver
 from node.state.notification import Notification, NotificationError
 from node.state.state import Event
-from node.tasks import start_task
-from node.text import one_line
+from node.util.faults import Fault, faults
+from node.util.tasks import start_task
+from node.util.text import one_line
 
 logger = structlog.get_logger()
 

@@ -14,7 +14,7 @@ from urllib.parse import quote
 
 from node.notify.settings import Chat
 from node.state.notification import Notification, NotificationError, event_phase, event_severity
-from node.text import one_line
+from node.util.text import one_line
 
 TIMEOUT_S = 12.0
 _REPLY_CHARACTERS_MAX = 150

@@ -10,7 +10,7 @@ from email.utils import format_datetime
 
 from node.notify.settings import Mail
 from node.state.notification import Notification, NotificationError
-from node.text import one_line
+from node.util.text import one_line
 
 DEADLINE_S = 15.0
 _SUBJECT_CHARACTERS_MAX = 150

@@ -18,12 +18,12 @@ from node.notify.program import run_script
 from node.notify.schedule import MaintenanceHistory, ReceiverSchedule, Step, next_step
 from node.notify.settings import Chat, Mail, NotifierSettings, Receiver, Webhook
 from node.notify.webhook import send_webhook
-from node.state.command import Command
-from node.state.command_types import NotificationOutcome, ReportNotification
+from node.state.apply.notification_progress import ReceiverStatus
+from node.state.model.command import Command
+from node.state.model.command_types import NotificationOutcome, ReportNotification
 from node.state.notification import Notification, NotificationError, local_event
-from node.state.notification_progress import ReceiverStatus
 from node.state.state import Accepted, Event, State
-from node.tasks import start_task
+from node.util.tasks import start_task
 from raft.proposal import Committed, Outcome
 
 

@@ -9,9 +9,9 @@ from asyncio.subprocess import PIPE, STDOUT
 from collections.abc import Mapping
 
 from node.notify.settings import Script
-from node.programs import Program, read_output, running_program
 from node.state.notification import Notification, NotificationError
-from node.text import one_line
+from node.util.programs import Program, read_output, running_program
+from node.util.text import one_line
 
 DEADLINE_S = 10.0
 _REPLY_CHARACTERS_MAX = 150

@@ -11,7 +11,7 @@ from node.state.notification import SEVERITIES, event_name, event_severity, loca
 from node.state.rendezvous import rendezvous_order
 from node.state.state import Event, State
 from node.state.state import Receiver as Progress
-from node.text import pluralize
+from node.util.text import pluralize
 from node.zone.name import BadName, from_text
 
 _MUTED = (

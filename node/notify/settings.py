@@ -5,10 +5,10 @@ from dataclasses import dataclass, field
 from typing import Literal
 from urllib.parse import urlsplit
 
-from node.addresses import parse_url
 from node.config.schema import NotifyTable
 from node.config.secret import Secret, SecretError
 from node.state.notification import Severity
+from node.util.addresses import parse_url
 
 _MAIL_PORTS = {"starttls": 587, "implicit": 465, "none": 25}
 

@@ -12,10 +12,10 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-from node.http_client import HttpError, Limits, fetch
 from node.notify.settings import Webhook
 from node.state.notification import Notification, NotificationError
-from node.text import one_line
+from node.util.http_client import HttpError, Limits, fetch
+from node.util.text import one_line
 
 CONNECT_TIMEOUT_S = 3.0
 READ_TIMEOUT_S = 8.0

@@ -13,7 +13,7 @@ from node.probe.result import ProbeFailed, Progress
 from node.probe.shares import within_share
 from node.probe.tcp import explain_connect_error
 from node.probe.transport import REPEAT_S
-from node.text import pluralize
+from node.util.text import pluralize
 from node.zone.name import ROOT, Name
 from node.zone.rrset import BadRdata, comparable_rdatas, lowercase_names, rdata_from_input, rdata_from_wire
 

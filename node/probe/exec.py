@@ -9,8 +9,8 @@ from asyncio.subprocess import DEVNULL
 from collections.abc import Sequence
 
 from node.probe.result import ProbeFailed, Progress
-from node.programs import read_output, running_program
-from node.text import one_line
+from node.util.programs import read_output, running_program
+from node.util.text import one_line
 
 _EVIDENCE_CHARACTERS_MAX = 200
 _NOT_RUN = {

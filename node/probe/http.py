@@ -14,7 +14,7 @@ from node.probe.shares import within_share
 from node.probe.tcp import Exchange, run_exchange
 from node.probe.tls import expiry_warning
 from node.probe.transport import Tls
-from node.text import pluralize
+from node.util.text import pluralize
 
 REDIRECTS_MAX = 10
 _SEARCH_EVERY_S = 0.1

@@ -6,9 +6,9 @@ from urllib.parse import SplitResult, quote, unquote, urljoin, urlsplit
 
 import msgspec
 
-from node.fields import HIDDEN
 from node.health.check import Check, is_public_path
 from node.probe.result import ProbeFailed
+from node.util.fields import HIDDEN
 
 _PRINTABLE = "".join(chr(code) for code in range(33, 127))
 _PORTS = {"http": 80, "https": 443}

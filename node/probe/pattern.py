@@ -16,7 +16,7 @@ from pathlib import Path
 
 from node.probe.pattern_worker import RESPONSE, SEARCH_LIMIT_S
 from node.probe.shares import EXHAUSTED, current_share
-from node.programs import Program, python_environment
+from node.util.programs import Program, python_environment
 
 SLOW_FOR_S = 30.0
 """Seconds before a search that took too long is repeated, as others wait for the same worker."""

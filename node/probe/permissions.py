@@ -3,9 +3,9 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
-from node.addresses import Network, is_in
-from node.egress import EgressPolicy
 from node.health.check import Check
+from node.util.addresses import Network, is_in
+from node.util.egress import EgressPolicy
 
 
 @dataclass(frozen=True, slots=True)

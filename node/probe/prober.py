@@ -11,7 +11,6 @@ from random import random as random_share
 import structlog
 
 from node.config.schema import ChecksTable
-from node.egress import EgressPolicy
 from node.health.check import Check
 from node.health.verdict import ProbeStreak, update_streak, wants_recheck
 from node.metrics.counters import ProbeSummary
@@ -27,9 +26,10 @@ from node.probe.probed_endpoints import ProbedEndpoints
 from node.probe.result import ProbeResult
 from node.probe.shares import PERCENT, Share, Shares, current_share
 from node.probe.voter import Voter, is_up_for_others, why_stale
-from node.state.command import Command
+from node.state.model.command import Command
 from node.state.state import State
-from node.tasks import start_task
+from node.util.egress import EgressPolicy
+from node.util.tasks import start_task
 from node.zone.name import Name, to_text
 from raft.proposal import Outcome
 

@@ -11,9 +11,9 @@ import time
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 
-from node.faults import Fault, faults
 from node.health.check import Check
 from node.probe.endpoint_probe import EndpointProbe
+from node.util.faults import Fault, faults
 from node.zone.name import Name, plain
 
 PERCENT = 10

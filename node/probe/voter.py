@@ -11,8 +11,8 @@ import structlog
 
 from node.probe.endpoint_probe import EndpointProbe
 from node.probe.isolation import IsolationDetector
-from node.state.command import CastVotes, ClearVotes, Command, HealthVote
-from node.state.command_types import WithdrawnVote, WithdrawVotes
+from node.state.model.command import CastVotes, ClearVotes, Command, HealthVote
+from node.state.model.command_types import WithdrawnVote, WithdrawVotes
 from node.state.state import Accepted, State
 from node.zone.name import Name, to_text
 from raft.proposal import Committed, Outcome

@@ -6,7 +6,7 @@ from node.config.tsig import TsigSecret
 from node.push.delivery import PushClient
 from node.push.errors import PushError
 from node.push.settings import PusherSettings, token_key
-from node.state.command_types import Target
+from node.state.model.command_types import Target
 
 _PROVIDERS = {
     "powerdns": "PowerDns",

@@ -13,8 +13,8 @@ from collections.abc import Collection, Iterable, Iterator
 import msgspec
 
 from node.health import selection
-from node.state.command_types import Target
-from node.state.push_targets import TARGET
+from node.state.apply.push_targets import TARGET
+from node.state.model.command_types import Target
 from node.state.state import Delivery, ServiceState, State, is_catalog
 from node.zone.name import Name, iter_ancestors
 from node.zone.rrset import AAAA, NS, A, RRset

@@ -37,12 +37,12 @@ from node.push.schedule import (
 )
 from node.push.settings import PusherSettings
 from node.push.withdrawal_limit import Withdrawals
-from node.state.command import Command
-from node.state.command_types import HoldPush, RecordFailure, ReportPush, Target
-from node.state.push_targets import FAILURES_MAX, TARGET, PushProgress, failure_text
+from node.state.apply.push_targets import FAILURES_MAX, TARGET, PushProgress, failure_text
+from node.state.model.command import Command
+from node.state.model.command_types import HoldPush, RecordFailure, ReportPush, Target
 from node.state.state import Accepted, Delivery, Refused, State
-from node.tasks import start_task
-from node.text import pluralize
+from node.util.tasks import start_task
+from node.util.text import pluralize
 from node.zone.name import Name
 from raft.proposal import Committed, Outcome
 

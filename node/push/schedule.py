@@ -12,8 +12,8 @@ from node.push.delivery import POSTPONED, RecordKey, Suspects
 from node.push.desired_rrsets import latest_change_index, zones_of
 from node.push.errors import PushError
 from node.push.settings import PusherSettings
-from node.state.command_types import RecordFailure, Target
-from node.state.push_targets import FAILURES_MAX
+from node.state.apply.push_targets import FAILURES_MAX
+from node.state.model.command_types import RecordFailure, Target
 from node.state.rendezvous import rendezvous_order
 from node.state.state import Delivery, State
 from node.zone.name import Name

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from node.config.tsig import TsigSecret
-from node.state.command_types import Target
+from node.state.model.command_types import Target
 
 
 def token_key(target: Target) -> tuple[str, str, str]:

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from node.health import selection
-from node.state.command_types import Target
+from node.state.model.command_types import Target
 from node.state.state import Delivery, ServiceState, State
 from node.zone.name import Name
 

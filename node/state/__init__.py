@@ -1,1 +1,10 @@
-"""The state machine. It is pure: commands go in, and states and results come out."""
+"""The replicated state machine: commands go in, states and results come out. It does no I/O.
+
+Start with ``state`` (all replicated data), ``machine`` (applies a log entry) and ``draft`` (the next State meanwhile).
+
+- ``model`` defines the commands and the values in them.
+- ``apply`` has the functions that apply the commands, with one module for each subject.
+- ``changes`` records, compares, plans and undoes changes.
+
+The other modules here store a State, or answer questions about one.
+"""

@@ -3,19 +3,19 @@
 from collections.abc import Iterator
 from typing import Any
 
-from node.state.catalogs import CATALOG
-from node.state.classes import CLASS
-from node.state.command_base import applies, names_in
-from node.state.command_types import Delete, Put
+from node.state.apply.catalogs import CATALOG
+from node.state.apply.classes import CLASS
+from node.state.apply.push_targets import TARGET
+from node.state.apply.quotas import QUOTA
+from node.state.apply.sealed_tables import PUSH_TOKEN, RECEIVER, TSIG_KEY
+from node.state.apply.secondary_zones import SECONDARY_ZONE
+from node.state.apply.tokens import TOKEN
+from node.state.apply.users import USER
 from node.state.draft import Draft
 from node.state.kinds import DECODING_ERRORS, Change, Kind, delete_object, put_object
-from node.state.push_targets import TARGET
-from node.state.quotas import QUOTA
-from node.state.sealed_tables import PUSH_TOKEN, RECEIVER, TSIG_KEY
-from node.state.secondary_zones import SECONDARY_ZONE
+from node.state.model.command_base import applies, names_in
+from node.state.model.command_types import Delete, Put
 from node.state.state import Result, State
-from node.state.tokens import TOKEN
-from node.state.users import USER
 from node.zone.name import is_canonical
 
 _IN_ORDER: tuple[Kind[Any], ...] = (

@@ -12,10 +12,10 @@ from typing import Any
 
 import msgspec
 
-from node.state.class_types import ClassRRset
-from node.state.command import BatchCommand, ChangeZone, CommitImport, Entry
-from node.state.former_values import make_undo
-from node.state.older_events import with_older_event
+from node.state.changes.former_values import make_undo
+from node.state.changes.older_events import with_older_event
+from node.state.model.class_types import ClassRRset
+from node.state.model.command import BatchCommand, ChangeZone, CommitImport, Entry
 from node.state.state import (
     EVENTS_MAX,
     Accepted,
@@ -430,7 +430,7 @@ class Draft:
     def finish(self, result: Result) -> Applied:
         """Return the new State with its events, or the old one if the command was refused.
 
-        The audit entry is still missing: see ``node.state.audit.with_audit_entry``.
+        The audit entry is still missing: see ``node.state.changes.audit.with_audit_entry``.
         """
         if self._refusal is not None and not isinstance(result, Refused):
             result = self._refusal

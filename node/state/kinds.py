@@ -13,10 +13,10 @@ from typing import Any, Generic, Literal, TypeVar
 import msgspec
 from immutables import Map
 
-from node.state.command_types import Delete, Put, Row
+from node.state.apply.zones import check_index
 from node.state.draft import Draft
+from node.state.model.command_types import Delete, Put, Row
 from node.state.state import TABLES, Refused, Result, State
-from node.state.zones import check_index
 from node.zone.name import Name, plain, to_text
 
 S = TypeVar("S", bound=msgspec.Struct)
@@ -118,7 +118,7 @@ class Kind(Generic[S]):
     in_batch: tuple[Verb, ...] = ("put", "delete")
     """Clients may combine these commands with others. Leave out those that cannot always be undone."""
     is_zone: bool = False
-    """The key is the name of a zone that the commands may change; see ``node.state.effects``."""
+    """The key is the name of a zone that the commands may change; see ``node.state.apply.effects``."""
 
     # Events and plans.
     deletion_verb: str = "deleted"

@@ -4,9 +4,9 @@ from typing import Literal
 
 import msgspec
 
-from node.state.catalogs import catalog_of
+from node.state.apply.catalogs import catalog_of
+from node.state.model.zone_settings import settings_index, zone_settings
 from node.state.state import State, iter_events_after
-from node.state.zone_settings import settings_index, zone_settings
 from node.zone.name import Name, plain
 from node.zone.serial import is_newer
 

@@ -8,12 +8,12 @@ import msgspec
 from node.health.selection import Reason, family_service
 from node.health.service import Endpoint, Maintenance, Override, Service
 from node.health.verdict import evaluate_votes
-from node.state.command import Member
-from node.state.command_types import RecordFailure
-from node.state.health_evaluation import ISOLATED, current_selection
-from node.state.overrides import OVERRIDE_TEXTS
+from node.state.apply.health_evaluation import ISOLATED, current_selection
+from node.state.apply.overrides import OVERRIDE_TEXTS
+from node.state.model.command import Member
+from node.state.model.command_types import RecordFailure
 from node.state.state import Delivery, EndpointState, Event, MissingVote, ServiceState, State, iter_events_after
-from node.text import pluralize
+from node.util.text import pluralize
 from node.zone.name import ROOT, sort_key, to_text
 from node.zone.rrset import AAAA, A, RRset, rdata_from_text, type_to_text
 

@@ -14,14 +14,14 @@ from immutables import Map
 from node.health.flap_damping import Hold
 from node.health.service import Maintenance, Override, Service, ServiceDefaults
 from node.health.verdict import HealthVerdict
-from node.state.class_types import ClassMap, ClassRRset, ClassState
-from node.state.command import Member
-from node.state.command_types import ApiToken, RecordFailure, Row, SealedTable, Target
-from node.state.quota_types import Quota, QuotaKind
-from node.state.secondary_types import SecondaryState
+from node.state.model.class_types import ClassMap, ClassRRset, ClassState
+from node.state.model.command import Member
+from node.state.model.command_types import ApiToken, RecordFailure, Row, SealedTable, Target
+from node.state.model.quota_types import Quota, QuotaKind
+from node.state.model.secondary_types import SecondaryState
 from node.state.shares import Shares
-from node.text import Glob
-from node.times import is_in_future
+from node.util.text import Glob
+from node.util.times import is_in_future
 from node.zone.catalog import Catalog
 from node.zone.keys import Keyring, ZoneKey
 from node.zone.lease import LeaseKey
@@ -229,7 +229,7 @@ class UserState(msgspec.Struct, frozen=True, omit_defaults=True):
     name: str
     scopes: tuple[str, ...]
     password: str = ""
-    """Hash by ``node.passwords``; empty if the user has none."""
+    """Hash by ``node.util.passwords``; empty if the user has none."""
     subject: str = ""
     """Issuer and subject at the OpenID Connect provider, if it manages the user."""
     tokens: tuple[TokenState, ...] = ()
@@ -352,7 +352,7 @@ class Event(msgspec.Struct, frozen=True, omit_defaults=True):
     reason: str = ""
     data: dict[str, str] = {}
     undo: bytes = b""
-    """What the entry changed in services and members, for ``node.state.history``. It may hold secrets and is never shown."""
+    """What the entry changed in services and members, for ``node.state.changes.history``. It may hold secrets and is never shown."""
     zone: str = ""
     """The zone whose readers may see it; empty if it is about the cluster."""
 
@@ -369,7 +369,7 @@ class AuditEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     events: tuple[tuple[str, str, str], ...]
     """Kind, subject and text of the first events."""
     changes: bytes = b""
-    """Encoded ``node.state.audit.AuditedChanges``. It may hold secrets of health checks and is never shown as it is."""
+    """Encoded ``node.state.changes.audit.AuditedChanges``. It may hold secrets of health checks and is never shown as it is."""
     zones: tuple[str, ...] = ()
     """The zones that it changed; empty if it also changed something else, or more zones than a client can name."""
     rrsets: tuple[tuple[Name, int], ...] = ()
@@ -397,7 +397,7 @@ class AuditSummary(msgspec.Struct, frozen=True):
 
 
 class AuditLog(msgspec.Struct, frozen=True):
-    """The newest audit entries of each actor by number; see ``node.state.audit_log``."""
+    """The newest audit entries of each actor by number; see ``node.state.changes.audit_log``."""
 
     entries: "Map[int, AuditEntry]" = Map()
     next: int = 1
@@ -435,7 +435,7 @@ class Refused(msgspec.Struct, frozen=True, gc=False):
     code: Literal[
         "invalid", "not-found", "conflict", "precondition", "forbidden", "failed", "key-reused", "stale"
     ]
-    """``stale``: the first result of this request ID may have been forgotten; see ``node.state.deduplication``."""
+    """``stale``: the first result of this request ID may have been forgotten; see ``node.state.apply.deduplication``."""
     detail: str
     hint: str = ""
 
@@ -461,7 +461,7 @@ class CachedResult(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class ResultCache(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The results of the newest request IDs; see ``node.state.deduplication``."""
+    """The results of the newest request IDs; see ``node.state.apply.deduplication``."""
 
     rows: "Map[int, CachedResult]" = Map()
     """By row number. Keys of clients are numbered by their log index, the nodes' own requests without gaps."""
@@ -509,7 +509,7 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
     """The newest ``EVENTS_MAX`` events by number."""
     events_next: int = 0
     older_events: "Map[int, Event]" = Map()
-    """Some events before these, by number; see ``node.state.older_events``."""
+    """Some events before these, by number; see ``node.state.changes.older_events``."""
     audit: AuditLog = AuditLog()
     leases: "Map[LeaseKey, Lease]" = Map()
     imports: "Map[str, StagedImport]" = Map()

@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 from immutables import Map
 
 from node.state.all_kinds import KINDS
-from node.state.audit_log import find_entry
+from node.state.changes.audit_log import find_entry
 from node.state.state import AuditEntry, AuditLog, Event, State, ZoneView
 from node.zone.name import Name, to_text
 

@@ -4,7 +4,7 @@ No heartbeats are sent and no verdict changes while a log entry is applied. Limi
 they multiply: 10,000 changes of an RRset with 1,000 records. So code whose cost depends on a command or on the State
 calls ``charge``, before the work if it can. Outside a ``Budget`` that does nothing.
 
-A step takes about a microsecond. ``scripts/bench.py entries`` shows how well the charges match the processor time.
+A step takes about a microsecond. ``python -m scripts.bench entries`` shows how well the charges match the processor time.
 
 All nodes must count the same steps, or they would disagree about a refusal:
 
@@ -13,7 +13,7 @@ All nodes must count the same steps, or they would disagree about a refusal:
 - Do not charge inside a loop that goes through a set or a ``Map``: their order differs by node, and a refusal names the
   steps up to where it stopped.
 - Do not charge by the length of a message, which another version words differently.
-- A release that changes a charge or a limit changes what commands do. See ``node.state.command``.
+- A release that changes a charge or a limit changes what commands do. See ``node.state.model.command``.
 """
 
 from collections.abc import Sized

@@ -5,9 +5,9 @@ from collections.abc import Iterator
 from hashlib import blake2b
 from typing import Annotated
 
-from node.fields import Key, Spec, Typed
-from node.text import Glob, split_list
-from node.validation import Listed, Text
+from node.util.fields import Key, Spec, Typed
+from node.util.text import Glob, split_list
+from node.util.validation import Listed, Text
 from node.zone.budget import scan
 from node.zone.field_types import DomainName, ServerAddress
 from node.zone.name import NAME_BYTES_MAX, Name, parent, plain

@@ -2,9 +2,9 @@
 
 from typing import Annotated
 
-from node.addresses import parse_server
-from node.fields import Typed
-from node.validation import Text
+from node.util.addresses import parse_server
+from node.util.fields import Typed
+from node.util.validation import Text
 from node.zone.name import Name, from_text, plain, to_text
 from node.zone.rrset import type_from_text, type_to_text
 

@@ -3,12 +3,12 @@
 import re
 from dataclasses import replace
 
-from node.api.metrics import expose
+from node.api.monitoring.metrics import expose
 from node.dns.server.counters import Counters, dns_metrics
 from node.dns.worker.stats import LINE_WORDS
 from node.metrics.counters import NodeCounters, ProbeSummary
-from node.state.command_types import ReportPush, SignZone
-from node.state.notification_progress import ReceiverStatus
+from node.state.apply.notification_progress import ReceiverStatus
+from node.state.model.command_types import ReportPush, SignZone
 from node.state.state import Receiver
 from node.zone.name import from_text
 from raft.status import CertificateStatus

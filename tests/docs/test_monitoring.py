@@ -67,7 +67,7 @@ def test_every_event_is_listed_with_its_severity() -> None:
 
 def test_every_event_of_the_state_machine_has_a_name() -> None:
     """Otherwise ``[[notify]] events`` would refuse it."""
-    modules = "".join(path.read_text() for path in (ROOT / "node" / "state").glob("*.py"))
+    modules = "".join(path.read_text() for path in (ROOT / "node" / "state").rglob("*.py"))
     nouns = {name.partition(".")[0] for name in NAMES}
     kinds = {kind for kind in re.findall(r'"([a-z]+\.[a-z_]+)"', modules) if kind.partition(".")[0] in nouns}
     assert set() == kinds - {*NAMES, "verdict.changed"}

@@ -4,7 +4,7 @@ import re
 from collections.abc import Callable
 from pathlib import Path
 
-from node.state.command import decode
+from node.state.model.command import decode
 from raft.journal_records import read_header, replay
 from raft.pysyncobj_adapter import NO_OPERATION, REGULAR
 from tests.support.nodes import Nodes

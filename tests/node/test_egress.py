@@ -7,9 +7,9 @@ import msgspec
 import pytest
 
 from node.daemon.node_listeners import NodeListeners
-from node.egress import EgressPolicy
-from node.state.command import Member
+from node.state.model.command import Member
 from node.state.state import Learner, State
+from node.util.egress import EgressPolicy
 from tests.node.dns.server.test_dns_server import until
 
 FORBIDDEN = """

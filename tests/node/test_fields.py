@@ -7,10 +7,10 @@ from typing import Annotated
 import msgspec
 import pytest
 
-from node import fields
-from node.field_types import Duration, Word
-from node.fields import HIDDEN, Key, Spec
-from node.validation import Faults, Listed, Text, read
+from node.util import fields
+from node.util.field_types import Duration, Word
+from node.util.fields import HIDDEN, Key, Spec
+from node.util.validation import Faults, Listed, Text, read
 
 
 class Login(Spec, frozen=True):

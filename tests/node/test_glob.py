@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.text import Glob
+from node.util.text import Glob
 
 WORDS = st.text("ab.", max_size=12)
 

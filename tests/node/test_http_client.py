@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from node.http_client import ConnectionPool, HttpError, Limits, fetch
+from node.util.http_client import ConnectionPool, HttpError, Limits, fetch
 
 OK = b"HTTP/1.1 200 OK\r\n"
 LIMITS = Limits(deadline_s=60, body_bytes=4096, connect_s=60)

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from node import import_check
-from node.import_check import foreign_package
+from node.util import import_check
+from node.util.import_check import foreign_package
 
 ROOT = Path(__file__).parent.parent.parent
 
@@ -40,7 +40,7 @@ def test_a_package_installed_over_ours_is_refused(tmp_path: Path, monkeypatch: p
     for package in ("node", "raft"):
         (tmp_path / package).mkdir()
         (tmp_path / package / "__init__.py").write_text('"""quorumdns"""')
-    monkeypatch.setattr(import_check, "__file__", str(tmp_path / "node" / "environment.py"))
+    monkeypatch.setattr(import_check, "__file__", str(tmp_path / "node" / "util" / "import_check.py"))
     monkeypatch.setattr(sys, "path", [str(tmp_path)])
     for package in ("node", "raft"):
         monkeypatch.delitem(sys.modules, package, raising=False)

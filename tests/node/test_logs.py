@@ -12,13 +12,13 @@ from pathlib import Path
 import pytest
 import structlog
 
-from node.logs import RepeatLimit, component_of, log_omitted_lines
+from node.util.logs import RepeatLimit, component_of, log_omitted_lines
 
 ROOT = Path(__file__).parent.parent.parent
 
 _FAIL = """
 import structlog
-from node.logs import configure_logging
+from node.util.logs import configure_logging
 
 configure_logging("info", "{format}")
 
@@ -103,8 +103,8 @@ def test_lines_left_out_are_told_of() -> None:
         repeats = RepeatLimit(clock)
         written(repeats, 9, target="a")
         clock.now_s += 61
-        patch.setattr("node.logs.repeats", repeats)
-        patch.setattr("node.logs._REPORT_INTERVAL_S", 0.01)
+        patch.setattr("node.util.logs.repeats", repeats)
+        patch.setattr("node.util.logs._REPORT_INTERVAL_S", 0.01)
         asyncio.run(main())
     (line,) = logs
     assert ("log.repeated", "push.failed target=a", 4) == (line["event"], line["of"], line["count"])
@@ -129,7 +129,7 @@ def test_every_line_names_its_component(path: str, component: str) -> None:
 
 _SAY = """
 import structlog
-from node.logs import configure_logging, set_level
+from node.util.logs import configure_logging, set_level
 configure_logging("info", "{format}")
 log = structlog.get_logger()
 log.debug("a.hidden")
@@ -186,8 +186,8 @@ def test_the_journal_gets_fields(tmp_path: Path) -> None:
         journald.settimeout(30)
         code = f"""
 import structlog
-from node import logs
-from node.logs import configure_logging
+from node.util import logs
+from node.util.logs import configure_logging
 logs.JournalLogger.__init__.__defaults__ = ({str(tmp_path / "socket")!r},)
 configure_logging("info", "journal")
 log = structlog.get_logger()
@@ -227,7 +227,7 @@ def test_a_journal_that_is_gone_leaves_standard_error() -> None:
 
 _GO_ON = """
 import structlog
-from node.logs import configure_logging
+from node.util.logs import configure_logging
 
 configure_logging()
 structlog.get_logger().error("disk.failed")

@@ -2,10 +2,10 @@
 
 import pytest
 
-from node.state.command import Entry, Member, PutZone, Seed
 from node.state.machine import apply_entry
+from node.state.model.command import Entry, Member, PutZone, Seed
 from node.state.state import State
-from node.text import pluralize
+from node.util.text import pluralize
 from tests.node.api.conftest import SETTINGS, ZONE, service
 
 

@@ -7,7 +7,7 @@ import socket
 from pathlib import Path
 from subprocess import PIPE, STDOUT
 
-from node.programs import read_output, running_program
+from node.util.programs import read_output, running_program
 
 
 def run_script(script: str, data: bytes = b"") -> tuple[int, str]:

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from node.api.sockets import open_listener
+from node.api.http.sockets import open_listener
 from node.dns.sockets import open_stream, read_address
 from node.probe.transport import open_socket
 from raft.connection_manager import Listener

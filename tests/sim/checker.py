@@ -5,7 +5,7 @@ from collections import Counter
 from collections.abc import Callable
 
 from node.cluster.cluster import Machine
-from node.state.command import BadCommand, RequestId, decode
+from node.state.model.command import BadCommand, RequestId, decode
 from node.state.snapshot import digest
 from node.state.state import State
 from node.zone.keys import Keyring

@@ -4,7 +4,7 @@ import random
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from node.state.command import ChangeZone, Entry, RequestId, encode
+from node.state.model.command import ChangeZone, Entry, RequestId, encode
 from node.state.state import Accepted, Refused
 from raft.future import RaftFuture
 from raft.proposal import Committed, NotCommitted, Outcome, Unknown

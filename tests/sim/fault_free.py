@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from typing import Any
 
-from node.state.command import Entry, encode
+from node.state.model.command import Entry, encode
 from raft.future import RaftFuture
 from raft.membership import Change
 from raft.proposal import Committed, Outcome

@@ -1,7 +1,7 @@
 """Registers of the simulation: TXT records of one zone."""
 
-from node.state.command import ChangeZone, ZoneSettings
-from node.state.command_types import DeleteRRset, PutRRset
+from node.state.model.command import ChangeZone, ZoneSettings
+from node.state.model.command_types import DeleteRRset, PutRRset
 from node.state.state import State
 from node.zone.keys import Keyring
 from node.zone.name import Name, from_text

@@ -3,7 +3,7 @@
 import random
 from dataclasses import dataclass
 
-from node.state.command import Entry, encode
+from node.state.model.command import Entry, encode
 from raft.future import RaftFuture
 from raft.proposal import Committed, Outcome
 from tests.sim.checker import Violation

@@ -3,9 +3,9 @@
 import random
 from itertools import islice
 
-from node.state.command import Command, Entry, encode
-from node.state.command_types import RollKey, SignZone, UnsignZone
-from node.state.signing import signing_work
+from node.state.apply.signing import signing_work
+from node.state.model.command import Command, Entry, encode
+from node.state.model.command_types import RollKey, SignZone, UnsignZone
 from node.state.state import State
 from raft.future import RaftFuture
 from tests.sim.records import KEYRING, ZONE

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from node.state import machine, snapshot
-from node.state.command import Entry
+from node.state.model.command import Entry
 from node.state.state import Refused
 from raft.errors import DiskFault
 from raft.membership import Change

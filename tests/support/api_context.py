@@ -7,8 +7,8 @@ from typing import Any
 from unittest.mock import AsyncMock
 
 from node.api.context import ApiContext, FileSettings, Token
+from node.api.http.watchers import Watchers
 from node.api.peers import PeerDirectory, Peers
-from node.api.watchers import Watchers
 from node.metrics.counters import NodeCounters, ProbeSummary
 
 

@@ -5,9 +5,9 @@ from typing import Any
 
 import msgspec
 
-from node.addresses import Network
 from node.api.context import OidcSettings
 from node.config.schema import DnsTable, OidcRoleTable, OidcTable, default_dns_table
+from node.util.addresses import Network
 
 
 def dns_table(forward_for: Sequence[Network] = (), **keys: Any) -> DnsTable:

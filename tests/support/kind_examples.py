@@ -7,14 +7,14 @@ import pytest
 from msgspec.structs import replace
 
 from node.state.all_kinds import KINDS
-from node.state.class_types import ClientClass
-from node.state.command import (
+from node.state.kinds import Kind
+from node.state.model.class_types import ClientClass
+from node.state.model.command import (
     Command,
 )
-from node.state.command_types import ApiToken, PutUser, SealedTable, Target
-from node.state.kinds import Kind
-from node.state.quota_types import Quota
-from node.state.secondary_types import SecondaryZone
+from node.state.model.command_types import ApiToken, PutUser, SealedTable, Target
+from node.state.model.quota_types import Quota
+from node.state.model.secondary_types import SecondaryZone
 from node.state.state import User
 from node.zone.catalog import Catalog
 from node.zone.name import from_text

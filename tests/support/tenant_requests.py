@@ -23,16 +23,17 @@ from node.dns.access import Access
 from node.dns.server.refresher import Refresher
 from node.dns.server.transfer_client import IncomingTransfer
 from node.dns.update import BadUpdate, read_update
-from node.state import plan, secondary_zones
-from node.state.catalogs import CATALOG
-from node.state.class_types import ClientClass
-from node.state.classes import CLASS
-from node.state.command import Command, ExpireLeases, LeasePeriod, PutZone, Seed, ZoneSettings
-from node.state.command_types import ApiToken, SignZone
-from node.state.secondary_types import SecondaryZone
-from node.state.signing import signing_work
+from node.state.apply import secondary_zones
+from node.state.apply.catalogs import CATALOG
+from node.state.apply.classes import CLASS
+from node.state.apply.signing import signing_work
+from node.state.apply.tokens import TOKEN
+from node.state.changes import plan
+from node.state.model.class_types import ClientClass
+from node.state.model.command import Command, ExpireLeases, LeasePeriod, PutZone, Seed, ZoneSettings
+from node.state.model.command_types import ApiToken, SignZone
+from node.state.model.secondary_types import SecondaryZone
 from node.state.state import Accepted, State
-from node.state.tokens import TOKEN
 from node.zone.catalog import Catalog
 from node.zone.grant import grant_from_text
 from node.zone.keys import ALGORITHMS

@@ -1,1 +1,1 @@
-"""The dashboard."""
+"""The handlers of the dashboard. Its pages are in ``templates``; styles and scripts are in ``static``."""

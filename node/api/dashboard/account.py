@@ -5,21 +5,21 @@ from shlex import quote
 
 from starlette.responses import Response
 
-from node.api.authentication import find_user_by_password, require_scope
+from node.api.auth.authentication import find_user_by_password, require_scope
 from node.api.context import ApiContext
 from node.api.dashboard.layout import form, page, redirect_after, render_page
 from node.api.dashboard.login import count_attempt
 from node.api.dashboard.preview import propose_or_preview, read_scopes
-from node.api.http_types import Compute, Proposal, Reply, Request
-from node.api.problem_details import Problem, invalid_body
-from node.api.rows import format_time
+from node.api.http.http_types import Compute, Proposal, Reply, Request
+from node.api.http.problem_details import Problem, invalid_body
 from node.api.v1.responses import write_response
+from node.api.v1.rows import format_time
 from node.api.v1.tokens import has_no_other_way
 from node.api.v1.users import USERS
-from node.passwords import hash_password, password_problem
-from node.state.command import Command
-from node.state.command_types import Delete, PutUser, RevokeUserTokens
-from node.state.users import USER
+from node.state.apply.users import USER
+from node.state.model.command import Command
+from node.state.model.command_types import Delete, PutUser, RevokeUserTokens
+from node.util.passwords import hash_password, password_problem
 
 PATH = "/account"
 

@@ -7,11 +7,11 @@ from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.dashboard.layout import form, page, redirect_after, render_page
-from node.api.http_types import Compute, Download, Proposal, Reply, Request
-from node.api.json_encoding import encode
-from node.api.rows import Row
+from node.api.http.http_types import Compute, Download, Proposal, Reply, Request
+from node.api.http.json_encoding import encode
 from node.api.v1.audit import audit_page, plan_entry_undo, propose_undo, verify_hashes
 from node.api.v1.bulk import plan_row
+from node.api.v1.rows import Row
 from node.state.state import AuditLog
 from node.state.zone_view import readable_audit
 

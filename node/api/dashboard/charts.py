@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
-from node.api.rows import DAY_MS
+from node.api.v1.rows import DAY_MS
 from node.state.state import EndpointState, Event, State, events_since_ms, newest_events
 from node.zone.name import Name, to_text
 

@@ -7,13 +7,13 @@ from starlette.responses import Response
 from node.api.context import ApiContext
 from node.api.dashboard.layout import form, page, render_page
 from node.api.dashboard.preview import call_api, propose_or_preview, read_fields, read_numbers
-from node.api.http_types import Reply, Request, compute_if_large
-from node.api.problem_details import Problem
+from node.api.http.http_types import Reply, Request, compute_if_large
+from node.api.http.problem_details import Problem
 from node.api.v1 import classes
 from node.api.v1.classes import CLASSES
-from node.fields import options
-from node.state.class_types import ClientClass
-from node.state.classes import iter_class_rrsets
+from node.state.apply.classes import iter_class_rrsets
+from node.state.model.class_types import ClientClass
+from node.util.fields import options
 
 
 @page("/classes")

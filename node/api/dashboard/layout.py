@@ -17,13 +17,13 @@ from urllib.parse import parse_qs, quote, urlencode
 
 from starlette.responses import HTMLResponse, RedirectResponse, Response
 
-from node.api.authentication import BadToken, cookie_secret
-from node.api.cluster_status import linked_origins, node_links
+from node.api.auth.authentication import BadToken, cookie_secret
 from node.api.context import ApiContext
-from node.api.http_types import LOCAL, Proposal, Request, index_headers
-from node.api.problem_details import Problem
-from node.api.routes import Route
-from node.api.rows import Row, event_row
+from node.api.http.http_types import LOCAL, Proposal, Request, index_headers
+from node.api.http.problem_details import Problem
+from node.api.http.routes import Route
+from node.api.monitoring.cluster_status import linked_origins, node_links
+from node.api.v1.rows import Row, event_row
 from node.state.state import State, ZoneView, iter_events_after
 from node.state.zone_view import find_readable_entry
 from node.zone.keys import CannotDecrypt, Keyring
@@ -222,7 +222,7 @@ def describe_timeline(cells: list[str], span: str = "1h") -> str:
 def _load_static() -> dict[str, tuple[bytes, str]]:
     """Return the content and media type of the static files, by name."""
     static = {}
-    for path in (files("node.api") / "static").iterdir():
+    for path in (files("node.api.dashboard") / "static").iterdir():
         suffix = path.name.rpartition(".")[2]
         if suffix in _TYPES:
             static[path.name] = (path.read_bytes(), _TYPES[suffix])
@@ -243,7 +243,7 @@ def _environment() -> "jinja2.Environment":
     import jinja2  # noqa: PLC0415
 
     environment = jinja2.Environment(
-        loader=jinja2.PackageLoader("node.api", "pages"),
+        loader=jinja2.PackageLoader("node.api.dashboard"),
         autoescape=True,
         undefined=jinja2.StrictUndefined,
         trim_blocks=True,

@@ -10,15 +10,15 @@ from urllib.parse import parse_qs, urlsplit
 import structlog
 from starlette.responses import RedirectResponse, Response
 
-from node.api import authentication
-from node.api.authentication import BadToken
+from node.api.auth import authentication
+from node.api.auth.authentication import BadToken
+from node.api.auth.token_sessions import SESSION_MS, end_token_session, start_token_session
 from node.api.context import ATTEMPTS_MAX, ApiContext
 from node.api.dashboard.layout import render_problem_page, static_file
-from node.api.http_types import Compute, Identity, Proposal, Reply, Request
-from node.api.problem_details import Problem
-from node.api.routes import Route
-from node.api.token_sessions import SESSION_MS, end_token_session, start_token_session
-from node.state.command_types import AddUserToken, PutUser, RevokeUserTokens
+from node.api.http.http_types import Compute, Identity, Proposal, Reply, Request
+from node.api.http.problem_details import Problem
+from node.api.http.routes import Route
+from node.state.model.command_types import AddUserToken, PutUser, RevokeUserTokens
 from node.state.state import UserState
 
 logger = structlog.get_logger()

@@ -10,17 +10,17 @@ from node.api.context import ApiContext
 from node.api.dashboard.layout import form, page, redirect_after, render_page, url_part
 from node.api.dashboard.zone_edit import FILE_BYTES_MAX, import_file
 from node.api.dashboard.zones import read_field
-from node.api.http_types import Handler, Proposal, Reply, Request
-from node.api.names import read_name
-from node.api.problem_details import invalid_body
-from node.api.rows import service_row
+from node.api.http.http_types import Handler, Proposal, Reply, Request
+from node.api.http.names import read_name
+from node.api.http.problem_details import invalid_body
 from node.api.v1.bulk import state_after, with_state
 from node.api.v1.responses import write_response
+from node.api.v1.rows import service_row
 from node.api.v1.services import put_service
 from node.api.v1.zones import put_zone
-from node.state.command import BatchCommand, Step
+from node.state.model.command import BatchCommand, Step
 from node.state.state import State
-from node.text import split_list
+from node.util.text import split_list
 from node.zone.name import Name, plain, sort_key
 from node.zone.rrset import rdata_to_text, type_to_text
 

@@ -15,19 +15,19 @@ import requests
 import structlog
 from starlette.responses import PlainTextResponse, RedirectResponse, Response
 
-from node.api.authentication import read_cookie
-from node.api.confirmation import COOKIE_S, confirmation_cookie
+from node.api.auth.authentication import read_cookie
+from node.api.auth.confirmation import COOKIE_S, confirmation_cookie
 from node.api.context import ApiContext, OidcSettings
 from node.api.dashboard.layout import render_problem_page
 from node.api.dashboard.login import OWN_PAGE, asked_page, count_attempt, is_https, login_cookie, start_session
-from node.api.http_types import Compute, Proposal, Request
-from node.api.problem_details import Problem
-from node.api.routes import Route
+from node.api.http.http_types import Compute, Proposal, Request
+from node.api.http.problem_details import Problem
+from node.api.http.routes import Route
 from node.api.v1.tokens import has_no_other_way
-from node.http_client import Limits, fetch
-from node.state.command_types import PutUser
+from node.state.model.command_types import PutUser
 from node.state.state import UserState
-from node.tls import trusting_context
+from node.util.http_client import Limits, fetch
+from node.util.tls import trusting_context
 
 PATH = "/login/oidc"
 COOKIE = "qdns_oidc"

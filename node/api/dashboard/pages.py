@@ -8,18 +8,17 @@ from typing import Literal
 
 from starlette.responses import RedirectResponse, Response
 
-from node.api.cancellation import until_cancelled
-from node.api.cluster_status import compute_with_status
 from node.api.context import ApiContext
 from node.api.dashboard.charts import chart
 from node.api.dashboard.layout import form, page, redirect_after, render_page
 from node.api.dashboard.receivers import edit_target, settings_of_type
-from node.api.http_types import Compute, Download, Reply, Request, compute_if_large
+from node.api.http.cancellation import until_cancelled
+from node.api.http.http_types import Compute, Download, Reply, Request, compute_if_large
+from node.api.http.problem_details import Problem
+from node.api.http.query_params import read_count, read_limit
+from node.api.monitoring.cluster_status import compute_with_status
+from node.api.monitoring.replication_history import STEP_S, STEPS, Lags, merge_lags, step_number
 from node.api.peers import PeerAnswer
-from node.api.problem_details import Problem
-from node.api.query_params import read_count, read_limit
-from node.api.replication_history import STEP_S, STEPS, Lags, merge_lags, step_number
-from node.api.rows import Row, event_row, push_rows
 from node.api.v1 import push
 from node.api.v1.bulk import get_backup
 from node.api.v1.events import compute_explanation, entry_row, explanation_row, read_patterns
@@ -32,14 +31,15 @@ from node.api.v1.nodes import (
     query_history_row,
     read_steps,
 )
+from node.api.v1.rows import Row, event_row, push_rows
 from node.api.v1.search import find_rows
-from node.fields import to_data
-from node.state.command_types import TARGET_KEYS, Target
-from node.state.older_events import iter_kept_events
+from node.state.changes.older_events import iter_kept_events
+from node.state.model.command_types import TARGET_KEYS, Target
+from node.state.model.target_types import TARGET_TYPES
 from node.state.state import Event, State, event_matches
-from node.state.target_types import TARGET_TYPES
 from node.state.zone_view import find_readable_entry
-from node.text import Glob
+from node.util.fields import to_data
+from node.util.text import Glob
 
 LEADER_TERMS_SHOWN = 20
 EVENTS_SHOWN = 100

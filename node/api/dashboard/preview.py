@@ -7,21 +7,21 @@ from typing import Any
 
 from starlette.responses import Response
 
-from node.api.authorization import require_allowed
-from node.api.cancellation import raise_if_cancelled
-from node.api.check_permissions import require_permitted_checks
-from node.api.confirmation import Unconfirmed, gives_access, missing_confirmation
+from node.api.auth.authorization import require_allowed
+from node.api.auth.check_permissions import require_permitted_checks
+from node.api.auth.confirmation import Unconfirmed, gives_access, missing_confirmation
 from node.api.context import ApiContext
 from node.api.dashboard.layout import fields_to_repeat, redirect_after, render_page
-from node.api.http_types import Handler, Proposal, Request
-from node.api.problem_details import invalid_body
-from node.api.rows import Row, event_row
+from node.api.http.cancellation import raise_if_cancelled
+from node.api.http.http_types import Handler, Proposal, Request
+from node.api.http.problem_details import invalid_body
 from node.api.v1.bulk import change_row, state_after
-from node.fields import Spec, options
-from node.state.audit import read_changes
-from node.state.audit_log import find_entry
+from node.api.v1.rows import Row, event_row
+from node.state.changes.audit import read_changes
+from node.state.changes.audit_log import find_entry
+from node.state.changes.undo import find_differences
 from node.state.state import iter_events_after
-from node.state.undo import find_differences
+from node.util.fields import Spec, options
 
 
 def call_api(

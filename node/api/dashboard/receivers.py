@@ -11,20 +11,20 @@ from typing import Any
 
 from starlette.responses import Response
 
-from node.api.authentication import require_scope
+from node.api.auth.authentication import require_scope
 from node.api.context import ApiContext
 from node.api.dashboard.layout import form, page, render_page
 from node.api.dashboard.preview import call_api, propose_or_preview, read_fields, show_after
-from node.api.http_types import Handler, Proposal, Reply, Request
-from node.api.problem_details import Problem, invalid_body
-from node.api.rows import Row, receiver_rows
+from node.api.http.http_types import Handler, Proposal, Reply, Request
+from node.api.http.problem_details import Problem, invalid_body
 from node.api.v1.notify import delete_notify, put_notify, send_test
 from node.api.v1.push import delete_push, put_push
+from node.api.v1.rows import Row, receiver_rows
 from node.api.v1.tsig import delete_tsig, put_tsig, tsig_rows
 from node.config.schema import RECEIVER_KEYS, NotifyTable, TsigTable
-from node.fields import Field, Spec, fields_of_type, keys_of, options
-from node.state.command_types import SealedKind, Target, purpose
-from node.state.sealed_tables import SEALED_KINDS
+from node.state.apply.sealed_tables import SEALED_KINDS
+from node.state.model.command_types import SealedKind, Target, purpose
+from node.util.fields import Field, Spec, fields_of_type, keys_of, options
 from node.zone.keys import CannotDecrypt
 
 SECRET_BYTES = 32

@@ -10,10 +10,10 @@ from starlette.responses import Response
 from node.api.context import ApiContext
 from node.api.dashboard.layout import form, page, redirect_after, render_page
 from node.api.dashboard.zones import read_seconds
-from node.api.http_types import Proposal, Reply, Request
-from node.api.models import RecordsBody
-from node.api.request_body import read_model
+from node.api.http.http_types import Proposal, Reply, Request
+from node.api.http.request_body import read_model
 from node.api.v1.bulk import plan_row, propose_plan, try_plan
+from node.api.v1.models import RecordsBody
 from node.api.v1.records import plan_records
 
 CHANGES_SHOWN = 200

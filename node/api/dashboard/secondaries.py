@@ -8,14 +8,14 @@ from node.api.context import ApiContext
 from node.api.dashboard.layout import form, page, redirect_after, render_page, url_part
 from node.api.dashboard.preview import call_api, propose_or_preview, read_fields
 from node.api.dashboard.zones import read_field
-from node.api.http_types import Reply, Request, compute_if_large
-from node.api.names import read_name
-from node.api.rows import source_row
+from node.api.http.http_types import Reply, Request, compute_if_large
+from node.api.http.names import read_name
 from node.api.v1.catalogs import CATALOGS, survey_page
+from node.api.v1.rows import source_row
 from node.api.v1.secondary_zones import promote_zone, put_source, refresh_zone
-from node.fields import options, to_data
-from node.state.secondary_types import SecondaryZone
-from node.state.secondary_zones import SECONDARY_ZONE
+from node.state.apply.secondary_zones import SECONDARY_ZONE
+from node.state.model.secondary_types import SecondaryZone
+from node.util.fields import options, to_data
 from node.zone.catalog import Catalog
 from node.zone.name import plain
 

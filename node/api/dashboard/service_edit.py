@@ -10,15 +10,15 @@ from node.api.context import ApiContext
 from node.api.dashboard.layout import form, page, render_page, url_part
 from node.api.dashboard.preview import call_api, propose_or_preview, read_fields
 from node.api.dashboard.zones import read_field
-from node.api.http_types import Reply, Request
-from node.api.names import read_name
-from node.api.problem_details import Problem, invalid_body
-from node.api.rows import Row
+from node.api.http.http_types import Reply, Request
+from node.api.http.names import read_name
+from node.api.http.problem_details import Problem, invalid_body
 from node.api.v1 import services
-from node.fields import form_fields, options, to_data, write_typed
+from node.api.v1.rows import Row
 from node.health.check import BadCheck, read_check, write_check
 from node.health.service import Endpoint, Service
-from node.text import split_list
+from node.util.fields import form_fields, options, to_data, write_typed
+from node.util.text import split_list
 from node.zone.name import plain
 
 

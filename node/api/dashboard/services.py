@@ -8,23 +8,23 @@ from typing import Any
 
 from starlette.responses import RedirectResponse, Response
 
-from node.api.cluster_status import compute_with_status
 from node.api.context import ApiContext
 from node.api.dashboard.charts import SPANS_MS, TIMELINE_MINUTES, chart, uptime, verdict_timelines
 from node.api.dashboard.layout import form, format_duration, page, redirect_after, render_page
 from node.api.dashboard.preview import call_api, propose_or_preview
-from node.api.http_types import Handler, Proposal, Reply, Request, compute_if_large
+from node.api.http.http_types import Handler, Proposal, Reply, Request, compute_if_large
+from node.api.http.names import read_name
+from node.api.http.problem_details import Problem, invalid_body
+from node.api.http.query_params import page_of_names, read_duration_s, read_limit
+from node.api.monitoring.cluster_status import compute_with_status
 from node.api.name_order import ROWS_PER_OBJECT
-from node.api.names import read_name
 from node.api.peers import PeerAnswer
-from node.api.problem_details import Problem, invalid_body
-from node.api.query_params import page_of_names, read_duration_s, read_limit
-from node.api.rows import Row, newest_event_rows, service_row
 from node.api.v1 import overrides
+from node.api.v1.rows import Row, newest_event_rows, service_row
 from node.api.v1.services import SPANS, find_service, full_row, probe_interval_rows
 from node.health.verdict import quorum
 from node.state.state import Event, ServiceState, ZoneView
-from node.text import split_list
+from node.util.text import split_list
 from node.zone.name import plain, to_text
 
 EVENTS_SHOWN = 12

@@ -4,9 +4,9 @@ from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.dashboard.layout import format_duration, render_problem_page, render_template
-from node.api.http_types import Request
-from node.api.problem_details import Problem
-from node.api.routes import Route
+from node.api.http.http_types import Request
+from node.api.http.problem_details import Problem
+from node.api.http.routes import Route
 
 
 @Route("GET", "/status", None, render_problem=render_problem_page, documented=False)

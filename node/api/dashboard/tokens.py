@@ -7,19 +7,19 @@ from shlex import quote
 import msgspec
 from starlette.responses import Response
 
-from node.api.authentication import new_user_token, require_scope
+from node.api.auth.authentication import new_user_token, require_scope
 from node.api.context import ApiContext
 from node.api.dashboard.layout import form, page, render_page
 from node.api.dashboard.login import count_attempt
 from node.api.dashboard.preview import call_api, propose_or_preview, read_numbers, read_scopes, show_after
-from node.api.http_types import Proposal, Reply, Request
-from node.api.models import EXPIRES_S_MAX
-from node.api.problem_details import Problem, invalid_body
-from node.api.rows import DAY_MS
+from node.api.http.http_types import Proposal, Reply, Request
+from node.api.http.problem_details import Problem, invalid_body
+from node.api.v1.models import EXPIRES_S_MAX
 from node.api.v1.responses import write_response
+from node.api.v1.rows import DAY_MS
 from node.api.v1.tokens import delete_token, has_no_other_way, put_token, token_rows
-from node.state.command_types import AddUserToken
-from node.state.tokens import TOKEN
+from node.state.apply.tokens import TOKEN
+from node.state.model.command_types import AddUserToken
 
 SECRET_BYTES = 24
 DAY_S = 86_400

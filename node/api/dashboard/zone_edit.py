@@ -7,15 +7,15 @@ from starlette.responses import Response
 from node.api.context import ApiContext
 from node.api.dashboard.layout import form, page, render_page, url_part
 from node.api.dashboard.preview import call_api, propose_or_preview, read_numbers
-from node.api.http_types import Compute, Download, Proposal, Reply, Request
-from node.api.names import named_zone
-from node.api.problem_details import Problem
-from node.api.rows import zone_row
+from node.api.http.http_types import Compute, Download, Proposal, Reply, Request
+from node.api.http.names import named_zone
+from node.api.http.problem_details import Problem
 from node.api.v1 import zone_files
 from node.api.v1.responses import write_response
+from node.api.v1.rows import zone_row
 from node.api.v1.zones import delete_zone, put_zone
-from node.state.staging import PART_CHANGES
-from node.text import pluralize, split_list
+from node.state.changes.staging import PART_CHANGES
+from node.util.text import pluralize, split_list
 from node.zone.name import Name, plain
 
 FILE_BYTES_MAX = 1024 * 1024

@@ -8,26 +8,26 @@ from typing import Any, TypeVar
 
 from starlette.responses import Response
 
-from node.api.cluster_status import node_rows
 from node.api.context import ApiContext
 from node.api.dashboard.layout import form, page, redirect_after, render_page, url_part
 from node.api.dashboard.preview import call_api, condition_headers, propose_or_preview, read_numbers
-from node.api.http_types import Handler, Proposal, Reply, Request, compute_if_large
-from node.api.names import named_zone, read_name, read_type
-from node.api.problem_details import Problem, invalid_body
-from node.api.query_params import page_of_names, read_limit
-from node.api.rows import Row, newest_event_rows, rrset_row, zone_row
-from node.api.signed_zones import signing_row
+from node.api.http.http_types import Handler, Proposal, Reply, Request, compute_if_large
+from node.api.http.names import named_zone, read_name, read_type
+from node.api.http.problem_details import Problem, invalid_body
+from node.api.http.query_params import page_of_names, read_limit
+from node.api.monitoring.cluster_status import node_rows
 from node.api.v1 import dnssec, rrsets
 from node.api.v1.bulk import try_commands
 from node.api.v1.classes import rrset_rows
-from node.state.classes import iter_class_rrsets
-from node.state.command import ChangeZone
-from node.state.command_types import PutRRset
-from node.state.quotas import zone_limits, zone_usage
-from node.state.signing import find_own_rrset
+from node.api.v1.rows import Row, newest_event_rows, rrset_row, zone_row
+from node.api.v1.signed_zones import signing_row
+from node.state.apply.classes import iter_class_rrsets
+from node.state.apply.quotas import zone_limits, zone_usage
+from node.state.apply.signing import find_own_rrset
+from node.state.model.command import ChangeZone
+from node.state.model.command_types import PutRRset
+from node.state.model.token_scopes import Need, allows, includes_in_zone
 from node.state.state import State, is_automatic
-from node.state.token_scopes import Need, allows, includes_in_zone
 from node.zone.name import Name, is_within, plain, to_text
 from node.zone.rrset import RRset, rdata_to_text, type_to_text
 from node.zone.zone import Zone

@@ -25,10 +25,10 @@ from urllib.parse import parse_qsl
 import msgspec
 from starlette.responses import Response
 
-from node.api.http_types import Request, json_response
-from node.api.problem_details import Problem
-from node.api.routes import Route, decode_segment
-from node.state.leases import LEASE_S_MAX
+from node.api.http.http_types import Request, json_response
+from node.api.http.problem_details import Problem
+from node.api.http.routes import Route, decode_segment
+from node.state.apply.leases import LEASE_S_MAX
 from node.state.state import State
 from node.zone.name import ROOT, BadName, Name, from_labels, from_text, iter_labels, to_text
 from node.zone.rrset import (

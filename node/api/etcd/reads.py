@@ -17,16 +17,16 @@ from typing import Any
 
 from starlette.responses import PlainTextResponse, Response
 
-from node.api.authentication import require_same_zones
-from node.api.cancellation import until_cancelled
+from node.api.auth.authentication import require_same_zones
 from node.api.context import ApiContext
 from node.api.etcd import keys
 from node.api.etcd.keys import EtcdProblem, Form, Key
-from node.api.http_types import Reply, Request, compute_if_large, json_response
-from node.api.json_encoding import JSON
-from node.api.names import closest_zone
+from node.api.http.cancellation import until_cancelled
+from node.api.http.http_types import Reply, Request, compute_if_large, json_response
+from node.api.http.json_encoding import JSON
+from node.api.http.names import closest_zone
 from node.api.v1.rrsets import lease_left_s
-from node.state.signing import find_own_rrset, own_rrsets
+from node.state.apply.signing import find_own_rrset, own_rrsets
 from node.state.state import State
 from node.zone.lease import SUBTREE, LeaseKey
 from node.zone.name import ROOT, Name, from_labels, is_within, iter_labels, parent, sort_key

@@ -17,12 +17,12 @@ from node.api.context import ApiContext
 from node.api.etcd import keys, reads
 from node.api.etcd.keys import EtcdProblem, Form, Key
 from node.api.etcd.reads import Change, KeyTree, Node
-from node.api.http_types import Proposal, Request
-from node.api.names import closest_zone, default_settings, named_zone
-from node.api.problem_details import Problem, refusal_problem
-from node.state.command import ChangeZone, ZoneSettings
-from node.state.command_types import DeleteRRset, LeaseRequest, Prerequisite, PutRRset
-from node.state.signing import own_rrsets
+from node.api.http.http_types import Proposal, Request
+from node.api.http.names import closest_zone, default_settings, named_zone
+from node.api.http.problem_details import Problem, refusal_problem
+from node.state.apply.signing import own_rrsets
+from node.state.model.command import ChangeZone, ZoneSettings
+from node.state.model.command_types import DeleteRRset, LeaseRequest, Prerequisite, PutRRset
 from node.state.state import Accepted, Refused, State
 from node.zone.lease import SUBTREE, LeaseKey
 from node.zone.name import ROOT, Name, from_labels, is_within, iter_labels, to_text

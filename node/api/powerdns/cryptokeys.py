@@ -5,16 +5,16 @@ from typing import Annotated
 from msgspec import Meta
 from starlette.responses import Response
 
-from node.api.authentication import require_scope
-from node.api.confirmation import require_confirmation
+from node.api.auth.authentication import require_scope
+from node.api.auth.confirmation import require_confirmation
 from node.api.context import ApiContext
-from node.api.http_types import Proposal, Request, json_response
+from node.api.http.http_types import Proposal, Request, json_response
+from node.api.http.problem_details import Problem
+from node.api.http.request_body import read_model
 from node.api.powerdns.handlers import find_zone, no_content, powerdns_route
 from node.api.powerdns.rows import PowerDnsBody, Row
-from node.api.problem_details import Problem
-from node.api.request_body import read_model
-from node.api.signed_zones import ds_texts
 from node.api.v1.dnssec import KEY_CHARACTERS_MAX, SignBody, export_key, sign, unsign
+from node.api.v1.signed_zones import ds_texts
 from node.state.state import Accepted, State
 from node.zone.keys import MNEMONICS, ZoneKey
 from node.zone.name import Name

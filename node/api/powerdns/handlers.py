@@ -5,12 +5,16 @@ from itertools import islice
 
 from starlette.responses import PlainTextResponse, Response
 
-from node.api.cancellation import until_cancelled
 from node.api.context import ApiContext
-from node.api.http_types import Proposal, Reply, Request, compute_if_large, json_response
-from node.api.json_encoding import JSON, encode
+from node.api.http.cancellation import until_cancelled
+from node.api.http.http_types import Proposal, Reply, Request, compute_if_large, json_response
+from node.api.http.json_encoding import JSON, encode
+from node.api.http.names import default_settings, read_name, read_type
+from node.api.http.problem_details import Problem
+from node.api.http.query_params import read_count
+from node.api.http.request_body import read_model
+from node.api.http.routes import Route
 from node.api.name_order import ROWS_PER_OBJECT
-from node.api.names import default_settings, read_name, read_type
 from node.api.powerdns.rows import (
     SERVER,
     Row,
@@ -25,12 +29,9 @@ from node.api.powerdns.rows import (
     zone_row,
 )
 from node.api.powerdns.rows import ZoneSettings as PowerDnsSettings
-from node.api.problem_details import Problem
-from node.api.query_params import read_count
-from node.api.request_body import read_model
-from node.api.routes import Route
 from node.api.v1.dnssec import SignBody, sign, unsign
-from node.state.command import (
+from node.state.apply.signing import own_rrset
+from node.state.model.command import (
     ENTRY_BYTES_MAX,
     BatchCommand,
     ChangeZone,
@@ -39,11 +40,10 @@ from node.state.command import (
     Step,
     ZoneSettings,
 )
-from node.state.command_types import PutRRset
-from node.state.signing import own_rrset
+from node.state.model.command_types import PutRRset
+from node.state.model.zone_settings import apex_rrsets
 from node.state.state import Accepted, Refused, State
-from node.state.zone_settings import apex_rrsets
-from node.text import PATTERN_CHARACTERS_MAX, Glob
+from node.util.text import PATTERN_CHARACTERS_MAX, Glob
 from node.zone.name import Name, from_wire, to_text
 from node.zone.rrset import NS, SOA, RRset, type_to_text
 from node.zone.zone import Zone, new_zone, soa_with_serial, sort_names, zone_at

@@ -12,19 +12,19 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Meta
 
-from node.api.authentication import require_scope
+from node.api.auth.authentication import require_scope
 from node.api.etcd.keys import plain_comment
-from node.api.http_types import Identity
+from node.api.http.http_types import Identity
+from node.api.http.names import default_settings, default_ttl, read_name, read_rdatas, read_type
+from node.api.http.problem_details import Problem
+from node.api.http.request_body import Body
 from node.api.name_order import NameOrder
-from node.api.names import default_settings, default_ttl, read_name, read_rdatas, read_type
-from node.api.problem_details import Problem
-from node.api.request_body import Body
 from node.health.service import Endpoint, Service, canonical_address
-from node.state.command import ChangeZone, Command, PutService
-from node.state.command_types import AddRdatas, Change, DeleteRRset, PutRRset, RemoveRdatas
-from node.state.signing import own_rrsets
+from node.state.apply.signing import own_rrsets
+from node.state.apply.zones import CHANGES_MAX
+from node.state.model.command import ChangeZone, Command, PutService
+from node.state.model.command_types import AddRdatas, Change, DeleteRRset, PutRRset, RemoveRdatas
 from node.state.state import ServiceState, State
-from node.state.zones import CHANGES_MAX
 from node.zone.name import Name, plain, to_text
 from node.zone.rrset import (
     AAAA,

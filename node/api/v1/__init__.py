@@ -1,1 +1,1 @@
-"""Handlers of /v1, one module per resource."""
+"""The handlers of /v1, with one module for each resource, and the types of their requests and responses."""

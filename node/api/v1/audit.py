@@ -4,24 +4,24 @@ import re
 
 from starlette.responses import Response
 
-from node.api import schemas
-from node.api.cancellation import raise_if_cancelled
 from node.api.context import ApiContext
-from node.api.http_types import Compute, Parameter, Reply, Request, json_response
-from node.api.models import UndoBody
-from node.api.names import read_name
-from node.api.problem_details import Problem
-from node.api.query_params import list_response, read_count, read_limit
-from node.api.request_body import read_model
-from node.api.routes import Route
-from node.api.rows import Row, format_time, parse_time
+from node.api.http.cancellation import raise_if_cancelled
+from node.api.http.http_types import Compute, Parameter, Reply, Request, json_response
+from node.api.http.names import read_name
+from node.api.http.problem_details import Problem
+from node.api.http.query_params import list_response, read_count, read_limit
+from node.api.http.request_body import read_model
+from node.api.http.routes import Route
+from node.api.v1 import schemas
 from node.api.v1.bulk import change_row, plan_row, propose_plan, try_plan
 from node.api.v1.events import read_patterns
-from node.state.audit import is_about
-from node.state.audit_log import chain_start, first_changed, iter_newest, recorded_hash
-from node.state.plan import Plan, TooManyDifferences
+from node.api.v1.models import UndoBody
+from node.api.v1.rows import Row, format_time, parse_time
+from node.state.changes.audit import is_about
+from node.state.changes.audit_log import chain_start, first_changed, iter_newest, recorded_hash
+from node.state.changes.plan import Plan, TooManyDifferences
+from node.state.changes.undo import find_differences, plan_undo
 from node.state.state import AuditEntry, AuditLog, AuditSummary, State
-from node.state.undo import find_differences, plan_undo
 from node.state.zone_view import find_readable_entry, readable_audit
 
 PAGE_CHANGES_MAX = 2_000

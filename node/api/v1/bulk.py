@@ -13,36 +13,36 @@ from uuid import uuid4
 import msgspec
 from starlette.responses import Response
 
-from node.api import schemas
-from node.api.authentication import require_scope
-from node.api.authorization import require_allowed
-from node.api.cancellation import raise_if_cancelled, until_cancelled
-from node.api.check_permissions import require_permitted_checks
-from node.api.confirmation import require_confirmation
+from node.api.auth.authentication import require_scope
+from node.api.auth.authorization import require_allowed
+from node.api.auth.check_permissions import require_permitted_checks
+from node.api.auth.confirmation import require_confirmation
+from node.api.auth.zone_access import identity_on
 from node.api.context import ApiContext
-from node.api.http_types import SAFE_METHODS, Download, Proposal, Reply, Request, json_response
-from node.api.json_encoding import encode
-from node.api.models import BatchBody, Operation
-from node.api.problem_details import Problem, refusal_problem
-from node.api.request_body import read_model
-from node.api.routes import Route, find_route
-from node.api.rows import Row, settings_row
+from node.api.http.cancellation import raise_if_cancelled, until_cancelled
+from node.api.http.http_types import SAFE_METHODS, Download, Proposal, Reply, Request, json_response
+from node.api.http.json_encoding import encode
+from node.api.http.problem_details import Problem, refusal_problem
+from node.api.http.request_body import read_model
+from node.api.http.routes import Route, find_route
+from node.api.v1 import schemas
+from node.api.v1.models import BatchBody, Operation
 from node.api.v1.responses import write_response
-from node.api.zone_access import identity_on
-from node.fields import Spec, hide_secrets, to_data
+from node.api.v1.rows import Row, settings_row
 from node.state import backup, snapshot
-from node.state import plan as wire
 from node.state.all_kinds import KINDS
-from node.state.command import ENTRY_BYTES_MAX, BatchCommand, Command, Entry, Step, ZoneSettings
-from node.state.command_types import (
+from node.state.changes import plan as wire
+from node.state.changes.plan import Definition, Plan, PlanDifference, TooManyDifferences, make_plan
+from node.state.changes.staging import split_steps
+from node.state.machine import apply_entry, bad_name, over_budget_hint
+from node.state.model.command import ENTRY_BYTES_MAX, BatchCommand, Command, Entry, Step, ZoneSettings
+from node.state.model.command_types import (
     Delete,
     Put,
 )
-from node.state.machine import apply_entry, bad_name, over_budget_hint
-from node.state.plan import Definition, Plan, PlanDifference, TooManyDifferences, make_plan
-from node.state.staging import split_steps
+from node.state.model.token_scopes import whole_zones
 from node.state.state import Accepted, Applied, Refused, State
-from node.state.token_scopes import whole_zones
+from node.util.fields import Spec, hide_secrets, to_data
 from node.zone.budget import describe_excess, steps_max
 from node.zone.rrset import RRset, rdata_to_text
 

@@ -7,14 +7,14 @@ import msgspec
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http_types import Parameter, Request, json_response
-from node.api.names import named_zone
-from node.api.query_params import list_response, page_of_names, read_limit
-from node.api.routes import Route
-from node.api.rows import Row
+from node.api.http.http_types import Parameter, Request, json_response
+from node.api.http.names import named_zone
+from node.api.http.query_params import list_response, page_of_names, read_limit
+from node.api.http.routes import Route
 from node.api.v1.kinds import Status, add_routes
-from node.state import command_types
-from node.state.catalogs import CATALOG, members_of
+from node.api.v1.rows import Row
+from node.state.apply.catalogs import CATALOG, members_of
+from node.state.model import command_types
 from node.state.secondary_lag import SecondaryLag
 from node.state.state import State
 from node.zone.catalog import Catalog

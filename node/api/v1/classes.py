@@ -10,22 +10,23 @@ import msgspec
 from msgspec import Meta
 from starlette.responses import Response
 
-from node.addresses import read_plain
-from node.api import schemas
 from node.api.context import ApiContext
-from node.api.http_types import Parameter, Proposal, Reply, Request, compute_if_large, json_response
-from node.api.models import RRsetBody, RRsetPatch
-from node.api.names import default_ttl, named_zone, read_rdatas, read_type
-from node.api.problem_details import Problem, invalid_body
-from node.api.query_params import list_page, read_name_pattern
-from node.api.request_body import Body, read_model
-from node.api.routes import Route, name_parameter
-from node.api.rows import Row, rrset_row
+from node.api.http.http_types import Parameter, Proposal, Reply, Request, compute_if_large, json_response
+from node.api.http.names import default_ttl, named_zone, read_rdatas, read_type
+from node.api.http.problem_details import Problem, invalid_body
+from node.api.http.query_params import list_page, read_name_pattern
+from node.api.http.request_body import Body, read_model
+from node.api.http.routes import Route, name_parameter
+from node.api.v1 import schemas
 from node.api.v1.kinds import Status, add_routes
+from node.api.v1.models import RRsetBody, RRsetPatch
 from node.api.v1.responses import live_object_response, propose_write
+from node.api.v1.rows import Row, rrset_row
 from node.api.v1.rrsets import read_patch, read_path, with_rdatas
-from node.state import classes, command_types
-from node.state.class_types import (
+from node.state.apply import classes
+from node.state.apply.classes import CLASS
+from node.state.model import command_types
+from node.state.model.class_types import (
     ChangeClassRRset,
     ClassMap,
     ClassRRset,
@@ -34,10 +35,10 @@ from node.state.class_types import (
     DeleteClassMap,
     PutClassMap,
 )
-from node.state.classes import CLASS
-from node.state.command_types import Change, DeleteRRset, PutRRset
+from node.state.model.command_types import Change, DeleteRRset, PutRRset
 from node.state.state import State
-from node.text import Glob
+from node.util.addresses import read_plain
+from node.util.text import Glob
 from node.zone import class_map
 from node.zone.name import plain
 from node.zone.rrset import make_rrset

@@ -5,19 +5,19 @@ from typing import Annotated
 from msgspec import Meta
 from starlette.responses import Response
 
-from node.api import schemas
-from node.api.authentication import require_scope
-from node.api.confirmation import require_confirmation
+from node.api.auth.authentication import require_scope
+from node.api.auth.confirmation import require_confirmation
 from node.api.context import ApiContext
-from node.api.http_types import Parameter, Proposal, Request, json_response
-from node.api.names import named_zone
-from node.api.problem_details import Problem
-from node.api.query_params import list_page, read_flag
-from node.api.request_body import Body, read_model
-from node.api.routes import FLAG, Route
-from node.api.signed_zones import ALGORITHM_NAMES, replica_warnings, signing_row
+from node.api.http.http_types import Parameter, Proposal, Request, json_response
+from node.api.http.names import named_zone
+from node.api.http.problem_details import Problem
+from node.api.http.query_params import list_page, read_flag
+from node.api.http.request_body import Body, read_model
+from node.api.http.routes import FLAG, Route
+from node.api.v1 import schemas
 from node.api.v1.responses import write_response
-from node.state.command_types import NoteDs, RollKey, SignZone, UnsignZone
+from node.api.v1.signed_zones import ALGORITHM_NAMES, replica_warnings, signing_row
+from node.state.model.command_types import NoteDs, RollKey, SignZone, UnsignZone
 from node.state.state import Accepted, State, ZoneSigning
 from node.zone.check import iter_signing_findings
 from node.zone.keys import ALGORITHMS, BadKey, CannotSign, ZoneKey

@@ -5,26 +5,34 @@ from itertools import islice
 
 from starlette.responses import Response
 
-from node.api import schemas
-from node.api.authentication import may_still_read
-from node.api.cancellation import until_cancelled
+from node.api.auth.authentication import may_still_read
 from node.api.context import ApiContext
-from node.api.http_types import Compute, EventStream, Parameter, Reply, Request, compute_if_large, json_response
-from node.api.names import read_name, read_type
-from node.api.problem_details import Problem
-from node.api.query_params import read_count, read_limit
-from node.api.routes import LIMIT, Route
-from node.api.rows import Row, event_row, format_time, make_row
+from node.api.http.cancellation import until_cancelled
+from node.api.http.http_types import (
+    Compute,
+    EventStream,
+    Parameter,
+    Reply,
+    Request,
+    compute_if_large,
+    json_response,
+)
+from node.api.http.names import read_name, read_type
+from node.api.http.problem_details import Problem
+from node.api.http.query_params import read_count, read_limit
+from node.api.http.routes import LIMIT, Route
+from node.api.v1 import schemas
 from node.api.v1.classes import read_client
+from node.api.v1.rows import Row, event_row, format_time, make_row
 from node.dns.explain import explain, explain_at
 from node.health.service import canonical_address
-from node.state.classes import iter_class_rrsets
-from node.state.entry_details import entry_details
-from node.state.history import HistoryUnavailable, state_at
-from node.state.older_events import iter_kept_events
+from node.state.apply.classes import iter_class_rrsets
+from node.state.changes.entry_details import entry_details
+from node.state.changes.history import HistoryUnavailable, state_at
+from node.state.changes.older_events import iter_kept_events
 from node.state.service_explanation import explain_address
 from node.state.state import State, event_matches, has_gap, iter_events_after
-from node.text import Glob
+from node.util.text import Glob
 from node.zone.name import Name, plain
 from node.zone.rrset import RRset
 

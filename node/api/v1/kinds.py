@@ -13,20 +13,28 @@ from typing import Any, Self
 
 import msgspec
 
-from node.api.body_data import read_data
 from node.api.context import ApiContext
-from node.api.http_types import Handler, Parameter, Proposal, Reply, Request, compute_if_large, json_response
-from node.api.names import read_name
-from node.api.problem_details import Problem, invalid_body
-from node.api.query_params import list_page, read_flag
-from node.api.request_body import read_object
-from node.api.routes import FLAG, Route
-from node.api.rows import Row
-from node.api.schemas import SPEC_IN_ROW, Index
+from node.api.http.body_data import read_data
+from node.api.http.http_types import (
+    Handler,
+    Parameter,
+    Proposal,
+    Reply,
+    Request,
+    compute_if_large,
+    json_response,
+)
+from node.api.http.names import read_name
+from node.api.http.problem_details import Problem, invalid_body
+from node.api.http.query_params import list_page, read_flag
+from node.api.http.request_body import read_object
+from node.api.http.routes import FLAG, Route
 from node.api.v1.responses import live_object_response, propose_write
-from node.fields import hide_secrets, to_data
+from node.api.v1.rows import Row
+from node.api.v1.schemas import SPEC_IN_ROW, Index
 from node.state.kinds import Kind, key_text
 from node.state.state import TABLES, State
+from node.util.fields import hide_secrets, to_data
 from node.zone.name import Name
 
 

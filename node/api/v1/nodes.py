@@ -9,24 +9,25 @@ from typing import Literal
 import structlog
 from starlette.responses import Response
 
-from node import logs
-from node.addresses import parse_node_address
-from node.api import replication_history, schemas
-from node.api.authentication import authenticate_again
-from node.api.cluster_status import node_rows
-from node.api.confirmation import require_confirmation
+from node.api.auth.authentication import authenticate_again
+from node.api.auth.confirmation import require_confirmation
 from node.api.context import ApiContext
-from node.api.http_types import Request, json_response
-from node.api.models import LogBody, NodeBody, ReplaceBody
+from node.api.http.http_types import Request, json_response
+from node.api.http.problem_details import Problem, outcome_problem
+from node.api.http.query_params import list_page
+from node.api.http.request_body import read_model
+from node.api.http.routes import Route
+from node.api.monitoring import replication_history
+from node.api.monitoring.cluster_status import node_rows
+from node.api.monitoring.replication_history import Lags, LeaderTerm
 from node.api.peers import PeerAnswer
-from node.api.problem_details import Problem, outcome_problem
-from node.api.query_params import list_page
-from node.api.replication_history import Lags, LeaderTerm
-from node.api.request_body import read_model
-from node.api.routes import Route
-from node.api.rows import Row, format_time, parse_time
-from node.state.command import Member
+from node.api.v1 import schemas
+from node.api.v1.models import LogBody, NodeBody, ReplaceBody
+from node.api.v1.rows import Row, format_time, parse_time
+from node.state.model.command import Member
 from node.state.state import State
+from node.util import logs
+from node.util.addresses import parse_node_address
 from raft.proposal import Committed, NotCommitted
 
 NAME_CHARACTERS_MAX = 63

@@ -5,17 +5,17 @@
 
 from starlette.responses import Response
 
-from node.api import schemas
 from node.api.context import ApiContext
-from node.api.http_types import Proposal, Request, json_response
-from node.api.problem_details import Problem
-from node.api.query_params import list_page
-from node.api.routes import Route
-from node.api.rows import receiver_rows
+from node.api.http.http_types import Proposal, Request, json_response
+from node.api.http.problem_details import Problem
+from node.api.http.query_params import list_page
+from node.api.http.routes import Route
+from node.api.v1 import schemas
 from node.api.v1.responses import delete_table, put_table
+from node.api.v1.rows import receiver_rows
 from node.config.schema import NotifyTable
+from node.state.apply.sealed_tables import RECEIVER
 from node.state.notification import NotificationError
-from node.state.sealed_tables import RECEIVER
 
 
 @Route("GET", "/v1/notify", RECEIVER.read_scope, returns=list[schemas.Receiver])

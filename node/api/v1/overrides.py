@@ -9,23 +9,23 @@ from typing import Annotated, Literal, TypeVar
 from msgspec import Meta
 from starlette.responses import Response
 
-from node.api import schemas
-from node.api.cancellation import until_cancelled
 from node.api.context import ApiContext
-from node.api.http_types import Proposal, Reply, Request, json_response
-from node.api.problem_details import Problem
-from node.api.request_body import Body, read_model
-from node.api.routes import SHORT_BYTES_MAX, Route
-from node.api.rows import Row, maintenance_row, override_row
+from node.api.http.cancellation import until_cancelled
+from node.api.http.http_types import Proposal, Reply, Request, json_response
+from node.api.http.problem_details import Problem
+from node.api.http.request_body import Body, read_model
+from node.api.http.routes import SHORT_BYTES_MAX, Route
+from node.api.v1 import schemas
 from node.api.v1.responses import write_response
+from node.api.v1.rows import Row, maintenance_row, override_row
 from node.api.v1.services import find_service, read_address
 from node.health.service import Endpoint, OverrideKind, Service, canonical_address
-from node.state.command import Command
-from node.state.command_types import ClearOverrides, EndHolds, EndpointKey, SetMaintenance, SetOverrides
-from node.state.history import HistoryUnavailable, state_at
-from node.state.overrides import ENDPOINTS_MAX
+from node.state.apply.overrides import ENDPOINTS_MAX
+from node.state.changes.history import HistoryUnavailable, state_at
+from node.state.model.command import Command
+from node.state.model.command_types import ClearOverrides, EndHolds, EndpointKey, SetMaintenance, SetOverrides
 from node.state.state import Accepted, State
-from node.validation import Require
+from node.util.validation import Require
 from node.zone.name import Name, plain
 from node.zone.zone import sort_names
 

@@ -8,21 +8,21 @@ from typing import Any, Literal
 
 from starlette.responses import Response
 
-from node.api import schemas
 from node.api.context import ApiContext
-from node.api.http_types import Proposal, Request, json_response
-from node.api.problem_details import Problem
-from node.api.query_params import list_page
-from node.api.request_body import read_named
-from node.api.routes import Route
-from node.api.rows import Row, push_row, push_rows
+from node.api.http.http_types import Proposal, Request, json_response
+from node.api.http.problem_details import Problem
+from node.api.http.query_params import list_page
+from node.api.http.request_body import read_named
+from node.api.http.routes import Route
+from node.api.v1 import schemas
 from node.api.v1.responses import live_object_response, propose_write, require_not_in_file
+from node.api.v1.rows import Row, push_row, push_rows
 from node.push.delivery import Replacement
 from node.push.errors import PushError
-from node.state.command import BatchCommand
-from node.state.command_types import ControlPush, Target
-from node.state.push_targets import TARGET
-from node.state.sealed_tables import PUSH_TOKEN
+from node.state.apply.push_targets import TARGET
+from node.state.apply.sealed_tables import PUSH_TOKEN
+from node.state.model.command import BatchCommand
+from node.state.model.command_types import ControlPush, Target
 from node.state.state import State
 from node.zone.name import Name, plain
 from node.zone.rrset import RRset, rdata_to_text, type_to_text

@@ -9,18 +9,18 @@ from msgspec import Meta
 from msgspec.structs import asdict
 from starlette.responses import Response
 
-from node.api import schemas
 from node.api.context import ApiContext
-from node.api.http_types import Proposal, Request, json_response
-from node.api.names import read_name
-from node.api.problem_details import Problem
-from node.api.query_params import list_page
-from node.api.request_body import Body, read_model
-from node.api.routes import Route
-from node.api.rows import Row
+from node.api.http.http_types import Proposal, Request, json_response
+from node.api.http.names import read_name
+from node.api.http.problem_details import Problem
+from node.api.http.query_params import list_page
+from node.api.http.request_body import Body, read_model
+from node.api.http.routes import Route
+from node.api.v1 import schemas
 from node.api.v1.responses import write_response
-from node.state.quota_types import ALL, LIMIT_MAX, Quota, QuotaKind
-from node.state.quotas import QUOTA, limits_of
+from node.api.v1.rows import Row
+from node.state.apply.quotas import QUOTA, limits_of
+from node.state.model.quota_types import ALL, LIMIT_MAX, Quota, QuotaKind
 from node.state.shares import client_of
 from node.state.state import State
 from node.zone.name import plain

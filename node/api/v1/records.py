@@ -2,19 +2,19 @@
 
 from starlette.responses import Response
 
-from node.api import schemas
-from node.api.cancellation import raise_if_cancelled
 from node.api.context import ApiContext
-from node.api.http_types import Reply, Request, json_response
-from node.api.models import RecordsBody
-from node.api.names import named_zone, read_rdatas, read_type
-from node.api.problem_details import Problem, invalid_body
-from node.api.request_body import read_model
-from node.api.routes import Route
+from node.api.http.cancellation import raise_if_cancelled
+from node.api.http.http_types import Reply, Request, json_response
+from node.api.http.names import named_zone, read_rdatas, read_type
+from node.api.http.problem_details import Problem, invalid_body
+from node.api.http.request_body import read_model
+from node.api.http.routes import Route
+from node.api.v1 import schemas
 from node.api.v1.bulk import plan_row, propose_plan, try_plan
+from node.api.v1.models import RecordsBody
 from node.health.service import canonical_address
-from node.state.plan import Plan, TooManyDifferences
-from node.state.record_changes import Selection, plan_change
+from node.state.changes.plan import Plan, TooManyDifferences
+from node.state.changes.record_changes import Selection, plan_change
 from node.state.state import State
 from node.zone.rrset import AAAA, A
 

@@ -7,13 +7,13 @@ import msgspec
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http_types import Proposal, Request, etag, index_headers, json_response
-from node.api.problem_details import Problem, refusal_problem
-from node.api.request_body import is_unchanged, read_condition, read_named
-from node.api.rows import Row
-from node.state.command import BatchCommand, Command
-from node.state.command_types import SealedKind
-from node.state.sealed_tables import SEALED_KINDS
+from node.api.http.http_types import Proposal, Request, etag, index_headers, json_response
+from node.api.http.problem_details import Problem, refusal_problem
+from node.api.http.request_body import is_unchanged, read_condition, read_named
+from node.api.v1.rows import Row
+from node.state.apply.sealed_tables import SEALED_KINDS
+from node.state.model.command import BatchCommand, Command
+from node.state.model.command_types import SealedKind
 from node.state.state import Accepted, Refused, State
 
 

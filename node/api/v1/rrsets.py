@@ -9,21 +9,22 @@ import msgspec
 from msgspec import Meta
 from starlette.responses import Response
 
-from node.api import names, schemas
 from node.api.context import ApiContext
-from node.api.http_types import Parameter, Proposal, Reply, Request, compute_if_large, json_response
-from node.api.models import RRsetBody, RRsetPatch
-from node.api.problem_details import Problem
-from node.api.query_params import list_response, read_flag, read_limit, read_name_pattern
-from node.api.request_body import Body, read_model
-from node.api.routes import FLAG, Route, name_parameter
-from node.api.rows import Row, rrset_row
+from node.api.http import names
+from node.api.http.http_types import Parameter, Proposal, Reply, Request, compute_if_large, json_response
+from node.api.http.problem_details import Problem
+from node.api.http.query_params import list_response, read_flag, read_limit, read_name_pattern
+from node.api.http.request_body import Body, read_model
+from node.api.http.routes import FLAG, Route, name_parameter
+from node.api.v1 import schemas
+from node.api.v1.models import RRsetBody, RRsetPatch
 from node.api.v1.responses import object_response, propose_write, write_response
-from node.state.command import ChangeZone
-from node.state.command_types import AddRdatas, Change, DeleteRRset, LeaseRequest, PutRRset, RemoveRdatas
-from node.state.signing import find_own_rrset, own_rrsets
+from node.api.v1.rows import Row, rrset_row
+from node.state.apply.signing import find_own_rrset, own_rrsets
+from node.state.model.command import ChangeZone
+from node.state.model.command_types import AddRdatas, Change, DeleteRRset, LeaseRequest, PutRRset, RemoveRdatas
 from node.state.state import State
-from node.text import Glob
+from node.util.text import Glob
 from node.zone.lease import LeaseKey
 from node.zone.name import BadName, Name, from_text, to_text
 from node.zone.rrset import TXT, RRset, make_rrset, rdata_to_text, type_to_text

@@ -11,20 +11,20 @@ from typing import TypeVar
 
 from starlette.responses import Response
 
-from node.addresses import Network
-from node.api import schemas
-from node.api.cancellation import until_cancelled
 from node.api.context import ApiContext
-from node.api.http_types import Compute, Parameter, Request, json_response
-from node.api.problem_details import Problem
-from node.api.query_params import read_limit
-from node.api.routes import LIMIT, Route
-from node.api.rows import Row
-from node.state.classes import iter_class_rrsets
-from node.state.health_evaluation import current_selection
-from node.state.signing import own_rrsets
+from node.api.http.cancellation import until_cancelled
+from node.api.http.http_types import Compute, Parameter, Request, json_response
+from node.api.http.problem_details import Problem
+from node.api.http.query_params import read_limit
+from node.api.http.routes import LIMIT, Route
+from node.api.v1 import schemas
+from node.api.v1.rows import Row
+from node.state.apply.classes import iter_class_rrsets
+from node.state.apply.health_evaluation import current_selection
+from node.state.apply.signing import own_rrsets
 from node.state.state import ServiceState, State
-from node.text import PATTERN_CHARACTERS_MAX
+from node.util.addresses import Network
+from node.util.text import PATTERN_CHARACTERS_MAX
 from node.zone.name import BadName, Name, from_text, iter_labels, plain, sort_key, to_text
 from node.zone.name_tree import NameNode
 from node.zone.rrset import (

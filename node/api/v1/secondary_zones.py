@@ -5,18 +5,18 @@
 
 from functools import partial
 
-from node.api.body_data import read_data
 from node.api.context import ApiContext
-from node.api.http_types import Parameter, Proposal, Request
-from node.api.names import named_zone, read_name
-from node.api.problem_details import Problem, invalid_body
-from node.api.query_params import read_flag
-from node.api.request_body import read_named
-from node.api.routes import FLAG, Route
-from node.api.rows import source_row
+from node.api.http.body_data import read_data
+from node.api.http.http_types import Parameter, Proposal, Request
+from node.api.http.names import named_zone, read_name
+from node.api.http.problem_details import Problem, invalid_body
+from node.api.http.query_params import read_flag
+from node.api.http.request_body import read_named
+from node.api.http.routes import FLAG, Route
 from node.api.v1.responses import propose_write, write_response
-from node.state.secondary_types import PromoteZone, RequestRefresh, SecondaryZone
-from node.state.secondary_zones import SECONDARY_ZONE
+from node.api.v1.rows import source_row
+from node.state.apply.secondary_zones import SECONDARY_ZONE
+from node.state.model.secondary_types import PromoteZone, RequestRefresh, SecondaryZone
 from node.zone.name import plain
 
 

@@ -14,11 +14,11 @@ import msgspec
 from msgspec import Meta
 from starlette.responses import Response
 
-from node.api import query_params, schemas
-from node.api.authorization import missing_scope
-from node.api.body_data import read_data
+from node.api.auth.authorization import missing_scope
 from node.api.context import ApiContext
-from node.api.http_types import (
+from node.api.http import query_params
+from node.api.http.body_data import read_data
+from node.api.http.http_types import (
     Parameter,
     Proposal,
     Reply,
@@ -26,23 +26,31 @@ from node.api.http_types import (
     compute_if_large,
     json_response,
 )
+from node.api.http.names import closest_zone, no_zone_problem, read_name
+from node.api.http.problem_details import Problem, invalid_body
+from node.api.http.request_body import Body, read_model, read_object
+from node.api.http.routes import FLAG, SHORT_BYTES_MAX, VERDICT, Route, name_parameter
 from node.api.name_order import ROWS_PER_OBJECT
-from node.api.names import closest_zone, no_zone_problem, read_name
-from node.api.problem_details import Problem, invalid_body
-from node.api.request_body import Body, read_model, read_object
-from node.api.routes import FLAG, SHORT_BYTES_MAX, VERDICT, Route, name_parameter
-from node.api.rows import Row, definition_row, format_time, make_row, service_row
+from node.api.v1 import schemas
 from node.api.v1.responses import live_object_response, propose_write
-from node.fields import options, to_data
+from node.api.v1.rows import Row, definition_row, format_time, make_row, service_row
 from node.health import combinations
 from node.health.check import describe_check
 from node.health.service import Endpoint, Service, Simulated, canonical_address, find_endpoint, service_problem
 from node.probe.history import Cell
-from node.state.command import BatchCommand, ChangeZone, DeleteEndpoint, DeleteService, PutEndpoint, PutService
-from node.state.command_types import DeleteRRset, Prerequisite
-from node.state.simulation import Comparison, Withdrawal, simulate
+from node.state.changes.simulation import Comparison, Withdrawal, simulate
+from node.state.model.command import (
+    BatchCommand,
+    ChangeZone,
+    DeleteEndpoint,
+    DeleteService,
+    PutEndpoint,
+    PutService,
+)
+from node.state.model.command_types import DeleteRRset, Prerequisite
+from node.state.model.token_scopes import Need, allows
 from node.state.state import ServiceState, State
-from node.state.token_scopes import Need, allows
+from node.util.fields import options, to_data
 from node.zone.name import Name, plain
 from node.zone.rrset import AAAA, CNAME, A, RRset
 

@@ -4,13 +4,19 @@ from collections.abc import Iterable
 
 from starlette.responses import JSONResponse, PlainTextResponse, Response
 
-from node.api import schemas
-from node.api.cluster_status import compute_with_status, cors_headers, local_row, monitor_row, readable_row
 from node.api.context import ApiContext
-from node.api.http_types import Compute, Parameter, Reply, Request, json_response
-from node.api.metrics import CONTENT_TYPE, expose
-from node.api.routes import Route
-from node.text import DIVERGED_TEXT, describe_halt
+from node.api.http.http_types import Compute, Parameter, Reply, Request, json_response
+from node.api.http.routes import Route
+from node.api.monitoring.cluster_status import (
+    compute_with_status,
+    cors_headers,
+    local_row,
+    monitor_row,
+    readable_row,
+)
+from node.api.monitoring.metrics import CONTENT_TYPE, expose
+from node.api.v1 import schemas
+from node.util.text import DIVERGED_TEXT, describe_halt
 
 
 @Route("GET", "/metrics", "read", answers_early=True)

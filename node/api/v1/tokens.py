@@ -7,21 +7,21 @@ from functools import partial
 
 from starlette.responses import Response
 
-from node.api import schemas
 from node.api.context import ApiContext, Token
-from node.api.http_types import Proposal, Request, json_response
-from node.api.models import TokenBody
-from node.api.problem_details import Problem
-from node.api.query_params import list_page
-from node.api.request_body import read_model
-from node.api.routes import Route
-from node.api.rows import Row, format_day, format_time
-from node.api.sockets import UNIX
+from node.api.http.http_types import Proposal, Request, json_response
+from node.api.http.problem_details import Problem
+from node.api.http.query_params import list_page
+from node.api.http.request_body import read_model
+from node.api.http.routes import Route
+from node.api.http.sockets import UNIX
+from node.api.v1 import schemas
+from node.api.v1.models import TokenBody
 from node.api.v1.responses import live_object_response, propose_write
-from node.state.command_types import ApiToken, Delete, RevokeUserTokens
+from node.api.v1.rows import Row, format_day, format_time
+from node.state.apply.tokens import TOKEN, find_token
+from node.state.model.command_types import ApiToken, Delete, RevokeUserTokens
+from node.state.model.token_scopes import Need, allows
 from node.state.state import State, TokenState
-from node.state.token_scopes import Need, allows
-from node.state.tokens import TOKEN, find_token
 
 _ADMIN = Need("cluster:admin")
 

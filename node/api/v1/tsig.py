@@ -5,16 +5,16 @@
 
 from starlette.responses import Response
 
-from node.api import schemas
 from node.api.cluster_tables import TsigKey
 from node.api.context import ApiContext
-from node.api.http_types import Proposal, Request, json_response
-from node.api.query_params import list_page
-from node.api.routes import Route
-from node.api.rows import Row, sealed_index
+from node.api.http.http_types import Proposal, Request, json_response
+from node.api.http.query_params import list_page
+from node.api.http.routes import Route
+from node.api.v1 import schemas
 from node.api.v1.responses import delete_table, put_table
+from node.api.v1.rows import Row, sealed_index
 from node.config.schema import TsigTable
-from node.state.sealed_tables import TSIG_KEY
+from node.state.apply.sealed_tables import TSIG_KEY
 
 
 @Route("GET", "/v1/tsig", TSIG_KEY.read_scope, returns=list[schemas.TsigKey])

@@ -12,11 +12,10 @@ from uuid import uuid4
 
 from starlette.responses import Response
 
-from node.api import schemas
-from node.api.authorization import missing_scope
-from node.api.cancellation import raise_if_cancelled
+from node.api.auth.authorization import missing_scope
 from node.api.context import ApiContext
-from node.api.http_types import (
+from node.api.http.cancellation import raise_if_cancelled
+from node.api.http.http_types import (
     Compute,
     Download,
     Identity,
@@ -25,20 +24,21 @@ from node.api.http_types import (
     compute_if_large,
     json_response,
 )
-from node.api.names import default_ttl, named_zone, new_zone_settings, read_name
-from node.api.problem_details import Problem, invalid_body, refusal_problem
-from node.api.query_params import read_flag
-from node.api.routes import FLAG, Route
-from node.api.rows import Row
+from node.api.http.names import default_ttl, named_zone, new_zone_settings, read_name
+from node.api.http.problem_details import Problem, invalid_body, refusal_problem
+from node.api.http.query_params import read_flag
+from node.api.http.routes import FLAG, Route
+from node.api.v1 import schemas
 from node.api.v1.bulk import try_commands
-from node.state.command import ChangeZone, Command, CommitImport, PutZone, StageImport, ZoneSettings
-from node.state.command_types import Change, DeleteRRset, PutRRset
-from node.state.quotas import find_excess, limits_of, zone_size
+from node.api.v1.rows import Row
+from node.state.apply.quotas import find_excess, limits_of, zone_size
+from node.state.apply.signing import find_own_rrset, is_kept, own_rrsets
+from node.state.changes.staging import PART_BYTES, PART_CHANGES, change_bytes, change_weight, stage_changes
+from node.state.model.command import ChangeZone, Command, CommitImport, PutZone, StageImport, ZoneSettings
+from node.state.model.command_types import Change, DeleteRRset, PutRRset
+from node.state.model.token_scopes import Need, includes_in_zone
 from node.state.shares import client_of
-from node.state.signing import find_own_rrset, is_kept, own_rrsets
-from node.state.staging import PART_BYTES, PART_CHANGES, change_bytes, change_weight, stage_changes
 from node.state.state import Accepted, Refused, State, is_served, is_signed_elsewhere
-from node.state.token_scopes import Need, includes_in_zone
 from node.zone.check import check_zone, iter_signing_findings
 from node.zone.diff import RRsetDifference, iter_diff_lines, zone_differences
 from node.zone.lease import SUBTREE, LeaseKey

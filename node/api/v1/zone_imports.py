@@ -9,21 +9,20 @@ from uuid import uuid4
 import msgspec
 from starlette.responses import Response
 
-from node.api import schemas
-from node.api.cancellation import raise_if_cancelled
 from node.api.context import ApiContext
-from node.api.http_types import Parameter, Request, json_response
-from node.api.names import read_name
-from node.api.problem_details import Problem, refusal_problem
-from node.api.query_params import read_flag
-from node.api.routes import FLAG, Route
-from node.api.v1 import zone_files
+from node.api.http.cancellation import raise_if_cancelled
+from node.api.http.http_types import Parameter, Request, json_response
+from node.api.http.names import read_name
+from node.api.http.problem_details import Problem, refusal_problem
+from node.api.http.query_params import read_flag
+from node.api.http.routes import FLAG, Route
+from node.api.v1 import schemas, zone_files
 from node.api.v1.bulk import try_commands
 from node.api.v1.zone_files import ImportPlan
-from node.state.command import BatchCommand, StageImport, Step
-from node.state.staging import batch_parts
+from node.state.apply.zone_import import IMPORTS_MAX
+from node.state.changes.staging import batch_parts
+from node.state.model.command import BatchCommand, StageImport, Step
 from node.state.state import Refused, State
-from node.state.zone_import import IMPORTS_MAX
 from node.zone.name import Name, plain
 
 LINE_BYTES_MAX = 64 * 1024 * 1024

@@ -7,22 +7,22 @@ from functools import partial
 from msgspec.structs import replace
 from starlette.responses import Response
 
-from node.api import schemas
 from node.api.context import ApiContext
-from node.api.http_types import Proposal, Reply, Request, compute_if_large, json_response
-from node.api.models import ZoneBody
+from node.api.http.http_types import Proposal, Reply, Request, compute_if_large, json_response
+from node.api.http.names import named_zone, read_contact, read_host, read_name
+from node.api.http.problem_details import Problem
+from node.api.http.query_params import filter_by_name, list_response, page_of_names, read_limit
+from node.api.http.request_body import read_model
+from node.api.http.routes import Route, name_parameter
 from node.api.name_order import ROWS_PER_OBJECT
-from node.api.names import named_zone, read_contact, read_host, read_name
-from node.api.problem_details import Problem
-from node.api.query_params import filter_by_name, list_response, page_of_names, read_limit
-from node.api.request_body import read_model
-from node.api.routes import Route, name_parameter
-from node.api.rows import Row, zone_row
+from node.api.v1 import schemas
+from node.api.v1.models import ZoneBody
 from node.api.v1.responses import live_object_response, propose_write
-from node.state.command import DeleteZone, PutZone, ZoneSettings
-from node.state.quotas import zone_limits, zone_usage
+from node.api.v1.rows import Row, zone_row
+from node.state.apply.quotas import zone_limits, zone_usage
+from node.state.model.command import DeleteZone, PutZone, ZoneSettings
+from node.state.model.zone_settings import settings_index, zone_settings
 from node.state.state import State
-from node.state.zone_settings import settings_index, zone_settings
 from node.zone.lease import without_record
 from node.zone.name import BadName, Name, from_labels, from_text, iter_labels, plain, relative_text
 from node.zone.rrset import (

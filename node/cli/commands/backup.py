@@ -27,7 +27,7 @@ from node.cli.times import grouped
 
 if TYPE_CHECKING:
     from node.state.backup import BackupHeader, BackupReader
-    from node.state.comparison import Difference
+    from node.state.changes.comparison import Difference
     from node.state.snapshot import SnapshotSummary
     from node.state.state import State
 
@@ -278,7 +278,7 @@ def _compare(
     session: Session, file: Path, header: "BackupHeader", saved: "State", current: BinaryIO, lines: int
 ) -> int:
     from node.state.backup import BackupReader
-    from node.state.comparison import compare
+    from node.state.changes.comparison import compare
 
     running = BackupReader(current)
     present = running.survey().state
@@ -326,7 +326,7 @@ def _cut(text: str) -> str:
 
 
 def _summaries(counts: "Counter[tuple[str, str]]") -> Iterable[str]:
-    from node.state.comparison import CHANGES, PLURALS
+    from node.state.changes.comparison import CHANGES, PLURALS
 
     for kind in PLURALS:
         parts = [f"{grouped(counts[kind, change])} {change}" for change in CHANGES if counts[kind, change]]
@@ -343,7 +343,7 @@ def _document(
 ) -> dict[str, object]:
     import msgspec
 
-    from node.state.comparison import CHANGES, PLURALS
+    from node.state.changes.comparison import CHANGES, PLURALS
 
     return {
         "backup": {"file": str(file), **_head(header)},

@@ -120,7 +120,7 @@ def _version(_session: Session) -> str:
     import importlib.metadata
     import platform
 
-    from node.version import version
+    from node.util.version import version
 
     libraries = sorted((library.name, library.version) for library in importlib.metadata.distributions())
     versions = {
@@ -167,8 +167,8 @@ def _events(session: Session) -> str:
 
 
 def _services(session: Session) -> str:
-    from node.fields import hide_secrets
     from node.health.service import Service
+    from node.util.fields import hide_secrets
 
     rows = [
         without_secrets(row) | {"definition": hide_secrets(Service, row["definition"])}

@@ -11,7 +11,7 @@ from node.cli.options import Duration, LogIndex, client_options, complete_zones,
 from node.cli.output import Json
 from node.cli.session import Session
 from node.cli.times import grouped
-from node.text import pluralize
+from node.util.text import pluralize
 
 CHANGES_SHOWN_MAX = 60
 _zone_option = click.option(

@@ -9,7 +9,6 @@ from urllib.parse import urlsplit
 
 import click
 
-from node.addresses import is_any, is_loopback, join, parse_endpoint
 from node.cli.api_address import segment
 from node.cli.errors import usage
 from node.cli.kind_commands import changed_spec, command_group, object_path
@@ -17,8 +16,9 @@ from node.cli.options import client_options, complete_zones, reason_option
 from node.cli.output import Column, Json, Printer, report
 from node.cli.session import Session
 from node.cli.status_view import split_replicas
-from node.state.catalogs import CATALOG
-from node.text import pluralize
+from node.state.apply.catalogs import CATALOG
+from node.util.addresses import is_any, is_loopback, join, parse_endpoint
+from node.util.text import pluralize
 
 Address = tuple[str, int]
 DIRECTORIES = {

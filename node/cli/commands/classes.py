@@ -13,8 +13,8 @@ from node.cli.options import client_options, complete_classes, reason_option, ye
 from node.cli.output import Column, Json, Printer, confirm, report
 from node.cli.session import Session
 from node.cli.times import grouped
-from node.state.classes import CLASS
-from node.text import split_list
+from node.state.apply.classes import CLASS
+from node.util.text import split_list
 
 COLUMNS = (
     Column("NAME", "name"),

@@ -23,7 +23,7 @@ from node.cli.sources.transfer import Address, iter_transfer, read_address, read
 from node.cli.times import grouped
 from node.cli.zone_files import ZONE_FILE_TYPE
 from node.dns_client import BadResponse, build_query, exchange_udp, rcode_to_text, read_response
-from node.text import pluralize
+from node.util.text import pluralize
 from node.zone.name import Name, from_text
 from node.zone.rrset import GENERATED_TYPES, NS, SOA, dnspython_name, lowercase_names, rdata_to_text
 from node.zone.serial import is_newer

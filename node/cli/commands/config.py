@@ -14,7 +14,7 @@ from node.cli.main import Group
 from node.cli.options import CONFIG, output_options
 from node.cli.output import Column
 from node.cli.session import Session
-from node.text import pluralize
+from node.util.text import pluralize
 
 if TYPE_CHECKING:
     from node.config.errors import Diagnostic

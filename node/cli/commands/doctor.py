@@ -19,7 +19,7 @@ from node.cli.options import client_options
 from node.cli.output import Column
 from node.cli.session import Session
 from node.cli.status_view import running_text
-from node.text import pluralize
+from node.util.text import pluralize
 
 if TYPE_CHECKING:
     from node.config.model import Config

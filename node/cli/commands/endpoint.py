@@ -36,8 +36,8 @@ def list_endpoints(session: Session, fqdn: str | None) -> None:
 
 
 def _endpoint_options() -> list[click.Option]:
-    from node.fields import options
     from node.health.service import Endpoint
+    from node.util.fields import options
 
     return make_options(options(Endpoint), show_defaults=False)
 

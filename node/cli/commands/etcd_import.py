@@ -14,7 +14,7 @@ from node.cli.api_address import segment
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.session import Session
 from node.cli.zone_files import ZONE_FILE_TYPE, import_text, read_text
-from node.http_client import HttpError, Limits, fetch
+from node.util.http_client import HttpError, Limits, fetch
 from node.zone.name import Name, from_text, iter_ancestors, to_text
 from node.zone.rrset import CNAME, NS, SOA, RRset, make_rrset, rrset_problem, type_to_text
 from node.zone.zone_file import format_zone_file, parse

@@ -15,7 +15,7 @@ from node.cli.options import LogIndex, client_options, complete_services
 from node.cli.output import Column, Json, Printer
 from node.cli.session import Session
 from node.cli.times import clock
-from node.text import pluralize
+from node.util.text import pluralize
 
 if TYPE_CHECKING:
     from node.cli.client import Answer

@@ -18,7 +18,7 @@ from node.cli.output import Column, Json, Progress
 from node.cli.session import Session
 from node.cli.times import grouped
 from node.cli.zone_files import DIFF_SHOWN_MAX, FILE_BYTES_MAX
-from node.text import pluralize
+from node.util.text import pluralize
 
 if TYPE_CHECKING:
     from node.cli.sources.source import Skipped, SourceZone

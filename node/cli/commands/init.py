@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING
 
 import click
 
-from node.addresses import host_of, is_host_name, is_loopback, join, parse_node_address
 from node.cli.api_address import load_config
 from node.cli.atomic_files import PRIVATE, NewFile, write_new
 from node.cli.ca import CA_KEY, REVOKED_HEAD, CaDirectory, check_host
@@ -21,8 +20,9 @@ from node.cli.options import NO_COLOR, VERBOSE, yes_option
 from node.cli.session import Session
 from node.config.nodes import API_PORT, RAFT_PORT
 from node.config.toml import toml_value
-from node.field_types import WORD
-from node.text import pluralize
+from node.util.addresses import host_of, is_host_name, is_loopback, join, parse_node_address
+from node.util.field_types import WORD
+from node.util.text import pluralize
 
 if TYPE_CHECKING:
     from node.config.model import Config

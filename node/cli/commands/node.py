@@ -15,7 +15,7 @@ from node.cli.output import Json, confirm, report
 from node.cli.session import Session
 from node.cli.status_view import NODE_STATES, node_columns
 from node.cli.times import age_s, clock, span
-from node.text import pluralize
+from node.util.text import pluralize
 
 LEVELS = ("debug", "info", "warning", "error")
 
@@ -181,7 +181,7 @@ def _path(name: str) -> str:
 
 def _api_url(text: str | None) -> str | None:
     """Parse --url, which needs a scheme. Raises ``Failure``."""
-    from node.addresses import parse_api_url
+    from node.util.addresses import parse_api_url
 
     try:
         return parse_api_url(text, None) if text else text

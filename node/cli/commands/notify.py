@@ -4,7 +4,6 @@ from typing import Any
 
 import click
 
-from node.addresses import parse_url
 from node.cli.api_address import segment
 from node.cli.errors import usage
 from node.cli.kind_commands import command_group, object_path
@@ -18,7 +17,8 @@ from node.cli.options import (
 from node.cli.output import Column, Json, age_column, report, state_column
 from node.cli.session import Session
 from node.cli.spec_options import SpecCommand, given_keys, public_options
-from node.state.sealed_tables import RECEIVER
+from node.state.apply.sealed_tables import RECEIVER
+from node.util.addresses import parse_url
 
 _STATES = {"ok": "● ok", "failing": "✕ failing", "new": "◐ new", "unreadable": "✕ unreadable"}
 

@@ -14,7 +14,7 @@ from node.cli.options import client_options, reason_option, yes_option
 from node.cli.output import Json
 from node.cli.session import Session
 from node.cli.times import grouped
-from node.text import pluralize
+from node.util.text import pluralize
 
 if TYPE_CHECKING:
     from node.config.model import Config
@@ -113,7 +113,7 @@ def request_plan(session: Session, path: str, body: Json | bytes) -> Json:
 
 def _body(config: "Config", *, prune: bool, agreed: str = "") -> bytes:
     """Return the request; ``agreed`` identifies the plan that was shown, so that no other is applied."""
-    from node.state.plan import DesiredState, encode
+    from node.state.changes.plan import DesiredState, encode
 
     desired = DesiredState(config.zones, config.services, config.objects, config.service_defaults)
     return encode(desired, prune=prune, plan=agreed)

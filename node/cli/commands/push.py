@@ -20,8 +20,8 @@ from node.cli.session import Session
 from node.cli.spec_options import SpecCommand, given_keys, public_options
 from node.cli.status_view import PUSH_STATES
 from node.cli.times import ago
-from node.state.push_targets import TARGET
-from node.state.target_types import TARGET_TYPES
+from node.state.apply.push_targets import TARGET
+from node.state.model.target_types import TARGET_TYPES
 
 COLUMNS = (
     Column("TARGET", "target"),

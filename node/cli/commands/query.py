@@ -7,7 +7,6 @@ import time
 import click
 import dns.flags
 
-from node.addresses import host_of, port_of, read_plain
 from node.cli.commands.node import ask_node, dns_server
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Command
@@ -15,6 +14,7 @@ from node.cli.options import LogIndex, client_options, complete_services
 from node.cli.output import Column, Json, Printer, table_lines
 from node.cli.session import Session
 from node.dns_client import BadResponse, LookupFailed, Record, ask, rcode_to_text, resolve_name_servers
+from node.util.addresses import host_of, port_of, read_plain
 from node.zone.name import BadName, from_text, plain, to_text
 from node.zone.rrset import BadRdata, rdata_to_text, type_from_text, type_to_text
 

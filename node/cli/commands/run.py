@@ -15,7 +15,7 @@ from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Command
 from node.cli.options import daemon_options, output_options
 from node.cli.session import Session
-from node.import_check import foreign_package
+from node.util.import_check import foreign_package
 
 _SHELLS = ("bash", "zsh", "fish")
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
@@ -28,7 +28,7 @@ def version(session: Session) -> None:
     """Print the version."""
     import platform
 
-    from node.version import version as own_version
+    from node.util.version import version as own_version
 
     if session.out.is_for_people:
         session.out.line(f"quorumdns {own_version()}")

@@ -15,7 +15,7 @@ from node.cli.output import Column, Json, confirm, report, state_column
 from node.cli.session import Session
 from node.cli.spec_options import SpecCommand, given_keys, public_options
 from node.cli.times import ago, span, until
-from node.text import pluralize
+from node.util.text import pluralize
 
 _STATES = {
     "current": "● current",
@@ -101,7 +101,7 @@ def _await_refresh(session: Session, name: str, index: int) -> None:
 
 
 def _follow_options() -> list[click.Option]:
-    from node.state.secondary_types import SecondaryZone
+    from node.state.model.secondary_types import SecondaryZone
 
     return public_options(SecondaryZone, without=("tsig",))  # that one completes the names of keys
 

@@ -26,7 +26,7 @@ from node.cli.spec_options import SpecCommand, given_keys, make_options
 from node.cli.status_view import split_replicas
 from node.cli.times import age_s, clock, parse, short_span
 from node.cli.watch import watch
-from node.text import pluralize
+from node.util.text import pluralize
 
 if TYPE_CHECKING:
     from node.cli.client import Client
@@ -127,8 +127,8 @@ def _start_field(text: str | None) -> Json:
 
 
 def _simulated_options() -> list[click.Option]:
-    from node.fields import options
     from node.health.service import Service, Simulated
+    from node.util.fields import options
 
     return make_options(options(Service, Simulated), show_defaults=False)
 
@@ -240,8 +240,8 @@ def _events(client: "Client", fqdn: str) -> list[Json]:
 
 def _create_options() -> list[click.Option]:
     from node.cli.check_options import check_options
-    from node.fields import options
     from node.health.service import Service
+    from node.util.fields import options
 
     check = click.Option(
         ["--check"],

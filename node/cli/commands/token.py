@@ -10,7 +10,7 @@ from node.cli.options import client_options, complete_tokens, for_option, reason
 from node.cli.output import Column, Json, age_column, confirm, report
 from node.cli.session import Session
 from node.cli.times import until
-from node.state.tokens import TOKEN
+from node.state.apply.tokens import TOKEN
 
 SECRET_BYTES = 32
 

@@ -21,7 +21,7 @@ from node.cli.options import (
 from node.cli.output import Column, Json
 from node.cli.session import Session
 from node.cli.spec_options import SpecCommand, given_keys, public_options
-from node.state.sealed_tables import TSIG_KEY
+from node.state.apply.sealed_tables import TSIG_KEY
 
 
 def _rights(row: Json) -> str:

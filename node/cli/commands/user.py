@@ -10,7 +10,7 @@ from node.cli.kind_commands import command_group, object_path
 from node.cli.options import client_options, reason_option
 from node.cli.output import Column, Json, age_column, report
 from node.cli.session import Session
-from node.state.users import USER
+from node.state.apply.users import USER
 
 COLUMNS = (
     Column("NAME", "name"),
@@ -94,7 +94,7 @@ def log_out_user(session: Session, name: str, reason: str) -> None:
 
 
 def _read_password_hash(name: str) -> str:
-    from node.passwords import hash_password, password_problem
+    from node.util.passwords import hash_password, password_problem
 
     if sys.stdin.isatty():
         password = click.prompt(f"Password of {name}", hide_input=True, confirmation_prompt=True, err=True)

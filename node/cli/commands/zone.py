@@ -26,7 +26,7 @@ from node.cli.options import Duration, client_options, complete_zones, reason_op
 from node.cli.output import Column, Json, Printer, confirm, report
 from node.cli.session import Session
 from node.cli.zone_files import ZONE_FILE_TYPE, import_text, parse_file, read_text, zone_files, zone_of
-from node.text import pluralize
+from node.util.text import pluralize
 
 if TYPE_CHECKING:
     from node.zone.name import Name

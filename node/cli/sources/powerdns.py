@@ -17,7 +17,7 @@ from node.cli.sources import source
 from node.cli.sources.providers import quote_text
 from node.cli.sources.source import Found, Skipped, SourceOptions, SourceZone
 from node.cli.zone_files import FILE_BYTES_MAX
-from node.http_client import ConnectionPool, HttpError, Limits, fetch
+from node.util.http_client import ConnectionPool, HttpError, Limits, fetch
 from node.zone.zone_file_entries import DISABLED
 
 Row = Mapping[str, Any]

@@ -11,10 +11,10 @@ import dns.rrset
 import dns.tsig
 import dns.xfr
 
-from node.addresses import parse_endpoint
 from node.cli.errors import os_reason, usage
 from node.cli.sources.named_conf import parse
 from node.cli.sources.source import Found, Skipped, SourceOptions, SourceZone, read_text
+from node.util.addresses import parse_endpoint
 from node.zone.zone_file import RECORDS_MAX
 
 MESSAGE_TIMEOUT_S = 10.0

@@ -13,7 +13,6 @@ from typing import Any
 
 import structlog
 
-from node.certificate_expiry import watch_expiry
 from node.cluster import leader_contact
 from node.cluster.cluster import Cluster
 from node.cluster.freshness import Freshness
@@ -37,12 +36,13 @@ from node.dns.table import layout
 from node.dns.worker import stats
 from node.dns.worker.supervisor import SupervisorSettings
 from node.dns.worker.udp_workers import UdpWorkers, why_no_workers
-from node.egress import EgressPolicy
-from node.faults import Fault, faults
 from node.state.state import Changed, State
-from node.tasks import start_task
-from node.timers import next_period
-from node.tls import BadCertificate, Certificate, client_context
+from node.util.certificate_expiry import watch_expiry
+from node.util.egress import EgressPolicy
+from node.util.faults import Fault, faults
+from node.util.tasks import start_task
+from node.util.timers import next_period
+from node.util.tls import BadCertificate, Certificate, client_context
 from node.zone.name import Name
 
 logger = structlog.get_logger()

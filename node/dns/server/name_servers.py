@@ -20,9 +20,9 @@ from node.dns.server.requester import Requester
 from node.dns.sockets import ListenAddress
 from node.dns.tree_walk import enabled_rrset
 from node.dns.tsig import Key
-from node.egress import EgressPolicy
-from node.faults import Fault, faults
 from node.state.state import State, is_loaded
+from node.util.egress import EgressPolicy
+from node.util.faults import Fault, faults
 from node.zone.name import Name, from_wire, iter_ancestors, plain
 from node.zone.rrset import AAAA, NS, SOA, A
 from node.zone.zone import Zone

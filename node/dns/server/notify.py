@@ -28,9 +28,9 @@ from node.dns.server.name_servers import NameServerNotifier, NameServers, Timing
 from node.dns.server.requester import Requester
 from node.dns.sockets import ListenAddress, read_address
 from node.dns.tsig import Key
-from node.egress import EgressPolicy
-from node.state.catalogs import catalog_of
+from node.state.apply.catalogs import catalog_of
 from node.state.state import State, is_loaded
+from node.util.egress import EgressPolicy
 from node.zone.name import Name, plain
 from node.zone.rrset import SOA
 from node.zone.zone import Zone

@@ -17,15 +17,16 @@ from uuid import uuid4
 import structlog
 from msgspec.structs import replace
 
-from node.addresses import host_of
 from node.dns.server.transfer_client import BadResponse, IncomingTransfer, TransferFailed, Unreachable, receive
 from node.dns.tsig import Key
-from node.state import secondary_zones
-from node.state.command import Command, StageImport
-from node.state.command_types import Change, DeleteRRset
-from node.state.health_evaluation import format_some
-from node.state.quotas import zone_limits
-from node.state.secondary_types import (
+from node.state.apply import secondary_zones
+from node.state.apply.health_evaluation import format_some
+from node.state.apply.quotas import zone_limits
+from node.state.apply.write_rates import WriteRates, extra_writes
+from node.state.changes.staging import stage_changes
+from node.state.model.command import Command, StageImport
+from node.state.model.command_types import Change, DeleteRRset
+from node.state.model.secondary_types import (
     Confirmation,
     FinishRefresh,
     FollowCatalog,
@@ -33,11 +34,10 @@ from node.state.secondary_types import (
     SecondaryState,
     UpdateTimers,
 )
-from node.state.staging import stage_changes
 from node.state.state import Refused, State
-from node.state.write_rates import WriteRates, extra_writes
-from node.text import one_line
-from node.times import is_in_future
+from node.util.addresses import host_of
+from node.util.text import one_line
+from node.util.times import is_in_future
 from node.zone.catalog import new_owner, read_members
 from node.zone.name import Name, plain
 from node.zone.zone import Replacement, with_served_rrsets

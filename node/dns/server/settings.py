@@ -8,7 +8,6 @@ import secrets
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
-from node.addresses import Network, host_of
 from node.config.fields import Allowed
 from node.config.model import Config, Node
 from node.config.schema import DnsTable, RateLimitTable, TsigTable
@@ -20,7 +19,8 @@ from node.dns.server.notify import NotifySettings
 from node.dns.sockets import read_address
 from node.dns.tsig import Key
 from node.dns.worker.policy import Policy
-from node.tls import CertificateFiles
+from node.util.addresses import Network, host_of
+from node.util.tls import CertificateFiles
 from node.zone.name import Name, from_text
 from raft.secret import derive_key
 

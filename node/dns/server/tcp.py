@@ -9,9 +9,9 @@ from collections.abc import Awaitable, Callable, Coroutine, Generator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from node.addresses import read_plain
-from node.timers import next_period
-from node.tls import TlsProtocol
+from node.util.addresses import read_plain
+from node.util.timers import next_period
+from node.util.tls import TlsProtocol
 
 if TYPE_CHECKING:  # the TCP worker imports this module, and only the standard library
     from node.dns.query_types import Transport

@@ -17,7 +17,6 @@ from typing import Any
 
 import structlog
 
-from node.addresses import read_plain
 from node.dns.server.dns_server import DnsServer
 from node.dns.server.tcp import StreamConnection, StreamListeners
 from node.dns.server.tcp_worker import READER, TRANSPORTS
@@ -26,9 +25,10 @@ from node.dns.table.shared_memory import create_memory
 from node.dns.worker import ipc, stats
 from node.dns.worker.policy import Policy, to_row
 from node.dns.worker.process import describe_exit, is_stopped, log_sandbox, read_stderr, start_module
-from node.faults import Fault, faults
-from node.timers import next_period
-from node.tls import CertificateFiles
+from node.util.addresses import read_plain
+from node.util.faults import Fault, faults
+from node.util.timers import next_period
+from node.util.tls import CertificateFiles
 
 logger = structlog.get_logger()
 

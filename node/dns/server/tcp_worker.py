@@ -20,7 +20,7 @@ from node.dns.table.shared_memory import MappedTable
 from node.dns.worker import expiry, ipc, sandbox, stats
 from node.dns.worker.native import StreamReader
 from node.dns.worker.policy import from_row
-from node.tls import BadCertificate, Certificate, CertificateFiles
+from node.util.tls import BadCertificate, Certificate, CertificateFiles
 
 if TYPE_CHECKING:
     from node.dns.query_types import Transport

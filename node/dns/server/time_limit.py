@@ -18,7 +18,7 @@ from node.dns.lookup import zone_for
 from node.dns.query import HEADER_BYTES, QUERY, parse
 from node.dns.query_types import Outcome, Send, View
 from node.dns.zone_steps import AXFR, IXFR
-from node.faults import Fault, faults
+from node.util.faults import Fault, faults
 from node.zone.budget import Budget, OverBudget
 from node.zone.name import NAME_BYTES_MAX, ROOT, Name, plain
 

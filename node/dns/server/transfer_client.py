@@ -5,13 +5,13 @@ import os
 import ssl
 from collections.abc import Iterator, Mapping
 
-from node.addresses import host_of, port_of
 from node.dns.query import IN
 from node.dns.tsig import Key
-from node.state.command_types import Change, DeleteRRset, PutRRset
-from node.state.quota_types import DEFAULTS
-from node.state.quotas import Excess, zone_size
-from node.state.zone_import import IMPORT_RRSETS_MAX
+from node.state.apply.quotas import Excess, zone_size
+from node.state.apply.zone_import import IMPORT_RRSETS_MAX
+from node.state.model.command_types import Change, DeleteRRset, PutRRset
+from node.state.model.quota_types import DEFAULTS
+from node.util.addresses import host_of, port_of
 from node.zone.name import Name, is_within, plain
 from node.zone.rrset import (
     GENERATED_TYPES,

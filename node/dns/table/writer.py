@@ -38,8 +38,8 @@ from node.dns.table.render import (
     unprepared_zone,
 )
 from node.dns.zone_chain import ZoneChain, has_chain
-from node.faults import Fault, faults
 from node.state.state import Changed
+from node.util.faults import Fault, faults
 from node.zone.budget import can_afford
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, is_within, plain, to_text

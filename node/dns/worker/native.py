@@ -12,11 +12,11 @@ from collections.abc import Sequence
 from functools import cache
 from pathlib import Path
 
-from node.addresses import Network
 from node.dns.rate_limit import Limiter
 from node.dns.table import layout
 from node.dns.worker import stats
 from node.dns.worker.policy import Policy
+from node.util.addresses import Network
 
 SOURCES = tuple(sorted(Path(__file__).parent.glob("*.[ch]")))
 LIBRARY = Path(__file__).with_name("libnative.so")

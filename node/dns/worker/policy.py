@@ -7,9 +7,9 @@ import ipaddress
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
-from node.addresses import Network
 from node.dns.cookie import RollingSecrets
 from node.dns.rate_limit import LimiterSettings
+from node.util.addresses import Network
 
 
 @dataclass(frozen=True, slots=True)

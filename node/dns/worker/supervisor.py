@@ -32,9 +32,9 @@ from node.dns.worker import ipc, process
 from node.dns.worker.native import BATCH
 from node.dns.worker.policy import Policy
 from node.dns.worker.process import Answer, Replies, WorkerRegistration, WorkerResources, WorkerSlot
-from node.faults import Fault, faults
-from node.tasks import start_task
-from node.timers import next_period
+from node.util.faults import Fault, faults
+from node.util.tasks import start_task
+from node.util.timers import next_period
 
 logger = structlog.get_logger()
 

@@ -14,9 +14,9 @@ from xml.etree import ElementTree as ET
 import requests
 from requests.auth import AuthBase
 
-from node.http_client import ConnectionPool, HttpError, Limits, fetch
 from node.push.errors import PushError
-from node.text import one_line
+from node.util.http_client import ConnectionPool, HttpError, Limits, fetch
+from node.util.text import one_line
 from node.zone.name import Name, to_text
 
 CONNECT_TIMEOUT_S = 3.0

@@ -14,10 +14,11 @@ import httpx
 import pytest
 
 from node.api.context import Token
+from node.api.monitoring.status_page import StatusPage
 from node.api.server import ApiServer
-from node.api.status_page import StatusPage
-from node.state.command import ChangeZone
-from node.state.command_types import (
+from node.state.apply.tokens import TOKEN
+from node.state.model.command import ChangeZone
+from node.state.model.command_types import (
     ApiToken,
     EndpointKey,
     PutRRset,
@@ -25,7 +26,6 @@ from node.state.command_types import (
     SetOverrides,
     SignZone,
 )
-from node.state.tokens import TOKEN
 from node.zone.name import from_text
 from node.zone.rrset import make_rrset
 from tests.node.api.conftest import KEYRING, SEED, WWW, ZONE, FakeCluster

@@ -7,8 +7,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Self
 
+from node.api.http.sockets import ApiSettings
 from node.api.server import ApiServer
-from node.api.sockets import ApiSettings
 from node.cluster.cluster import Cluster
 from node.state.state import State
 from raft.proposal import Committed

@@ -12,8 +12,8 @@ import requests
 
 from node.state import snapshot
 from node.state.backup import encode, make_header
-from node.state.command import ChangeZone, Member, PutZone, Seed
-from node.state.command_types import PutRRset
+from node.state.model.command import ChangeZone, Member, PutZone, Seed
+from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
 from node.zone.rrset import make_rrset
 from tests.node.state.conftest import SETTINGS, Cluster

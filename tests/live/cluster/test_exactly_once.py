@@ -9,8 +9,8 @@ import pytest
 
 from node.cli.client import Client
 from node.cli.errors import ExitCode, Failure
-from node.state.command import ChangeZone, Member, PutZone, Seed
-from node.state.command_types import PutRRset
+from node.state.model.command import ChangeZone, Member, PutZone, Seed
+from node.state.model.command_types import PutRRset
 from node.state.state import Accepted, State
 from node.zone.name import from_text
 from raft.proposal import Committed, NotCommitted

@@ -10,7 +10,7 @@ import dns.rcode
 import pytest
 import requests
 
-from node.state.command import FORMAT
+from node.state.model.command import FORMAT
 from tests.live.cluster.local_cluster import LocalCluster
 from tests.support.wait import wait_until
 
@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.live, pytest.mark.timeout(240)]
 
 VOTER, REPLICA, OTHER_REPLICA = "ns1", "ns2", "ns3"
 ENCRYPTION = '[encryption]\nsecret = "file:secret"\n'
-NEXT_VERSION = "import node.state.command; node.state.command.FORMAT += 1"
+NEXT_VERSION = "import node.state.model.command; node.state.model.command.FORMAT += 1"
 """Makes a node read one more log format."""
 SHORT_LOG = "import raft.compaction; raft.compaction.TRAILING_ENTRIES = 10"
 """Makes a node drop the entries in its snapshot, instead of keeping thousands."""

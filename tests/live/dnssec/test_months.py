@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from node.state.signing import PASS_STEPS
+from node.state.apply.signing import PASS_STEPS
 from tests.live.dnssec.validators import Unbound, missing
 from tests.live.loaded_cluster import Clocks
 from tests.support.netns import Lab, why_not

@@ -29,9 +29,9 @@ from node.config.reader import loads
 from node.dns.query_types import RespondSettings
 from node.dns.server.component import DnsComponent
 from node.dns.server.settings import DnsComponentSettings
-from node.egress import EgressPolicy
 from node.state.state import State
-from node.tls import CertificateFiles
+from node.util.egress import EgressPolicy
+from node.util.tls import CertificateFiles
 from node.zone.name import from_text
 from tests.node.dns.server.test_dns_server import until
 from tests.node.dns.server.test_tls import issue

@@ -11,9 +11,9 @@ import pytest
 from node.config.tsig import TsigSecret
 from node.push.pusher import Pusher
 from node.push.settings import PusherSettings
-from node.state.command import ChangeZone, Command
-from node.state.command_types import DeleteRRset, Put, PutRRset
-from node.state.push_targets import TARGET
+from node.state.apply.push_targets import TARGET
+from node.state.model.command import ChangeZone, Command
+from node.state.model.command_types import DeleteRRset, Put, PutRRset
 from raft.proposal import Committed, Outcome
 from tests.node.push.memory_target import (
     TXT,

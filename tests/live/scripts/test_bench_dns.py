@@ -2,13 +2,12 @@
 
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
 from node.dns.worker.udp_workers import is_supported
+from tests.support.repository import ROOT
 
-BENCH = Path(__file__).resolve().parent.parent.parent.parent / "scripts" / "bench.py"
 OURS = "ours"
 
 pytestmark = [
@@ -20,7 +19,12 @@ pytestmark = [
 def rows_of(*words: str) -> dict[str, list[str]]:
     """Run a benchmark; return the table rows by their first column."""
     done = subprocess.run(
-        [sys.executable, str(BENCH), *words], capture_output=True, text=True, timeout=150, check=False
+        [sys.executable, "-m", "scripts.bench", *words],
+        cwd=ROOT,
+        capture_output=True,
+        text=True,
+        timeout=150,
+        check=False,
     )
     assert 0 == done.returncode, done.stdout + done.stderr
     rows = [[cell.strip() for cell in line.strip("|").split("|")] for line in done.stdout.splitlines()[2:]]

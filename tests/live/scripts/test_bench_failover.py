@@ -2,24 +2,20 @@
 
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
-SCRIPTS = Path(__file__).resolve().parent.parent.parent.parent / "scripts"
+from tests.support.repository import ROOT
 
 
 @pytest.mark.live
 @pytest.mark.timeout(240)
 @pytest.mark.parametrize("how", [[], ["--hung"]])
 def test_every_installed_system_is_measured(how: list[str]) -> None:
-    sys.path.insert(0, str(SCRIPTS))
-    try:
-        import failover_systems as systems
-    finally:
-        sys.path.remove(str(SCRIPTS))
-    words = [sys.executable, str(SCRIPTS / "bench.py"), "failover", "--rounds", "1", *how]
-    done = subprocess.run(words, capture_output=True, text=True, timeout=280, check=False)
+    from scripts.bench.support import failover_systems as systems
+
+    words = [sys.executable, "-m", "scripts.bench", "failover", "--rounds", "1", *how]
+    done = subprocess.run(words, cwd=ROOT, capture_output=True, text=True, timeout=280, check=False)
     assert 0 == done.returncode, done.stderr[-3000:]
     cells = [line.strip("| ").split(" | ") for line in done.stdout.splitlines() if line.startswith("| ")]
     rows = {row[0]: row[1:] for row in cells if len(row) == 7}

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.live.scripts.test_bench_raft import BENCH
+from tests.support.repository import ROOT
 
 
 @pytest.mark.live
@@ -17,7 +17,8 @@ from tests.live.scripts.test_bench_raft import BENCH
 def test_rows_have_their_figures(tmp_path: Path) -> None:
     words = [
         sys.executable,
-        str(BENCH),
+        "-m",
+        "scripts.bench",
         "peers",
         "--rounds=1",
         "--seconds=0.2",
@@ -25,7 +26,7 @@ def test_rows_have_their_figures(tmp_path: Path) -> None:
         f"--folder={tmp_path}",
     ]
     words += ["--rows", "updates", "writes", "names"]  # the others use the same parts
-    done = subprocess.run(words, capture_output=True, text=True, timeout=300, check=False)
+    done = subprocess.run(words, cwd=ROOT, capture_output=True, text=True, timeout=300, check=False)
     assert 0 == done.returncode, done.stderr[-3000:]
     assert [2, 3] == [done.stdout.count(f"| {name}: ") for name in ("BIND", "etcd")]
     assert (3, 3) == (done.stdout.count(" MB |"), done.stdout.count(" ms |\n"))

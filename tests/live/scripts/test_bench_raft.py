@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-BENCH = Path(__file__).resolve().parent.parent.parent.parent / "scripts" / "bench.py"
+from tests.support.repository import ROOT
+
 LOADS = (
     "writes, 1 writer",
     "writes, 64 writers",
@@ -20,8 +21,8 @@ OTHERS = ("kill -9 of the leader to the next write, s",)
 @pytest.mark.live
 @pytest.mark.skipif(shutil.which("etcd") is None, reason="etcd is not installed")
 def test_every_row_has_both_measurements(tmp_path: Path) -> None:
-    words = [sys.executable, str(BENCH), "raft", "--quick", "--folder", str(tmp_path)]
-    done = subprocess.run(words, capture_output=True, text=True, timeout=300, check=False)
+    words = [sys.executable, "-m", "scripts.bench", "raft", "--quick", "--folder", str(tmp_path)]
+    done = subprocess.run(words, cwd=ROOT, capture_output=True, text=True, timeout=300, check=False)
     assert 0 == done.returncode, done.stderr[-3000:]
     cells = [line.strip("| ").split(" | ") for line in done.stdout.splitlines() if line.startswith("| ")]
     rows = {row[0]: row[1:] for row in cells if len(row) == 4}

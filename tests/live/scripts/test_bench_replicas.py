@@ -3,18 +3,17 @@
 import re
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
-SCRIPTS = Path(__file__).resolve().parent.parent.parent.parent / "scripts"
+from tests.support.repository import ROOT
 
 
 @pytest.mark.live
 @pytest.mark.timeout(240)
 def test_all_figures_are_measured() -> None:
-    words = [sys.executable, str(SCRIPTS / "bench.py"), "replicas", "--replicas=2", "--seconds=1", "--rounds=1"]
-    done = subprocess.run(words, capture_output=True, text=True, timeout=220, check=False)
+    words = [sys.executable, "-m", "scripts.bench", "replicas", "--replicas=2", "--seconds=1", "--rounds=1"]
+    done = subprocess.run(words, cwd=ROOT, capture_output=True, text=True, timeout=220, check=False)
     assert 0 == done.returncode, done.stderr[-3000:]
     rows = [line.strip("| ").split(" | ") for line in done.stdout.splitlines()[2:6]]
     assert [3, 3, 3, 3] == [len(row) for row in rows]

@@ -11,13 +11,15 @@ import pytest
 
 from node.api.app import ApiApp
 from node.api.context import ApiContext
+from node.api.http.sockets import ApiSettings
+from node.api.http.watchers import Watchers
 from node.api.peers import Peers
-from node.api.sockets import ApiSettings
-from node.api.watchers import Watchers
 from node.cluster.cluster import Listener
 from node.health.check import Check
 from node.health.service import Endpoint, Service
-from node.state.command import (
+from node.state.apply.push_targets import TARGET, PushProgress
+from node.state.machine import apply
+from node.state.model.command import (
     CastVotes,
     Command,
     Entry,
@@ -29,9 +31,7 @@ from node.state.command import (
     ZoneSettings,
     encode,
 )
-from node.state.command_types import Target
-from node.state.machine import apply
-from node.state.push_targets import TARGET, PushProgress
+from node.state.model.command_types import Target
 from node.state.snapshot import digest
 from node.state.state import State
 from node.zone.keys import Keyring

@@ -21,15 +21,15 @@ from pathlib import Path
 from typing import Any
 
 from node.api.context import Token
-from node.api.http_types import SAFE_METHODS
-from node.api.routes import ROUTES
+from node.api.http.http_types import SAFE_METHODS
+from node.api.http.routes import ROUTES
+from node.api.http.sockets import ApiSettings
 from node.api.server import ApiServer
-from node.api.sockets import ApiSettings
 from node.api.v1.zone_files import FILE_BYTES_MAX
 from node.daemon.run import tune_interpreter
-from node.state.command import BatchCommand, Command, PutService, PutZone
-from node.state.plan import DesiredState, encode
-from node.text import Glob
+from node.state.changes.plan import DesiredState, encode
+from node.state.model.command import BatchCommand, Command, PutService, PutZone
+from node.util.text import Glob
 from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset
 from raft.proposal import Committed, Outcome

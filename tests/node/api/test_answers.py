@@ -11,15 +11,18 @@ import pytest
 import requests
 
 from node.api.cluster_tables import TsigKey
-from node.api.routes import ROUTES
+from node.api.http.routes import ROUTES
 from node.api.v1.classes import RRSET_PATH
 from node.health.flap_damping import FlapLimit
 from node.push.delivery import Replacement
-from node.state.catalogs import CATALOG
-from node.state.class_types import ChangeClassRRset, ClientClass
-from node.state.classes import CLASS
-from node.state.command import ChangeZone, PutService
-from node.state.command_types import (
+from node.state.apply.catalogs import CATALOG
+from node.state.apply.classes import CLASS
+from node.state.apply.notification_progress import ReceiverStatus
+from node.state.apply.tokens import TOKEN
+from node.state.changes.plan import DesiredState, encode
+from node.state.model.class_types import ChangeClassRRset, ClientClass
+from node.state.model.command import ChangeZone, PutService
+from node.state.model.command_types import (
     ApiToken,
     EndpointKey,
     HoldPush,
@@ -32,11 +35,8 @@ from node.state.command_types import (
     SetOverrides,
     Target,
 )
-from node.state.notification_progress import ReceiverStatus
-from node.state.plan import DesiredState, encode
 from node.state.secondary_lag import SecondaryLag
 from node.state.state import Receiver
-from node.state.tokens import TOKEN
 from node.zone.catalog import Catalog
 from node.zone.lease import LeaseKey
 from node.zone.name import from_text

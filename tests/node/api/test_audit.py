@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from node.api.v1 import audit
-from node.state.command_types import Delete, Put
+from node.state.model.command_types import Delete, Put
 from tests.node.api.conftest import Api, FakeCluster
 from tests.node.api.test_dashboard import hidden
 from tests.node.api.test_page import text

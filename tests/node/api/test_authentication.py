@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from node.api.authentication import is_local_host, is_loopback
+from node.api.auth.authentication import is_local_host, is_loopback
 from node.api.context import ADDRESSES_MAX, ATTEMPTS_MAX, WINDOW_S, LoginAttempts, Token
-from node.state.command_types import ApiToken
-from node.state.tokens import TOKEN
+from node.state.apply.tokens import TOKEN
+from node.state.model.command_types import ApiToken
 from tests.node.api.conftest import Api, FakeCluster
 
 SECRET = "qdns_ci_0123456789"

@@ -10,7 +10,7 @@ import pytest
 
 from node.api.app import ApiApp
 from node.api.context import Token
-from node.api.sockets import ApiSettings
+from node.api.http.sockets import ApiSettings
 from node.state import snapshot
 from node.state.backup import BackupReader
 from raft.proposal import NotCommitted

@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
-from node.state.command import BatchCommand, ChangeZone
-from node.state.command_types import DeleteRRset
+from node.state.model.command import BatchCommand, ChangeZone
+from node.state.model.command_types import DeleteRRset
 from node.zone.name import from_text
 from tests.node.api.conftest import ZONE, Api, FakeCluster
 from tests.node.api.test_tokens import ADMIN, SECRET, bearer, body
@@ -84,7 +84,7 @@ def test_one_refusal_refuses_all(api: Api, bad: dict[str, Any], status: int, sai
 def test_refused_operation_changes_nothing(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """What happens on this node alone is refused before it happens."""
     done: list[Any] = []
-    monkeypatch.setattr("node.logs.set_level", done.append)
+    monkeypatch.setattr("node.util.logs.set_level", done.append)
     api = Api(
         cluster,
         pusher__refresh=lambda name: bool(done.append(name)),

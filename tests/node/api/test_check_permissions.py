@@ -6,9 +6,9 @@ from msgspec.structs import replace
 from node.health.check import Check
 from node.health.service import Endpoint
 from node.probe.permissions import CheckPermissions
-from node.state.command import Command, DeleteEndpoint, DeleteService, PutEndpoint, PutService
-from node.state.command_types import ApiToken
-from node.state.tokens import TOKEN
+from node.state.apply.tokens import TOKEN
+from node.state.model.command import Command, DeleteEndpoint, DeleteService, PutEndpoint, PutService
+from node.state.model.command_types import ApiToken
 from node.zone.name import from_text
 from tests.node.api.conftest import ZONE, Api, FakeCluster, service
 from tests.node.api.test_tokens import bearer, digest_of

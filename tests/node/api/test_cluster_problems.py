@@ -2,12 +2,12 @@
 
 import pytest
 
-from node.api.cluster_status import build_status
 from node.api.context import Token
-from node.api.rows import DAY_MS
-from node.api.trust_problems import EXPIRY_DAYS, find_token_problems
-from node.state.command_types import ApiToken
-from node.state.tokens import TOKEN
+from node.api.monitoring.cluster_status import build_status
+from node.api.monitoring.trust_problems import EXPIRY_DAYS, find_token_problems
+from node.api.v1.rows import DAY_MS
+from node.state.apply.tokens import TOKEN
+from node.state.model.command_types import ApiToken
 from tests.node.api.conftest import NOW_MS, FakeCluster
 
 READER, ADMIN = ("read",), ("admin",)

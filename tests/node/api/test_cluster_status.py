@@ -5,13 +5,13 @@ from typing import Any
 
 import pytest
 
-from node.api.cluster_status import build_status, local_row
+from node.api.monitoring.cluster_status import build_status, local_row
 from node.api.peers import PeerAnswer
 from node.metrics.counters import ProbeSummary
-from node.state.command_types import ReportPush, WithdrawnVote, WithdrawVotes
+from node.state.apply.notification_progress import ReceiverStatus
+from node.state.apply.push_targets import TARGET, PushProgress
+from node.state.model.command_types import ReportPush, WithdrawnVote, WithdrawVotes
 from node.state.node_tags import NodeTags
-from node.state.notification_progress import ReceiverStatus
-from node.state.push_targets import TARGET, PushProgress
 from node.state.state import Receiver
 from tests.node.api.conftest import NOW_MS, WWW, Api, FakeCluster, Peer
 

@@ -19,13 +19,13 @@ from node.daemon.settings import DevSettings, dev_settings
 from node.notify.settings import Webhook
 from node.push.settings import PusherSettings
 from node.state import snapshot
-from node.state.command import encode
-from node.state.command_types import SealedTable, Target
-from node.state.notification_progress import RECEIVERS_MAX, ReceiverStatus
-from node.state.push_targets import TARGET
-from node.state.sealed_tables import RECEIVER, TSIG_KEY
-from node.state.secondary_types import SecondaryZone
-from node.state.secondary_zones import SECONDARY_ZONE
+from node.state.apply.notification_progress import RECEIVERS_MAX, ReceiverStatus
+from node.state.apply.push_targets import TARGET
+from node.state.apply.sealed_tables import RECEIVER, TSIG_KEY
+from node.state.apply.secondary_zones import SECONDARY_ZONE
+from node.state.model.command import encode
+from node.state.model.command_types import SealedTable, Target
+from node.state.model.secondary_types import SecondaryZone
 from node.state.state import Accepted, Refused
 from node.zone.keys import NO_KEYRING, Keyring
 from node.zone.name import from_text

@@ -7,9 +7,9 @@ import pytest
 
 from node.api.context import ATTEMPTS_MAX
 from node.probe.permissions import CheckPermissions
-from node.state import tokens
-from node.state.command_types import ApiToken, PutUser
-from node.state.write_rates import WriteRates
+from node.state.apply import tokens
+from node.state.apply.write_rates import WriteRates
+from node.state.model.command_types import ApiToken, PutUser
 from raft.proposal import Unknown
 from tests.node.api.conftest import Api, FakeCluster
 from tests.node.api.test_cluster_tables import Node

@@ -12,10 +12,10 @@ from typing import Any
 import httpx
 import pytest
 
-from node.addresses import client_network
 from node.api.context import Token
-from node.api.problem_details import Problem
+from node.api.http.problem_details import Problem
 from node.api.server import ApiServer, Connections, LimitedProtocol
+from node.util.addresses import client_network
 from tests.node.api.conftest import FakeCluster
 from tests.node.api.test_server import SETTINGS, connections, serve, until
 

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from node.api.cluster_status import build_status
+from node.api.monitoring.cluster_status import build_status
 from raft.state_comparison import Divergence
 from raft.state_repair import RepairStatus
 from tests.node.api.conftest import Api, FakeCluster

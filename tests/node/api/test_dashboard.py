@@ -13,7 +13,7 @@ from node.api.context import Token
 from node.probe.history import Cell
 from node.push.delivery import Replacement
 from node.push.errors import PushError
-from node.state.command import PutZone
+from node.state.model.command import PutZone
 from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset, rdata_from_text
 from raft.proposal import NotCommitted

@@ -4,9 +4,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.api.dashboard.charts import BOTTOM, HEIGHT, TOP, Uptime, chart, uptime
-from node.api.rows import DAY_MS, service_row
+from node.api.v1.rows import DAY_MS, service_row
+from node.state.changes.simulation import simulate
 from node.state.service_explanation import explain_service
-from node.state.simulation import simulate
 from tests.node.api.conftest import NOW_MS, WWW, FakeCluster
 from tests.node.state.test_restore import restore
 

@@ -7,9 +7,9 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from node.state.command import ChangeZone, PutZone
-from node.state.command_types import KeepSignatures, PutRRset, SignZone
-from node.state.signing import signing_work
+from node.state.apply.signing import signing_work
+from node.state.model.command import ChangeZone, PutZone
+from node.state.model.command_types import KeepSignatures, PutRRset, SignZone
 from node.zone.name import from_text
 from node.zone.rrset import NS, A, RRset
 from node.zone.zone import Replacement, with_changes

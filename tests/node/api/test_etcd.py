@@ -15,8 +15,8 @@ from hypothesis import strategies as st
 
 from node.api.etcd.keys import EtcdProblem, key_text, read_key, with_members
 from node.api.server import ApiServer
-from node.state.command import ChangeZone, Member
-from node.state.command_types import DeleteRRset, PutRRset
+from node.state.model.command import ChangeZone, Member
+from node.state.model.command_types import DeleteRRset, PutRRset
 from node.zone.name import from_labels, from_text, to_text
 from node.zone.rrset import A, make_rrset, type_from_text
 from raft.proposal import NotCommitted

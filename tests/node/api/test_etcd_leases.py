@@ -7,7 +7,7 @@ import httpx
 import pytest
 
 from node.cluster.lease_ttl import LeaseAwareZones
-from node.state.command import ExpireLeases, LeasePeriod
+from node.state.model.command import ExpireLeases, LeasePeriod
 from node.zone.name import from_text
 from node.zone.rrset import A
 from tests.node.api.conftest import NOW_MS, SEED, ZONE, Api, FakeCluster

@@ -6,9 +6,9 @@ from typing import Any
 import pytest
 
 from node.api.context import Token
-from node.state.command import PutZone
-from node.state.secondary_types import SecondaryZone
-from node.state.secondary_zones import SECONDARY_ZONE
+from node.state.apply.secondary_zones import SECONDARY_ZONE
+from node.state.model.command import PutZone
+from node.state.model.secondary_types import SecondaryZone
 from node.zone.name import from_text
 from tests.node.api.conftest import Api, FakeCluster
 from tests.node.state import conftest as states

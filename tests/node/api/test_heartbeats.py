@@ -6,9 +6,9 @@ from typing import Any
 import msgspec
 
 from node.health.check import Check
-from node.state.command import Member, PutService
-from node.state.command_types import ApiToken
-from node.state.tokens import TOKEN
+from node.state.apply.tokens import TOKEN
+from node.state.model.command import Member, PutService
+from node.state.model.command_types import ApiToken
 from node.zone.name import Name
 from tests.node.api.conftest import WWW, Api, FakeCluster, service
 

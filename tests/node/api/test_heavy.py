@@ -10,18 +10,19 @@ import msgspec
 import pytest
 from starlette.responses import Response
 
-from node.api import app, cancellation
-from node.api.body_budget import READER_BYTES_MAX
-from node.api.http_types import SAFE_METHODS, Request
+from node.api import app
+from node.api.http import cancellation
+from node.api.http.body_budget import READER_BYTES_MAX
+from node.api.http.http_types import SAFE_METHODS, Request
+from node.api.http.problem_details import Problem
+from node.api.http.routes import ROUTES, SHORT_BYTES_MAX, Route
+from node.api.http.worker_pool import WorkerPool
 from node.api.name_order import ROWS_IN_EVENT_LOOP_MAX
-from node.api.problem_details import Problem
-from node.api.routes import ROUTES, SHORT_BYTES_MAX, Route
 from node.api.v1 import events
-from node.api.worker_pool import WorkerPool
-from node.state.command import ChangeZone
-from node.state.command_types import PutRRset
+from node.state.model.command import ChangeZone
+from node.state.model.command_types import PutRRset
 from node.state.state import Event
-from node.text import Glob
+from node.util.text import Glob
 from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset
 from tests.node.api.conftest import SEED, ZONE, Api, FakeCluster

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.api.routes import ROUTES
+from node.api.http.routes import ROUTES
 from tests.node.api.conftest import SEED, Api, FakeCluster
 
 EDGE = [

@@ -9,15 +9,17 @@ from hypothesis import Phase, example, find, given, settings
 from hypothesis import strategies as st
 
 from node.dns.lookup import lookup, zone_for
-from node.state import audit_log, classes, deduplication, draft, leases, secondary_zones
-from node.state.class_types import ChangeClassRRset
-from node.state.command import ChangeZone, Command, PutZone, RequestId, StageImport
-from node.state.command_types import LeaseRequest, PutRRset, Target
+from node.state import draft
+from node.state.apply import classes, deduplication, leases, secondary_zones
+from node.state.apply.push_targets import TARGET
+from node.state.apply.quotas import with_usage
+from node.state.apply.secondary_zones import followed_members
+from node.state.changes import audit_log
 from node.state.draft import Draft
-from node.state.push_targets import TARGET
-from node.state.quotas import with_usage
-from node.state.secondary_types import SecondaryZone
-from node.state.secondary_zones import followed_members
+from node.state.model.class_types import ChangeClassRRset
+from node.state.model.command import ChangeZone, Command, PutZone, RequestId, StageImport
+from node.state.model.command_types import LeaseRequest, PutRRset, Target
+from node.state.model.secondary_types import SecondaryZone
 from node.state.state import Accepted, Refused, State
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text, plain

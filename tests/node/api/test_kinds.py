@@ -7,12 +7,12 @@ from typing import Any
 
 import pytest
 
-from node.api.routes import ROUTES
-from node.fields import hide_secrets, to_data
+from node.api.http.routes import ROUTES
 from node.state.all_kinds import KINDS
-from node.state.command_types import ApiToken, PutUser
+from node.state.apply.tokens import TOKEN
 from node.state.kinds import Kind, key_text
-from node.state.tokens import TOKEN
+from node.state.model.command_types import ApiToken, PutUser
+from node.util.fields import hide_secrets, to_data
 from tests.support.kind_examples import EXAMPLES, kinds_with, put
 
 

@@ -9,8 +9,8 @@ from tests.node.api.conftest import Api, FakeCluster
 def test_log_level(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """The change is itself a line, with who wanted it; no other level than the four."""
     levels = ["info"]
-    monkeypatch.setattr("node.logs.level", lambda: levels[-1])
-    monkeypatch.setattr("node.logs.set_level", levels.append)
+    monkeypatch.setattr("node.util.logs.level", lambda: levels[-1])
+    monkeypatch.setattr("node.util.logs.set_level", levels.append)
     api = Api(cluster)
     assert {"node": "ns1", "level": "info"} == api.get("/v1/log").json()
     with structlog.testing.capture_logs() as logs:

@@ -9,16 +9,16 @@ from typing import Any
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from node.api import metrics
-from node.api.cluster_status import build_status, local_row
 from node.api.context import Token
-from node.api.metrics import expose
+from node.api.monitoring import metrics
+from node.api.monitoring.cluster_status import build_status, local_row
+from node.api.monitoring.metrics import expose
 from node.dns.server.counters import Counters, dns_metrics
 from node.dns.worker.stats import LINE_WORDS
 from node.metrics.counters import ProbeSummary
-from node.state.command import PutZone
-from node.state.command_types import ReportPush
-from node.state.push_targets import PushProgress
+from node.state.apply.push_targets import PushProgress
+from node.state.model.command import PutZone
+from node.state.model.command_types import ReportPush
 from node.zone.name import from_text
 from raft.status import CertificateStatus
 from tests.node.api.conftest import NOW_MS, SETTINGS, Api, FakeCluster, Peer

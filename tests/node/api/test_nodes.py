@@ -5,10 +5,10 @@ from typing import Any
 
 import pytest
 
-from node.api.cluster_status import build_status, local_row
 from node.api.context import Token
+from node.api.monitoring.cluster_status import build_status, local_row
 from node.api.peers import PeerAnswer
-from node.state.command import Member
+from node.state.model.command import Member
 from raft.proposal import Committed, NotCommitted, Outcome
 from tests.node.api.conftest import Api, FakeCluster
 

@@ -1,7 +1,7 @@
 """Who is told of events, over HTTP."""
 
+from node.state.apply.notification_progress import ReceiverStatus
 from node.state.notification import NotificationError
-from node.state.notification_progress import ReceiverStatus
 from node.state.state import Receiver
 from tests.node.api.conftest import Api, FakeCluster
 

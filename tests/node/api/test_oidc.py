@@ -13,9 +13,9 @@ import pytest
 from joserfc import jwk, jwt
 
 from node.api.dashboard.oidc import REQUESTS_MAX, read_user
-from node.api.problem_details import Problem
-from node.state.command_types import ApiToken, PutUser
-from node.state.tokens import TOKEN
+from node.api.http.problem_details import Problem
+from node.state.apply.tokens import TOKEN
+from node.state.model.command_types import ApiToken, PutUser
 from tests.node.api.conftest import Api, FakeCluster
 from tests.support.config_tables import oidc_settings
 

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from node.api.routes import ROUTES
+from node.api.http.routes import ROUTES
 from tests.node.api.conftest import Api
 
 

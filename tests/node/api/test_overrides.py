@@ -8,8 +8,8 @@ import pytest
 from node.api.context import Token
 from node.api.v1.overrides import matches_endpoint
 from node.health.service import Endpoint
-from node.state.command import PutService
-from node.state.command_types import ApplySchedule, EndpointKey, SetOverrides
+from node.state.model.command import PutService
+from node.state.model.command_types import ApplySchedule, EndpointKey, SetOverrides
 from tests.node.api.conftest import NOW_MS, Api, service
 from tests.node.api.conftest import WWW as NAME
 

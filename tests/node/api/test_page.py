@@ -13,7 +13,7 @@ from node.api.context import Token
 from node.api.dashboard.charts import MINUTE_MS, TIMELINE_MINUTES, verdict_timelines
 from node.api.dashboard.layout import describe_timeline, time_since
 from node.health.service import Endpoint
-from node.state.command import PutEndpoint
+from node.state.model.command import PutEndpoint
 from tests.node.api.conftest import NOW_MS, WWW, Api, FakeCluster
 
 SECRET = "qdns_reader_1234"

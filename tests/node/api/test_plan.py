@@ -11,10 +11,10 @@ import pytest
 
 from node.health.check import Check
 from node.health.service import Endpoint
-from node.state.command import BatchCommand, ChangeZone, PutService, PutZone
-from node.state.command_types import PutRRset, Target
-from node.state.plan import DesiredState, encode
-from node.state.push_targets import TARGET
+from node.state.apply.push_targets import TARGET
+from node.state.changes.plan import DesiredState, encode
+from node.state.model.command import BatchCommand, ChangeZone, PutService, PutZone
+from node.state.model.command_types import PutRRset, Target
 from node.zone.name import from_text
 from tests.node.api.conftest import SEED, ZONE, Api, FakeCluster
 from tests.node.api.test_tokens import ADMIN, SECRET, bearer, body

@@ -13,8 +13,8 @@ import pytest
 
 from node.api.context import Token
 from node.api.server import ApiServer
-from node.state.command import ChangeZone, Command, DeleteZone
-from node.state.command_types import PutRRset
+from node.state.model.command import ChangeZone, Command, DeleteZone
+from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
 from node.zone.rrset import make_rrset
 from tests.node.api.conftest import WWW, ZONE, Api, FakeCluster

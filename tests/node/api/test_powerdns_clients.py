@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from node.state.command import ChangeZone
-from node.state.command_types import PutRRset
+from node.state.model.command import ChangeZone
+from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
 from tests.node.api.conftest import ZONE, Api
 from tests.node.state.test_plan import record

@@ -2,10 +2,10 @@
 
 import pytest
 
-from node.api.problem_details import Problem
+from node.api.http.problem_details import Problem
 from node.push.delivery import Replacement
-from node.state.command_types import Target
-from node.state.push_targets import TARGET
+from node.state.apply.push_targets import TARGET
+from node.state.model.command_types import Target
 from node.zone.rrset import RRset
 from tests.node.api.conftest import WWW, ZONE, Api
 

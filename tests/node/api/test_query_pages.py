@@ -3,8 +3,8 @@
 from typing import Any
 
 from node.api.context import Token
-from node.api.status_page import StatusPage
-from node.state.command import DeleteService, PutService
+from node.api.monitoring.status_page import StatusPage
+from node.state.model.command import DeleteService, PutService
 from node.zone.name import from_text
 from tests.node.api.conftest import WWW, Api, FakeCluster
 from tests.node.api.test_page import text

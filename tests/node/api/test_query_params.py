@@ -5,10 +5,10 @@ import fnmatch
 import msgspec
 import pytest
 
-from node.api.routes import ROUTES
-from node.state.command import ChangeZone, PutService, PutZone
-from node.state.command_types import EndpointKey, PutRRset, SetOverrides, Target
-from node.state.push_targets import TARGET
+from node.api.http.routes import ROUTES
+from node.state.apply.push_targets import TARGET
+from node.state.model.command import ChangeZone, PutService, PutZone
+from node.state.model.command_types import EndpointKey, PutRRset, SetOverrides, Target
 from node.zone.name import from_text
 from tests.node.api.conftest import SEED, SETTINGS, ZONE, Api, FakeCluster, service
 from tests.node.api.test_answers import filled

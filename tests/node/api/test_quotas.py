@@ -7,10 +7,10 @@ from typing import Any
 import httpx
 import pytest
 
-from node.state.command_types import ApiToken
-from node.state.quota_types import Quota
-from node.state.quotas import QUOTA
-from node.state.tokens import TOKEN
+from node.state.apply.quotas import QUOTA
+from node.state.apply.tokens import TOKEN
+from node.state.model.command_types import ApiToken
+from node.state.model.quota_types import Quota
 from tests.node.api.conftest import ZONE, Api
 
 RRSET = "/v1/zones/example.org/rrsets/a.example.org/TXT"

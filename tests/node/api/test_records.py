@@ -5,9 +5,10 @@ from typing import Any
 
 import pytest
 
-from node.state import draft, staging
-from node.state.command import BatchCommand, ChangeZone, PutZone
-from node.state.command_types import LeaseRequest, PutRRset, SignZone
+from node.state import draft
+from node.state.changes import staging
+from node.state.model.command import BatchCommand, ChangeZone, PutZone
+from node.state.model.command_types import LeaseRequest, PutRRset, SignZone
 from node.zone.lease import LeaseKey
 from node.zone.name import from_text, plain
 from node.zone.rrset import A, make_rrset

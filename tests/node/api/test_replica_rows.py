@@ -6,11 +6,11 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.api.cluster_status import build_status, local_row
+from node.api.monitoring.cluster_status import build_status, local_row
+from node.api.monitoring.replica_rows import report_replicas
 from node.api.peers import PeerAnswer, Peers
-from node.api.replica_rows import report_replicas
 from node.cli.status_view import headline
-from node.state.command import Member
+from node.state.model.command import Member
 from node.state.node_tags import NodeTags
 from node.state.state import Learner
 from raft.halt import Halt

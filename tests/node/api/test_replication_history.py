@@ -5,8 +5,7 @@ from typing import Any
 
 import pytest
 
-from node.api.peers import PeerAnswer
-from node.api.replication_history import (
+from node.api.monitoring.replication_history import (
     LEADERS_MAX,
     STEP_S,
     STEPS,
@@ -15,6 +14,7 @@ from node.api.replication_history import (
     merge_lags,
     merge_leader_terms,
 )
+from node.api.peers import PeerAnswer
 from node.api.v1.nodes import merge_histories
 from tests.node.api.conftest import NOW_MS, Api, FakeCluster, Peer, Replica
 from tests.node.api.test_page import text

@@ -6,12 +6,12 @@ from typing import Any, get_args, get_type_hints
 import httpx
 import pytest
 
-from node.api.http_types import SAFE_METHODS, Proposal
-from node.api.routes import ROUTES
-from node.state.command import ChangeZone, DeleteZone, RecordRefusal
-from node.state.command_types import ApiToken, DeleteRRset
+from node.api.http.http_types import SAFE_METHODS, Proposal
+from node.api.http.routes import ROUTES
+from node.state.apply.tokens import TOKEN
+from node.state.model.command import ChangeZone, DeleteZone, RecordRefusal
+from node.state.model.command_types import ApiToken, DeleteRRset
 from node.state.state import State
-from node.state.tokens import TOKEN
 from node.zone.name import from_text
 from raft.proposal import NotCommitted, Unknown
 from tests.node.api.conftest import ZONE, Api, FakeCluster

@@ -5,8 +5,8 @@ import time
 
 import pytest
 
-from node.state.command import ChangeZone, PutZone
-from node.state.command_types import PutRRset
+from node.state.model.command import ChangeZone, PutZone
+from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
 from node.zone.rrset import RRset, make_rrset, rdata_from_text, type_from_text
 from tests.node.api.conftest import SETTINGS, ZONE, Api

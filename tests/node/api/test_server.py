@@ -17,11 +17,11 @@ import pytest
 
 from node.api.app import BATCH_EVENTS_MAX
 from node.api.context import Token
+from node.api.http.sockets import ApiError, ApiSettings
 from node.api.server import ApiServer
-from node.api.sockets import ApiError, ApiSettings
-from node.state.command import CastVotes, Command, DeleteEndpoint, HealthVote, Member, PutService, PutZone
-from node.state.command_types import ApiToken
-from node.state.tokens import TOKEN
+from node.state.apply.tokens import TOKEN
+from node.state.model.command import CastVotes, Command, DeleteEndpoint, HealthVote, Member, PutService, PutZone
+from node.state.model.command_types import ApiToken
 from node.zone.name import from_text
 from node.zone.rrset import TXT, make_rrset
 from raft.proposal import Outcome

@@ -3,8 +3,8 @@
 import tomli
 
 from node.health.service import Service, ServiceDefaults
-from node.state.command import SetServiceDefaults
-from node.state.plan import DesiredState, encode
+from node.state.changes.plan import DesiredState, encode
+from node.state.model.command import SetServiceDefaults
 from node.state.state import Refused
 from node.zone.name import from_text
 from tests.node.api.conftest import Api, FakeCluster

@@ -4,11 +4,11 @@ from ipaddress import ip_address
 
 import pytest
 
-from node.api.authorization import required_scopes
-from node.state.command import BatchCommand, ChangeZone
-from node.state.command_types import DeleteRRset
+from node.api.auth.authorization import required_scopes
+from node.state.model.command import BatchCommand, ChangeZone
+from node.state.model.command_types import DeleteRRset
+from node.state.model.token_scopes import Need
 from node.state.state import State
-from node.state.token_scopes import Need
 from node.zone.name import from_text
 from node.zone.rrset import A
 from tests.node.api.conftest import Api

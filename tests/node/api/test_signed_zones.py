@@ -2,8 +2,8 @@
 
 import pytest
 
-from node.state.command import ChangeZone
-from node.state.command_types import PutRRset, SignZone
+from node.state.model.command import ChangeZone
+from node.state.model.command_types import PutRRset, SignZone
 from node.state.state import Accepted
 from node.zone.name import from_text
 from node.zone.rrset import DNSKEY, GENERATED_TYPES

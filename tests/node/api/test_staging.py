@@ -2,9 +2,9 @@
 
 import pytest
 
-from node.state.command import PutZone
-from node.state.plan import DesiredState, make_plan
-from node.state.staging import ENTRY_RRSETS_MAX, split_steps
+from node.state.changes.plan import DesiredState, make_plan
+from node.state.changes.staging import ENTRY_RRSETS_MAX, split_steps
+from node.state.model.command import PutZone
 from node.state.state import Accepted
 from node.zone.name import from_text
 from node.zone.rrset import CNAME, NS, A, make_rrset

@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
-from node.state.command import ChangeZone, PutZone
-from node.state.command_types import PutRRset
+from node.state.model.command import ChangeZone, PutZone
+from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset
 from raft.proposal import Committed, NotCommitted, Outcome

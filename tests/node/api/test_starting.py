@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
-from node.state.command_types import ApiToken
+from node.state.apply.tokens import TOKEN
+from node.state.model.command_types import ApiToken
 from node.state.state import State
-from node.state.tokens import TOKEN
 from raft.proposal import NotCommitted, Outcome
 from tests.node.api.conftest import Api, FakeCluster
 from tests.node.api.test_tokens import ADMIN, SECRET, bearer, body, digest_of

@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from node.api.authentication import TokenUses
-from node.api.http_types import Identity
-from node.api.rows import DAY_MS
-from node.state.command_types import ApiToken, RecordTokenUses
-from node.state.tokens import TOKEN
+from node.api.auth.authentication import TokenUses
+from node.api.http.http_types import Identity
+from node.api.v1.rows import DAY_MS
+from node.state.apply.tokens import TOKEN
+from node.state.model.command_types import ApiToken, RecordTokenUses
 from raft.proposal import Unknown
 from tests.node.api.conftest import NOW_MS, Api, FakeCluster
 from tests.node.api.test_page import text
@@ -25,7 +25,7 @@ CI = Identity("ci", ("read",), is_from_log=True)
 @pytest.fixture(name="used")
 def _used(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeCluster]:
     """A cluster with two tokens, whose nodes note a use at once."""
-    monkeypatch.setattr("node.api.authentication.TokenUses.__init__.__defaults__", ((0.0, 0.0),))
+    monkeypatch.setattr("node.api.auth.authentication.TokenUses.__init__.__defaults__", ((0.0, 0.0),))
     for name, secret, scope in (("admin", ADMIN, "admin"), ("ci", SECRET, "read")):
         cluster.do(TOKEN.put(ApiToken(name, bytes.fromhex(digest_of(secret)), (scope,)), force=True))
     return cluster

@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from node.api.context import Token
-from node.state.command_types import ApiToken
-from node.state.tokens import TOKEN
+from node.state.apply.tokens import TOKEN
+from node.state.model.command_types import ApiToken
 from tests.node.api.conftest import Api, FakeCluster
 
 SECRET = "qdns_ci_" + "5" * 64

@@ -5,10 +5,10 @@ from typing import Any
 
 import pytest
 
-from node.api.cluster_status import build_status, local_row
-from node.api.node_problems import find_clock_problems
+from node.api.monitoring.cluster_status import build_status, local_row
+from node.api.monitoring.node_problems import find_clock_problems
+from node.api.monitoring.trust_problems import find_trust_problems
 from node.api.peers import PeerAnswer
-from node.api.trust_problems import find_trust_problems
 from raft.clocks import ClockStatus
 from raft.status import CertificateStatus
 from tests.node.api.conftest import NOW_MS, FakeCluster

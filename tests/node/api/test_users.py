@@ -9,13 +9,13 @@ from typing import Any
 import httpx
 import pytest
 
-from node.api.authentication import find_identity
-from node.api.authorization import require_allowed
+from node.api.auth.authentication import find_identity
+from node.api.auth.authorization import require_allowed
 from node.api.context import ATTEMPTS_MAX
-from node.api.problem_details import Problem
-from node.passwords import hash_password
-from node.state.command_types import AddUserToken, ApiToken, PutUser
-from node.state.tokens import TOKEN
+from node.api.http.problem_details import Problem
+from node.state.apply.tokens import TOKEN
+from node.state.model.command_types import AddUserToken, ApiToken, PutUser
+from node.util.passwords import hash_password
 from tests.node.api.conftest import Api, FakeCluster
 from tests.node.api.test_tokens import ADMIN, bearer, digest_of
 

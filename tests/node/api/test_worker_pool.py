@@ -9,14 +9,14 @@ import pytest
 from starlette.responses import Response
 
 from node.api import dispatch
-from node.api.cancellation import raise_if_cancelled
 from node.api.etcd import reads
-from node.api.http_types import wait_forever
-from node.api.problem_details import Problem
-from node.api.worker_pool import WorkerPool
+from node.api.http.cancellation import raise_if_cancelled
+from node.api.http.http_types import wait_forever
+from node.api.http.problem_details import Problem
+from node.api.http.worker_pool import WorkerPool
 from node.dns.explain import explain_at
-from node.state.command import ChangeZone
-from node.state.command_types import PutRRset
+from node.state.model.command import ChangeZone
+from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset
 from tests.node.api.conftest import ZONE, Api

@@ -10,31 +10,32 @@ import msgspec
 import pytest
 
 from node.api.app import stream_events
+from node.api.auth.zone_access import ZONE_PATHS
 from node.api.cluster_tables import TsigKey
 from node.api.dispatch import Dispatcher
-from node.api.http_types import EventStream, Request
-from node.api.routes import ROUTES, Route, find_route
-from node.api.zone_access import ZONE_PATHS
-from node.state import draft, tokens
-from node.state.catalogs import CATALOG
-from node.state.class_types import ChangeClassRRset, ClientClass
-from node.state.classes import CLASS
-from node.state.command import BatchCommand, ChangeZone, DeleteService, DeleteZone, PutService, PutZone
-from node.state.command_types import (
+from node.api.http.http_types import EventStream, Request
+from node.api.http.routes import ROUTES, Route, find_route
+from node.state import draft
+from node.state.apply import tokens
+from node.state.apply.catalogs import CATALOG
+from node.state.apply.classes import CLASS
+from node.state.apply.notification_progress import ReceiverStatus
+from node.state.apply.push_targets import TARGET
+from node.state.apply.secondary_zones import SECONDARY_ZONE
+from node.state.changes.plan import DesiredState, encode
+from node.state.changes.staging import ENTRY_RRSETS_MAX
+from node.state.model.class_types import ChangeClassRRset, ClientClass
+from node.state.model.command import BatchCommand, ChangeZone, DeleteService, DeleteZone, PutService, PutZone
+from node.state.model.command_types import (
     ApiToken,
     PutRRset,
     PutUser,
     SignZone,
     Target,
 )
-from node.state.notification_progress import ReceiverStatus
-from node.state.plan import DesiredState, encode
-from node.state.push_targets import TARGET
-from node.state.secondary_types import SecondaryZone
-from node.state.secondary_zones import SECONDARY_ZONE
-from node.state.staging import ENTRY_RRSETS_MAX
+from node.state.model.secondary_types import SecondaryZone
+from node.state.model.token_scopes import covers
 from node.state.state import Accepted, ZoneView, newest_events
-from node.state.token_scopes import covers
 from node.state.zone_view import update_view
 from node.zone.catalog import Catalog
 from node.zone.name import Name, from_text

@@ -7,9 +7,9 @@ import pytest
 
 from node.api.v1 import zone_files
 from node.api.v1.zone_files import SMALL_FILE_BYTES
-from node.state import staging
-from node.state.command import ChangeZone, PutZone, StageImport
-from node.state.command_types import LeaseRequest, PutRRset
+from node.state.changes import staging
+from node.state.model.command import ChangeZone, PutZone, StageImport
+from node.state.model.command_types import LeaseRequest, PutRRset
 from node.zone.lease import LeaseKey
 from node.zone.name import from_text
 from node.zone.rrset import A

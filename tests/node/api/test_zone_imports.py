@@ -4,8 +4,8 @@ import json
 
 import httpx
 
-from node.state.command import BatchCommand, ChangeZone
-from node.state.command_types import PutRRset
+from node.state.model.command import BatchCommand, ChangeZone
+from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
 from node.zone.rrset import A
 from tests.node.api.conftest import ZONE, Api

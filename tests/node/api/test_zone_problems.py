@@ -6,11 +6,11 @@ import struct
 import msgspec
 import pytest
 
-from node.api import zone_problems
-from node.api.cluster_status import build_status, find_own_problems
+from node.api.monitoring import zone_problems
+from node.api.monitoring.cluster_status import build_status, find_own_problems
 from node.state import snapshot
 from node.state.backup import BackupReader
-from node.state.command import PutZone
+from node.state.model.command import PutZone
 from node.zone.name import Name, from_text
 from node.zone.rrset import DNSKEY, DS, NS, NSEC3PARAM, RRSIG, SOA, A, RRset, make_rrset
 from node.zone.zone import Replacement, with_changes

@@ -40,7 +40,7 @@ def test_later_changes_prevent_undo(run_commands: RunCommands, cluster: FakeClus
 
 
 def test_verification_shows_dropped_entries(run_commands: RunCommands, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.state.audit_log.ACTOR_ENTRIES_MAX", 1)
+    monkeypatch.setattr("node.state.changes.audit_log.ACTOR_ENTRIES_MAX", 1)
     *_, verified = run_commands(
         *(f"record set a.example.org A 192.0.2.{last}" for last in (1, 2)), "event verify"
     )

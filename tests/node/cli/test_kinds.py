@@ -6,14 +6,14 @@ from typing import Any
 
 import pytest
 
-from node import fields
 from node.cli.errors import ExitCode, Failure
 from node.cli.kind_commands import changed_spec
-from node.state.catalogs import CATALOG
-from node.state.command_types import ApiToken, Target
+from node.state.apply.catalogs import CATALOG
+from node.state.apply.push_targets import TARGET
+from node.state.apply.tokens import TOKEN
 from node.state.kinds import Kind, key_text
-from node.state.push_targets import TARGET
-from node.state.tokens import TOKEN
+from node.state.model.command_types import ApiToken, Target
+from node.util import fields
 from node.zone.name import from_text
 from tests.support.kind_examples import EXAMPLES, kinds_with, put
 

@@ -6,10 +6,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.state.command_types import ApiToken
-from node.state.quota_types import Quota
-from node.state.quotas import QUOTA
-from node.state.tokens import TOKEN
+from node.state.apply.quotas import QUOTA
+from node.state.apply.tokens import TOKEN
+from node.state.model.command_types import ApiToken
+from node.state.model.quota_types import Quota
 from tests.node.api.conftest import FakeCluster
 from tests.node.cli.conftest import RunCommands
 

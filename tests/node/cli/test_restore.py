@@ -5,12 +5,12 @@ from pathlib import Path
 
 import pytest
 
-from node.state.class_types import ClientClass
-from node.state.classes import CLASS
-from node.state.command import ChangeZone
-from node.state.command_types import ApiToken, DeleteRRset, PutRRset, PutUser, Target
-from node.state.push_targets import TARGET
-from node.state.tokens import TOKEN
+from node.state.apply.classes import CLASS
+from node.state.apply.push_targets import TARGET
+from node.state.apply.tokens import TOKEN
+from node.state.model.class_types import ClientClass
+from node.state.model.command import ChangeZone
+from node.state.model.command_types import ApiToken, DeleteRRset, PutRRset, PutUser, Target
 from node.zone.name import from_text
 from tests.node.cli.conftest import Qdns, Serve, require_golden
 from tests.node.cli.test_backup import backup

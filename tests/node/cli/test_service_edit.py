@@ -10,12 +10,12 @@ from typing import Any
 
 import pytest
 
-from node.api.json_encoding import encode
+from node.api.http.json_encoding import encode
 from node.api.v1.services import full_row
 from node.cli.commands.service_edit import TEXT_BYTES_MAX
 from node.health.service import Service
 from node.state.state import EndpointState, ServiceState
-from node.validation import Faults, read
+from node.util.validation import Faults, read
 from tests.docs.commands import ROOT, blocks
 from tests.node.cli.conftest import Qdns, Result, Serve
 from tests.node.cli.fake import FakeNode, problem, scene

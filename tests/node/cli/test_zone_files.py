@@ -10,8 +10,8 @@ import pytest
 import requests
 
 from node.cli.client import CHECK_TIMEOUT_S
+from node.state.model.zone_settings import zone_settings
 from node.state.state import State
-from node.state.zone_settings import zone_settings
 from node.zone.lease import LeaseKey
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, NS, SRV, A

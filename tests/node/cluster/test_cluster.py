@@ -10,11 +10,12 @@ import pytest
 from structlog.testing import capture_logs
 
 from node.cluster.cluster import APPLIED_MAX, Cluster, Machine
-from node.faults import faults
-from node.state import machine, members
-from node.state.command import Entry, Member, PutZone, Seed, encode
-from node.state.command_types import RollKey, SignZone, UnsignZone
+from node.state import machine
+from node.state.apply import members
+from node.state.model.command import Entry, Member, PutZone, Seed, encode
+from node.state.model.command_types import RollKey, SignZone, UnsignZone
 from node.state.state import Accepted, Changed, Refused, State
+from node.util.faults import faults
 from node.zone.keys import Keyring
 from node.zone.name import from_text
 from raft.clocks import ClockStatus

@@ -8,7 +8,8 @@ import pytest
 import structlog.testing
 
 from node.cluster.leader_tasks import LeaderTasks, LeaderTaskSettings
-from node.state.command import (
+from node.state.machine import apply_entry
+from node.state.model.command import (
     CastVotes,
     ClearVotes,
     Command,
@@ -21,8 +22,7 @@ from node.state.command import (
     StageImport,
     StartRestore,
 )
-from node.state.command_types import SetMaintenance
-from node.state.machine import apply_entry
+from node.state.model.command_types import SetMaintenance
 from node.state.node_tags import NodeTags
 from node.state.state import State
 from node.zone.name import from_text

@@ -7,8 +7,8 @@ from pathlib import Path
 
 from node.cluster.cluster import Cluster
 from node.cluster.lease_ttl import LeaseAwareZones
-from node.state.command import ChangeZone, Member, PutZone, Seed
-from node.state.command_types import LeaseRequest, PutRRset
+from node.state.model.command import ChangeZone, Member, PutZone, Seed
+from node.state.model.command_types import LeaseRequest, PutRRset
 from node.state.state import Changed, State
 from node.zone.lease import LeaseKey
 from node.zone.name import from_text

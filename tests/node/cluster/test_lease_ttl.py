@@ -7,9 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.cluster.lease_ttl import PERIOD_S, LeaseAwareZones, Zones
-from node.state.command import ChangeZone, Command, DeleteZone, Entry, ExpireLeases, PutZone, Seed
-from node.state.command_types import DeleteRRset, LeaseRequest, PutRRset
 from node.state.machine import apply_entry
+from node.state.model.command import ChangeZone, Command, DeleteZone, Entry, ExpireLeases, PutZone, Seed
+from node.state.model.command_types import DeleteRRset, LeaseRequest, PutRRset
 from node.state.state import Accepted, Changed, State
 from node.zone.keys import NO_KEYRING, Keyring
 from node.zone.lease import LeaseKey

@@ -13,7 +13,7 @@ import dns.rrset
 import pytest
 
 from node.cluster.parent_ds import DsUnknown, ParentDs, find_parent_ds
-from node.egress import EgressPolicy
+from node.util.egress import EgressPolicy
 from node.zone.name import from_text
 
 ZONE = from_text("example.org")

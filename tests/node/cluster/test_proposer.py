@@ -7,10 +7,19 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.cluster.proposer import LEADERLESS_S, Proposer, RetryPolicy
-from node.state import deduplication
-from node.state.command import CastVotes, ChangeZone, ClearVotes, Command, Entry, RequestId, decode, encode
-from node.state.command_types import PutRRset, ReportPush
+from node.state.apply import deduplication
 from node.state.machine import apply
+from node.state.model.command import (
+    CastVotes,
+    ChangeZone,
+    ClearVotes,
+    Command,
+    Entry,
+    RequestId,
+    decode,
+    encode,
+)
+from node.state.model.command_types import PutRRset, ReportPush
 from node.state.state import Accepted, State
 from raft.proposal import Committed, NotCommitted, Outcome, Unknown
 from tests.node.state.conftest import ZONE, rrset, seeded

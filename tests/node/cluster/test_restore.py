@@ -24,9 +24,18 @@ from node.cluster.restore import (
 )
 from node.state import snapshot
 from node.state.backup import SERIAL_STEP_MAX
-from node.state.command import ChangeZone, Command, Entry, Member, PutZone, RestorePieces, Seed, StartRestore
-from node.state.command_types import PutRRset, SignZone
 from node.state.machine import apply_entry
+from node.state.model.command import (
+    ChangeZone,
+    Command,
+    Entry,
+    Member,
+    PutZone,
+    RestorePieces,
+    Seed,
+    StartRestore,
+)
+from node.state.model.command_types import PutRRset, SignZone
 from node.state.node_tags import NodeTags
 from node.state.state import AuditLog, State
 from node.zone.keys import Keyring

@@ -9,12 +9,12 @@ import pytest
 from node.cluster.parent_ds import DsUnknown, ParentDs
 from node.cluster.signing_tasks import BUSY_NAMES_MAX, DAY_S, DS_QUERIES_PER_PARENT_MAX, SigningTasks
 from node.config.schema import ZoneDnssecTable
-from node.faults import faults
-from node.state.command import ChangeZone, Command, Entry, Member, PutZone, Seed
-from node.state.command_types import KeepSignatures, NoteDs, PutRRset, RollKey, SignZone, UnsignZone
+from node.state.apply.signing import SIGNED_NAMES_MAX
 from node.state.machine import apply_entry
-from node.state.signing import SIGNED_NAMES_MAX
+from node.state.model.command import ChangeZone, Command, Entry, Member, PutZone, Seed
+from node.state.model.command_types import KeepSignatures, NoteDs, PutRRset, RollKey, SignZone, UnsignZone
 from node.state.state import Accepted, State, ZoneSigning
+from node.util.faults import faults
 from node.zone.keys import Keyring
 from node.zone.name import Name, from_text
 from node.zone.rrset import DS, NS, RRSIG, A, make_rrset

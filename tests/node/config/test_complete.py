@@ -7,7 +7,6 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from node.addresses import host_of
 from node.config.fields import Secondary
 from node.config.reader import load
 from node.config.schema import ApiTlsTable, ZoneDnssecTable
@@ -15,6 +14,7 @@ from node.config.secret import Secret
 from node.health.check import Check
 from node.health.selection import select
 from node.health.service import Endpoint
+from node.util.addresses import host_of
 from node.zone.name import from_text, to_text
 from node.zone.rrset import CNAME, MX, NS, SOA, TXT, A
 from tests.node.config.helpers import MINIMAL, SERVICE, accepted, write_certificate

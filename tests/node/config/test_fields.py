@@ -2,8 +2,8 @@
 
 import pytest
 
-from node.addresses import is_any, is_loopback, join, parse_api_url, parse_endpoint
-from node.field_types import parse_duration_ms, parse_percent
+from node.util.addresses import is_any, is_loopback, join, parse_api_url, parse_endpoint
+from node.util.field_types import parse_duration_ms, parse_percent
 
 
 @pytest.mark.parametrize(

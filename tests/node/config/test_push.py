@@ -2,11 +2,11 @@
 
 import pytest
 
-from node import validation
 from node.daemon.settings import node_settings
-from node.fields import to_data
 from node.push.settings import token_key
-from node.state.command_types import Target
+from node.state.model.command_types import Target
+from node.util import validation
+from node.util.fields import to_data
 from tests.node.config.helpers import MINIMAL, SERVICE, accepted, errors_of, warnings_of
 
 ZONES = 'zones = ["example.com"]\n'

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from node import certificate_expiry
-from node.faults import Faults
-from node.tls import Certificate, CertificateFiles
+from node.util import certificate_expiry
+from node.util.faults import Faults
+from node.util.tls import Certificate, CertificateFiles
 from raft.certificates import create_ca, issue_server_certificate
 
 

@@ -10,17 +10,17 @@ import pytest
 import structlog
 from msgspec import structs
 
-from node import logs
-from node.api.cluster_status import build_status, local_row, monitor_row
+from node.api.monitoring.cluster_status import build_status, local_row, monitor_row
 from node.api.peers import PeerAnswer
 from node.daemon import problem_monitor
 from node.daemon.problem_monitor import ProblemMonitor
-from node.faults import INTERNAL_ERROR_S, Fault, Faults, faults
 from node.notify.problems import START_ROUNDS
 from node.notify.settings import NotifierSettings, Receiver, Webhook
+from node.state.apply.push_targets import TARGET
 from node.state.notification import Notification
-from node.state.push_targets import TARGET
-from node.tasks import log_loop_error, start_task
+from node.util import logs
+from node.util.faults import INTERNAL_ERROR_S, Fault, Faults, faults
+from node.util.tasks import log_loop_error, start_task
 from tests.node.api.conftest import SEED, FakeCluster
 from tests.node.api.test_cluster_status import decided, peers
 from tests.node.api.test_replica_rows import with_replicas

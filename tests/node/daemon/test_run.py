@@ -22,7 +22,7 @@ from node.zone.zone import new_zone
 
 _NODE = """
 import sys
-from node.api import query_params
+from node.api.http import query_params
 from node.daemon.settings import DevSettings
 from node.daemon.run import RunInfo, run_dev
 

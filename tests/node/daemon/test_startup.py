@@ -8,8 +8,8 @@ import structlog.testing
 
 from node.cluster import startup
 from node.cluster.startup import log_wait, waits_for
-from node.state.command import Entry, StartRestore
 from node.state.machine import apply_entry
+from node.state.model.command import Entry, StartRestore
 from node.state.node_tags import THIS_PROGRAM, NodeTags
 from node.state.state import State
 from raft.halt import Halt

@@ -3,8 +3,8 @@
 from node.dns.access import Access
 from node.dns.query_types import RespondSettings, View
 from node.dns.tsig import Key
-from node.state.command import ChangeZone, Command, Entry, Member, PutZone, Seed, ZoneSettings, encode
 from node.state.machine import apply
+from node.state.model.command import ChangeZone, Command, Entry, Member, PutZone, Seed, ZoneSettings, encode
 from node.state.state import Accepted, State
 from node.zone.grant import grant_from_text
 from node.zone.keys import NO_KEYRING, Keyring

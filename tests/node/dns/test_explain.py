@@ -18,7 +18,9 @@ from node.health.check import Check
 from node.health.flap_damping import Failback, FlapLimit
 from node.health.service import Endpoint, Service
 from node.health.verdict import Rule
-from node.state.command import (
+from node.state.apply.push_targets import TARGET
+from node.state.changes.history import HistoryUnavailable
+from node.state.model.command import (
     ChangeZone,
     ClearVotes,
     Command,
@@ -30,7 +32,7 @@ from node.state.command import (
     Seed,
     ZoneSettings,
 )
-from node.state.command_types import (
+from node.state.model.command_types import (
     ClearOverrides,
     EndpointKey,
     LeaseRequest,
@@ -39,8 +41,6 @@ from node.state.command_types import (
     SetOverrides,
     Target,
 )
-from node.state.history import HistoryUnavailable
-from node.state.push_targets import TARGET
 from node.state.service_explanation import Explanation
 from node.state.snapshot import dump, load
 from node.state.state import Applied, State

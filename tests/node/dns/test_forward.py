@@ -13,7 +13,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.addresses import Network
 from node.dns.access import LOOPBACK
 from node.dns.forward import is_answer_to
 from node.dns.query_types import Client, Forward, RespondSettings
@@ -22,6 +21,7 @@ from node.dns.respond import respond
 from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.server.forwarder import Forwarder, ForwardSettings
 from node.dns.sockets import read_address
+from node.util.addresses import Network
 from tests.node.dns.server.test_dns_server import until
 from tests.node.dns.zones import exchange, flags, query, view, zones
 from tests.support.config_tables import dns_table

@@ -8,8 +8,8 @@ from node.dns.query_types import Client, RespondSettings, Send, Stream, View
 from node.dns.respond import respond
 from node.health.check import Check
 from node.health.service import Endpoint, Service
-from node.state.command import CastVotes, ChangeZone, DeleteService, HealthVote, PutService
-from node.state.command_types import DeleteRRset, PutRRset
+from node.state.model.command import CastVotes, ChangeZone, DeleteService, HealthVote, PutService
+from node.state.model.command_types import DeleteRRset, PutRRset
 from node.zone.name import Name, from_text
 from node.zone.rrset import SOA, A, make_rrset
 from node.zone.zone import Replacement, new_zone, with_served_rrsets

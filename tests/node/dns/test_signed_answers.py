@@ -20,9 +20,10 @@ from node.dns.respond import respond
 from node.dns.selection import selection_rules
 from node.health.check import Check
 from node.health.service import Endpoint, Service
-from node.state import signing
-from node.state.command import CastVotes, ChangeZone, Command, HealthVote, PutService
-from node.state.command_types import (
+from node.state.apply import signing
+from node.state.apply.signing import signing_work
+from node.state.model.command import CastVotes, ChangeZone, Command, HealthVote, PutService
+from node.state.model.command_types import (
     Change,
     DeleteRRset,
     KeepSignatures,
@@ -33,7 +34,6 @@ from node.state.command_types import (
     SignZone,
     UnsignZone,
 )
-from node.state.signing import signing_work
 from node.state.state import Accepted, State, ZoneSigning
 from node.zone.keys import Keyring
 from node.zone.lease import LeaseKey

@@ -31,11 +31,11 @@ from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.sockets import read_address
 from node.dns.tsig import Key
 from node.dns.update import BadUpdate, read_update
-from node.state.command import ChangeZone, PutZone
-from node.state.command_types import KeepSignatures, PutRRset, SignZone
-from node.state.quota_types import Quota
-from node.state.quotas import QUOTA
-from node.state.zone_settings import zone_settings
+from node.state.apply.quotas import QUOTA
+from node.state.model.command import ChangeZone, PutZone
+from node.state.model.command_types import KeepSignatures, PutRRset, SignZone
+from node.state.model.quota_types import Quota
+from node.state.model.zone_settings import zone_settings
 from node.zone.grant import grant_from_text
 from node.zone.keys import NO_KEYRING, Keyring
 from node.zone.name import from_text

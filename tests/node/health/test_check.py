@@ -4,7 +4,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.fields import hide_secrets, to_data
 from node.health.check import (
     OPTIONS,
     BadCheck,
@@ -17,6 +16,7 @@ from node.health.check import (
     write_check,
 )
 from node.health.verdict import Rule, read_rule, write_rule
+from node.util.fields import hide_secrets, to_data
 from node.zone.name import from_text
 
 TEXTS = {

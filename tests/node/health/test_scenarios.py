@@ -11,12 +11,12 @@ from typing import Any
 import pytest
 
 from node.dns.explain import explain
-from node.field_types import typed_duration
 from node.health.check import Check
 from node.health.flap_damping import FlapLimit, read_failback
 from node.health.service import Endpoint, Service
 from node.health.verdict import read_rule
-from node.state.command import (
+from node.state.apply.health_evaluation import current_selection
+from node.state.model.command import (
     CastVotes,
     ClearVotes,
     Command,
@@ -27,7 +27,7 @@ from node.state.command import (
     Seed,
     ZoneSettings,
 )
-from node.state.command_types import (
+from node.state.model.command_types import (
     ApplySchedule,
     ClearOverrides,
     EndHolds,
@@ -37,9 +37,9 @@ from node.state.command_types import (
     WithdrawnVote,
     WithdrawVotes,
 )
-from node.state.health_evaluation import current_selection
 from node.state.service_explanation import EndpointExplanation
 from node.state.state import Refused, ServiceState
+from node.util.field_types import typed_duration
 from node.zone.name import from_text, to_text
 from node.zone.rrset import AAAA, A
 from tests.node.state.strategies import WWW, ZONE, TimedState, endpoint_keys

@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
-from node.faults import faults
 from node.notify.alarms import Alarms, ClusterView
 from node.notify.problems import START_ROUNDS, SUBJECTS_MAX, ProblemTracker, SeenProblem
 from node.notify.settings import NotifierSettings, Receiver, Subscription, Webhook
 from node.state.notification import Notification, NotificationError
+from node.util.faults import faults
 
 HOOK = Webhook("https://hooks.example.net/")
 SLOW = SeenProblem("table_failed", "ns2", "warning", "ns2 is slow")

@@ -10,10 +10,10 @@ from node.health.check import Check
 from node.health.service import Endpoint, Service
 from node.notify.schedule import assignment_order
 from node.notify.settings import NotifierSettings, Receiver, Subscription
-from node.state.command import CastVotes, ChangeZone, Command, HealthVote, PutService, PutZone
-from node.state.command_types import PutRRset, ReportNotification, SetMaintenance
+from node.state.apply.notification_progress import RECEIVERS_MAX
+from node.state.model.command import CastVotes, ChangeZone, Command, HealthVote, PutService, PutZone
+from node.state.model.command_types import PutRRset, ReportNotification, SetMaintenance
 from node.state.notification import NotificationError
-from node.state.notification_progress import RECEIVERS_MAX
 from node.zone.name import from_text
 from tests.node.notify.world import HOOK, MAIL, World
 from tests.node.push.memory_target import NODES, WWW, run_virtually, until
@@ -230,7 +230,7 @@ def test_a_busy_zone_leaves_the_notifications_of_others(
 ) -> None:
     """The receiver is told of the events that are gone, too."""
     monkeypatch.setattr("node.state.draft.EVENTS_MAX", 30)
-    monkeypatch.setattr("node.state.older_events.OLDER_EVENTS_MAX", 80)
+    monkeypatch.setattr("node.state.changes.older_events.OLDER_EVENTS_MAX", 80)
     world, busy = World(receiver), from_text("busy.test")
     world.log.do(PutZone(busy, SETTINGS))
     pending: list[str] = []

@@ -6,8 +6,8 @@ from collections.abc import AsyncIterator, Sequence
 
 from node.notify.notifier import Notifier
 from node.notify.settings import Mail, NotifierSettings, Receiver, Webhook
-from node.state.command import Command, PutService
-from node.state.command_types import ReportNotification
+from node.state.model.command import Command, PutService
+from node.state.model.command_types import ReportNotification
 from node.state.notification import Notification, NotificationError
 from raft.proposal import Committed, NotCommitted, Outcome
 from tests.node.push.memory_target import NODES, Log, service

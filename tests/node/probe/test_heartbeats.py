@@ -3,7 +3,7 @@
 import asyncio
 
 from node.health.check import Check
-from node.state.command import CastVotes, ClearVotes
+from node.state.model.command import CastVotes, ClearVotes
 from node.zone.name import from_text
 from tests.node.probe.test_prober import run_probers
 from tests.node.probe.virtual_time import World, service

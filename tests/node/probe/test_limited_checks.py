@@ -10,13 +10,13 @@ import msgspec
 import pytest
 
 from node.config.schema import ChecksTable
-from node.egress import EgressPolicy
-from node.faults import faults
 from node.health.check import Check, Part
 from node.probe.checks import ProbeResources, run
 from node.probe.permissions import CheckPermissions
 from node.probe.prober import Prober
 from node.probe.shares import EXHAUSTED, Share, _Budget, current_share
+from node.util.egress import EgressPolicy
+from node.util.faults import faults
 from node.zone.name import from_text
 from tests.node.probe.faulty_servers import listening
 from tests.node.probe.test_datagram import datagram_server

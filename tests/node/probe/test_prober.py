@@ -10,7 +10,7 @@ import structlog
 from node.config.schema import ChecksTable
 from node.health.check import Check
 from node.probe.prober import Prober, ProberLimits
-from node.state.command import CastVotes, ClearVotes, DeleteService, HealthVote
+from node.state.model.command import CastVotes, ClearVotes, DeleteService, HealthVote
 from node.state.state import Refused
 from node.zone.name import from_text
 from raft.proposal import Committed, Unknown

@@ -12,7 +12,7 @@ from node.health.check import Check, Part
 from node.probe import tls as sessions
 from node.probe.checks import ProbeResources, run
 from node.probe.tls import RESUMED_S_MAX
-from node.state.command import CastVotes, HealthVote
+from node.state.model.command import CastVotes, HealthVote
 from node.zone.name import from_text
 from tests.node.probe.faulty_servers import listening, read_head, server_tls
 from tests.node.probe.virtual_time import REFUSED, World, run_virtually, service, until

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from node.probe.result import ProbeResult
-from node.state.command import CastVotes
-from node.state.command_types import WithdrawVotes
+from node.state.model.command import CastVotes
+from node.state.model.command_types import WithdrawVotes
 from node.state.service_explanation import explain_service
 from tests.node.probe.test_prober import run_probers
 from tests.node.probe.virtual_time import REFUSED, SILENT, UNTRIED, UP, World, service, until

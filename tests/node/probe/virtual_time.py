@@ -10,8 +10,8 @@ from node.health.service import Endpoint, Service
 from node.probe import checks
 from node.probe.prober import Prober
 from node.probe.result import ProbeResult
-from node.state.command import Command, Entry, Member, PutService, Seed, encode
 from node.state.machine import apply
+from node.state.model.command import Command, Entry, Member, PutService, Seed, encode
 from node.state.state import State
 from node.zone.name import Name, from_text
 from raft.proposal import Committed, NotCommitted, Outcome

@@ -11,7 +11,9 @@ from node.push.delivery import DeliveryResult, Replacement, ServerRRsets
 from node.push.desired_rrsets import Key
 from node.push.errors import PushError
 from node.push.pusher import Pusher
-from node.state.command import (
+from node.state.apply.push_targets import TARGET, describe_delivery
+from node.state.machine import apply
+from node.state.model.command import (
     CastVotes,
     Command,
     Entry,
@@ -22,9 +24,7 @@ from node.state.command import (
     ZoneSettings,
     encode,
 )
-from node.state.command_types import Target
-from node.state.machine import apply
-from node.state.push_targets import TARGET, describe_delivery
+from node.state.model.command_types import Target
 from node.state.state import Applied, Delivery, State
 from node.zone.name import Name, from_text
 from node.zone.rrset import RRset, make_rrset, rdata_from_text, type_from_text
@@ -104,7 +104,7 @@ class Log:
 
 def with_target(*texts: str, **fields: Any) -> Log:
     """Return a log with one service and one target."""
-    from node.state.command import PutService
+    from node.state.model.command import PutService
 
     return Log(PutService(service(*texts)), TARGET.put(target(**fields)))
 

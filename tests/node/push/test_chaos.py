@@ -6,8 +6,8 @@ import random
 import pytest
 
 from node.health.service import Endpoint
-from node.state.command import DeleteEndpoint, PutEndpoint, PutService
-from node.state.push_targets import TARGET
+from node.state.apply.push_targets import TARGET
+from node.state.model.command import DeleteEndpoint, PutEndpoint, PutService
 from node.state.rendezvous import rendezvous_order
 from node.zone.name import Name, from_text
 from node.zone.rrset import make_rrset

@@ -10,7 +10,8 @@ from node.health.service import Endpoint
 from node.push.delivery import plan_of, replacement, sentinel, sentinel_name
 from node.push.desired_rrsets import DesiredRRset, desired_rrsets, latest_change_index, too_large
 from node.push.schedule import assignment_order, has_failed, preferred_nodes
-from node.state.command import (
+from node.state.apply.push_targets import TARGET, describe_delivery
+from node.state.model.command import (
     CastVotes,
     ChangeZone,
     Command,
@@ -24,7 +25,7 @@ from node.state.command import (
     PutZone,
     StageImport,
 )
-from node.state.command_types import (
+from node.state.model.command_types import (
     ControlPush,
     DeleteRRset,
     EndpointKey,
@@ -32,7 +33,6 @@ from node.state.command_types import (
     ReportPush,
     SetOverrides,
 )
-from node.state.push_targets import TARGET, describe_delivery
 from node.state.rendezvous import rendezvous_order
 from node.state.state import Delivery, PushAttempt
 from node.zone.name import from_text, to_text

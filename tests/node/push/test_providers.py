@@ -19,7 +19,7 @@ from node.push.errors import PushError
 from node.push.providers import hetzner, http_client
 from node.push.providers.route53 import AwsSignature
 from node.push.settings import PusherSettings, token_key
-from node.state.command_types import Target
+from node.state.model.command_types import Target
 from node.zone.name import from_text
 from node.zone.rrset import type_from_text
 from tests.node.push.fakes import FAKES, TOKEN, Fake, FakeCloudflare, FakeDynu, FakeHetzner, FakeRoute53

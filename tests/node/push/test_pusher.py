@@ -14,10 +14,10 @@ from node.push import delivery
 from node.push.errors import PushError
 from node.push.pusher import Pusher
 from node.push.settings import PusherSettings
-from node.state.command import Command, DeleteService, PutEndpoint, PutService, PutZone
-from node.state.command_types import ReportPush
+from node.state.apply.push_targets import TARGET
 from node.state.draft import REMOVED_RECORDS_MAX
-from node.state.push_targets import TARGET
+from node.state.model.command import Command, DeleteService, PutEndpoint, PutService, PutZone
+from node.state.model.command_types import ReportPush
 from node.state.rendezvous import rendezvous_order
 from node.zone.name import from_text
 from raft.proposal import Committed, NotCommitted, Outcome

@@ -6,9 +6,9 @@ from dataclasses import dataclass, field
 import pytest
 
 from node.push.withdrawal_limit import WINDOW_S, Withdrawals
-from node.state.command import DeleteService, PutService
-from node.state.command_types import ControlPush, HoldPush
-from node.state.push_targets import TARGET
+from node.state.apply.push_targets import TARGET
+from node.state.model.command import DeleteService, PutService
+from node.state.model.command_types import ControlPush, HoldPush
 from node.state.state import Accepted, Delivery, Refused
 from node.zone.name import from_text
 from tests.node.push.memory_target import (

@@ -8,7 +8,9 @@ from hypothesis import strategies as st
 
 from node.health.check import Check
 from node.health.service import Endpoint, Service
-from node.state.command import (
+from node.state.apply.push_targets import TARGET
+from node.state.machine import apply
+from node.state.model.command import (
     CastVotes,
     ChangeZone,
     ClearVotes,
@@ -23,7 +25,7 @@ from node.state.command import (
     ZoneSettings,
     encode,
 )
-from node.state.command_types import (
+from node.state.model.command_types import (
     DeleteRRset,
     NotificationOutcome,
     PutRRset,
@@ -31,8 +33,6 @@ from node.state.command_types import (
     ReportPush,
     Target,
 )
-from node.state.machine import apply
-from node.state.push_targets import TARGET
 from node.state.state import Applied, State
 from node.zone.keys import NO_KEYRING, Keyring
 from node.zone.name import Name, from_text

@@ -14,16 +14,23 @@ from node.health.check import Check, Part
 from node.health.service import Endpoint, Service, ServiceDefaults
 from node.state import snapshot
 from node.state.all_kinds import KINDS
-from node.state.catalogs import CATALOG
-from node.state.class_types import (
+from node.state.apply.catalogs import CATALOG
+from node.state.apply.classes import CLASS
+from node.state.apply.push_targets import TARGET
+from node.state.apply.quotas import QUOTA
+from node.state.apply.sealed_tables import PUSH_TOKEN, RECEIVER, TSIG_KEY
+from node.state.apply.secondary_zones import SECONDARY_ZONE
+from node.state.apply.tokens import TOKEN
+from node.state.apply.users import USER
+from node.state.machine import apply
+from node.state.model.class_types import (
     ChangeClassRRset,
     ClassMap,
     ClientClass,
     DeleteClassMap,
     PutClassMap,
 )
-from node.state.classes import CLASS
-from node.state.command import (
+from node.state.model.command import (
     FORMAT,
     BatchCommand,
     CastVotes,
@@ -54,7 +61,7 @@ from node.state.command import (
     ZoneSettings,
     encode,
 )
-from node.state.command_types import (
+from node.state.model.command_types import (
     AddRdatas,
     AddTokenSession,
     AddUserToken,
@@ -90,12 +97,8 @@ from node.state.command_types import (
     WithdrawnVote,
     WithdrawVotes,
 )
-from node.state.machine import apply
-from node.state.push_targets import TARGET
-from node.state.quota_types import Quota
-from node.state.quotas import QUOTA
-from node.state.sealed_tables import PUSH_TOKEN, RECEIVER, TSIG_KEY
-from node.state.secondary_types import (
+from node.state.model.quota_types import Quota
+from node.state.model.secondary_types import (
     Confirmation,
     FinishRefresh,
     FollowCatalog,
@@ -104,10 +107,7 @@ from node.state.secondary_types import (
     SecondaryZone,
     UpdateTimers,
 )
-from node.state.secondary_zones import SECONDARY_ZONE
 from node.state.state import State
-from node.state.tokens import TOKEN
-from node.state.users import USER
 from node.zone.catalog import Catalog
 from node.zone.keys import Keyring
 from node.zone.lease import LeaseKey

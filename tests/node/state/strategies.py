@@ -5,7 +5,8 @@ from hypothesis import strategies as st
 from hypothesis.strategies import SearchStrategy
 
 from node.health.flap_damping import Failback, FlapLimit
-from node.state.command import (
+from node.state.machine import apply
+from node.state.model.command import (
     FORMAT,
     CastVotes,
     ClearVotes,
@@ -18,7 +19,7 @@ from node.state.command import (
     ZoneSettings,
     encode,
 )
-from node.state.command_types import (
+from node.state.model.command_types import (
     ApplySchedule,
     ClearOverrides,
     EndHolds,
@@ -28,7 +29,6 @@ from node.state.command_types import (
     WithdrawnVote,
     WithdrawVotes,
 )
-from node.state.machine import apply
 from node.state.state import Accepted, Applied, Refused, State
 from node.zone.name import from_text
 

@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 
 from node.state import snapshot
 from node.state.backup import BackupReader, BadBackup, encode, make_header
-from node.state.command import ChangeZone
-from node.state.command_types import PutRRset
+from node.state.model.command import ChangeZone
+from node.state.model.command_types import PutRRset
 from node.state.snapshot import summarize
 from node.state.state import State
 from tests.node.state.conftest import COMMANDS, WWW, ZONE, Cluster, rrset, seeded

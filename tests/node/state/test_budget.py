@@ -10,17 +10,17 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from node.state import snapshot
-from node.state.command import BatchCommand, ChangeZone, Command, Entry, ExpireLeases, PutZone, encode
-from node.state.command_types import AddRdatas, Change, DeleteRRset, PutRRset, RemoveRdatas
+from node.state.apply.signing import signing_work
+from node.state.changes.staging import split_steps
 from node.state.machine import apply, apply_entry
-from node.state.signing import signing_work
-from node.state.staging import split_steps
+from node.state.model.command import BatchCommand, ChangeZone, Command, Entry, ExpireLeases, PutZone, encode
+from node.state.model.command_types import AddRdatas, Change, DeleteRRset, PutRRset, RemoveRdatas
 from node.state.state import Accepted, Applied, Refused, State
 from node.zone.budget import ADMIN_STEPS_MAX, LIMITED_STEPS_MAX
 from node.zone.keys import Keyring
 from node.zone.name import from_text
 from node.zone.rrset import ANY, MX, NSEC3, TXT, A, RRset
-from scripts.entry_shapes import KEYRING, NOW_S, SETTINGS, SHAPES, ZONE, limited_entry, prepare
+from scripts.bench.support.entry_shapes import KEYRING, NOW_S, SETTINGS, SHAPES, ZONE, limited_entry, prepare
 from tests.node.api import conftest as api
 from tests.support import tenant_requests
 from tests.support.tenant_requests import HttpRequest, Records, TenantCluster, TenantRequest, Update

@@ -7,8 +7,13 @@ from msgspec.structs import replace
 
 from node.health.check import Check
 from node.health.service import Endpoint, Service
-from node.state import draft, leases
-from node.state.command import (
+from node.state import draft
+from node.state.apply import leases
+from node.state.apply.overrides import due_services
+from node.state.apply.push_targets import TARGET
+from node.state.apply.secondary_zones import SECONDARY_ZONE, followed_members, split_members
+from node.state.machine import apply_entry
+from node.state.model.command import (
     BatchCommand,
     ChangeZone,
     Command,
@@ -17,7 +22,7 @@ from node.state.command import (
     LeasePeriod,
     PutService,
 )
-from node.state.command_types import (
+from node.state.model.command_types import (
     ApplySchedule,
     EndHolds,
     EndpointKey,
@@ -27,18 +32,14 @@ from node.state.command_types import (
     SetOverrides,
     Target,
 )
-from node.state.machine import apply_entry
-from node.state.overrides import due_services
-from node.state.push_targets import TARGET
-from node.state.secondary_types import FollowCatalog, SecondaryZone
-from node.state.secondary_zones import SECONDARY_ZONE, followed_members, split_members
+from node.state.model.secondary_types import FollowCatalog, SecondaryZone
 from node.state.state import Accepted, Applied, Delivery, Refused, RemovedRecord, State
 from node.zone import budget
 from node.zone.budget import LIMITED_STEPS_MAX
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
 from node.zone.rrset import A, RRset
-from scripts.entry_shapes import KEYRING, NOW_S, SHAPES, ZONE, limited_entry, prepare
+from scripts.bench.support.entry_shapes import KEYRING, NOW_S, SHAPES, ZONE, limited_entry, prepare
 from tests.node.state.test_budget import apply_counting_calls
 
 

@@ -7,9 +7,11 @@ from msgspec.structs import replace
 
 from node.push.desired_rrsets import zones_of
 from node.state import backup, snapshot
-from node.state.audit_log import find_entry
-from node.state.catalogs import CATALOG, members_of
-from node.state.command import (
+from node.state.apply.catalogs import CATALOG, members_of
+from node.state.changes.audit_log import find_entry
+from node.state.changes.plan import DesiredState, decode, encode, make_plan
+from node.state.changes.undo import plan_undo
+from node.state.model.command import (
     BatchCommand,
     ChangeZone,
     Command,
@@ -20,11 +22,9 @@ from node.state.command import (
     StageImport,
     StartRestore,
 )
-from node.state.command_types import PutRRset, Row, SignZone, Target
-from node.state.plan import DesiredState, decode, encode, make_plan
+from node.state.model.command_types import PutRRset, Row, SignZone, Target
 from node.state.secondary_lag import Serial, find_lag
 from node.state.state import Accepted, Refused, State
-from node.state.undo import plan_undo
 from node.zone.catalog import Catalog, iter_members, new_owner
 from node.zone.name import from_text
 from node.zone.rrset import TXT

@@ -8,10 +8,12 @@ import pytest
 from node.health.check import Check
 from node.health.service import Endpoint, Service
 from node.state import snapshot
-from node.state.audit_log import find_entry
-from node.state.class_types import ChangeClassRRset, ClassMap, ClientClass, PutClassMap
-from node.state.classes import CLASS, iter_class_rrsets, match_client
-from node.state.command import (
+from node.state.apply.classes import CLASS, iter_class_rrsets, match_client
+from node.state.changes.audit_log import find_entry
+from node.state.changes.plan import DesiredState, decode, encode, make_plan
+from node.state.changes.undo import plan_undo
+from node.state.model.class_types import ChangeClassRRset, ClassMap, ClientClass, PutClassMap
+from node.state.model.command import (
     BatchCommand,
     ChangeZone,
     Command,
@@ -21,10 +23,8 @@ from node.state.command import (
     PutService,
     StageImport,
 )
-from node.state.command_types import DeleteRRset, PutRRset, SignZone
-from node.state.plan import DesiredState, decode, encode, make_plan
+from node.state.model.command_types import DeleteRRset, PutRRset, SignZone
 from node.state.state import Accepted, Refused, State
-from node.state.undo import plan_undo
 from node.zone.class_map import make_layer, network_range
 from node.zone.keys import Keyring
 from node.zone.name import from_text
@@ -177,6 +177,6 @@ def test_service_can_replace_a_signed_record_that_a_class_has() -> None:
 
 
 def test_rrsets_of_all_classes_have_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.state.classes.RRSETS_MAX", 1)
+    monkeypatch.setattr("node.state.apply.classes.RRSETS_MAX", 1)
     cluster = with_classes(for_class("office", "mail", "A", "10.0.0.26"))
     assert isinstance(cluster.do(for_class("eu", "mail", "A", "10.0.0.27")).result, Refused)

@@ -9,7 +9,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.state.command import (
+from node.state.apply.push_targets import TARGET
+from node.state.machine import bad_name
+from node.state.model.command import (
     BadCommand,
     BatchCommand,
     ClearVotes,
@@ -20,10 +22,8 @@ from node.state.command import (
     decode,
     encode,
 )
-from node.state.command_base import HANDLERS, command_classes
-from node.state.command_types import Delete
-from node.state.machine import bad_name
-from node.state.push_targets import TARGET
+from node.state.model.command_base import HANDLERS, command_classes
+from node.state.model.command_types import Delete
 from node.zone.name import Name
 from tests.node.state.conftest import ZONE
 from tests.node.state.examples import COMMANDS, GOLDEN

@@ -12,8 +12,8 @@ import pytest
 from node.cluster.cluster import Cluster, Machine
 from node.cluster.leader_tasks import LeaderTasks, LeaderTaskSettings
 from node.state import machine, snapshot
-from node.state.command import ClearVotes, Command, Entry, Member, PutZone, Seed, SetFormat, encode
-from node.state.command_formats import newest_read, nodes_blocking_upgrade, unsupported_reason
+from node.state.model.command import ClearVotes, Command, Entry, Member, PutZone, Seed, SetFormat, encode
+from node.state.model.command_formats import newest_read, nodes_blocking_upgrade, unsupported_reason
 from node.state.node_tags import NodeTags
 from node.state.state import Accepted, Refused, State
 from raft.errors import RaftError

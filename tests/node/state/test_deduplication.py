@@ -7,10 +7,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.state import deduplication
-from node.state.command import ChangeZone, Command, Entry, PutZone, RecordRefusal, RequestId, encode
-from node.state.command_types import PutRRset
+from node.state.apply import deduplication
 from node.state.machine import apply, apply_entry
+from node.state.model.command import ChangeZone, Command, Entry, PutZone, RecordRefusal, RequestId, encode
+from node.state.model.command_types import PutRRset
 from node.state.snapshot import BadState, digest, dump, load
 from node.state.state import Accepted, Applied, Changed, Refused, ResultCache, State, with_index
 from node.zone.name import from_text

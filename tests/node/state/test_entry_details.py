@@ -4,10 +4,10 @@ import pytest
 
 from node.health.check import Check
 from node.health.service import Endpoint, Service
-from node.state.command import ChangeZone, ClearVotes, Command, DeleteService, PutEndpoint, PutService
-from node.state.command_types import ApplySchedule, EndpointKey, PutRRset, SetOverrides
-from node.state.entry_details import RECORDS_SHOWN_MAX, EntryDetails, entry_details
-from node.state.history import HistoryUnavailable
+from node.state.changes.entry_details import RECORDS_SHOWN_MAX, EntryDetails, entry_details
+from node.state.changes.history import HistoryUnavailable
+from node.state.model.command import ChangeZone, ClearVotes, Command, DeleteService, PutEndpoint, PutService
+from node.state.model.command_types import ApplySchedule, EndpointKey, PutRRset, SetOverrides
 from tests.node.state.conftest import rrset
 from tests.node.state.strategies import SEED, WWW, ZONE, TimedState
 

@@ -6,8 +6,8 @@ from typing import get_args
 import msgspec
 
 from node.state import snapshot
-from node.state.command import FORMAT, Command, decode, format_of
 from node.state.machine import apply
+from node.state.model.command import FORMAT, Command, decode, format_of
 from node.state.state import State
 from tests.node.state.examples import ENTRIES, GOLDEN, GOLDEN_FIELDS, GOLDEN_STATE, KEYRING, command_fields
 

@@ -9,10 +9,10 @@ from hypothesis import strategies as st
 from node.health.check import Check
 from node.health.flap_damping import Failback, FlapLimit, Hold, changes_within, hold_duration_ms
 from node.health.service import Endpoint, Service
-from node.state.command import CastVotes, Entry, HealthVote, Member, PutService, Seed, encode
-from node.state.command_types import ApplySchedule
+from node.state.apply.overrides import next_due_ms
 from node.state.machine import apply
-from node.state.overrides import next_due_ms
+from node.state.model.command import CastVotes, Entry, HealthVote, Member, PutService, Seed, encode
+from node.state.model.command_types import ApplySchedule
 from node.state.snapshot import digest, dump, load
 from node.state.state import State
 from tests.node.state.strategies import (

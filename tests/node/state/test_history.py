@@ -12,7 +12,10 @@ from node.health.check import Check
 from node.health.flap_damping import Failback, FlapLimit
 from node.health.service import Endpoint, Service
 from node.health.verdict import Rule
-from node.state.command import (
+from node.state.apply.members import ClusterNode, MemberNote, change_members, encode_note
+from node.state.changes.history import HistoryUnavailable, oldest_index, state_at
+from node.state.machine import apply
+from node.state.model.command import (
     BatchCommand,
     CastVotes,
     ChangeZone,
@@ -24,10 +27,7 @@ from node.state.command import (
     PutService,
     encode,
 )
-from node.state.command_types import DeleteRRset, PutRRset
-from node.state.history import HistoryUnavailable, oldest_index, state_at
-from node.state.machine import apply
-from node.state.members import ClusterNode, MemberNote, change_members, encode_note
+from node.state.model.command_types import DeleteRRset, PutRRset
 from node.state.service_explanation import explain_service
 from node.state.snapshot import dump, load
 from node.state.state import ServiceState, State

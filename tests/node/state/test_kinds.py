@@ -5,14 +5,19 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.api.authorization import require_allowed
-from node.api.http_types import Identity
-from node.api.problem_details import Problem
+from node.api.auth.authorization import require_allowed
+from node.api.http.http_types import Identity
+from node.api.http.problem_details import Problem
 from node.state import snapshot
 from node.state.all_kinds import KINDS, changes
-from node.state.audit_log import find_entry
 from node.state.backup import pieces_for_log
-from node.state.command import (
+from node.state.changes.audit_log import find_entry
+from node.state.changes.comparison import compare
+from node.state.changes.plan import DesiredState, Plan, make_plan
+from node.state.changes.undo import find_differences, plan_undo
+from node.state.kinds import Kind, key_text
+from node.state.machine import apply
+from node.state.model.command import (
     BatchCommand,
     Command,
     Entry,
@@ -24,13 +29,8 @@ from node.state.command import (
     ZoneSettings,
     encode,
 )
-from node.state.command_types import ApiToken, Delete, Put, Target
-from node.state.comparison import compare
-from node.state.kinds import Kind, key_text
-from node.state.machine import apply
-from node.state.plan import DesiredState, Plan, make_plan
+from node.state.model.command_types import ApiToken, Delete, Put, Target
 from node.state.state import Accepted, Applied, Refused, State, ZoneView
-from node.state.undo import find_differences, plan_undo
 from node.state.zone_view import update_view
 from node.zone.name import Name, from_text
 from tests.support.kind_examples import EXAMPLES, put

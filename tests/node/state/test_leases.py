@@ -2,14 +2,22 @@
 
 import pytest
 
-from node.state import leases, snapshot
-from node.state.command import ChangeZone, DeleteZone, ExpireLeases, LeasePeriod, PutService
-from node.state.command_types import AddRdatas, DeleteRRset, LeaseRequest, Prerequisite, PutRRset, RemoveRdatas
-from node.state.leases import LEASE_S_MAX, LEASES_MAX
-from node.state.quota_types import Quota
-from node.state.quotas import QUOTA
+from node.state import snapshot
+from node.state.apply import leases
+from node.state.apply.leases import LEASE_S_MAX, LEASES_MAX
+from node.state.apply.quotas import QUOTA
+from node.state.model.command import ChangeZone, DeleteZone, ExpireLeases, LeasePeriod, PutService
+from node.state.model.command_types import (
+    AddRdatas,
+    DeleteRRset,
+    LeaseRequest,
+    Prerequisite,
+    PutRRset,
+    RemoveRdatas,
+)
+from node.state.model.quota_types import Quota
+from node.state.model.zone_settings import zone_settings
 from node.state.state import Accepted, Lease, Refused
-from node.state.zone_settings import zone_settings
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
 from node.zone.rrset import AAAA, MX, NS, TXT, A, RRset, rdata_from_text

@@ -5,11 +5,11 @@ import pytest
 
 from node.health.check import Check
 from node.health.service import Endpoint, Service
-from node.state import services
-from node.state.command import CastVotes, Entry, HealthVote, Member, PutService, Seed
-from node.state.command_types import ApplySchedule
+from node.state.apply import services
+from node.state.apply.members import ClusterNode, MemberNote, change_members, decode_note, encode_note
 from node.state.machine import apply_entry
-from node.state.members import ClusterNode, MemberNote, change_members, decode_note, encode_note
+from node.state.model.command import CastVotes, Entry, HealthVote, Member, PutService, Seed
+from node.state.model.command_types import ApplySchedule
 from node.state.snapshot import digest, dump, load
 from node.state.state import Accepted, Learner, State
 from node.zone.name import from_text

@@ -2,9 +2,9 @@
 
 import pytest
 
-from node.state.command import ChangeZone, PutZone
-from node.state.command_types import PutRRset
-from node.state.older_events import iter_kept_events
+from node.state.changes.older_events import iter_kept_events
+from node.state.model.command import ChangeZone, PutZone
+from node.state.model.command_types import PutRRset
 from node.state.snapshot import dump, load
 from node.state.state import ZoneView, newest_events
 from node.state.zone_view import update_view

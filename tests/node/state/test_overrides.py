@@ -5,10 +5,16 @@ import pytest
 
 from node.health.check import Check
 from node.health.service import Endpoint, Service
-from node.state import overrides
-from node.state.command import Member, PutService, Seed
-from node.state.command_types import ApplySchedule, ClearOverrides, EndpointKey, SetMaintenance, SetOverrides
-from node.state.overrides import next_due_ms
+from node.state.apply import overrides
+from node.state.apply.overrides import next_due_ms
+from node.state.model.command import Member, PutService, Seed
+from node.state.model.command_types import (
+    ApplySchedule,
+    ClearOverrides,
+    EndpointKey,
+    SetMaintenance,
+    SetOverrides,
+)
 from node.zone.name import from_text
 from tests.node.state.strategies import NODES, WWW, ZONE, TimedState, endpoint_keys
 

@@ -10,8 +10,11 @@ import pytest
 from node.config.reader import loads
 from node.health.check import Check
 from node.health.service import Endpoint, Service
-from node.state import plan as planning
-from node.state.command import (
+from node.state.apply.push_targets import TARGET
+from node.state.changes import plan as planning
+from node.state.changes.plan import BadPlanRequest, DesiredState, TooManyDifferences, decode, encode, make_plan
+from node.state.machine import apply_entry
+from node.state.model.command import (
     BatchCommand,
     ChangeZone,
     Command,
@@ -23,10 +26,7 @@ from node.state.command import (
     Seed,
     ZoneSettings,
 )
-from node.state.command_types import AddRdatas, LeaseRequest, PutRRset, Target
-from node.state.machine import apply_entry
-from node.state.plan import BadPlanRequest, DesiredState, TooManyDifferences, decode, encode, make_plan
-from node.state.push_targets import TARGET
+from node.state.model.command_types import AddRdatas, LeaseRequest, PutRRset, Target
 from node.state.state import Accepted, State
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text

@@ -8,9 +8,14 @@ from msgspec.structs import replace
 
 from node.health.service import Endpoint
 from node.state import snapshot
-from node.state.class_types import ChangeClassRRset, ClientClass
-from node.state.classes import CLASS
-from node.state.command import (
+from node.state.apply.classes import CLASS
+from node.state.apply.quotas import NAME_BYTES, QUOTA, zone_limits, zone_usage
+from node.state.apply.secondary_zones import SECONDARY_ZONE
+from node.state.apply.write_rates import WriteRates
+from node.state.apply.zone_import import ZONE_IMPORTS_MAX
+from node.state.machine import apply_entry
+from node.state.model.class_types import ChangeClassRRset, ClientClass
+from node.state.model.command import (
     BatchCommand,
     CastVotes,
     ChangeZone,
@@ -26,16 +31,11 @@ from node.state.command import (
     PutZone,
     StageImport,
 )
-from node.state.command_types import DeleteRRset, LeaseRequest, Put, PutRRset, SignZone
-from node.state.machine import apply_entry
-from node.state.quota_types import ALL, Quota
-from node.state.quotas import NAME_BYTES, QUOTA, zone_limits, zone_usage
-from node.state.secondary_types import FinishRefresh, FollowCatalog, SecondaryZone
-from node.state.secondary_zones import SECONDARY_ZONE
+from node.state.model.command_types import DeleteRRset, LeaseRequest, Put, PutRRset, SignZone
+from node.state.model.quota_types import ALL, Quota
+from node.state.model.secondary_types import FinishRefresh, FollowCatalog, SecondaryZone
 from node.state.shares import owner_of
 from node.state.state import Accepted, Refused, State
-from node.state.write_rates import WriteRates
-from node.state.zone_import import ZONE_IMPORTS_MAX
 from node.zone.lease import LeaseKey
 from node.zone.name import from_text, plain
 from node.zone.rrset import TXT, RRset

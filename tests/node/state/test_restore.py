@@ -11,8 +11,9 @@ from node.cluster.restore import ENTRY_BYTES
 from node.health.service import ServiceDefaults
 from node.push.desired_rrsets import latest_change_index
 from node.state import machine, snapshot
+from node.state.apply.push_targets import TARGET
 from node.state.backup import PIECE_BYTES, pieces_for_log
-from node.state.command import (
+from node.state.model.command import (
     ENTRY_BYTES_MAX,
     CastVotes,
     ChangeZone,
@@ -29,8 +30,7 @@ from node.state.command import (
     SetServiceDefaults,
     StartRestore,
 )
-from node.state.command_types import LeaseRequest, PutRRset, ReportPush, Target
-from node.state.push_targets import TARGET
+from node.state.model.command_types import LeaseRequest, PutRRset, ReportPush, Target
 from node.state.state import Accepted, Delivery, Refused, RemovedRecord, State
 from node.zone.keys import NO_KEYRING, Keyring
 from node.zone.lease import LeaseKey

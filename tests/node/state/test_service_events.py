@@ -4,8 +4,8 @@ import msgspec
 
 from node.health.service import Endpoint
 from node.health.verdict import Rule
-from node.state.command import CastVotes, DeleteService, HealthVote, PutService
-from node.state.command_types import ApplySchedule, SetMaintenance, SetOverrides
+from node.state.model.command import CastVotes, DeleteService, HealthVote, PutService
+from node.state.model.command_types import ApplySchedule, SetMaintenance, SetOverrides
 from node.state.state import Event
 from tests.node.state.strategies import WWW, endpoint_keys
 from tests.node.state.test_overrides import ONE, THREE, TWO, ServiceCluster

@@ -7,7 +7,8 @@ import msgspec
 import pytest
 
 from node.health.service import Endpoint
-from node.state.command import (
+from node.state.apply.push_targets import TARGET
+from node.state.model.command import (
     CastVotes,
     ChangeZone,
     ClearVotes,
@@ -21,8 +22,7 @@ from node.state.command import (
     PutZone,
     Seed,
 )
-from node.state.command_types import DeleteRRset, Prerequisite, PutRRset, Target
-from node.state.push_targets import TARGET
+from node.state.model.command_types import DeleteRRset, Prerequisite, PutRRset, Target
 from node.state.state import Accepted, Refused
 from node.zone.name import Name, from_text
 from node.zone.rrset import AAAA, A, make_rrset

@@ -3,7 +3,8 @@
 import msgspec
 import pytest
 
-from node.state.command import (
+from node.state.changes.plan import DesiredState, make_plan
+from node.state.model.command import (
     BatchCommand,
     ChangeZone,
     Command,
@@ -13,8 +14,7 @@ from node.state.command import (
     StageImport,
     ZoneSettings,
 )
-from node.state.command_types import AddRdatas, Change, DeleteRRset, LeaseRequest, PutRRset, RemoveRdatas
-from node.state.plan import DesiredState, make_plan
+from node.state.model.command_types import AddRdatas, Change, DeleteRRset, LeaseRequest, PutRRset, RemoveRdatas
 from node.state.state import Accepted, Applied, Refused
 from node.zone.lease import LeaseKey
 from node.zone.name import from_text

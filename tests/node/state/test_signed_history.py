@@ -10,8 +10,11 @@ from immutables import Map
 
 from node.health.check import Check
 from node.health.service import Endpoint, Service
-from node.state import signing, snapshot
-from node.state.command import (
+from node.state import snapshot
+from node.state.apply import signing
+from node.state.apply.members import ClusterNode, change_members
+from node.state.apply.signing import signing_work
+from node.state.model.command import (
     BatchCommand,
     CastVotes,
     ChangeZone,
@@ -29,7 +32,7 @@ from node.state.command import (
     StageImport,
     ZoneSettings,
 )
-from node.state.command_types import (
+from node.state.model.command_types import (
     AddRdatas,
     ApplySchedule,
     Change,
@@ -43,8 +46,6 @@ from node.state.command_types import (
     SignZone,
     UnsignZone,
 )
-from node.state.members import ClusterNode, change_members
-from node.state.signing import signing_work
 from node.zone.keys import ED25519, Keyring, ZoneKey
 from node.zone.lease import SUBTREE, LeaseKey
 from node.zone.name import Name, from_text

@@ -14,8 +14,14 @@ from node.health.check import Check
 from node.health.service import Endpoint, Service
 from node.push.desired_rrsets import desired_rrsets
 from node.state import snapshot
-from node.state.audit_log import find_entry
-from node.state.command import (
+from node.state.apply.push_targets import TARGET
+from node.state.apply.signing import DELEGATIONS_MAX, SIGNED_NAMES_MAX, own_rrset, signing_work
+from node.state.changes.audit_log import find_entry
+from node.state.changes.history import state_at
+from node.state.changes.plan import DesiredState, make_plan
+from node.state.changes.undo import plan_undo
+from node.state.draft import CHANGED_NAMES_MAX
+from node.state.model.command import (
     BatchCommand,
     CastVotes,
     ChangeZone,
@@ -34,7 +40,7 @@ from node.state.command import (
     ZoneSettings,
     encode,
 )
-from node.state.command_types import (
+from node.state.model.command_types import (
     Change,
     DeleteRRset,
     KeepSignatures,
@@ -46,13 +52,7 @@ from node.state.command_types import (
     Target,
     UnsignZone,
 )
-from node.state.draft import CHANGED_NAMES_MAX
-from node.state.history import state_at
-from node.state.plan import DesiredState, make_plan
-from node.state.push_targets import TARGET
-from node.state.signing import DELEGATIONS_MAX, SIGNED_NAMES_MAX, own_rrset, signing_work
 from node.state.state import Accepted, Refused
-from node.state.undo import plan_undo
 from node.zone.keys import CannotSign, Keyring
 from node.zone.lease import SUBTREE, LeaseKey
 from node.zone.name import Name, from_text

@@ -3,7 +3,10 @@
 import pytest
 from msgspec.structs import replace
 
-from node.state.command import (
+from node.state.apply.secondary_zones import SECONDARY_ZONE
+from node.state.apply.signing import SIGNED_NAMES_MAX, signing_work
+from node.state.changes.staging import PART_CHANGES, stage_changes
+from node.state.model.command import (
     ChangeZone,
     Command,
     CommitImport,
@@ -13,11 +16,8 @@ from node.state.command import (
     PutZone,
     StageImport,
 )
-from node.state.command_types import DeleteRRset, LeaseRequest, PutRRset, RollKey, SignZone, UnsignZone
-from node.state.secondary_types import FinishRefresh, SecondaryZone
-from node.state.secondary_zones import SECONDARY_ZONE
-from node.state.signing import SIGNED_NAMES_MAX, signing_work
-from node.state.staging import PART_CHANGES, stage_changes
+from node.state.model.command_types import DeleteRRset, LeaseRequest, PutRRset, RollKey, SignZone, UnsignZone
+from node.state.model.secondary_types import FinishRefresh, SecondaryZone
 from node.state.state import Accepted, Refused
 from node.zone.lease import LeaseKey
 from node.zone.rrset import DS, NS

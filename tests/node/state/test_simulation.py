@@ -10,8 +10,9 @@ from hypothesis import strategies as st
 
 from node.health.flap_damping import Failback, FlapLimit
 from node.health.verdict import Rule
-from node.state.command import ClearVotes, PutService
-from node.state.command_types import (
+from node.state.changes.simulation import REPLAYED_MAX, Simulation, simulate
+from node.state.model.command import ClearVotes, PutService
+from node.state.model.command_types import (
     ApplySchedule,
     ClearOverrides,
     EndHolds,
@@ -19,7 +20,6 @@ from node.state.command_types import (
     SetMaintenance,
     SetOverrides,
 )
-from node.state.simulation import REPLAYED_MAX, Simulation, simulate
 from tests.node.state.strategies import NODES, WWW
 from tests.node.state.test_overrides import ADDRESSES, ONE, THREE, TWO, ServiceCluster
 

@@ -5,11 +5,20 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.state import comparison, snapshot
-from node.state.command import CastVotes, ChangeZone, ClearVotes, Command, DeleteService, HealthVote, PutZone
-from node.state.command_types import PutRRset, Target
+from node.state import snapshot
+from node.state.apply.push_targets import TARGET
+from node.state.changes import comparison
 from node.state.machine import apply
-from node.state.push_targets import TARGET
+from node.state.model.command import (
+    CastVotes,
+    ChangeZone,
+    ClearVotes,
+    Command,
+    DeleteService,
+    HealthVote,
+    PutZone,
+)
+from node.state.model.command_types import PutRRset, Target
 from node.state.snapshot import BadState, digest, dump, load
 from node.state.state import State
 from node.zone.name import from_text

@@ -5,8 +5,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.state.command import Command, Entry
-from node.state.command_types import (
+from node.state.apply.tokens import DAY_MAX, SESSIONS_OF_TOKEN_MAX, TOKEN, TOKENS_MAX
+from node.state.machine import apply_entry
+from node.state.model.command import Command, Entry
+from node.state.model.command_types import (
     AddTokenSession,
     ApiToken,
     Delete,
@@ -14,11 +16,9 @@ from node.state.command_types import (
     Put,
     RecordTokenUses,
 )
-from node.state.machine import apply_entry
+from node.state.model.token_scopes import WORDS, BadScope, Need, allows, read_scope
 from node.state.snapshot import digest, dump, load
 from node.state.state import Accepted, Refused, State
-from node.state.token_scopes import WORDS, BadScope, Need, allows, read_scope
-from node.state.tokens import DAY_MAX, SESSIONS_OF_TOKEN_MAX, TOKEN, TOKENS_MAX
 from node.zone.name import from_text
 
 SCOPES = st.one_of(
@@ -211,7 +211,7 @@ def test_any_day_of_use_is_accepted_or_refused(day: int, names: list[str]) -> No
 
 def test_sessions_of_tokens(monkeypatch: pytest.MonkeyPatch) -> None:
     """Expired ones are removed, a token pushes out only its own, and snapshots have them."""
-    monkeypatch.setattr("node.state.tokens.SESSIONS_MAX", SESSIONS_OF_TOKEN_MAX + 1)
+    monkeypatch.setattr("node.state.apply.tokens.SESSIONS_MAX", SESSIONS_OF_TOKEN_MAX + 1)
     state, _ = apply_command(State(), AddTokenSession(b"expired", b"other", 7))
     state, _ = apply_command(state, AddTokenSession(b"kept", b"other", 8))
     for number in range(SESSIONS_OF_TOKEN_MAX + 1):

@@ -6,9 +6,12 @@ import msgspec
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
-from node.state.audit import zone_definition
-from node.state.audit_log import find_entry
-from node.state.command import (
+from node.state.apply.push_targets import TARGET
+from node.state.changes.audit import zone_definition
+from node.state.changes.audit_log import find_entry
+from node.state.changes.plan import Plan
+from node.state.changes.undo import plan_undo
+from node.state.model.command import (
     BatchCommand,
     CastVotes,
     ChangeZone,
@@ -19,11 +22,8 @@ from node.state.command import (
     PutService,
     PutZone,
 )
-from node.state.command_types import DeleteRRset, PutRRset
-from node.state.plan import Plan
-from node.state.push_targets import TARGET
+from node.state.model.command_types import DeleteRRset, PutRRset
 from node.state.state import Refused, State
-from node.state.undo import plan_undo
 from node.zone.name import from_text
 from node.zone.rrset import SOA, make_rrset
 from tests.node.state.conftest import COMMANDS, SETTINGS, WWW, ZONE, Cluster, rrset, seeded, service

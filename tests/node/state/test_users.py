@@ -5,19 +5,19 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from node.passwords import hash_password, is_password
-from node.state.command import Command, Entry
-from node.state.command_types import (
+from node.state.apply.tokens import TOKEN
+from node.state.apply.users import SESSIONS_MAX, USER, USER_TOKENS_MAX, token_rights
+from node.state.machine import apply_entry
+from node.state.model.command import Command, Entry
+from node.state.model.command_types import (
     AddUserToken,
     ApiToken,
     PutUser,
     RevokeUserTokens,
 )
-from node.state.machine import apply_entry
 from node.state.snapshot import digest, dump, load
 from node.state.state import Accepted, Refused, State
-from node.state.tokens import TOKEN
-from node.state.users import SESSIONS_MAX, USER, USER_TOKENS_MAX, token_rights
+from node.util.passwords import hash_password, is_password
 
 HASH = f"$argon2id$v=19$m=19456,t=2,p=1${'a' * 22}${'b' * 43}"
 

@@ -3,8 +3,12 @@
 import pytest
 
 from node.health.flap_damping import Failback, FlapLimit, changes_within
-from node.state.command import ChangeZone, PutZone
-from node.state.command_types import (
+from node.state.apply.overrides import due_services
+from node.state.apply.push_targets import TARGET, describe_delivery
+from node.state.apply.signing_time import DOUBT_S
+from node.state.apply.tokens import TOKEN, has_future_tokens
+from node.state.model.command import ChangeZone, PutZone
+from node.state.model.command_types import (
     AddUserToken,
     ApplySchedule,
     KeepSignatures,
@@ -18,11 +22,7 @@ from node.state.command_types import (
     SignZone,
     Target,
 )
-from node.state.overrides import due_services
-from node.state.push_targets import TARGET, describe_delivery
-from node.state.signing_time import DOUBT_S
 from node.state.state import Refused, State
-from node.state.tokens import TOKEN, has_future_tokens
 from node.zone.name import from_text
 from node.zone.rrset import CDS, DS, RRSIG
 from node.zone.signer import VALIDITY_S

@@ -3,8 +3,9 @@
 import msgspec
 import pytest
 
-from node.state import snapshot, zone_import
-from node.state.command import (
+from node.state import snapshot
+from node.state.apply import zone_import
+from node.state.model.command import (
     CastVotes,
     ChangeZone,
     CommitImport,
@@ -15,9 +16,9 @@ from node.state.command import (
     PutZone,
     StageImport,
 )
-from node.state.command_types import AddRdatas, Change, DeleteRRset, LeaseRequest, PutRRset
+from node.state.model.command_types import AddRdatas, Change, DeleteRRset, LeaseRequest, PutRRset
+from node.state.model.zone_settings import zone_settings
 from node.state.state import Accepted, Refused, State
-from node.state.zone_settings import zone_settings
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
 from node.zone.rrset import NS, SOA, A, RRset

@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from node.health.service import Endpoint
-from node.state.command import (
+from node.state.model.command import (
     ChangeZone,
     DeleteService,
     DeleteZone,
@@ -17,7 +17,7 @@ from node.state.command import (
     PutZone,
     Seed,
 )
-from node.state.command_types import AddRdatas, DeleteRRset, Prerequisite, PutRRset, RemoveRdatas
+from node.state.model.command_types import AddRdatas, DeleteRRset, Prerequisite, PutRRset, RemoveRdatas
 from node.state.state import Accepted, Refused
 from node.zone.name import from_text
 from node.zone.rrset import ANY, CNAME, MX, NS, SOA, A, RRset, make_rrset

@@ -4,8 +4,8 @@ import dns.exception
 import dns.rdata
 import pytest
 
-from node.state.command import ChangeZone, PutZone, StageImport
-from node.state.command_types import AddRdatas, PutRRset
+from node.state.model.command import ChangeZone, PutZone, StageImport
+from node.state.model.command_types import AddRdatas, PutRRset
 from node.state.state import Refused
 from node.zone.name import ROOT, from_text
 from node.zone.rrset import NSEC3PARAM, RRset, rdata_from_text, rdata_problem, type_from_text

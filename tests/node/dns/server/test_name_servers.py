@@ -16,9 +16,9 @@ from node.dns.server.notify import Notifier, NotifySettings
 from node.dns.server.requester import Requester
 from node.dns.server.secondary_monitor import SecondaryMonitor
 from node.dns.sockets import ListenAddress
-from node.egress import EgressPolicy
-from node.faults import faults
 from node.state.state import State
+from node.util.egress import EgressPolicy
+from node.util.faults import faults
 from node.zone.name import from_text
 from tests.node.dns.server.test_dns_server import until
 from tests.node.dns.server.test_notify import Secondary

@@ -13,9 +13,9 @@ from node.dns.server.notify import Notifier, NotifySettings, configured_targets,
 from node.dns.server.secondary_monitor import SecondaryMonitor
 from node.dns.sockets import ListenAddress
 from node.dns.tsig import Key
-from node.egress import EgressPolicy
-from node.state.command_types import Row
+from node.state.model.command_types import Row
 from node.state.state import State
+from node.util.egress import EgressPolicy
 from node.zone.catalog import Catalog
 from node.zone.name import Name, from_text
 from node.zone.zone import Zone

@@ -17,10 +17,12 @@ from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.server.refresher import Refresher
 from node.dns.server.transfer_client import IncomingTransfer, TransferFailed
 from node.state import snapshot
-from node.state.catalogs import CATALOG
-from node.state.class_types import ChangeClassRRset, ClientClass
-from node.state.classes import CLASS
-from node.state.command import (
+from node.state.apply.catalogs import CATALOG
+from node.state.apply.classes import CLASS
+from node.state.apply.secondary_zones import SECONDARY_ZONE, followed_members
+from node.state.changes.plan import DesiredState, decode, encode, make_plan
+from node.state.model.class_types import ChangeClassRRset, ClientClass
+from node.state.model.command import (
     BatchCommand,
     ChangeZone,
     Command,
@@ -30,16 +32,14 @@ from node.state.command import (
     PutZone,
     StageImport,
 )
-from node.state.command_types import DeleteRRset, LeaseRequest, PutRRset, SignZone
-from node.state.plan import DesiredState, decode, encode, make_plan
-from node.state.secondary_types import (
+from node.state.model.command_types import DeleteRRset, LeaseRequest, PutRRset, SignZone
+from node.state.model.secondary_types import (
     FinishRefresh,
     PromoteZone,
     RequestRefresh,
     SecondaryState,
     SecondaryZone,
 )
-from node.state.secondary_zones import SECONDARY_ZONE, followed_members
 from node.zone.catalog import Catalog
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text

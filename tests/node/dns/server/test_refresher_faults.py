@@ -14,12 +14,12 @@ from node.dns.query_types import Client, RespondSettings, View
 from node.dns.respond import respond
 from node.dns.server import transfer_client
 from node.dns.server.transfer_client import IncomingTransfer, TransferFailed, Unreachable, receive
-from node.state.catalogs import CATALOG
-from node.state.command import ChangeZone, DeleteZone, PutZone
-from node.state.command_types import PutRRset
-from node.state.plan import DesiredState, make_plan
-from node.state.secondary_types import RequestRefresh
-from node.state.secondary_zones import SECONDARY_ZONE, member_problem
+from node.state.apply.catalogs import CATALOG
+from node.state.apply.secondary_zones import SECONDARY_ZONE, member_problem
+from node.state.changes.plan import DesiredState, make_plan
+from node.state.model.command import ChangeZone, DeleteZone, PutZone
+from node.state.model.command_types import PutRRset
+from node.state.model.secondary_types import RequestRefresh
 from node.zone.catalog import Catalog
 from node.zone.zone import Replacement, Zone, with_serial, with_served_rrsets
 from tests.node.dns.server.test_refresher import KEY, Pair, _pair, put, view_of  # noqa: F401 - a fixture

@@ -7,11 +7,11 @@ from collections.abc import Awaitable, Callable
 
 from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.server.refresher import CONFIRMATIONS_S, GRACE_S, Refresher
-from node.state.catalogs import CATALOG
-from node.state.command import ChangeZone, Command
-from node.state.command_types import DeleteRRset
-from node.state.quotas import zone_usage
-from node.state.secondary_types import RequestRefresh
+from node.state.apply.catalogs import CATALOG
+from node.state.apply.quotas import zone_usage
+from node.state.model.command import ChangeZone, Command
+from node.state.model.command_types import DeleteRRset
+from node.state.model.secondary_types import RequestRefresh
 from node.zone.catalog import Catalog
 from node.zone.name import plain
 from node.zone.rrset import TXT

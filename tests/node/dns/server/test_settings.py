@@ -15,7 +15,7 @@ from node.dns.server import component
 from node.dns.server.settings import DnsComponentSettings
 from node.dns.sockets import ListenAddress
 from node.dns.worker import udp_workers
-from node.faults import faults
+from node.util.faults import faults
 from node.zone.name import from_text
 from tests.node.config.helpers import write_certificate
 from tests.support.secrets import CLUSTER_SECRET

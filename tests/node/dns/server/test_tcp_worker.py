@@ -25,7 +25,7 @@ from node.dns.sockets import read_address
 from node.dns.worker import ipc, stats
 from node.dns.worker.native import load_library
 from node.dns.worker.policy import Policy
-from node.tls import CertificateFiles
+from node.util.tls import CertificateFiles
 from tests.node.dns.server.test_dns_server import framed, read_frame, until
 from tests.node.dns.server.test_tls import ZONES, certificate_name, client_context, server_context
 from tests.node.dns.tables import AnswerTable

@@ -10,11 +10,11 @@ from node.dns.query_types import Outcome
 from node.dns.respond import respond
 from node.dns.server import dns_server, time_limit
 from node.dns.server.dns_server import DnsServer, DnsSettings
-from node.faults import faults
+from node.util.faults import faults
 from node.zone.budget import charge
 from node.zone.name import from_text
 from node.zone.rrset import MX, A
-from scripts.bench_queries import APEX, Shape, make_zone
+from scripts.bench.queries import APEX, Shape, make_zone
 from tests.node.dns.tables import packet
 from tests.node.dns.zones import view, zones
 

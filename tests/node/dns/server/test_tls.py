@@ -15,7 +15,7 @@ import trustme
 from node.dns.query_types import Client
 from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.sockets import read_address
-from node.tls import BadCertificate, Certificate, CertificateFiles
+from node.util.tls import BadCertificate, Certificate, CertificateFiles
 from tests.node.dns.server.test_dns_server import serve, start_error, until
 from tests.node.dns.zones import exchange, query, view, zones
 

@@ -8,8 +8,8 @@ import structlog.testing
 
 from node.dns.table import dependencies, layout, writer
 from node.dns.table.render import Renderer
-from node.faults import faults
 from node.state.state import Changed
+from node.util.faults import faults
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, NSEC3PARAM, TXT, A, RRset, make_rrset
 from node.zone.zone import Replacement, Zone, with_changes

@@ -12,8 +12,8 @@ from node.dns.table.writer import TableWriter
 from node.dns.worker import udp_workers
 from node.dns.worker.supervisor import SupervisorSettings
 from node.dns.worker.udp_workers import UdpWorkers, is_supported
-from node.faults import faults
 from node.state.state import Changed
+from node.util.faults import faults
 from node.zone.name import Name, from_text
 from node.zone.rrset import RRset, make_rrset
 from node.zone.zone import Replacement, Zone, with_changes

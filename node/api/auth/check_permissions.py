@@ -1,0 +1,77 @@
+"""Health checks that limited clients write: clients without the scope ``admin``.
+
+The log records who defined a check, and each node decides just before a probe. The refusal here only tells the client early.
+"""
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from node.api.context import ApiContext
+from node.api.http.http_types import Identity
+from node.api.http.problem_details import Problem
+from node.health.check import Check
+from node.health.service import Endpoint, Service, redefined_endpoints
+from node.state.model.command import BatchCommand, Command, DeleteService, PutEndpoint, PutService
+from node.state.state import State
+from node.zone.name import Name, plain
+
+
+def with_author(identity: Identity, command: Command) -> Command:
+    """Return the command with its changes of services marked, if the client is limited."""
+    if identity.has_scope("cluster:admin"):
+        return command
+    return command.from_limited_client()
+
+
+def require_permitted_checks(context: ApiContext, identity: Identity, command: Command, state: State) -> None:
+    """Refuse a check of a limited client that this node would not run. Raises ``Problem``."""
+    if identity.has_scope("cluster:admin"):
+        return
+    for service, endpoint in _iter_new_probes(command, state):
+        reason = _refusal(context, service.check, endpoint)
+        if reason is not None:
+            raise Problem("forbidden", f"{plain(service.fqdn)}: {reason}")
+
+
+def has_privileged_probe(context: ApiContext, command: Command, state: State) -> bool:
+    """Return whether a command defines a probe that may send a node's secrets, or that limited clients may not define."""
+    return any(
+        _may_send_secrets(service.check) or _refusal(context, service.check, endpoint) is not None
+        for service, endpoint in _iter_new_probes(command, state)
+    )
+
+
+def _may_send_secrets(check: Check) -> bool:
+    """Decide without the configuration of this node: other nodes may have other secrets."""
+    if check.credentials or check.kind == "exec":
+        return True
+    return any(_may_send_secrets(part.check) for part in check.parts)
+
+
+def _iter_new_probes(command: Command, state: State) -> Iterator[tuple[Service, Endpoint]]:
+    """Yield the endpoints whose probe a command adds or changes, each with its service."""
+    # A step of a batch sees the services as the steps before it have left them; None marks a deleted one.
+    changed: dict[Name, Service | None] = {}
+
+    def find(fqdn: Name) -> Service | None:
+        stored = state.services.get(fqdn)
+        return changed.get(fqdn, None if stored is None else stored.service)
+
+    for step in command.steps if isinstance(command, BatchCommand) else (command,):
+        if isinstance(step, DeleteService):
+            changed[step.fqdn] = None
+        elif isinstance(step, PutService):
+            for endpoint in redefined_endpoints(find(step.service.fqdn), step.service):
+                yield step.service, endpoint
+            changed[step.service.fqdn] = step.service
+        elif isinstance(step, PutEndpoint) and (service := find(step.fqdn)) is not None:
+            for endpoint in redefined_endpoints(service, replace(service, endpoints=(step.endpoint,))):
+                yield service, endpoint
+
+
+def _refusal(context: ApiContext, check: Check, endpoint: Endpoint) -> str | None:
+    try:
+        return context.prober.permissions.refusal(check, endpoint.target, is_limited=True)
+    except ValueError:
+        return None  # not an address: the command is refused as invalid

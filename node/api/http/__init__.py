@@ -1,0 +1,1 @@
+"""What all handlers need: routes, requests and their parameters, errors, and limits on bodies and work."""

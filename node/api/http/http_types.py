@@ -1,0 +1,266 @@
+"""The request that a handler gets, and the replies that it can return.
+
+Handlers are functions of ``(ApiContext, Request)``. Those that are not coroutines may run in a thread. A write returns a
+``Proposal``, which ``node.api.dispatch`` proposes: so a batch can use the handlers of single writes.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Literal
+
+from starlette.responses import Response
+
+from node.api.context import ApiContext
+from node.api.http.json_encoding import JSON, encode
+from node.api.http.problem_details import Problem, render_problem
+from node.api.name_order import ROWS_IN_EVENT_LOOP_MAX
+from node.api.v1.schemas import Written
+from node.health.service import Service
+from node.state.model.command import Command
+from node.state.model.token_scopes import covers, includes, includes_in_zone
+from node.state.state import Accepted, Refused, State
+from node.util.addresses import client_network
+from node.util.validation import Model
+
+_STAGED = ("/v1/zones/{zone}/file", "/v1/zone-files")
+"""The paths whose writes may take several log entries."""
+
+WRITE_SCOPES = ("records:write", "services:write", "endpoints:operate", "cluster:admin")
+SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
+"""Methods that change nothing (RFC 9110 section 9.2.1)."""
+
+
+async def _submit_nothing(_request: "Request", _command: Command) -> Accepted | Refused:
+    raise RuntimeError("only a request that the dispatcher serves can write")
+
+
+async def wait_forever() -> None:
+    """Wait until cancelled."""
+    await asyncio.get_running_loop().create_future()
+
+
+@dataclass(frozen=True, slots=True)
+class Identity:
+    """An authenticated client: name for events, and scopes."""
+
+    name: str
+    scopes: tuple[str, ...]
+    is_from_log: bool = False
+    """Whether it depends on the State, which may be outdated: on a token there, or on there being none."""
+    user: str = ""
+    """The user who logged in; empty for tokens, also for those of users."""
+    is_session: bool = False
+    """Whether the client has only shown the result of a log-in; see ``node.api.auth.confirmation``."""
+
+    def has_scope(self, scope: str) -> bool:
+        """Return whether one of the scopes includes this one, under whatever conditions."""
+        return includes(self.scopes, scope)
+
+    def may_change(self, service: Service) -> bool:
+        """Return whether it may change the service, and so read the secrets of its check."""
+        return includes_in_zone(self.scopes, "services:write", service.zone)
+
+    @property
+    def has_quota(self) -> bool:
+        """Whether the quotas of clients apply to it: they do not to administrators, who could raise them."""
+        return not self.has_scope("cluster:admin")
+
+    @property
+    def has_small_budget(self) -> bool:
+        """Whether its writes have the smaller budget of work: it may not write all zones and services."""
+        return not covers(self.scopes, "write")
+
+    @property
+    def may_write(self) -> bool:
+        """Whether it may write anything."""
+        return any(map(self.has_scope, WRITE_SCOPES))
+
+
+LOCAL = Identity("local", ("admin",), is_from_log=True)
+"""A client on this machine while no tokens exist."""
+
+
+@dataclass(frozen=True, slots=True)
+class Parameter:
+    """A query parameter with its JSON Schema."""
+
+    name: str
+    schema: Mapping[str, Any]
+    text: str
+
+
+@dataclass(slots=True)
+class Operation:
+    """One method on one path, with its rules. ``node.api.http.routes.Route`` declares one."""
+
+    method: str
+    pattern: str
+    scope: str | None
+    """What a client must be allowed to do; None for everybody."""
+    body: type[Model] | None = None
+    returns: Any = Written
+    """Type of the JSON answer; ``list[T]`` is a page of a list."""
+    query: tuple[Parameter, ...] = ()
+    """The query parameters besides those that all reads, lists or writes have."""
+    render_problem: Callable[[Problem, State], Response] = render_problem
+    """Error format of this API."""
+    documented: bool = True
+    before_body: "Callable[[Request], None] | None" = None
+    """Check of the path before the body is read. Raises ``Problem``."""
+    body_bytes_max: int | None = None
+    """The maximum length of the body; None for the usual limit."""
+    is_heavy: bool = False
+    """Whether the handler may look at many rows although the body is short; it runs in a thread then."""
+    has_secrets: bool = False
+    """Whether the body has secrets: the log then gets no digest of it, which could be guessed."""
+    is_form: bool = False
+    """Whether the body is a dashboard form, authenticated by the cookie."""
+    makes_entry: bool = True
+    """Whether a write is one log entry: only these accept an Idempotency-Key and can be part of a batch."""
+    answers_early: bool = False
+    """Whether the answer is correct before the node has caught up after its start."""
+    handler: "Handler" = field(init=False)
+    parameters: tuple[Parameter, ...] = field(init=False)
+    """All query parameters."""
+
+    @property
+    def accepts_key(self) -> bool:
+        """Whether the route accepts an Idempotency-Key."""
+        return self.makes_entry and self.method not in SAFE_METHODS and self.pattern.startswith("/v1/")
+
+    @property
+    def can_wait(self) -> bool:
+        """Whether the route can change DNS answers, so that ``wait=all`` has a meaning."""
+        return self.accepts_key or (self.method == "PUT" and self.pattern in _STAGED)
+
+
+@dataclass(slots=True)
+class Request:
+    """An HTTP request, decoded."""
+
+    method: str
+    path: str
+    """The path as it was sent: percent-encoded, and without the query."""
+    route: Operation
+    values: Mapping[str, str] = field(default_factory=dict)
+    """The variable segments of the path, each decoded once."""
+    query: Mapping[str, str] = field(default_factory=dict)
+    headers: Mapping[str, str] = field(default_factory=dict)
+    """The headers by their names in lower case."""
+    body: bytes = b""
+    client: str = ""
+    """The client's IP address; over the Unix socket ``unix:`` and the user's name."""
+    identity: Identity = LOCAL
+    """Who the client is. On a route without a scope, the dispatcher leaves this default: do not trust it there."""
+    form: Mapping[str, str] = field(default_factory=dict)
+    """Fields of a dashboard form, after its CSRF token was checked."""
+    form_problem: Problem | None = None
+    """Why the form was rejected, when its page is shown again."""
+    confirmation: str = field(default="", repr=False)
+    """The password or token that was entered again in a form."""
+    is_confirmed: bool = False
+    """Whether the client has confirmed the request with the right password or token."""
+    is_tls: bool = False
+    """Whether it came over TLS."""
+    wait_disconnected: Callable[[], Awaitable[object]] = wait_forever
+    """Returns when the client has disconnected; call it only after the body was read."""
+    mark_authenticated: Callable[[], object] = lambda: None
+    """Call it when the client is authenticated: its connection is then closed after all others."""
+    submit: "Callable[[Request, Command], Awaitable[Accepted | Refused]]" = field(
+        default=_submit_nothing, repr=False
+    )
+    """``Dispatcher._submit``, for handlers that write several entries. Others return a ``Proposal``."""
+
+    @property
+    def network(self) -> str:
+        """The client for limits: an IPv6 client can use all addresses of its network."""
+        return client_network(self.client)
+
+    @property
+    def is_write(self) -> bool:
+        """Whether it may change something."""
+        return self.method not in SAFE_METHODS
+
+    @property
+    def reason(self) -> str:
+        """The reason that the client gives for a change."""
+        return self.headers.get("qdns-reason", "")[:REASON_CHARACTERS_MAX]
+
+
+REASON_CHARACTERS_MAX = 200
+
+
+@dataclass(frozen=True, slots=True)
+class Proposal:
+    """Proposes a command, then answers from the State after it was applied."""
+
+    command: Command
+    answer: Callable[[State, Accepted], Response]
+    refuse: Callable[[Refused, State], Problem] | None = None
+    """Returns the problem of a refusal; None for ``refusal_problem``."""
+    can_replan: bool = False
+    """Run the handler again if a precondition failed that it added itself."""
+    staging: tuple[Command, ...] = ()
+    """Commands to propose first. They have no effect until ``command`` is applied."""
+
+
+@dataclass(frozen=True, slots=True)
+class EventStream:
+    """Streams the events after a log index, or after one event of it, while the client may read them."""
+
+    after: int
+    number: int | None
+    may_read: Callable[[], bool]
+    state: Callable[[], State]
+
+
+@dataclass(frozen=True, slots=True)
+class Download:
+    """Streams pieces of a file; each is made in a thread after the previous one was sent."""
+
+    pieces: Callable[[], Iterator[bytes]]
+    content_type: str
+    file_name: str
+    index: int
+    token: str
+    """Name of the client's token."""
+
+
+@dataclass(frozen=True, slots=True)
+class Compute:
+    """Runs long work on the immutable State in a thread."""
+
+    work: "Callable[[], Response | Proposal]"
+    kind: Literal["rows", "past", "metrics", "passwords", "oidc"] = "rows"
+    """The worker pool: for many rows, for earlier States, for Prometheus, or to log in."""
+
+
+Streamed = EventStream | Download
+Reply = Response | Proposal | Streamed | Compute | Awaitable[Any]
+"""An awaitable returns one of the others."""
+Handler = Callable[[ApiContext, Request], Reply]
+
+
+def compute_if_large(rows: int, work: Callable[[], Response]) -> Response | Compute:
+    """Do work on few rows now, and work on many in a thread."""
+    return Compute(work) if rows > ROWS_IN_EVENT_LOOP_MAX else work()
+
+
+def etag(index: int) -> str:
+    """Return the ETag of an object that last changed at this log index."""
+    return f'"{index}"'
+
+
+def index_headers(index: int) -> dict[str, str]:
+    """Return the headers with the log index of the response; blocking queries compare ``Qdns-Index``."""
+    return {"Qdns-Index": str(index), "ETag": etag(index)}
+
+
+def json_response(
+    value: object, index: int | None = None, status: int = 200, headers: Mapping[str, str] | None = None
+) -> Response:
+    """Return a JSON response with the State at ``index``."""
+    all_headers = {} if index is None else index_headers(index)
+    all_headers.update(headers or {})
+    return Response(encode(value), status, all_headers, JSON)

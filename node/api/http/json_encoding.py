@@ -1,0 +1,33 @@
+"""Encodes the JSON of responses."""
+
+from collections.abc import Iterator
+
+import msgspec
+
+from node.api.http.cancellation import raise_if_cancelled
+
+JSON = "application/json"
+PROBLEM = "application/problem+json"
+_ROWS_PER_PART = 100
+
+
+def encode(value: object) -> bytes:
+    """Encode JSON, long lists in parts so that other threads can run in between."""
+    return b"".join(_encoded(value)) + b"\n"
+
+
+def _encoded(value: object) -> Iterator[bytes]:
+    raise_if_cancelled()
+    if isinstance(value, dict) and any(isinstance(member, list) for member in value.values()):
+        for number, (key, member) in enumerate(value.items()):
+            yield b"%s%s:" % (b"," if number else b"{", msgspec.json.encode(str(key)))
+            yield from _encoded(member)
+        yield b"}"
+    elif isinstance(value, list) and len(value) > _ROWS_PER_PART:
+        for begin in range(0, len(value), _ROWS_PER_PART):
+            raise_if_cancelled()
+            # Each part is encoded as a list, whose brackets are cut off.
+            yield (b"," if begin else b"[") + msgspec.json.encode(value[begin : begin + _ROWS_PER_PART])[1:-1]
+        yield b"]"
+    else:
+        yield msgspec.json.encode(value)

@@ -1,0 +1,158 @@
+"""Names, types and zones in paths and bodies."""
+
+from collections.abc import Iterable
+from heapq import nsmallest
+
+from msgspec.structs import replace
+
+from node.api.http.problem_details import Problem, invalid_body
+from node.state.model.command import ZoneSettings
+from node.state.model.zone_settings import nameservers_of, settings_of, zone_settings
+from node.state.state import State, ZoneView
+from node.zone.name import (
+    BadName,
+    Name,
+    from_labels,
+    from_text,
+    iter_ancestors,
+    iter_labels,
+    plain,
+    sort_key,
+    to_text,
+)
+from node.zone.rrset import DEFAULT_TTL, NS, SOA, BadRdata, RRset, rdata_from_input, type_from_text
+from node.zone.zone import Zone
+
+_SHOWN_ZONES_MAX = 5
+
+
+def read_name(text: str, origin: Name | None = None) -> Name:
+    """Read a name; the final dot may be left out. Raises ``Problem``."""
+    try:
+        return from_text(text, origin) if text == "@" else from_text(text)
+    except BadName as error:
+        raise Problem("invalid", f"{text!r} is not a name: {error}") from None
+
+
+def read_host(text: str, zone: Name) -> Name:
+    """Read the name of a host: one without a dot lies in the zone, others are absolute. Raises ``Problem``."""
+    if "." in text or text == "@":
+        return read_name(text, zone)
+    return read_name(f"{text}.{to_text(zone).lstrip('.')}")
+
+
+def read_type(text: str) -> int:
+    """Read a record type. Raises ``Problem``."""
+    try:
+        return type_from_text(text.upper())
+    except BadRdata as error:
+        hint = "a mnemonic such as AAAA, or TYPE65"
+        if text[:1].isdigit() or text.upper() == "IN":
+            hint = (
+                "the type follows the name, without TTL and class: qdns record set NAME A 192.0.2.1 --ttl 300"
+            )
+        raise Problem("invalid", str(error), hint) from None
+
+
+def read_rdatas(type_: int, texts: Iterable[str], origin: Name | None, where: str) -> list[bytes]:
+    """Read records of this type; ``where`` is the list in the body. Raises ``Problem`` with all errors."""
+    rdatas: list[bytes] = []
+    faults: list[tuple[str, str]] = []
+    for position, text in enumerate(texts):
+        try:
+            rdatas.append(rdata_from_input(type_, text, origin))
+        except BadRdata as error:
+            faults.append((f"{where}/{position}", str(error)))
+    if faults:
+        raise invalid_body(faults)
+    return rdatas
+
+
+def read_contact(text: str, zone: Name) -> Name:
+    """Read an SOA's mailbox: a name, or an e-mail address (RFC 1035 section 8). Raises ``Problem``."""
+    local, at, domain = text.rpartition("@")
+    if not at or text == "@":
+        return read_host(text, zone)
+    try:
+        return from_labels([local.encode(), *iter_labels(from_text(domain))])
+    except BadName as error:
+        raise Problem("invalid", f"{text!r} is not a mailbox: {error}") from None
+
+
+def closest_zone(state: State, name: Name) -> Zone | None:
+    """Return the longest of our zones that holds the name, or None."""
+    for ancestor in iter_ancestors(name):
+        zone = state.zones.get(ancestor)
+        if zone is not None:
+            return zone
+    return None
+
+
+def named_zone(state: State, text: str, name: Name | None = None) -> Zone:
+    """Return the zone that a path names; ``-`` is the longest that holds ``name``. Raises ``Problem``."""
+    if text == "-" and name is not None:
+        zone = closest_zone(state, name)
+        if zone is None:
+            raise no_zone_problem(state, name)
+        return zone
+    apex = read_name(text)
+    zone = state.zones.get(apex)
+    if zone is None:
+        above = closest_zone(state, apex)
+        if above:
+            hint = f"it is in the zone {plain(above.name)}: qdns record get {plain(apex)}"
+        else:
+            hint = _zones_hint(state)
+        raise Problem("not_found", f"there is no zone {plain(apex)}", hint)
+    return zone
+
+
+def default_ttl(state: State, zone: Name) -> int:
+    """Return the TTL of new records in a zone, which may not exist yet."""
+    present = state.zones.get(zone)
+    return DEFAULT_TTL if present is None else zone_settings(present).default_ttl
+
+
+def default_settings(apex: Name) -> ZoneSettings:
+    """Return the settings of a zone without its own."""
+    return ZoneSettings(
+        nameservers=(_subdomain(b"ns1", apex),),
+        contact=_subdomain(b"hostmaster", apex),
+    )
+
+
+def new_zone_settings(rrsets: tuple[RRset, ...], apex: Name) -> ZoneSettings:
+    """Return a new zone's settings from its own SOA and NS. Raises ``Problem`` without name servers."""
+    by_type = {rrset.type: rrset for rrset in rrsets if rrset.name == apex}
+    soa, servers = by_type.get(SOA), by_type.get(NS)
+    if servers is None:
+        text = f"{plain(apex)} does not exist yet, and the file has no NS records for it"
+        raise Problem("invalid", text, f"qdns zone create {plain(apex)} --ns NAME, or add NS records")
+    names = nameservers_of(servers)
+    if soa is not None:
+        return settings_of(soa, names)
+    return replace(default_settings(apex), nameservers=names, default_ttl=servers.ttl)
+
+
+def no_zone_problem(state: State, name: Name) -> Problem:
+    """Return the problem for a name in none of our zones."""
+    return Problem(
+        "not_found",
+        f"{plain(name)} is in none of this cluster's zones",
+        _zones_hint(state),
+    )
+
+
+def _zones_hint(state: State) -> str:
+    names = [plain(name) for name in sorted(nsmallest(_SHOWN_ZONES_MAX, state.zones), key=sort_key)]
+    if isinstance(state, ZoneView):
+        return f"your scopes are only for: {', '.join(sorted(map(plain, state.readable)))}"
+    if not names:
+        return "there are no zones yet; create one: qdns zone create NAME"
+    more = len(state.zones) - len(names)
+    shown = ", ".join(names) + (f" and {more} more" if more > 0 else "")
+    return f"the zones are: {shown}"
+
+
+def _subdomain(label: bytes, apex: Name) -> Name:
+    return from_labels([label, *iter_labels(apex)])

@@ -1,0 +1,126 @@
+"""Errors as application/problem+json (RFC 9457)."""
+
+from collections.abc import Mapping
+from http import HTTPStatus
+from typing import Any
+
+from starlette.responses import Response
+
+from node.api.http.json_encoding import PROBLEM, encode
+from node.state.state import Refused, State
+from raft.proposal import NotCommitted, Unknown
+
+FAULTS_MAX = 50
+"""Maximum number of errors of a body that a response lists."""
+
+_STATUS = {
+    "bad_request": 400,
+    "unauthorized": 401,
+    "forbidden": 403,
+    "not_found": 404,
+    "method_not_allowed": 405,
+    "too_slow": 408,
+    "conflict": 409,
+    "exists": 409,
+    "gone": 410,
+    "precondition": 412,
+    "too_large": 413,
+    "invalid": 422,
+    "key_reused": 422,
+    "too_many": 429,
+    "too_many_writes": 429,
+    "long_headers": 431,
+    "failed": 500,
+    "unreachable": 502,
+    "busy": 503,
+    "no_leader": 503,
+    "no_quorum": 503,
+    "not_ready": 503,
+    "read_only": 503,
+    "outcome_unknown": 503,
+    "stopped": 503,
+    "stale": 503,
+}
+
+
+class Problem(Exception):
+    """An error response: code, detail, hint for the next step, and errors of single fields."""
+
+    def __init__(
+        self,
+        code: str,
+        detail: str,
+        hint: str = "",
+        errors: tuple[Mapping[str, str], ...] = (),
+        headers: Mapping[str, str] | None = None,
+    ) -> None:
+        super().__init__(detail)
+        self.code = code
+        self.status = _STATUS[code]
+        self.detail = detail
+        self.hint = hint
+        self.errors = errors
+        self.headers = dict(headers or {})
+        self.members: dict[str, Any] = {}
+        """Further members of the object (RFC 9457 section 3.2)."""
+
+
+def problem_response(problem: Problem) -> Response:
+    """Return a problem as a response."""
+    value: dict[str, Any] = {
+        "type": "about:blank",
+        "title": HTTPStatus(problem.status).phrase,
+        "status": problem.status,
+        "code": problem.code,
+        "detail": problem.detail,
+        "hint": problem.hint,
+    }
+    if problem.errors:
+        value["errors"] = list(problem.errors)
+    headers = problem.headers
+    if problem.status == 503:
+        headers = headers | {"Retry-After": "1"}
+    if problem.code == "stopped":  # further requests on this connection would fail, too
+        headers = headers | {"Connection": "close"}
+    return Response(encode(value | problem.members), problem.status, headers, PROBLEM)
+
+
+def refusal_problem(refused: Refused) -> Problem:
+    """Return the problem for a refused command."""
+    return Problem(refused.code.replace("-", "_"), refused.detail, refused.hint)
+
+
+def outcome_problem(outcome: NotCommitted | Unknown) -> Problem:
+    """Return the problem for a proposal that is not known to be committed."""
+    if isinstance(outcome, Unknown):
+        return Problem(
+            "outcome_unknown",
+            f"outcome unknown: {outcome.detail}",
+            "send it again with the same Idempotency-Key, or check whether it was committed",
+        )
+    code = "conflict" if outcome.reason == "refused" else outcome.reason.replace("-", "_")
+    detail = f"not changed: {outcome.detail}" if outcome.detail else f"not changed: {outcome.reason}"
+    hint = "DNS queries are still answered" if code in ("no_leader", "no_quorum") else ""
+    return Problem(code, detail, hint)
+
+
+def render_problem(problem: Problem, _state: State) -> Response:
+    """Return a problem in the error format of ``/v1``."""
+    return problem_response(problem)
+
+
+def invalid_body(faults: list[tuple[str, str]], count: int = 0) -> Problem:
+    """Return the problem for pairs of JSON pointer and message; ``count`` is the total if ``faults`` has only some."""
+    first = " ".join(part for part in faults[0] if part)
+    others = max(count, len(faults)) - 1
+    more = f" (and {others} more)" if others else ""
+    return Problem(
+        "invalid",
+        f"{first}{more}",
+        errors=tuple({"pointer": where, "message": message} for where, message in faults[:FAULTS_MAX]),
+    )
+
+
+def pointer(location: tuple[int | str, ...]) -> str:
+    """Write a location in the body as a JSON pointer (RFC 6901)."""
+    return "".join("/" + str(part).replace("~", "~0").replace("/", "~1") for part in location)

@@ -1,0 +1,159 @@
+"""Query parameters, durations and pages.
+
+Lists refuse unknown parameters: a misspelled filter would otherwise return everything.
+"""
+
+import re
+from bisect import bisect_right
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, TypeVar, get_args, get_type_hints
+
+from node.api.context import ApiContext
+from node.api.http.http_types import Request
+from node.api.http.names import read_name
+from node.api.http.problem_details import Problem, outcome_problem
+from node.api.http.routes import LIMIT_MAX
+from node.api.v1.schemas import SPEC_IN_ROW
+from node.util.fields import keys_of
+from node.util.text import PATTERN_CHARACTERS_MAX, Glob
+from node.zone.name import Name, plain, sort_key
+from node.zone.zone import sort_names
+from raft.proposal import Committed
+
+INDEX_MAX = 2**63 - 1
+
+
+def read_limit(request: Request, default: int = 100) -> int:
+    """Read ``?limit=``. Raises ``Problem``."""
+    return read_count(request, "limit", default, 1, LIMIT_MAX)
+
+
+def read_count(request: Request, key: str, default: int, low: int = 0, high: int = INDEX_MAX) -> int:
+    """Read a whole number of the query. Raises ``Problem``."""
+    text = request.query.get(key)
+    if text is None:
+        return default
+    if text.isascii() and text.isdigit() and len(text) <= 19 and low <= int(text) <= high:
+        return int(text)
+    raise Problem("bad_request", f"{key}={text} is not a whole number from {low} to {high}")
+
+
+def page_of_names(names: Iterable[Name], request: Request, limit: int) -> tuple[list[Name], str | None]:
+    """Cut a page out of names in canonical order; also return ``after`` for the next page, None at the end."""
+    ordered = list(sort_names(names))
+    after = request.query.get("after")
+    start = 0 if after is None else bisect_right(ordered, sort_key(read_name(after)), key=sort_key)
+    page = ordered[start : start + limit]
+    return page, plain(page[-1]) if start + limit < len(ordered) else None
+
+
+_DURATION = re.compile(r"(\d{1,9}(?:\.\d{1,3})?)(ms|s|m|h)?")
+_SECONDS = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0, None: 1.0}
+
+
+def read_duration_s(text: str) -> float:
+    """Read a duration. Raises ``Problem``."""
+    match = _DURATION.fullmatch(text)
+    if match is None:
+        raise Problem("bad_request", f"{text} is not a duration, such as 30s")
+    return float(match[1]) * _SECONDS[match[2]]
+
+
+FRESH_TIMEOUT_S = 5.0
+
+
+async def wait_until_fresh(context: ApiContext, request: Request) -> None:
+    """Wait for what ``min_index`` and ``consistency`` ask for. Raises ``Problem``."""
+    if asks_leader(request):
+        outcome = await context.cluster.read_index(FRESH_TIMEOUT_S)
+        if not isinstance(outcome, Committed):
+            problem = outcome_problem(outcome)
+            detail = f"no linearizable read: {outcome.detail}"
+            raise Problem(problem.code, detail, "omit consistency=leader to read the data of this node")
+    index = read_count(request, "min_index", 0)
+    if index and not await context.cluster.wait_applied(index, FRESH_TIMEOUT_S):
+        applied_index = context.state().index
+        raise Problem(
+            "not_ready",
+            f"this node is at index {applied_index}, not yet at {index}",
+            "try again, or another node",
+        )
+
+
+def asks_leader(request: Request) -> bool:
+    """Return whether the client wants a linearizable read."""
+    return request.query.get("consistency") == "leader" or request.query.get("quorum") == "true"
+
+
+T = TypeVar("T")
+Row = Mapping[str, Any]
+
+
+def check_parameters(request: Request) -> None:
+    """Refuse impossible values, and unknown parameters of a list. Raises ``Problem``."""
+    schemas = {parameter.name: parameter.schema for parameter in request.route.parameters}
+    for name, text in request.query.items():
+        schema = schemas.get(name)
+        if schema is None:
+            if "limit" in schemas:  # only lists have it
+                raise Problem("bad_request", f"unknown parameter {name[:40]}; known are {', '.join(schemas)}")
+        elif text not in schema.get("enum", (text,)):
+            raise Problem("bad_request", f"{name}={text[:40]} is none of {', '.join(schema['enum'])}")
+        elif schema.get("type") == "integer":
+            read_count(request, name, 0, schema["minimum"], schema.get("maximum", INDEX_MAX))
+
+
+def list_response(request: Request, items: Sequence[Row], after: str | None) -> Row:
+    """Return a page of a list with the keys in ``fields``. Raises ``Problem``."""
+    fields = _read_fields(request)
+    rows = items if fields is None else [{key: item[key] for key in fields if key in item} for item in items]
+    return {"items": rows, "next": after}
+
+
+def list_page(request: Request, items: Sequence[Row], key: str) -> Row:
+    """Cut a page out of all items, whose names are at ``key``. Raises ``Problem``."""
+    limit, after = read_limit(request, LIMIT_MAX), request.query.get("after")
+    names = [str(item[key]) for item in items]
+    if after in names:
+        items = items[names.index(after) + 1 :]
+    elif after is not None:  # the item was deleted between two pages
+        items = [item for item, name in zip(items, names, strict=True) if name > after]
+    page = items[:limit]
+    return list_response(request, page, str(page[-1][key]) if len(items) > limit else None)
+
+
+def _read_fields(request: Request) -> list[str] | None:
+    if "fields" not in request.query:
+        return None
+    (row,) = get_args(request.route.returns)
+    keys = list(get_type_hints(row))
+    if row in SPEC_IN_ROW:
+        keys += keys_of(SPEC_IN_ROW[row])
+    fields = list(dict.fromkeys(text.strip() for text in request.query["fields"].split(",")))
+    for field in fields:
+        if field not in keys:
+            raise Problem(
+                "bad_request", f"fields={field[:40]} is not a key of these items; known are {', '.join(keys)}"
+            )
+    return fields
+
+
+def read_flag(request: Request, key: str) -> bool | None:
+    """Return a parameter that is true or false, None without it."""
+    return {"true": True, "false": False}.get(request.query.get(key, ""))
+
+
+def read_name_pattern(request: Request) -> str:
+    """Read ``name`` in lower case, empty without it. Raises ``Problem``."""
+    text = request.query.get("name", "").lower()
+    if len(text) > PATTERN_CHARACTERS_MAX:
+        detail = f"name has {len(text)} characters, at most {PATTERN_CHARACTERS_MAX} are possible"
+        raise Problem("bad_request", detail, "use a shorter pattern")
+    return text
+
+
+def filter_by_name(request: Request, items: Iterable[T], name_of: Callable[[T], str]) -> list[T]:
+    """Return the items whose name, without the final dot, fits ``name``. Raises ``Problem``."""
+    text = read_name_pattern(request).removesuffix(".")
+    pattern = Glob(text)
+    return [item for item in items if not text or pattern.matches(name_of(item))]

@@ -1,0 +1,114 @@
+"""JSON bodies, If-Match and If-None-Match.
+
+An object's ETag is the log index of its last change in double quotes. The condition is checked when
+the command is applied; here it is only read.
+"""
+
+import codecs
+import re
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+import msgspec
+
+from node.api.http.body_data import read_data
+from node.api.http.cancellation import raise_if_cancelled
+from node.api.http.http_types import Request, etag
+from node.api.http.problem_details import Problem, invalid_body
+from node.util import validation
+
+
+class Body(validation.Model, msgspec.Struct, forbid_unknown_fields=True):
+    """A body of ``/v1``."""
+
+    def __post_init__(self) -> None:
+        """Let other threads run between the objects of a long body."""
+        raise_if_cancelled()
+
+
+Model = TypeVar("Model")
+
+_PART_BYTES_MAX = 64 * 1024
+_VALUES_MAX = 300_000
+"""Maximum number of values in a body; ten thousand changes of records have fewer."""
+
+
+def read_model(model: type[Model], request: Request) -> Model:
+    """Read the body as this model, or list of models. Raises ``Problem`` with all errors and their JSON pointers."""
+    return read_data(model, _read_json(request.body))
+
+
+def read_object(request: Request) -> dict[str, Any]:
+    """Return the body as a JSON object, for a handler that adds keys before it calls ``read_data``. Raises ``Problem``."""
+    return read_data(dict[str, Any], _read_json(request.body))
+
+
+def read_named(request: Request, name: str) -> dict[str, Any]:
+    """Return the body without null values, and with the name that the path gives. Raises ``Problem``."""
+    body = {key: value for key, value in read_object(request).items() if value is not None}
+    if body.setdefault("name", name) != name:
+        raise invalid_body([("/name", "must be the name in the path")])
+    return body
+
+
+def _read_json(body: bytes) -> object:
+    """Read JSON (RFC 8259). Raises ``Problem``."""
+    # Counting commas bounds the number of objects before any of them is built.
+    if body.count(b",") >= _VALUES_MAX:
+        raise Problem("bad_request", f"the body has more than {_VALUES_MAX} values")
+    try:
+        return _decode(body.removeprefix(codecs.BOM_UTF8))
+    except (msgspec.MsgspecError, RecursionError) as error:
+        text = str(error).removeprefix("JSON is malformed: ")
+        text = re.sub(r"\(byte (\d+)\)", lambda match: _line_and_column(body, int(match[1])), text)
+        raise Problem("bad_request", f"the body is not JSON: {text}") from None
+
+
+def _decode(text: bytes | msgspec.Raw) -> object:
+    """Decode a long text in parts, as no other thread runs during each."""
+    raise_if_cancelled()
+    if len(memoryview(text)) > _PART_BYTES_MAX:
+        first = bytes(text).lstrip()[:1]
+        if first == b"[":
+            return [_decode(item) for item in msgspec.json.decode(text, type=list[msgspec.Raw])]
+        if first == b"{":
+            return {
+                key: _decode(member)
+                for key, member in msgspec.json.decode(text, type=dict[str, msgspec.Raw]).items()
+            }
+    return msgspec.json.decode(text)
+
+
+def _line_and_column(body: bytes, position: int) -> str:
+    before = body[:position]
+    line, column = before.count(b"\n") + 1, position - before.rfind(b"\n")
+    return f"at line {line}, column {column}"
+
+
+def read_condition(request: Request, present_index: Callable[[], int]) -> int | None:
+    """Return the condition of a write: an index, 0 for "must not exist", None for no condition. Raises ``Problem``.
+
+    ``present_index`` returns the index of the object's last change as this node sees it, 0 if it does not exist.
+    """
+    if "if-none-match" in request.headers:
+        if request.headers["if-none-match"].strip() != "*":
+            raise Problem("bad_request", "on a write If-None-Match can only be *", 'or use If-Match: "INDEX"')
+        return 0
+    text = request.headers.get("if-match")
+    if text is None:
+        return None
+    if text.strip() == "*":
+        present = present_index()
+        if not present:
+            raise Problem("precondition", "If-Match failed: the object does not exist")
+        return present
+    digits = text.strip().strip('"')
+    if not digits.isascii() or not digits.isdigit() or len(digits) > 18:
+        raise Problem("bad_request", f"If-Match: {text} is not an ETag, which is a log index in quotes")
+    return int(digits)
+
+
+def is_unchanged(request: Request, index: int) -> bool:
+    """Return whether a read can be answered with 304 Not Modified (RFC 9110 section 13.1.2)."""
+    tags = request.headers.get("if-none-match", "").strip()
+    return tags == "*" or etag(index) in (tag.strip().removeprefix("W/") for tag in tags.split(","))

@@ -1,0 +1,138 @@
+"""Problems that need an operator, and notes on overrides and maintenance.
+
+The modules ``*_problems`` beside this one find them, by subject. Clients without the scope ``admin``
+read these texts, so no text contains the name of a token.
+
+Every node evaluates this list periodically (``node.daemon.problem_monitor``), so keep it cheap. Code and subject identify
+a problem in log lines and notifications: they must stay the same while it lasts. Codes are labels of a metric.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterator
+
+from node.api.context import ApiContext
+from node.api.monitoring.delivery_problems import (
+    find_push_problems,
+    find_receiver_problems,
+    find_transfer_problems,
+)
+from node.api.monitoring.node_problems import (
+    find_clock_problems,
+    find_config_problems,
+    find_fault_problems,
+    find_format_problems,
+    find_node_problems,
+)
+from node.api.monitoring.problem_rows import problem_row
+from node.api.monitoring.replica_rows import read_replica_problems
+from node.api.monitoring.replication_problems import (
+    find_consistency_problems,
+    find_digest_problems,
+    find_quorum_problems,
+    find_replication_problems,
+    find_restore_problems,
+)
+from node.api.monitoring.service_problems import find_service_problems, unsettled_services
+from node.api.monitoring.signing_problems import find_signing_problems
+from node.api.monitoring.trust_problems import find_token_problems, find_trust_problems
+from node.api.monitoring.zone_problems import find_record_faults
+from node.api.v1.rows import Row, service_row
+from node.state.state import State, ZoneView
+from node.util.text import DIVERGED_TEXT
+from raft.status import RaftStatus
+
+REPLICA_PROBLEMS_MAX = 3
+"""If more replicas have the same problem, it is reported once."""
+_SEVERITIES = ("critical", "warning", "note")
+
+
+def find_problems(
+    context: ApiContext, state: State, replica: RaftStatus, status: Row, *, is_for_people: bool = True
+) -> list[Row]:
+    """Return the problems: critical ones, warnings, then notes.
+
+    ``status`` has the ``nodes`` and ``pushes`` of the status document. With ``is_for_people``, the list includes what
+    replicas have found and notified themselves, and a problem of many replicas appears once.
+    """
+    now_ms, nodes = context.cluster.now_ms(), status["nodes"]
+    own = next(row for row in nodes if row["name"] == context.node)
+    zone_problems = list(_find_zone_problems(context, state, now_ms))
+    if isinstance(state, ZoneView):  # a client of some zones learns only what affects their answers
+        if replica.is_diverged:
+            zone_problems.append(problem_row("state_diverged", "critical", DIVERGED_TEXT, "qdns status"))
+        return sorted([*find_quorum_problems(replica, own), *zone_problems], key=_rank)
+    member_problems: list[Row] = []
+    replica_problems: list[Row] = []
+    fault_problems: list[Row] = []
+    for row in nodes:
+        role_problems = replica_problems if row["member_role"] == "replica" else member_problems
+        for problem in find_node_problems(row, is_cut_off=row is not own and replica.has_quorum):
+            role_problems.append(problem | {"subject": row["name"]})
+        fault_problems += find_fault_problems(row)
+    push_problems: list[Row] = []
+    for row in status["pushes"]:
+        push_problems += find_push_problems(state, row, now_ms)
+    problems = [
+        *find_digest_problems(nodes),
+        *find_consistency_problems(nodes),
+        *find_restore_problems(state),
+        *find_replication_problems(nodes),
+        *find_quorum_problems(replica, own),
+        *member_problems,
+        *(_summarize(replica_problems) if is_for_people else replica_problems),
+        *fault_problems,
+        *find_format_problems(state, nodes),
+        *find_trust_problems(nodes),
+        *find_clock_problems(replica),
+        *find_token_problems(state, context.file.tokens, now_ms),
+        *find_config_problems(context, state, nodes),
+        *zone_problems,
+        *push_problems,
+        *find_receiver_problems(context),
+        *find_transfer_problems(state, nodes),
+    ]
+    if is_for_people:
+        listed = {(problem["code"], problem["subject"]) for problem in (*problems, *replica_problems)}
+        # The leader's status carries what the replicas have found themselves.
+        relayed: list[Row] = []
+        for row in nodes:
+            if row["role"] == "leader":
+                relayed += read_replica_problems(row)
+        problems += _summarize(
+            [problem for problem in relayed if (problem["code"], problem["subject"]) not in listed]
+        )
+    return sorted(problems, key=_rank)
+
+
+def _find_zone_problems(context: ApiContext, state: State, now_ms: int) -> Iterator[Row]:
+    """Yield the problems of signatures, records and services."""
+    yield from find_signing_problems(state, now_ms // 1000)
+    for fault in find_record_faults(context.zone_checks, state, now_ms // 1000):
+        yield problem_row(fault.code, fault.severity, fault.text, "qdns zone show", fault.subject)
+    for stored in unsettled_services(state):
+        yield from find_service_problems(state, service_row(stored), stored, now_ms)
+
+
+def _summarize(replica_problems: list[Row]) -> Iterator[Row]:
+    """Yield the problems of replicas; one that many have appears once, with their number."""
+    by_code: dict[str, list[Row]] = defaultdict(list)
+    for problem in replica_problems:
+        by_code[problem["code"]].append(problem)
+    for problems in by_code.values():
+        if len(problems) <= REPLICA_PROBLEMS_MAX:
+            yield from problems
+        else:
+            text = f"{len(problems)} replicas have this problem: {problems[0]['text']}"
+            yield problems[0] | {"subject": "", "text": text, "next": ["qdns", "node", "list"]}
+
+
+def _rank(problem: Row) -> int:
+    return _SEVERITIES.index(problem["severity"])
+
+
+def health_of(problems: list[Row]) -> str:
+    """Return healthy, degraded or critical."""
+    severities = {problem["severity"] for problem in problems}
+    if "critical" in severities:
+        return "critical"
+    return "degraded" if "warning" in severities else "healthy"

@@ -1,0 +1,390 @@
+"""The status document, and links to the other nodes.
+
+A page links only to ``http`` and ``https`` URLs, and never from ``https`` to ``http``. Its scripts may only query nodes
+with the same scheme, by name or IPv4 address: a Content-Security-Policy cannot contain IPv6 addresses.
+"""
+
+import asyncio
+import re
+from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import asdict, dataclass
+from typing import get_type_hints
+from urllib.parse import urlencode, urlsplit
+
+from starlette.responses import Response
+
+from node.api.context import ApiContext
+from node.api.http.cancellation import until_cancelled
+from node.api.http.http_types import Compute, Request, compute_if_large
+from node.api.monitoring.cluster_problems import find_problems, health_of
+from node.api.monitoring.replica_rows import best_reports, report_replicas, reported_row
+from node.api.name_order import ROWS_PER_OBJECT
+from node.api.peers import PeerAnswer, announced_url
+from node.api.v1 import schemas
+from node.api.v1.rows import DAY_MS, Row, format_time, push_rows, service_row
+from node.metrics.counters import ProbeSummary
+from node.state.model.command import Member
+from node.state.model.command_formats import newest_read, nodes_blocking_upgrade
+from node.state.node_tags import decode
+from node.state.state import State, ZoneView, is_served
+from node.util.faults import faults
+from node.zone.name import plain
+from node.zone.zone import sort_names
+from raft.status import CertificateStatus, PeerStatus, RaftStatus
+
+
+def local_row(context: ApiContext, *, has_digest: bool = True) -> Row:
+    """Return the status of this node; other nodes fetch it, too.
+
+    The digest visits every zone and service, which is too much for periodic work.
+    """
+    replica = context.cluster.status()
+    if has_digest:
+        applied, digest = context.cluster.digest()
+    else:
+        applied, digest = max(context.state().index, replica.applied_index), ""
+    return {
+        **_member_row(context.state(), replica, context.node, context.api_url),
+        "role": replica.role,
+        "leader": replica.leader,
+        "quorum": replica.has_quorum,
+        "state": _own_state(context, replica),
+        "term": replica.term,
+        "commit_index": replica.commit_index,
+        "applied_index": applied,
+        "lag_entries": max(0, replica.commit_index - applied),
+        "state_digest": digest,
+        "consistency": _consistency_row(replica, context.cluster.skipped_index()),
+        "version": context.version,
+        "started_at": format_time(context.started_at_ms),
+        "dns": list(context.dns.server.addresses),
+        "format": context.state().format,
+        "reads_format": context.reads_format,
+        "config_hashes": dict(context.file.config_hashes),
+        "probes": _probe_row(context.probes()),
+        "answers": dict(context.answers()),
+        "stale_s": None if replica.stale_s is None else round(replica.stale_s, 3),
+        "election_timeout_ms": round(1000 * replica.election_timeout_s),
+        "heartbeat_ms": round(1000 * replica.heartbeat_s),
+        "disk_write_ms": round(1000 * replica.sync_s),
+        "stalled_s": round(replica.stalled_s, 1),
+        "lost_entries": {
+            peer.name: peer.lost_entries for peer in (*replica.peers, *replica.learners) if peer.lost_entries
+        },
+        "error": _own_error(context, replica) or None,
+        "worker_problem": context.worker_problem() or None,
+        "certificate": _certificate_row(replica.certificate, context.cluster.now_ms()),
+        "refusals": dict(replica.refusals),
+        "unreadable": [f"{kind} {name}: {why}" for (kind, name), why in sorted(context.unreadable().items())],
+        "secondary_warnings": list(context.dns.monitor.warnings),
+        "faults": [asdict(fault) for fault in faults.present()],
+        "replica_problems": list(context.findings.replica_problems),
+        "clock_ms": context.cluster.now_ms() + round(1000 * replica.clock.offsets_s.get(context.node, 0.0)),
+        "replicas": report_replicas(replica),
+    }
+
+
+def monitor_row(context: ApiContext) -> Row:
+    """Return the status of this node for the periodic requests of the others."""
+    alarms = context.findings.alarms
+    return local_row(context, has_digest=False) | {"alarms": [] if alarms is None else list(alarms.shared())}
+
+
+def find_own_problems(context: ApiContext, answers: Mapping[str, PeerAnswer]) -> list[Row]:
+    """Return the problems of the status without building the document. A replica leaves out those of other nodes.
+
+    It takes a context ``for_thread``, and continues the scan of signatures: call it periodically, from one thread at a time.
+    """
+    state, replica = context.state(), context.cluster.status()
+    context.zone_checks.scan_signatures(state)
+    nodes = node_rows(context, answers, has_digest=False)
+    if context.node in replica.replica_names:
+        nodes = [row for row in nodes if row["name"] == context.node]
+    return find_problems(
+        context, state, replica, {"nodes": nodes, "pushes": push_rows(context)}, is_for_people=False
+    )
+
+
+def _own_state(context: ApiContext, status: RaftStatus) -> str:
+    if context.dns.freshness.is_expired():
+        return "expired"
+    if status.halt is not None:
+        return "halted"
+    if status.is_diverged:
+        return "diverged"
+    if status.ready:
+        return "ready"
+    return "outdated" if context.dns.freshness.outdated_reason() else "starting"
+
+
+def _own_error(context: ApiContext, status: RaftStatus) -> str:
+    freshness = context.dns.freshness
+    if status.halt is not None:
+        expiry = f"{freshness.not_ready_reason()}; " if freshness.is_expired() else ""
+        return expiry + status.halt.reason
+    if status.ready:
+        return freshness.not_ready_reason()
+    return freshness.not_ready_reason() or freshness.outdated_reason()
+
+
+def _consistency_row(status: RaftStatus, skipped_index: int | None) -> schemas.Consistency:
+    repair = status.repair
+    return {
+        "differing": dict(status.divergence.differing),
+        "sides": [list(side) for side in status.divergence.sides],
+        "is_repairing": repair.is_running,
+        "next_repair_s": round(repair.next_attempt_s),
+        "repair_error": repair.error,
+        "repaired_s": None if repair.repaired_s is None else round(repair.repaired_s),
+        "skipped_index": skipped_index,
+    }
+
+
+def _certificate_row(certificate: CertificateStatus | None, now_ms: int) -> Row | None:
+    if certificate is None:
+        return None
+    ends_ms = int(certificate.ends_at_s * 1000)
+    days_left = (ends_ms - now_ms) // DAY_MS
+    return {"ends_at": format_time(ends_ms), "days_left": days_left, "problem": certificate.problem}
+
+
+def _probe_row(probes: ProbeSummary) -> Row:
+    return {
+        "running": True,
+        "endpoints": probes.endpoints,
+        "late": probes.overdue,
+        "late_percent": probes.late_percent,
+        "delay_ms": probes.schedule_delay_ms,
+        "load": probes.load_factor,
+        "isolated": probes.is_isolated,
+        "stale": probes.stale,
+        "why_stale": probes.why_stale,
+    }
+
+
+async def compute_with_status(
+    context: ApiContext, show: Callable[..., Response], *paths: str, replicas: Collection[str] = ()
+) -> Response | Compute:
+    """Call ``show`` with a context, the status document, and the answers of the other nodes on these paths.
+
+    Of the replicas, only those in ``replicas`` are asked, and only for their status. A large document is built and shown in a thread.
+    """
+    answers, *path_answers = await asyncio.gather(
+        context.peers.ask(replicas=replicas), *map(context.peers.ask, paths)
+    )
+    state, context = context.state(), context.for_thread()
+    rows = ROWS_PER_OBJECT * (len(state.services) + len(state.zones))
+    return compute_if_large(rows, lambda: show(context, build_status(context, answers), *path_answers))
+
+
+def build_status(context: ApiContext, answers: Mapping[str, PeerAnswer]) -> Row:
+    """Return the status document from this node's view and the status of the others."""
+    state, replica, nodes = context.state(), context.cluster.status(), node_rows(context, answers)
+    own = next(row for row in nodes if row["name"] == context.node)
+    newest = max(state.format, newest_read(nodes))
+    blocked_by = nodes_blocking_upgrade(newest, nodes) if newest > state.format else ()
+    zones = (state.zones[name] for name in sort_names(state.zones))
+    status: Row = {
+        "cluster": context.cluster_name,
+        "node": context.node,
+        "leader": replica.leader,
+        "term": replica.term,
+        "quorum": replica.has_quorum,
+        "commit_index": replica.commit_index,
+        "applied_index": own["applied_index"],
+        "state_digest": own["state_digest"],
+        "format": {"present": state.format, "newest": newest, "blocked_by": list(blocked_by)},
+        "nodes": [readable_row(state, row) for row in nodes],
+        "services": [service_row(state.services[fqdn]) for fqdn in until_cancelled(sort_names(state.services))],
+        "pushes": push_rows(context),
+        "zones": [
+            {
+                "zone": plain(zone.name),
+                "serial": zone.serial,
+                "rrsets": zone.rrset_count,
+                "is_served": is_served(state, zone.name),
+            }
+            for zone in zones
+        ],
+    }
+    problems = find_problems(context, state, replica, status)
+    return status | {"health": health_of(problems), "problems": problems}
+
+
+def readable_row(state: State, node: Row) -> Row:
+    """Return the status of a node; clients of some zones learn only where it is and whether it is up to date."""
+    if not isinstance(state, ZoneView):
+        return node
+    keys = ("name", "member_role", "site", "api", "dns", "role", "leader", "quorum", "state", "applied_index")
+    return _EMPTY | {key: node[key] for key in keys}
+
+
+def _member_row(state: State, status: RaftStatus, name: str, url: str) -> Row:
+    roles = {voter.name: (voter, "voter") for voter in state.members}
+    roles |= {learner.member.name: (learner.member, learner.role) for learner in state.learners}
+    member, role = roles.get(name, (Member(name), "replica" if name in status.replica_names else "voter"))
+    return {"name": name, "member_role": role, "site": member.site, "api": url or member.api}
+
+
+def node_rows(context: ApiContext, answers: Mapping[str, PeerAnswer], *, has_digest: bool = True) -> list[Row]:
+    """Return a row for each node; for an unreachable one it says why."""
+    state, replica = context.state(), context.cluster.status()
+    peers = {peer.name: peer for peer in (*replica.peers, *replica.learners)}
+    # This node may itself be behind, so lags are measured against the highest commit index that any node
+    # reports.
+    commit_index = max(
+        [replica.commit_index, *(_number(answer, "commit_index") for answer in answers.values())]
+    )
+    reports = best_reports(replica, answers)
+    announced = {name: announced_url(peer) for name, peer in peers.items()}
+    rows = []
+    for name in node_names(context, state):
+        answer = answers.get(name, PeerAnswer(error="its API address is unknown"))
+        member = _member_row(state, replica, name, announced.get(name, ""))
+        # Replicas are usually not asked; their rows come from the report of a voter.
+        is_reported = member["member_role"] == "replica" and name != context.node and answer.row is None
+        if name == context.node:
+            row = local_row(context, has_digest=has_digest) | {"round_trip_ms": None}
+        elif is_reported:
+            row = _EMPTY | member | _replica_row(context, reports.get(name), answers.get(name))
+        elif answer.row is None:
+            row = _EMPTY | member | _silent_row(context, answer.error, peers.get(name))
+        else:
+            # ``_EMPTY`` supplies the keys that a node of another version does not send.
+            row = _EMPTY | dict(answer.row) | member
+            if name in peers and not peers[name].connected:
+                row |= _unreachable(context, peers[name], f"no Raft connection with {peers[name].address}")
+        if not is_reported:
+            # For a silent node, ``commit_index`` holds the match index, which only the leader knows.
+            index = row["applied_index"] if answer.row or name == context.node else row["commit_index"]
+            row["lag_entries"] = max(0, commit_index - index) if isinstance(index, int) else None
+        row.pop("replicas", None)
+        offset_s = replica.clock.offsets_s.get(name)
+        row["clock_offset_s"] = None if offset_s is None else round(offset_s, 3)
+        if name in peers and (round_trip_s := peers[name].round_trip_s) is not None:
+            row["round_trip_ms"] = round(1000 * round_trip_s, 1)
+        rows.append(row)
+    return rows
+
+
+def _replica_row(
+    context: ApiContext, reported: tuple[str, schemas.ReplicaReport] | None, failed: PeerAnswer | None
+) -> Row:
+    """Return what is known of a replica that was not asked, or that gave no status; ``failed`` then says why."""
+    if reported is None:
+        return {"state": "unknown", "error": "no voter has reported on it"}
+    row = reported_row(*reported, context.cluster.now_ms())
+    if failed is not None and row["state"] == "connected":
+        row["error"] = f"its status is unknown: {failed.error}"
+    return row
+
+
+def node_names(context: ApiContext, state: State) -> list[str]:
+    """Return the names of all nodes, from the State or the configuration."""
+    names = [member.name for member in state.members] + [learner.member.name for learner in state.learners]
+    if not names:  # the cluster is not seeded yet
+        names = list(context.directory.configured_urls)
+    return list(dict.fromkeys([*names, context.node]))
+
+
+def _number(answer: PeerAnswer, key: str) -> int:
+    value = answer.row.get(key) if answer.row is not None else None
+    return value if isinstance(value, int) else 0
+
+
+def _silent_row(context: ApiContext, error: str, peer: PeerStatus | None) -> Row:
+    """Return what is known of a node whose status cannot be read."""
+    if peer is None:
+        return {"error": error}
+    if not peer.connected:
+        return {"commit_index": peer.match_index} | _unreachable(context, peer, error)
+    tags = decode(peer.tags)
+    return {
+        "commit_index": peer.match_index,
+        "state": "connected",
+        "error": f"its status is unknown: {error}",
+        "version": tags.version or None,
+        "reads_format": tags.reads_format or None,
+    }
+
+
+def _unreachable(context: ApiContext, peer: PeerStatus, error: str) -> Row:
+    """Return what changes in the row of a node whose Raft connection is down."""
+    row: Row = {"state": "unreachable", "error": error}
+    if peer.last_contact_s is not None:
+        row["since_at"] = format_time(context.cluster.now_ms() - int(peer.last_contact_s * 1000))
+    return row
+
+
+_EMPTY: Row = {
+    **dict.fromkeys(key for key in get_type_hints(schemas.Node) if key in schemas.Node.__required_keys__),
+    "state": "unreachable",
+    "dns": [],
+    "config_hashes": {},
+    "answers": {},
+    "refusals": {},
+    "lost_entries": {},
+    "unreadable": [],
+    "secondary_warnings": [],
+    "faults": [],
+    "replica_problems": [],
+    "clock_offset_s": None,
+    "round_trip_ms": None,
+}
+"""The row of a node of which nothing is known."""
+_HOST_AND_PORT = re.compile(r"(?:[a-z0-9](?:[a-z0-9.-]*[a-z0-9])?|\[[0-9a-f:.]+\])(?::[0-9]{1,5})?")
+_PORTS = {"http": ":80", "https": ":443"}
+
+
+@dataclass(frozen=True, slots=True)
+class NodeLink:
+    """A link from a page to another node."""
+
+    name: str
+    href: str
+    """URL of the same page on that node."""
+    ready: str
+    """URL of its readiness check; empty if the page may not query it."""
+    origin: str
+
+
+def node_links(context: ApiContext, request: Request) -> tuple[NodeLink, ...]:
+    """Return the other voters and learners to which a page may link, by name."""
+    links = (_node_link(name, url, request) for name, url in sorted(context.directory.urls_to_ask().items()))
+    return tuple(filter(None, links))
+
+
+def origin_of(url: str) -> str | None:
+    """Return the origin of an http or https URL as browsers write it, else None."""
+    try:
+        parts = urlsplit(url.lower())
+    except ValueError:
+        return None
+    if parts.scheme not in _PORTS or not _HOST_AND_PORT.fullmatch(parts.netloc):
+        return None
+    return f"{parts.scheme}://{parts.netloc.removesuffix(_PORTS[parts.scheme])}"
+
+
+def cors_headers(context: ApiContext, request: Request) -> dict[str, str]:
+    """Return the headers with which dashboards of other nodes can read a public response; none for other pages."""
+    origin = request.headers.get("origin", "")
+    if origin and origin in {origin_of(url) for url in context.directory.urls().values()}:
+        return {"Access-Control-Allow-Origin": origin, "Vary": "Origin"}
+    return {}
+
+
+def linked_origins(links: Iterable[NodeLink]) -> tuple[str, ...]:
+    """Return the other origins that a page's scripts may query."""
+    return tuple(sorted({link.origin for link in links if link.ready}))
+
+
+def _node_link(name: str, url: str, request: Request) -> NodeLink | None:
+    origin = origin_of(url)
+    if origin is None or (request.is_tls and not origin.startswith("https:")):
+        return None
+    base = origin + urlsplit(url).path.rstrip("/")
+    # ``done`` shows the result of a form, which is not part of the page to link to.
+    query = {key: value for key, value in request.query.items() if key != "done"}
+    href = f"{base}{request.path}" + (f"?{urlencode(query)}" if query else "")
+    may_query = origin.startswith("https:") == request.is_tls and "[" not in origin
+    return NodeLink(name, href, f"{base}/readyz" if may_query else "", origin)

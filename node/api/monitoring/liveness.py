@@ -1,0 +1,71 @@
+"""Liveness checks of the Raft thread, DNS and the prober, for ``/healthz`` and systemd's watchdog."""
+
+from collections.abc import Callable
+
+from node.cluster.cluster import Cluster
+from node.dns.sockets import SelfCheck
+from node.probe.prober import Prober
+from node.util.faults import Fault, faults
+from node.util.timers import next_period
+
+LOG_SILENT_S_MAX = 5.0
+"""The Raft thread counts as blocked after this many seconds; one log entry may take a second or two."""
+OVERDUE_FRACTION = 10
+"""The prober is unhealthy if more than one probe in ten is overdue."""
+
+
+class LivenessChecks:
+    """Checks whether the components of this node still work."""
+
+    def __init__(
+        self, cluster: Cluster, dns: SelfCheck, prober: Prober, worker_problem: Callable[[], str] = str
+    ) -> None:
+        """``worker_problem`` covers the workers that no test query may reach, such as one of many."""
+        self._worker_problem = worker_problem
+        self._cluster = cluster
+        self._dns = dns
+        self._prober = prober
+
+    async def check(self) -> dict[str, str]:
+        """Return the problem of each component, empty if it works."""
+        return {
+            "raft": self._log_problem(),
+            "dns": self._worker_problem() or _dns_problem(await self._dns.silent()),
+            "probes": self._probe_problem(),
+        }
+
+    async def reason_to_restart(self) -> str:
+        """Return why the process should be restarted, or an empty text; overdue probes are no reason."""
+        problems = await self.check()
+        return "; ".join(filter(None, (problems["raft"], problems["dns"])))
+
+    async def watch_raft(self) -> None:
+        """Report a blocked Raft thread until cancelled. It cannot do so itself, and its last status looks healthy."""
+        while True:
+            problem = self._log_problem()
+            if problem:
+                text = f"{problem}, so this node gets no changes; check its disk"
+                faults.begin(Fault("raft_blocked", "critical", text))
+            else:
+                faults.end("raft_blocked")
+            await next_period(1.0)
+
+    def _log_problem(self) -> str:
+        blocked_s = self._cluster.blocked_s()
+        if blocked_s is None:
+            return "the Raft thread has not started"
+        if blocked_s > LOG_SILENT_S_MAX:
+            return f"the Raft thread has been blocked for {blocked_s:.0f} s"
+        return ""
+
+    def _probe_problem(self) -> str:
+        summary = self._prober.summary()
+        if not self._prober.is_running:
+            return "the prober is not running"
+        if summary.overdue > summary.endpoints // OVERDUE_FRACTION:
+            return f"{summary.overdue} of {summary.endpoints} probes are overdue"
+        return ""
+
+
+def _dns_problem(silent: tuple[str, ...]) -> str:
+    return f"no answer from {', '.join(silent)}" if silent else ""

@@ -1,0 +1,190 @@
+"""Request bodies of /v1. Checks that depend on the State happen when the command is applied."""
+
+from collections.abc import Iterator
+from typing import Annotated, Any, Literal
+
+from msgspec import Meta, field
+
+from node.api.http.request_body import Body
+from node.state.apply.leases import LEASE_S_MAX
+from node.util.addresses import CHARACTERS_MAX as API_URL_CHARACTERS_MAX
+from node.util.addresses import parse_api_url
+from node.util.text import PATTERN_CHARACTERS_MAX
+from node.util.validation import Parse
+from node.zone.rrset import RDATAS_MAX, TTL_MAX
+
+COMMENT_CHARACTERS_MAX = 255
+OPERATIONS_MAX = 1_000
+EXPIRES_S_MAX = 10 * 365 * 86_400
+_ExpirySeconds = Annotated[int, Meta(ge=1, le=EXPIRES_S_MAX)]
+_LeaseSeconds = Annotated[int, Meta(ge=1, le=LEASE_S_MAX)]
+
+
+class LogBody(Body):
+    """The log level of a node."""
+
+    level: Literal["debug", "info", "warning", "error"]
+
+
+class RecordsBody(Body):
+    """A change of the records with this zone, name, type and data."""
+
+    zone: str = ""
+    name: Annotated[str, Meta(max_length=PATTERN_CHARACTERS_MAX, description="pattern with * and ?")] = ""
+    type: str = ""
+    data: Annotated[str, Meta(description="only RRsets with this record", examples=["192.0.2.80"])] = ""
+    new_data: Annotated[str, Meta(description="replaces the record", examples=["192.0.2.81"])] = ""
+    new_ttl: Annotated[int, Meta(ge=0, le=TTL_MAX)] | None = None
+    plan: Annotated[str, Meta(description="refuse if the changes are not those of this plan")] = ""
+
+    def problems(self) -> Iterator[tuple[str, str]]:
+        """Refuse a change of everything, or of nothing."""
+        if not (self.zone or self.name or self.type or self.data):
+            yield "data", "select records by zone, name, type or data"
+        elif self.new_data and not self.data:
+            yield "data", "enter the record to replace"
+        elif not self.new_data and self.new_ttl is None:
+            yield "new_data", "enter new data or a new TTL"
+
+
+class UndoBody(Body):
+    """Undo of a log entry."""
+
+    plan: Annotated[str, Meta(description="refuse if the changes are not those of this plan")] = ""
+
+
+class ZoneBody(Body):
+    """A zone's settings; names may leave out the final dot."""
+
+    nameservers: Annotated[list[str], Meta(examples=[["ns1.example.com", "ns2.example.com"]])] = field(
+        default_factory=list
+    )
+    contact: Annotated[str | None, Meta(description="mailbox of the SOA, as a name or an e-mail address")] = (
+        None
+    )
+    default_ttl: int | None = None
+    negative_ttl: int | None = None
+    refresh_s: int | None = None
+    retry_s: int | None = None
+    expire_s: int | None = None
+    template: Annotated[
+        str,
+        Meta(description="zone whose records and settings a new zone gets, except for those that are given"),
+    ] = ""
+    serial_policy: Annotated[
+        Literal["increment", "unixtime", "date", "keep"] | None,
+        Meta(description="how serials are chosen; omitted: unchanged"),
+    ] = None
+
+    def problems(self) -> Iterator[tuple[str, str]]:
+        """Require name servers."""
+        if not self.nameservers and not self.template:
+            yield "nameservers", "enter at least one name server, or a template"
+
+
+ApiUrl = Annotated[
+    str,
+    Meta(max_length=API_URL_CHARACTERS_MAX),
+    Parse(lambda text: parse_api_url(text, None) if text else ""),
+]
+"""URL of a node's API; empty if other nodes cannot reach it."""
+
+
+class NodeBody(Body):
+    """Addresses of a node."""
+
+    raft: Annotated[
+        str, Meta(examples=["192.0.2.4:7300"], description="HOST:PORT of Raft, as the other nodes reach it")
+    ]
+    api: Annotated[
+        ApiUrl | None,
+        Meta(examples=["https://192.0.2.4:7380"], description="URL of its API: scheme, host and port"),
+    ] = None
+    site: Annotated[str, Meta(max_length=63)] | None = None
+    role: Annotated[Literal["voter", "replica"], Meta(description="a replica serves and never votes")] = "voter"
+
+
+class Operation(Body):
+    """One write of ``/v1`` in a batch."""
+
+    method: Literal["PUT", "PATCH", "DELETE", "POST"]
+    path: Annotated[
+        str, Meta(min_length=1, max_length=2_048, examples=["/v1/zones/example.org/rrsets/www.example.org/A"])
+    ]
+    body: Annotated[dict[str, Any] | None, Meta(description="as in a single request")] = None
+    if_match: Annotated[str, Meta(max_length=32, description="as the header If-Match")] | None = None
+    if_none_match: Annotated[Literal["*"] | None, Meta(description="as the header If-None-Match")] = None
+
+
+class BatchBody(Body):
+    """Writes that are applied together, in this order, or not at all."""
+
+    operations: Annotated[list[Operation], Meta(min_length=1, max_length=OPERATIONS_MAX)]
+
+
+class TokenBody(Body):
+    """An API token: hash of a secret that the client has created, and scopes."""
+
+    sha256: Annotated[
+        str,
+        Meta(
+            pattern="^[0-9a-f]{64}$",
+            description="of the whole secret in hexadecimal; the secret itself is never sent",
+            examples=["9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08"],
+        ),
+    ]
+    scopes: Annotated[
+        list[str], Meta(min_length=1, max_length=16, examples=[["records:write zone=example.org"]])
+    ]
+    expires_in_s: Annotated[
+        _ExpirySeconds | None, Meta(description="seconds until it expires; omitted: never")
+    ] = None
+
+
+class UserBody(Body):
+    """A user; what is omitted stays as it is."""
+
+    scopes: Annotated[list[str], Meta(min_length=1, max_length=16, examples=[["write"]])] | None = None
+    password_hash: (
+        Annotated[
+            str,
+            Meta(max_length=120, description="Argon2id, as qdns makes it; empty: no log-in with a password"),
+        ]
+        | None
+    ) = None
+
+
+class ReplaceBody(Body):
+    """New addresses of a node that starts with an empty data directory."""
+
+    raft: Annotated[str | None, Meta(examples=["192.0.2.4:7300"])] = None
+    api: ApiUrl | None = None
+
+
+class RRsetBody(Body):
+    """All records of one name and type, in zone file text.
+
+    A name in the data is absolute if it contains a dot; others lie in the zone. A text without quotes is one string.
+    """
+
+    rdatas: Annotated[
+        list[str], Meta(min_length=1, max_length=RDATAS_MAX, examples=[["192.0.2.1", "192.0.2.2"]])
+    ]
+    ttl: Annotated[int | None, Meta(description="seconds; omitted: the zone's default")] = None
+    comment: Annotated[str, Meta(max_length=COMMENT_CHARACTERS_MAX)] = ""
+    disabled: bool = False
+    lease_s: Annotated[
+        _LeaseSeconds | None, Meta(description="removed after so many seconds unless renewed")
+    ] = None
+
+
+class RRsetPatch(Body):
+    """Records to add to an RRset and to remove from it."""
+
+    add: Annotated[list[str], Meta(max_length=RDATAS_MAX)] = field(default_factory=list)
+    remove: Annotated[list[str], Meta(max_length=RDATAS_MAX)] = field(default_factory=list)
+    ttl: int | None = None
+    lease_s: Annotated[
+        _LeaseSeconds | None,
+        Meta(description="each added record is removed after so many seconds unless added again"),
+    ] = None

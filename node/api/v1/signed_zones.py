@@ -1,0 +1,112 @@
+"""Signed zones as JSON rows."""
+
+from collections.abc import Mapping
+from typing import Final
+
+from node.api.v1.rows import Row, format_time
+from node.state.apply.signing import zone_for_ds
+from node.state.state import State, ZoneSigning
+from node.zone.keys import ALGORITHMS, ZoneKey
+from node.zone.name import Name, plain
+from node.zone.rrset import CDS, DNSKEY, DS, rdata_to_text
+from node.zone.zone import Zone
+from raft.status import RaftStatus
+
+ALGORITHM_NAMES: Final[Mapping[int, str]] = {number: name for name, number in ALGORITHMS.items()}
+
+
+def signing_row(state: State, zone: Name) -> Row:
+    """Show how a zone is signed."""
+    signing = state.signing[zone]
+    return {
+        "zone": plain(zone),
+        "step": signing.step,
+        "text": _describe(state, state.zones[zone]),
+        "since_at": format_time(signing.since_s * 1000),
+        "next_at": format_time(signing.next_s * 1000),
+        "nsec3": signing.nsec3,
+        "keys": [_key_row(key) for key in signing.keys],
+        "ds": ds_texts(state, zone),
+        "ds_seen": list(signing.ds_tags),
+        "ds_seen_at": format_time(signing.ds_s * 1000),
+        "signatures_end_at": format_time(signing.valid_until_s * 1000),
+        "index": signing.index,
+    }
+
+
+def replica_warnings(status: RaftStatus) -> list[str]:
+    """Warn of replicas that get no keys and signatures. A replica knows this only of itself."""
+    replica_names = status.replica_names
+    replicas = [peer for peer in status.learners if peer.name in replica_names]
+    halted = [peer.name for peer in replicas if peer.connected and peer.halt is not None]
+    if status.halt is not None:
+        halted.append(status.node)
+    away = [peer.name for peer in replicas if not peer.connected]
+    return [
+        f"{state} replicas get no new signatures: {', '.join(names)}. Once the parent zone has the DS, their unsigned "
+        "or outdated answers are bogus and resolvers reject them; repair or stop these replicas before you publish it"
+        for state, names in (("halted", halted), ("unreachable", away))
+        if names
+    ]
+
+
+def _describe(state: State, zone: Zone) -> str:
+    """Return ``describe_step`` with what the zones add to it."""
+    signing, above = state.signing[zone.name], zone_for_ds(state, zone.name)
+    done, total = len(zone.nsec_owners) + len(zone.nsec3_owners), len(zone.nodes) - len(zone.nsec3_owners)
+    if signing.step == "signing" and done < total:  # a zone that was signed elsewhere has its whole chain
+        return f"{describe_step(signing)}: {done:,} of {total:,} names are done"
+    is_waiting = signing.step == "signed" and signing.next_s and not signing.ds_tags
+    if is_waiting and above is not None:
+        return f"signed; the nodes add the DS to {plain(above.name)} at the next step"
+    return describe_step(signing)
+
+
+def _key_row(key: ZoneKey) -> Row:
+    name = ALGORITHM_NAMES[key.algorithm]
+    return {"tag": key.tag, "algorithm": name, "dnskey": rdata_to_text(DNSKEY, key.dnskey)}
+
+
+def ds_texts(state: State, zone: Name) -> list[str]:
+    """Return the DS records that the parent zone should have, now or from the next step on.
+
+    The CDS records name them (RFC 7344). A new zone has none until resolvers have forgotten unsigned answers.
+    """
+    cds, signing = state.zones[zone].get(zone, CDS), state.signing[zone]
+    if cds:
+        rdatas = cds.rdatas
+    elif signing.wants_ds:
+        rdatas = (signing.ds_key.ds(zone),)
+    else:
+        return []
+    # A CDS of only zeros asks the parent to delete the DS (RFC 8078 section 4).
+    return [rdata_to_text(DS, rdata) for rdata in rdatas if any(rdata)]
+
+
+def describe_step(signing: ZoneSigning) -> str:
+    """Say what happens now and what a person has to do."""
+    match signing.step:
+        case "signing":
+            return "the nodes are signing the zone"
+        case "signed" if signing.next_s and not signing.ds_tags:
+            return "signed; add the DS to the parent zone at the next step, when resolvers have forgotten unsigned answers"
+        case "signed" if not signing.ds_tags:
+            return "signed, but resolvers verify it only when the parent zone has the DS"
+        case "signed":
+            return "signed, and the parent zone has the DS"
+        case "publish":
+            return "new key, step 1 of 4: resolvers learn it"
+        case "replace-ds" if not signing.next_s:
+            return "new key, step 2 of 4: replace the DS of the parent zone"
+        case "replace-ds":
+            return "new key, step 2 of 4: resolvers forget the old DS"
+        case "resign":
+            return "new key, step 3 of 4: it signs the zone"
+        case "retire":
+            return "new key, step 4 of 4: resolvers forget the old key"
+        case "withdraw-ds" if not signing.next_s:
+            return "remove the DS of the parent zone; the signatures stay until then"
+        case "withdraw-ds":
+            return "resolvers forget the DS; then the signatures are removed"
+        case "unsign":
+            return "the nodes are removing the signatures"

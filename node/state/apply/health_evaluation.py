@@ -1,0 +1,378 @@
+"""Apply votes: they change verdicts, and verdicts change the published RRsets.
+
+A service is evaluated in three stages, each from the result of the one before:
+
+1. The service's rule turns the health votes on each endpoint into a verdict.
+2. A changed verdict may start or end a hold (flap damping, failback).
+3. ``select`` turns verdicts, holds and overrides into the addresses to publish.
+
+Each event holds the change and the former value, so that ``node.state.changes.history`` can go back.
+"""
+
+from collections import Counter
+from collections.abc import Collection, Mapping
+from typing import Any
+
+import msgspec
+
+from node.health import flap_damping
+from node.health.check import Check, describe_check
+from node.health.flap_damping import Hold
+from node.health.selection import Selection, address_rrsets, select
+from node.health.service import Endpoint, Service
+from node.health.verdict import Rule, evaluate_votes, write_rule
+from node.state.draft import Draft
+from node.state.state import EndpointState, ServiceState, State
+from node.zone.budget import charge
+from node.zone.name import Name, plain, to_text
+from node.zone.rrset import AAAA, A
+from node.zone.zone import Replacement
+
+_ENDPOINTS_SHOWN_MAX = 4
+
+
+def describe_changes(before: Any, after: Any) -> str:
+    """Write the fields that differ between two values: ``ttl 5 -> 10, rise 2 -> 3``."""
+    if before is None or after is None:
+        return ""
+    fields = (field for field in after.__struct_fields__ if field != "endpoints")
+    parts = (_field_change(field, getattr(before, field), getattr(after, field)) for field in fields)
+    return ", ".join(part for part in parts if part)
+
+
+def describe_service_changes(before: Service, after: Service) -> str:
+    """Write the differences between two definitions of a service, with its endpoints."""
+    old = {endpoint.address: endpoint for endpoint in before.endpoints}
+    new = {endpoint.address: endpoint for endpoint in after.endpoints}
+    changed = [
+        f"{address}: {describe_changes(old[address], endpoint)}"
+        for address, endpoint in new.items()
+        if address in old and old[address] != endpoint
+    ]
+    parts = [
+        describe_changes(before, after),
+        _format_list([address for address in new if address not in old], "added"),
+        _format_list([address for address in old if address not in new], "removed"),
+        _format_list(changed, ""),
+    ]
+    text = "; ".join(part for part in parts if part)
+    return text or "order of endpoints"
+
+
+def format_some(texts: list[str]) -> str:
+    """Write the first texts of many: ``a, b, c, d and 3 more``."""
+    more = len(texts) - _ENDPOINTS_SHOWN_MAX
+    return ", ".join(texts[:_ENDPOINTS_SHOWN_MAX]) + (f" and {more} more" if more > 0 else "")
+
+
+def _format_list(texts: list[str], word: str) -> str:
+    return f"{format_some(texts)} {word}".strip() if texts else ""
+
+
+def _field_change(field: str, before: Any, after: Any) -> str:
+    if before == after:
+        return ""
+    old, new = _format_value(before), _format_value(after)
+    return f"{field} {old} -> {new}" if old != new else f"options of {field}"
+
+
+def _format_value(value: Any) -> str:
+    if isinstance(value, Check):
+        return describe_check(value)
+    if isinstance(value, Rule):
+        return write_rule(value)
+    if isinstance(value, bytes):
+        return plain(Name(value))
+    if isinstance(value, tuple):
+        return " ".join(map(_format_value, value)) or "-"
+    if isinstance(value, msgspec.Struct):
+        return "/".join(str(field) for field in msgspec.structs.astuple(value))
+    return "-" if value is None or value == "" else str(value)
+
+
+ISOLATED = "no endpoint answers"
+"""The reason given when a node clears its own votes. A leader that clears those of another node gives another one."""
+
+
+def current_selection(service_state: ServiceState) -> Selection:
+    """Return the selection that follows from the service's present state."""
+    verdicts = {address: state.verdict for address, state in service_state.endpoints}
+    holds = {address: state.hold for address, state in service_state.endpoints if state.hold is not None}
+    return select(
+        service_state.service, verdicts, dict(service_state.overrides), service_state.published, holds
+    )
+
+
+def endpoint_event(
+    draft: Draft, kind: str, service: Service, address: str, text: str, *, hold: str = "", cause: str = ""
+) -> None:
+    """Add an event about an endpoint; ``cause`` is what ended a hold: time or operator."""
+    fqdn = to_text(service.fqdn)
+    draft.add_event(kind, f"{fqdn} {address}", text, service=fqdn, endpoint=address, hold=hold, cause=cause)
+
+
+def report_published(draft: Draft, before: ServiceState, after: ServiceState) -> None:
+    """Add an event with the withdrawn and published addresses, the reasons, and a changed TTL."""
+    withdrawn = [address for address in before.published if address not in after.published]
+    published = [address for address in after.published if address not in before.published]
+    reasons: dict[str, str] = dict(current_selection(after).reasons) if after.service.endpoints else {}
+    parts = [
+        _format_moved(withdrawn, "out", reasons, "no endpoint any more"),
+        _format_moved(published, "in", reasons, "fallback"),
+        f"ttl {before.ttl} -> {after.ttl}" if before.ttl != after.ttl else "",
+        _format_count(after.published),
+    ]
+    fqdn = to_text(after.service.fqdn)
+    draft.add_event(
+        "service.records_changed",
+        fqdn,
+        "; ".join(part for part in parts if part),
+        service=fqdn,
+        withdrawn=" ".join(withdrawn),
+        published=" ".join(published),
+        ttl_before=str(before.ttl) if before.ttl != after.ttl else "",
+    )
+
+
+def _format_moved(addresses: list[str], where: str, reasons: Mapping[str, str], other: str) -> str:
+    """Write ``192.0.2.1 out (down)``; ``other`` is the reason for addresses that are no endpoints."""
+    return format_some([f"{address} {where} ({reasons.get(address, other)})" for address in addresses])
+
+
+def _format_count(published: Collection[str]) -> str:
+    count = len(published)
+    return "1 address is in DNS" if count == 1 else f"{count or 'no'} addresses are in DNS"
+
+
+MANAGED = (A, AAAA)
+"""Types that a service manages at its name."""
+
+
+def store_service(draft: Draft, service_state: ServiceState) -> None:
+    """Put a service into the State."""
+    fqdn = service_state.service.fqdn
+    draft.update(services=draft.state.services.set(fqdn, service_state))
+    draft.mark_service(fqdn)
+
+
+def endpoint_voters(draft: Draft, endpoint: Endpoint) -> tuple[str, ...]:
+    """Return the nodes whose votes on the endpoint count: all members, or those in ``probe_from``."""
+    names = tuple(member.name for member in draft.state.members)
+    return tuple(name for name in names if name in endpoint.probe_from) if endpoint.probe_from else names
+
+
+def evaluate_service(draft: Draft, fqdn: Name) -> None:
+    """Update the verdicts of all endpoints, then the published records."""
+    service_state = draft.state.services[fqdn]
+    charge(40 + len(service_state.endpoints) * (10 + len(draft.state.members)))
+    sites = {member.name: member.site for member in draft.state.members}
+    endpoints = tuple(
+        (address, _update_verdict(draft, service_state, endpoint, state, sites))
+        for endpoint, (address, state) in zip(
+            service_state.service.endpoints, service_state.endpoints, strict=True
+        )
+    )
+    after = msgspec.structs.replace(service_state, endpoints=endpoints)
+    if service_state.maintenance is not None and service_state.maintenance.active:
+        # Maintenance freezes the answer: verdicts go on changing, but only addresses that the service no longer
+        # has are withdrawn.
+        addresses = {address for address, _ in endpoints}
+        kept = tuple(
+            address
+            for address in service_state.published
+            if address in addresses or address in service_state.service.fallback
+        )
+        after = msgspec.structs.replace(after, published=kept)
+    else:
+        selection = current_selection(after)
+        after = msgspec.structs.replace(
+            after,
+            published=selection.published,
+            fail_open=selection.fail_open,
+            is_unsettled=_is_unsettled(after),
+            # The service is down if at least one endpoint counts and all that count are down.
+            is_down=0 < selection.down == selection.counted,
+        )
+        after = _end_needless_holds(draft, after)
+        _report_service(draft, service_state, after)
+    # The TTL follows ``is_unsettled``, so the RRsets can change while the addresses stay.
+    is_republished = (after.published, after.ttl) != (service_state.published, service_state.ttl)
+    if is_republished:
+        after = msgspec.structs.replace(after, published_index=draft.index)
+        report_published(draft, service_state, after)
+    if after != service_state:
+        store_service(draft, after)
+    if is_republished:
+        write_rrsets(draft, after)
+
+
+def _is_unsettled(service_state: ServiceState) -> bool:
+    """Return whether the records may change soon; endpoints with an override do not matter."""
+    # One vote for down is enough, even before it changes the verdict: the lower TTL helps only if resolvers
+    # have it before the address is withdrawn.
+    overrides = dict(service_state.overrides)
+    return service_state.service.ttl_min > 0 and any(
+        state.verdict != "up" or state.hold is not None or not all(vote.up for _, vote in state.votes)
+        for address, state in service_state.endpoints
+        if address not in overrides
+    )
+
+
+def _update_verdict(
+    draft: Draft,
+    service_state: ServiceState,
+    endpoint: Endpoint,
+    state: EndpointState,
+    sites: Mapping[str, str],
+) -> EndpointState:
+    service = service_state.service
+    if endpoint.probe_from:
+        sites = {name: site for name, site in sites.items() if name in endpoint.probe_from}
+    votes = {name: vote.up for name, vote in state.votes}
+    verdict = evaluate_votes(service.rule, votes, sites, state.verdict, is_push=service.check.kind == "push")
+    if verdict == state.verdict:
+        return state
+    agreeing = [vote for name, vote in state.votes if name in sites and vote.up == (verdict == "up")]
+    # The event names the failure that most nodes saw.
+    causes = Counter(vote.evidence for vote in agreeing if vote.evidence and not vote.up).most_common(1)
+    cause = f": {causes[0][0]}" if causes else ""
+    fqdn = to_text(service.fqdn)
+    draft.add_event(
+        "verdict.changed",
+        f"{fqdn} {endpoint.address}",
+        f"{state.verdict} -> {verdict} ({len(agreeing)} of {len(sites)} nodes{cause})",
+        service=fqdn,
+        endpoint=endpoint.address,
+        before=state.verdict,
+        after=verdict,
+        rule=write_rule(service.rule),
+    )
+    after = msgspec.structs.replace(state, verdict=verdict, index=draft.index, at_ms=draft.entry.at_ms)
+    if state.verdict == "undecided":
+        return after  # leaving "undecided" is neither a flap nor a recovery
+    return _update_hold(draft, service_state, endpoint.address, after)
+
+
+# --- holds ----------------------------------------------------------------------------------------
+
+
+def redefine_endpoint(state: EndpointState, service: Service, old: ServiceState | None) -> EndpointState:
+    """Return an endpoint's state under a new definition of its service.
+
+    A hold ends if the new definition does not allow it. Otherwise its wait starts again.
+    """
+    if old is None or (old.service.flap_limit, old.service.failback) == (service.flap_limit, service.failback):
+        return state
+    hold = state.hold
+    if hold is not None and flap_damping.allows_hold(hold, service.flap_limit, service.failback):
+        hold = msgspec.structs.replace(hold, until_ms=0)
+    else:
+        hold = None
+    return msgspec.structs.replace(state, hold=hold, changes=state.changes if service.flap_limit else ())
+
+
+def _update_hold(
+    draft: Draft, service_state: ServiceState, address: str, state: EndpointState
+) -> EndpointState:
+    """Start or end the hold that follows from a changed verdict."""
+    limit, hold, at_ms = service_state.service.flap_limit, state.hold, draft.entry.at_ms
+    changes = () if limit is None else flap_damping.changes_within(limit, state.changes, at_ms)
+    is_held = hold is not None and hold.kind == "flapping"
+    # Each further change of a flapping endpoint replaces its hold, so it must be steady for the whole hold time.
+    if limit is not None and (is_held or len(changes) >= limit.changes):
+        hold = Hold("flapping", draft.index, at_ms)
+    elif state.verdict == "down":
+        hold = None
+    elif service_state.service.failback.kind != "auto" and address not in service_state.published:
+        # Failback delays only a return. An address that is still published, as in fail-open, has nothing to wait for.
+        hold = Hold("failback", draft.index, at_ms)
+    if hold is not None and (state.hold is None or state.hold.kind != hold.kind):
+        _report_hold(draft, service_state.service, address, hold)
+    return msgspec.structs.replace(state, changes=changes, hold=hold)
+
+
+def _report_hold(draft: Draft, service: Service, address: str, hold: Hold) -> None:
+    limit, failback = service.flap_limit, service.failback
+    if hold.kind == "flapping" and limit is not None:
+        times = f"{limit.changes} times within {limit.per_ms / 1000:g} s"
+        text = f"up and down {times}: not published until it is steady for {limit.hold_ms / 1000:g} s"
+    elif failback.kind == "after":
+        text = f"up again: published after {failback.after_ms / 1000:g} s"
+    else:
+        text = "up again: published when an operator ends the hold"
+    endpoint_event(draft, "endpoint.hold_started", service, address, text, hold=hold.kind)
+
+
+def _end_needless_holds(draft: Draft, service_state: ServiceState) -> ServiceState:
+    """End failback holds of endpoints that are published because nothing better is left."""
+    published_anyway = [
+        address
+        for address, state in service_state.endpoints
+        if state.hold is not None and state.hold.kind == "failback" and address in service_state.published
+    ]
+    for address in published_anyway:
+        text = "published: no better endpoint is left"
+        endpoint_event(draft, "endpoint.hold_ended", service_state.service, address, text, hold="failback")
+    return without_holds(service_state, published_anyway) if published_anyway else service_state
+
+
+def without_holds(service_state: ServiceState, addresses: Collection[str]) -> ServiceState:
+    """Return the service without the holds of these endpoints."""
+    endpoints = tuple(
+        (address, msgspec.structs.replace(state, hold=None, changes=()) if address in addresses else state)
+        for address, state in service_state.endpoints
+    )
+    return msgspec.structs.replace(service_state, endpoints=endpoints)
+
+
+# --- what follows ---------------------------------------------------------------------------------
+
+
+def _report_service(draft: Draft, before: ServiceState, after: ServiceState) -> None:
+    """Add events about fail-open and about the service as a whole."""
+    text = to_text(after.service.fqdn)
+    if before.fail_open != after.fail_open:
+        if after.fail_open:
+            draft.add_event(
+                "service.fail_open_started",
+                text,
+                "too many endpoints are down: all stay published",
+                service=text,
+            )
+        else:
+            draft.add_event("service.fail_open_ended", text, "verdicts decide again", service=text)
+    if before.is_down != after.is_down:
+        if after.is_down:
+            draft.add_event("service.down", text, "every endpoint is down", service=text)
+        else:
+            draft.add_event("service.up", text, "an endpoint is up again", service=text)
+
+
+def write_rrsets(draft: Draft, service_state: ServiceState) -> None:
+    """Update the service's RRsets in our zone at the end of the command; a zone that is not ours is only pushed to."""
+    charge(15 + 5 * len(service_state.published))
+    rrsets = {
+        rrset.type: rrset
+        for rrset in address_rrsets(service_state.service, service_state.published, service_state.ttl)
+    }
+    for type_ in MANAGED:
+        draft.change_later(
+            service_state.service.zone, Replacement(service_state.service.fqdn, type_, rrsets.get(type_))
+        )
+
+
+def names_without_records(state: State) -> dict[Name, set[Name]]:
+    """Return the names of services without published records, by zone.
+
+    These names exist, so the response is NODATA. NXDOMAIN would hold for all names below them too (RFC 8020).
+    """
+    names: dict[Name, set[Name]] = {}
+    for fqdn, service_state in state.services.items():
+        if not service_state.published and service_state.service.zone in state.zones:
+            names.setdefault(service_state.service.zone, set()).add(fqdn)
+    return names
+
+
+def remove_rrsets(draft: Draft, service_state: ServiceState) -> None:
+    """Remove the service's RRsets from our zone."""
+    write_rrsets(draft, msgspec.structs.replace(service_state, published=()))

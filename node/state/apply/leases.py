@@ -1,0 +1,392 @@
+"""Apply leases: records that expire unless renewed.
+
+The log has a lease's duration and the index of its grant, but no end. The leader measures the time on its monotonic
+clock and proposes ``ExpireLeases`` with that index. A renewal that is earlier in the log makes it void. So a record
+expires on all nodes at the same index, and an expired lease cannot be renewed.
+"""
+
+import heapq
+from collections.abc import Collection, Iterator
+from itertools import groupby
+
+import msgspec
+
+from node.state.draft import Draft
+from node.state.model.command import ChangeZone, ExpireLeases, LeasePeriod
+from node.state.model.command_base import applies
+from node.state.model.command_types import AddRdatas, LeaseRequest, Prerequisite, PutRRset
+from node.state.shares import fits_share
+from node.state.state import Lease, Refused, Result, is_read_only
+from node.zone.budget import can_afford, charge, scan
+from node.zone.lease import SUBTREE, LeaseKey, without_record
+from node.zone.name import Name, is_within, to_text
+from node.zone.rrset import (
+    AAAA,
+    CNAME,
+    DNAME,
+    DS,
+    GENERATED_TYPES,
+    NS,
+    SOA,
+    A,
+    RRset,
+    charge_comparison,
+    comparable_rdatas,
+    comparison_steps,
+    rdata_to_text,
+    type_to_text,
+)
+from node.zone.signer import signed_names
+from node.zone.zone import Replacement, Zone
+
+LEASES_MAX = 10_000
+EXPIRED_RRSETS_MAX = 1_000
+"""Maximum RRsets that one entry removes from a zone: no heartbeats are sent while it is applied."""
+_RRSET_STEPS = 100
+"""Budget steps for removing one ordinary RRset."""
+_SIGNED_NAME_STEPS = 300
+_SCANNED_PER_RRSET = 40
+"""Number of leases that can be scanned in the time it takes to look up the leases of one RRset."""
+LEASE_S_MAX = 366 * 86_400
+_MANAGED = (A, AAAA, CNAME)
+UNLEASABLE_TYPES = (NS, DNAME)
+"""Types that hide names: at the end of a lease, a signed zone would have to sign all of those in one log entry."""
+
+Overlay = dict[tuple[Name, int], RRset | None]
+
+
+def describe_lease(key: LeaseKey) -> str:
+    """Write for people what a lease is on."""
+    if key.type == SUBTREE:
+        return f"everything at and below {to_text(key.name)}"
+    charge(2 * len(key.rdata))
+    rdata = f" {rdata_to_text(key.type, key.rdata)}" if key.rdata else ""
+    return f"{to_text(key.name)} {type_to_text(key.type)}{rdata}"
+
+
+def limit_ttl(ttl: int, lease_s: int) -> int:
+    """Return a TTL of at most half the lease, so that caches forget the record before it expires."""
+    return min(ttl, max(1, lease_s // 2))
+
+
+# --- with a change of a zone -----------------------------------------------------------------------
+
+
+def shorten_ttls(overlay: Overlay, requests: tuple[LeaseRequest, ...]) -> None:
+    """Limit the TTLs of RRsets that are put together with a lease."""
+    for request in requests:
+        place = (request.key.name, request.key.type)
+        rrset = overlay.get(place)
+        if rrset is not None and request.ttl_s:
+            overlay[place] = msgspec.structs.replace(rrset, ttl=limit_ttl(rrset.ttl, request.ttl_s))
+
+
+def update_leases(draft: Draft, before: Zone, overlay: Overlay, command: ChangeZone) -> Refused | None:
+    """End the leases of replaced or deleted RRsets, then apply the command's lease requests."""
+    if is_read_only(draft.state, draft.state.zones[before.name]):
+        end_zone_leases(draft, before.name)  # signed records cannot expire
+    elif _may_end_leases(draft, before.name, overlay):
+        for (name, type_), rrset in overlay.items():
+            _end_gone(draft, before, name, type_, rrset)
+        if not command.keep_leases:
+            requested = frozenset(request.key for request in command.leases)
+            for change in command.changes:
+                _end_replaced(draft, before, change, requested)
+    for request in command.leases:
+        error = _apply_request(draft, command.zone, request)
+        if error:
+            return error
+    return None
+
+
+def _may_end_leases(draft: Draft, zone: Name, overlay: Overlay) -> bool:
+    """Return False if the zone has no leases. For a small change it is faster not to find out."""
+    leases = draft.state.leases
+    if len(leases) > _SCANNED_PER_RRSET * len(overlay):
+        return True
+    return bool(leases) and any(key.zone == zone for key in scan(leases))
+
+
+def _end_gone(draft: Draft, before: Zone, name: Name, type_: int, after: RRset | None) -> None:
+    """End the leases on the records that an RRset lost, and on the RRset if it is gone."""
+    charge(3)
+    old = before.get(name, type_)
+    left = comparable_rdatas(type_, () if after is None else after.rdatas)
+    for rdata in sorted(comparable_rdatas(type_, () if old is None else old.rdatas) - left):
+        draft.put_lease(LeaseKey(before.name, name, type_, rdata), None)
+    if after is None:
+        draft.put_lease(LeaseKey(before.name, name, type_), None)
+
+
+def _end_replaced(draft: Draft, before: Zone, change: object, requested: frozenset[LeaseKey]) -> None:
+    """End the leases on records that are written without one, so that they no longer expire."""
+    if not isinstance(change, PutRRset | AddRdatas):
+        return
+    name, type_ = change.rrset.name, change.rrset.type
+    charge_comparison(type_, change.rrset.rdatas)
+    keys = [LeaseKey(before.name, name, type_, rdata) for rdata in change.rrset.rdatas]
+    if isinstance(change, PutRRset):
+        keys.append(LeaseKey(before.name, name, type_))
+    for key in keys:
+        if key not in requested:
+            draft.put_lease(key, None)
+
+
+def _apply_request(draft: Draft, zone_name: Name, request: LeaseRequest) -> Refused | None:
+    charge(10)
+    error = _request_problem(draft, zone_name, request)
+    if error:
+        return error
+    key, present = request.key, draft.state.leases.get(request.key)
+    # A directory without an end keeps its row, as that row is what makes an empty directory exist.
+    if request.ttl_s is None or (request.ttl_s == 0 and key.type != SUBTREE):
+        draft.put_lease(key, None)
+        return None
+    # This is only the limit for all zones together. ``refuse_too_many`` checks the zone's share after the entry.
+    if present is None and not fits_share(len(draft.state.leases) + 1, 0, LEASES_MAX):
+        return _refuse_lease(draft, zone_name)
+    if request.ttl_s == 0 and present is not None and present.ttl_s == 0:
+        return None
+    since = draft.index if present is None else present.since
+    draft.put_lease(key, Lease(request.ttl_s, draft.index, since))
+    if request.ttl_s and (present is None or present.ttl_s == 0):
+        draft.add_event(
+            "lease.granted",
+            to_text(key.name),
+            f"{describe_lease(key)} for {request.ttl_s} s",
+            **_event_data(key),
+        )
+    return None
+
+
+def refuse_too_many(draft: Draft) -> Refused | None:
+    """Refuse an entry that gives a zone more leases than its share."""
+    old, new = draft.base.leases, draft.state.leases
+    if len(new) <= max(LEASES_MAX, len(old)):
+        return None
+    before, after = draft.base.usage, draft.state.usage
+    for zone in sorted(draft.grown_zones):
+        count = after.get((zone, "leases"), 0)
+        if count > before.get((zone, "leases"), 0) and not fits_share(len(new), count, LEASES_MAX):
+            return _refuse_lease(draft, zone)
+    return None
+
+
+def _refuse_lease(draft: Draft, zone: Name) -> Refused:
+    detail = (
+        f"there are {LEASES_MAX} leases already, which is the limit, and {to_text(zone)} has no reserve left"
+    )
+    return draft.refused("conflict", detail, "delete leased records, or let them expire")
+
+
+def _request_problem(draft: Draft, zone_name: Name, request: LeaseRequest) -> Refused | None:
+    key = request.key
+    zone = draft.state.zones[zone_name]
+    if key.zone != zone_name or not is_within(key.name, zone_name):
+        return draft.refused("invalid", f"{describe_lease(key)} is not in the zone {to_text(zone_name)}")
+    if request.ttl_s is not None and not 0 <= request.ttl_s <= LEASE_S_MAX:
+        return draft.refused("invalid", f"a lease is between 1 and {LEASE_S_MAX} seconds, not {request.ttl_s}")
+    is_own = key.name == zone_name and key.type in (SUBTREE, SOA, NS)
+    if is_own and (request.ttl_s or (request.ttl_s == 0 and key.type == SUBTREE)):
+        return draft.refused(
+            "invalid", f"{describe_lease(key)} belongs to the zone itself and cannot be leased"
+        )
+    if not request.ttl_s:
+        return None
+    if is_read_only(draft.state, zone):
+        return draft.refuse_read_only(zone.name)
+    if key.type in UNLEASABLE_TYPES and zone.name in draft.state.signing:
+        detail = f"{describe_lease(key)} cannot be leased in a signed zone: all names below would be signed at its end"
+        return draft.refused("invalid", detail)
+    service_name = _find_service(draft, key)
+    if service_name is not None:
+        detail = (
+            f"{describe_lease(key)} holds the service {to_text(service_name)}, whose health decides what stays"
+        )
+        return draft.refused("conflict", detail)
+    if key.type == SUBTREE:
+        return None
+    rrset = zone.get(key.name, key.type)
+    if not key.applies_to(rrset):
+        return draft.refused("not-found", f"{describe_lease(key)} does not exist, so it cannot be leased")
+    return None
+
+
+def _find_service(draft: Draft, key: LeaseKey) -> Name | None:
+    """Return a service whose records the lease would remove, or None."""
+    if key.type != SUBTREE:
+        return key.name if key.name in draft.state.services and key.type in _MANAGED else None
+    services = (
+        fqdn
+        for fqdn, service_state in scan(draft.state.services).items()
+        if service_state.service.zone == key.zone and is_within(fqdn, key.name)
+    )
+    return min(services, default=None)
+
+
+def subtree_above(draft: Draft, zone: Name, name: Name) -> LeaseKey | None:
+    """Return a lease that will remove everything at this name, or None."""
+    above = (
+        key
+        for key, lease in scan(draft.state.leases).items()
+        if key.type == SUBTREE and lease.ttl_s and key.covers(zone, name, SUBTREE)
+    )
+    return min(above, default=None)
+
+
+def unmet_directory(draft: Draft, zone: Zone, prerequisite: Prerequisite) -> str | None:
+    """Return why a directory does not meet the prerequisite, or None."""
+    if prerequisite.kind not in ("directory-exists", "directory-absent"):
+        return None
+    is_explicit = LeaseKey(zone.name, prerequisite.name) in draft.state.leases
+    exists = is_explicit or zone.node(prerequisite.name) is not None
+    if exists == (prerequisite.kind == "directory-exists"):
+        return None
+    return f"{to_text(prerequisite.name)} {'exists' if exists else 'does not exist'}"
+
+
+def end_zone_leases(draft: Draft, zone: Name) -> None:
+    """End all leases in a zone."""
+    for key in sorted(key for key in scan(draft.state.leases) if key.zone == zone):
+        draft.put_lease(key, None)
+
+
+def end_obsolete_leases(draft: Draft, zone: Zone) -> None:
+    """End the leases of records that a new version of the zone lacks; all if it is signed."""
+    if is_read_only(draft.state, zone):
+        end_zone_leases(draft, zone.name)
+    keys = sorted(key for key in scan(draft.state.leases) if key.zone == zone.name and key.type != SUBTREE)
+    for (name, type_), of_rrset in groupby(scan(keys, 3), lambda key: (key.name, key.type)):
+        rrset = zone.get(name, type_)
+        rdatas = frozenset() if rrset is None else comparable_rdatas(type_, rrset.rdatas)
+        for key in of_rrset:
+            if rrset is None or (key.rdata and key.rdata not in rdatas):
+                draft.put_lease(key, None)
+
+
+# --- expiry -----------------------------------------------------------------------------------------
+
+
+@applies(ExpireLeases)
+def expire(draft: Draft, command: ExpireLeases) -> Result:
+    """Remove the records of expired leases, with one change for each zone."""
+    due: dict[Name, dict[LeaseKey, None]] = {}
+    for grant in command.grants:
+        if _is_due(draft, grant):
+            due.setdefault(grant.key.zone, {})[grant.key] = None
+    for zone_name, keys in due.items():
+        _expire_in(draft, draft.state.zones.get(zone_name), tuple(keys))
+        if not can_afford(EXPIRED_RRSETS_MAX * _RRSET_STEPS):
+            break  # the others are still due
+    return draft.accepted()
+
+
+def _is_due(draft: Draft, grant: LeasePeriod) -> bool:
+    lease = draft.state.leases.get(grant.key)
+    return lease is not None and lease.ttl_s > 0 and lease.index == grant.index
+
+
+def _expire_in(draft: Draft, zone: Zone | None, keys: tuple[LeaseKey, ...]) -> None:
+    """Remove as many records of these leases as one entry has time for.
+
+    A lease ends only when all its RRsets are gone. Until then it stays due, and a later entry continues.
+    """
+    overlay: Overlay = {}
+    ended = []
+    left = EXPIRED_RRSETS_MAX
+    for key in keys:
+        has_more = False
+        for name, type_ in _leased_rrsets(draft, zone, key) if zone else ():
+            has_more = left <= 0
+            if has_more:
+                break
+            old = overlay.get((name, type_), zone.get(name, type_) if zone else None)
+            left -= _expiry_weight(draft, key.zone, old)
+            overlay[(name, type_)] = without_record(old, key.rdata)
+            if type_ == NS and overlay[name, NS] is None:
+                overlay[name, DS] = None  # RFC 4035 section 2.4
+        if has_more:
+            break  # this lease and the next ones are still due
+        ended.append(key)
+        draft.add_event("lease.expired", to_text(key.name), describe_lease(key), **_event_data(key))
+        searched = len(zone.nodes) + len(draft.state.leases) if zone and key.type == SUBTREE else 0
+        left -= searched // 400 + len(key.rdata) // 50
+        if left <= 0:
+            break
+    if zone is not None:
+        draft.change_zone(
+            zone, [Replacement(name, type_, rrset) for (name, type_), rrset in overlay.items()], tuple(ended)
+        )
+        for (name, type_), rrset in overlay.items():
+            _end_gone(draft, zone, name, type_, rrset)
+    for key in ended:
+        draft.put_lease(key, None)
+        if key.type == SUBTREE:
+            _end_below(draft, key)
+
+
+def _expiry_weight(draft: Draft, zone: Name, rrset: RRset | None) -> int:
+    """Return the number of ordinary RRsets that this one counts as: large ones, long names and signatures take longer."""
+    if rrset is None:
+        return 1
+    steps = 4 * comparison_steps(rrset.type, rrset.rdatas) + 2 * len(rrset.rdatas) + 2 * len(rrset.name)
+    signing = draft.state.signing.get(zone)
+    if signing is not None and rrset.type not in GENERATED_TYPES:
+        steps += _SIGNED_NAME_STEPS * signed_names(rrset.name, zone, is_hashed=signing.nsec3)
+    return 1 + steps // _RRSET_STEPS
+
+
+def _end_below(draft: Draft, above: LeaseKey) -> None:
+    """End the leases below a removed directory; a service's name may still exist."""
+    for key in sorted(key for key in scan(draft.state.leases) if above.covers(key.zone, key.name, SUBTREE)):
+        draft.put_lease(key, None)
+
+
+def _leased_rrsets(draft: Draft, zone: Zone, key: LeaseKey) -> Iterator[tuple[Name, int]]:
+    """Yield the RRsets of a lease, without those that a service manages, or that lead to another zone of a signed one."""
+    if key.type != SUBTREE:
+        yield key.name, key.type
+        return
+    # The longest names first: without an NS, the names below it would need signatures.
+    for name in _iter_longest_first(zone, key.name):
+        kept: Collection[int] = _MANAGED if name in draft.state.services else ()
+        if name != zone.name and name in draft.state.zones and zone.name in draft.state.signing:
+            kept = (*kept, NS, DS)  # else resolvers would reject that zone
+        for rrset in zone.nodes[name].rrsets:
+            if rrset.type not in kept:
+                yield name, rrset.type
+
+
+def names_below(zone: Zone, top: Name) -> list[Name]:
+    """Return the name and all names below it, sorted. Fast for a name without children."""
+    return sorted(name for name in _names_ending_with(zone, top) if is_within(name, top))
+
+
+def _iter_longest_first(zone: Zone, top: Name) -> Iterator[Name]:
+    """Yield the name and those below it.
+
+    An entry takes only the first thousand of up to a million, so the rest is not sorted.
+    """
+    names = sorted(scan(_names_ending_with(zone, top)), key=len, reverse=True)
+    for _, equally_long in groupby(names, len):
+        heap = list(equally_long)
+        heapq.heapify(heap)
+        while heap:
+            charge(2)
+            name = heapq.heappop(heap)
+            if is_within(name, top):
+                yield name
+
+
+def _names_ending_with(zone: Zone, top: Name) -> list[Name]:
+    """Return the names that may be at or below a name, in any order: much faster than ``is_within``."""
+    node = zone.node(top)
+    if node is None or not node.children:
+        return [] if node is None else [top]
+    charge(len(zone.nodes) // 8)
+    return [name for name in zone.nodes if name.endswith(top)]
+
+
+def _event_data(key: LeaseKey) -> dict[str, str]:
+    data = {"zone": to_text(key.zone), "name": to_text(key.name)}
+    return data if key.type == SUBTREE else data | {"type": type_to_text(key.type)}

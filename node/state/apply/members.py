@@ -1,0 +1,126 @@
+"""Apply changes of the Raft membership: voters in elections are also the voters on health."""
+
+from typing import Literal
+
+import msgspec
+
+from node.state.apply import services
+from node.state.changes.audit import with_audit_entry
+from node.state.draft import Draft
+from node.state.model.command import Entry, Member, Seed
+from node.state.state import Applied, Learner, State
+from node.zone.keys import NO_KEYRING, Keyring
+from node.zone.name import ROOT
+
+
+class ClusterNode(msgspec.Struct, frozen=True):
+    """A node in the Raft membership; ``raft`` is its address."""
+
+    name: str
+    raft: str
+    role: Literal["voter", "learner", "replica"]
+
+
+class MemberNote(msgspec.Struct, frozen=True):
+    """Sent with a membership change: the author, the reason, and facts that Raft does not have."""
+
+    actor: str = ""
+    reason: str = ""
+    member: Member | None = None
+
+
+def encode_note(note: MemberNote) -> bytes:
+    """Encode a note for the log."""
+    return msgspec.msgpack.encode(note)
+
+
+def decode_note(data: bytes) -> MemberNote:
+    """Decode a note; an invalid one is empty, as the membership change applies anyway."""
+    try:
+        return msgspec.msgpack.decode(data, type=MemberNote) if data else MemberNote()
+    except (msgspec.DecodeError, ValueError, RecursionError):
+        return MemberNote()
+
+
+def change_members(
+    state: State,
+    index: int,
+    nodes: tuple[ClusterNode, ...],
+    note: bytes,
+    at_ms: int,
+    keyring: Keyring = NO_KEYRING,
+) -> Applied:
+    """Make the Raft membership the State's list of nodes. Raises ``CannotSign``."""
+    details = decode_note(note)
+    draft = Draft(state, index, Entry(Seed(()), at_ms, details.actor, details.reason), keyring)
+    by_name = {
+        member.name: member for member in (*state.members, *(learner.member for learner in state.learners))
+    }
+    if details.member is not None:
+        by_name[details.member.name] = details.member
+    members = tuple(_member(by_name, node) for node in nodes if node.role == "voter")
+    learners = tuple(Learner(_member(by_name, node), node.role) for node in nodes if node.role != "voter")
+    if (members, learners) == (state.members, state.learners):
+        return draft.finish(draft.accepted())
+    draft.update(members=members, learners=learners)
+    _report_changes(draft, state, nodes)
+    if _names(members) != _names(state.members):
+        services.update_voters(draft, ROOT)
+        draft.make_later_changes()
+    return with_audit_entry(state, draft.finish(draft.accepted()), draft.entry)
+
+
+def _member(members: dict[str, Member], node: ClusterNode) -> Member:
+    return msgspec.structs.replace(members.get(node.name, Member(node.name)), raft=node.raft)
+
+
+def _names(members: tuple[Member, ...]) -> tuple[str, ...]:
+    return tuple(member.name for member in members)
+
+
+def _report_changes(draft: Draft, before: State, nodes: tuple[ClusterNode, ...]) -> None:
+    roles = {member.name: ("voter", member.raft) for member in before.members}
+    roles |= {learner.member.name: (learner.role, learner.member.raft) for learner in before.learners}
+    for node in nodes:
+        old_role, old_raft = roles.pop(node.name, (None, None))
+        if old_role is None:
+            draft.add_event(
+                "node.added", node.name, f"{node.name} joined as a {node.role}", node=node.name, role=node.role
+            )
+        elif old_role != node.role:
+            text = f"{node.name} changed from {old_role} to {node.role}"
+            draft.add_event(
+                "node.role_changed", node.name, text, node=node.name, role=node.role, before=old_role
+            )
+        elif old_raft != node.raft:
+            draft.add_event(
+                "node.address_changed",
+                node.name,
+                f"{node.name} has the new address {node.raft}",
+                node=node.name,
+            )
+    for name in sorted(roles):
+        text, (role, _) = f"{name} left the cluster", roles[name]
+        draft.add_event("node.removed", name, text, node=name, before=role)
+
+
+def seeded_learners(state: State, planned: tuple[Member, ...]) -> tuple[Learner, ...]:
+    """Return the nodes that do not vote, with details from the seed."""
+    details = {member.name: member for member in planned}
+    return tuple(
+        Learner(
+            msgspec.structs.replace(details.get(learner.member.name, learner.member), raft=learner.member.raft),
+            learner.role,
+        )
+        for learner in state.learners
+    )
+
+
+def seeded_members(state: State, planned: tuple[Member, ...]) -> tuple[Member, ...]:
+    """Return the Raft members with details from the seed, or the members in the seed if there are none."""
+    if not state.members:
+        return planned
+    details = {member.name: member for member in planned}
+    return tuple(
+        msgspec.structs.replace(details.get(member.name, member), raft=member.raft) for member in state.members
+    )

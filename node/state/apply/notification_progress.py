@@ -1,0 +1,104 @@
+"""Apply reports about notifications: how far each receiver is, and which nodes were reported down or back."""
+
+import msgspec
+
+from node.state.draft import Draft
+from node.state.model.command_base import applies
+from node.state.model.command_types import ReportNode, ReportNotification
+from node.state.state import Receiver, Result
+
+DETAIL_CHARACTERS_MAX = 200
+NAME_CHARACTERS_MAX = 64
+RECEIVERS_MAX = 100
+"""Maximum number of receivers with progress. A further one replaces the one with the oldest report."""
+
+
+class ReceiverStatus(msgspec.Struct, frozen=True):
+    """A receiver in a node's configuration, and its progress in the log."""
+
+    name: str
+    kind: str
+    address: str
+    progress: Receiver | None
+
+
+@applies(ReportNode)
+def report_node(draft: Draft, command: ReportNode) -> Result:
+    """Add the event ``node.down`` or ``node.up``."""
+    if not 0 < len(command.node) <= NAME_CHARACTERS_MAX:
+        return draft.refused("invalid", f"the name of a node has 1 to {NAME_CHARACTERS_MAX} characters")
+    kind = "node.up" if command.is_up else "node.down"
+    draft.add_event(kind, command.node, command.detail[:DETAIL_CHARACTERS_MAX], node=command.node)
+    return draft.accepted()
+
+
+@applies(ReportNotification)
+def report_notification(draft: Draft, command: ReportNotification) -> Result:
+    """Store a receiver's progress; an older report changes nothing."""
+    if not 0 < len(command.receiver) <= NAME_CHARACTERS_MAX:
+        return draft.refused("invalid", f"the name of a receiver has 1 to {NAME_CHARACTERS_MAX} characters")
+    receiver = draft.state.receivers.get(command.receiver)
+    if command.outcome == "started":
+        if receiver is None:
+            _evict_receiver(draft)
+            _store(draft, command, Receiver(draft.state.events_next, draft.index))
+        return draft.accepted()
+    if receiver is None:
+        return draft.refused("not-found", f"nothing is known of a receiver {command.receiver}")
+    if command.outcome == "failed":
+        after = _record_failure(draft, command, receiver)
+    else:
+        after = _finish_events(draft, command, receiver)
+    if after is not None:
+        _store(draft, command, after)
+    return draft.accepted()
+
+
+def _record_failure(draft: Draft, command: ReportNotification, receiver: Receiver) -> Receiver | None:
+    if command.next != receiver.next and not _is_ahead(draft, command, receiver):
+        return None
+    detail = command.detail[:DETAIL_CHARACTERS_MAX]
+    if not receiver.failures:
+        text = f"{command.node}: {detail}"
+        draft.add_event(
+            "notification.failed", command.receiver, text, receiver=command.receiver, node=command.node
+        )
+    return msgspec.structs.replace(
+        receiver,
+        next=max(receiver.next, command.next),
+        index=draft.index,
+        failures=receiver.failures + 1,
+        node=command.node,
+        detail=detail,
+    )
+
+
+def _finish_events(draft: Draft, command: ReportNotification, receiver: Receiver) -> Receiver | None:
+    if not _is_ahead(draft, command, receiver):
+        return None
+    after = msgspec.structs.replace(receiver, next=command.next, index=draft.index)
+    if command.outcome == "skipped":
+        return after
+    detail = command.detail[:DETAIL_CHARACTERS_MAX]
+    after = msgspec.structs.replace(after, failures=0, node=command.node, detail=detail)
+    if command.outcome == "delivered":
+        return msgspec.structs.replace(after, delivered=receiver.delivered + 1, at_ms=draft.entry.at_ms)
+    draft.add_event(
+        "notification.abandoned", command.receiver, detail, receiver=command.receiver, node=command.node
+    )
+    return msgspec.structs.replace(after, abandoned=receiver.abandoned + 1)
+
+
+def _is_ahead(draft: Draft, command: ReportNotification, receiver: Receiver) -> bool:
+    return receiver.next < command.next <= draft.state.events_next
+
+
+def _store(draft: Draft, command: ReportNotification, receiver: Receiver) -> None:
+    draft.update(receivers=draft.state.receivers.set(command.receiver, receiver))
+
+
+def _evict_receiver(draft: Draft) -> None:
+    receivers = draft.state.receivers
+    if len(receivers) >= RECEIVERS_MAX:
+        oldest = min(receivers, key=lambda name: (receivers[name].index, name))
+        draft.update(receivers=receivers.delete(oldest))

@@ -1,0 +1,399 @@
+"""Apply operator overrides, maintenance and the end of holds.
+
+A hold begins with a verdict and has no end, as applying an entry reads no clock. ``ApplySchedule`` brings the
+cluster's time: the first one sets the end, a later one ends the hold.
+
+Overrides that would leave a service without records are refused unless allowed. That is decided here, so exactly one
+of two simultaneous drains of the last two endpoints succeeds.
+"""
+
+import heapq
+from typing import TypeVar
+
+import msgspec
+
+from node.health import flap_damping
+from node.health.flap_damping import Hold
+from node.health.selection import would_be_empty
+from node.health.service import Maintenance, Override, OverrideKind
+from node.state.apply.health_evaluation import endpoint_event, evaluate_service, store_service, without_holds
+from node.state.apply.services import update_voters
+from node.state.apply.tokens import correct_future_tokens
+from node.state.draft import Draft
+from node.state.model.command_base import applies
+from node.state.model.command_types import (
+    ApplySchedule,
+    ClearOverrides,
+    EndHolds,
+    EndpointKey,
+    SetMaintenance,
+    SetOverrides,
+)
+from node.state.state import Refused, Result, ServiceState, State
+from node.util.times import is_in_future
+from node.zone.budget import LIMITED_STEPS_MAX, can_afford, charge, scan
+from node.zone.name import Name, to_text
+
+_Timed = TypeVar("_Timed", Override, Maintenance)
+
+
+def _update_holds(draft: Draft, fqdn: Name, now_ms: int) -> None:
+    """Set the ends of new holds, and end those that are over."""
+    service_state = draft.state.services[fqdn]
+    holds = {address: state.hold for address, state in service_state.endpoints if state.hold is not None}
+    over = [address for address, hold in holds.items() if 0 < hold.until_ms <= now_ms]
+    new = {}
+    for address, hold in holds.items():
+        duration_ms = _duration_ms(service_state, hold)
+        if not hold.until_ms and duration_ms:
+            new[address] = msgspec.structs.replace(hold, until_ms=now_ms + duration_ms)
+    if new:
+        endpoints = tuple(
+            (address, msgspec.structs.replace(state, hold=new.get(address, state.hold)))
+            for address, state in service_state.endpoints
+        )
+        store_service(draft, msgspec.structs.replace(service_state, endpoints=endpoints))
+    _end_holds(draft, fqdn, over, "time")
+
+
+@applies(EndHolds)
+def end_holds(draft: Draft, command: EndHolds) -> Result:
+    """End the holds of these endpoints; those without one stay as they are."""
+    refusal = _endpoints_problem(draft, command.endpoints)
+    if refusal:
+        return refusal
+    for fqdn, addresses in _by_service(command.endpoints, None).items():
+        states = dict(draft.state.services[fqdn].endpoints)
+        held = [address for address in addresses if states[address].hold is not None]
+        _end_holds(draft, fqdn, held, "operator")
+    return draft.accepted()
+
+
+def _end_holds(draft: Draft, fqdn: Name, addresses: list[str], cause: str) -> None:
+    if not addresses:
+        return
+    service_state = draft.state.services[fqdn]
+    states = dict(service_state.endpoints)
+    for address in addresses:
+        hold = states[address].hold
+        kind = hold.kind if hold is not None else ""
+        endpoint_event(
+            draft,
+            "endpoint.hold_ended",
+            service_state.service,
+            address,
+            f"hold ended by {cause}",
+            hold=kind,
+            cause=cause,
+        )
+    store_service(draft, without_holds(service_state, addresses))
+    evaluate_service(draft, fqdn)
+
+
+def _duration_ms(service_state: ServiceState, hold: Hold) -> int:
+    return flap_damping.hold_duration_ms(hold, service_state.service.flap_limit, service_state.service.failback)
+
+
+ENDPOINTS_MAX = 500
+"""Maximum endpoints in one command. In a signed zone they take up to 0.3 s, and no heartbeats are sent meanwhile."""
+_OVERRIDE_STEPS = 90
+SCHEDULED_MAX = 200
+"""Services that one entry changes by schedule: no heartbeats are sent while it is applied."""
+_SCHEDULE_RESERVE_STEPS = LIMITED_STEPS_MAX // 2
+"""Budget steps that are left for writing and signing the records of these services."""
+OVERRIDE_TEXTS: dict[OverrideKind, str] = {"drain": "drained", "up": "forced up", "down": "forced down"}
+
+
+@applies(SetOverrides)
+def set_overrides(draft: Draft, command: SetOverrides) -> Result:
+    """Drain endpoints or force them up or down, all or none."""
+    error = _endpoints_problem(draft, (*command.endpoints, *command.cleared))
+    if error:
+        return error
+    override = Override(
+        command.kind,
+        draft.index,
+        draft.entry.at_ms,
+        draft.entry.actor,
+        draft.entry.reason,
+        command.until_ms,
+        command.automated,
+    )
+    by_service = _by_service(command.endpoints, override)
+    for fqdn, released in _by_service(command.cleared, None).items():
+        by_service[fqdn] = released | by_service.get(fqdn, {})
+    for fqdn, overrides in by_service.items():
+        refused = _put_overrides(draft, fqdn, overrides, command.allow_empty)
+        if refused:
+            return refused
+    return draft.accepted()
+
+
+@applies(ClearOverrides)
+def clear_overrides(draft: Draft, command: ClearOverrides) -> Result:
+    """End overrides, so that the votes decide again."""
+    error = _endpoints_problem(draft, command.endpoints) or _kind_problem(draft, command)
+    if error:
+        return error
+    for fqdn, overrides in _by_service(command.endpoints, None).items():
+        refused = _put_overrides(draft, fqdn, overrides, allow_empty=True)
+        if refused:
+            return refused
+    return draft.accepted()
+
+
+def _kind_problem(draft: Draft, command: ClearOverrides) -> Refused | None:
+    for endpoint in scan(command.endpoints, 10):
+        present = dict(draft.state.services[endpoint.fqdn].overrides).get(endpoint.address)
+        if present is not None and present.kind not in command.kinds:
+            expected = " or ".join(OVERRIDE_TEXTS[kind] for kind in command.kinds)
+            detail = (
+                f"{to_text(endpoint.fqdn)} {endpoint.address} is {OVERRIDE_TEXTS[present.kind]}, not {expected}"
+            )
+            return draft.refused("conflict", detail)
+    return None
+
+
+@applies(SetMaintenance)
+def set_maintenance(draft: Draft, command: SetMaintenance) -> Result:
+    """Start, schedule or end the maintenance of a service."""
+    service_state = draft.state.services.get(command.fqdn)
+    if service_state is None:
+        return draft.refused("not-found", f"there is no service {to_text(command.fqdn)}", "qdns service list")
+    if not command.on:
+        _end_maintenance(draft, service_state)
+        return draft.accepted()
+    if command.until_ms and command.until_ms <= max(command.from_ms, 0):
+        return draft.refused("invalid", "the maintenance would end before it begins")
+    entry = draft.entry
+    is_active = command.from_ms <= entry.at_ms
+    maintenance = Maintenance(
+        draft.index, entry.at_ms, entry.actor, entry.reason, command.from_ms, command.until_ms, is_active
+    )
+    store_service(draft, msgspec.structs.replace(service_state, maintenance=maintenance))
+    _report_maintenance(draft, service_state.service.fqdn, "started" if is_active else "scheduled", maintenance)
+    return draft.accepted()
+
+
+@applies(ApplySchedule)
+def apply_schedule(draft: Draft, command: ApplySchedule) -> Result:
+    """Start and end what is due at the command's time. The leader asks again while something is due."""
+    if draft.state.evaluate_from is not None:
+        update_voters(draft, draft.state.evaluate_from)
+        return draft.accepted()
+    correct_future_tokens(draft, command.now_ms)
+    for fqdn in due_services(draft.state, command.now_ms):
+        _correct_future_times(draft, fqdn, command.now_ms)
+        service_state = draft.state.services[fqdn]
+        ended: dict[str, Override | None] = {
+            address: None
+            for address, override in service_state.overrides
+            if 0 < override.until_ms <= command.now_ms
+        }
+        if ended:
+            _put_overrides(draft, fqdn, ended, allow_empty=True)
+        _update_maintenance(draft, draft.state.services[fqdn], command.now_ms)
+        _update_holds(draft, fqdn, command.now_ms)
+        if not can_afford(_SCHEDULE_RESERVE_STEPS):
+            break  # the others are still due
+    return draft.accepted()
+
+
+def _has_future_times(service_state: ServiceState, now_ms: int) -> bool:
+    """Return whether an override, the maintenance or a hold has begun by a clock that was ahead."""
+    starts_ms = [override.at_ms for _, override in service_state.overrides]
+    if service_state.maintenance is not None and service_state.maintenance.active:
+        starts_ms.append(service_state.maintenance.from_ms or service_state.maintenance.at_ms)
+    for _, endpoint in service_state.endpoints:
+        if endpoint.hold is not None:
+            starts_ms.append(_hold_start_ms(service_state, endpoint.hold))
+    return bool(starts_ms) and is_in_future(max(starts_ms), now_ms)
+
+
+def _hold_start_ms(service_state: ServiceState, hold: Hold) -> int:
+    """Return from when the duration of a hold counts; 0 if it has no end yet."""
+    return hold.until_ms - _duration_ms(service_state, hold) if hold.until_ms else 0
+
+
+def _correct_future_times(draft: Draft, fqdn: Name, now_ms: int) -> None:
+    """Let what has begun in the future begin now, and last as long as was asked for.
+
+    A drain for 10 minutes, made while the clock was a year ahead, would otherwise last for a year.
+    """
+    service_state = draft.state.services[fqdn]
+    if not _has_future_times(service_state, now_ms):
+        return
+    overrides = tuple((address, _begun_by(override, now_ms)) for address, override in service_state.overrides)
+    endpoints = dict(service_state.endpoints)
+    for address, endpoint in service_state.endpoints:
+        if endpoint.hold is not None and is_in_future(_hold_start_ms(service_state, endpoint.hold), now_ms):
+            hold = msgspec.structs.replace(endpoint.hold, at_ms=now_ms, until_ms=0)
+            endpoints[address] = msgspec.structs.replace(endpoint, hold=hold)
+    # Maintenance "from now" moves like an override. One with a given start keeps its times, and waits for them again.
+    maintenance, is_postponed = service_state.maintenance, False
+    if maintenance is not None and not maintenance.from_ms:
+        maintenance = _begun_by(maintenance, now_ms)
+    elif maintenance is not None and maintenance.active and is_in_future(maintenance.from_ms, now_ms):
+        maintenance, is_postponed = msgspec.structs.replace(maintenance, active=False), True
+    corrected = msgspec.structs.replace(
+        service_state, overrides=overrides, endpoints=tuple(endpoints.items()), maintenance=maintenance
+    )
+    store_service(draft, corrected)
+    if maintenance is not None and is_postponed:
+        _report_maintenance(draft, fqdn, "scheduled", maintenance, before="started")
+        evaluate_service(draft, fqdn)
+
+
+def _begun_by(timed: _Timed, now_ms: int) -> _Timed:
+    if not is_in_future(timed.at_ms, now_ms):
+        return timed
+    until_ms = max(now_ms, now_ms + timed.until_ms - timed.at_ms) if timed.until_ms else 0
+    return msgspec.structs.replace(timed, at_ms=now_ms, until_ms=until_ms)
+
+
+def next_due_ms(service_state: ServiceState) -> int | None:
+    """Return when the leader must propose ``ApplySchedule`` for the service, None for never."""
+    times = [override.until_ms for _, override in service_state.overrides if override.until_ms]
+    maintenance = service_state.maintenance
+    if maintenance is not None:
+        if maintenance.until_ms:
+            times.append(maintenance.until_ms)
+        if not maintenance.active:
+            times.append(maintenance.from_ms)
+    holds = (state.hold for _, state in service_state.endpoints if state.hold is not None)
+    # A hold without an end yet gives 0, so it is due at once, and the leader sets its end.
+    times += [hold.until_ms for hold in holds if _duration_ms(service_state, hold)]
+    return min(times, default=None)
+
+
+def due_services(state: State, now_ms: int) -> list[Name]:
+    """Return the next services that ``ApplySchedule`` changes at this time."""
+    due = (fqdn for fqdn, service_state in state.services.items() if _is_due(service_state, now_ms))
+    return heapq.nsmallest(SCHEDULED_MAX, due)
+
+
+def _is_due(service_state: ServiceState, now_ms: int) -> bool:
+    due_ms = next_due_ms(service_state)
+    if due_ms is None and service_state.maintenance is None:
+        return False  # the usual case: nothing depends on the time
+    return (due_ms is not None and due_ms <= now_ms) or _has_future_times(service_state, now_ms)
+
+
+def _update_maintenance(draft: Draft, service_state: ServiceState, now_ms: int) -> None:
+    maintenance = service_state.maintenance
+    if maintenance is None:
+        return
+    if 0 < maintenance.until_ms <= now_ms:
+        _end_maintenance(draft, service_state)
+    elif not maintenance.active and maintenance.from_ms <= now_ms:
+        begun = msgspec.structs.replace(maintenance, active=True)
+        store_service(draft, msgspec.structs.replace(service_state, maintenance=begun))
+        _report_maintenance(draft, service_state.service.fqdn, "started", begun, before="scheduled")
+
+
+def _end_maintenance(draft: Draft, service_state: ServiceState) -> None:
+    if service_state.maintenance is None:
+        return
+    store_service(draft, msgspec.structs.replace(service_state, maintenance=None))
+    down = " ".join(address for address, state in service_state.endpoints if state.verdict == "down")
+    before = "started" if service_state.maintenance.active else "scheduled"
+    _report_maintenance(
+        draft, service_state.service.fqdn, "ended", service_state.maintenance, down=down, before=before
+    )
+    evaluate_service(draft, service_state.service.fqdn)
+
+
+def _report_maintenance(
+    draft: Draft, fqdn: Name, word: str, maintenance: Maintenance, *, down: str = "", before: str = ""
+) -> None:
+    """Add an event; at the end it has the endpoints that went down meanwhile."""
+    text = to_text(fqdn)
+    draft.add_event(
+        f"maintenance.{word}",
+        text,
+        f"maintenance {word}; down: {down}" if down else f"maintenance {word}",
+        service=text,
+        down=down,
+        before=before,
+        author=maintenance.author,
+        why=maintenance.reason,
+        from_ms=str(maintenance.from_ms or ""),
+        until_ms=str(maintenance.until_ms or ""),
+    )
+
+
+def _put_overrides(
+    draft: Draft, fqdn: Name, changes: dict[str, Override | None], allow_empty: bool
+) -> Refused | None:
+    """Replace overrides of a service's endpoints (None ends one), then evaluate the service."""
+    charge(_OVERRIDE_STEPS + 5 * len(draft.state.services[fqdn].endpoints))
+    service_state = draft.state.services[fqdn]
+    overrides = dict(service_state.overrides)
+    for address, override in changes.items():
+        before = overrides.pop(address, None)
+        if override is not None and override.automated and before is not None and not before.automated:
+            overrides[address] = before  # an operator's override has priority
+            continue
+        if override is not None:
+            overrides[address] = override
+        _report_override(draft, fqdn, address, before, override)
+    if overrides == dict(service_state.overrides):
+        return None
+    store_service(draft, msgspec.structs.replace(service_state, overrides=tuple(sorted(overrides.items()))))
+    evaluate_service(draft, fqdn)
+    after = draft.state.services[fqdn]
+    if not allow_empty and would_be_empty(service_state.service, service_state.published, after.published):
+        out = sum(1 for address, _ in after.endpoints if address not in after.published)
+        which = "any record of its family" if after.published else "any record"
+        return draft.refused(
+            "conflict",
+            f"this would leave {to_text(fqdn)} without {which}: {out} of {len(after.endpoints)} endpoints would be out of DNS",
+            "take out one by one, or add --allow-empty",
+        )
+    return None
+
+
+def _report_override(
+    draft: Draft, fqdn: Name, address: str, before: Override | None, after: Override | None
+) -> None:
+    if after is not None:
+        text = OVERRIDE_TEXTS[after.kind]
+        kind = f"endpoint.{text.replace(' ', '_')}"
+    elif before is not None:
+        kind, text = "endpoint.override_cleared", f"no longer {OVERRIDE_TEXTS[before.kind]}"
+    else:
+        return
+    service = to_text(fqdn)
+    draft.add_event(
+        kind,
+        f"{service} {address}",
+        text,
+        service=service,
+        endpoint=address,
+        before=before.kind if before is not None else "",
+        until_ms=str(after.until_ms or "") if after is not None else "",
+    )
+
+
+def _by_service(
+    endpoints: tuple[EndpointKey, ...], override: Override | None
+) -> dict[Name, dict[str, Override | None]]:
+    by_service: dict[Name, dict[str, Override | None]] = {}
+    for endpoint in endpoints:
+        by_service.setdefault(endpoint.fqdn, {})[endpoint.address] = override
+    return by_service
+
+
+def _endpoints_problem(draft: Draft, endpoints: tuple[EndpointKey, ...]) -> Refused | None:
+    if not 1 <= len(endpoints) <= ENDPOINTS_MAX:
+        return draft.refused("invalid", f"a command is about 1 to {ENDPOINTS_MAX} endpoints")
+    for endpoint in endpoints:
+        service_state = draft.state.services.get(endpoint.fqdn)
+        if service_state is None:
+            return draft.refused(
+                "not-found", f"there is no service {to_text(endpoint.fqdn)}", "qdns service list"
+            )
+        charge(1 + len(service_state.endpoints) // 32)
+        if endpoint.address not in dict(service_state.endpoints):
+            return draft.refused("not-found", f"{to_text(endpoint.fqdn)} has no endpoint {endpoint.address}")
+    return None

@@ -1,0 +1,253 @@
+"""Set quotas, and keep zones within theirs.
+
+``refuse_excess`` looks at what an entry has led to, so it covers every way to write. It refuses only growth: a zone
+above its quota can always shrink. ``node.state.apply.write_rates`` has the quotas of clients.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
+from typing import NamedTuple
+
+from immutables import Map
+from msgspec.structs import replace
+
+from node.state.draft import Draft
+from node.state.kinds import Edit, Kind, store
+from node.state.model.command import BatchCommand
+from node.state.model.command_types import SignZone
+from node.state.model.quota_types import ALL, DEFAULTS, LIMIT_MAX, Quota, QuotaKind
+from node.state.state import Refused, State
+from node.zone.lease import LeaseKey
+from node.zone.name import Name, plain
+from node.zone.zone import Zone
+
+QUOTAS_MAX = 20_000
+NAME_CHARACTERS_MAX = 1_024
+NAME_BYTES = 64
+"""Bytes that each name counts as. One record with 100 labels makes 100 names."""
+SIGNED_RRSET_BYTES = 300
+"""Estimated bytes that signing adds for an RRset: its signature, and an NSEC or NSEC3 record with its own."""
+
+
+class Excess(NamedTuple):
+    """An amount beyond a limit of a zone's quota."""
+
+    zone: Name
+    limit: str
+    amount: int
+    allowed: int
+
+    @property
+    def detail(self) -> str:
+        """The limit, the amount, and who can raise it."""
+        what = f"{self.amount:,} {self.limit.replace('_', ' ')}"
+        return f"{plain(self.zone)} would have {what}, but its quota is {self.allowed:,}; an administrator can raise it"
+
+    @property
+    def hint(self) -> str:
+        """The command that raises it."""
+        return f"qdns quota set --zone {plain(self.zone)} --{self.limit.replace('_', '-')} NUMBER"
+
+
+def quota_problem(quota: Quota) -> str | None:
+    """Return why a quota is invalid, or None."""
+    if not 0 < len(quota.name) <= NAME_CHARACTERS_MAX:
+        return f"the name of a {quota.kind} has 1 to {NAME_CHARACTERS_MAX} characters"
+    for limit, value in quota.limits:
+        if limit not in DEFAULTS[quota.kind]:
+            return f"the quota of a {quota.kind} has {', '.join(DEFAULTS[quota.kind])}, not {limit[:40]}"
+        least = 1 if limit == "writes_per_s" else 0
+        if not least <= value <= LIMIT_MAX:
+            return f"{limit} is a number from {least} to {LIMIT_MAX}"
+    return None
+
+
+def _apply(draft: Draft, edit: Edit[Quota]) -> None:
+    """Delete a quota that has no limits. It stays when its zone is deleted: else the zone's client could get rid of it."""
+    if edit.after is not None and not edit.after.limits:
+        edit = Edit(QUOTA, edit.key, edit.before, None)
+    store(draft, edit)
+
+
+QUOTA: Kind[Quota] = Kind(
+    name="quota",
+    noun="quota",
+    spec=Quota,
+    table="quotas",
+    key=lambda quota: quota.key,
+    count_max=QUOTAS_MAX,
+    list_command="qdns quota list",
+    path="/v1/quotas",
+    describe=lambda quota: ", ".join(f"{limit} {value}" for limit, value in quota.limits),
+    problem=quota_problem,
+    apply=_apply,
+    read_scope="cluster:admin",
+    write_scope="cluster:admin",
+    in_batch=(),
+    deletion_text="the defaults apply",
+)
+
+
+def limits_of(state: State, kind: QuotaKind, name: str) -> dict[str, int]:
+    """Return all limits of a zone or client: its own, else those for all, else the defaults."""
+    limits = dict(DEFAULTS[kind])
+    for key in ((kind, ALL), (kind, name)):
+        quota = state.whole.quotas.get(key)
+        if quota is not None:
+            limits.update(quota.spec.limits)
+    return limits
+
+
+def zone_limits(state: State, zone: Name) -> Mapping[str, int]:
+    """Return all limits of a zone."""
+    return limits_of(state, "zone", plain(zone)) if state.whole.quotas else DEFAULTS["zone"]
+
+
+# --- usage ----------------------------------------------------------------------------------------
+
+
+Amount = tuple[Name, str, int]
+"""A zone, one of its limits, and how much of it something uses."""
+
+
+def zone_size(zone: Zone | None) -> dict[str, int]:
+    """Return the ``records`` and ``bytes`` of a zone version."""
+    if zone is None:
+        return {"records": 0, "bytes": 0}
+    names = len(zone.nodes) - len(zone.nsec3_owners)
+    return {"records": zone.record_count, "bytes": zone.byte_count + NAME_BYTES * names}
+
+
+def zone_usage(state: State, zone: Name) -> dict[str, int]:
+    """Return how much of each limit a zone uses."""
+    size, usage = zone_size(state.zones.get(zone)), state.whole.usage
+    return {limit: size.get(limit, 0) + usage.get((zone, limit), 0) for limit in DEFAULTS["zone"]}
+
+
+def with_usage(state: State) -> State:
+    """Return a State from a snapshot or backup with its ``usage``."""
+    totals: Counter[tuple[Name, str]] = Counter()
+    amounts = _iter_amounts(state, state.services, state.leases, state.class_rrsets, state.secondary_zones)
+    for zone, limit, amount in amounts:
+        totals[zone, limit] += amount
+    # The unary plus drops totals of 0, which ``update_usage`` does not store either.
+    return replace(state, usage=Map(+totals))
+
+
+def update_usage(draft: Draft) -> None:
+    """Add what the entry changed to ``usage``. Call it once, after the command."""
+    before, after = draft.base, draft.state
+    if before.restored != after.restored:
+        draft.state = with_usage(after)
+        return
+    secondaries = draft.changed_secondaries
+    if after.secondary_zones:
+        secondaries = secondaries | {zone for zone in draft.changed_zones if zone in after.secondary_zones}
+    changed = draft.changed_services, draft.changed_leases, draft.changed_class_names, secondaries
+    if not any(changed):
+        return
+    # Only what the entry touched is counted: subtract what it used before, and add what it uses now.
+    growth: Counter[tuple[Name, str]] = Counter()
+    for sign, state in ((-1, before), (1, after)):
+        for zone, limit, amount in _iter_amounts(state, *changed):
+            growth[zone, limit] += sign * amount
+    usage = before.usage
+    for (zone, limit), amount in growth.items():
+        if amount:
+            total = usage.get((zone, limit), 0) + amount
+            usage = usage.set((zone, limit), total) if total else usage.delete((zone, limit))
+        if amount > 0:
+            draft.grown_zones.add(zone)
+    if usage is not before.usage:
+        draft.update(usage=usage)
+
+
+def _iter_amounts(
+    state: State,
+    fqdns: Iterable[Name],
+    leases: Iterable[LeaseKey],
+    class_names: Iterable[Name],
+    secondaries: Iterable[Name],
+) -> Iterator[Amount]:
+    """Yield what these services, leases, records of classes and secondary zones use, if they exist."""
+    for service_state in filter(None, map(state.services.get, fqdns)):
+        yield service_state.service.zone, "services", 1
+        yield service_state.service.zone, "endpoints", len(service_state.endpoints)
+    for key in leases:
+        if key in state.leases:
+            yield key.zone, "leases", 1
+    for name in class_names:
+        for class_rrset in state.class_rrsets.get(name, ()):
+            rdatas = class_rrset.rrset.rdatas
+            yield class_rrset.zone, "class_records", len(rdatas)
+            yield class_rrset.zone, "bytes", sum(map(len, rdatas))
+    for secondary in filter(None, map(state.secondary_zones.get, secondaries)):
+        if secondary.catalog is not None:  # else its primary could add thousands of full zones
+            for limit, amount in zone_size(state.zones.get(secondary.spec.name)).items():
+                yield secondary.catalog, limit, amount
+
+
+# --- enforcing ------------------------------------------------------------------------------------
+
+
+def refuse_excess(draft: Draft) -> Refused | None:
+    """Refuse an entry that lets a zone grow beyond its quota."""
+    if not draft.entry.command.has_quota:
+        return None
+    before, after = draft.base, draft.state
+    for zone in (*draft.changed_zones, *sorted(draft.grown_zones - draft.changed_zones.keys())):
+        if zone not in draft.grown_zones and _surely_fits(after, zone):
+            continue
+        excess = find_excess(after, zone, zone_usage(before, zone), zone_usage(after, zone))
+        if excess is not None:
+            return draft.refused("forbidden", excess.detail, excess.hint)
+    return None if after.signing is before.signing else _refuse_large_signing(draft)
+
+
+def find_excess(state: State, zone: Name, before: Mapping[str, int], after: Mapping[str, int]) -> Excess | None:
+    """Return the first amount that has grown and is beyond the zone's quota, or None."""
+    limits = zone_limits(state, zone)
+    for limit, amount in after.items():
+        if amount > limits[limit] and amount > before[limit]:
+            return Excess(zone, limit, amount, limits[limit])
+    return None
+
+
+def refuse_large_copy(draft: Draft, copy: Zone) -> Refused | None:
+    """Refuse a part of an import after which the commit could not succeed.
+
+    Later parts may still delete all that the zone has now, so only the rest counts.
+    """
+    present = zone_size(draft.state.zones.get(copy.name))
+    added = {limit: amount - present[limit] for limit, amount in zone_size(copy).items()}
+    excess = find_excess(draft.state, copy.name, present, added)
+    return None if excess is None else draft.refused("forbidden", excess.detail, excess.hint)
+
+
+def _surely_fits(state: State, name: Name) -> bool:
+    """Return True for the records of most zones, faster than ``zone_usage`` would: this runs for every write."""
+    zone = state.zones.get(name)
+    if zone is None:
+        return True
+    limits = zone_limits(state, name)
+    return (
+        (name, "bytes") not in state.usage
+        and zone.record_count <= limits["records"]
+        and zone.byte_count + NAME_BYTES * len(zone.nodes) <= limits["bytes"]
+    )
+
+
+def _refuse_large_signing(draft: Draft) -> Refused | None:
+    """Refuse to sign a zone whose quota is too small for the signatures that later entries will add."""
+    before, after, command = draft.base, draft.state, draft.entry.command
+    steps = command.steps if isinstance(command, BatchCommand) else (command,)
+    for name in sorted({step.zone for step in steps if isinstance(step, SignZone)}):
+        state = before if name in before.zones else after
+        zone = state.zones.get(name)
+        if zone is not None and name not in before.signing and not zone.is_signed:
+            usage = zone_usage(state, name)
+            signed = {"bytes": usage["bytes"] + SIGNED_RRSET_BYTES * zone.rrset_count}
+            excess = find_excess(after, name, usage, signed)
+            if excess is not None:
+                return draft.refused("forbidden", excess.detail, excess.hint)
+    return None

@@ -1,0 +1,463 @@
+"""Apply changes of services and endpoints, and health votes."""
+
+import heapq
+from collections.abc import Collection
+from ipaddress import ip_address
+
+import msgspec
+
+from node.health.service import Endpoint, Service, find_endpoint, redefined_endpoints, service_problem
+from node.state.apply import health_evaluation
+from node.state.apply.leases import describe_lease, subtree_above
+from node.state.apply.zones import check_index, closest_zone, find_hiding_rrset
+from node.state.draft import Draft, services_in
+from node.state.model.command import (
+    CastVotes,
+    ClearVotes,
+    DeleteEndpoint,
+    DeleteService,
+    HealthVote,
+    PutEndpoint,
+    PutService,
+    SetServiceDefaults,
+)
+from node.state.model.command_base import applies
+from node.state.model.command_types import WithdrawnVote, WithdrawVotes
+from node.state.state import (
+    EndpointState,
+    MissingVote,
+    Refused,
+    Result,
+    ServiceState,
+    Vote,
+    is_read_only,
+)
+from node.util.fields import find_problem
+from node.util.text import pluralize
+from node.zone.budget import charge, scan
+from node.zone.name import Name, is_within, to_text
+from node.zone.rrset import AAAA, CNAME, A, type_to_text
+from node.zone.zone import Zone
+
+VOTES_MAX = 10_000
+EVALUATED_MAX = 250
+"""Services that one entry evaluates after a change of the members: no heartbeats are sent while it is applied."""
+EVIDENCE_CHARACTERS_MAX = 200
+RETIRED_MAX = 64
+_SERVICE_STEPS = 100
+_ENDPOINT_STEPS = 30
+CHANGES_CHARACTERS_MAX = 400
+
+
+@applies(PutService)
+def put_service(draft: Draft, command: PutService) -> Result:
+    """Create or replace the service; the state of remaining endpoints is kept."""
+    service = command.service
+    charge(
+        _SERVICE_STEPS + _ENDPOINT_STEPS * len(service.endpoints) + len(msgspec.msgpack.encode(service)) // 8
+    )
+    old = draft.state.services.get(service.fqdn)
+    error = check_index(draft, command.if_index, old.index if old else 0) or _service_problem(draft, service)
+    if error:
+        return error
+    if old is not None and old.service == service:
+        return draft.accepted()
+    if old is not None and old.service.zone != service.zone:
+        health_evaluation.remove_rrsets(draft, old)
+        _remember_removed(draft, old.service, _all_addresses(old))
+    states = dict(old.endpoints) if old else {}
+    kept = []
+    for endpoint in service.endpoints:
+        state = states.get(endpoint.address, EndpointState())
+        state = _keep_votes_of(state, health_evaluation.endpoint_voters(draft, endpoint))
+        kept.append((endpoint.address, health_evaluation.redefine_endpoint(state, service, old)))
+    endpoints = tuple(kept)
+    if old is None:
+        after = ServiceState(
+            service, endpoints, (), fail_open=False, index=draft.index, published_index=draft.index
+        )
+    else:
+        addresses = {address for address, _ in endpoints}
+        # Former addresses are remembered as ours, so that pushes can remove them from the targets.
+        former = (
+            address for address in _all_addresses(old) if address not in addresses.union(service.fallback)
+        )
+        after = msgspec.structs.replace(
+            old,
+            service=service,
+            endpoints=endpoints,
+            index=draft.index,
+            retired=tuple(former)[-RETIRED_MAX:],
+            overrides=tuple((address, override) for address, override in old.overrides if address in addresses),
+        )
+    after = msgspec.structs.replace(
+        after, limited=_limited_addresses(old, command), has_limited_check=_has_limited_check(old, command)
+    )
+    health_evaluation.store_service(draft, after)
+    text = to_text(service.fqdn)
+    if old is None:
+        draft.add_event("service.created", text, pluralize(len(endpoints), "endpoint"), service=text)
+    else:
+        changes = health_evaluation.describe_service_changes(old.service, service)[:CHANGES_CHARACTERS_MAX]
+        draft.add_event("service.changed", text, changes, service=text)
+    health_evaluation.evaluate_service(draft, service.fqdn)
+    health_evaluation.write_rrsets(draft, draft.state.services[service.fqdn])  # the zone may be another one
+    return draft.accepted()
+
+
+@applies(SetServiceDefaults)
+def set_defaults(draft: Draft, command: SetServiceDefaults) -> Result:
+    """Store the defaults of services."""
+    problem = find_problem(command.defaults)
+    if problem:
+        return draft.refused("invalid", f"defaults of services: {problem}")
+    changes = health_evaluation.describe_changes(draft.state.service_defaults, command.defaults)
+    if changes:
+        draft.update(service_defaults=command.defaults)
+        draft.add_event("cluster.defaults_changed", "cluster", changes[:CHANGES_CHARACTERS_MAX])
+    return draft.accepted()
+
+
+@applies(DeleteService)
+def delete_service(draft: Draft, command: DeleteService) -> Result:
+    """Delete the service and its RRsets, unless these are to stay as ordinary records."""
+    old = draft.state.services.get(command.fqdn)
+    if old is None:
+        return _service_not_found(draft, command.fqdn)
+    error = check_index(draft, command.if_index, old.index)
+    if error:
+        return error
+    text = to_text(command.fqdn)
+    if command.keep_records and not old.published:
+        hint = "qdns service delete, without --keep-records"
+        return draft.refused("conflict", f"{text} has no address in DNS that could stay", hint)
+    draft.update(services=draft.state.services.delete(command.fqdn))
+    draft.mark_service(command.fqdn)
+    if command.keep_records:
+        kept = " ".join(old.published)
+        draft.add_event("service.deleted", text, f"its addresses stay as records: {kept}", service=text)
+        # The records get the ordinary TTL, not ``ttl_min``: nothing would raise it again.
+        health_evaluation.write_rrsets(draft, msgspec.structs.replace(old, is_unsettled=False))
+        gone = tuple(address for address in _all_addresses(old) if address not in old.published)
+        _remember_removed(draft, old.service, gone)
+        return draft.accepted()
+    draft.add_event("service.deleted", text, "the service and its records", service=text)
+    nothing = msgspec.structs.replace(old.service, endpoints=())
+    health_evaluation.report_published(
+        draft, old, msgspec.structs.replace(old, service=nothing, endpoints=(), published=())
+    )
+    health_evaluation.remove_rrsets(draft, old)
+    _remember_removed(draft, old.service, _all_addresses(old))
+    return draft.accepted()
+
+
+@applies(PutEndpoint)
+def put_endpoint(draft: Draft, command: PutEndpoint) -> Result:
+    """Add or replace an endpoint."""
+    old = draft.state.services.get(command.fqdn)
+    if old is None:
+        return _service_not_found(draft, command.fqdn)
+    others = old.service.endpoints
+    if find_endpoint(old.service, command.endpoint.address) is None:
+        endpoints: tuple[Endpoint, ...] = (*others, command.endpoint)
+    else:
+        endpoints = tuple(
+            command.endpoint if endpoint.address == command.endpoint.address else endpoint
+            for endpoint in others
+        )
+    service = msgspec.structs.replace(old.service, endpoints=endpoints)
+    return put_service(draft, PutService(service, command.if_index, command.is_limited))
+
+
+@applies(DeleteEndpoint)
+def delete_endpoint(draft: Draft, command: DeleteEndpoint) -> Result:
+    """Remove an endpoint."""
+    old = draft.state.services.get(command.fqdn)
+    if old is None:
+        return _service_not_found(draft, command.fqdn)
+    if find_endpoint(old.service, command.address) is None:
+        return draft.refused("not-found", f"{to_text(command.fqdn)} has no endpoint {command.address}")
+    endpoints = tuple(endpoint for endpoint in old.service.endpoints if endpoint.address != command.address)
+    service = msgspec.structs.replace(old.service, endpoints=endpoints)
+    return put_service(draft, PutService(service, command.if_index))
+
+
+@applies(CastVotes, WithdrawVotes)
+def cast_votes(draft: Draft, command: CastVotes | WithdrawVotes) -> Result:
+    """Store a node's changed or withdrawn votes, and evaluate their services."""
+    error = _votes_problem(draft, command.node, command.epoch, len(command.votes))
+    if error:
+        return error
+    by_service: dict[Name, list[HealthVote | WithdrawnVote]] = {}
+    for vote in command.votes:
+        by_service.setdefault(vote.fqdn, []).append(vote)
+    touched = [fqdn for fqdn, votes in by_service.items() if _record_votes(draft, command.node, fqdn, votes)]
+    for fqdn in touched:
+        health_evaluation.evaluate_service(draft, fqdn)
+    return draft.accepted()
+
+
+@applies(ClearVotes)
+def clear_votes(draft: Draft, command: ClearVotes) -> Result:
+    """Clear all votes of a node. Verdicts stay until a majority decides otherwise."""
+    cleared = 0
+    services = draft.state.services.mutate()
+    for fqdn in sorted(draft.state.services):
+        service_state = draft.state.services[fqdn]
+        endpoints = tuple(
+            (address, _without_votes_of(state, command.node)) for address, state in service_state.endpoints
+        )
+        if endpoints != service_state.endpoints:
+            services[fqdn] = msgspec.structs.replace(service_state, endpoints=endpoints)
+            draft.mark_service(fqdn)
+            cleared += 1
+    if not cleared:
+        return draft.accepted()
+    # The new epoch voids votes that the node sent before this entry and that are still on their way.
+    epochs = draft.state.vote_epochs.set(command.node, draft.state.vote_epochs.get(command.node, 0) + 1)
+    draft.update(services=services.finish(), vote_epochs=epochs)
+    reason = draft.entry.reason or health_evaluation.ISOLATED
+    text = f"{reason}; its votes on {pluralize(cleared, 'service')} no longer count"
+    draft.add_event("node.votes_cleared", command.node, text, node=command.node)
+    return draft.accepted()
+
+
+def publish_zone(draft: Draft, zone: Name) -> None:
+    """Write the RRsets of services that were defined before their zone."""
+    for fqdn in sorted(services_in(draft, zone)):
+        health_evaluation.write_rrsets(draft, draft.state.services[fqdn])
+
+
+def update_voters(draft: Draft, begin: Name) -> None:
+    """The members changed: remove the votes of former ones, and evaluate the services again.
+
+    One entry does this for some services from the name ``begin`` on, and ``ApplySchedule`` for the next ones.
+    """
+    later = (fqdn for fqdn in draft.state.services if fqdn >= begin)
+    fqdns = heapq.nsmallest(EVALUATED_MAX + 1, later)
+    draft.update(evaluate_from=fqdns.pop() if len(fqdns) > EVALUATED_MAX else None)
+    for fqdn in fqdns:
+        service_state = draft.state.services[fqdn]
+        endpoints = tuple(
+            (address, _keep_votes_of(state, health_evaluation.endpoint_voters(draft, endpoint)))
+            for endpoint, (address, state) in zip(
+                service_state.service.endpoints, service_state.endpoints, strict=True
+            )
+        )
+        if endpoints != service_state.endpoints:
+            health_evaluation.store_service(draft, msgspec.structs.replace(service_state, endpoints=endpoints))
+        health_evaluation.evaluate_service(draft, fqdn)
+
+
+# --- definitions ----------------------------------------------------------------------------------
+
+
+def _has_limited_check(old: ServiceState | None, command: PutService) -> bool:
+    if old is not None and old.service.check == command.service.check:
+        return old.has_limited_check
+    return command.is_limited
+
+
+def _limited_addresses(old: ServiceState | None, command: PutService) -> tuple[str, ...]:
+    """Return ``ServiceState.limited`` after the command.
+
+    An endpoint stays limited while it has the same target. An administrator who changes the interval, adds an endpoint
+    or applies an exported file does not approve the path and headers that another client wrote.
+    """
+    endpoints = command.service.endpoints
+    if _has_limited_check(old, command):
+        return tuple(endpoint.address for endpoint in endpoints)
+    limited: set[tuple[str, str]] = set()
+    if old is not None:
+        addresses = set(old.limited)
+        limited = {
+            (endpoint.address, endpoint.target)
+            for endpoint in old.service.endpoints
+            if endpoint.address in addresses
+        }
+    if command.is_limited or command.limited:
+        for endpoint in redefined_endpoints(None if old is None else old.service, command.service):
+            if command.is_limited or endpoint.address in command.limited:
+                limited.add((endpoint.address, endpoint.target))
+    return tuple(endpoint.address for endpoint in endpoints if (endpoint.address, endpoint.target) in limited)
+
+
+def _service_problem(draft: Draft, service: Service) -> Refused | None:
+    text = to_text(service.fqdn)
+    sentence = service_problem(service) or _probe_from_problem(draft, service)
+    if sentence:
+        return draft.refused("invalid", f"{text}: {sentence}")
+    zone = closest_zone(draft, service.fqdn)
+    if zone is None or _is_in_foreign_zone(draft, zone, service):
+        return None  # the service is only pushed to other servers
+    if zone.name != service.zone:
+        return draft.refused(
+            "invalid", f"{text} lies in the zone {to_text(zone.name)}, not {to_text(service.zone)}"
+        )
+    if is_read_only(draft.state, zone):
+        return draft.refuse_read_only(zone.name)
+    hidden_by = find_hiding_rrset(zone, service.fqdn)
+    if hidden_by is not None:
+        what = f"{to_text(hidden_by.name)} {type_to_text(hidden_by.type)}"
+        return draft.refused("conflict", f"{what} would hide the service {text}")
+    lease = subtree_above(draft, zone.name, service.fqdn)
+    if lease is not None:
+        what = f"{text} lies under a lease on {describe_lease(lease)}"
+        return draft.refused("conflict", what, "choose a name that no other client deletes")
+    if service.fqdn in draft.state.services:
+        return None
+    for type_ in (*health_evaluation.MANAGED, CNAME):
+        if zone.get(service.fqdn, type_) is not None:
+            what = f"{text} already has a record of type {type_to_text(type_)}"
+            return draft.refused("conflict", what, "let the service replace it: qdns service create --replace")
+    return None
+
+
+def _is_in_foreign_zone(draft: Draft, above: Zone, service: Service) -> bool:
+    """Return whether the service's zone is below ours and not ours: delegated, or older than our zone."""
+    if above.name == service.zone or not is_within(service.zone, above.name):
+        return False
+    service_state = draft.state.services.get(service.fqdn)
+    is_known = service_state is not None and service_state.service.zone == service.zone
+    return is_known or find_hiding_rrset(above, service.zone) is not None
+
+
+def _probe_from_problem(draft: Draft, service: Service) -> str | None:
+    names = {member.name for member in draft.state.members}
+    for endpoint in service.endpoints:
+        for name in endpoint.probe_from:
+            if name not in names:
+                return f"endpoint {endpoint.address}: {name} in probe_from is not a node of the cluster"
+    return None
+
+
+def _all_addresses(service_state: ServiceState) -> tuple[str, ...]:
+    """Return all present and former addresses of endpoints and fallbacks, the latest ones last."""
+    endpoints = (address for address, _ in service_state.endpoints)
+    return tuple(dict.fromkeys((*service_state.retired, *service_state.service.fallback, *endpoints)))
+
+
+def _remember_removed(draft: Draft, service: Service, addresses: tuple[str, ...]) -> None:
+    packed = [ip_address(address).packed for address in scan(addresses, 10)]
+    records = ((service.fqdn, A if len(rdata) == 4 else AAAA, rdata) for rdata in packed)
+    draft.remember_removed(draft.index, service.zone, records)
+
+
+def _service_not_found(draft: Draft, fqdn: Name) -> Refused:
+    return draft.refused("not-found", f"there is no service {to_text(fqdn)}", "qdns service list")
+
+
+# --- votes and verdicts ---------------------------------------------------------------------------
+
+
+def _votes_problem(draft: Draft, node: str, epoch: int, count: int) -> Refused | None:
+    if not any(member.name == node for member in draft.state.members):
+        return draft.refused("forbidden", f"{node} is not a node of the cluster")
+    if epoch != draft.state.vote_epochs.get(node, 0):
+        return draft.refused("precondition", f"the votes of {node} are from before its lease ended")
+    if count > VOTES_MAX:
+        return draft.refused("invalid", f"one entry can hold at most {VOTES_MAX} votes")
+    return None
+
+
+def _record_votes(draft: Draft, node: str, fqdn: Name, votes: list[HealthVote | WithdrawnVote]) -> bool:
+    """Store a node's votes on one service, or why it has none; return whether anything changed."""
+    service_state = draft.state.services.get(fqdn)
+    if service_state is None:
+        return False
+    definitions = {endpoint.address: endpoint for endpoint in service_state.service.endpoints}
+    endpoints = dict(service_state.endpoints)
+    is_changed = False
+    for vote in votes:
+        endpoint = definitions.get(vote.address)
+        if endpoint is None or (endpoint.probe_from and node not in endpoint.probe_from):
+            continue
+        before = endpoints[vote.address]
+        if isinstance(vote, WithdrawnVote):
+            after = _with_withdrawn_vote(draft, node, vote, before)
+        else:
+            after = _with_vote(draft, node, vote, before)
+            if vote.up and service_state.service.check.kind == "push":
+                after = _without_down_votes(after)
+        endpoints[vote.address] = after
+        is_changed = is_changed or after is not before
+    if is_changed:
+        health_evaluation.store_service(
+            draft, msgspec.structs.replace(service_state, endpoints=tuple(endpoints.items()))
+        )
+    return is_changed
+
+
+def _with_withdrawn_vote(
+    draft: Draft, node: str, withdrawn: WithdrawnVote, endpoint_state: EndpointState
+) -> EndpointState:
+    reasons, vote = dict(endpoint_state.withdrawn_votes), dict(endpoint_state.votes).get(node)
+    if node in reasons:
+        return endpoint_state
+    evidence = withdrawn.evidence[:EVIDENCE_CHARACTERS_MAX]
+    reasons[node] = MissingVote(draft.index, draft.entry.at_ms, evidence)
+    before = _vote_text(vote)
+    what = f"{node} withdrew its vote {before}" if before else f"{node} cannot check it"
+    _add_vote_event(draft, "vote.withdrawn", withdrawn, node, what, before=before)
+    return msgspec.structs.replace(
+        _without_votes_of(endpoint_state, node), withdrawn_votes=tuple(sorted(reasons.items()))
+    )
+
+
+def _with_vote(draft: Draft, node: str, new_vote: HealthVote, endpoint_state: EndpointState) -> EndpointState:
+    votes = dict(endpoint_state.votes)
+    before = _vote_text(votes.get(node))
+    evidence = new_vote.evidence[:EVIDENCE_CHARACTERS_MAX]
+    votes[node] = vote = Vote(new_vote.up, draft.index, draft.entry.at_ms, new_vote.latency_ms, evidence)
+    text = _vote_text(vote)
+    if text == before:
+        return endpoint_state
+    latency = str(new_vote.latency_ms or "")
+    _add_vote_event(
+        draft, "vote.cast", new_vote, node, f"{node} {text}", vote=text, before=before, latency_ms=latency
+    )
+    return msgspec.structs.replace(_without_votes_of(endpoint_state, node), votes=tuple(sorted(votes.items())))
+
+
+def _vote_text(vote: Vote | None) -> str:
+    if vote is None:
+        return ""
+    return "up" if vote.up else "down"
+
+
+def _add_vote_event(
+    draft: Draft, kind: str, vote: HealthVote | WithdrawnVote, node: str, text: str, /, **data: str
+) -> None:
+    fqdn, evidence = to_text(vote.fqdn), vote.evidence[:EVIDENCE_CHARACTERS_MAX]
+    draft.add_event(
+        kind,
+        f"{fqdn} {vote.address}",
+        f"{text}: {evidence}" if evidence else text,
+        service=fqdn,
+        endpoint=vote.address,
+        node=node,
+        evidence=evidence,
+        **data,
+    )
+
+
+def _without_down_votes(endpoint_state: EndpointState) -> EndpointState:
+    """Remove the down votes on an endpoint whose heartbeat went to another node."""
+    votes = tuple((name, vote) for name, vote in endpoint_state.votes if vote.up)
+    if votes == endpoint_state.votes:
+        return endpoint_state
+    return msgspec.structs.replace(endpoint_state, votes=votes)
+
+
+def _without_votes_of(endpoint_state: EndpointState, node: str) -> EndpointState:
+    voters = {name for name, _ in (*endpoint_state.votes, *endpoint_state.withdrawn_votes)}
+    return _keep_votes_of(endpoint_state, voters - {node})
+
+
+def _keep_votes_of(endpoint_state: EndpointState, names: Collection[str]) -> EndpointState:
+    """Remove the votes and withdrawn votes of all other nodes."""
+    votes = tuple((name, vote) for name, vote in endpoint_state.votes if name in names)
+    withdrawn = tuple((name, vote) for name, vote in endpoint_state.withdrawn_votes if name in names)
+    if (votes, withdrawn) == (endpoint_state.votes, endpoint_state.withdrawn_votes):
+        return endpoint_state
+    return msgspec.structs.replace(endpoint_state, votes=votes, withdrawn_votes=withdrawn)

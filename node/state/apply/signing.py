@@ -1,0 +1,629 @@
+"""Apply commands about DNSSEC: sign zones, renew signatures, replace keys.
+
+All times come from commands: the leader writes the cluster's time into them. A zone is signed in place. No resolver
+validates it before the parent zone has the DS, and the CDS asks for that only when everything is signed.
+
+A zone goes through these steps (``ZoneSigning.step``):
+
+- to sign it: signing, signed
+- to replace its key: publish, replace-ds, resign, retire, signed
+- to stop signing it: withdraw-ds, unsign
+
+Resolvers cache the DNSKEY records, the DS and the signatures separately, so they may combine an old one with a new one.
+Each step of a roll-over therefore changes one of the three, and the next step waits until the old version has expired
+(RFC 6781 section 4.1). An emergency roll-over starts at "resign" and does not wait for caches.
+"""
+
+import re
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from itertools import chain, filterfalse
+
+import msgspec
+
+from node.state.apply.leases import UNLEASABLE_TYPES, describe_lease
+from node.state.apply.signing_time import advanced, set_back
+from node.state.apply.zones import zone_not_found
+from node.state.draft import DELEGATED, KEY_TTL, Draft
+from node.state.model.command_base import applies
+from node.state.model.command_types import KeepSignatures, NoteDs, RollKey, SignZone, UnsignZone
+from node.state.state import (
+    Refused,
+    Result,
+    SigningStep,
+    State,
+    ZoneSigning,
+    is_automatic,
+    is_read_only,
+    parent_zone,
+)
+from node.zone.budget import charge, scan
+from node.zone.keys import BadKey, ZoneKey, key_problem
+from node.zone.name import Name, is_within, to_text
+from node.zone.rrset import CDNSKEY, CDS, DNSKEY, DS, GENERATED_TYPES, NS, NSEC3PARAM, RRSIG, RRset, make_rrset
+from node.zone.signer import (
+    RENEWAL_S,
+    SIGNATURES_PER_NAME,
+    SPREAD_S,
+    VALIDITY_S,
+    Signer,
+    covering_steps,
+    has_signed,
+    hashed_owner,
+    read_parameters,
+)
+from node.zone.zone import Replacement, Zone
+
+SIGNED_NAMES_MAX = 100
+"""Maximum names that one entry signs: about 200 signatures, in 10 ms. No heartbeats are sent meanwhile."""
+DELEGATIONS_MAX = 100
+"""Maximum number of delegations to zones of the cluster that are added when the zone above is signed."""
+_KEY_STEPS = 1_000
+"""Budget steps to decrypt and check a key."""
+_STEPS_PER_NAME = 400
+"""A name counts as one more name for each time that signing its records takes this many budget steps."""
+SLACK_S = 3600
+"""Seconds added to the waits of a roll-over, for secondaries that are late."""
+DS_TTL_MAX = 7 * 86_400
+UNSIGNED_S_MAX = 86_400
+"""Resolvers forget unsigned answers after the longest TTL of the zone. Most keep nothing for more than a day."""
+PASS_STEPS = ("signing", "resign", "unsign")
+"""The steps that end when the leader has gone through all names."""
+_ROLL_STEPS = ("publish", "replace-ds", "resign", "retire")
+
+
+def own_rrset(state: State, zone: Name, rrset: RRset) -> RRset | None:
+    """Return an RRset without the records that the cluster made to sign the zone; None if nothing is left."""
+    signing = state.signing.get(zone)
+    if signing is None:
+        return rrset
+    if rrset.type in GENERATED_TYPES:
+        return None
+    own = signing.own_records(zone).get(rrset.type, ()) if rrset.name == zone else ()
+    if not own:
+        return rrset
+    rdatas = tuple(rdata for rdata in rrset.rdatas if rdata not in own)
+    return msgspec.structs.replace(rrset, rdatas=rdatas) if rdatas else None
+
+
+def is_kept(state: State, zone: Name, rrset: RRset) -> bool:
+    """Return whether the cluster wrote this RRset for another of its zones, which resolvers could refuse without it.
+
+    These are NS and DS records, and signals of the first DS (RFC 9615).
+    """
+    if rrset.type == DS:
+        return rrset.name in state.whole.signing
+    if rrset.type == NS:
+        return rrset.name != zone and rrset.comment == DELEGATED
+    return rrset.type in (CDS, CDNSKEY) and rrset.name.startswith(b"\x07_dsboot")
+
+
+def own_rrsets(state: State, zone: Zone, name: Name) -> tuple[RRset, ...]:
+    """Return the RRsets at a name, each as ``own_rrset`` does."""
+    node = zone.nodes.get(name)
+    rrsets = () if node is None else node.rrsets
+    if zone.name not in state.signing:
+        return rrsets
+    own = (own_rrset(state, zone.name, rrset) for rrset in rrsets)
+    return tuple(rrset for rrset in own if rrset is not None)
+
+
+def find_own_rrset(state: State, zone: Zone, name: Name, type_: int) -> RRset | None:
+    """Return an RRset as ``own_rrset`` does, None if there is none."""
+    rrset = zone.get(name, type_)
+    return None if rrset is None else own_rrset(state, zone.name, rrset)
+
+
+# --- commands ---------------------------------------------------------------------------------------
+
+
+@applies(SignZone)
+def sign_zone(draft: Draft, command: SignZone) -> Result:
+    """Start to sign a zone; a small one is signed at once. Takes ``UnsignZone`` back while the DS exists."""
+    zone = draft.state.zones.get(command.zone)
+    if zone is None:
+        return zone_not_found(draft, command.zone)
+    text = to_text(command.zone)
+    present = draft.state.signing.get(command.zone)
+    if present is not None and present.step == "withdraw-ds":
+        return _take_back_unsign(draft, present, command)
+    if present is not None:
+        return draft.refused("conflict", f"{text} is signed already", f"qdns dnssec status {text}")
+    if is_automatic(draft.state, zone.name):
+        return draft.refuse_read_only(zone.name)
+    error = _signing_refusal(draft, zone, command)
+    missing = _undelegated_zones(draft.state, zone)
+    if error is None and len(missing) > DELEGATIONS_MAX:
+        detail = (
+            f"{text} has no NS records for {len(missing)} zones of the cluster, such as {to_text(missing[0])}"
+        )
+        error = draft.refused("conflict", detail, "add them first, or the signed zone would deny these names")
+    if error:
+        return error
+    signing = ZoneSigning(
+        keys=(command.key,),
+        nsec3=command.nsec3,
+        time_s=command.now_s,
+        step="signing",
+        since_s=command.now_s,
+        index=draft.index,
+    )
+    if _is_small(zone):
+        # A zone that was signed elsewhere left no unsigned answers in caches, so its DS need not wait.
+        longest_ttl = 0 if zone.is_signed else max(rrset.ttl for rrset in zone.iter_rrsets())
+        signing = _with_first_signatures(signing, longest_ttl)
+        signing = msgspec.structs.replace(signing, valid_until_s=command.now_s + VALIDITY_S - SPREAD_S)
+        _enter(draft, command.zone, signing, "signed")
+    else:
+        _enter(draft, command.zone, signing, "signing")
+    for child in missing:
+        draft.delegate(draft.state.zones[child])
+    return draft.accepted(draft.state.zones[zone.name].serial)
+
+
+def _undelegated_zones(state: State, zone: Zone) -> list[Name]:
+    """Return the zones of the cluster directly below this one for which it has no NS records."""
+    below = sorted(name for name in scan(state.zones) if name != zone.name and is_within(name, zone.name))
+    charge(sum(map(len, below)) // 4)
+    undelegated = []
+    for child in below:
+        if parent_zone(state, child) is zone:
+            cut = zone.get(child, NS)
+            if cut is None or cut.disabled:
+                undelegated.append(child)
+    return undelegated
+
+
+def refuse_undelegated(draft: Draft) -> Refused | None:
+    """Refuse an entry after which a signed zone would deny another zone of the cluster."""
+    for name in sorted(draft.changed_delegations):
+        before, zone = draft.base.zones.get(name), draft.state.zones.get(name)
+        signing = draft.state.signing.get(name)
+        if before is None or zone is None or signing is None or signing.step == "unsign":
+            continue
+        # Only the delegations that this entry removed count: an older gap must not block other changes.
+        missing = set(_undelegated_zones(draft.state, zone)).difference(_undelegated_zones(draft.base, before))
+        if missing:
+            child = to_text(min(missing))
+            detail = f"{to_text(name)} is signed: without its NS records for {child}, resolvers would reject that zone"
+            return draft.refused("conflict", detail, f"keep them, or first: qdns zone delete {child}")
+    return None
+
+
+def _signing_refusal(draft: Draft, zone: Zone, command: SignZone) -> Refused | None:
+    error = _key_refusal(draft, zone.name, command.key)
+    if error:
+        return error
+    text = to_text(zone.name)
+    if command.nsec3 and hashed_owner(zone.name, zone.name, 0, b"") is None:
+        return draft.refused("invalid", f"{text} is too long a name for NSEC3; use NSEC")
+    leased = [key for key in scan(draft.state.leases) if key.zone == zone.name and key.type in UNLEASABLE_TYPES]
+    if leased:
+        what = describe_lease(min(leased))
+        detail = f"{text} has a lease on {what}: at its end all names below would be signed"
+        return draft.refused("conflict", detail, "write the record again without a lease")
+    stray = _find_stray_denial(zone)
+    if stray is not None:
+        detail = f"{to_text(stray)} has a stray NSEC or NSEC3 record, which would break the chain"
+        return draft.refused("conflict", detail, "import the zone without it")
+    return _adoption_problem(draft, zone, command) if zone.is_signed else None
+
+
+def _find_stray_denial(zone: Zone) -> Name | None:
+    """Return the owner of an NSEC or NSEC3 in an unsigned zone, or that of an NSEC3 if it is no hash."""
+    if not zone.is_signed:
+        return next(chain(zone.nsec_owners, zone.nsec3_owners), None)
+    # The owner of an NSEC3 is one label of 32 (0x20) base32hex characters directly below the apex.
+    hashed = re.compile(b"\x20[0-9a-v]{32}" + re.escape(zone.name))
+    return next(filterfalse(hashed.fullmatch, scan(zone.nsec3_owners)), None)
+
+
+def _with_first_signatures(signing: ZoneSigning, longest_ttl: int) -> ZoneSigning:
+    """Delay the DS until unsigned answers have left the caches: with a DS, resolvers would reject them."""
+    return msgspec.structs.replace(signing, ds_from_s=signing.time_s + min(longest_ttl, UNSIGNED_S_MAX))
+
+
+def _take_back_unsign(draft: Draft, signing: ZoneSigning, command: SignZone) -> Result:
+    """Go on with the present keys: the DS may still name any of them."""
+    signing = advanced(signing, command.now_s)
+    if len(signing.keys) > 1:
+        _enter(draft, command.zone, signing, "publish", KEY_TTL + SLACK_S)
+    else:
+        _enter(draft, command.zone, signing, "signing")  # it may have been unfinished
+    return draft.accepted(draft.state.zones[command.zone].serial)
+
+
+def _key_refusal(draft: Draft, zone: Name, key: ZoneKey) -> Refused | None:
+    charge(_KEY_STEPS)
+    problem = key_problem(key)
+    if problem is None:
+        try:
+            draft.keyring.signer(zone, key)
+        except BadKey as error:
+            problem = str(error)
+    return None if problem is None else draft.refused("invalid", problem)
+
+
+def _adoption_problem(draft: Draft, zone: Zone, command: SignZone) -> Refused | None:
+    """Refuse a zone that was signed elsewhere, unless it has the key and the same kind of denial of existence."""
+    text = to_text(zone.name)
+    keys = zone.get(zone.name, DNSKEY)
+    if keys is None or command.key.dnskey not in keys.rdatas:
+        return draft.refused(
+            "conflict",
+            f"{text} is signed elsewhere, and its DNSKEY records do not have this key",
+            f"qdns dnssec import {text} FILE, or import the zone without signatures",
+        )
+    # Anybody can publish a DNSKEY. Without this check the cluster would sign a stranger's key.
+    if not has_signed(command.key, keys, zone.get(zone.name, RRSIG)):
+        return draft.refused(
+            "conflict", f"this key has not signed the DNSKEY records of {text}", "import the KSK of the zone"
+        )
+    parameters = zone.get(zone.name, NSEC3PARAM)
+    if parameters is not None and read_parameters(parameters) != (0, b""):
+        return draft.refused(
+            "conflict",
+            f"{text} has NSEC3 with a salt or iterations; use neither (RFC 9276)",
+            "sign it again there",
+        )
+    if (parameters is not None) != command.nsec3:
+        present = "NSEC" if parameters is None else "NSEC3"
+        return draft.refused("conflict", f"{text} has {present} records now; keep them, and change that later")
+    return None
+
+
+@applies(RollKey)
+def roll_key(draft: Draft, command: RollKey) -> Result:
+    """Start to replace the key."""
+    signing = draft.state.signing.get(command.zone)
+    if signing is None:
+        return _refuse_unsigned(draft, command.zone)
+    text = to_text(command.zone)
+    # A stolen key cannot wait for a roll-over that takes days. An emergency takes minutes.
+    is_interruptible = command.emergency and not signing.emergency
+    if signing.step != "signed" and not (is_interruptible and signing.step in _ROLL_STEPS):
+        return draft.refused(
+            "conflict", f"{text} is in the step {signing.step}; wait for its end", f"qdns dnssec status {text}"
+        )
+    error = _key_refusal(draft, command.zone, command.key)
+    if error is None and command.key.algorithm != signing.keys[0].algorithm:
+        error = draft.refused("conflict", "the new key needs the algorithm of the present one")
+    if error is None and command.key.tag in [key.tag for key in signing.keys]:
+        error = draft.refused("conflict", "a present key has the same tag; take another new key")
+    if error:
+        return error
+    signing = msgspec.structs.replace(
+        advanced(signing, command.now_s),
+        keys=(*signing.keys, command.key),
+        emergency=command.emergency,
+    )
+    if command.emergency:
+        _enter(draft, command.zone, signing, "resign")
+    else:
+        # Caches must have the new DNSKEY before a DS names it. The wait for the first DS may still be running, too.
+        wait_s = max(KEY_TTL + SLACK_S, signing.ds_from_s - signing.time_s)
+        _enter(draft, command.zone, signing, "publish", wait_s)
+    return draft.accepted()
+
+
+@applies(UnsignZone)
+def unsign_zone(draft: Draft, command: UnsignZone) -> Result:
+    """Ask for the removal of the DS; the signatures stay until no resolver has it."""
+    signing = draft.state.signing.get(command.zone)
+    if signing is None:
+        return _refuse_unsigned(draft, command.zone)
+    signing = advanced(signing, command.now_s)
+    if command.force:
+        _enter(draft, command.zone, signing, "unsign")
+    elif signing.step not in ("withdraw-ds", "unsign"):
+        _enter(draft, command.zone, signing, "withdraw-ds")
+    return draft.accepted()
+
+
+@applies(NoteDs)
+def note_ds(draft: Draft, command: NoteDs) -> Result:
+    """Record the DS; a step that waits for it goes on after the TTL of the old one."""
+    signing = draft.state.signing.get(command.zone)
+    if signing is None:
+        return _refuse_unsigned(draft, command.zone)
+    tags = {key.tag for key in signing.keys}
+    for tag in command.tags:
+        if tag not in tags:
+            present_tags = ", ".join(map(str, sorted(tags)))
+            return draft.refused(
+                "invalid", f"{to_text(command.zone)} has no key with the tag {tag}, only {present_tags}"
+            )
+    ttl = min(max(0, command.ttl), DS_TTL_MAX)
+    next_s = signing.next_s
+    if signing.step in ("replace-ds", "withdraw-ds"):
+        is_replaced = signing.step == "replace-ds" and signing.ds_key.tag in command.tags
+        is_done = is_replaced or not command.tags
+        # A resolver may have fetched the former DS just before it changed, so the wait is the longer of both TTLs.
+        # Seeing the same change again does not restart the wait; seeing the former DS again cancels it.
+        if not is_done:
+            next_s = 0
+        elif not next_s:
+            next_s = command.now_s + max(ttl, signing.ds_ttl)
+    after = msgspec.structs.replace(
+        signing,
+        ds_tags=tuple(sorted(set(command.tags))),
+        ds_s=command.now_s,
+        ds_ttl=ttl if command.tags else signing.ds_ttl,
+        next_s=next_s,
+    )
+    draft.update(signing=draft.state.signing.set(command.zone, after))
+    if after.ds_tags != signing.ds_tags:
+        draft.signal_ds(draft.state.zones[command.zone])
+        text = to_text(command.zone)
+        if after.ds_tags:
+            shown = ", ".join(map(str, after.ds_tags))
+            draft.add_event("dnssec.ds_seen", text, f"the parent zone has a DS for the key {shown}", zone=text)
+        else:
+            draft.add_event("dnssec.ds_missing", text, "the parent zone has no DS for this zone", zone=text)
+    is_old = bool(after.ds_tags) and after.ds_key.tag not in after.ds_tags
+    if is_old and after.step in ("resign", "retire") and not after.emergency:
+        _enter(draft, command.zone, after, "replace-ds")  # the old DS is back, so the old key must stay
+    return draft.accepted()
+
+
+@applies(KeepSignatures)
+def keep_signatures(draft: Draft, command: KeepSignatures) -> Result:
+    """Renew signatures, and do the next step of the keys if it is due."""
+    signing, zone = draft.state.signing.get(command.zone), draft.state.zones.get(command.zone)
+    if signing is None or zone is None:
+        return _refuse_unsigned(draft, command.zone)
+    if len(command.names) > SIGNED_NAMES_MAX:
+        return draft.refused("invalid", f"one entry signs at most {SIGNED_NAMES_MAX} names")
+    # The leader prepared this command for one step. An operator may have started another step since.
+    if command.index != signing.index:
+        return draft.refused("conflict", f"{to_text(command.zone)} is in the step {signing.step} meanwhile")
+    if signing.is_ahead_of(command.now_s):
+        _set_time_back(draft, zone, signing, command.now_s)
+        return draft.accepted()
+    signing = advanced(signing, command.now_s)
+    if command.complete:
+        signing = msgspec.structs.replace(signing, valid_until_s=command.valid_until_s)
+    if command.complete and signing.step == "signing":
+        signing = _with_first_signatures(signing, command.longest_ttl)
+    following = _following_step(signing, command)
+    if following is not None:
+        _enter(draft, command.zone, signing, *following)
+        return draft.accepted()
+    draft.update(signing=draft.state.signing.set(command.zone, signing))
+    if command.complete:
+        _update_parent(draft, command.zone)
+    if signing.step == "unsign":
+        _remove_signatures(draft, zone, command.names)
+    elif command.names:
+        names = []
+        for name in command.names:
+            node = zone.nodes.get(name)
+            if node is not None:
+                names.append(node.name or name)
+        draft.change_zone(zone, [], renewed=names)
+    return draft.accepted()
+
+
+def _set_time_back(draft: Draft, zone: Zone, signing: ZoneSigning, now_s: int) -> None:
+    """Sign a small zone, or the apex of a large one, at an earlier time. The leader then goes through all names."""
+    draft.update(signing=draft.state.signing.set(zone.name, set_back(signing, now_s, draft.index)))
+    draft.change_zone(zone, [], renewed=_first_names(zone))
+    text = to_text(zone.name)
+    sentence = f"the clock went back from {_date(signing.time_s)} to {_date(now_s)}; signatures from the future are replaced"
+    draft.add_event("dnssec.time_set_back", text, sentence, zone=text)
+
+
+def _refuse_unsigned(draft: Draft, zone: Name) -> Refused:
+    if zone not in draft.state.zones:
+        return zone_not_found(draft, zone)
+    text = to_text(zone)
+    return draft.refused("not-found", f"{text} is not signed by this cluster", f"qdns dnssec sign {text}")
+
+
+# --- steps ------------------------------------------------------------------------------------------
+
+
+def _following_step(signing: ZoneSigning, command: KeepSignatures) -> tuple[SigningStep | None, int] | None:
+    """Return the next step and its shortest duration in seconds, or None if it is not due.
+
+    If the step itself is None, the cluster stops signing the zone.
+    """
+    if command.complete and signing.step in PASS_STEPS:
+        if signing.step == "resign":
+            # Cached signatures of the old key need its DNSKEY until the longest TTL of the zone is over.
+            return "retire", 0 if signing.emergency else command.longest_ttl + SLACK_S
+        return ("signed" if signing.step == "signing" else None), 0
+    if signing.next_s and signing.time_s >= signing.next_s:
+        following: dict[SigningStep, SigningStep] = {
+            "signed": "signed",  # from now on with a DS
+            "publish": "replace-ds",
+            "replace-ds": "resign",
+            "retire": "signed",
+            "withdraw-ds": "unsign",
+        }
+        return following[signing.step], 0
+    return None
+
+
+def _enter(draft: Draft, name: Name, signing: ZoneSigning, step: SigningStep | None, wait_s: int = 0) -> None:
+    """Enter a step that lasts at least ``wait_s`` seconds, or end the signing."""
+    zone = draft.state.zones[name]
+    if step is None:
+        draft.update(signing=draft.state.signing.delete(name))
+        text = to_text(name)
+        draft.add_event("dnssec.unsigned", text, "the signatures are removed", zone=text)
+        return
+    if step == "signed":
+        wait_s = max(0, signing.ds_from_s - signing.time_s)
+    # The newest key is the last one. A roll-over ends by dropping all others.
+    keys = signing.keys[-1:] if step == "signed" else signing.keys
+    # A ``next_s`` of 0 means that no time ends the step. "retire" needs one even in an emergency, when it has no wait.
+    next_s = signing.time_s + wait_s if wait_s or step == "retire" else 0
+    after = msgspec.structs.replace(
+        signing, keys=keys, step=step, since_s=signing.time_s, next_s=next_s, index=draft.index
+    )
+    _put(draft, zone, after)
+    if _is_small(zone) and step == "unsign":
+        _enter(draft, name, after, None)
+
+
+_STEP_TEXTS: dict[SigningStep, str] = {
+    "signing": "the zone is being signed",
+    "signed": "the zone is signed",
+    "publish": "the new key is published",
+    "replace-ds": "the parent zone must replace the DS",
+    "resign": "the new key signs the zone",
+    "retire": "the old key is no longer used",
+    "withdraw-ds": "the parent zone must remove the DS",
+    "unsign": "the signatures are being removed",
+}
+
+
+def _is_small(zone: Zone) -> bool:
+    """Return whether one entry can sign the whole zone."""
+    if len(zone.nodes) > SIGNED_NAMES_MAX or zone.rrset_count > SIGNATURES_PER_NAME * SIGNED_NAMES_MAX:
+        return False
+    charge(2 * zone.rrset_count)
+    return sum(_records_weight(node.plain) for node in zone.nodes.values()) <= SIGNED_NAMES_MAX
+
+
+def _records_weight(rrsets: tuple[RRset, ...]) -> int:
+    """Return the number of extra names that a name counts as because of its large RRsets."""
+    return (
+        sum(covering_steps(rrset) for rrset in rrsets if rrset.type not in GENERATED_TYPES) // _STEPS_PER_NAME
+    )
+
+
+def _first_names(zone: Zone) -> tuple[Name, ...]:
+    """Return the names that are signed at once: all of a small zone, the apex of a large one."""
+    return tuple(sorted(zone.nodes)) if _is_small(zone) else (zone.name,)
+
+
+def _put(draft: Draft, zone: Zone, signing: ZoneSigning) -> None:
+    """Store a new step with its records at the apex; sign a small zone, or the apex of a large one."""
+    names = _first_names(zone)
+    former = draft.state.signing.get(zone.name)
+    before = {} if former is None else former.own_records(zone.name)
+    draft.update(signing=draft.state.signing.set(zone.name, signing))
+    changes = []
+    for type_, own in signing.own_records(zone.name).items():
+        present = zone.get(zone.name, type_)
+        # Records that the cluster did not write stay, such as the DNSKEY of a second signer.
+        present_rdatas = present.rdatas if present else ()
+        others = [rdata for rdata in present_rdatas if rdata not in before.get(type_, ())]
+        if former is None and not (type_ == DNSKEY and zone.is_signed):
+            # Not so at the start: anybody could write keys into the unsigned zone, and the parent zone would keep
+            # a DS that the former signer's CDS names.
+            others = []
+        rdatas = [*own, *others]
+        rrset = make_rrset(zone.name, type_, KEY_TTL, rdatas) if rdatas else None
+        changes.append(Replacement(zone.name, type_, rrset))
+    draft.change_zone(zone, changes, renewed=names)
+    if signing.step == "unsign":
+        _remove_signatures(draft, draft.state.zones[zone.name], names)
+    text = to_text(zone.name)
+    sentence, until = _STEP_TEXTS[signing.step], ""
+    if signing.next_s:
+        until = _date(signing.next_s)
+        sentence += f"; next step on {until}"
+    if signing.step == "resign" and signing.ds_tags and signing.ds_key.tag not in signing.ds_tags:
+        sentence += f"; resolvers reject it until the parent zone has a DS for the key {signing.ds_key.tag}"
+    draft.add_event("dnssec.step_changed", text, sentence, zone=text, step=signing.step, next=until)
+    _update_parent(draft, zone.name)
+
+
+def zone_for_ds(state: State, name: Name) -> Zone | None:
+    """Return the parent zone if the cluster writes the DS of this zone into it."""
+    zone = parent_zone(state, name)
+    if zone is None:
+        return None
+    cut = zone.get(name, NS)
+    if cut is None or cut.disabled or is_read_only(state, zone):
+        return None
+    return zone
+
+
+def _update_parent(draft: Draft, name: Name) -> None:
+    """Write the DS into the parent zone if that is in this cluster, too."""
+    draft.signal_ds(draft.state.zones[name])
+    signing = draft.state.signing[name]
+    zone = zone_for_ds(draft.state, name)
+    if zone is None:
+        return
+    ds, present = signing.ds_key.ds(name), zone.get(name, DS)
+    has_ds = signing.wants_ds and signing.time_s >= signing.ds_from_s
+    if signing.step not in ("withdraw-ds", "unsign") and present is not None and ds in present.rdatas:
+        has_ds = True  # the zone was signed elsewhere before
+    rrset = make_rrset(name, DS, KEY_TTL, [ds]) if has_ds else None
+    draft.change_zone(zone, [Replacement(name, DS, rrset)])
+    tags = (signing.ds_key.tag,) if has_ds else ()
+    # The cluster wrote the DS itself, so the roll-over need not wait for the leader to look it up.
+    if signing.step != "unsign" and (tags != signing.ds_tags or not signing.ds_s):
+        note_ds(draft, NoteDs(name, signing.time_s, tags, KEY_TTL))
+
+
+def _remove_signatures(draft: Draft, zone: Zone, names: tuple[Name, ...]) -> None:
+    changes = []
+    for name in names:
+        node = zone.nodes.get(name)
+        if node is not None:
+            changes += [
+                Replacement(name, rrset.type, None) for rrset in node.rrsets if rrset.type in GENERATED_TYPES
+            ]
+    draft.change_zone(zone, changes, renewed=names)
+
+
+def _date(time_s: int) -> str:
+    # ``datetime`` ends with the year 9999, and no time in a command may make applying raise.
+    return f"{datetime.fromtimestamp(min(time_s, 253_402_300_799), UTC):%Y-%m-%d %H:%M} UTC"
+
+
+# --- on the leader ----------------------------------------------------------------------------------
+
+
+def signing_work(state: State, name: Name, now_s: int) -> Iterator[KeepSignatures | None]:
+    """Yield the commands that bring a zone's signatures up to date, to be committed one after the other.
+
+    Yields None after each thousand names without work. It looks at the zone as it is now: changes that follow are signed
+    when they are applied.
+    """
+    zone, signing = state.zones[name], state.signing[name]
+    keys = [(key, _refuse_to_sign) for key in signing.keys]
+    if signing.is_ahead_of(now_s):
+        yield KeepSignatures(name, now_s, signing.index)  # sets the time back; a new pass follows
+    signing = advanced(signing, now_s)
+    signer = Signer(
+        name, keys, signing.active, signing.time_s, is_hashed=signing.nsec3, ahead_s=signing.ahead_s
+    )
+    names: list[Name] = []
+    count = 0
+    longest_ttl, valid_until_s = 0, now_s + VALIDITY_S - SPREAD_S
+    for number, owner in enumerate(signer.in_order(zone), 1):
+        rrsets = zone.nodes[owner].rrsets
+        longest_ttl = max(longest_ttl, *(rrset.ttl for rrset in rrsets), 0)
+        is_done = signer.is_current(zone, owner)
+        if signing.step == "unsign":
+            is_done = not any(rrset.type in GENERATED_TYPES for rrset in rrsets)
+        if not is_done:
+            names.append(owner)
+            count += 1 + len(rrsets) // SIGNATURES_PER_NAME + _records_weight(rrsets)
+        signatures = zone.get(owner, RRSIG)
+        for rdata in () if signatures is None else signatures.rdatas:
+            end_s = int.from_bytes(rdata[8:12], "big")  # RFC 4034 section 3.1.5
+            if now_s + RENEWAL_S <= end_s < valid_until_s:  # earlier ones are renewed
+                valid_until_s = end_s
+        if count >= SIGNED_NAMES_MAX:
+            yield KeepSignatures(name, now_s, signing.index, tuple(names))
+            names.clear()
+            count = 0
+        elif number % 1_000 == 0:
+            yield None
+    if names:
+        yield KeepSignatures(name, now_s, signing.index, tuple(names))
+    yield KeepSignatures(
+        name, now_s, signing.index, complete=True, longest_ttl=longest_ttl, valid_until_s=valid_until_s
+    )
+
+
+def _refuse_to_sign(_data: bytes) -> bytes:
+    raise AssertionError("this signer only compares")

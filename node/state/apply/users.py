@@ -1,0 +1,210 @@
+"""Apply changes of users, their sessions and their tokens.
+
+A session has the rights that its user has now. A token of a user has those of its scopes that the user's cover now.
+
+Users keep their own command ``PutUser``. It changes single fields, so that users can set their password but not their
+scopes, and so that a log-in at the identity provider is one entry. Their kind deletes, restores and compares them.
+"""
+
+import re
+
+import msgspec
+
+from node.state.apply.tokens import RESERVED, lockout, scopes_problem, token_problem
+from node.state.apply.zones import check_index
+from node.state.draft import Draft
+from node.state.kinds import Edit, Kind, store
+from node.state.model.command_base import applies
+from node.state.model.command_types import AddUserToken, ApiToken, PutUser, RevokeUserTokens
+from node.state.model.token_scopes import covers
+from node.state.state import Refused, Result, State, TokenState, User, UserState
+from node.util.passwords import HASH
+
+USERS_MAX = 1_000
+SESSIONS_MAX = 10
+"""Maximum sessions of one user. A further one ends the oldest."""
+USER_TOKENS_MAX = 10
+_NAME = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9.@+-]{0,98}[A-Za-z0-9])?")
+
+
+def user_problem(user: User) -> str | None:
+    """Return why the user is invalid, or None."""
+    if not _NAME.fullmatch(user.name) or user.name in RESERVED:
+        return f"{user.name[:100]!r} cannot be the name of a user: letters, digits, dots, hyphens, + and @, 100 at most"
+    if user.password and not HASH.fullmatch(user.password):
+        return "the hash of the password is not one that qdns makes: Argon2id with m=19456, t=2, p=1"
+    token_problems = filter(None, map(token_problem, user.tokens))
+    return scopes_problem(user.scopes) or next(token_problems, None)
+
+
+@applies(PutUser)
+def put_user(draft: Draft, command: PutUser) -> Result:
+    """Create or change the user; another password ends all sessions."""
+    state, name = draft.state, command.name
+    old = state.users.get(name)
+    error = check_index(draft, command.if_index, old.index if old is not None else 0)
+    if error:
+        return error
+    if old is None and command.scopes is None:
+        return USER.not_found(draft, name)
+    if name in state.tokens or any(name == member.name for member in state.members):
+        return draft.refused("conflict", f"{name} is the name of a token or node", "choose another name")
+    if old is None and len(state.users) >= USERS_MAX:
+        return draft.refused("conflict", f"there are {USERS_MAX} users, which is the limit", "qdns user list")
+    if old is not None and command.subject not in (None, old.subject):
+        text = f"{name} is another user, whom the identity provider does not know by this name"
+        return draft.refused("conflict", text, f"qdns user delete {name}")
+    before = old or UserState(name, (), subject=command.subject or "")
+    after = msgspec.structs.replace(
+        before,
+        scopes=before.scopes if command.scopes is None else command.scopes,
+        password=before.password if command.password is None else command.password,
+    )
+    reason = user_problem(after.spec)
+    if reason is not None:
+        return draft.refused("invalid", reason)
+    if after == old:
+        return draft.accepted()
+    has_new_password = after.password != before.password
+    if has_new_password:
+        after = msgspec.structs.replace(after, tokens=tuple(row for row in after.tokens if row.spec.scopes))
+    _store(draft, after, is_definition=True)
+    parts = []
+    if after.scopes != before.scopes:
+        parts.append(", ".join(after.scopes))
+    if has_new_password:
+        parts.append("new password")
+    draft.add_event("user.changed" if old else "user.created", name, "; ".join(parts))
+    refusal = lockout(draft, name) if command.keeps_administrator else None
+    return refusal or draft.accepted()
+
+
+def _apply(draft: Draft, edit: Edit[User]) -> Refused | None:
+    """Delete the user with the sessions and tokens. ``force`` allows this for the last administrator."""
+    if edit.after is not None:
+        return draft.refused("invalid", "a user is changed by the command put-user")
+    store(draft, edit)
+    return None if edit.force else lockout(draft, edit.key)
+
+
+def _without_sessions(rows: dict[str, UserState], _content: State, index: int) -> dict[str, UserState]:
+    users = {}
+    for name, user in rows.items():
+        tokens = tuple(msgspec.structs.replace(row, index=index) for row in user.tokens if row.spec.scopes)
+        users[name] = msgspec.structs.replace(user, tokens=tokens)
+    return users
+
+
+USER = Kind(
+    name="user",
+    noun="user",
+    spec=User,
+    table="users",
+    count_max=USERS_MAX,
+    list_command="qdns user list",
+    path="/v1/users",
+    describe=lambda user: ", ".join(user.scopes),
+    problem=user_problem,
+    apply=_apply,
+    restore=_without_sessions,
+    read_scope="cluster:admin",
+    write_scope="cluster:admin",
+    needs_confirmation=("put",),
+    in_batch=(),
+    deletion_text="all sessions and tokens of the user have ended",
+    has_secret=True,
+    can_undo=lambda _change, _before, _after: False,  # former passwords are not kept
+)
+
+
+@applies(AddUserToken)
+def add_user_token(draft: Draft, command: AddUserToken) -> Result:
+    """Add a session or a token, and remove expired ones."""
+    if command.account is not None:
+        result = put_user(draft, command.account)
+        if isinstance(result, Refused):
+            return result
+    user, token = draft.state.users.get(command.user), command.token
+    if user is None:
+        return USER.not_found(draft, command.user)
+    error = check_index(draft, command.if_index, user.index)
+    if error:
+        return error
+    reason = token_problem(token, is_session=not token.scopes)
+    if reason is not None:
+        return draft.refused("invalid", reason)
+    if token.scopes and user.subject:
+        text = f"the identity provider manages {user.name}, and could not end a token"
+        return draft.refused("forbidden", text, "ask an administrator for a token")
+    lacking = next((scope for scope in token.scopes if not covers(user.scopes, scope)), None)
+    if lacking is not None:
+        return draft.refused(
+            "forbidden", f"{user.name} lacks the scope {lacking}", f"scopes: {', '.join(user.scopes)}"
+        )
+    entry = draft.entry
+    kept = [row for row in user.tokens if not _gives_way(row.spec, token, entry.at_ms)]
+    if any(token.name == row.spec.name for row in kept):
+        return draft.refused("conflict", f"{user.name} has a token {token.name} already", "choose another name")
+    same_kind = [row for row in kept if bool(row.spec.scopes) == bool(token.scopes)]
+    if token.scopes and len(same_kind) >= USER_TOKENS_MAX:
+        return draft.refused("conflict", f"{user.name} has {USER_TOKENS_MAX} tokens, which is the limit")
+    if not token.scopes:
+        # The newest SESSIONS_MAX - 1 sessions stay, so that this one fits.
+        for row in same_kind[: 1 - SESSIONS_MAX]:
+            kept.remove(row)
+    added = TokenState(token, draft.index, entry.at_ms, entry.actor)
+    _store(draft, msgspec.structs.replace(user, tokens=(*kept, added)))
+    if token.scopes:
+        draft.add_event("token.created", f"{user.name}/{token.name}", ", ".join(token.scopes))
+    else:
+        draft.add_event("user.logged_in", user.name, "")
+    return draft.accepted()
+
+
+@applies(RevokeUserTokens)
+def revoke_user_tokens(draft: Draft, command: RevokeUserTokens) -> Result:
+    """Revoke these sessions and tokens; unknown ones are skipped."""
+    user = draft.state.users.get(command.user)
+    if user is None:
+        return USER.not_found(draft, command.user)
+    kept: list[TokenState] = []
+    revoked: list[TokenState] = []
+    for row in user.tokens:
+        is_chosen = row.spec.name in command.names if command.names else not row.spec.scopes
+        if is_chosen:
+            revoked.append(row)
+        else:
+            kept.append(row)
+    if not revoked:
+        return draft.accepted()
+    _store(draft, msgspec.structs.replace(user, tokens=tuple(kept)))
+    for row in revoked:
+        if row.spec.scopes:
+            draft.add_event("token.revoked", f"{user.name}/{row.spec.name}", "requests with it are refused")
+    sessions = sum(not row.spec.scopes for row in revoked)
+    if sessions:
+        draft.add_event("user.logged_out", user.name, "all sessions" if not command.names else "")
+    return draft.accepted()
+
+
+def token_rights(user: UserState, token: ApiToken) -> tuple[str, ...]:
+    """Return the scopes that a session or token of the user has now."""
+    if not token.scopes:
+        return user.scopes
+    return tuple(scope for scope in token.scopes if covers(user.scopes, scope))
+
+
+def _gives_way(present: ApiToken, new: ApiToken, now_ms: int) -> bool:
+    """Return whether an expired token or session is removed for a new one.
+
+    A login removes only sessions: by a clock that is ahead, it would delete tokens that are still valid.
+    """
+    is_expired = 0 < present.expires_ms <= now_ms
+    return is_expired and (bool(new.scopes) or not present.scopes or present.name == new.name)
+
+
+def _store(draft: Draft, user: UserState, *, is_definition: bool = False) -> None:
+    if is_definition:
+        entry = draft.entry
+        user = msgspec.structs.replace(user, index=draft.index, at_ms=entry.at_ms, actor=entry.actor)
+    draft.update(users=draft.state.users.set(user.name, user))

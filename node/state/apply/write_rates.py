@@ -1,0 +1,71 @@
+"""Keep clients within their quota of writes per second.
+
+Each node counts for itself, before it proposes: a write that the log refuses has cost an entry already.
+"""
+
+from node.state.apply.quotas import limits_of
+from node.state.model.command import BatchCommand, ChangeZone, Command, PutZone, StageImport
+from node.state.model.secondary_types import FinishRefresh
+from node.state.shares import client_of, owner_of
+from node.state.state import State
+
+BURST_S = 10
+"""Seconds of its rate that a client can use at once after it has been idle."""
+CHANGES_PER_WRITE = 100
+BYTES_PER_WRITE = 16 * 1024
+_CLIENTS_MIN = 1_000
+
+
+def extra_writes(command: Command) -> float:
+    """Return how many writes a command counts for its size, besides the one for its request."""
+    match command:
+        case BatchCommand():
+            return len(command.steps) / CHANGES_PER_WRITE + sum(map(extra_writes, command.steps))
+        case ChangeZone() | StageImport() | FinishRefresh():
+            return len(command.changes) / CHANGES_PER_WRITE
+        case PutZone():
+            return len(command.rrsets) / CHANGES_PER_WRITE
+        case _:
+            return 0.0
+
+
+def describe_wait(state: State, client: str, wait_s: int) -> str:
+    """Return why a write is refused, and who can change that."""
+    rate = _rate_of(state, client)
+    return (
+        f"{client} has used its quota of {rate:,} writes per second, and {BURST_S * rate:,} at once: "
+        f"try again in {wait_s} s, or ask an administrator to raise it"
+    )
+
+
+class WriteRates:
+    """A token bucket for each client. Times are seconds of a monotonic clock; use it in one thread.
+
+    A large request is never too large: it leaves a debt, for which the next request waits. The tokens of a user
+    have one bucket and the user has another, so that a token cannot keep its user from revoking it.
+    """
+
+    def __init__(self) -> None:
+        self._used: dict[str, tuple[float, float]] = {}
+        """The writes that are missing from a client's bucket, and when that was."""
+        self._clients_max = _CLIENTS_MIN
+
+    def wait_s(self, state: State, actor: str, now_s: float) -> float:
+        """Return how long the actor must wait for its next write; 0 if it may write now."""
+        return max(0.0, (self._missing(state, owner_of(actor), now_s) + 1) / _rate_of(state, actor) - BURST_S)
+
+    def count(self, state: State, actor: str, writes: float, now_s: float) -> None:
+        """Take writes from the actor's bucket."""
+        owner = owner_of(actor)
+        self._used[owner] = self._missing(state, owner, now_s) + writes, now_s
+        if len(self._used) > self._clients_max:  # forget the full buckets, such as those of revoked tokens
+            self._used = {name: used for name, used in self._used.items() if self._missing(state, name, now_s)}
+            self._clients_max = _CLIENTS_MIN + 2 * len(self._used)
+
+    def _missing(self, state: State, owner: str, now_s: float) -> float:
+        writes, at_s = self._used.get(owner, (0.0, now_s))
+        return max(0.0, writes - (now_s - at_s) * _rate_of(state, owner))
+
+
+def _rate_of(state: State, actor: str) -> int:
+    return limits_of(state, "client", client_of(actor))["writes_per_s"]

@@ -1,0 +1,203 @@
+"""Apply large zone changes in parts.
+
+A log entry has a limited size, and applying it must be fast. So parts of a large change go into a copy of the zone,
+and the commit replaces the zone with the copy. Addresses that health checks changed meanwhile are kept. Any other
+change makes the commit fail.
+"""
+
+import msgspec
+
+from node.state.apply import leases, quotas, zones
+from node.state.apply.signing import PASS_STEPS
+from node.state.draft import Draft, services_in
+from node.state.model.command import ChangeZone, CommitImport, ExpireImports, StageImport
+from node.state.model.command_base import applies
+from node.state.model.zone_settings import apex_rrsets
+from node.state.state import Refused, Result, StagedImport, is_signed_elsewhere
+from node.util.text import pluralize
+from node.zone.budget import charge
+from node.zone.name import Name, to_text
+from node.zone.rrset import AAAA, GENERATED_TYPES, SOA, A, RRset, type_to_text
+from node.zone.zone import Delta, Replacement, Zone, new_zone, with_serial
+
+IMPORTS_MAX = 5_000
+"""Maximum imports under way. One entry can commit all of them, in about half a second."""
+IMPORT_RRSETS_MAX = 5_000_000
+ALL_RRSETS_MAX = 20_000_000
+"""Maximum RRsets of all imports together."""
+ZONE_IMPORTS_MAX = 2
+"""Maximum imports of one zone. A further one replaces the oldest, so one zone cannot use up the limits of all."""
+ID_CHARACTERS_MAX = 64
+_MANAGED = (A, AAAA)
+
+
+@applies(StageImport)
+def stage(draft: Draft, command: StageImport) -> Result:
+    """Apply one part to the copy."""
+    staged = draft.state.imports.get(command.id)
+    if staged is not None and (staged.zone.name, staged.parts - 1) == (command.zone, command.part):
+        return draft.accepted(staged.base_serial)  # a retry
+    begun = _start(draft, command) if staged is None else staged
+    if isinstance(begun, Refused):
+        return begun
+    if (begun.zone.name, begun.parts) != (command.zone, command.part):
+        return draft.refused("conflict", f"part {command.part} does not follow; {begun.parts} parts are there")
+    overlay = zones.apply_changes(
+        draft, begun.zone, ChangeZone(command.zone, command.changes, serial=begun.zone.serial)
+    )
+    if isinstance(overlay, Refused):
+        return overlay
+    replacements = [Replacement(name, type_, rrset) for (name, type_), rrset in overlay.items()]
+    zone = draft.next_version(begun.zone, replacements, begun.zone.serial)
+    if zone.rrset_count > IMPORT_RRSETS_MAX:
+        return draft.refused("invalid", f"a zone can be imported with at most {IMPORT_RRSETS_MAX} RRsets")
+    error = quotas.refuse_large_copy(draft, zone)
+    if error:
+        return error
+    # The copy needs no history: the commit starts a new one.
+    zone = with_serial(zone, zone.serial, ())
+    draft.put_import(command.id, StagedImport(zone, begun.base_serial, begun.parts + 1, draft.index))
+    return draft.accepted(begun.base_serial)
+
+
+def _start(draft: Draft, command: StageImport) -> StagedImport | Refused:
+    """Copy or create the zone."""
+    if not 0 < len(command.id) <= ID_CHARACTERS_MAX:
+        return draft.refused("invalid", f"the id of an import has 1 to {ID_CHARACTERS_MAX} characters")
+    if command.part:
+        hint = "import the zone again"
+        return draft.refused("precondition", f"there is no import {command.id} to go on with", hint)
+    imports = draft.state.imports.items()
+    rivals = sorted((other.index, id_) for id_, other in imports if other.zone.name == command.zone)
+    if len(rivals) >= ZONE_IMPORTS_MAX:
+        draft.put_import(rivals[0][1], None)
+    charge(len(draft.state.imports) // 6)
+    rrsets = sum(staged.zone.rrset_count for staged in draft.state.imports.values())
+    if len(draft.state.imports) >= IMPORTS_MAX or rrsets >= ALL_RRSETS_MAX:
+        hint = "wait until they are done; those that stopped are dropped after a while"
+        text = f"imports of {IMPORTS_MAX} zones or {ALL_RRSETS_MAX} RRsets are under way, which is the limit"
+        return draft.refused("conflict", text, hint)
+    zone = draft.state.zones.get(command.zone)
+    if zone is not None:
+        if command.create is not None or (command.if_serial is not None and command.if_serial != zone.serial):
+            return zones.serial_problem(draft, zone, command.if_serial or 0)
+        return StagedImport(with_serial(zone, zone.serial, ()), zone.serial, 0, draft.index)
+    if command.create is None:
+        return zones.zone_not_found(draft, command.zone)
+    error = zones.settings_problem(draft, command.create)
+    if error:
+        return error
+    first = new_zone(command.zone, apex_rrsets(command.zone, command.create), draft.index)
+    return StagedImport(first, None, 0, draft.index)
+
+
+def commit(draft: Draft, command: CommitImport) -> Result:
+    """Replace the zone with the copy."""
+    staged = draft.state.imports.get(command.id)
+    if staged is None or staged.zone.name != command.zone:
+        return draft.refused(
+            "precondition", f"there is no import {command.id} to commit", "import the zone again"
+        )
+    if staged.parts != command.parts:
+        return draft.refused("conflict", f"{staged.parts} of {command.parts} parts are there")
+    zone = draft.state.zones.get(command.zone)
+    if (zone is None) != (staged.base_serial is None):
+        return draft.refused("precondition", f"the zone {to_text(command.zone)} came or went meanwhile")
+    draft.put_import(command.id, None)
+    if zone is None:
+        return _create(draft, command, staged)
+    rebased = _rebase(draft, zone, staged)
+    return rebased if isinstance(rebased, Refused) else _replace(draft, command, zone, rebased)
+
+
+def _create(draft: Draft, command: CommitImport, staged: StagedImport) -> Result:
+    error = zones.shadow_problem(draft, command.zone)
+    if error:
+        return error
+    serial = 1 if command.serial is None else command.serial % 2**32
+    draft.put_zone(with_serial(staged.zone, serial, ()))
+    text = to_text(command.zone)
+    draft.add_event("zone.created", text, f"serial {serial}", zone=text, serial=str(serial))
+    return draft.accepted(serial)
+
+
+def _replace(draft: Draft, command: CommitImport, zone: Zone, copy: Zone) -> Result:
+    # With the same serial on both sides, equal digests mean that the import changes nothing.
+    if draft.with_serial(copy, zone.serial, ()).digest == zone.digest:
+        return draft.accepted(zone.serial)
+    for fqdn in sorted(services_in(draft, zone.name)):
+        hidden_by = zones.find_hiding_rrset(copy, fqdn)
+        if hidden_by is not None:
+            what = f"{to_text(hidden_by.name)} {type_to_text(hidden_by.type)}"
+            return draft.refused("conflict", f"{what} would hide the service {to_text(fqdn)}")
+    serial = draft.next_serial(zone, command.serial, keep=is_signed_elsewhere(draft.state, copy))
+    # The history starts again here: IXFR from an older serial gets the whole zone.
+    mark = Delta(serial, serial, draft.index, (), ())
+    after = draft.with_serial(copy, serial, (mark,))
+    draft.put_zone(after)
+    signing = draft.state.signing.get(zone.name)
+    if signing is not None and signing.step in PASS_STEPS:
+        # The copy lacks what the leader's pass has done meanwhile. A new index starts the pass again.
+        signing = msgspec.structs.replace(signing, index=draft.index)
+        draft.update(signing=draft.state.signing.set(zone.name, signing))
+    leases.end_obsolete_leases(draft, after)
+    text = to_text(zone.name)
+    counts = f"{zone.rrset_count} -> {pluralize(after.rrset_count, 'RRset')}"
+    draft.add_event("zone.imported", text, f"serial {serial}, {counts}", zone=text, serial=str(serial))
+    return draft.accepted(serial)
+
+
+def _rebase(draft: Draft, zone: Zone, staged: StagedImport) -> Zone | Refused:
+    """Return the copy with the addresses that health checks have changed since."""
+    assert staged.base_serial is not None
+    if zone.serial == staged.base_serial:
+        return staged.zone
+    charge(zone.history_rrsets // 2)
+    deltas = _deltas_since(zone, staged.base_serial)
+    signing = draft.state.signing.get(zone.name)
+    if deltas and signing is not None and signing.index >= deltas[0].index:
+        deltas = None  # another key signs the zone now, or will soon
+    if deltas is None:
+        return zones.serial_problem(draft, zone, staged.base_serial)
+    touched = set()
+    for delta in deltas:
+        for rrset in (*delta.removed, *delta.added):
+            # The serial and the cluster's signatures follow from other changes, so they are no conflict.
+            if rrset.type != SOA and (signing is None or rrset.type not in GENERATED_TYPES):
+                touched.add((rrset.name, rrset.type))
+    if not all(_is_managed(draft, *place) for place in touched):
+        return zones.serial_problem(draft, zone, staged.base_serial)
+    overlay: dict[tuple[Name, int], RRset | None] = {
+        (name, type_): zone.get(name, type_) for name, type_ in sorted(touched)
+    }
+    error = zones.cname_problem(draft, staged.zone, overlay)
+    if error:
+        return error
+    replacements = [Replacement(name, type_, rrset) for (name, type_), rrset in overlay.items()]
+    return draft.next_version(staged.zone, replacements, staged.zone.serial)
+
+
+def _deltas_since(zone: Zone, serial: int) -> tuple[Delta, ...] | None:
+    for number, delta in enumerate(zone.history):
+        if delta.serial_from == serial:
+            return zone.history[number:]
+    return None
+
+
+def _is_managed(draft: Draft, name: Name, type_: int) -> bool:
+    """Return whether health checks write the RRset."""
+    return type_ in _MANAGED and name in draft.state.services
+
+
+@applies(ExpireImports)
+def drop(draft: Draft, command: ExpireImports) -> Result:
+    """Drop imports that were not continued."""
+    for id_, index in command.imports:
+        staged = draft.state.imports.get(id_)
+        if staged is not None and staged.index == index:
+            draft.put_import(id_, None)
+            text = to_text(staged.zone.name)
+            draft.add_event(
+                "import.expired", text, f"{staged.parts} parts were staged and not committed", zone=text
+            )
+    return draft.accepted()

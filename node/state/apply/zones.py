@@ -1,0 +1,659 @@
+"""Apply changes of zones and RRsets."""
+
+from collections import Counter
+from collections.abc import Collection, Iterator
+from itertools import islice
+
+import msgspec
+from immutables import Map
+
+from node.state.apply import leases
+from node.state.apply.rrset_edits import RRsetEdit
+from node.state.draft import Draft, is_own_delegation, services_in
+from node.state.model.command import ChangeZone, DeleteZone, PutZone, ZoneSettings
+from node.state.model.command_types import AddRdatas, Change, DeleteRRset, Prerequisite, PutRRset
+from node.state.model.zone_settings import apex_rrsets, settings_index
+from node.state.state import Refused, Result, ServiceState, is_read_only, parent_zone
+from node.zone.budget import charge, scan
+from node.zone.lease import LeaseKey
+from node.zone.name import Name, is_wildcard, is_within, iter_ancestors, plain, to_text
+from node.zone.name_tree import NO_NODE, node_steps
+from node.zone.rrset import (
+    AAAA,
+    ANY,
+    CNAME,
+    DNAME,
+    DS,
+    GENERATED_TYPES,
+    NS,
+    NSEC,
+    NSEC3,
+    NSEC3PARAM,
+    RRSIG,
+    SOA,
+    SRV,
+    A,
+    RRset,
+    comparable_rdatas,
+    is_same,
+    rrset_problem,
+    size_problem,
+    type_to_text,
+    unique_rdatas,
+)
+from node.zone.serial import is_newer
+from node.zone.zone import Replacement, Zone, new_zone, serial_of, soa_with_serial
+
+_BESIDE_CNAME = frozenset({CNAME, RRSIG, NSEC, NSEC3, 25})
+"""The types that are allowed beside a CNAME; 25 is KEY (RFC 4034 section 2.5, RFC 2181 section 10.1)."""
+_MANAGED = (A, AAAA)
+_HIDING_TYPES = (NS, DNAME)
+_STRUCTURAL_TYPES = frozenset({*_HIDING_TYPES, DS, NSEC3})
+"""The types that need further checks. Most changes have none of them."""
+
+TYPES_MAX = 100
+"""Maximum types of records at one name, as in BIND. In a signed zone each needs its own signature."""
+
+NSEC3_OWNER_BYTES_MAX = 8192
+
+_SIGNING_TYPES = frozenset({RRSIG, NSEC, NSEC3, NSEC3PARAM})
+
+Overlay = dict[tuple[Name, int], RRset | None]
+"""The changed RRsets of a zone by name and type; None deletes one."""
+Changes = dict[Name, dict[int, RRset | None]]
+"""An overlay by name and type."""
+
+
+def names_problem(draft: Draft, zone: Zone, overlay: Overlay) -> Refused | None:
+    """Refuse a CNAME beside other data, and changes of a service's RRsets."""
+    services = draft.state.services
+    for name, changes in _conflict_candidates(zone, overlay, services).items():
+        node = zone.node(name) or NO_NODE
+        if len(changes) == 1 and name not in services and all(rrset.type in changes for rrset in node.plain):
+            continue  # one RRset, alone at its name
+        charge(4 + 2 * node_steps(node))
+        error = _managed_problem(draft, zone, name, changes) or _cname_problem(draft, zone, name, changes)
+        error = error or _types_problem(draft, zone, name, changes)
+        if error:
+            return error
+    if not zone.nsec3_owners and _STRUCTURAL_TYPES.isdisjoint([type_ for _, type_ in overlay]):
+        return None
+    error = _ds_problem(draft, zone, overlay) or _hiding_problem(draft, zone, overlay)
+    return error or _nsec3_owner_problem(draft, zone, overlay)
+
+
+def _nsec3_owner_problem(draft: Draft, zone: Zone, overlay: Overlay) -> Refused | None:
+    """Refuse large records beside an NSEC3: such names share blocks, and each look-up decodes a whole block."""
+    owners: Changes = {name: {} for name, type_ in overlay if type_ == NSEC3}
+    if zone.nsec3_owners:
+        owners |= {name: {} for name, _ in overlay if zone.get(name, NSEC3) is not None}
+    if not owners:
+        return None
+    for (name, type_), rrset in overlay.items():
+        if name in owners:
+            owners[name][type_] = rrset
+    for name, changes in owners.items():
+        charge(20)
+        rrsets = {rrset.type: rrset for rrset in (zone.node(name) or NO_NODE).rrsets} | changes
+        size = len(msgspec.msgpack.encode(list(rrsets.values())))
+        if size > NSEC3_OWNER_BYTES_MAX and rrsets.get(NSEC3) is not None and any(changes.values()):
+            limit = f"a name with an NSEC3 can have {NSEC3_OWNER_BYTES_MAX} bytes of records, not {size}"
+            return draft.refused("invalid", f"{to_text(name)}: {limit}")
+    return None
+
+
+def _ds_problem(draft: Draft, zone: Zone, overlay: Overlay) -> Refused | None:
+    """Refuse a DS without a delegation (RFC 4035 section 2.4): BIND rejects signed denials of the names below it."""
+    if zone.name in draft.state.secondary_zones:
+        return None  # only its primary can correct it
+    if overlay.get((zone.name, DS)) is not None:
+        above = parent_zone(draft.state, zone.name)
+        hint = "give it to your registrar" if above is None else f"name that zone: --zone {plain(above.name)}"
+        return draft.refused(
+            "invalid", f"{to_text(zone.name)} DS: this record belongs in the parent zone", hint
+        )
+    for name in [name for name, type_ in overlay if type_ in (NS, DS)]:
+        servers, ds = (overlay.get((name, type_), zone.get(name, type_)) for type_ in (NS, DS))
+        if ds is not None and not ds.disabled and (servers is None or servers.disabled):
+            text = to_text(name)
+            if (name, DS) in overlay:
+                hint = "add the NS records first"
+            else:
+                hint = f"qdns record remove {text} DS --zone {plain(zone.name)}"
+            return draft.refused("conflict", f"{text} cannot have a DS without NS records", hint)
+    return None
+
+
+def _conflict_candidates(zone: Zone, overlay: Overlay, services: "Map[Name, ServiceState]") -> Changes:
+    """Return the changes at names with a service, a CNAME or many types.
+
+    Most names have none of them, and an entry may have thousands.
+    """
+    # A name can pass TYPES_MAX only if it has more than half of that already, or if the entry brings more than half.
+    get = zone.nodes.get
+    names = set()
+    for name, type_ in overlay:
+        if type_ == CNAME or name in services:
+            names.add(name)
+            continue
+        node = get(name)
+        if node is not None and (node.get(CNAME) is not None or len(node.plain) > TYPES_MAX // 2):
+            names.add(name)
+    if len(overlay) > TYPES_MAX // 2:
+        names |= {
+            name for name, count in Counter([name for name, _ in overlay]).items() if count > TYPES_MAX // 2
+        }
+    changes: Changes = {}
+    if not names:
+        return changes
+    for (name, type_), rrset in overlay.items():
+        if name in names:  # in the entry's order, which decides about the reported problem
+            changes.setdefault(name, {})[type_] = rrset
+    return changes
+
+
+def _managed_problem(draft: Draft, zone: Zone, name: Name, changes: dict[int, RRset | None]) -> Refused | None:
+    service_state = draft.state.services.get(name)
+    if service_state is None or service_state.service.zone != zone.name:
+        return None  # a service of the zone below has no say about glue
+    for type_, rrset in changes.items():
+        if type_ in (*_MANAGED, CNAME) and rrset != zone.get(name, type_):
+            text = to_text(name)
+            return draft.refused(
+                "conflict",
+                f"{text} {type_to_text(type_)} belongs to the service {text}",
+                f"qdns endpoint add {text} ADDRESS",
+            )
+    return None
+
+
+def signing_problem(draft: Draft, zone: Name, changes: tuple[Change, ...]) -> Refused | None:
+    """Refuse single records that only signing makes: they could break the zone's responses."""
+    for change in changes:
+        if isinstance(change, DeleteRRset):
+            continue
+        if change.rrset.type in _SIGNING_TYPES and isinstance(change, PutRRset | AddRdatas):
+            what = f"{to_text(change.rrset.name)} {type_to_text(change.rrset.type)}"
+            if zone in draft.state.signing:
+                return draft.refused("invalid", f"{what}: the cluster makes such records itself")
+            return draft.refused(
+                "invalid",
+                f"{what}: such records come with a signed zone as a whole",
+                "qdns zone import ZONE FILE",
+            )
+    return None
+
+
+def cname_problem(draft: Draft, zone: Zone, overlay: Overlay) -> Refused | None:
+    """Refuse a CNAME beside other data."""
+    for name, changes in _conflict_candidates(zone, overlay, Map()).items():
+        refusal = _cname_problem(draft, zone, name, changes)
+        if refusal:
+            return refusal
+    return None
+
+
+def _cname_problem(draft: Draft, zone: Zone, name: Name, changes: dict[int, RRset | None]) -> Refused | None:
+    """Check one name (RFC 1034 section 3.6.2)."""
+    node = zone.node(name) or NO_NODE
+    if CNAME not in changes and node.get(CNAME) is None:
+        return None
+    types = {rrset.type for rrset in node.rrsets if changes.get(rrset.type, rrset) is not None}
+    types |= {type_ for type_, rrset in changes.items() if rrset is not None}
+    if CNAME in types and not types <= _BESIDE_CNAME:
+        others = ", ".join(type_to_text(type_) for type_ in sorted(types - _BESIDE_CNAME))
+        return draft.refused("conflict", f"{to_text(name)} cannot have a CNAME beside {others}")
+    return None
+
+
+def _types_problem(draft: Draft, zone: Zone, name: Name, changes: dict[int, RRset | None]) -> Refused | None:
+    types = {rrset.type for rrset in (zone.node(name) or NO_NODE).rrsets} - GENERATED_TYPES - changes.keys()
+    if len(types) + sum(rrset is not None for rrset in changes.values()) <= TYPES_MAX:
+        return None
+    return draft.refused("invalid", f"{to_text(name)} can have records of at most {TYPES_MAX} types")
+
+
+def _hiding_problem(draft: Draft, zone: Zone, overlay: Overlay) -> Refused | None:
+    """Refuse a delegation or DNAME that would hide a service of this zone."""
+    new: dict[Name, list[RRset]] = {}
+    for (_, type_), rrset in overlay.items():
+        if type_ in _HIDING_TYPES and rrset is not None and hides(zone, rrset):
+            new.setdefault(rrset.name, []).append(rrset)
+    if not new:
+        return None
+    fqdns = services_in(draft, zone.name)
+    charge(sum(map(len, fqdns)) // 4)
+    hidden = [fqdn for fqdn in fqdns if _find_hider(new, fqdn) is not None]
+    if not hidden:
+        return None
+    hider = _find_hider(new, min(hidden))
+    assert hider is not None
+    what = f"{to_text(hider.name)} {type_to_text(hider.type)}"
+    return draft.refused("conflict", f"{what} would hide the service {to_text(min(hidden))}")
+
+
+def _find_hider(new: dict[Name, list[RRset]], name: Name) -> RRset | None:
+    for ancestor in iter_ancestors(name):
+        for rrset in new.get(ancestor, ()):
+            if is_hidden_by(name, rrset):
+                return rrset
+    return None
+
+
+def hides(zone: Zone, rrset: RRset) -> bool:
+    """Return whether the RRset would hide names below it (or at it) in this zone."""
+    is_cut = rrset.type == NS and rrset.name != zone.name
+    return (is_cut or rrset.type == DNAME) and not rrset.disabled
+
+
+def is_hidden_by(name: Name, rrset: RRset) -> bool:
+    """Return whether a name is answered by such an RRset; a DNAME leaves its own name alone."""
+    return is_within(name, rrset.name) and (rrset.type != DNAME or name != rrset.name)
+
+
+def find_hiding_rrset(zone: Zone, name: Name) -> RRset | None:
+    """Return the RRset of the zone that hides a name, or None."""
+    for ancestor in iter_ancestors(name):
+        node = zone.node(ancestor)
+        charge(1 if node is None else 1 + node_steps(node))
+        for rrset in node.rrsets if node is not None else ():
+            if hides(zone, rrset) and is_hidden_by(name, rrset):
+                return rrset
+        if ancestor == zone.name:
+            break
+    return None
+
+
+CHANGES_MAX = 10_000
+_CHANGE_STEPS = 6
+
+
+def put_zone(draft: Draft, command: PutZone) -> Result:
+    """Create the zone or change its settings."""
+    zone = draft.state.zones.get(command.zone)
+    error = check_index(draft, command.if_index, 0 if zone is None else settings_index(zone))
+    error = error or settings_problem(draft, command.settings)
+    if error:
+        return error
+    if zone is None:
+        return _create_zone(draft, command)
+    draft.change_zone(zone, list(_settings_changes(zone, command.settings)))
+    _store_policy(draft, command)
+    return draft.accepted(draft.state.zones[command.zone].serial)
+
+
+def delete_zone(draft: Draft, command: DeleteZone) -> Result:
+    """Delete the zone, unless it has a service."""
+    zone = draft.state.zones.get(command.zone)
+    if zone is None:
+        return zone_not_found(draft, command.zone)
+    if zone.name in draft.state.catalogs:
+        return draft.refuse_read_only(zone.name)
+    error = check_index(draft, command.if_index, settings_index(zone))
+    if error:
+        return error
+    tenants = sorted(map(to_text, services_in(draft, command.zone)))
+    if tenants:
+        return draft.refused("conflict", f"the service {tenants[0]} lives in the zone", "delete it first")
+    draft.drop_zone(command.zone)
+    leases.end_zone_leases(draft, command.zone)
+    was_signed = command.zone in draft.state.signing
+    if was_signed:
+        draft.update(signing=draft.state.signing.delete(command.zone))
+        draft.signal_ds(zone)
+    above = parent_zone(draft.state, command.zone)
+    if above is not None and not is_read_only(draft.state, above):
+        _undelegate(draft, above, zone, was_signed=was_signed)
+    if command.zone in draft.state.serial_policies:
+        draft.update(serial_policies=draft.state.serial_policies.delete(command.zone))
+    text = to_text(command.zone)
+    draft.add_event("zone.deleted", text, "the zone and all its records", zone=text)
+    return draft.accepted()
+
+
+def _undelegate(draft: Draft, above: Zone, zone: Zone, *, was_signed: bool) -> None:
+    """Remove the NS and DS records that the cluster wrote for a deleted zone.
+
+    The NS would hide later records of the parent zone. With the DS, an unsigned zone of the same name would be bogus.
+    """
+    is_ours = is_own_delegation(above.get(zone.name, NS), zone)  # else the zone may move to other servers
+    types = []
+    if is_ours:
+        types = [NS, DS]
+    elif was_signed:
+        types = [DS]
+    draft.change_zone(above, [Replacement(zone.name, type_, None) for type_ in types])
+    # The zones below the deleted one now have the zone above as their parent.
+    for child in sorted(name for name in scan(draft.state.zones) if is_within(name, zone.name)):
+        draft.delegate(draft.state.zones[child])
+
+
+def change_zone(draft: Draft, command: ChangeZone) -> Result:
+    """Apply changes of RRsets to one zone, all or none."""
+    if command.zone not in draft.state.zones and command.create is not None:
+        created = put_zone(draft, PutZone(command.zone, command.create))
+        if isinstance(created, Refused):
+            return created
+    zone = draft.state.zones.get(command.zone)
+    if zone is None:
+        return zone_not_found(draft, command.zone)
+    overlay = apply_changes(draft, zone, command)
+    if isinstance(overlay, Refused):
+        return overlay
+    leases.shorten_ttls(overlay, command.leases)
+    replacements = [Replacement(name, type_, rrset) for (name, type_), rrset in overlay.items()]
+    if command.serial is None:
+        # An ordinary change may raise the serial through the SOA (RFC 2136 section 3.6).
+        soa = overlay.get((zone.name, SOA))
+        asked = None if soa is None or serial_of(soa) == zone.serial else serial_of(soa)
+        draft.change_zone(zone, replacements, serial=asked, keep_serial=asked is not None)
+    else:
+        # An import of a zone that is signed elsewhere keeps its serial, as the signature of the SOA covers it.
+        signatures = overlay.get((zone.name, RRSIG), zone.get(zone.name, RRSIG))
+        is_foreign = signatures is not None and zone.name not in draft.state.signing
+        draft.change_zone(zone, replacements, serial=command.serial, keep_serial=is_foreign, is_whole=True)
+    error = leases.update_leases(draft, zone, overlay, command)
+    return error or draft.accepted(draft.state.zones[command.zone].serial)
+
+
+def apply_changes(draft: Draft, zone: Zone, command: ChangeZone) -> Overlay | Refused:
+    """Return the changed RRsets of a zone after validation, or the refusal."""
+    error = _changes_problem(draft, zone, command)
+    overlay = error or _merge_changes(draft, zone, command.changes)
+    if isinstance(overlay, Refused):
+        return overlay
+    return names_problem(draft, zone, overlay) or overlay
+
+
+def zone_not_found(draft: Draft, name: Name) -> Refused:
+    """Refuse a command about an unknown zone."""
+    text = to_text(name)
+    return draft.refused("not-found", f"there is no zone {text}", f"create it: qdns zone create {text}")
+
+
+# --- creating -------------------------------------------------------------------------------------
+
+
+def _create_zone(draft: Draft, command: PutZone) -> Result:
+    scan(command.rrsets, 1)  # charges the searches below
+    own = [
+        rrset
+        for rrset in apex_rrsets(command.zone, command.settings)
+        if not any(given.name == rrset.name and given.type == rrset.type for given in command.rrsets)
+    ]
+    given_soa = next((rrset for rrset in command.rrsets if rrset.type == SOA and rrset.rdatas), None)
+    serial = serial_of(given_soa) if given_soa else 1
+    zone = new_zone(command.zone, own, draft.index, serial)
+    overlay = _merge_changes(draft, zone, [PutRRset(rrset) for rrset in command.rrsets])
+    if isinstance(overlay, Refused):
+        return overlay
+    error = names_problem(draft, zone, overlay) or shadow_problem(draft, command.zone)
+    if error:
+        return error
+    contents = [*own, *(rrset for rrset in overlay.values() if rrset is not None)]
+    draft.put_zone(new_zone(command.zone, contents, draft.index, serial))
+    _store_policy(draft, command)
+    text = to_text(command.zone)
+    draft.add_event("zone.created", text, f"serial {serial}", zone=text, serial=str(serial))
+    return draft.accepted(serial)
+
+
+def shadow_problem(draft: Draft, name: Name) -> Refused | None:
+    """Refuse a new zone that would contain a service of a zone above it."""
+    shadowed = [
+        (fqdn, service_state.service.zone)
+        for fqdn, service_state in scan(draft.state.services).items()
+        if is_within(fqdn, name) and len(service_state.service.zone) < len(name)
+    ]
+    if not shadowed:
+        return None
+    fqdn, zone = min(shadowed)
+    return draft.refused("conflict", f"the service {to_text(fqdn)} lives in {to_text(zone)}")
+
+
+def _store_policy(draft: Draft, command: PutZone) -> None:
+    policies, policy = draft.state.serial_policies, command.serial_policy
+    if policy is None or policies.get(command.zone, "increment") == policy:
+        return
+    changed = policies.delete(command.zone) if policy == "increment" else policies.set(command.zone, policy)
+    draft.update(serial_policies=changed)
+    text = to_text(command.zone)
+    draft.add_event("zone.serial_policy_changed", text, f"serials by {policy}", zone=text)
+
+
+def _settings_changes(zone: Zone, settings: ZoneSettings) -> Iterator[Replacement]:
+    """Yield the SOA and NS RRsets that differ from the settings, with their comments.
+
+    The NS records may have another TTL than the SOA, and keep it unless that of the SOA changes.
+    """
+    soa = zone.get(zone.name, SOA)
+    is_same_ttl = soa is not None and soa.ttl == settings.default_ttl
+    for rrset in apex_rrsets(zone.name, settings):
+        present = zone.get(rrset.name, rrset.type)
+        after = soa_with_serial(rrset, zone.serial) if rrset.type == SOA else rrset
+        if present is not None:
+            ttl = present.ttl if is_same_ttl else after.ttl
+            after = msgspec.structs.replace(after, ttl=ttl, comment=present.comment)
+        if not is_same(present, after):
+            yield Replacement(rrset.name, rrset.type, after)
+
+
+def settings_problem(draft: Draft, settings: ZoneSettings) -> Refused | None:
+    """Refuse invalid settings."""
+    charge(50 + sum(map(len, settings.nameservers)) // 2)
+    if not settings.nameservers:
+        return draft.refused("invalid", "a zone needs at least one name server")
+    if len(settings.nameservers) > 32:
+        return draft.refused("invalid", "a zone can have at most 32 name servers")
+    numbers = (settings.refresh_s, settings.retry_s, settings.expire_s, settings.negative_ttl)
+    if not all(0 <= number < 2**31 for number in (*numbers, settings.default_ttl)):
+        return draft.refused("invalid", "a zone's times must be between 0 and 2147483647 seconds")
+    return None
+
+
+# --- changing -------------------------------------------------------------------------------------
+
+
+def _changes_problem(draft: Draft, zone: Zone, command: ChangeZone) -> Refused | None:
+    """Check limits, conditions and prerequisites."""
+    if len(command.changes) > CHANGES_MAX:
+        return draft.refused("invalid", f"one entry can hold at most {CHANGES_MAX} changes")
+    if command.if_index is not None and (command.changes or command.leases):
+        name, type_ = _target(command.changes[0] if command.changes else command.leases[0].key)
+        node = zone.node(name)
+        present = node is not None and (node.rrsets if type_ == ANY else node.get(type_))
+        error = check_index(draft, command.if_index, node.index if node is not None and present else 0)
+        if error:
+            return error
+    if command.if_serial is not None and command.if_serial != zone.serial:
+        return serial_problem(draft, zone, command.if_serial)
+    if command.serial is None:
+        error = signing_problem(draft, zone.name, command.changes)
+        if error:
+            return error
+    for prerequisite in command.prerequisites:
+        charge(1)
+        sentence = leases.unmet_directory(draft, zone, prerequisite) or prerequisite_problem(zone, prerequisite)
+        if sentence:
+            return draft.refused("precondition", sentence)
+    return None
+
+
+def serial_problem(draft: Draft, zone: Zone, expected: int) -> Refused:
+    """Refuse because the zone has another serial."""
+    text = to_text(zone.name)
+    return draft.refused(
+        "precondition", f"{text} has serial {zone.serial} now, not {expected}: it changed meanwhile"
+    )
+
+
+def _target(change: Change | LeaseKey) -> tuple[Name, int]:
+    if isinstance(change, DeleteRRset | LeaseKey):
+        return change.name, change.type
+    return change.rrset.name, change.rrset.type
+
+
+def prerequisite_problem(zone: Zone, prerequisite: Prerequisite) -> str | None:
+    """Return why the zone does not meet the prerequisite, or None (RFC 2136 section 2.4)."""
+    if prerequisite.kind in ("directory-exists", "directory-absent"):
+        return None
+    node = zone.node(prerequisite.name)
+    charge(3 + node_steps(node or NO_NODE))
+    if prerequisite.kind in ("name-exists", "name-absent"):
+        in_use = node is not None and bool(node.rrsets)
+        if in_use == (prerequisite.kind == "name-exists"):
+            return None
+        return f"{to_text(prerequisite.name)} {'has records' if in_use else 'has no records'}"
+    problem = _unmet_by_rrset(node.get(prerequisite.type) if node is not None else None, prerequisite)
+    return problem and f"{to_text(prerequisite.name)} {type_to_text(prerequisite.type)} {problem}"
+
+
+def _unmet_by_rrset(rrset: RRset | None, prerequisite: Prerequisite) -> str | None:
+    if prerequisite.kind == "rrset-equals":
+        present = comparable_rdatas(rrset.type, rrset.rdatas) if rrset is not None else frozenset()
+        is_met = present == comparable_rdatas(prerequisite.type, prerequisite.rdatas)
+        return None if is_met else "is not as expected"
+    if prerequisite.kind == "rrset-single":
+        is_single = rrset is None or len(rrset.rdatas) == 1 or rrset.type == SRV
+        return None if is_single else "has several records"
+    if (rrset is not None) == (prerequisite.kind == "rrset-exists"):
+        return None
+    return "exists" if rrset is not None else "does not exist"
+
+
+def _merge_changes(draft: Draft, zone: Zone, changes: Collection[Change]) -> Overlay | Refused:
+    """Return the RRsets after all changes, or the refusal."""
+    charge(_CHANGE_STEPS * len(changes))
+    merger = _ChangeMerger(draft, zone)
+    for change in changes:
+        error = merger.take(change)
+        if error:
+            return error
+    return merger.finish()
+
+
+class _ChangeMerger:
+    """Applies the changes of one command in their order. The size of an RRset counts only at the end."""
+
+    def __init__(self, draft: Draft, zone: Zone) -> None:
+        self._draft = draft
+        self._zone = zone
+        self._overlay: Overlay = {}
+        self._edits: dict[tuple[Name, int], RRsetEdit] = {}
+        """RRsets with added or removed records; until ``finish`` the overlay has an earlier version of them."""
+        self._types: dict[Name, list[int]] = {}
+        """The first ``_indexed`` keys of the overlay by name. Only deletions of whole names need them."""
+        self._indexed = 0
+
+    def take(self, change: Change) -> Refused | None:
+        """Apply one change, or refuse it."""
+        draft, zone = self._draft, self._zone
+        if isinstance(change, DeleteRRset):
+            return _outside_refusal(draft, zone, change.name) or self._delete(change.name, change.type)
+        rrset = change.rrset
+        name, type_ = rrset.name, rrset.type
+        if len(rrset.rdatas) > 1:
+            rrset = _with_unique_rdatas(rrset)
+        sentence = rrset_problem(rrset)
+        if type_ == SOA and name != zone.name:
+            sentence = "an SOA record is only allowed at the top of its zone"
+        if type_ == NS and is_wildcard(name) and name != zone.name:
+            sentence = "a wildcard cannot delegate (RFC 4592 section 4.2)"
+        if sentence is not None or not is_within(name, zone.name):
+            return _outside_refusal(draft, zone, name) or _rrset_refusal(draft, name, type_, sentence)
+        if type_ == SOA and not is_newer(serial_of(rrset), zone.serial):
+            rrset = soa_with_serial(rrset, zone.serial)  # an older serial is ignored (RFC 2136 section 3.4.2.2)
+        if isinstance(change, PutRRset):
+            self._overlay[name, type_] = rrset
+            if self._edits:
+                self._edits.pop((name, type_), None)
+        else:
+            self._edit(rrset, is_added=isinstance(change, AddRdatas))
+        return self._apex_problem(type_) if name == zone.name else None
+
+    def finish(self) -> Overlay | Refused:
+        """Return the changed RRsets, or refuse one that grew too large."""
+        for (name, type_), edit in self._edits.items():
+            rrset = self._overlay[name, type_] = edit.finish()
+            error = None if rrset is None else _rrset_refusal(self._draft, name, type_, size_problem(rrset))
+            if error:
+                return error
+        return self._overlay
+
+    def _edit(self, given: RRset, *, is_added: bool) -> None:
+        key = (given.name, given.type)
+        edit = self._edits.get(key)
+        if edit is None:
+            if key not in self._overlay:
+                self._overlay[key] = self._zone.get(*key)
+            if self._overlay[key] is None:
+                self._overlay[key] = given if is_added else None
+                return
+            charge(_CHANGE_STEPS)
+            edit = self._edits[key] = RRsetEdit(self._overlay[key])
+        if is_added:
+            edit.add(given)
+        else:
+            edit.remove(given)
+
+    def _delete(self, name: Name, type_: int) -> Refused | None:
+        types = [type_] if type_ != ANY else self._deletable_types(name)
+        for deleted in types:
+            self._overlay[name, deleted] = None
+            self._edits.pop((name, deleted), None)
+        return self._apex_problem(type_) if name == self._zone.name else None
+
+    def _deletable_types(self, name: Name) -> list[int]:
+        """Return the types at a name, in the zone or in earlier changes."""
+        # The overlay only grows, and keeps its order. So its newest keys are those that ``_types`` still lacks.
+        for owner, type_ in islice(reversed(self._overlay), len(self._overlay) - self._indexed):
+            self._types.setdefault(owner, []).append(type_)
+        self._indexed = len(self._overlay)
+        node = self._zone.node(name) or NO_NODE
+        types = {rrset.type for rrset in node.rrsets}.union(self._types.get(name, ()))
+        charge(3 + len(types) + node_steps(node))
+        kept = {SOA, NS} if name == self._zone.name else set()  # RFC 2136 section 3.4.2.3
+        return sorted(types - kept)
+
+    def _apex_problem(self, type_: int) -> Refused | None:
+        if type_ not in (SOA, NS):
+            return None
+        rrset, edit = self._overlay[self._zone.name, type_], self._edits.get((self._zone.name, type_))
+        if rrset is None or rrset.disabled or (edit is not None and edit.is_empty):
+            return self._draft.refused("conflict", f"a zone cannot be without its {type_to_text(type_)} record")
+        return None
+
+
+def _outside_refusal(draft: Draft, zone: Zone, name: Name) -> Refused | None:
+    if is_within(name, zone.name):
+        return None
+    return draft.refused("invalid", f"{to_text(name)} is not inside the zone {to_text(zone.name)}")
+
+
+def _rrset_refusal(draft: Draft, name: Name, type_: int, sentence: str | None) -> Refused | None:
+    if sentence is None:
+        return None
+    return draft.refused("invalid", f"{to_text(name)} {type_to_text(type_)}: {sentence}")
+
+
+def _with_unique_rdatas(rrset: RRset) -> RRset:
+    return msgspec.structs.replace(rrset, rdatas=unique_rdatas(rrset.type, rrset.rdatas))
+
+
+def check_index(draft: Draft, if_index: int | None, present: int) -> Refused | None:
+    """Check ``if_index`` against the index of the object's last change (0: it does not exist)."""
+    if if_index is None or if_index == present:
+        return None
+    if not present:
+        return draft.refused("precondition", "it does not exist")
+    text = f"it was changed at index {present}, after index {if_index}" if if_index else "it exists already"
+    return draft.refused("precondition", text)
+
+
+def closest_zone(draft: Draft, name: Name) -> Zone | None:
+    """Return our longest zone that contains the name, or None."""
+    for ancestor in iter_ancestors(name):
+        zone = draft.state.zones.get(ancestor)
+        if zone is not None:
+            return zone
+    return None

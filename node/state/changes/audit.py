@@ -1,0 +1,372 @@
+"""The audit log: who changed what, when and why.
+
+It has an entry for each log entry that somebody asked for. Votes, leases that end, pushes, signatures and log-ins are left
+out, so they cannot push out older entries. ``node.state.changes.audit_log`` keeps the entries.
+
+An entry holds the changed objects before and after. Address records of a service count as absent: the service decides them.
+"""
+
+from collections.abc import Collection, Iterator, Mapping
+from operator import attrgetter
+from typing import Any, Final, TypeVar
+
+import msgspec
+
+from node.health.service import Maintenance, Override, Service, ServiceDefaults
+from node.state import all_kinds
+from node.state.all_kinds import KINDS
+from node.state.changes.audit_log import with_entry
+from node.state.kinds import Change
+from node.state.model.class_types import ClassRRsetKey
+from node.state.model.command import (
+    Entry,
+    PutZone,
+    RestorePieces,
+)
+from node.state.model.token_scopes import SCOPES_MAX
+from node.state.model.zone_settings import zone_settings
+from node.state.state import (
+    Applied,
+    AuditEntry,
+    Changed,
+    State,
+    is_automatic,
+)
+from node.zone.budget import can_afford, try_charge
+from node.zone.name import Name, from_text, is_within, plain, sort_key, to_text
+from node.zone.name_tree import NO_NODE
+from node.zone.rrset import AAAA, DS, SOA, A, RRset
+from node.zone.signer import SIGNING_TYPES
+from node.zone.zone import Zone, serial_of, soa_with_serial
+
+ENTRY_BYTES_MAX: Final = 1024 * 1024
+"""Limit for the changes of one entry; the records of a larger one are not kept."""
+EVENTS_MAX: Final = 20
+RRSETS_MAX: Final = 5
+"""Number of changed RRsets that an entry still names after its undo data was dropped."""
+_RECORD_BYTES = 100
+"""Estimated bytes of an RRset before and after, without its data."""
+_COMPARED_NAMES_MAX = 100_000
+"""Larger zones are not compared after an import: no heartbeats are sent while an entry is applied."""
+_NAME_STEPS = 10
+"""Budget steps to compare the records at a name. If the budget runs out, the change is made without undo data."""
+_NEW_RRSETS_MAX = 1_000
+"""Maximum number of RRsets of a new zone that are kept to be shown."""
+
+K = TypeVar("K")
+V = TypeVar("V")
+
+_SESSION_KINDS = ("user.logged_in", "user.logged_out")
+"""Events that get no audit entry. Users who may only read could otherwise push out all entries."""
+
+RecordPair = tuple[Name, RRset | None, RRset | None]
+
+
+class _EncodedChange(msgspec.Struct, frozen=True, array_like=True):
+    """A ``Change`` whose key and specs are in msgpack."""
+
+    kind: str
+    key: bytes
+    before: bytes | None
+    after: bytes | None
+
+
+class AuditedChanges(msgspec.Struct, frozen=True, omit_defaults=True):
+    """Objects before and after an entry, None if there is none; each with its key.
+
+    All plain objects are in ``objects``. A service is not one: its undo involves records, overrides and egress marks.
+    """
+
+    zones: tuple[tuple[Name, PutZone | None, PutZone | None], ...] = ()
+    """Created and deleted zones, and changed serial policies. Other settings are in the SOA and NS records."""
+    records: tuple[RecordPair, ...] = ()
+    """Each pair follows the name of its zone. A deleted zone also has its SOA, for the serial."""
+    services: tuple[tuple[Name, Service | None, Service | None], ...] = ()
+    overrides: tuple[tuple[Name, str, Override | None, Override | None], ...] = ()
+    """Each pair follows the name of its service and the address."""
+    maintenance: tuple[tuple[Name, Maintenance | None, Maintenance | None], ...] = ()
+    """Each pair follows the name of its service."""
+    missing: str = ""
+    """Why the rest of the changes is not here."""
+    class_rrsets: tuple[tuple[ClassRRsetKey, RRset | None, RRset | None], ...] = ()
+    class_maps: tuple[str, ...] = ()
+    """The names of the changed maps. A few versions of a map's contents would push out all other entries."""
+    objects: tuple[_EncodedChange, ...] = ()
+    limited: tuple[tuple[Name, bool, tuple[str, ...]], ...] = ()
+    """The former ``has_limited_check`` and ``limited`` of changed services that had any."""
+    service_defaults: tuple[ServiceDefaults, ServiceDefaults] | None = None
+
+
+_NO_CHANGES = AuditedChanges()
+_summary_of = attrgetter("kind", "subject", "text")
+_zone_of = attrgetter("zone")
+_encode = msgspec.msgpack.Encoder().encode
+_decode_changes = msgspec.msgpack.Decoder(AuditedChanges).decode
+
+
+def read_changes(entry: AuditEntry) -> AuditedChanges:
+    """Return the changes of an entry."""
+    return _decode_changes(entry.changes) if entry.changes else AuditedChanges()
+
+
+def object_changes(audited: AuditedChanges) -> list[Change[Any]]:
+    """Return the changes of plain objects, with their specs as ``Kind.redact`` left them."""
+    decoded = []
+    for change in audited.objects:
+        kind = KINDS[change.kind]
+        before = None if change.before is None else kind.decode_spec(change.before)
+        after = None if change.after is None else kind.decode_spec(change.after)
+        decoded.append(Change(kind, kind.decode_key(change.key), before, after))
+    return decoded
+
+
+def is_about(entry: AuditEntry, name: Name) -> bool:
+    """Return whether an entry changed something at or below a name, or what has this name."""
+    text = plain(name)
+    subjects = (subject.partition(" ")[0].rstrip(".") for _, subject, _ in entry.events)
+    if any(subject == text or subject.endswith(f".{text}") for subject in subjects):
+        return True
+    changes = read_changes(entry)
+    names = [zone for zone, *_ in changes.zones]
+    names += [owner for owner, _ in entry.rrsets]
+    names += [fqdn for fqdn, *_ in (*changes.services, *changes.maintenance)]
+    names += [fqdn for fqdn, *_ in changes.overrides]
+    names += [(before or after).name for _, before, after in changes.records]  # type: ignore[union-attr]
+    return any(is_within(changed_name, name) for changed_name in names)
+
+
+# --- what an entry changed ------------------------------------------------------------------------
+
+
+TOO_LARGE = "the change is too large to be kept"
+
+
+def with_audit_entry(before: State, applied: Applied, entry: Entry) -> Applied:
+    """Return the result of a log entry with its audit entry, if it belongs in the audit log."""
+    if entry.command.is_automatic or all(event.kind in _SESSION_KINDS for event in applied.changed.events):
+        return applied
+    after = applied.state
+    log = with_entry(after.audit, make_entry(before, after, applied.changed, entry))
+    return Applied(msgspec.structs.replace(after, audit=log), applied.result, applied.changed)
+
+
+def make_entry(before: State, after: State, changed: Changed, entry: Entry) -> AuditEntry:
+    """Return the audit entry of a log entry."""
+    is_restore = isinstance(entry.command, RestorePieces)  # everything is new then
+    changes = AuditedChanges() if is_restore else _find_changes(before, after, changed)
+    if (before.classes or after.classes) and not is_restore:
+        changes = _with_classes(changes, before, after)
+    encoded = b"" if changes == _NO_CHANGES else _encode(changes)
+    if len(encoded) > 2 * ENTRY_BYTES_MAX:  # thousands of services
+        encoded = _encode(AuditedChanges(missing=TOO_LARGE))
+    asked, zones = changed.events, set(map(to_text, changed.zones))
+    if after.catalogs:
+        # Catalogs follow their members. If the entry named them, the owner of a member could not see or undo it.
+        catalogs = {to_text(zone) for zone in changed.zones if zone in after.catalogs}
+        asked = tuple(event for event in asked if event.zone not in catalogs) or asked
+        zones -= catalogs
+    events = tuple(map(_summary_of, asked[:EVENTS_MAX]))
+    zones.update(map(_zone_of, asked))
+    # An event without a zone makes this an entry about the whole cluster, which names no zones.
+    own = () if "" in zones or len(zones) > SCOPES_MAX else tuple(sorted(zones))
+    rrsets: tuple[tuple[Name, int], ...] = ()
+    for _, was, now in changes.records[:RRSETS_MAX]:
+        if rrset := was or now:
+            rrsets += ((rrset.name, rrset.type),)
+    return AuditEntry(
+        changed.events[0].index, entry.at_ms, entry.actor, entry.reason, b"", events, encoded, own, rrsets
+    )
+
+
+def _find_changes(before: State, after: State, changed: Changed) -> AuditedChanges:
+    zones = []
+    for name in sorted({*changed.zones, *changed_keys(before.serial_policies, after.serial_policies)}):
+        if is_automatic(before, name) or is_automatic(after, name):
+            continue
+        if name in before.zones and name in after.zones and before.serial_policies is after.serial_policies:
+            continue
+        was, now = zone_definition(before, name), zone_definition(after, name)
+        if was is not None and now is not None:  # the settings are in the records
+            was = msgspec.structs.replace(was, settings=now.settings)
+        if was != now:
+            zones.append((name, was, now))
+    records, missing = _find_records(before, after, changed)
+    services: list[tuple[Name, Service | None, Service | None]] = []
+    overrides: list[tuple[Name, str, Override | None, Override | None]] = []
+    maintenance: list[tuple[Name, Maintenance | None, Maintenance | None]] = []
+    limited: list[tuple[Name, bool, tuple[str, ...]]] = []
+    for fqdn in sorted(changed.services):
+        old, new = before.services.get(fqdn), after.services.get(fqdn)
+        old_service = old.service if old else None
+        new_service = new.service if new else None
+        if old_service != new_service:
+            services.append((fqdn, old_service, new_service))
+            if old is not None and (old.has_limited_check or old.limited):
+                limited.append((fqdn, old.has_limited_check, old.limited))
+        if old is None:
+            continue  # to undo this, the service is deleted
+        later = dict(new.overrides) if new else {}
+        overrides += [(fqdn, *difference) for difference in _differences(dict(old.overrides), later)]
+        later_maintenance = new.maintenance if new else None
+        if old.maintenance != later_maintenance:
+            maintenance.append((fqdn, old.maintenance, later_maintenance))
+    defaults = before.service_defaults, after.service_defaults
+    return AuditedChanges(
+        tuple(zones),
+        records,
+        tuple(services),
+        tuple(overrides),
+        tuple(maintenance),
+        missing,
+        objects=tuple(_find_objects(before, after)),
+        limited=tuple(limited),
+        service_defaults=None if defaults[0] == defaults[1] else defaults,
+    )
+
+
+def _with_classes(changes: AuditedChanges, before: State, after: State) -> AuditedChanges:
+    owners = changed_keys(before.class_rrsets, after.class_rrsets)
+    old: dict[ClassRRsetKey, RRset] = {}
+    new: dict[ClassRRsetKey, RRset] = {}
+    for name in owners:
+        old.update((row.key, row.rrset) for row in before.class_rrsets.get(name, ()))
+        new.update((row.key, row.rrset) for row in after.class_rrsets.get(name, ()))
+    return msgspec.structs.replace(
+        changes,
+        class_rrsets=tuple(_differences(old, new)),
+        class_maps=tuple(sorted(changed_keys(before.class_maps, after.class_maps))),
+    )
+
+
+def changed_keys(old: Mapping[K, V], new: Mapping[K, V]) -> set[K]:
+    """Return the keys whose values differ."""
+    return set() if old is new else {key for key in {*old, *new} if old.get(key) != new.get(key)}
+
+
+def _find_objects(before: State, after: State) -> Iterator[_EncodedChange]:
+    for change in all_kinds.changes(before, after):
+        kind = change.kind
+        if kind.can_undo(change, before, after):
+            old = None if change.before is None else _encode(kind.redact(change.before))
+            new = None if change.after is None else _encode(kind.redact(change.after))
+            yield _EncodedChange(kind.name, _encode(change.key), old, new)
+
+
+def _differences(old: Mapping[K, V], new: Mapping[K, V]) -> Iterator[tuple[K, V | None, V | None]]:
+    """Yield what differs between two maps, in the order of the keys."""
+    if old is new:
+        return
+    for key in sorted({*old, *new}):  # type: ignore[type-var]
+        was, now = old.get(key), new.get(key)
+        if was != now:
+            yield key, was, now
+
+
+def zone_definition(state: State, name: Name) -> PutZone | None:
+    """Return the command that gives a zone its present settings, None if it does not exist."""
+    zone, policy = state.zones.get(name), state.serial_policies.get(name, "increment")
+    return None if zone is None else PutZone(name, zone_settings(zone), serial_policy=policy)
+
+
+def _find_records(before: State, after: State, changed: Changed) -> tuple[tuple[RecordPair, ...], str]:
+    """Return the changed RRsets, or why they are not kept."""
+    names = _imported_names(before, after, changed)
+    if names is None:
+        return (), TOO_LARGE
+    for apex, name in changed.names:
+        names.setdefault(apex, set()).add(name)
+    for fqdn in changed.services:  # the same addresses may be ordinary records on one side
+        for service_state in (before.services.get(fqdn), after.services.get(fqdn)):
+            if service_state is not None and (fqdn in before.services) != (fqdn in after.services):
+                names.setdefault(service_state.service.zone, set()).add(fqdn)
+    pairs: list[RecordPair] = []
+    services = set(changed.services)
+    size = 0
+    for apex in sorted({*changed.zones, *names}):
+        if is_automatic(before, apex) or is_automatic(after, apex):
+            continue
+        old, new = before.zones.get(apex), after.zones.get(apex)
+        touched = _touched_names(old, new, names.get(apex, ()))
+        if isinstance(touched, str):
+            return (), touched
+        steps = 20 + _NAME_STEPS * len(touched)
+        if not can_afford(steps) or not try_charge(steps + sum(map(len, touched)) // 8):
+            return (), TOO_LARGE
+        edited = [name for name in touched if name in services or not _has_same_index(old, new, name)]
+        for name in sorted(edited, key=sort_key) if len(edited) > 1 else edited:
+            is_signed_below = name in before.signing or name in after.signing
+            former, present = _own_rrsets(before, old, name), _own_rrsets(after, new, name)
+            if len(former) > 1 and not try_charge(len(former)):
+                return (), TOO_LARGE
+            for type_, was, now in _differences(former, present):
+                if type_ == DS and is_signed_below:
+                    continue  # it comes and goes with the signatures
+                # Every change moves the serial, so an SOA is kept only if more changed, or if the zone was deleted.
+                if type_ != SOA or new is None or _is_other_soa(was, now):
+                    pairs.append((apex, was, now))
+                    size += _RECORD_BYTES + _data_bytes(was) + _data_bytes(now)
+            if size > ENTRY_BYTES_MAX:
+                return (), TOO_LARGE
+    return tuple(pairs), ""
+
+
+def _data_bytes(rrset: RRset | None) -> int:
+    return 0 if rrset is None else sum(map(len, rrset.rdatas))
+
+
+def _has_same_index(old: Zone | None, new: Zone | None, name: Name) -> bool:
+    """Return whether at most the serial and generated records changed at a name: they leave its index."""
+    if old is None or new is None:
+        return False
+    return old.nodes.get(name, NO_NODE).index == new.nodes.get(name, NO_NODE).index != 0
+
+
+def _imported_names(before: State, after: State, changed: Changed) -> dict[Name, set[Name]] | None:
+    """Return the names with other records in each zone that an import replaced; None if there are too many."""
+    apexes = {from_text(event.subject) for event in changed.events if event.kind == "zone.imported"}
+    if not apexes:
+        return {}
+    pairs = [
+        (before.zones[apex], after.zones[apex])
+        for apex in apexes
+        if apex in before.zones and apex in after.zones
+    ]
+    compared = sum(max(len(old.nodes), len(new.nodes)) for old, new in pairs)
+    if compared > _COMPARED_NAMES_MAX or not try_charge(2 * compared):
+        return None
+    names = {}
+    for old, new in pairs:
+        differing = {
+            name for name, node in old.nodes.items() if node.plain != new.nodes.get(name, NO_NODE).plain
+        }
+        added = {name for name in new.nodes if name not in old.nodes}
+        names[old.name] = differing | added
+    return None if sum(map(len, names.values())) * _RECORD_BYTES > ENTRY_BYTES_MAX else names
+
+
+def _is_other_soa(old: RRset | None, new: RRset | None) -> bool:
+    """Return whether an SOA changed, not only its serial."""
+    return old is not None and new is not None and soa_with_serial(old, serial_of(new)) != new
+
+
+def _touched_names(old: Zone | None, new: Zone | None, names: Collection[Name]) -> Collection[Name] | str:
+    """Return the names in a zone with changed records, or why these are not kept."""
+    if old is None:  # undo deletes a new zone as a whole
+        return new.nodes if new is not None and new.rrset_count <= _NEW_RRSETS_MAX else ()
+    if new is None:
+        if old.is_signed:
+            return "a signed zone was deleted"
+        if old.rrset_count * _RECORD_BYTES > ENTRY_BYTES_MAX:
+            return TOO_LARGE
+        return old.nodes
+    return names
+
+
+def _own_rrsets(state: State, zone: Zone | None, name: Name) -> dict[int, RRset]:
+    """Return the RRsets at a name by type, without those that a service or a signer decides."""
+    node = None if zone is None else zone.nodes.get(name)
+    if zone is None or node is None:
+        return {}
+    is_service = name in state.services and state.services[name].service.zone == zone.name
+    hidden = SIGNING_TYPES | {A, AAAA} if is_service else SIGNING_TYPES
+    return {rrset.type: rrset for rrset in node.plain if rrset.type not in hidden}

@@ -1,0 +1,523 @@
+"""Compare the State with a file, and make the commands that remove the differences.
+
+A request has one line of JSON for the header, then one for each part of at most a few hundred records, so that a node
+decodes a large request in small steps. Both ends must have the same schema; otherwise unknown keys would be lost.
+
+The file decides about the zones, services and push targets that it names, and about all records of a zone for which it
+has any, except addresses of services, leased records and ACME challenges. A zone's settings are its SOA and NS records,
+which are always compared. Objects that the file does not name are reported, and deleted only with ``prune``.
+"""
+
+import functools
+import hashlib
+import io
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
+from functools import cached_property
+from typing import Any, Literal
+
+import msgspec
+
+from node.health.check import describe_check
+from node.health.service import Service, ServiceDefaults
+from node.state import kinds
+from node.state.all_kinds import KINDS, read_command
+from node.state.apply.classes import describe_key, find_class_rrset
+from node.state.apply.health_evaluation import describe_changes
+from node.state.apply.secondary_zones import SECONDARY_ZONE
+from node.state.apply.signing import is_kept, own_rrset
+from node.state.model.class_types import ChangeClassRRset, ClassRRsetKey
+from node.state.model.command import (
+    ChangeZone,
+    DeleteService,
+    DeleteZone,
+    PutService,
+    PutZone,
+    SetServiceDefaults,
+    Step,
+)
+from node.state.model.command_types import (
+    Change,
+    DeleteRRset,
+    Prerequisite,
+    Put,
+    PutRRset,
+)
+from node.state.model.zone_settings import apex_rrsets, settings_of, zone_settings
+from node.state.state import (
+    State,
+    is_signed_elsewhere,
+)
+from node.util.text import pluralize
+from node.zone.lease import SUBTREE
+from node.zone.name import Name, iter_ancestors, iter_labels, plain, sort_key
+from node.zone.rrset import AAAA, NS, SOA, TXT, A, RRset, is_same, rdata_to_text, type_to_text
+from node.zone.zone import Zone, soa_with_serial
+
+LINE_BYTES_MAX = 1024 * 1024
+_PART_ITEMS = 200
+_PART_BYTES = 64 * 1024
+
+
+class BadPlanRequest(ValueError):
+    """The request is invalid; the message says why."""
+
+
+class DesiredState(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
+    """Zones, services and plain objects; a zone without RRsets says nothing about its records."""
+
+    zones: tuple[PutZone, ...] = ()
+    services: tuple[Service, ...] = ()
+    objects: tuple[Put, ...] = ()
+    service_defaults: ServiceDefaults | None = None
+
+
+class PlanHeader(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
+    """The first line of a request."""
+
+    schema: str
+    parts: int = 0
+    """Number of lines that follow: a truncated request must not delete the rest."""
+    prune: bool = False
+    """Whether to delete objects that the file does not name."""
+    plan: str = ""
+    """Digest of the plan that the user confirmed; empty for any."""
+
+
+class PlanRequest(msgspec.Struct, frozen=True):
+    """A decoded request."""
+
+    desired: DesiredState
+    prune: bool = False
+    plan: str = ""
+
+
+@functools.cache
+def schema_digest() -> str:
+    """Return a digest of the schema; programs understand each other if it is equal."""
+    structs = [DesiredState, *(kind.spec for kind in KINDS.values() if kind.in_file)]
+    return hashlib.blake2b(
+        msgspec.json.encode(msgspec.json.schema_components(structs)), digest_size=8
+    ).hexdigest()
+
+
+def encode(desired: DesiredState, *, prune: bool = False, plan: str = "") -> bytes:
+    """Encode a request."""
+    parts = [msgspec.json.encode(part) for part in _parts(desired)]
+    return b"\n".join((msgspec.json.encode(PlanHeader(schema_digest(), len(parts), prune, plan)), *parts))
+
+
+def decode(body: bytes, pause: Callable[[], None] = lambda: None) -> PlanRequest:
+    """Decode a request; ``pause`` is called between lines. Raises ``BadPlanRequest``."""
+    lines = io.BytesIO(body)
+    try:
+        header = _read_header(lines.readline(LINE_BYTES_MAX))
+        zones: dict[bytes, PutZone] = {}
+        rrsets: dict[bytes, list[RRset]] = {}
+        services: list[Service] = []
+        objects: list[Put] = []
+        service_defaults = None
+        count = 0
+        while line := lines.readline(LINE_BYTES_MAX + 1):
+            pause()
+            if len(line) > LINE_BYTES_MAX:
+                raise BadPlanRequest(f"a line is longer than {LINE_BYTES_MAX} bytes")
+            count += 1
+            part = msgspec.json.decode(line, type=DesiredState)
+            for zone in part.zones:
+                zones.setdefault(zone.zone, zone)
+                rrsets.setdefault(zone.zone, []).extend(zone.rrsets)
+            for command in part.objects:
+                kind, _, _ = read_command(command)
+                if not kind.in_file:
+                    raise BadPlanRequest(f"a file cannot define a {kind.noun}")
+            services += part.services
+            objects += part.objects
+            service_defaults = part.service_defaults or service_defaults
+        if count != header.parts:
+            raise BadPlanRequest(f"it has {count} parts of {header.parts}")
+    except (msgspec.DecodeError, ValueError, RecursionError) as error:
+        if isinstance(error, BadPlanRequest):
+            raise
+        raise BadPlanRequest(f"it is not what qdns writes: {error}") from None
+    zones_with_rrsets = tuple(
+        msgspec.structs.replace(zone, rrsets=tuple(rrsets[name])) for name, zone in zones.items()
+    )
+    desired = DesiredState(zones_with_rrsets, tuple(services), tuple(objects), service_defaults)
+    return PlanRequest(desired, header.prune, header.plan)
+
+
+def _read_header(line: bytes) -> PlanHeader:
+    # The schema is compared first: the header of another version may have keys that this one would refuse.
+    digest = msgspec.json.decode(line, type=dict[str, msgspec.Raw]).get("schema", msgspec.Raw(b'""'))
+    if msgspec.json.decode(digest, type=str) != schema_digest():
+        raise BadPlanRequest("it was written by another version of qdns than this node's; use the node's own")
+    return msgspec.json.decode(line, type=PlanHeader)
+
+
+def _parts(desired: DesiredState) -> Iterator[DesiredState]:
+    for zone in desired.zones:
+        for rrsets in _split_rrsets(zone.rrsets):
+            yield DesiredState(zones=(msgspec.structs.replace(zone, rrsets=rrsets),))
+    for service in desired.services:
+        yield DesiredState(services=(service,))
+    for command in desired.objects:
+        yield DesiredState(objects=(command,))
+    if desired.service_defaults is not None:
+        yield DesiredState(service_defaults=desired.service_defaults)
+
+
+def _split_rrsets(rrsets: tuple[RRset, ...]) -> Iterator[tuple[RRset, ...]]:
+    """Yield the RRsets in groups of limited size, at least one."""
+    begin = size = 0
+    for position, rrset in enumerate(rrsets):
+        if position - begin >= _PART_ITEMS or size >= _PART_BYTES:
+            yield rrsets[begin:position]
+            begin, size = position, 0
+        size += sum(map(len, rrset.rdatas))
+    yield rrsets[begin:]
+
+
+DIFFERENCES_MAX = 10_000
+"""Maximum differences in a plan. More would not fit into one entry."""
+_CHALLENGE = b"_acme-challenge"
+_VALUES_SHOWN_MAX = 4
+
+
+Definition = msgspec.Struct
+"""The settings of a zone, an RRset, a service, an endpoint, or the spec of a plain object."""
+
+
+class PlanDifference(msgspec.Struct, frozen=True):
+    """One difference; ``left`` is an object that only the cluster has and that stays."""
+
+    change: Literal["added", "removed", "changed", "left"]
+    kind: str
+    """``zone``, ``record``, ``service``, ``endpoint``, or the label of a ``Kind``."""
+    name: str
+    text: str = ""
+    """The change, for people."""
+    before: Definition | None = None
+    """Definition in the cluster, or None."""
+    after: Definition | None = None
+    """Definition in the file, or None."""
+
+
+def change_word(before: object, after: object) -> Literal["added", "removed", "changed"]:
+    """Return what happens to an object, which is None where it does not exist."""
+    if before is None:
+        return "added"
+    return "removed" if after is None else "changed"
+
+
+class TooManyDifferences(ValueError):
+    """There are more than ``DIFFERENCES_MAX`` differences."""
+
+
+class Plan(msgspec.Struct, frozen=True):
+    """All differences, and the commands that remove them."""
+
+    differences: tuple[PlanDifference, ...]
+    steps: tuple[Step, ...]
+    digest: str
+    """Digest of the differences."""
+
+
+class PlanBuilder:
+    """Collects differences and steps; ``pause`` is called between records."""
+
+    def __init__(
+        self,
+        state: State,
+        pause: Callable[[], None],
+        desired: DesiredState = DesiredState(),  # noqa: B008  # immutable
+        *,
+        prune: bool = False,
+    ) -> None:
+        self.pause = pause
+        self.state = state
+        self.desired = desired
+        self.prune = prune
+        self.differences: list[PlanDifference] = []
+        self.steps: list[Step] = []
+        self._leased = {(key.zone, key.name, key.type) for key in state.leases}
+
+    def add(
+        self, kind: Any, name: str, before: Definition | None, after: Definition | None, text: str = ""
+    ) -> None:
+        """Add a difference between two definitions; None means that the object is absent."""
+        self.append(PlanDifference(change_word(before, after), kind, name, text, before, after))
+
+    def keeps_unnamed(self, kind: Any, name: str, present: Definition | None) -> bool:
+        """Add an object that the file does not name; return whether it stays."""
+        if self.prune:
+            self.append(PlanDifference("removed", kind, name, "", present))
+        else:
+            creator = self._creators.get((kind, f"{name}.")) or self._creators.get((kind, name))
+            text = f"created by {creator}" if creator else ""
+            self.append(PlanDifference("left", kind, name, text, present, present))
+        return not self.prune
+
+    def keep(self, kind: Any, name: str, text: str) -> None:
+        """Add an object that stays, and why."""
+        self.append(PlanDifference("left", kind, name, text))
+
+    def change_records(self, zone: Name, pairs: Iterable[tuple[RRset | None, RRset | None]]) -> None:
+        """Add changes of a zone's RRsets, each as it is and as it should be; None if there is none."""
+        changes: list[Change] = []
+        required: list[Prerequisite] = []
+        for before, after in pairs:
+            rrset = after or before
+            assert rrset is not None
+            name = record_name(rrset.name, rrset.type)
+            changes.append(DeleteRRset(rrset.name, rrset.type) if after is None else PutRRset(after))
+            if rrset.type == SOA and before is not None and after is not None:
+                # Any change gives the zone another serial, which must neither fail a plan nor change its digest.
+                text = describe_changes(settings_of(before), settings_of(after))
+                self.add("record", name, soa_with_serial(before, 0), soa_with_serial(after, 0), text)
+                continue
+            texts = [_rrset_text(version) for version in (before, after) if version is not None]
+            self.add("record", name, before, after, " -> ".join(texts))
+            required.append(_require_unchanged(rrset, before))
+        if changes:
+            self.steps.append(ChangeZone(zone, tuple(changes), tuple(required)))
+
+    def change_object(self, change: kinds.Change[Any]) -> None:
+        """Add the change of a plain object, with the step that makes it."""
+        kind, before, after = change.kind, change.before, change.after
+        if kind.has_secret:
+            texts = dict.fromkeys(kind.describe(spec) for spec in (before, after) if spec is not None)
+            self.append(PlanDifference(change_word(before, after), kind.label, change.name, " -> ".join(texts)))
+        elif after is None:
+            self.add(kind.label, change.name, before, None, kind.deletion_warning)
+        else:
+            text = describe_changes(before, after) or kind.describe(after)
+            self.add(kind.label, change.name, before, after, text)
+        index = kind.index_of(self.state, change.key)
+        if after is None:
+            self.steps.append(kind.delete(change.key, index, force=bool(kind.deletion_warning)))
+        else:
+            self.steps.append(kind.put(after, index))
+
+    def change_defaults(self, before: ServiceDefaults, after: ServiceDefaults) -> None:
+        """Add the change of the defaults of services."""
+        self.add("defaults", "services", before, after, describe_changes(before, after))
+        self.steps.append(SetServiceDefaults(after))
+
+    def change_class_rrset(self, key: ClassRRsetKey, before: RRset | None, after: RRset | None) -> None:
+        """Add the change of an RRset of a client class."""
+        texts = [_rrset_text(version) for version in (before, after) if version is not None]
+        self.add("record", describe_key(key), before, after, " -> ".join(texts))
+        present = find_class_rrset(self.state, key)
+        change = DeleteRRset(key[1], key[2]) if after is None else PutRRset(after)
+        self.steps.append(ChangeClassRRset(key, (change,), present.index if present else 0))
+
+    def finish(self) -> "Plan":
+        """Return the plan."""
+        digest = hashlib.blake2b(digest_size=8)
+        for difference in self.differences:
+            self.pause()
+            digest.update(msgspec.json.encode(difference))
+        return Plan(tuple(self.differences), tuple(self.steps), digest.hexdigest())
+
+    def append(self, difference: PlanDifference) -> None:
+        """Add a difference. Raises ``TooManyDifferences``."""
+        self.pause()
+        self.differences.append(difference)
+        if len(self.differences) > DIFFERENCES_MAX:
+            raise TooManyDifferences(f"there are more than {DIFFERENCES_MAX} differences")
+
+    @cached_property
+    def _creators(self) -> Mapping[tuple[str, str], str]:
+        """The author of each zone, service and push target, as far as events are known."""
+        events = (self.state.events[number] for number in sorted(self.state.events))
+        return {
+            (event.kind.removesuffix(".created"), event.subject): event.actor
+            for event in events
+            if event.kind.endswith(".created") and event.actor
+        }
+
+    def is_leased(self, zone: Name, rrset: RRset) -> bool:
+        """Return whether a lease covers the RRset, one of its records or a name above it."""
+        if (zone, rrset.name, rrset.type) in self._leased:
+            return True
+        return any((zone, name, SUBTREE) in self._leased for name in iter_ancestors(rrset.name))
+
+
+def make_plan(
+    state: State, desired: DesiredState, *, prune: bool = False, pause: Callable[[], None] = lambda: None
+) -> Plan:
+    """Compare the State with the file. Without differences the plan has no steps.
+
+    ``pause`` is called between records. Raises ``TooManyDifferences``.
+    """
+    builder = PlanBuilder(state, pause, desired, prune=prune)
+    service_deletions = _plan_unnamed_services(builder)
+    for zone in desired.zones:
+        _plan_zone(builder, zone)
+    _plan_defaults(builder)
+    _plan_services(builder)
+    # The deletions come first, as the file may put records at the names of these services.
+    builder.steps[:0] = service_deletions
+    desired_specs: dict[str, dict[Any, Any]] = {name: {} for name, kind in KINDS.items() if kind.in_file}
+    for command in desired.objects:
+        kind, key, spec = read_command(command)
+        desired_specs[kind.name][key] = spec
+    _plan_unnamed_zones(builder, desired_specs[SECONDARY_ZONE.name])
+    for name, specs in desired_specs.items():
+        _plan_objects(builder, KINDS[name], specs)
+    return builder.finish()
+
+
+# --- zones ----------------------------------------------------------------------------------------
+
+
+def _plan_zone(builder: PlanBuilder, desired: PutZone) -> None:
+    zone = builder.state.zones.get(desired.zone)
+    if zone is None:
+        builder.add(
+            "zone", plain(desired.zone), None, desired.settings, pluralize(len(desired.rrsets), "RRset")
+        )
+        builder.steps.append(msgspec.structs.replace(desired, if_index=0))
+        return
+    # A zone that is signed elsewhere has its own SOA and NS.
+    own = [] if is_signed_elsewhere(builder.state, zone) else apex_rrsets(zone.name, desired.settings)
+    given = {(rrset.name, rrset.type): rrset for rrset in (*own, *desired.rrsets)}
+    pairs: list[tuple[RRset | None, RRset | None]] = []
+    for (name, type_), rrset in given.items():
+        builder.pause()
+        # A service that the file replaces by records is deleted first, with its addresses.
+        is_replaced = builder.prune and type_ in (A, AAAA) and name in builder.state.services
+        present = None if is_replaced else zone.get(name, type_)
+        after = soa_with_serial(rrset, zone.serial) if type_ == SOA else rrset
+        if present is None or not _is_equal(present, after):
+            pairs.append((present, after))
+    gone = _list_unnamed(builder, zone, given) if desired.rrsets else []
+    builder.change_records(zone.name, (*pairs, *((rrset, None) for rrset in gone)))
+
+
+def _list_unnamed(builder: PlanBuilder, zone: Zone, given: Container[tuple[Name, int]]) -> list[RRset]:
+    gone = []
+    for rrset in zone.iter_rrsets():
+        builder.pause()
+        if (rrset.name, rrset.type) not in given and _is_from_operator(builder, zone.name, rrset):
+            gone.append(rrset)
+    if len(gone) > DIFFERENCES_MAX:
+        raise TooManyDifferences(f"more than {DIFFERENCES_MAX} records would be deleted")
+    return sorted(gone, key=lambda rrset: (sort_key(rrset.name), rrset.type))
+
+
+def _is_equal(present: RRset, desired: RRset) -> bool:
+    return is_same(msgspec.structs.replace(present, comment=desired.comment), desired)
+
+
+def _require_unchanged(rrset: RRset, present: RRset | None) -> Prerequisite:
+    """Return the condition that the RRset is still as it was compared."""
+    if present is None:
+        return Prerequisite("rrset-absent", rrset.name, rrset.type)
+    return Prerequisite("rrset-equals", rrset.name, rrset.type, present.rdatas)
+
+
+def _is_from_operator(builder: PlanBuilder, zone: Name, rrset: RRset) -> bool:
+    """Return whether a file decides about this RRset, so that it is deleted if the file lacks it."""
+    if rrset.type == SOA or (rrset.type == NS and rrset.name == zone):
+        return False
+    if rrset.type in (A, AAAA) and rrset.name in builder.state.services:
+        return False
+    if own_rrset(builder.state, zone, rrset) is None or is_kept(builder.state, zone, rrset):
+        return False
+    if rrset.type == TXT and next(iter(iter_labels(rrset.name)), b"") == _CHALLENGE:
+        return False
+    return not builder.is_leased(zone, rrset)
+
+
+def _plan_unnamed_zones(builder: PlanBuilder, secondary_zones: Iterable[Name]) -> None:
+    named = {zone.zone for zone in builder.desired.zones} | set(builder.state.catalogs)
+    named |= set(secondary_zones)
+    named |= {name for name, row in builder.state.secondary_zones.items() if row.catalog is not None}
+    for name in sorted(builder.state.zones, key=sort_key):
+        settings = zone_settings(builder.state.zones[name])
+        if name not in named and not builder.keeps_unnamed("zone", plain(name), settings):
+            builder.steps.append(DeleteZone(name))
+
+
+# --- services -------------------------------------------------------------------------------------
+
+
+def _plan_unnamed_services(builder: PlanBuilder) -> list[Step]:
+    """Add the services that the file does not name; return the steps that delete them, which come first."""
+    named = {service.fqdn for service in builder.desired.services}
+    services = builder.state.services
+    return [
+        DeleteService(fqdn, services[fqdn].index)
+        for fqdn in sorted(services, key=sort_key)
+        if fqdn not in named and not builder.keeps_unnamed("service", plain(fqdn), services[fqdn].service)
+    ]
+
+
+def _plan_defaults(builder: PlanBuilder) -> None:
+    state, desired = builder.state, builder.desired.service_defaults
+    if state is not state.whole:
+        return  # a file for some zones says nothing about the services of others
+    if desired is not None and desired != state.service_defaults:
+        builder.change_defaults(state.service_defaults, desired)
+
+
+def _plan_services(builder: PlanBuilder) -> None:
+    for desired in builder.desired.services:
+        present, name = builder.state.services.get(desired.fqdn), plain(desired.fqdn)
+        if present is None:
+            text = f"{describe_check(desired.check)}, {pluralize(len(desired.endpoints), 'endpoint')}"
+            builder.add("service", name, None, desired, text)
+            builder.steps.append(PutService(desired, 0))
+        elif present.service != desired:
+            add_service(builder, name, present.service, desired)
+            builder.steps.append(PutService(desired, present.index))
+
+
+def add_service(builder: PlanBuilder, name: str, before: Service, after: Service) -> None:
+    """Add the differences between two definitions of a service, with those of its endpoints."""
+    text = describe_changes(before, after)
+    if text:
+        builder.add("service", name, before, after, text)
+    old = {endpoint.address: endpoint for endpoint in before.endpoints}
+    new = {endpoint.address: endpoint for endpoint in after.endpoints}
+    for address in dict.fromkeys((*old, *new)):
+        was, now = old.get(address), new.get(address)
+        if was != now:
+            builder.add("endpoint", f"{name}/{address}", was, now, describe_changes(was, now))
+    if not text and list(old) != list(new) and set(old) == set(new):
+        builder.add("service", name, before, after, "order of endpoints")
+
+
+# --- plain objects --------------------------------------------------------------------------------
+
+
+def _plan_objects(builder: PlanBuilder, kind: kinds.Kind[Any], desired: Mapping[Any, Any]) -> None:
+    """Compare the objects of one kind with their specs in the file, by key."""
+    state = builder.state
+    for key, spec in desired.items():
+        present = kind.find(state, key)
+        if present != spec:
+            builder.change_object(kinds.Change(kind, key, present, spec))
+    if state is not state.whole:
+        return  # a file for some zones says nothing about the objects of the whole cluster
+    for key in sorted(set(kind.rows(state)).difference(desired, kind.implicit(state))):
+        deletion = kinds.Change(kind, key, kind.find(state, key), None)
+        if builder.prune:
+            builder.change_object(deletion)
+        else:
+            builder.keeps_unnamed(kind.label, deletion.name, deletion.before)
+
+
+# --- texts ----------------------------------------------------------------------------------------
+
+
+def _rrset_text(rrset: RRset) -> str:
+    shown = [rdata_to_text(rrset.type, rdata) for rdata in rrset.rdatas[:_VALUES_SHOWN_MAX]]
+    more = len(rrset.rdatas) - len(shown)
+    return f"{rrset.ttl} {', '.join(shown)}" + (f" and {more} more" if more else "")
+
+
+def record_name(name: Name, type_: int) -> str:
+    """Return the name and type of an RRset as plans show them."""
+    return f"{plain(name)} {type_to_text(type_)}"

@@ -1,0 +1,122 @@
+"""Plan one change of many records in all zones."""
+
+from collections.abc import Callable, Container, Sequence
+from itertools import chain
+
+import msgspec
+
+from node.state.apply.signing import is_kept
+from node.state.changes.plan import Plan, PlanBuilder, record_name
+from node.state.state import State, is_read_only, why_read_only
+from node.util.text import Glob
+from node.zone.name import Name, plain, sort_key
+from node.zone.rrset import AAAA, DS, NS, SOA, A, RRset, lowercase_names, make_rrset, rdata_to_text
+from node.zone.signer import SIGNING_TYPES
+from node.zone.zone import Zone, sort_names
+
+Pair = tuple[RRset | None, RRset | None]
+"""An RRset as it is and as it should be; None if there is none."""
+
+
+class Selection(msgspec.Struct, frozen=True):
+    """Records to change; None and an empty pattern select all."""
+
+    zone: Name | None = None
+    names: str = ""
+    """Pattern without the final dot."""
+    type: int | None = None
+    rdata: bytes | None = None
+
+
+class RecordPlanBuilder(PlanBuilder):
+    """Collects changes of records, and says why some stay."""
+
+    def __init__(self, state: State, pause: Callable[[], None]) -> None:
+        super().__init__(state, pause)
+        self.managed: Container[Name] = state.services
+        """Names whose addresses a service decides."""
+
+    def add_zone(self, zone: Zone, pairs: Sequence[Pair]) -> None:
+        """Add the changes of a zone, without the records that others decide about."""
+        changed: list[Pair] = []
+        is_foreign = is_read_only(self.state, zone)
+        own = {
+            version.name
+            for version in chain.from_iterable(pairs)
+            if version and is_kept(self.state, zone.name, version)
+        }
+        for before, after in pairs:
+            rrset = before or after
+            assert rrset is not None
+            if rrset.type in (A, AAAA) and rrset.name in self.managed:
+                continue
+            if is_foreign:
+                why = f"the zone is {why_read_only(self.state, zone.name)}"
+            elif rrset.type in (NS, DS) and rrset.name in own:
+                why = "the cluster writes it for another of its zones"
+            elif self.is_leased(zone.name, rrset):
+                why = "it is leased"
+            else:
+                changed.append((before, after))
+                continue
+            self.keep("record", record_name(rrset.name, rrset.type), why)
+        self.change_records(zone.name, changed)
+
+
+def plan_change(
+    state: State, selected: Selection, rdata: bytes | None, ttl: int | None, pause: Callable[[], None]
+) -> Plan:
+    """Plan to replace the selected records with ``rdata`` and to set the TTL of their RRsets; None keeps them.
+
+    Raises ``TooManyDifferences``.
+    """
+    builder, pattern = RecordPlanBuilder(state, pause), Glob(selected.names)
+
+    def is_named(name: Name) -> bool:
+        return not selected.names or pattern.matches(plain(name))
+
+    _keep_services(builder, selected, is_named)
+    for apex in sort_names(state.zones) if selected.zone is None else (selected.zone,):
+        zone = state.zones[apex]
+        pairs: list[tuple[RRset, RRset]] = []
+        for name, node in zone.nodes.items():
+            pause()
+            for rrset in node.plain:
+                if _is_selected(rrset, selected) and is_named(name):
+                    after = _changed(rrset, selected.rdata, rdata, ttl)
+                    if after != rrset:
+                        pairs.append((rrset, after))
+        pairs.sort(key=lambda pair: (sort_key(pair[0].name), pair[0].type))
+        builder.add_zone(zone, pairs)
+    return builder.finish()
+
+
+def _is_selected(rrset: RRset, selected: Selection) -> bool:
+    if rrset.type == SOA or rrset.type in SIGNING_TYPES or selected.type not in (None, rrset.type):
+        return False
+    return selected.rdata is None or any(_is_equal(rrset.type, rdata, selected.rdata) for rdata in rrset.rdatas)
+
+
+def _is_equal(type_: int, rdata: bytes, other: bytes) -> bool:
+    return rdata == other or lowercase_names(type_, rdata) == lowercase_names(type_, other)
+
+
+def _changed(rrset: RRset, old: bytes | None, new: bytes | None, ttl: int | None) -> RRset:
+    rdatas = rrset.rdatas
+    if old is not None and new is not None:
+        rdatas = tuple(new if _is_equal(rrset.type, rdata, old) else rdata for rdata in rdatas)
+    merged = make_rrset(rrset.name, rrset.type, rrset.ttl if ttl is None else ttl, rdatas)
+    return msgspec.structs.replace(merged, comment=rrset.comment, disabled=rrset.disabled)
+
+
+def _keep_services(builder: PlanBuilder, selected: Selection, is_named: Callable[[Name], bool]) -> None:
+    """Name the services that would be selected: they decide about their records."""
+    if selected.type not in (None, A, AAAA):
+        return
+    rdata, type_ = selected.rdata, selected.type or A
+    address = None if rdata is None else rdata_to_text(type_, rdata)
+    for fqdn in sorted(builder.state.services, key=sort_key):
+        service = builder.state.services[fqdn].service
+        has_address = address is None or any(endpoint.address == address for endpoint in service.endpoints)
+        if has_address and selected.zone in (None, service.zone) and is_named(fqdn):
+            builder.keep("service", plain(fqdn), f"change it with: qdns service edit {plain(fqdn)}")

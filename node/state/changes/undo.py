@@ -1,0 +1,450 @@
+"""Show what an entry of the audit log changed, and plan to undo it.
+
+Undo is a three-way merge, like ``git revert``. It compares each object before the entry, after the entry, and now.
+The changed fields get their former values, and later changes of other fields stay. If a field was changed again, its
+object stays as it is, and the plan gives the reason.
+
+Example: an entry changed a service's ``ttl`` from 5 to 10, and a later one its ``rise`` from 2 to 3. Undoing the first
+gives ``ttl`` 5 and ``rise`` 3. Had the later one set ``ttl`` to 20, the service would stay as it is.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Any, TypeVar
+
+import msgspec
+from msgspec.structs import replace
+
+from node.health.service import Endpoint, Maintenance, Override, Service, find_endpoint
+from node.state.apply.classes import CLASS, describe_key, find_class_rrset, iter_class_rrsets
+from node.state.apply.health_evaluation import describe_changes
+from node.state.apply.overrides import OVERRIDE_TEXTS
+from node.state.apply.push_targets import TARGET
+from node.state.apply.sealed_tables import PUSH_TOKEN
+from node.state.apply.secondary_zones import SECONDARY_ZONE
+from node.state.apply.signing import is_kept
+from node.state.changes.audit import (
+    AuditedChanges,
+    object_changes,
+    read_changes,
+    zone_definition,
+)
+from node.state.changes.plan import Plan, PlanDifference, TooManyDifferences, add_service, record_name
+from node.state.changes.record_changes import Pair, RecordPlanBuilder
+from node.state.kinds import Change
+from node.state.model.class_types import ChangeClassRRset
+from node.state.model.command import ChangeZone, DeleteService, DeleteZone, PutService, PutZone, Step
+from node.state.model.command_types import (
+    ClearOverrides,
+    Delete,
+    DeleteRRset,
+    EndpointKey,
+    Put,
+    SetMaintenance,
+    SetOverrides,
+)
+from node.state.state import AuditEntry, State
+from node.util.text import pluralize
+from node.zone.name import Name, plain, sort_key
+from node.zone.rrset import AAAA, GENERATED_TYPES, SOA, A, RRset, make_rrset, type_to_text
+from node.zone.serial import add
+from node.zone.zone import Zone, serial_of, soa_with_serial
+
+T = TypeVar("T")
+Endpoints = tuple[Endpoint, ...]
+
+
+class _ChangeBuilder(RecordPlanBuilder):
+    """Collects changes of all kinds. Each goes from ``before`` to ``after``; None means that the object is absent."""
+
+    def change_zone(self, name: Name, before: PutZone | None, after: PutZone | None) -> None:
+        old = before.settings if before else None
+        new = after.settings if after else None
+        text = describe_changes(old, new)
+        if before is not None and after is not None and before.serial_policy != after.serial_policy:
+            policy_text = f"serials by {before.serial_policy} -> {after.serial_policy}"
+            text = f"{text}, {policy_text}" if text else policy_text
+        rrsets = after.rrsets if after is not None else ()
+        self.add("zone", plain(name), old, new, pluralize(len(rrsets), "RRset") if rrsets else text)
+        if after is None:
+            self.steps.append(DeleteZone(name))
+        else:
+            self.steps.append(replace(after, if_index=0 if before is None else None))
+
+    def change_service(self, fqdn: Name, before: Service | None, after: Service | None) -> None:
+        name, present = plain(fqdn), self.state.services.get(fqdn)
+        index = 0 if present is None else present.index
+        if before is not None and after is not None:
+            add_service(self, name, before, after)
+        else:
+            service = before or after
+            assert service is not None
+            self.add("service", name, before, after, pluralize(len(service.endpoints), "endpoint"))
+        self.steps.append(DeleteService(fqdn, index) if after is None else PutService(after, index))
+
+    def change_override(
+        self, fqdn: Name, address: str, before: Override | None, after: Override | None
+    ) -> None:
+        texts = (OVERRIDE_TEXTS[override.kind] if override else "no override" for override in (before, after))
+        self.append(PlanDifference("changed", "endpoint", f"{plain(fqdn)}/{address}", " -> ".join(texts)))
+        endpoints = (EndpointKey(fqdn, address),)
+        is_new = fqdn not in self.state.services  # it comes back as it was, even without any address
+        step: SetOverrides | ClearOverrides
+        if after:
+            step = SetOverrides(endpoints, after.kind, after.until_ms, is_new)
+        else:
+            step = ClearOverrides(endpoints)
+        # Consecutive steps that differ only in their endpoints become one.
+        last = self.steps[-1] if self.steps else None
+        if isinstance(last, SetOverrides | ClearOverrides) and step == replace(last, endpoints=endpoints):
+            step = replace(step, endpoints=last.endpoints + endpoints)
+            self.steps.pop()
+        self.steps.append(step)
+
+    def change_maintenance(self, fqdn: Name, before: Maintenance | None, after: Maintenance | None) -> None:
+        texts = ("maintenance" if maintenance else "no maintenance" for maintenance in (before, after))
+        self.append(PlanDifference("changed", "service", plain(fqdn), " -> ".join(texts)))
+        from_ms, until_ms = (after.from_ms, after.until_ms) if after else (0, 0)
+        self.steps.append(SetMaintenance(fqdn, after is not None, from_ms, until_ms))
+
+    def change_object(self, change: Change[Any]) -> None:
+        """Add the change of a plain object. The token of a push target comes and goes with its target."""
+        if change.kind is not PUSH_TOKEN or None not in (change.before, change.after):
+            super().change_object(change)
+        elif change.after is not None:
+            self.steps.append(PUSH_TOKEN.put(change.after, 0))
+
+    def finish(self) -> Plan:
+        """Return the plan, with its steps in an order in which they are possible."""
+        self.steps.sort(key=_rank)
+        return super().finish()
+
+
+def _rank(step: Step) -> int:
+    """Return the place of a step in a plan: records make way for a service, and a service needs its zone."""
+    match step:
+        case DeleteService() | Put(kind=CLASS.name) | ChangeClassRRset(changes=(DeleteRRset(),)):
+            return 0
+        case PutZone(if_index=0):
+            return 1
+        case ChangeZone():
+            return 2
+        case PutService():
+            return 3
+        case DeleteZone() | Delete(kind=CLASS.name | SECONDARY_ZONE.name):
+            return 5
+        case _:
+            return 4
+
+
+def find_differences(entry: AuditEntry, pause: Callable[[], None]) -> tuple[PlanDifference, ...]:
+    """Return what an entry changed, as plans show it."""
+    changes, builder = read_changes(entry), _ChangeBuilder(State(), pause)
+    with suppress(TooManyDifferences):
+        for zone in changes.zones:
+            builder.change_zone(*zone)
+        for apex, pairs in _by_zone(changes).items():
+            builder.change_records(apex, pairs)
+        if changes.service_defaults is not None:
+            builder.change_defaults(*changes.service_defaults)
+        for service in changes.services:
+            builder.change_service(*service)
+        for override in changes.overrides:
+            builder.change_override(*override)
+        for maintenance in changes.maintenance:
+            builder.change_maintenance(*maintenance)
+        for change in object_changes(changes):
+            builder.change_object(change)
+        for rrset in changes.class_rrsets:
+            builder.change_class_rrset(*rrset)
+        _keep_missing(builder, entry, changes)
+    return tuple(builder.differences)
+
+
+def _keep_missing(builder: _ChangeBuilder, entry: AuditEntry, changes: AuditedChanges) -> None:
+    for name in changes.class_maps:
+        builder.keep(
+            "class", f"map {name}", "former maps are not kept: use qdns class load or qdns class unload"
+        )
+    if changes.missing:
+        builder.keep("record", entry.events[0][1], f"the former records are unknown: {changes.missing}")
+    for owner, type_ in entry.rrsets if entry.lost_changes else ():
+        builder.keep(
+            "record", f"{plain(owner)} {type_to_text(type_)}", "was changed; the values are no longer kept"
+        )
+
+
+def _by_zone(changes: AuditedChanges) -> dict[Name, list[Pair]]:
+    pairs: dict[Name, list[Pair]] = {}
+    for apex, before, after in changes.records:
+        pairs.setdefault(apex, []).append((before, after))
+    return pairs
+
+
+# --- undo -------------------------------------------------------------------------------------------
+
+
+class _ChangedSince(Exception):
+    """What an entry changed was changed again; the message says how."""
+
+
+def plan_undo(state: State, entry: AuditEntry, pause: Callable[[], None]) -> Plan:
+    """Plan to undo an entry, whose log index must be one of this cluster. Raises ``TooManyDifferences``."""
+    changes, builder = read_changes(entry), _ChangeBuilder(state, pause)
+    # Services come first: the addresses at their names are not undone as records, and a zone with a service must stay.
+    services = _undo_services(builder, changes)
+    builder.managed = services.keys() & state.services.keys()
+    _undo_zones(builder, changes, entry.index, {service.zone for service in services.values()})
+    _undo_objects(builder, object_changes(changes))
+    _undo_class_rrsets(builder, changes)
+    if changes.service_defaults is not None:
+        _undo(
+            builder,
+            "defaults",
+            "services",
+            *changes.service_defaults,
+            state.service_defaults,
+            builder.change_defaults,
+        )
+    for kind, name, _ in entry.events:
+        if kind == "tsig.changed":
+            builder.keep("tsig", name, "former versions of a key are not kept")
+    _keep_missing(builder, entry, changes)
+    return builder.finish()
+
+
+def _undo_class_rrsets(builder: _ChangeBuilder, changes: AuditedChanges) -> None:
+    state = builder.state
+    zones = {step.zone for step in builder.steps if isinstance(step, PutZone)}
+    for key, was, became in changes.class_rrsets:
+        row, change = find_class_rrset(state, key), partial(builder.change_class_rrset, key)
+        if key[0] in state.zones or key[0] in zones:
+            _undo(builder, "record", describe_key(key), was, became, row.rrset if row else None, change)
+        else:
+            builder.keep("record", describe_key(key), "its zone was deleted")
+
+
+def _undo_objects(builder: _ChangeBuilder, changes: list[Change[Any]]) -> None:
+    """Undo the changes of plain objects.
+
+    A push token works only with the URL that it was made for. So a target and its token are undone together or not at all.
+    """
+    kept_targets = set()
+    for change in changes:
+        if change.kind is PUSH_TOKEN and _present(builder.state, change) not in (change.before, change.after):
+            builder.keep(TARGET.label, change.name, "it was changed since")
+            kept_targets.add(change.key)
+    for change in changes:
+        if change.kind in (TARGET, PUSH_TOKEN) and change.key in kept_targets:
+            continue
+        try:
+            _undo_object(builder, change)
+        except _ChangedSince as error:
+            builder.keep(change.kind.label, change.name, str(error))
+            if change.kind is TARGET:
+                kept_targets.add(change.key)
+
+
+def _undo_object(builder: _ChangeBuilder, change: Change[Any]) -> None:
+    """Add the change that undoes ``change``, if any is needed. Raises ``_ChangedSince``."""
+    kind, present = change.kind, _present(builder.state, change)
+    if obstacle := kind.undo_obstacle(change, builder.state):
+        raise _ChangedSince(obstacle)
+    # An object with a secret is never merged field by field: it is undone as a whole or not at all.
+    if kind.has_secret and present not in (change.before, change.after):
+        raise _ChangedSince(f"it was {kind.deletion_verb if present is None else 'changed'} since")
+    undone = _undone(change.before, change.after, present)
+    if undone != present:
+        builder.change_object(Change(kind, change.key, present, undone))
+
+
+def _present(state: State, change: Change[Any]) -> Any:
+    """Return the present spec of a changed object in the form of the audit log, or None."""
+    spec = change.kind.find(state, change.key)
+    return None if spec is None else change.kind.redact(spec)
+
+
+def _undo(
+    builder: _ChangeBuilder, kind: str, name: str, old: T, new: T, present: T, change: Callable[[T, T], None]
+) -> bool:
+    """Merge an object, and call ``change(present, undone)`` if it must change. Return whether it must."""
+    try:
+        undone = _undone(old, new, present)
+    except _ChangedSince as error:
+        builder.keep(kind, name, str(error))
+        return False
+    if undone == present:
+        return False
+    change(present, undone)
+    return True
+
+
+def _undone(old: Any, new: Any, present: Any) -> Any:
+    """Return an object with the former values of the fields that changed. Raises ``_ChangedSince``."""
+    # Either nothing changed since, or the change was undone already.
+    if present in (old, new):
+        return old
+    if present is None:
+        raise _ChangedSince("it was deleted since")
+    # A value without fields cannot be merged. Neither can an object that the entry created or deleted.
+    if not (isinstance(old, msgspec.Struct) and isinstance(new, msgspec.Struct)):
+        raise _ChangedSince("it was created again" if new is None else "it was changed since")
+    fields: dict[str, Any] = {}
+    for field in present.__struct_fields__:
+        was, became, now = (getattr(version, field) for version in (old, new, present))
+        if was == became:
+            continue
+        try:
+            merge = _undone_endpoints if field == "endpoints" else _undone
+            fields[field] = merge(was, became, now)
+        except _ChangedSince:
+            raise _ChangedSince(f"its {field} changed since") from None
+    return replace(present, **fields)
+
+
+def _undone_endpoints(old: Endpoints, new: Endpoints, present: Endpoints) -> Endpoints:
+    """Merge the endpoints one by one, matched by address. Raises ``_ChangedSince``."""
+    was = {endpoint.address: endpoint for endpoint in old}
+    became = {endpoint.address: endpoint for endpoint in new}
+    now = {endpoint.address: endpoint for endpoint in present}
+    merged = []
+    # The present endpoints keep their order. Those that the entry removed come back after them.
+    for address in dict.fromkeys((*now, *was)):
+        if address in became and address not in now:
+            continue  # a later change removed it, and that stays
+        endpoint = _undone(was.get(address), became.get(address), now.get(address))
+        if endpoint is not None:
+            merged.append(endpoint)
+    return tuple(merged)
+
+
+def _undo_services(builder: _ChangeBuilder, changes: AuditedChanges) -> dict[Name, Service]:
+    """Undo the changes of services; return all services as they will be."""
+    services = {fqdn: service_state.service for fqdn, service_state in builder.state.services.items()}
+    marks = {fqdn: (has_limited_check, limited) for fqdn, has_limited_check, limited in changes.limited}
+    for fqdn, old, new in changes.services:
+        change = partial(builder.change_service, fqdn)
+        if _undo(builder, "service", plain(fqdn), old, new, services.get(fqdn), change):
+            step = builder.steps[-1]
+            services.pop(fqdn, None)
+            if isinstance(step, PutService):
+                services[fqdn] = step.service
+                # What a limited client defined comes back limited, also if an administrator undoes.
+                has_limited_check, limited = marks.get(fqdn, (False, ()))
+                builder.steps[-1] = replace(step, is_limited=has_limited_check, limited=limited)
+    for fqdn, address, was, became in changes.overrides:
+        if fqdn in services and find_endpoint(services[fqdn], address):
+            service_state = builder.state.services.get(fqdn)
+            override = dict(service_state.overrides).get(address) if service_state else None
+            name, change_back = f"{plain(fqdn)}/{address}", partial(builder.change_override, fqdn, address)
+            _undo(builder, "endpoint", name, was, became, override, change_back)
+    for fqdn, before, after in changes.maintenance:
+        if fqdn in services:
+            service_state = builder.state.services.get(fqdn)
+            present = service_state.maintenance if service_state else None
+            _undo(
+                builder,
+                "service",
+                plain(fqdn),
+                before,
+                after,
+                present,
+                partial(builder.change_maintenance, fqdn),
+            )
+    return services
+
+
+def _undo_zones(builder: _ChangeBuilder, changes: AuditedChanges, index: int, with_services: set[Name]) -> None:
+    state, records = builder.state, _by_zone(changes)
+    for apex, old, new in changes.zones:
+        present, pairs = zone_definition(state, apex), records.pop(apex, [])
+        # Undoing the creation deletes the zone, which must not take later work with it.
+        if old is None and present is not None:
+            has_service = apex in with_services
+            if has_service or _has_later_records(builder, state.zones[apex], index, pairs):
+                builder.keep(
+                    "zone", plain(apex), "it has services" if has_service else "its records changed since"
+                )
+                continue
+        if new is None and changes.missing:
+            continue  # the records of the deleted zone were not kept, and an empty zone would deny them
+        rrsets = tuple(_former_rrset(rrset) for rrset, _ in pairs if rrset is not None) if new is None else ()
+        former = None if old is None else replace(old, rrsets=rrsets)
+        _undo(builder, "zone", plain(apex), former, new, present, partial(builder.change_zone, apex))
+        if old is not None and new is not None:
+            records[apex] = pairs  # the zone was only changed, so its records are merged below
+    for apex in sorted(records, key=sort_key):
+        if apex in state.zones:
+            _undo_records(builder, state.zones[apex], records[apex])
+        else:
+            builder.keep("zone", plain(apex), "it was deleted since")
+
+
+def _has_later_records(builder: _ChangeBuilder, zone: Zone, index: int, pairs: list[Pair]) -> bool:
+    """Return whether records of a zone changed after a log index, at which it was created with these.
+
+    A service changes the index of its name with its addresses, so the other records there are compared.
+    """
+    first = {rrset for _, rrset in pairs}
+    for name, node in zone.nodes.items():
+        builder.pause()
+        if node.index <= index:
+            continue
+        types = {A, AAAA, SOA, *GENERATED_TYPES} if name in builder.state.services else ()
+        if not types or any(rrset.type not in types and rrset not in first for rrset in node.plain):
+            return True
+    return any(row.zone == zone.name and row.index > index for row in iter_class_rrsets(builder.state))
+
+
+def _former_rrset(rrset: RRset) -> RRset:
+    """Return an RRset of a deleted zone; secondaries need a later serial."""
+    return soa_with_serial(rrset, add(serial_of(rrset), 1)) if rrset.type == SOA else rrset
+
+
+def _with_serial(rrset: RRset | None, serial: int) -> RRset | None:
+    """Return an SOA with this serial, and any other RRset as it is. Every change moves the serial, so it is not compared."""
+    return soa_with_serial(rrset, serial) if rrset is not None and rrset.type == SOA else rrset
+
+
+def _undo_records(builder: _ChangeBuilder, zone: Zone, changes: list[Pair]) -> None:
+    pairs: list[Pair] = []
+    for change in changes:
+        builder.pause()
+        before, after = (_with_serial(rrset, zone.serial) for rrset in change)
+        if any(rrset is not None and is_kept(builder.state, zone.name, rrset) for rrset in (before, after)):
+            continue  # the cluster updates it with the zone that it is for
+        name, type_ = _key((before, after))
+        is_managed = type_ in (A, AAAA) and name in builder.state.services
+        present = None if is_managed else zone.get(name, type_)
+        undone = _undone_rrset(before, after, present)
+        if undone != present:
+            pairs.append((present, undone))
+        elif present != before:
+            builder.keep("record", record_name(name, type_), "it was changed since")
+    builder.add_zone(zone, pairs)
+
+
+def _key(pair: Pair) -> tuple[Name, int]:
+    rrset = pair[0] or pair[1]
+    assert rrset is not None
+    return rrset.name, rrset.type
+
+
+def _undone_rrset(before: RRset | None, after: RRset | None, present: RRset | None) -> RRset | None:
+    """Return an RRset with what the entry changed put back; unchanged if its records were changed since."""
+    if present == after:
+        return before
+    if before is None or after is None or present is None:
+        return present
+    # Take out what the entry added and put back what it removed. If it changed {a, b} to {a, c} and d was added
+    # later, the result is {a, b, d}. If c is gone, the RRset was changed since.
+    old, new, now = set(before.rdatas), set(after.rdatas), set(present.rdatas)
+    if not new - old <= now:
+        return present
+    rdatas = list((now - (new - old)) | (old - new))
+    if not rdatas:
+        return present  # the other records were deleted since
+    ttl = before.ttl if present.ttl == after.ttl else present.ttl
+    merged = make_rrset(present.name, present.type, ttl, rdatas)
+    return replace(merged, comment=present.comment, disabled=present.disabled)

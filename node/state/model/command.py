@@ -1,0 +1,438 @@
+"""Log commands and their encoding.
+
+A command states the wanted result, never a difference, so applying it twice changes nothing more. An ``Entry`` adds
+the actor, the reason and the cluster's time as the proposer knew it.
+
+A release that adds a kind of command, or a field that changes what a command does, raises ``FORMAT`` and sets
+``since_format``. Nodes write the new format once all voters and learners read it (``SetFormat``).
+"""
+
+from collections.abc import Iterable
+from functools import reduce
+from operator import or_
+from typing import TYPE_CHECKING, Literal, Self, TypeAlias
+
+import msgspec
+
+from node.health.service import Endpoint, Service, ServiceDefaults
+from node.state.model import class_types, secondary_types  # noqa: F401  # they define commands
+from node.state.model.command_base import BaseCommand, ServiceCommand, ZoneCommand, command_classes
+from node.state.model.command_types import (
+    Change,
+    LeaseRequest,
+    Prerequisite,
+    Put,
+)
+from node.zone.lease import LeaseKey
+from node.zone.name import Name
+from node.zone.rrset import DEFAULT_TTL, RRset
+from node.zone.serial import Policy
+
+FORMAT = 1
+"""The newest command format that this version reads."""
+ENTRY_BYTES_MAX = 4 * 1024 * 1024
+
+
+class BadCommand(ValueError):
+    """The bytes are not a command this version knows; the message says why."""
+
+
+class Member(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A node of the cluster as the replicated state knows it: a voter on health."""
+
+    name: str
+    raft: str = ""
+    api: str = ""
+    site: str = ""
+
+
+class ZoneSettings(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The settings that a zone's SOA and apex NS are made from."""
+
+    nameservers: tuple[Name, ...]
+    contact: Name
+    default_ttl: int = DEFAULT_TTL
+    negative_ttl: int = 60
+    refresh_s: int = 3600
+    retry_s: int = 600
+    expire_s: int = 604_800
+
+
+# --- the kinds ------------------------------------------------------------------------------------
+# ``if_index`` everywhere: the object's last change must be at this index, 0 means it must not exist,
+# None means no condition.
+
+
+class Seed(BaseCommand, frozen=True):
+    """Fill an empty cluster; a cluster that was seeded before stays as it is."""
+
+    has_budget = False
+    is_for_all_zones = True
+
+    members: tuple[Member, ...]
+    zones: tuple["PutZone", ...] = ()
+    services: tuple[Service, ...] = ()
+    objects: tuple[Put, ...] = ()
+    service_defaults: ServiceDefaults = ServiceDefaults()
+
+
+class PutZone(ZoneCommand, frozen=True):
+    """Create a zone or change its settings; ``rrsets`` are only for a new zone."""
+
+    scope = "records:write"
+    is_step = True
+    has_quota = True
+    has_signing_limit = True
+
+    settings: ZoneSettings
+    rrsets: tuple[RRset, ...] = ()
+    if_index: int | None = None
+    serial_policy: Policy | None = None
+    """How the zone's serials are chosen; None changes nothing."""
+
+
+class DeleteZone(ZoneCommand, frozen=True):
+    """Delete a zone with all records; refused if it has a service."""
+
+    scope = "records:write"
+    is_step = True
+    has_signing_limit = True
+
+    if_index: int | None = None
+
+
+class ChangeZone(ZoneCommand, frozen=True):
+    """Change RRsets of one zone, all or nothing."""
+
+    is_step = True
+    has_quota = True
+    has_signing_limit = True
+
+    changes: tuple[Change, ...]
+    prerequisites: tuple[Prerequisite, ...] = ()
+    create: ZoneSettings | None = None
+    """Create the zone with these settings if it does not exist."""
+    if_index: int | None = None
+    """Condition on the RRset of the first change."""
+    leases: tuple[LeaseRequest, ...] = ()
+    """Leases on the RRsets after the changes."""
+    keep_leases: bool = False
+    """Keep leases of RRsets that are put; else these no longer expire."""
+    if_serial: int | None = None
+    """Condition on the zone's serial."""
+    serial: int | None = None
+    """Serial of an imported version of the whole zone. It is used if it is newer and the zone's policy is ``keep``.
+    Without it, a newer serial in an SOA among the changes is used.
+    """
+
+
+class StageImport(BaseCommand, frozen=True):
+    """Apply part ``part`` (from 0) of a large change to a copy of the zone that is not served.
+
+    The first part copies the zone, which must have the serial ``if_serial``, or creates it with ``create``. The last part may be
+    sent again. An import that is not committed is dropped after a while. Zones that are imported together have the same ``id``
+    up to a dot: as long as one of them progresses, all stay.
+    """
+
+    scope = "records:write"
+    is_step = True
+    has_signing_limit = True
+
+    id: str
+    zone: Name
+    part: int
+    changes: tuple[Change, ...]
+    if_serial: int | None = None
+    create: ZoneSettings | None = None
+
+
+class CommitImport(BaseCommand, frozen=True):
+    """Replace the zone with its copy when all parts are there."""
+
+    scope = "records:write"
+    is_step = True
+    has_quota = True
+    has_signing_limit = True
+
+    id: str
+    zone: Name
+    parts: int
+    serial: int | None = None
+    """The new serial, if it is newer and the zone's policy is ``keep``."""
+
+    def own_zones(self) -> Iterable[Name]:
+        """Return the zone."""
+        return (self.zone,)
+
+
+class ExpireImports(BaseCommand, frozen=True):
+    """Drop imports that had no further part since these indexes."""
+
+    is_automatic = True
+
+    imports: tuple[tuple[str, int], ...]
+
+
+class LeasePeriod(msgspec.Struct, frozen=True, array_like=True):
+    """One period of a lease: from the log index at which it was granted or renewed."""
+
+    key: LeaseKey
+    index: int
+
+
+class ExpireLeases(BaseCommand, frozen=True):
+    """Remove the records of these leases, unless the lease was renewed or ended since."""
+
+    is_automatic = True
+
+    grants: tuple[LeasePeriod, ...]
+
+    def own_zones(self) -> Iterable[Name]:
+        """Return the zones of the leases."""
+        return [grant.key.zone for grant in self.grants]
+
+
+class PutService(BaseCommand, frozen=True):
+    """Create or replace a service; votes on remaining addresses are kept."""
+
+    scope = "services:write"
+    is_step = True
+    has_quota = True
+
+    service: Service
+    if_index: int | None = None
+    is_limited: bool = False
+    """The author is not an administrator; see ``ServiceState.limited``."""
+    limited: tuple[str, ...] = ()
+    """Addresses of endpoints that are limited if the command adds or redefines them. Undo sets them."""
+
+    def own_zones(self) -> Iterable[Name]:
+        """Return the zone in which the service will be."""
+        return (self.service.zone,)
+
+    def own_services(self) -> Iterable[Name]:
+        """Return the service, which may be in another zone so far."""
+        return (self.service.fqdn,)
+
+    def from_limited_client(self) -> Self:
+        """Return the command with ``is_limited``."""
+        return msgspec.structs.replace(self, is_limited=True)
+
+
+class SetServiceDefaults(BaseCommand, frozen=True):
+    """Set what services get for the keys that they leave out. Existing services stay as they are."""
+
+    is_step = True
+
+    defaults: ServiceDefaults
+
+
+class DeleteService(ServiceCommand, frozen=True):
+    """Delete a service and its RRsets."""
+
+    scope = "services:write"
+    is_step = True
+
+    if_index: int | None = None
+    keep_records: bool = False
+    """Keep the published addresses as ordinary records."""
+
+
+class PutEndpoint(ServiceCommand, frozen=True):
+    """Add an endpoint to a service or change it."""
+
+    scope = "services:write"
+    is_step = True
+    has_quota = True
+
+    endpoint: Endpoint
+    if_index: int | None = None
+    is_limited: bool = False
+    """As in ``PutService``."""
+
+    def from_limited_client(self) -> Self:
+        """Return the command with ``is_limited``."""
+        return msgspec.structs.replace(self, is_limited=True)
+
+
+class DeleteEndpoint(ServiceCommand, frozen=True):
+    """Remove an endpoint from a service."""
+
+    scope = "services:write"
+    is_step = True
+
+    address: str
+    if_index: int | None = None
+
+
+class HealthVote(msgspec.Struct, frozen=True, omit_defaults=True):
+    """One vote on one endpoint, with its evidence."""
+
+    fqdn: Name
+    address: str
+    up: bool
+    latency_ms: int = 0
+    evidence: str = ""
+
+
+class CastVotes(BaseCommand, frozen=True):
+    """Votes of ``node`` that changed.
+
+    ``epoch`` must equal the node's ``State.vote_epochs`` from when it voted, so that votes from before they were
+    cleared never count.
+    """
+
+    is_automatic = True
+
+    node: str
+    votes: tuple[HealthVote, ...]
+    epoch: int = 0
+
+    def own_services(self) -> Iterable[Name]:
+        """Return the services of the votes."""
+        return [vote.fqdn for vote in self.votes]
+
+
+class ClearVotes(BaseCommand, frozen=True):
+    """Clear all votes of ``node``; none counts until it votes again."""
+
+    is_automatic = True
+    is_for_all_zones = True
+
+    node: str
+
+
+class SetFormat(BaseCommand, frozen=True):
+    """Allow commands up to this format; proposed once every node can read it."""
+
+    is_automatic = True
+    works_during_restore = True
+
+    format: int
+
+
+class StartRestore(BaseCommand, frozen=True):
+    """Start to restore a backup into an empty cluster; ``RestorePieces`` follow."""
+
+    is_automatic = True
+    works_during_restore = True
+
+    checksum: str
+    """Checksum of the backup file."""
+    members: tuple[Member, ...]
+    """The members of this cluster, not those in the backup."""
+    format: int
+    """Format of the State in the backup."""
+    serial_step: int
+    """Added to each zone's serial; see ``node.cluster.cluster.restore``."""
+    source: str = ""
+    """Name of the backup, for people."""
+
+
+class RestorePieces(BaseCommand, frozen=True):
+    """The next pieces of a backup; the last one makes all of it take effect and seeds the cluster."""
+
+    has_budget = False
+    works_during_restore = True
+    is_for_all_zones = True
+
+    checksum: str
+    first: int
+    """Position of the first piece, from 0."""
+    pieces: tuple[bytes, ...]
+
+
+class RecordRefusal(BaseCommand, frozen=True):
+    """Store a refusal as the result of the entry's request ID.
+
+    A node refused a request before there was a command. Another node may have proposed a command for the same request,
+    which must no longer be applied.
+    """
+
+    scope = None
+    is_automatic = True
+    works_during_restore = True
+
+    code: Literal["invalid", "not-found", "conflict", "precondition"]
+    detail: str
+    hint: str = ""
+
+
+STEPS_MAX = 10_000
+
+
+class BatchCommand(BaseCommand, frozen=True, tag="batch"):
+    """Apply all steps in order, or none."""
+
+    has_quota = True
+    has_signing_limit = True
+
+    steps: tuple["Step", ...]
+
+    def from_limited_client(self) -> Self:
+        """Return the batch with each step marked."""
+        return msgspec.structs.replace(self, steps=tuple(step.from_limited_client() for step in self.steps))
+
+
+if TYPE_CHECKING:
+    Command: TypeAlias = BaseCommand
+    Step: TypeAlias = BaseCommand
+else:
+    # The decoder needs unions. All modules that define commands are imported above.
+    Command = reduce(or_, command_classes())
+    Step = reduce(or_, [command for command in command_classes() if command.is_step])
+
+
+class RequestId(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """Identifies a request, so that retries apply once; see ``node.state.apply.deduplication``."""
+
+    client: str
+    key: int | str
+    """A number that a node chose for its own write, or a text that an API client chose."""
+    digest: bytes
+    """Digest of the request, to detect a key that was used for another one; empty for a number."""
+    since: int
+    """A log index that the proposer had applied before its first attempt."""
+
+
+class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A command in the log."""
+
+    command: Command
+    at_ms: int
+    """The cluster's time, in milliseconds since 1970 UTC. An entry may have an earlier one than the entry before."""
+    actor: str = ""
+    reason: str = ""
+    request_id: RequestId | None = None
+    own_zones: tuple[Name, ...] | None = None
+    """The zones that the actor may change as a whole; None for all. See ``node.state.apply.effects``."""
+    has_small_budget: bool = False
+    """The actor may not write everything, and so has the smaller budget of work; see ``node.zone.budget``."""
+
+
+_encoder = msgspec.msgpack.Encoder()
+_decoder = msgspec.msgpack.Decoder(Entry)
+
+
+def format_of(command: Command) -> int:
+    """Return the format that a node must read to understand the command, with all its steps."""
+    steps = command.steps if isinstance(command, BatchCommand) else ()
+    return max(part.since_format for part in (command, *steps))
+
+
+def encode(entry: Entry) -> bytes:
+    """Encode an entry: one byte of format, then msgpack."""
+    return bytes((format_of(entry.command),)) + _encoder.encode(entry)
+
+
+def decode(data: bytes, newest: int = FORMAT) -> Entry:
+    """Decode an entry of a format up to ``newest``. Raises ``BadCommand``."""
+    if not data or not 1 <= data[0] <= newest:
+        format_text = f"format {data[0]}" if data else "no format"
+        raise BadCommand(
+            f"the command has {format_text}, and this version reads formats up to {newest}: upgrade this node"
+        )
+    try:
+        return _decoder.decode(memoryview(data)[1:])
+    except (msgspec.DecodeError, ValueError, RecursionError) as error:  # ValueError: text that is not UTF-8
+        raise BadCommand(f"not a command: {error}") from None

@@ -1,0 +1,86 @@
+"""Types of values that the keys of many objects have."""
+
+import re
+from typing import Annotated
+
+from node.util.fields import Typed
+from node.util.validation import Require, Text
+
+WORD = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9._-]{0,61}[A-Za-z0-9])?")
+LABEL_CHARACTERS_MAX = 64
+_DURATION_MS = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
+_NUMBER_AND_UNIT = re.compile(r"([0-9]{1,12})(?:\.([0-9]{1,6}))? ?([A-Za-z%]*)")
+
+DURATION_MS_MAX = 366 * 86_400_000
+
+
+def parse_duration_ms(text: str) -> int:
+    """Parse ``250ms``, ``1.5s``, ``2m``, ``1h`` or ``7d``. Raises ``ValueError``."""
+    amount = _scaled(text, _DURATION_MS)
+    if amount is None:
+        raise ValueError(f'{text!r} is not a duration; write "250ms", "5s", "2m", "1h" or "7d"')
+    if amount > DURATION_MS_MAX:
+        raise ValueError(f"{text!r} is longer than a year")
+    return amount
+
+
+def parse_percent(text: str) -> int:
+    """Parse ``50%`` as 50. Raises ``ValueError``."""
+    amount = _scaled(text, {"%": 1})
+    if amount is None or amount > 100:
+        raise ValueError(f'{text!r} is not a percentage; write a whole number from "0%" to "100%"')
+    return amount
+
+
+def _scaled(text: str, scales: dict[str, int]) -> int | None:
+    """Return number times unit, None for an unknown unit or a fraction."""
+    match = _NUMBER_AND_UNIT.fullmatch(text)
+    if match is None or match[3] not in scales:
+        return None
+    decimals = match[2] or ""
+    scaled = int(match[1] + decimals) * scales[match[3]]
+    whole, rest = divmod(scaled, 10 ** len(decimals))
+    return None if rest else whole
+
+
+def write_duration(milliseconds: int) -> str:
+    """Write a duration in the largest unit in which it is a whole number: ``90s``, ``2m``."""
+    for unit, scale in reversed(_DURATION_MS.items()):
+        if milliseconds and milliseconds % scale == 0:
+            return f"{milliseconds // scale}{unit}"
+    return "0s"
+
+
+def typed_duration(text: str) -> str:
+    """Add the unit to a plain number, which means seconds."""
+    return f"{text}s" if text[-1:].isdigit() else text
+
+
+def _typed_seconds(text: str) -> int:
+    seconds, rest = divmod(parse_duration_ms(typed_duration(text)), 1000)
+    if rest:
+        raise ValueError(f"{text!r} is not a whole number of seconds")
+    return seconds
+
+
+def _word(text: str) -> None:
+    if not WORD.fullmatch(text):
+        raise ValueError(f"{text!r} is not a valid name; use up to 63 letters, digits, dots and hyphens")
+
+
+def _label(text: str) -> None:
+    if len(text) > LABEL_CHARACTERS_MAX or not text.isprintable():
+        raise ValueError(f"must be at most {LABEL_CHARACTERS_MAX} printable characters")
+
+
+Word = Annotated[str, Require(_word)]
+"""The name of a node, a push target, a token."""
+Label = Annotated[str, Require(_label)]
+Duration = Annotated[int, Text(parse_duration_ms, write_duration), Typed("TIME", typed_duration)]
+"""Stored in milliseconds, written as ``"2s"``."""
+Seconds = Annotated[int, Typed("TIME", _typed_seconds)]
+"""Stored and written as a number of seconds; people can also type ``5m``."""
+Percent = Annotated[
+    int, Text(parse_percent, "{}%".format), Typed("PERCENT", lambda text: text.removesuffix("%").strip() + "%")
+]
+"""Stored as 50, written as ``"50%"``."""

@@ -1,0 +1,1 @@
+"""The servers, clients and loads that the benchmarks use."""

@@ -23,9 +23,9 @@ from node.zone.name import Name, from_text
 from scripts.build_native import FOLDER, ROOT, SANITIZED, SOURCES
 from tests.node.dns.signed_zones import Elsewhere
 from tests.node.dns.tables import AnswerTable, packet
-from tests.node.dns.test_classes import FRA, Server, by_site, put
 from tests.node.dns.zones import view, zones
-from tests.node.state.test_classes import SIGN, for_class
+from tests.support.dns.classes import FRA, Server, by_site, put
+from tests.support.state.classes import SIGN, for_class
 
 WORK = ROOT / "build" / "fuzz"
 """The corpus stays there, so the next run continues with it."""

@@ -11,14 +11,11 @@ import pytest
 from node.api.app import find_route
 from node.cli.main import main
 from node.config.reader import load
+from tests.support.deploy_files import COMPOSE, DEPLOY, KUBERNETES
+from tests.support.repository import ROOT
 from tests.support.secrets import CLUSTER_SECRET
 
-yaml = pytest.importorskip("yaml", reason="PyYAML is missing")
-ROOT = Path(__file__).parent.parent.parent
-DEPLOY = ROOT / "deploy"
 CONTAINERFILE = (DEPLOY / "Containerfile").read_text()
-COMPOSE: dict[str, Any] = yaml.safe_load((DEPLOY / "compose" / "compose.yaml").read_text())
-KUBERNETES: list[dict[str, Any]] = list(yaml.safe_load_all((DEPLOY / "kubernetes.yaml").read_text()))
 
 
 def is_command(words: list[str]) -> bool:

@@ -10,7 +10,7 @@ from node.daemon.node_listeners import NodeListeners
 from node.state.model.command import Member
 from node.state.state import Learner, State
 from node.util.egress import EgressPolicy
-from tests.node.dns.server.test_dns_server import until
+from tests.support.dns.server import until
 
 FORBIDDEN = """
 127.0.0.1 127.9.9.9 0.0.0.0 0.1.2.3 169.254.169.254 224.0.0.1 255.255.255.255 100.100.100.200 168.63.129.16 192.0.0.192

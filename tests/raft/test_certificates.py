@@ -16,26 +16,10 @@ from raft.identity import NodeIdentity, peer_node
 from raft.settings import TlsFiles
 from raft.tls import FileCredentials
 from tests.raft.transports import SECRET, TransportNode, closing, until
+from tests.support.raft.certificates import files_of
 
 LONG_AGO = dt.datetime(2001, 1, 1, tzinfo=dt.UTC)
 FAR_OFF = dt.datetime.now(dt.UTC) + dt.timedelta(days=40)
-
-
-def write_files(folder: Path, name: str, authority: KeyPair, pair: KeyPair) -> TlsFiles:
-    files = TlsFiles(folder / f"{name}.ca", folder / f"{name}.pem", folder / f"{name}.key")
-    for path, data in (
-        (files.authority, authority.certificate),
-        (files.certificate, pair.certificate),
-        (files.key, pair.key),
-    ):
-        path.write_bytes(data)
-    files.key.chmod(0o600)
-    return files
-
-
-def files_of(folder: Path, name: str, authority: KeyPair, **more: Any) -> TlsFiles:
-    identity = NodeIdentity(more.pop("cluster", "c1"), name, more.pop("role", "voter"))
-    return write_files(folder, name, authority, issue(authority, identity, **more))
 
 
 @pytest.mark.parametrize(

@@ -12,8 +12,8 @@ from raft.errors import Refusal
 from raft.identity import NodeIdentity, peer_node
 from raft.settings import TlsFiles
 from raft.tls import FileCredentials
-from tests.raft.test_certificates import files_of
 from tests.raft.transports import TransportNode, closing, node_of, until
+from tests.support.raft.certificates import files_of
 
 pytestmark = pytest.mark.usefixtures("both_event_loops")
 

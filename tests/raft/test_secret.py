@@ -15,8 +15,8 @@ from raft.certificates import create_ca, derive_certificate, read_identity
 from raft.frames import frame
 from raft.identity import NodeIdentity, peer_node
 from raft.secret import derive_key, find_weakness
-from tests.raft.test_certificates import files_of
 from tests.raft.transports import SECRET, TransportNode, closing, until
+from tests.support.raft.certificates import files_of
 
 BOTH_LOOPS = pytest.mark.usefixtures("both_event_loops")
 

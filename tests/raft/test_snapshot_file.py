@@ -8,7 +8,7 @@ import pytest
 from raft.disk import AppendFile, RealDisk
 from raft.errors import RaftError
 from raft.snapshot_file import SnapshotDamaged, SnapshotMeta, SnapshotStore
-from tests.raft.test_journal import FailingDisk
+from tests.support.raft.failing_disk import FailingDisk
 
 META = SnapshotMeta(90, 4, 89, 3, ("ns1", "ns2"))
 PIECES = [b"one", b"two" * 1000, b"", b"three"]

@@ -17,8 +17,8 @@ from raft.connection_manager import PENDING_CONNECTIONS_MAX
 from raft.identity import peer_node
 from raft.settings import TlsFiles
 from raft.tls import SecretCredentials
-from tests.raft.test_certificates import files_of
 from tests.raft.transports import SECRET, TransportNode, closing, until
+from tests.support.raft.certificates import files_of
 
 pytestmark = pytest.mark.usefixtures("both_event_loops")
 

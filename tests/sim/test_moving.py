@@ -5,7 +5,7 @@ from typing import Any
 from raft.membership import Change
 from raft.pysyncobj_adapter import Node
 from tests.sim.fault_free import FaultFreeCluster, fault_free_cluster
-from tests.sim.test_members import wait_for_data_dir_ids
+from tests.support.sim.members import wait_for_data_dir_ids
 
 
 def change_members(cluster: FaultFreeCluster, requested: Change) -> None:

@@ -41,7 +41,7 @@ from node.zone.name import ROOT, Name, from_text, plain
 from node.zone.rrset import RRset, make_rrset, rdata_from_text, type_from_text
 from raft.proposal import Committed
 from tests.node.api.conftest import KEYRING, NOW_MS, SEED, Api, FakeCluster
-from tests.node.api.test_tokens import bearer, digest_of
+from tests.support.api.tokens import bearer, digest_of
 
 OWN_ZONES = ("tenant.test", "team.corp.test", "new.corp.test", "www.victim.test")
 """The zones in the tenant's scopes. The last two do not exist at first, and the victim has records at the last one."""

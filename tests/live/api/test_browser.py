@@ -3,7 +3,6 @@
 import asyncio
 import hashlib
 import json
-import shutil
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -29,12 +28,12 @@ from node.state.model.command_types import (
 from node.zone.name import from_text
 from node.zone.rrset import make_rrset
 from tests.node.api.conftest import KEYRING, SEED, WWW, ZONE, FakeCluster
-from tests.node.api.test_cluster_tables import Node
-from tests.node.api.test_dashboard import SERVICE
-from tests.node.api.test_server import SETTINGS, serve, until
+from tests.support.api.cluster_tables import Node
+from tests.support.api.forms import SERVICE
+from tests.support.api.server import SETTINGS, serve, until
+from tests.support.browser import CHROMIUM, page_of, run_in_thread
 from tests.support.ports import free_ports
 
-CHROMIUM = shutil.which("chromium")
 PAGES = (
     "/",
     "/services",
@@ -73,7 +72,6 @@ pytestmark = [
     pytest.mark.timeout(240),
     pytest.mark.skipif(CHROMIUM is None, reason="chromium is missing"),
 ]
-sync_api = pytest.importorskip("playwright.sync_api", reason="playwright is missing")
 
 
 @pytest.fixture(name="cluster")
@@ -81,28 +79,6 @@ def _cluster() -> FakeCluster:
     cluster = FakeCluster()
     cluster.do(SEED)
     return cluster
-
-
-@contextmanager
-def page_of(server: ApiServer, errors: list[str], **options: Any) -> Iterator[Any]:
-    """Open a page in a new browser; console errors are added to ``errors``."""
-    with sync_api.sync_playwright() as driver:
-        browser = driver.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
-        context = browser.new_context(base_url=f"http://{server.addresses[0]}", **options)
-        page = context.new_page()
-        page.on("console", lambda each: errors.append(each.text) if each.type in ("error", "warning") else None)
-        page.on("pageerror", lambda error: errors.append(str(error)))
-        yield page
-        browser.close()
-
-
-def run_in_thread(cluster: FakeCluster, work: Callable[[ApiServer], None], **fields: Any) -> None:
-    """Call a function in a thread while the cluster is served."""
-
-    async def go(server: ApiServer, _client: httpx.AsyncClient) -> None:
-        await asyncio.to_thread(work, server)
-
-    serve(cluster, go, limit_s=200, **fields)
 
 
 def test_new_verdict_is_shown_without_a_reload(cluster: FakeCluster) -> None:

@@ -10,8 +10,8 @@ import pytest
 from node.api.server import ApiServer
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import ApiToken
-from tests.live.api.test_browser import CHROMIUM, page_of, run_in_thread
 from tests.node.api.conftest import SEED, FakeCluster
+from tests.support.browser import CHROMIUM, page_of, run_in_thread
 from tests.support.config_tables import oidc_settings
 from tests.support.ports import free_ports
 

@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 import requests
 
-from tests.node.api.test_acme import is_open, pebble_config
 from tests.support.netns import why_not
 from tests.support.nodes import API_TOKEN, DNS_PORT, Nodes, three_nodes
+from tests.support.pebble import is_open, pebble_config
 from tests.support.ports import free_port
 from tests.support.wait import wait_until
 

@@ -5,10 +5,8 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
-import requests
 
 from node.state import snapshot
 from node.state.backup import encode, make_header
@@ -19,6 +17,7 @@ from node.zone.rrset import make_rrset
 from tests.node.state.conftest import SETTINGS, Cluster
 from tests.support.nodes import ask
 from tests.support.ports import free_ports
+from tests.support.single_node import Node
 from tests.support.wait import wait_until
 
 pytestmark = pytest.mark.xdist_group("fixed ports")
@@ -39,54 +38,6 @@ listen = ["127.0.0.1:{dns}"]
 name = "seed.test"
 nameservers = ["ns1.seed.test"]
 """
-
-
-class Node:
-    """A real node process."""
-
-    def __init__(self, folder: Path, name: str, words: list[str], api: int, dns: int) -> None:
-        self.url = f"http://127.0.0.1:{api}"
-        self.dns = dns
-        self.name = name
-        self._log_path = folder / f"{name}.log"
-        with self._log_path.open("ab") as log:
-            self._process = subprocess.Popen(
-                [sys.executable, "-m", "node", *words],
-                stdout=log,
-                stderr=log,
-                cwd=folder,
-                env={**os.environ, "PYTHONPATH": str(Path(__file__).parents[3]), "NO_COLOR": "1"},
-            )
-
-    def stop(self) -> int:
-        self._process.terminate()
-        return self._process.wait(60)
-
-    def kill(self) -> None:
-        self._process.kill()
-        self._process.wait(60)
-
-    def wait(self) -> int:
-        return self._process.wait(60)
-
-    def log(self) -> str:
-        return self._log_path.read_text()
-
-    def status(self) -> dict[str, Any]:
-        """Return the local status; empty without a response."""
-        try:
-            answer = requests.get(f"{self.url}/v1/status?scope=local", timeout=2)
-        except requests.RequestException:
-            return {}
-        return dict(answer.json())
-
-    def wait_answer(self, name: str, type_: str, expected: set[str]) -> None:
-        """A ``*`` in the name is replaced by a label."""
-        asked = name.replace("*", "x")
-        wait_until(lambda: ask("127.0.0.1", self.dns, asked, type_) == expected, f"{self.name} answers {name}")
-
-    def wait_ready(self) -> None:
-        wait_until(lambda: self.status().get("state") == "ready", f"{self.name} is ready\n{self.log()}")
 
 
 def qdns(node: Node, *words: str) -> "subprocess.CompletedProcess[str]":

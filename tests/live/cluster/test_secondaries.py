@@ -16,8 +16,9 @@ import dns.zone
 import pytest
 
 from tests.live.cluster.secondaries import KINDS, Secondary
+from tests.support.dns.zone_transfers import KEYRING, ZONE, serial, transfer
 from tests.support.netns import Lab, why_not
-from tests.support.nodes import DNS_PORT, Nodes, ask, three_nodes
+from tests.support.nodes import DNS_PORT, Nodes, three_nodes
 from tests.support.servers import TSIG_NAME, TSIG_SECRET
 from tests.support.wait import wait_until
 
@@ -29,9 +30,7 @@ pytestmark = [
     pytest.mark.skipif(any(kind.missing() for kind in KINDS), reason="named, knotd and nsd are needed"),
 ]
 
-ZONE = "example.org."
 CHANGES = 200
-KEYRING = dns.tsigkeyring.from_text({TSIG_NAME: ("hmac-sha256", TSIG_SECRET)})
 PORT = 5303
 
 
@@ -69,20 +68,6 @@ def _cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterWithSe
             for each in secondaries:
                 each.stop()
                 print(f"--- {each.program}", *each.log().splitlines()[-15:], sep="\n")
-
-
-def serial(address: str, port: int) -> int | None:
-    found = ask(address, port, "example.org", "SOA")
-    return int(next(iter(found)).split()[2]) if found else None
-
-
-def transfer(address: str, port: int) -> dns.zone.Zone:
-    zone = dns.zone.Zone(ZONE)
-    query = dns.message.make_query(ZONE, "AXFR")
-    if port == DNS_PORT:
-        query.use_tsig(KEYRING, TSIG_NAME)
-    dns.query.inbound_xfr(address, zone, query=query, port=port, timeout=10)
-    return zone
 
 
 def is_in_sync(cluster: ClusterWithSecondaries, *numbers: int) -> bool:

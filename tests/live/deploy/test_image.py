@@ -12,10 +12,11 @@ from typing import Any
 import pytest
 import requests
 
-from tests.deploy.test_containers import COMPOSE, DEPLOY, KUBERNETES, ROOT
 from tests.live.deploy.conftest import needs_machines, run
+from tests.support.deploy_files import COMPOSE, DEPLOY, KUBERNETES
 from tests.support.netns import Lab
 from tests.support.nodes import ask
+from tests.support.repository import ROOT
 from tests.support.wait import wait_until
 
 pytestmark = [

@@ -20,7 +20,6 @@ import pytest
 from node.zone.keys import Keyring
 from node.zone.name import from_text
 from tests.live.cluster.secondaries import KINDS, Secondary
-from tests.live.cluster.test_secondaries import serial, transfer
 from tests.live.dnssec.validators import (
     Root,
     Unbound,
@@ -31,6 +30,7 @@ from tests.live.dnssec.validators import (
     write_zone,
     zone_problems,
 )
+from tests.support.dns.zone_transfers import serial, transfer
 from tests.support.netns import Lab, why_not
 from tests.support.nodes import API_TOKEN, DNS_PORT, ENDPOINT, Nodes, three_nodes
 from tests.support.servers import TSIG_NAME

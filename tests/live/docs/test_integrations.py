@@ -10,7 +10,7 @@ import pytest
 
 from tests.docs.commands import ROOT, blocks, titled
 from tests.live.conftest import Shell, user_shell
-from tests.node.api.test_acme import is_open, pebble_config
+from tests.support.pebble import is_open, pebble_config
 from tests.support.ports import free_port
 from tests.support.process import Process
 from tests.support.wait import wait_until

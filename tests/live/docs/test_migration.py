@@ -11,7 +11,7 @@ import pytest
 
 from tests.docs.commands import QDNS, ROOT, titled
 from tests.live.conftest import Shell, user_shell
-from tests.node.api.test_acme import is_open
+from tests.support.pebble import is_open
 from tests.support.ports import free_port
 from tests.support.servers import TSIG_SECRET, Named
 from tests.support.wait import wait_until

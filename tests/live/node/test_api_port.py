@@ -11,7 +11,7 @@ import trustme
 from node.cli.client import Client
 from node.cli.errors import ExitCode, Failure
 from node.util.tls import CertificateFiles
-from tests.node.dns.server.test_tls import issue
+from tests.support.dns.tls import issue
 from tests.support.process import Process
 from tests.support.wait import wait_until
 

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.live.push.test_rfc2136 import client, desired, push
 from tests.node.push.servers import NameServer
+from tests.support.push.rfc2136_client import client, desired, push
 
 pytestmark = pytest.mark.live
 ROOT = Path(__file__).parent.parent.parent.parent

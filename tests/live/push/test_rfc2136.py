@@ -25,22 +25,13 @@ from tests.node.push.memory_target import (
     A,
     MemoryClient,
     MemoryServer,
-    addresses,
-    replaced_or_raise,
     rrset,
 )
 from tests.node.push.servers import KEY_NAME, SECRET, WRONG_SECRET, Knot, Named, NameServer, PowerDns
 from tests.support.ports import free_port
+from tests.support.push.rfc2136_client import client, desired, no_guard, push
 
 pytestmark = pytest.mark.live
-
-
-def client(server: NameServer, secret: str = SECRET, name: str = KEY_NAME) -> Rfc2136:
-    return Rfc2136(server.address, name, TsigSecret("hmac-sha256", secret))
-
-
-def desired(*texts: str, known: tuple[str, ...] = (), name: str = "www", ttl: int = 5) -> DesiredRRset:
-    return DesiredRRset(from_text(name, ZONE), A, ttl, addresses(*texts), addresses(*texts, *known))
 
 
 @contextmanager
@@ -52,18 +43,6 @@ def running(kind: type[NameServer], folder: Path, **rules: Any) -> Iterator[Name
         yield server
     finally:
         server.stop()
-
-
-async def no_guard() -> None:
-    """Let everything pass."""
-
-
-def push(client: Any, *rrsets: DesiredRRset, **options: Any) -> tuple[Replacement, ...]:
-    return replaced_or_raise(
-        asyncio.run(
-            deliver(client, ZonePlan(ZONE, rrsets), DeliveryOptions(**{"plan": 1, **options}), no_guard)
-        )
-    )
 
 
 def put(server: NameServer, given: RRset, before: RRset | None = None) -> None:

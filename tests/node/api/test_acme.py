@@ -1,10 +1,8 @@
 """A wildcard certificate by lego and pebble: written through our API, checked against our own DNS."""
 
 import asyncio
-import json
 import os
 import shutil
-import socket
 import subprocess
 from pathlib import Path
 from typing import Any
@@ -18,37 +16,11 @@ from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.zone.name import from_text
 from node.zone.rrset import TXT
 from tests.node.api.conftest import ZONE, FakeCluster
-from tests.node.api.test_server import serve, until
+from tests.support.api.server import serve, until
+from tests.support.pebble import is_open, pebble_config
 from tests.support.ports import free_port
 
 CHALLENGE = from_text("_acme-challenge.example.org")
-
-
-def is_open(port: int) -> bool:
-    """Say whether somebody listens on the port."""
-    with socket.socket() as trial:
-        return trial.connect_ex(("127.0.0.1", port)) == 0
-
-
-def pebble_config(directory: Path, port: int) -> Path:
-    """Write pebble's configuration and a certificate for its own address."""
-    key, certificate = directory / "key.pem", directory / "cert.pem"
-    request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN=localhost"
-    names = ["-addext", "subjectAltName=DNS:localhost,IP:127.0.0.1"]
-    files = ["-keyout", str(key), "-out", str(certificate)]
-    subprocess.run(["openssl", *request.split(), *files, *names], check=True, capture_output=True)
-    values = {
-        "listenAddress": f"127.0.0.1:{port}",
-        "managementListenAddress": f"127.0.0.1:{free_port()}",
-        "certificate": str(certificate),
-        "privateKey": str(key),
-        "httpPort": 5002,
-        "tlsPort": 5001,
-        "ocspResponderURL": "",
-    }
-    path = directory / "pebble.json"
-    path.write_text(json.dumps({"pebble": values}))
-    return path
 
 
 async def run_lego(directory: Path, api: str, acme: int, resolver: str) -> None:

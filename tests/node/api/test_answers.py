@@ -45,41 +45,16 @@ from raft.proposal import Committed
 from raft.status import CertificateStatus
 from tests.node.api.conftest import SEED, WWW, ZONE, Api, FakeCluster, service
 from tests.node.api.described import Description
-from tests.node.api.test_classes import map_body
-from tests.node.state.test_classes import put_map
-from tests.node.state.test_plan import record
+from tests.support.api.classes import map_body
+from tests.support.api.paths import filled
 from tests.support.process import Process
+from tests.support.state.classes import put_map
+from tests.support.state.records import record
 from tests.support.wait import wait_until
 
 NOW_MS = 1_700_000_000_000
-VALUES = {"zone": "example.org", "type": "A", "fqdn": "www.example.org", "address": "192.0.2.10", "index": "1"}
-VALUES |= {"class": "office", "map": "regions", "client": "ci"}
-NAMES = {
-    "classes": "office",
-    "nodes": "ns1",
-    "zones": "a.example.org",
-    "push": "knot",
-    "tokens": "admin",
-    "users": "alice",
-    "notify": "ops",
-    "tsig": "push",
-    "catalogs": "catalog.invalid",
-}
-QUERIES = {
-    "/v1/search": "?q=example",
-    "/v1/explain": "?name=www.example.org",
-    "/v1/probe-history": "?service=www.example.org",
-}
 # test_dnssec.py compares the answers on signed zones.
 NO_JSON = ("/v1/zones/{zone}/file", "/v1/backup")
-
-
-def filled(path: str) -> str:
-    """Return a described path with values in it."""
-    text = path.replace("{name}", NAMES.get(path.split("/")[2], ""))
-    for key, value in VALUES.items():
-        text = text.replace(f"{{{key}}}", value)
-    return text + QUERIES.get(path, "")
 
 
 @pytest.fixture(name="full", scope="module")

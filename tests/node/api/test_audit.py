@@ -8,9 +8,9 @@ import pytest
 from node.api.v1 import audit
 from node.state.model.command_types import Delete, Put
 from tests.node.api.conftest import Api, FakeCluster
-from tests.node.api.test_dashboard import hidden
-from tests.node.api.test_page import text
-from tests.node.api.test_tokens import ADMIN, SECRET, bearer, body
+from tests.support.api.forms import hidden
+from tests.support.api.pages import text
+from tests.support.api.tokens import ADMIN, SECRET, bearer, body
 
 WWW = "/v1/services/www.example.org"
 RECORD = "/v1/zones/-/rrsets/a.example.org/A"

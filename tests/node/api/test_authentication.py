@@ -9,25 +9,14 @@ from typing import Any
 import pytest
 
 from node.api.auth.authentication import is_local_host, is_loopback
-from node.api.context import ADDRESSES_MAX, ATTEMPTS_MAX, WINDOW_S, LoginAttempts, Token
+from node.api.context import ADDRESSES_MAX, ATTEMPTS_MAX, WINDOW_S, LoginAttempts
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import ApiToken
 from tests.node.api.conftest import Api, FakeCluster
+from tests.support.api.authentication import SECRET, bearer, with_token
 
-SECRET = "qdns_ci_0123456789"
 PATH = "/v1/zones/example.org/rrsets/a.example.org/A"
 BODY = {"rdatas": ["192.0.2.1"]}
-
-
-def with_token(cluster: FakeCluster, *scopes: str, **fields: Any) -> Api:
-    """Return an API that asks everybody for a token, and one token it knows."""
-    token = Token("ci", hashlib.sha256(SECRET.encode()).hexdigest(), scopes)
-    return Api(cluster, tokens=(token,), trusted_loopback=False, **fields)
-
-
-def bearer(secret: str = SECRET) -> dict[str, str]:
-    """Return the headers that show a secret."""
-    return {"Authorization": f"Bearer {secret}"}
 
 
 def test_only_loopback_without_tokens(api: Api) -> None:

@@ -8,7 +8,7 @@ from node.state.model.command import BatchCommand, ChangeZone
 from node.state.model.command_types import DeleteRRset
 from node.zone.name import from_text
 from tests.node.api.conftest import ZONE, Api, FakeCluster
-from tests.node.api.test_tokens import ADMIN, SECRET, bearer, body
+from tests.support.api.tokens import ADMIN, SECRET, bearer, body
 
 RECORD = "/v1/zones/{}/rrsets/{}/A"
 FRESH = {"method": "PUT", "path": "/v1/zones/fresh.test", "body": {"nameservers": ["ns1.example.org"]}}

@@ -11,7 +11,7 @@ from node.state.model.command import Command, DeleteEndpoint, DeleteService, Put
 from node.state.model.command_types import ApiToken
 from node.zone.name import from_text
 from tests.node.api.conftest import ZONE, Api, FakeCluster, service
-from tests.node.api.test_tokens import bearer, digest_of
+from tests.support.api.tokens import bearer, digest_of
 
 APP = from_text("app", ZONE)
 PATH = "/v1/services/app.example.org"

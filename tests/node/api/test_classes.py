@@ -1,20 +1,13 @@
 """Client classes in the API and the dashboard."""
 
-import base64
-import zlib
-
 from node.zone.class_map import make_layer
 from tests.node.api.conftest import Api
-from tests.node.api.test_dashboard import send
-from tests.node.api.test_dashboard_edit import commit
-from tests.node.api.test_page import text
+from tests.support.api.classes import LAYER, map_body
+from tests.support.api.forms import send
+from tests.support.api.pages import text
+from tests.support.api.previews import commit
 
 RECORDS = "/v1/zones/-/rrsets/wiki.example.org/A/for/office"
-LAYER = make_layer([(4, 1 << 24, 2 << 24, 1)])
-
-
-def map_body(layer: bytes = LAYER) -> dict[str, object]:
-    return {"classes": ["eu"], "data": base64.b64encode(zlib.compress(layer)).decode()}
 
 
 def test_records_of_a_class(api: Api) -> None:

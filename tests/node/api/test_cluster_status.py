@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from node.api.monitoring.cluster_status import build_status, local_row
+from node.api.monitoring.cluster_status import build_status
 from node.api.peers import PeerAnswer
 from node.metrics.counters import ProbeSummary
 from node.state.apply.notification_progress import ReceiverStatus
@@ -14,26 +14,7 @@ from node.state.model.command_types import ReportPush, WithdrawnVote, WithdrawVo
 from node.state.node_tags import NodeTags
 from node.state.state import Receiver
 from tests.node.api.conftest import NOW_MS, WWW, Api, FakeCluster, Peer
-
-
-def peers(cluster: FakeCluster, **fields: Any) -> dict[str, PeerAnswer]:
-    """Return rows of two healthy peers, with these fields changed in the second."""
-    row = local_row(cluster.context())
-    second = row | {"name": "ns2", "role": "follower"}
-    third = row | {"name": "ns3", "role": "follower"} | fields
-    return {"ns2": PeerAnswer(second), "ns3": PeerAnswer(third)}
-
-
-def decided(cluster: FakeCluster) -> FakeCluster:
-    """Let every endpoint be voted up."""
-    for address in ("192.0.2.10", "192.0.2.11", "2001:db8::12"):
-        cluster.vote(address, True)
-    return cluster
-
-
-def codes(status: dict[str, Any]) -> list[str]:
-    """Return the codes of the problems."""
-    return [problem["code"] for problem in status["problems"]]
+from tests.support.api.status import codes, decided, peers
 
 
 def test_healthy(cluster: FakeCluster) -> None:

@@ -2,8 +2,6 @@
 
 import base64
 import hashlib
-from dataclasses import replace
-from types import SimpleNamespace
 from typing import Any
 
 import dns.message
@@ -12,12 +10,9 @@ import httpx
 import msgspec
 import pytest
 
-from node.api.cluster_tables import ClusterTables
 from node.api.context import Token
 from node.config.tsig import TsigSecret
-from node.daemon.settings import DevSettings, dev_settings
 from node.notify.settings import Webhook
-from node.push.settings import PusherSettings
 from node.state import snapshot
 from node.state.apply.notification_progress import RECEIVERS_MAX, ReceiverStatus
 from node.state.apply.push_targets import TARGET
@@ -30,39 +25,15 @@ from node.state.state import Accepted, Refused
 from node.zone.keys import NO_KEYRING, Keyring
 from node.zone.name import from_text
 from node.zone.rrset import A
-from tests.node.api.conftest import KEYRING, SEED, Api, FakeCluster
-from tests.node.api.test_dashboard import fields as form_fields
-from tests.node.api.test_dashboard import send
-from tests.node.api.test_dashboard_edit import commit
-from tests.node.push.test_rfc2136 import ScriptedServer, reply
+from tests.node.api.conftest import SEED, FakeCluster
+from tests.support.api.cluster_tables import Node
+from tests.support.api.forms import fields as form_fields
+from tests.support.api.forms import send
+from tests.support.api.previews import commit
+from tests.support.push.scripted_server import ScriptedServer, reply
 
 SECRET = base64.b64encode(b"a TSIG secret that nobody knows!").decode()
 KEY = {"secret": SECRET, "grant": ["**.dyn.example.org A"], "transfer": True}
-
-
-class Node:
-    """The settings of a node that follows the State of a cluster."""
-
-    def __init__(self, cluster: FakeCluster, keyring: Keyring = KEYRING, **push: Any) -> None:
-        own = replace(dev_settings(DevSettings(None)).secrets.tables, push=PusherSettings(**push))
-        self.dns, self.pusher, self.notifier = (
-            SimpleNamespace(settings=getattr(own, name)) for name in ("dns", "push", "notify")
-        )
-        for each in (self.dns, self.pusher, self.notifier):
-            each.reload = lambda settings, each=each: setattr(each, "settings", settings)
-        shared: Any = SimpleNamespace(keyring=keyring)
-        parts: Any = (self.dns, self.pusher, self.notifier)
-        self.tables = ClusterTables(own, shared, *parts)
-
-        def follow(*_: object) -> None:
-            shared.state = cluster.state
-            self.tables.state_changed()
-
-        cluster.subscribe(follow)
-        follow()
-
-    def api(self, cluster: FakeCluster, **fields: Any) -> Api:
-        return Api(cluster, tables=self.tables, **fields)
 
 
 def test_tsig_key(cluster: FakeCluster) -> None:

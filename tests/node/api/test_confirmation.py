@@ -12,10 +12,10 @@ from node.state.apply.write_rates import WriteRates
 from node.state.model.command_types import ApiToken, PutUser
 from raft.proposal import Unknown
 from tests.node.api.conftest import Api, FakeCluster
-from tests.node.api.test_cluster_tables import Node
-from tests.node.api.test_dashboard import hidden
-from tests.node.api.test_tokens import ADMIN, bearer, digest_of
-from tests.node.api.test_users import PASSWORD, password_hash, send, session_of
+from tests.support.api.cluster_tables import Node
+from tests.support.api.forms import hidden
+from tests.support.api.tokens import ADMIN, bearer, digest_of
+from tests.support.api.users import PASSWORD, password_hash, send, session_of
 
 TOKEN = {"sha256": "ab" * 32, "scopes": ["admin"]}
 

@@ -17,7 +17,7 @@ from node.api.http.problem_details import Problem
 from node.api.server import ApiServer, Connections, LimitedProtocol
 from node.util.addresses import client_network
 from tests.node.api.conftest import FakeCluster
-from tests.node.api.test_server import SETTINGS, connections, serve, until
+from tests.support.api.server import SETTINGS, connections, serve, until
 
 OPERATOR = Token("ops", hashlib.sha256(b"qdns_right").hexdigest(), ("admin",))
 SHOWN = {"Authorization": "Bearer qdns_right"}

@@ -8,8 +8,8 @@ from node.api.monitoring.cluster_status import build_status
 from raft.state_comparison import Divergence
 from raft.state_repair import RepairStatus
 from tests.node.api.conftest import Api, FakeCluster
-from tests.node.api.test_cluster_status import codes, decided, peers
-from tests.node.api.test_page import text
+from tests.support.api.pages import text
+from tests.support.api.status import codes, decided, peers
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,6 @@ import html
 import re
 from typing import Any
 
-import httpx
 import pytest
 
 from node.api.context import Token
@@ -18,32 +17,13 @@ from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset, rdata_from_text
 from raft.proposal import NotCommitted
 from tests.node.api.conftest import SETTINGS, WWW, ZONE, Api, FakeCluster
-from tests.node.api.test_page import text
+from tests.support.api.forms import SERVICE, fields, hidden, send
+from tests.support.api.pages import text
 
-SERVICE = "/services/www.example.org"
 PAGES = (
     "/", "/services", SERVICE, f"{SERVICE}?span=24h", "/zones", "/zones/example.org", "/events", "/events?at=1",
     "/push", "/notify", "/tsig", "/classes", "/cluster", "/tokens", "/new-zone", "/zones/example.org/edit", "/new-service", f"{SERVICE}/edit", "/records", "/search", "/search?q=www", "/query", "/query?name=www.example.org", "/query?name=www.example.org&at=1",
 )  # fmt: skip
-
-
-def fields(page: httpx.Response, **more: str) -> dict[str, str]:
-    """Return what a form of the page sends."""
-    found = re.search(r'name="form_token" value="([0-9a-f]{64})"', page.text)
-    assert found is not None
-    return {"form_token": found[1]} | more
-
-
-def send(api: Api, path: str, **more: str) -> httpx.Response:
-    """Fill in and send a form that stands on a page."""
-    return api.call("POST", path, data=fields(api.get(path), **more))
-
-
-def hidden(page: httpx.Response) -> dict[str, str]:
-    """Return what the form of a preview sends by itself."""
-    found = re.findall(r'<input type="hidden" name="(\w+)" value="([^"]*)"', page.text)
-    found += re.findall(r'<textarea name="(\w+)"[^>]*>([^<]*)<', page.text)
-    return {name: html.unescape(value) for name, value in found}
 
 
 @pytest.mark.parametrize("path", PAGES)

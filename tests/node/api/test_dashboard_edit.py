@@ -4,7 +4,6 @@ import hashlib
 import json
 import re
 
-import httpx
 import pytest
 from immutables import Map
 from msgspec.structs import replace
@@ -13,25 +12,13 @@ from node.health.flap_damping import FlapLimit
 from node.health.verdict import Rule
 from node.zone.name import from_text
 from tests.node.api.conftest import WWW, ZONE, Api
-from tests.node.api.test_dashboard import SERVICE, fields, hidden, send
-from tests.node.api.test_page import text
-from tests.node.api.test_tokens import bearer
+from tests.support.api.forms import SERVICE, fields, hidden, send
+from tests.support.api.pages import text
+from tests.support.api.previews import commit
+from tests.support.api.tokens import bearer
 
 NEW = from_text("new.example.org")
 EDIT, ZONE_EDIT = f"{SERVICE}/edit", "/zones/example.org/edit"
-
-
-def commit(api: Api, path: str, *shown: str, **given: str) -> httpx.Response:
-    """Send a form, look at its preview, and commit it."""
-    before = api.cluster.state
-    preview = send(api, path, **given)
-    assert (200, before) == (preview.status_code, api.cluster.state)
-    for each in shown:
-        assert each in text(preview.text)
-    done = api.call("POST", path, data=hidden(preview))
-    assert 303 == done.status_code
-    assert 200 == api.get(done.headers["location"]).status_code
-    return done
 
 
 def test_new_service(api: Api) -> None:

@@ -8,7 +8,7 @@ from node.api.v1.rows import DAY_MS, service_row
 from node.state.changes.simulation import simulate
 from node.state.service_explanation import explain_service
 from tests.node.api.conftest import NOW_MS, WWW, FakeCluster
-from tests.node.state.test_restore import restore
+from tests.support.state.restore import restore
 
 ADDRESS = "192.0.2.10"
 HOUR_MS = 3_600_000

@@ -9,8 +9,8 @@ import pytest
 from node.api.server import ApiServer
 from node.probe.history import Cell
 from tests.node.api.conftest import FakeCluster
-from tests.node.api.test_page import text
-from tests.node.api.test_server import SETTINGS
+from tests.support.api.pages import text
+from tests.support.api.server import SETTINGS
 
 SERVICE = "/services/www.example.org"
 

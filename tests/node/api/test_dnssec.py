@@ -1,7 +1,5 @@
 """Signed zones in /v1, the PowerDNS API, the status and the dashboard."""
 
-from typing import Any
-
 import msgspec
 import pytest
 from cryptography.hazmat.primitives.asymmetric import rsa
@@ -15,15 +13,12 @@ from node.zone.rrset import NS, A, RRset
 from node.zone.zone import Replacement, with_changes
 from tests.node.api.conftest import KEYRING, NOW_MS, SETTINGS, ZONE, Api, FakeCluster
 from tests.node.api.described import Description
-from tests.node.api.test_authentication import bearer, with_token
-from tests.node.api.test_dashboard_edit import commit
+from tests.support.api.authentication import bearer, with_token
+from tests.support.api.dnssec import sign
+from tests.support.api.previews import commit
 
 PATH = "/v1/zones/example.org/dnssec"
 DAY_MS = 86_400_000
-
-
-def sign(cluster: FakeCluster, zone: Any = ZONE) -> None:
-    cluster.do(SignZone(zone, KEYRING.new_key(zone), cluster.now_ms // 1000))
 
 
 def test_a_key_from_its_first_to_its_last_day(api: Api) -> None:

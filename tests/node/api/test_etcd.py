@@ -21,20 +21,8 @@ from node.zone.name import from_labels, from_text, to_text
 from node.zone.rrset import A, make_rrset, type_from_text
 from raft.proposal import NotCommitted
 from tests.node.api.conftest import ZONE, Api, FakeCluster
-from tests.node.api.test_server import serve, until
-
-KEYS = "/v2/keys/helix"
-FOO = f"{KEYS}/org/example/foo/A"
-
-
-def set_(api: Api, key: str, value: str, **fields: str) -> httpx.Response:
-    """PUT a value as curl -d does."""
-    return api.put(f"{KEYS}{key}", data={"value": value} | fields)
-
-
-def error(response: httpx.Response) -> tuple[int, int]:
-    """Return the status and etcd's code."""
-    return response.status_code, response.json()["errorCode"]
+from tests.support.api.etcd import FOO, KEYS, error, set_
+from tests.support.api.server import serve, until
 
 
 def test_helixdns_example(cluster: FakeCluster) -> None:

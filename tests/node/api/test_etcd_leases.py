@@ -11,7 +11,7 @@ from node.state.model.command import ExpireLeases, LeasePeriod
 from node.zone.name import from_text
 from node.zone.rrset import A
 from tests.node.api.conftest import NOW_MS, SEED, ZONE, Api, FakeCluster
-from tests.node.api.test_etcd import FOO, KEYS, error, set_
+from tests.support.api.etcd import FOO, KEYS, error, set_
 
 HOST = f"{KEYS}/org/example/foo"
 

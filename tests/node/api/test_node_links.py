@@ -10,7 +10,7 @@ from node.api.http.http_types import Request
 from node.api.http.routes import find_route
 from node.api.monitoring.cluster_status import linked_origins, node_links, origin_of
 from tests.node.api.conftest import Api, FakeCluster
-from tests.node.api.test_tokens import SECRET, digest_of
+from tests.support.api.tokens import SECRET, digest_of
 
 
 @pytest.mark.parametrize(

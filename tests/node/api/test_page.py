@@ -15,13 +15,9 @@ from node.api.dashboard.layout import describe_timeline, time_since
 from node.health.service import Endpoint
 from node.state.model.command import PutEndpoint
 from tests.node.api.conftest import NOW_MS, WWW, Api, FakeCluster
+from tests.support.api.pages import text
 
 SECRET = "qdns_reader_1234"
-
-
-def text(html: str) -> str:
-    """Return what a reader sees, with single blanks."""
-    return " ".join(re.sub(r"<[^>]*>", " ", html).split())
 
 
 def test_overview(api: Api) -> None:

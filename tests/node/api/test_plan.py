@@ -4,7 +4,6 @@ import itertools
 import json
 import os
 from pathlib import Path
-from typing import Any
 
 import msgspec
 import pytest
@@ -17,17 +16,11 @@ from node.state.model.command import BatchCommand, ChangeZone, PutService, PutZo
 from node.state.model.command_types import PutRRset, Target
 from node.zone.name import from_text
 from tests.node.api.conftest import SEED, ZONE, Api, FakeCluster
-from tests.node.api.test_tokens import ADMIN, SECRET, bearer, body
-from tests.node.state.test_plan import record
+from tests.support.api.plans import FILE, WIDER, post
+from tests.support.api.tokens import ADMIN, SECRET, bearer, body
+from tests.support.state.records import record
 
 GOLDEN = Path(__file__).parent.parent.parent / "golden" / "plan-v1.json"
-FILE = DesiredState(SEED.zones, SEED.services, SEED.objects)
-WIDER = msgspec.structs.replace(FILE, zones=(msgspec.structs.replace(SEED.zones[0], rrsets=(record("a"),)),))
-
-
-def post(api: Api, path: str, desired: DesiredState = WIDER, headers: Any = None, **more: Any) -> Any:
-    """Send what a file says."""
-    return api.call("POST", path, content=encode(desired, **more), headers=headers)
 
 
 def test_plan_and_apply(api: Api) -> None:

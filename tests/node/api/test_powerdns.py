@@ -18,7 +18,7 @@ from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
 from node.zone.rrset import make_rrset
 from tests.node.api.conftest import WWW, ZONE, Api, FakeCluster
-from tests.node.api.test_server import serve
+from tests.support.api.server import serve
 
 SERVER = "/api/v1/servers/localhost"
 ZONE_PATH = f"{SERVER}/zones/example.org."

@@ -11,7 +11,7 @@ from node.state.model.command import ChangeZone
 from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
 from tests.node.api.conftest import ZONE, Api
-from tests.node.state.test_plan import record
+from tests.support.state.records import record
 
 SERVER = "/api/v1/servers/localhost"
 ZONES = f"{SERVER}/zones"

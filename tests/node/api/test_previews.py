@@ -9,9 +9,9 @@ from node.api.v1 import zone_files
 from node.zone.name import from_text
 from node.zone.rrset import CNAME, make_rrset
 from tests.node.api.conftest import SEED, WWW, Api
-from tests.node.api.test_dashboard import send
-from tests.node.api.test_page import text
-from tests.node.api.test_plan import FILE, post
+from tests.support.api.forms import send
+from tests.support.api.pages import text
+from tests.support.api.plans import FILE, post
 
 ALIAS_AT_SERVICE = "@ NS ns1\nwww CNAME example.net.\n"
 """The file is valid by itself, but www has the addresses of a service."""

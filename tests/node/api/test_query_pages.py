@@ -7,7 +7,7 @@ from node.api.monitoring.status_page import StatusPage
 from node.state.model.command import DeleteService, PutService
 from node.zone.name import from_text
 from tests.node.api.conftest import WWW, Api, FakeCluster
-from tests.node.api.test_page import text
+from tests.support.api.pages import text
 
 
 def test_query_rate(cluster: FakeCluster) -> None:

@@ -11,8 +11,8 @@ from node.state.model.command import ChangeZone, PutService, PutZone
 from node.state.model.command_types import EndpointKey, PutRRset, SetOverrides, Target
 from node.zone.name import from_text
 from tests.node.api.conftest import SEED, SETTINGS, ZONE, Api, FakeCluster, service
-from tests.node.api.test_answers import filled
-from tests.node.state.test_plan import record
+from tests.support.api.paths import filled
+from tests.support.state.records import record
 
 EMPTY = from_text("empty.example.org")
 

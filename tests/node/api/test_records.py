@@ -13,10 +13,10 @@ from node.zone.lease import LeaseKey
 from node.zone.name import from_text, plain
 from node.zone.rrset import A, make_rrset
 from tests.node.api.conftest import KEYRING, SETTINGS, ZONE, Api, FakeCluster
-from tests.node.api.test_dashboard import hidden, send
-from tests.node.api.test_page import text
-from tests.node.api.test_search import rrset
-from tests.node.api.test_tokens import ADMIN, SECRET, bearer, body
+from tests.support.api.forms import hidden, send
+from tests.support.api.pages import text
+from tests.support.api.rrsets import rrset
+from tests.support.api.tokens import ADMIN, SECRET, bearer, body
 
 OLD, NEW = "192.0.2.80", "192.0.2.81"
 MOVE = {"data": OLD, "new_data": NEW}

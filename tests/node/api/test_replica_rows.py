@@ -3,35 +3,19 @@
 from dataclasses import replace
 from typing import Any
 
-import msgspec
 import pytest
 
 from node.api.monitoring.cluster_status import build_status, local_row
 from node.api.monitoring.replica_rows import report_replicas
 from node.api.peers import PeerAnswer, Peers
 from node.cli.status_view import headline
-from node.state.model.command import Member
 from node.state.node_tags import NodeTags
-from node.state.state import Learner
 from raft.halt import Halt
-from raft.membership import RaftMember
 from tests.node.api.conftest import Api, FakeCluster, Peer, Replica
-from tests.node.api.test_cluster_status import codes, decided, peers
+from tests.support.api.replicas import MEMBERS, NAMES, with_replicas
+from tests.support.api.status import codes, peers
 
-NAMES = tuple(f"r{number}" for number in range(30))
-MEMBERS = tuple(RaftMember(name, "127.0.1.1:7300", "replica") for name in NAMES)
 VOTER_URLS = {name: f"http://{name}" for name in ("ns1", "ns2", "ns3")}
-
-
-def with_replicas(cluster: FakeCluster, **changed: dict[str, Any]) -> FakeCluster:
-    """Add 30 replicas that are two entries behind; ``changed`` has other fields of some, by name."""
-    decided(cluster)
-    learners = tuple(Learner(Member(name, api=f"http://{name}"), "replica") for name in NAMES)
-    cluster.state = msgspec.structs.replace(cluster.state, learners=learners)
-    usual = {"match_index": cluster.state.index - 2, "tags": NodeTags("1.0").encode()}
-    connections = tuple(Peer(name, **usual | changed.get(name, {})) for name in NAMES)
-    cluster.replica = replace(cluster.replica, learners=connections, members=MEMBERS)
-    return cluster
 
 
 def become_replica(cluster: FakeCluster, **fields: Any) -> None:

@@ -17,7 +17,7 @@ from node.api.monitoring.replication_history import (
 from node.api.peers import PeerAnswer
 from node.api.v1.nodes import merge_histories
 from tests.node.api.conftest import NOW_MS, Api, FakeCluster, Peer, Replica
-from tests.node.api.test_page import text
+from tests.support.api.pages import text
 
 STEP_MS = STEP_S * 1000
 LEADING = Replica(commit_index=100, applied_index=98, peers=(Peer("ns2", match_index=60), Peer("ns3")))

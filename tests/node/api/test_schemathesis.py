@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.live.cluster.test_backup_restore import Node
 from tests.support.ports import free_ports
+from tests.support.single_node import Node
 
 ROOT = Path(__file__).parents[3]
 CONFIG = Path(__file__).with_name("schemathesis.toml")

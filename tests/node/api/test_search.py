@@ -8,17 +8,11 @@ import pytest
 from node.state.model.command import ChangeZone, PutZone
 from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
-from node.zone.rrset import RRset, make_rrset, rdata_from_text, type_from_text
 from tests.node.api.conftest import SETTINGS, ZONE, Api
-from tests.node.api.test_page import text
+from tests.support.api.pages import text
+from tests.support.api.rrsets import rrset
 
 REVERSE = from_text("2.0.192.in-addr.arpa")
-
-
-def rrset(name: str, type_: str, data: str, comment: str = "") -> RRset:
-    kind, owner = type_from_text(type_), from_text(name)
-    made = make_rrset(owner, kind, 60, [rdata_from_text(kind, data, ZONE)])
-    return RRset(made.name, made.type, made.ttl, made.rdatas, comment)
 
 
 @pytest.fixture(name="filled")

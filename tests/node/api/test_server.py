@@ -6,7 +6,6 @@ import hashlib
 import json
 import socket
 import struct
-from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -27,39 +26,7 @@ from node.zone.rrset import TXT, make_rrset
 from raft.proposal import Outcome
 from tests.node.api.conftest import SETTINGS as ZONE_SETTINGS
 from tests.node.api.conftest import WWW, FakeCluster, service
-
-SETTINGS = ApiSettings(listen=("127.0.0.1:0",), body_bytes_max=10_000, stop_s=1)
-
-
-def serve(
-    cluster: FakeCluster,
-    work: Callable[[ApiServer, httpx.AsyncClient], Awaitable[Any]],
-    settings: ApiSettings = SETTINGS,
-    limit_s: float = 20,
-    **fields: Any,
-) -> Any:
-    """Run work against a started server and stop it, within a time."""
-
-    async def go() -> Any:
-        server = ApiServer(settings, cluster.context(**fields))
-        await server.start()
-        try:
-            async with (
-                asyncio.timeout(limit_s),
-                httpx.AsyncClient(base_url=f"http://{server.addresses[0]}") as client,
-            ):
-                return await work(server, client)
-        finally:
-            await server.stop()
-
-    return asyncio.run(go())
-
-
-async def until(is_so: Callable[[], bool]) -> None:
-    """Wait until something is so, at most 20 s."""
-    async with asyncio.timeout(20):
-        while not is_so():  # noqa: ASYNC110
-            await asyncio.sleep(0.005)
+from tests.support.api.server import SETTINGS, connections, serve, until
 
 
 async def exchange(address: str, data: bytes) -> bytes:
@@ -172,11 +139,6 @@ def test_silent_clients(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -
         assert b"ok\nHTTP/1.1 408" in answered
 
     serve(cluster, work)
-
-
-def connections(server: ApiServer) -> int:
-    """Return how many connections are open."""
-    return 0 if server._server is None else len(server._server.server_state.connections)
 
 
 def test_too_many_connections(cluster: FakeCluster) -> None:

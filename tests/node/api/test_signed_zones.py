@@ -8,8 +8,8 @@ from node.state.state import Accepted
 from node.zone.name import from_text
 from node.zone.rrset import DNSKEY, GENERATED_TYPES
 from tests.node.api.conftest import KEYRING, Api, FakeCluster
-from tests.node.api.test_authentication import bearer, with_token
 from tests.node.state.conftest import ZONE, rrset
+from tests.support.api.authentication import bearer, with_token
 
 GENERATED = ("RRSIG", "NSEC", "DNSKEY", "CDS")
 PATH = "/v1/zones/example.org"

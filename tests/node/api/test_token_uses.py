@@ -14,9 +14,9 @@ from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import ApiToken, RecordTokenUses
 from raft.proposal import Unknown
 from tests.node.api.conftest import NOW_MS, Api, FakeCluster
-from tests.node.api.test_page import text
-from tests.node.api.test_server import until
-from tests.node.api.test_tokens import ADMIN, SECRET, bearer, digest_of
+from tests.support.api.pages import text
+from tests.support.api.server import until
+from tests.support.api.tokens import ADMIN, SECRET, bearer, digest_of
 
 TODAY = NOW_MS // DAY_MS
 CI = Identity("ci", ("read",), is_from_log=True)

@@ -1,6 +1,5 @@
 """Tokens in the log: made, used, ended and taken back, and no way to lock everybody out."""
 
-import hashlib
 from typing import Any
 
 import pytest
@@ -9,24 +8,7 @@ from node.api.context import Token
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import ApiToken
 from tests.node.api.conftest import Api, FakeCluster
-
-SECRET = "qdns_ci_" + "5" * 64
-ADMIN = "qdns_admin_" + "6" * 64
-
-
-def digest_of(secret: str) -> str:
-    """Return the hash of a secret in hexadecimal."""
-    return hashlib.sha256(secret.encode()).hexdigest()
-
-
-def body(*scopes: str, secret: str = SECRET, **more: Any) -> dict[str, Any]:
-    """Return what creates a token."""
-    return {"sha256": digest_of(secret), "scopes": list(scopes), **more}
-
-
-def bearer(secret: str) -> dict[str, str]:
-    """Return the headers that show a secret."""
-    return {"Authorization": f"Bearer {secret}"}
+from tests.support.api.tokens import ADMIN, SECRET, bearer, body, digest_of
 
 
 @pytest.fixture(name="kept")

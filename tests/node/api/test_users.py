@@ -3,7 +3,6 @@
 import re
 import time
 from collections.abc import Mapping
-from functools import cache
 from typing import Any
 
 import httpx
@@ -15,17 +14,11 @@ from node.api.context import ATTEMPTS_MAX
 from node.api.http.problem_details import Problem
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import AddUserToken, ApiToken, PutUser
-from node.util.passwords import hash_password
 from tests.node.api.conftest import Api, FakeCluster
-from tests.node.api.test_tokens import ADMIN, bearer, digest_of
+from tests.support.api.tokens import ADMIN, bearer, digest_of
+from tests.support.api.users import PASSWORD, log_in, password_hash, send, session_of
 
-PASSWORD = "correct horse battery"
 RECORD = "/v1/zones/example.org/rrsets/a.example.org/A"
-
-
-@cache
-def password_hash() -> str:
-    return hash_password(PASSWORD)
 
 
 @pytest.fixture(name="users")
@@ -34,26 +27,6 @@ def _users(cluster: FakeCluster) -> Api:
     cluster.do(TOKEN.put(ApiToken("admin", bytes.fromhex(digest_of(ADMIN)), ("admin",))))
     cluster.do(PutUser("alice", ("records:write zone=example.org",), password_hash()))
     return Api(cluster)
-
-
-def log_in(api: Api, user: str = "alice", password: str = PASSWORD) -> httpx.Response:
-    return api.call("POST", "/login", data={"user": user, "password": password})
-
-
-def session_of(api: Api) -> str:
-    response = log_in(api)
-    assert 303 == response.status_code, response.text
-    return response.headers["set-cookie"].partition(";")[0].partition("=")[2]
-
-
-def send(api: Api, secret: str, path: str = "/account", **fields: str) -> httpx.Response:
-    """Send a form without its preview."""
-    headers = {"Cookie": f"qdns_token={secret}"}
-    shown = api.get("/account", headers=headers)
-    found = re.search(r'name="form_token" value="(\w+)"', shown.text)
-    assert found, shown.text
-    usual = {"form_token": found[1], "step": "commit", "confirmation": PASSWORD}
-    return api.call("POST", path, data=usual | fields, headers=headers)
 
 
 def test_sessions_act_as_their_user(users: Api) -> None:

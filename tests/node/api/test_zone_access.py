@@ -41,8 +41,8 @@ from node.zone.catalog import Catalog
 from node.zone.name import Name, from_text
 from node.zone.rrset import A, make_rrset
 from tests.node.api.conftest import KEYRING, NOW_MS, SETTINGS, ZONE, Api, FakeCluster, service
-from tests.node.api.test_dashboard import fields
-from tests.node.api.test_tokens import bearer, digest_of
+from tests.support.api.forms import fields
+from tests.support.api.tokens import bearer, digest_of
 
 OTHER = from_text("rival.test")
 TOKEN = "qdns_customer_1"

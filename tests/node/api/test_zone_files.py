@@ -15,17 +15,9 @@ from node.zone.name import from_text
 from node.zone.rrset import A
 from tests.node.api.conftest import SETTINGS, ZONE, Api, FakeCluster
 from tests.node.state.conftest import rrset
+from tests.support.api.zone_files import TEXT
 
 FILE = "/v1/zones/example.org/file"
-TEXT = """\
-$TTL 300
-@ SOA ns1 host 1 3600 600 604800 60
-@ NS ns1
-ns1 A 192.0.2.53
-mail A 192.0.2.25 ; rack 4
-; qdns-disabled: old A 192.0.2.9
-@ MX 10 mail
-"""
 
 
 def put(api: Api, text: str, query: str = "", path: str = FILE) -> httpx.Response:

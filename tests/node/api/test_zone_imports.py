@@ -9,9 +9,9 @@ from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
 from node.zone.rrset import A
 from tests.node.api.conftest import ZONE, Api
-from tests.node.api.test_tokens import ADMIN, SECRET, bearer, body
-from tests.node.api.test_zone_files import TEXT
 from tests.node.state.conftest import rrset
+from tests.support.api.tokens import ADMIN, SECRET, bearer, body
+from tests.support.api.zone_files import TEXT
 
 NET = from_text("example.net")
 

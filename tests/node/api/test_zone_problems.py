@@ -15,9 +15,9 @@ from node.zone.name import Name, from_text
 from node.zone.rrset import DNSKEY, DS, NS, NSEC3PARAM, RRSIG, SOA, A, RRset, make_rrset
 from node.zone.zone import Replacement, with_changes
 from tests.node.api.conftest import KEYRING, NOW_MS, SETTINGS, ZONE, FakeCluster
-from tests.node.api.test_cluster_status import decided, peers
-from tests.node.api.test_dnssec import sign
-from tests.node.state.test_backup import backup_of
+from tests.support.api.dnssec import sign
+from tests.support.api.status import decided, peers
+from tests.support.state.backups import backup_of
 
 CHILD = from_text("sub.example.org")
 DAY_S = 86_400

@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from tests.node.api.conftest import Api
-from tests.node.api.test_dashboard import hidden, send
-from tests.node.api.test_page import text
+from tests.support.api.forms import hidden, send
+from tests.support.api.pages import text
 
 NAME, TEMPLATE = "/v1/zones/new.example", "/v1/zones/customer.template"
 RECORDS = {

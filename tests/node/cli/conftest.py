@@ -15,8 +15,8 @@ import pytest
 from node.api.server import ApiServer
 from node.cli.main import main
 from tests.node.api.conftest import SEED, FakeCluster
-from tests.node.api.test_server import serve as serve_api
 from tests.node.cli.fake import FakeNode, scene
+from tests.support.api.server import serve as serve_api
 
 NOW_S = 1795356723.0
 """2026-11-22T14:12:03Z"""

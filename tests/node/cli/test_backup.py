@@ -10,14 +10,8 @@ from typing import Any
 import pytest
 
 from tests.node.cli.conftest import Qdns, Serve, require_golden
-from tests.node.state.test_backup import small_backup
-
-BINARY = {"type": "application/octet-stream"}
-
-
-def backup(data: bytes) -> dict[str, Any]:
-    """Return the responses of a node that sends this backup."""
-    return {"GET /v1/backup": {"body": data, **BINARY}}
+from tests.support.cli.backups import backup
+from tests.support.state.backups import small_backup
 
 
 def normalized(text: str) -> str:

@@ -16,11 +16,10 @@ from node.config.reader import load
 from node.zone.name import to_text
 from raft.certificates import create_ca, hosts_in, issue
 from raft.identity import NodeIdentity
-from raft.settings import TlsFiles
-from raft.tls import check_files, fingerprint, read_revoked
+from raft.tls import check_files, read_revoked
 from tests.node.cli.conftest import Qdns
+from tests.support.cli.init import THREE, certificate_end, files_of, print_of
 
-THREE = ("--node", "ns1=192.0.2.1", "--node", "ns2=192.0.2.2:7400", "--node", "ns3=2001:db8::3")
 SECRETS = {
     "tls/ns1.key",
     "tls/ns2.key",
@@ -37,19 +36,6 @@ SECRETS = {
 
 def files_with_modes() -> dict[str, int]:
     return {str(path): stat.S_IMODE(path.stat().st_mode) for path in Path().rglob("*") if path.is_file()}
-
-
-def files_of(node: str) -> TlsFiles:
-    return TlsFiles(Path("tls/ca.pem"), Path(f"tls/{node}.pem"), Path(f"tls/{node}.key"), Path("tls/revoked"))
-
-
-def certificate_end(node: str, cluster: str = "prod") -> dt.datetime:
-    """Return the end of a node's certificate. Fail if the node could not start with its files."""
-    return check_files(files_of(node), NodeIdentity(cluster, node, "voter"))
-
-
-def print_of(path: str) -> str:
-    return fingerprint(x509.load_pem_x509_certificate(Path(path).read_bytes()))
 
 
 @pytest.fixture(name="cluster")

@@ -15,7 +15,7 @@ from raft.identity import NodeIdentity
 from raft.settings import TlsFiles
 from raft.tls import FileCredentials, check_files
 from tests.node.cli.conftest import Qdns
-from tests.node.cli.test_init import THREE, certificate_end, files_of, print_of
+from tests.support.cli.init import THREE, certificate_end, files_of, print_of
 
 API_1 = TlsFiles(Path("tls/ca.pem"), Path("tls/api/ns1.pem"), Path("tls/api/ns1.key"), None)
 OWN = NodeIdentity("prod", "ns1", "voter")

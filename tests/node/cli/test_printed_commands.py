@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from tests.docs.commands import ROOT, words_of
-from tests.docs.test_commands import understood
 from tests.node.cli.conftest import Qdns, Serve
 from tests.node.cli.fake import DATA
+from tests.support.command_lines import understood
 
 
 def texts(path: Path) -> Iterator[str]:

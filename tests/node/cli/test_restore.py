@@ -13,9 +13,9 @@ from node.state.model.command import ChangeZone
 from node.state.model.command_types import ApiToken, DeleteRRset, PutRRset, PutUser, Target
 from node.zone.name import from_text
 from tests.node.cli.conftest import Qdns, Serve, require_golden
-from tests.node.cli.test_backup import backup
 from tests.node.state.conftest import ZONE, rrset, seeded
-from tests.node.state.test_backup import backup_of, small_backup
+from tests.support.cli.backups import backup
+from tests.support.state.backups import backup_of, small_backup
 
 
 @pytest.fixture(name="path")

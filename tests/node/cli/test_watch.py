@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 import requests
 
-from tests.live.cluster.test_backup_restore import Node
 from tests.support.ports import free_ports
+from tests.support.single_node import Node
 from tests.support.wait import wait_until
 
 ROOT = Path(__file__).parents[3]

@@ -13,7 +13,7 @@ from node.cluster.freshness import Freshness
 from node.cluster.leader_contact import LeaderContact
 from raft.halt import Halt
 from raft.status import RaftStatus
-from tests.node.cluster.test_leader_tasks import LEADER
+from tests.support.cluster.fake_log import LEADER
 
 HOUR_S = 3600.0
 ALONE = replace(LEADER, ready=False, has_quorum=False, leader=None, stored_commit_index=9)

@@ -1,19 +1,17 @@
 """Tasks of the leader."""
 
 import asyncio
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 
 import msgspec
 import pytest
 import structlog.testing
 
 from node.cluster.leader_tasks import LeaderTasks, LeaderTaskSettings
-from node.state.machine import apply_entry
 from node.state.model.command import (
     CastVotes,
     ClearVotes,
     Command,
-    Entry,
     HealthVote,
     Member,
     PutZone,
@@ -24,62 +22,11 @@ from node.state.model.command import (
 )
 from node.state.model.command_types import SetMaintenance
 from node.state.node_tags import NodeTags
-from node.state.state import State
 from node.zone.name import from_text
 from raft.clocks import ClockStatus
-from raft.proposal import Committed, NotCommitted, Outcome
-from raft.status import PeerStatus, RaftStatus
+from raft.proposal import NotCommitted, Outcome
 from tests.node.state.conftest import SETTINGS, WWW, service
-
-SEED = Seed(tuple(Member(name) for name in ("ns1", "ns2", "ns3")), (), (service("192.0.2.1", "192.0.2.2"),))
-PEER = PeerStatus(
-    name="ns2",
-    address="127.0.0.2:7300",
-    connected=True,
-    last_contact_s=0.1,
-    match_index=None,
-    tags=NodeTags(reads_format=1).encode(),
-)
-LEADER = RaftStatus(
-    node="ns1",
-    role="leader",
-    leader="ns1",
-    term=1,
-    commit_index=1,
-    applied_index=1,
-    last_index=1,
-    snapshot_index=0,
-    log_bytes=0,
-    has_quorum=True,
-    ready=True,
-    voters=("ns1", "ns2", "ns3"),
-    peers=(PEER, replace(PEER, name="ns3")),
-)
-
-
-@dataclass
-class FakeLog:
-    """The log of one replica, which applies commands at once."""
-
-    role: RaftStatus
-    state: State = field(default_factory=State)
-    proposed: tuple[Command, ...] = ()
-
-    def status(self) -> RaftStatus:
-        return self.role
-
-    async def propose(self, command: Command, *, actor: str = "", reason: str = "") -> Outcome:
-        applied = apply_entry(self.state, self.state.index + 1, Entry(command, 0))
-        self.state = applied.state
-        self.proposed += (command,)
-        return Committed(applied.state.index, applied.result)
-
-
-class Clock:
-    now_s = 100.0
-
-    def __call__(self) -> float:
-        return self.now_s
+from tests.support.cluster.fake_log import LEADER, PEER, SEED, Clock, FakeLog
 
 
 @pytest.fixture(name="clock")

@@ -41,9 +41,9 @@ from node.state.state import AuditLog, State
 from node.zone.keys import Keyring
 from raft.proposal import Committed, NotCommitted, Outcome, Unknown
 from raft.status import RaftStatus
-from tests.node.cluster.test_leader_tasks import LEADER, PEER
 from tests.node.state.conftest import SETTINGS, ZONE, rrset, seeded
-from tests.node.state.test_backup import backup_of, small_backup
+from tests.support.cluster.fake_log import LEADER, PEER
+from tests.support.state.backups import backup_of, small_backup
 
 MEMBERS = (Member("ns1"), Member("ns2"))
 LEADER_WITH_FILE = replace(PEER, name="ns1", tags=NodeTags(restore_format=1).encode())

@@ -21,10 +21,10 @@ from node.zone.rrset import DS, NS, RRSIG, A, make_rrset
 from raft.clocks import ClockStatus
 from raft.proposal import Committed, Outcome
 from raft.status import RaftStatus
-from tests.node.cluster.test_leader_tasks import LEADER
 from tests.node.probe.virtual_time import run_virtually
 from tests.node.state.conftest import SETTINGS, ZONE
-from tests.node.state.test_signing import findings
+from tests.support.cluster.fake_log import LEADER
+from tests.support.state.signing import findings
 
 KEYRING = Keyring(bytes(32))
 NOW_S = 1_700_000_000

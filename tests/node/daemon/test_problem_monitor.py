@@ -22,8 +22,8 @@ from node.util import logs
 from node.util.faults import INTERNAL_ERROR_S, Fault, Faults, faults
 from node.util.tasks import log_loop_error, start_task
 from tests.node.api.conftest import SEED, FakeCluster
-from tests.node.api.test_cluster_status import decided, peers
-from tests.node.api.test_replica_rows import with_replicas
+from tests.support.api.replicas import with_replicas
+from tests.support.api.status import decided, peers
 
 SETTINGS = NotifierSettings("prod", {"ops": Receiver("ops", Webhook("https://hooks.example.net/"))})
 TABLE = Fault("table_failed", "warning", "the answer table has failed")

@@ -14,7 +14,7 @@ from node.state.node_tags import THIS_PROGRAM, NodeTags
 from node.state.state import State
 from raft.halt import Halt
 from raft.status import RaftStatus
-from tests.node.cluster.test_leader_tasks import LEADER, PEER, SEED
+from tests.support.cluster.fake_log import LEADER, PEER, SEED
 
 AWAY = replace(PEER, name="ns3", connected=False)
 STARTING = replace(LEADER, ready=False)

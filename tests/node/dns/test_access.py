@@ -15,8 +15,8 @@ from node.dns.respond import respond
 from node.zone.grant import grant_from_text
 from node.zone.name import from_text
 from tests.node.dns.log import KEYS
-from tests.node.dns.test_tsig import dnspython_key
 from tests.node.dns.zones import zones
+from tests.support.dns.tsig import dnspython_key
 
 ZONES = zones({"example.": "www A 192.0.2.1\n"})
 GRANTS = {from_text(name): (grant_from_text("**.example"),) for name in ("all", "acme")}

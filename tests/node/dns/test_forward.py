@@ -22,9 +22,9 @@ from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.server.forwarder import Forwarder, ForwardSettings
 from node.dns.sockets import read_address
 from node.util.addresses import Network
-from tests.node.dns.server.test_dns_server import until
 from tests.node.dns.zones import exchange, flags, query, view, zones
 from tests.support.config_tables import dns_table
+from tests.support.dns.server import until
 from tests.support.ports import free_port
 
 ZONES = zones({"example.": "www A 192.0.2.1\nout CNAME www.elsewhere.\n"})

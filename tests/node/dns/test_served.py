@@ -13,11 +13,11 @@ from node.state.model.command_types import DeleteRRset, PutRRset
 from node.zone.name import Name, from_text
 from node.zone.rrset import SOA, A, make_rrset
 from node.zone.zone import Replacement, new_zone, with_served_rrsets
-from tests.node.cluster.test_lease_ttl import Node
 from tests.node.dns.tables import AnswerTable, packet
 from tests.node.dns.zones import query
 from tests.node.state.conftest import ZONE as ORG
 from tests.node.state.conftest import rrset
+from tests.support.cluster.leases import Node
 
 ZONE = from_text("example")
 DOWN = "192.0.2.66"

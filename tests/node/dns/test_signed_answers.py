@@ -40,10 +40,10 @@ from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
 from node.zone.rrset import CDS, A
 from node.zone.signer import Signer
-from tests.node.cluster.test_lease_ttl import Node
 from tests.node.dns.validator import Bogus, validate
 from tests.node.dns.zones import TCP, exchange, query
 from tests.node.state.conftest import ZONE, rrset
+from tests.support.cluster.leases import Node
 
 SEEDS = int(os.environ.get("QDNS_DNSSEC_SEEDS", "2"))
 STEPS = 50

@@ -1,6 +1,5 @@
 """TSIG (RFC 8945), checked against dnspython in both directions."""
 
-import base64
 import time
 
 import dns.message
@@ -27,6 +26,7 @@ from node.dns.tsig import (
 )
 from node.zone.name import from_text
 from tests.node.dns.zones import zones
+from tests.support.dns.tsig import dnspython_key
 
 SECRET = b"0123456789abcdef0123456789abcdef"
 ALGORITHMS = ["hmac-sha1", "hmac-sha224", "hmac-sha256", "hmac-sha384", "hmac-sha512"]
@@ -34,11 +34,6 @@ ALGORITHMS = ["hmac-sha1", "hmac-sha224", "hmac-sha256", "hmac-sha384", "hmac-sh
 
 def key(algorithm: str = "hmac-sha256", name: str = "Key.Example", secret: bytes = SECRET) -> Key:
     return Key(from_text(name), from_text(algorithm), secret)
-
-
-def dnspython_key(key_: Key) -> dns.tsig.Key:
-    algorithm = dns.name.from_wire(key_.algorithm, 0)[0]
-    return dns.tsig.Key(dns.name.from_wire(key_.name, 0)[0], base64.b64encode(key_.secret).decode(), algorithm)
 
 
 def signed(key_: Key, question: str = "www.example.") -> tuple[bytes, dns.message.Message]:

@@ -52,9 +52,9 @@ from node.zone.rrset import (
     type_from_text,
 )
 from tests.node.dns.log import ACCESS, KEYS, ZONE, Log
-from tests.node.dns.server.test_dns_server import until
-from tests.node.dns.test_tsig import dnspython_key
 from tests.node.dns.zones import lines
+from tests.support.dns.server import until
+from tests.support.dns.tsig import dnspython_key
 
 Build = Callable[[dns.update.UpdateMessage], None]
 CLIENT = Client("192.0.2.9", "udp")

@@ -2,7 +2,6 @@
 
 import asyncio
 import socket
-from contextlib import asynccontextmanager
 
 import dnslib
 import pytest
@@ -15,30 +14,9 @@ from tests.node.probe import faulty_servers
 from tests.node.probe.faulty_servers import descriptors
 from tests.support.netns import Lab, why_not
 from tests.support.ports import free_port, needs_ipv6
+from tests.support.probe.datagram_server import datagram_server
 
 FQDN = from_text("www.example.test")
-
-
-class DatagramServer(asyncio.DatagramProtocol):
-    def __init__(self, answers):
-        self.answers = answers
-
-    def connection_made(self, transport):
-        self.transport = transport
-
-    def datagram_received(self, data, addr):
-        for answer in self.answers(data):
-            self.transport.sendto(answer, addr)
-
-
-@asynccontextmanager
-async def datagram_server(answers, address="127.0.0.1"):
-    loop = asyncio.get_running_loop()
-    transport, _ = await loop.create_datagram_endpoint(lambda: DatagramServer(answers), (address, 0))
-    try:
-        yield transport.get_extra_info("sockname")[1]
-    finally:
-        transport.close()
 
 
 def probe(kind, answers, timeout_s=faulty_servers.PATIENCE_S, address="127.0.0.1", **options):

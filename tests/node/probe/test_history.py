@@ -7,8 +7,8 @@ from hypothesis import strategies as st
 
 from node.probe.history import LONG_TRACKS_MAX, MINUTES_OF_MANY, Cell, History
 from node.zone.name import from_text
-from tests.node.probe.test_prober import run_probers
 from tests.node.probe.virtual_time import REFUSED, UP, World, service
+from tests.support.probe.probers import run_probers
 
 WWW = from_text("www.example.test")
 

@@ -8,9 +8,9 @@ from node.config.schema import ChecksTable
 from node.probe.isolation import IsolationDetector
 from node.probe.probed_endpoints import ProbedEndpoints, is_own_address
 from node.state.model.command import ClearVotes
-from tests.node.probe.test_prober import run_probers, vote_commands
 from tests.node.probe.virtual_time import REFUSED, SILENT, World, service, until
 from tests.support.ports import needs_ipv6
+from tests.support.probe.probers import run_probers, vote_commands
 
 
 def two_services(**fields):

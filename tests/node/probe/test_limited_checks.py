@@ -19,10 +19,10 @@ from node.util.egress import EgressPolicy
 from node.util.faults import faults
 from node.zone.name import from_text
 from tests.node.probe.faulty_servers import listening
-from tests.node.probe.test_datagram import datagram_server
-from tests.node.probe.test_prober import probe_times, run_probers
-from tests.node.probe.test_redirects_and_credentials import FQDN, OK, moved, recording
 from tests.node.probe.virtual_time import SILENT, World, service, until
+from tests.support.probe.datagram_server import datagram_server
+from tests.support.probe.http_servers import FQDN, OK, moved, recording
+from tests.support.probe.probers import probe_times, run_probers
 
 LOOPBACK = [ip_network("127.0.0.0/8")]
 

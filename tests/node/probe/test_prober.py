@@ -1,7 +1,6 @@
 """The prober's schedule and its votes, in virtual time."""
 
 import asyncio
-import contextlib
 from itertools import pairwise
 
 import msgspec
@@ -26,36 +25,7 @@ from tests.node.probe.virtual_time import (
     service,
     until,
 )
-
-
-@contextlib.asynccontextmanager
-async def running_probers(world, *nodes, **options):
-    probers = [world.prober(node, **options) for node in nodes or ("ns1",)]
-    for prober in probers:
-        await prober.start()
-    try:
-        yield probers[0]
-    finally:
-        for prober in probers:
-            await prober.stop()
-
-
-def run_probers(world, script, *nodes, **options):
-    """Run the probers of these nodes and a script; return the script's result."""
-
-    async def main():
-        async with running_probers(world, *nodes, **options) as prober:
-            return await script(prober)
-
-    return run_virtually(main)
-
-
-def vote_commands(world):
-    return [command for command in world.proposed if isinstance(command, CastVotes)]
-
-
-def probe_times(world, address):
-    return [at for at, _, _, probed in world.probed if probed == address]
+from tests.support.probe.probers import probe_times, run_probers, vote_commands
 
 
 def test_probe_interval():

@@ -18,24 +18,10 @@ from node.probe.credential_sources import credential_sources
 from node.probe.credentials import REREAD_S
 from node.probe.http_request import describe_location
 from node.zone.name import from_text
-from tests.node.probe.faulty_servers import listening, read_head, server_tls
+from tests.node.probe.faulty_servers import listening, server_tls
+from tests.support.probe.http_servers import FQDN, OK, moved, recording
 
-FQDN = from_text("www.example.test")
-OK = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
 SECRETS = {"credentials": "shop", "headers": (("X-Key", "hunter2"),), "follow_redirects": True}
-
-
-def recording(requests, response):
-    async def handler(reader, writer):
-        requests.append(await read_head(reader))
-        writer.write(response)
-        await reader.read()
-
-    return handler
-
-
-def moved(location):
-    return f"HTTP/1.1 307 Moved\r\nLocation: {location}\r\n\r\n".encode()
 
 
 def resources_with(authority, table=None, **options):

@@ -8,8 +8,8 @@ from node.probe.result import ProbeResult
 from node.state.model.command import CastVotes
 from node.state.model.command_types import WithdrawVotes
 from node.state.service_explanation import explain_service
-from tests.node.probe.test_prober import run_probers
 from tests.node.probe.virtual_time import REFUSED, SILENT, UNTRIED, UP, World, service, until
+from tests.support.probe.probers import run_probers
 
 ONE, TWO = "192.0.2.1", "192.0.2.2"
 OPTIONS = {"interval_ms": 1_000, "timeout_ms": 900, "recheck_ms": 500}

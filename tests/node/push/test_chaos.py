@@ -23,7 +23,7 @@ from tests.node.push.memory_target import (
     target,
     until,
 )
-from tests.node.push.test_pusher import PusherNodes
+from tests.support.push.nodes import PusherNodes
 
 NAMES = tuple(from_text(f"service{number}", ZONE) for number in range(5))
 FOREIGN = addresses("198.51.100.7")[0]

@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from contextlib import asynccontextmanager
 from typing import Any
 
 import msgspec
@@ -12,15 +11,13 @@ from node.config.tsig import TsigSecret
 from node.health.service import Endpoint
 from node.push import delivery
 from node.push.errors import PushError
-from node.push.pusher import Pusher
 from node.push.settings import PusherSettings
 from node.state.apply.push_targets import TARGET
 from node.state.draft import REMOVED_RECORDS_MAX
 from node.state.model.command import Command, DeleteService, PutEndpoint, PutService, PutZone
-from node.state.model.command_types import ReportPush
 from node.state.rendezvous import rendezvous_order
 from node.zone.name import from_text
-from raft.proposal import Committed, NotCommitted, Outcome
+from raft.proposal import NotCommitted, Outcome
 from tests.node.push.memory_target import (
     NODES,
     SETTINGS,
@@ -39,60 +36,9 @@ from tests.node.push.memory_target import (
     until,
     with_target,
 )
+from tests.support.push.nodes import PusherNodes
 
 FIRST, SECOND, THIRD = rendezvous_order(NODES, "far")
-
-
-class PusherNodes:
-    """Three nodes that share a log and push to one server."""
-
-    def __init__(self, log: Log, server: MemoryServer, **settings: Any) -> None:
-        self.log = log
-        self.server = server
-        self.without_quorum: set[str] = set()
-        self.reachable: set[str] = set(NODES)
-        self.index_reads = 0
-        self.pushers = {node: self._pusher(node, PusherSettings(**settings)) for node in NODES}
-
-    def _pusher(self, node: str, settings: PusherSettings) -> Pusher:
-        async def propose(command: Command) -> Outcome:
-            await asyncio.sleep(0.002)
-            if node in self.without_quorum:
-                return NotCommitted("no-quorum", "no majority; nothing was changed")
-            return Committed(self.log.state.index + 1, self.log.do(command).result)
-
-        async def is_current() -> bool:
-            self.index_reads += 1
-            await asyncio.sleep(0.001)
-            return node not in self.without_quorum
-
-        return Pusher(
-            node,
-            lambda: self.log.state,
-            propose,
-            is_current,
-            settings,
-            reachable=lambda: self.reachable,
-            create_client=lambda _target, _settings: self.server.client_for(node),
-            random_share=lambda: 0.5,
-        )
-
-    @asynccontextmanager
-    async def running(self, *nodes: str) -> Any:
-        started = [self.pushers[node] for node in nodes or NODES]
-        for pusher in started:
-            self.log.listeners.append(pusher.state_changed)
-            await pusher.start()
-        yield self
-        for pusher in started:
-            self.log.listeners.remove(pusher.state_changed)
-            await pusher.stop()
-
-    def reports(self) -> list[ReportPush]:
-        return [each for each in self.log.entries if isinstance(each, ReportPush)]
-
-    def is_synced(self) -> bool:
-        return all("synced" == state_of(self.pushers[NODES[0]], target) for target in self.log.state.targets)
 
 
 def run_pushers(

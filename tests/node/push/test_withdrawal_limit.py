@@ -25,7 +25,7 @@ from tests.node.push.memory_target import (
     target,
     until,
 )
-from tests.node.push.test_pusher import PusherNodes
+from tests.support.push.nodes import PusherNodes
 
 API = from_text("api.example.org")
 ADDRESSES = ("192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4")

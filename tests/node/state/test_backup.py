@@ -12,17 +12,8 @@ from node.state.backup import BackupReader, BadBackup, encode, make_header
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import PutRRset
 from node.state.snapshot import summarize
-from node.state.state import State
 from tests.node.state.conftest import COMMANDS, WWW, ZONE, Cluster, rrset, seeded
-
-
-def backup_of(state: State) -> bytes:
-    header = make_header(state, "prod", "ns1", "1.0.0", 1_700_000_000_000)
-    return b"".join(encode(header, snapshot.dump(state)))
-
-
-def small_backup() -> bytes:
-    return backup_of(seeded().state)
+from tests.support.state.backups import backup_of, small_backup
 
 
 @given(st.lists(COMMANDS, max_size=20))

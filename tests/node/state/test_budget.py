@@ -1,6 +1,5 @@
 """No entry takes more than a fixed amount of work, and large legitimate changes still succeed."""
 
-import sys
 from collections.abc import Iterator
 from itertools import product
 
@@ -12,46 +11,24 @@ from msgspec.structs import replace
 from node.state import snapshot
 from node.state.apply.signing import signing_work
 from node.state.changes.staging import split_steps
-from node.state.machine import apply, apply_entry
-from node.state.model.command import BatchCommand, ChangeZone, Command, Entry, ExpireLeases, PutZone, encode
+from node.state.machine import apply_entry
+from node.state.model.command import BatchCommand, ChangeZone, Command, Entry, ExpireLeases, PutZone
 from node.state.model.command_types import AddRdatas, Change, DeleteRRset, PutRRset, RemoveRdatas
 from node.state.state import Accepted, Applied, Refused, State
 from node.zone.budget import ADMIN_STEPS_MAX, LIMITED_STEPS_MAX
-from node.zone.keys import Keyring
 from node.zone.name import from_text
 from node.zone.rrset import ANY, MX, NSEC3, TXT, A, RRset
 from scripts.bench.support.entry_shapes import KEYRING, NOW_S, SETTINGS, SHAPES, ZONE, limited_entry, prepare
 from tests.node.api import conftest as api
 from tests.support import tenant_requests
+from tests.support.state.budget import apply_counting_calls
 from tests.support.tenant_requests import HttpRequest, Records, TenantCluster, TenantRequest, Update
 
-CALLS_PER_STEP_MAX = 12
-UNCHARGED_CALLS_MAX = 1_500
 HOST = from_text("host", ZONE)
 
 
 def apply_limited(state: State, command: Command) -> Applied:
     return apply_entry(state, state.index + 1, limited_entry(command), KEYRING)
-
-
-def apply_counting_calls(state: State, entry: Entry, keyring: Keyring) -> Applied:
-    """Apply an entry, and compare its steps with a measure that no code can forget: the calls of functions."""
-    data, calls = encode(entry), 0
-
-    def count(_frame: object, event: str, _argument: object) -> None:
-        nonlocal calls
-        calls += event in ("call", "c_call")
-
-    former = sys.getprofile()
-    sys.setprofile(count)
-    try:
-        applied = apply(state, state.index + 1, data, keyring=keyring)
-    finally:
-        sys.setprofile(former)
-    what = type(entry.command).__name__
-    assert calls <= UNCHARGED_CALLS_MAX + CALLS_PER_STEP_MAX * applied.steps, f"work of {what} lacks a charge"
-    assert isinstance(applied.result, Refused) or applied.steps <= LIMITED_STEPS_MAX, what
-    return applied
 
 
 def entries_of_clients(cluster: api.FakeCluster) -> list[Entry]:

@@ -40,7 +40,7 @@ from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
 from node.zone.rrset import A, RRset
 from scripts.bench.support.entry_shapes import KEYRING, NOW_S, SHAPES, ZONE, limited_entry, prepare
-from tests.node.state.test_budget import apply_counting_calls
+from tests.support.state.budget import apply_counting_calls
 
 
 def apply_limited(state: State, command: Command) -> Applied:

@@ -6,11 +6,9 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from node.push.desired_rrsets import zones_of
-from node.state import backup, snapshot
+from node.state import snapshot
 from node.state.apply.catalogs import CATALOG, members_of
-from node.state.changes.audit_log import find_entry
 from node.state.changes.plan import DesiredState, decode, encode, make_plan
-from node.state.changes.undo import plan_undo
 from node.state.model.command import (
     BatchCommand,
     ChangeZone,
@@ -18,45 +16,18 @@ from node.state.model.command import (
     CommitImport,
     DeleteZone,
     PutZone,
-    RestorePieces,
     StageImport,
-    StartRestore,
 )
 from node.state.model.command_types import PutRRset, Row, SignZone, Target
 from node.state.secondary_lag import Serial, find_lag
-from node.state.state import Accepted, Refused, State
 from node.zone.catalog import Catalog, iter_members, new_owner
 from node.zone.name import from_text
 from node.zone.rrset import TXT
 from tests.node.state.conftest import SETTINGS, WWW, ZONE, Cluster, rrset, seeded
 from tests.node.state.examples import _ZONE_KEY, KEYRING
+from tests.support.state.commands import ONE, SHOP, TWO, accept, refusal, restored, undo_last
 
-ONE, TWO, SHOP = map(from_text, ("one.invalid", "two.invalid", "shop.example"))
 ALL = Catalog(ONE, ("*",), (("shop.*", "shops"),), ("192.0.2.53:53",))
-
-
-def accept(cluster: Cluster, *commands: Command) -> None:
-    for command in commands:
-        result = cluster.do(command).result
-        assert isinstance(result, Accepted), result
-
-
-def refusal(cluster: Cluster, command: Command) -> str:
-    result = cluster.do(command).result
-    assert isinstance(result, Refused)
-    return result.detail
-
-
-def restored(state: State) -> State:
-    other, pieces = Cluster(), tuple(backup.pieces_for_log(snapshot.dump(state)))
-    accept(other, StartRestore("sum", state.members, 1, 100), RestorePieces("sum", 0, pieces))
-    return other.state
-
-
-def undo_last(cluster: Cluster) -> None:
-    entry = find_entry(cluster.state.audit, cluster.state.index)
-    assert entry is not None
-    accept(cluster, BatchCommand(plan_undo(cluster.state, entry, lambda: None).steps))
 
 
 _ZONES = st.sampled_from([SHOP, from_text("a.test"), TWO])

@@ -1,8 +1,5 @@
 """Client classes in the State: refusals, snapshots, backups, plans and undo."""
 
-import ipaddress
-import zlib
-
 import pytest
 
 from node.health.check import Check
@@ -12,7 +9,7 @@ from node.state.apply.classes import CLASS, iter_class_rrsets, match_client
 from node.state.changes.audit_log import find_entry
 from node.state.changes.plan import DesiredState, decode, encode, make_plan
 from node.state.changes.undo import plan_undo
-from node.state.model.class_types import ChangeClassRRset, ClassMap, ClientClass, PutClassMap
+from node.state.model.class_types import ClassMap, ClientClass, PutClassMap
 from node.state.model.command import (
     BatchCommand,
     ChangeZone,
@@ -23,52 +20,16 @@ from node.state.model.command import (
     PutService,
     StageImport,
 )
-from node.state.model.command_types import DeleteRRset, PutRRset, SignZone
+from node.state.model.command_types import DeleteRRset, PutRRset
 from node.state.state import Accepted, Refused, State
-from node.zone.class_map import make_layer, network_range
-from node.zone.keys import Keyring
 from node.zone.name import from_text
-from node.zone.rrset import type_from_text
-from tests.node.state.conftest import WWW, ZONE, Cluster, rrset, seeded
-from tests.node.state.test_restore import restore
-
-KEYRING = Keyring(bytes(32))
-SIGN = SignZone(ZONE, KEYRING.new_key(ZONE), 1_900_000_000)
-
-
-def put_map(name: str, **networks: str) -> PutClassMap:
-    ranges = (
-        network_range(ipaddress.ip_network(each), number)
-        for number, texts in enumerate(networks.values(), 1)
-        for each in texts.split()
-    )
-    return PutClassMap(ClassMap(name, tuple(networks), zlib.compress(make_layer(ranges))))
-
-
-def for_class(name: str, label: str, type_: str, *texts: str) -> ChangeClassRRset:
-    """Return the command that sets records; without any it deletes them."""
-    key = ZONE, from_text(label, ZONE), type_from_text(type_), name
-    return ChangeClassRRset(
-        key, (PutRRset(rrset(label, type_, *texts)) if texts else DeleteRRset(key[1], key[2]),)
-    )
+from tests.node.state.conftest import WWW, ZONE, rrset
+from tests.support.state.classes import SIGN, for_class, put_map, with_classes
+from tests.support.state.restore import restore
 
 
 def service_at(label: str) -> PutService:
     return PutService(Service(from_text(label, ZONE), ZONE, Check("tcp", 80), (Endpoint("192.0.2.1"),)))
-
-
-def with_classes(*more: Command) -> Cluster:
-    cluster = seeded()
-    cluster.keyring = KEYRING
-    for command in (
-        CLASS.put(ClientClass("office", ("10.0.0.0/8", "198.51.100.128/25"))),
-        put_map("regions", eu="198.51.100.0/24 2001:db8::/32", us="203.0.113.0/24 10.1.0.0/16 2001:db8::8/126"),
-        ChangeZone(ZONE, (PutRRset(rrset("mail", "A", "192.0.2.25")),)),
-        for_class("office", "mail", "A", "10.0.0.25"),
-        *more,
-    ):
-        assert isinstance(result := cluster.do(command).result, Accepted), result
-    return cluster
 
 
 def contents(state: State) -> object:

@@ -22,9 +22,9 @@ from raft.proposal import Committed, NotCommitted, Outcome
 from raft.settings import RaftSettings
 from tests.node.api.conftest import SEED as API_SEED
 from tests.node.api.conftest import Api, FakeCluster
-from tests.node.cluster.test_leader_tasks import LEADER, PEER, Clock, FakeLog
 from tests.node.state.conftest import SETTINGS, ZONE
 from tests.raft.nodes import NAMES, SECRET
+from tests.support.cluster.fake_log import LEADER, PEER, Clock, FakeLog
 from tests.support.ports import free_ports
 
 SEED = Seed(tuple(Member(name) for name in NAMES))

@@ -3,11 +3,10 @@
 import msgspec
 import pytest
 
-from node.health.check import Check
-from node.health.service import Endpoint, Service
+from node.health.service import Endpoint
 from node.state.apply import overrides
 from node.state.apply.overrides import next_due_ms
-from node.state.model.command import Member, PutService, Seed
+from node.state.model.command import PutService
 from node.state.model.command_types import (
     ApplySchedule,
     ClearOverrides,
@@ -16,23 +15,8 @@ from node.state.model.command_types import (
     SetOverrides,
 )
 from node.zone.name import from_text
-from tests.node.state.strategies import NODES, WWW, ZONE, TimedState, endpoint_keys
-
-ONE, TWO, THREE = ADDRESSES = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
-
-
-class ServiceCluster(TimedState):
-    """One service with three endpoints, whose zone is on other servers."""
-
-    def __init__(self, **fields: object) -> None:
-        super().__init__(now_ms=1_000_000)
-        self.do(Seed(tuple(Member(name) for name in NODES)))
-        service = Service(WWW, ZONE, Check("tcp", 80), tuple(map(Endpoint, ADDRESSES)), fail_open_percent=0)
-        self.do(PutService(msgspec.structs.replace(service, **fields)))
-
-    @property
-    def published(self) -> tuple[str, ...]:
-        return self.state.services[WWW].published
+from tests.node.state.strategies import WWW, ZONE, endpoint_keys
+from tests.support.state.services import ADDRESSES, ONE, THREE, TWO, ServiceCluster
 
 
 def test_drain() -> None:

@@ -30,18 +30,11 @@ from node.state.model.command_types import AddRdatas, LeaseRequest, PutRRset, Ta
 from node.state.state import Accepted, State
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
-from node.zone.rrset import MX, NS, SOA, TXT, A, RRset, make_rrset, rdata_from_text
+from node.zone.rrset import MX, NS, SOA, TXT, A, RRset, make_rrset
+from tests.support.state.records import ZONE, record
 
-ZONE = from_text("example.org")
 SETTINGS = ZoneSettings((from_text("ns1.example.org"),), from_text("host.example.org"))
 WWW = from_text("www.example.org")
-
-
-def record(name: str, type_: int = A, *texts: str, ttl: int = 60) -> RRset:
-    owner = from_text(name, ZONE)
-    return make_rrset(
-        owner, type_, ttl, [rdata_from_text(type_, text, ZONE) for text in texts or ("192.0.2.1",)]
-    )
 
 
 def service(name: str = "www", *addresses: str, **fields: object) -> Service:

@@ -31,8 +31,8 @@ from node.state.model.command import (
     PutZone,
     StageImport,
 )
-from node.state.model.command_types import DeleteRRset, LeaseRequest, Put, PutRRset, SignZone
-from node.state.model.quota_types import ALL, Quota
+from node.state.model.command_types import DeleteRRset, LeaseRequest, PutRRset, SignZone
+from node.state.model.quota_types import ALL
 from node.state.model.secondary_types import FinishRefresh, FollowCatalog, SecondaryZone
 from node.state.shares import owner_of
 from node.state.state import Accepted, Refused, State
@@ -41,14 +41,11 @@ from node.zone.name import from_text, plain
 from node.zone.rrset import TXT, RRset
 from tests.node.state.conftest import SETTINGS, WWW, ZONE, Cluster, rrset, service
 from tests.node.state.examples import _ZONE_KEY, KEYRING
-from tests.node.state.test_catalogs import SHOP, accept, restored
+from tests.support.state.commands import SHOP, accept, restored
+from tests.support.state.quotas import quota
 
 HOST = from_text("host", ZONE)
 OFFICE = CLASS.put(ClientClass("office", ("192.0.2.0/24",)))
-
-
-def quota(name: str = plain(ZONE), **limits: int) -> Put:
-    return QUOTA.put(Quota("zone", name, tuple(sorted(limits.items()))))
 
 
 def puts(prefix: str, count: int) -> tuple[PutRRset, ...]:

@@ -1,7 +1,5 @@
 """Restoring a backup into an empty cluster."""
 
-from collections.abc import Sequence
-
 import msgspec
 import pytest
 from hypothesis import given
@@ -12,7 +10,7 @@ from node.health.service import ServiceDefaults
 from node.push.desired_rrsets import latest_change_index
 from node.state import machine, snapshot
 from node.state.apply.push_targets import TARGET
-from node.state.backup import PIECE_BYTES, pieces_for_log
+from node.state.backup import PIECE_BYTES
 from node.state.model.command import (
     ENTRY_BYTES_MAX,
     CastVotes,
@@ -21,46 +19,21 @@ from node.state.model.command import (
     DeleteService,
     Entry,
     HealthVote,
-    Member,
     PutService,
     PutZone,
     RestorePieces,
     Seed,
     SetFormat,
     SetServiceDefaults,
-    StartRestore,
 )
 from node.state.model.command_types import LeaseRequest, PutRRset, ReportPush, Target
 from node.state.state import Accepted, Delivery, Refused, RemovedRecord, State
-from node.zone.keys import NO_KEYRING, Keyring
 from node.zone.lease import LeaseKey
 from node.zone.name import from_text
 from node.zone.rrset import SOA
 from node.zone.zone import Zone
 from tests.node.state.conftest import COMMANDS, SETTINGS, WWW, ZONE, Cluster, rrset, seeded, service
-
-MEMBERS = (Member("a"), Member("b"), Member("c"))
-STEP = 1000
-START = StartRestore("f11e", MEMBERS, 1, STEP, "prod at index 7")
-
-
-def pieces(state: State) -> list[bytes]:
-    return list(pieces_for_log(snapshot.dump(state)))
-
-
-def parts(all_pieces: Sequence[bytes], size: int = 1) -> list[RestorePieces]:
-    return [
-        RestorePieces("f11e", first, tuple(all_pieces[first : first + size]))
-        for first in range(0, len(all_pieces), size)
-    ]
-
-
-def restore(state: State, size: int = 1, keyring: Keyring = NO_KEYRING) -> Cluster:
-    cluster = Cluster(keyring)
-    assert isinstance(cluster.do(START).result, Accepted)
-    for part in parts(pieces(state), size):
-        assert isinstance(cluster.do(part).result, Accepted)
-    return cluster
+from tests.support.state.restore import MEMBERS, START, STEP, parts, pieces, restore
 
 
 def contents(zone: Zone) -> list[object]:

@@ -8,7 +8,7 @@ from node.state.model.command import CastVotes, DeleteService, HealthVote, PutSe
 from node.state.model.command_types import ApplySchedule, SetMaintenance, SetOverrides
 from node.state.state import Event
 from tests.node.state.strategies import WWW, endpoint_keys
-from tests.node.state.test_overrides import ONE, THREE, TWO, ServiceCluster
+from tests.support.state.services import ONE, THREE, TWO, ServiceCluster
 
 
 def newest(cluster: ServiceCluster, kind: str) -> Event:

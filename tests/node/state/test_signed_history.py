@@ -52,7 +52,7 @@ from node.zone.name import Name, from_text
 from node.zone.rrset import ANY
 from node.zone.zone import Zone
 from tests.node.state.conftest import ZONE, Cluster, rrset
-from tests.node.state.test_signing import DAY_S, KEYRING, TIME_S, findings
+from tests.support.state.signing import DAY_S, KEYRING, TIME_S, findings
 
 SEEDS = int(os.environ.get("QDNS_DNSSEC_SEEDS", "2"))
 STEPS = 60

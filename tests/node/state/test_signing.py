@@ -32,10 +32,8 @@ from node.state.model.command import (
     ExpireLeases,
     HealthVote,
     LeasePeriod,
-    Member,
     PutService,
     PutZone,
-    Seed,
     StageImport,
     ZoneSettings,
     encode,
@@ -57,60 +55,13 @@ from node.zone.keys import CannotSign, Keyring
 from node.zone.lease import SUBTREE, LeaseKey
 from node.zone.name import Name, from_text
 from node.zone.rrset import ANY, CDNSKEY, CDS, DNSKEY, DS, GENERATED_TYPES, NS, NSEC3PARAM, RRSIG, SOA, A
-from node.zone.signatures import SignatureCheck
 from node.zone.signer import RENEWAL_S
-from node.zone.zone import Zone, new_zone
+from node.zone.zone import new_zone
 from node.zone.zone_file import parse
 from tests.node.state import conftest
 from tests.node.state.conftest import SETTINGS, WWW, ZONE, rrset
-from tests.node.state.test_restore import restore
-
-KEYRING = Keyring(b"0123456789abcdef0123456789abcdef")
-KEY, NEW_KEY = KEYRING.new_key(ZONE), KEYRING.new_key(ZONE)
-TIME_S = 1_900_000_000
-DAY_S = 86_400
-
-
-class Cluster(conftest.Cluster):
-    """A cluster with one zone."""
-
-    def __init__(self, keyring: Keyring = KEYRING) -> None:
-        super().__init__(keyring)
-        self.do(Seed((Member("ns1"),), (PutZone(ZONE, SETTINGS),)))
-
-    @property
-    def zone(self) -> Zone:
-        return self.state.zones[ZONE]
-
-    @property
-    def step(self) -> str:
-        return self.state.signing[ZONE].step
-
-    def keep(self, now_s: int, zone: Name = ZONE) -> None:
-        """Do the leader's work at this time."""
-        for command in signing_work(self.state, zone, now_s):
-            if command is not None:
-                assert isinstance(self.do(command).result, Accepted)
-
-
-def findings(zone: Zone, now_s: int = TIME_S) -> list[str]:
-    nodes = {
-        name: {each.type: each for each in node.rrsets if not each.disabled}
-        for name, node in zone.nodes.items()
-    }
-    names = {name: types for name, types in nodes.items() if types}
-    return [str(each) for each in SignatureCheck(names, zone.name, now_s, 100_000).findings(lambda: None)]
-
-
-def signed(*, nsec3: bool = False) -> Cluster:
-    cluster = Cluster()
-    cluster.do(ChangeZone(ZONE, (PutRRset(rrset("host", "A", "192.0.2.7")),)))
-    assert isinstance(cluster.do(SignZone(ZONE, KEY, TIME_S, nsec3)).result, Accepted)
-    return cluster
-
-
-def many(count: int) -> tuple[Change, ...]:
-    return tuple(PutRRset(rrset(f"n{number:04}", "A", "192.0.2.1")) for number in range(count))
+from tests.support.state.restore import restore
+from tests.support.state.signing import DAY_S, KEY, KEYRING, NEW_KEY, TIME_S, Cluster, findings, many, signed
 
 
 @pytest.mark.parametrize("nsec3", [False, True])

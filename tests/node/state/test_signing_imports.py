@@ -22,7 +22,7 @@ from node.state.state import Accepted, Refused
 from node.zone.lease import LeaseKey
 from node.zone.rrset import DS, NS
 from tests.node.state.conftest import SETTINGS, ZONE, rrset
-from tests.node.state.test_signing import DAY_S, KEY, KEYRING, NEW_KEY, TIME_S, Cluster, findings, many, signed
+from tests.support.state.signing import DAY_S, KEY, KEYRING, NEW_KEY, TIME_S, Cluster, findings, many, signed
 
 SUB_NS, SUB_DS = rrset("sub", "NS", "ns.example.net."), rrset("sub", "DS", f"1 13 2 {'0A' * 32}")
 SUB = SUB_NS.name

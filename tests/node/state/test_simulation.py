@@ -21,7 +21,7 @@ from node.state.model.command_types import (
     SetOverrides,
 )
 from tests.node.state.strategies import NODES, WWW
-from tests.node.state.test_overrides import ADDRESSES, ONE, THREE, TWO, ServiceCluster
+from tests.support.state.services import ADDRESSES, ONE, THREE, TWO, ServiceCluster
 
 BEGIN_MS = 1_000_000
 

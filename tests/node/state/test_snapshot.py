@@ -24,7 +24,7 @@ from node.state.state import State
 from node.zone.name import from_text
 from node.zone.rrset import RRSIG, SOA, TXT, A, RRset
 from tests.node.state.conftest import COMMANDS, SETTINGS, WWW, ZONE, rrset, seeded
-from tests.node.state.test_restore import restore
+from tests.support.state.restore import restore
 
 
 def compare(before: State, after: State) -> list[comparison.Difference]:

@@ -16,18 +16,9 @@ from node.state.model.command_types import (
     RevokeUserTokens,
 )
 from node.state.snapshot import digest, dump, load
-from node.state.state import Accepted, Refused, State
+from node.state.state import Refused, State
 from node.util.passwords import hash_password, is_password
-
-HASH = f"$argon2id$v=19$m=19456,t=2,p=1${'a' * 22}${'b' * 43}"
-
-
-def run(state: State, *commands: Command, at_ms: int = 7) -> State:
-    for command in commands:
-        applied = apply_entry(state, state.index + 1, Entry(command, at_ms, "admin"))
-        assert isinstance(applied.result, Accepted), applied.result
-        state = applied.state
-    return state
+from tests.support.state.users import HASH, names, run, token
 
 
 def refusal(state: State, command: Command) -> str:
@@ -37,17 +28,9 @@ def refusal(state: State, command: Command) -> str:
     return applied.result.code
 
 
-def token(name: str, *scopes: str, expires_ms: int = 0) -> ApiToken:
-    return ApiToken(name, bytes(32), scopes, expires_ms)
-
-
 @pytest.fixture(name="state")
 def _state() -> State:
     return run(State(), PutUser("alice", ("records:write zone=example.org", "services:write"), HASH))
-
-
-def names(state: State) -> list[str]:
-    return [each.spec.name for each in state.users["alice"].tokens]
 
 
 def test_password_hash() -> None:

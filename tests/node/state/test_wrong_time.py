@@ -28,9 +28,9 @@ from node.zone.rrset import CDS, DS, RRSIG
 from node.zone.signer import VALIDITY_S
 from tests.node.state.conftest import SETTINGS, ZONE, rrset, seeded
 from tests.node.state.strategies import WWW, endpoint_keys
-from tests.node.state.test_overrides import ADDRESSES, ONE, ServiceCluster
-from tests.node.state.test_signing import DAY_S, KEY, KEYRING, NEW_KEY, TIME_S, Cluster, findings, many, signed
-from tests.node.state.test_users import HASH, names, run, token
+from tests.support.state.services import ADDRESSES, ONE, ServiceCluster
+from tests.support.state.signing import DAY_S, KEY, KEYRING, NEW_KEY, TIME_S, Cluster, findings, many, signed
+from tests.support.state.users import HASH, names, run, token
 
 HOUR_S, YEAR_S = 3_600, 365 * DAY_S
 NOW_MS, AHEAD_MS, MINUTE_MS = 1000 * TIME_S, 1000 * (TIME_S + YEAR_S), 60_000

@@ -2,15 +2,15 @@
 
 import random
 
-import msgspec
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.zone.builder import Row, ZoneBuilder, ZonePart, iter_parts
+from node.zone.builder import Row, ZoneBuilder
 from node.zone.name import Name
 from node.zone.rrset import A
 from node.zone.zone import Replacement, Zone, with_changes
-from tests.node.zone.test_zone import APEX, CHANGES, NAMES, empty, rrset_for
+from tests.support.zone.builder import from_parts
+from tests.support.zone.changes import APEX, CHANGES, NAMES, empty, rrset_for
 
 
 def apply_changes(zone: Zone, changes: list[tuple[Name, int, str]], index: int) -> Zone:
@@ -41,13 +41,6 @@ def test_built_zone_equals_original(
         builder.add_rrsets(rows[begin : begin + step])
     assert zone == builder.finish()
     assert zone == from_parts(zone, former, step)
-
-
-def from_parts(zone: Zone, former: Zone, step: int) -> Zone:
-    builder = ZoneBuilder(APEX, zone.serial, zone.digest, zone.history, former.nodes)
-    for part in iter_parts(zone, step):
-        builder.add_part(msgspec.msgpack.decode(msgspec.msgpack.encode(part), type=ZonePart))
-    return builder.finish()
 
 
 def test_unchanged_nodes_are_shared() -> None:

@@ -11,9 +11,9 @@ from node.zone.name import Name, from_text, sort_key
 from node.zone.name_tree import Nsec3Tree, _decode_block, _unpack, differing_names
 from node.zone.rrset import NSEC, NSEC3, RRSIG, SOA, A, RRset
 from node.zone.zone import Replacement, Zone, with_changes, with_new_rrsets
-from tests.node.zone import test_signer
-from tests.node.zone.test_builder import from_parts
-from tests.node.zone.test_zone import APEX, NAMES, SOA_RRSET, empty, existing_names, rrset_for
+from tests.support.zone.builder import from_parts
+from tests.support.zone.changes import APEX, NAMES, SOA_RRSET, empty, existing_names, rrset_for
+from tests.support.zone.signer import zone_and_signer
 
 ACTIONS = st.sampled_from(["put", "other", "hide", "delete"])
 CHANGES = st.dictionaries(st.tuples(st.sampled_from(NAMES), st.sampled_from([A, RRSIG, NSEC, NSEC3])), ACTIONS)
@@ -74,7 +74,7 @@ def test_an_imported_owner_keeps_its_log_index() -> None:
 
 def zone_bytes(*, is_signed: bool, is_hashed: bool) -> int:
     """Return what a zone with 1,000 names frees. Its history and the caches have limits of their own."""
-    zone, signer = test_signer.zone_and_signer(is_hashed=is_hashed)
+    zone, signer = zone_and_signer(is_hashed=is_hashed)
     rrsets = [RRset(from_text(f"h{number}", zone.name), A, 60, (bytes(4),)) for number in range(1000)]
     tracemalloc.start()
     try:

@@ -11,7 +11,7 @@ from node.zone.check import check_zone
 from node.zone.name import from_text
 from node.zone.rrset import DNSKEY, NSEC, RRSIG, A, RRset, make_rrset
 from node.zone.zone_file import parse
-from tests.node.zone.test_check import GOOD, ORIGIN
+from tests.support.zone.valid_zone import GOOD, ORIGIN
 
 NOW_S = 1_800_000_000
 DAY_S = 86_400

@@ -21,9 +21,10 @@ from node.zone.name import Name, from_text
 from node.zone.zone import Zone
 from raft.clocks import wall_clock_ms
 from tests.node.dns.log import KEYS
-from tests.node.dns.server.test_dns_server import until
-from tests.node.dns.test_tsig import dnspython_key
 from tests.node.dns.zones import zones
+from tests.support.dns.secondary import Secondary
+from tests.support.dns.server import until
+from tests.support.dns.tsig import dnspython_key
 from tests.support.ports import free_port
 
 ZONES = zones(
@@ -49,28 +50,6 @@ def test_targets_are_name_servers_and_also_notify() -> None:
         ).targets
     )
     assert not other_targets(state, EXAMPLE, NotifySettings(name_servers=False), EgressPolicy()).targets
-
-
-class Secondary(asyncio.DatagramProtocol):
-    """Records notifications and acknowledges all but the first ``unanswered`` ones."""
-
-    def __init__(self, unanswered: int = 0) -> None:
-        self.unanswered = unanswered
-        self.received: list[dns.message.Message] = []
-        self.packets: list[bytes] = []
-        self.ignored = ""
-
-    def names(self) -> list[str]:
-        return [str(message.question[0].name) for message in self.received]
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self.transport = transport
-
-    def datagram_received(self, data: bytes, addr: object) -> None:
-        self.packets.append(data)
-        self.received.append(dns.message.from_wire(data, keyring=False))
-        if len(self.received) > self.unanswered and self.names()[-1] != self.ignored:
-            self.transport.sendto(data[:2] + bytes((data[2] | 0x80,)) + data[3:], addr)  # type: ignore[attr-defined]
 
 
 def run_notifier(

@@ -1,7 +1,5 @@
 """Secondary zones: one State follows another through real transfers on loopback."""
 
-import asyncio
-import ssl
 import time
 
 import dns.message
@@ -11,10 +9,8 @@ import pytest
 from msgspec.structs import replace
 
 from node.dns.explain import explain
-from node.dns.query_types import Client, RespondSettings, View
+from node.dns.query_types import Client
 from node.dns.respond import respond
-from node.dns.server.dns_server import DnsServer, DnsSettings
-from node.dns.server.refresher import Refresher
 from node.dns.server.transfer_client import IncomingTransfer, TransferFailed
 from node.state import snapshot
 from node.state.apply.catalogs import CATALOG
@@ -25,91 +21,34 @@ from node.state.model.class_types import ChangeClassRRset, ClientClass
 from node.state.model.command import (
     BatchCommand,
     ChangeZone,
-    Command,
     CommitImport,
     DeleteZone,
     PutService,
     PutZone,
     StageImport,
 )
-from node.state.model.command_types import DeleteRRset, LeaseRequest, PutRRset, SignZone
+from node.state.model.command_types import DeleteRRset, LeaseRequest, SignZone
 from node.state.model.secondary_types import (
     FinishRefresh,
     PromoteZone,
     RequestRefresh,
-    SecondaryState,
-    SecondaryZone,
 )
 from node.zone.catalog import Catalog
 from node.zone.lease import LeaseKey
-from node.zone.name import Name, from_text
+from node.zone.name import from_text
 from node.zone.rrset import NSEC3PARAM, SOA, TXT, RRset
 from node.zone.zone import Replacement, with_changes
-from raft.proposal import Committed
-from tests.node.dns.log import KEYS
-from tests.node.dns.test_tsig import dnspython_key
-from tests.node.state.conftest import SETTINGS, ZONE, Cluster, rrset, seeded, service
+from tests.node.state.conftest import SETTINGS, ZONE, service
 from tests.node.state.examples import _ZONE_KEY
-from tests.node.state.test_catalogs import ONE, SHOP, TWO, accept, refusal, restored, undo_last
-from tests.support.ports import free_port
-
-KEY = KEYS[from_text("xfr")]
-
-
-def view_of(cluster: Cluster) -> View:
-    return View(cluster.state.zones, True, "ns1", RespondSettings(keys=KEYS), state=cluster.state)
-
-
-def put(name: str, text: str = "a", type_: str = "TXT") -> PutRRset:
-    return PutRRset(rrset(f"{name}.shop.example.", type_, text))
-
-
-class Pair:
-    """A primary, and a secondary whose first primary never answers."""
-
-    def __init__(self) -> None:
-        self.primary, self.ours, self.address = seeded(), seeded(), f"127.0.0.1:{free_port()}"
-        self.source = SecondaryZone(SHOP, ("127.0.0.1:1", self.address), "xfr")
-        self.types: list[str] = []
-        accept(self.primary, PutZone(SHOP, SETTINGS, tuple(put(f"n{each}").rrset for each in range(20))))
-
-    def refresh(self, zone: Name = SHOP, now_s: int = 1, *, is_up: bool = True) -> SecondaryState:
-        async def propose(command: Command, actor: str) -> Committed:
-            result = self.ours.do(command, 1000 * now_s).result
-            return Committed(result.index, result)
-
-        async def run() -> None:
-            server = DnsServer(DnsSettings((self.address,) if is_up else ()), lambda: view_of(self.primary))
-            await server.start()
-            refresher = Refresher(
-                lambda: self.ours.state,
-                propose,
-                lambda: True,
-                lambda: KEYS,
-                ssl.create_default_context,
-                lambda: 1000 * now_s,
-            )
-            assert await refresher.refresh(self.ours.state, zone)
-            self.types = [type_ for _, type_ in server.counters.queries]
-            await server.stop()
-
-        asyncio.run(run())
-        return self.ours.state.secondary_zones[zone]
-
-    def follow(self, catalog: Name) -> SecondaryState:
-        accept(self.ours, SECONDARY_ZONE.put(replace(self.source, name=catalog, is_catalog=True)))
-        return self.refresh(catalog)
-
-    def is_equal(self) -> bool:
-        return self.primary.state.zones[SHOP].digest == self.ours.state.zones[SHOP].digest
-
-
-@pytest.fixture(name="pair")
-def _pair() -> Pair:
-    pair = Pair()
-    accept(pair.ours, SECONDARY_ZONE.put(pair.source))
-    assert ("loaded", True) == (pair.refresh().status, pair.is_equal())
-    return pair
+from tests.support.dns.refresher import (
+    KEY,
+    Pair,
+    _pair,  # noqa: F401 - a fixture
+    put,
+    view_of,
+)
+from tests.support.dns.tsig import dnspython_key
+from tests.support.state.commands import ONE, SHOP, TWO, accept, refusal, restored, undo_last
 
 
 def test_differences_are_one_entry_and_large_ones_are_staged(pair: Pair) -> None:

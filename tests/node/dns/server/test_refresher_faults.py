@@ -22,9 +22,15 @@ from node.state.model.command_types import PutRRset
 from node.state.model.secondary_types import RequestRefresh
 from node.zone.catalog import Catalog
 from node.zone.zone import Replacement, Zone, with_serial, with_served_rrsets
-from tests.node.dns.server.test_refresher import KEY, Pair, _pair, put, view_of  # noqa: F401 - a fixture
 from tests.node.state.conftest import SETTINGS, ZONE, rrset
-from tests.node.state.test_catalogs import ONE, SHOP, accept
+from tests.support.dns.refresher import (
+    KEY,
+    Pair,
+    _pair,  # noqa: F401 - a fixture
+    put,
+    view_of,
+)
+from tests.support.state.commands import ONE, SHOP, accept
 
 
 def serve(pair: Pair, zone: Zone) -> None:

@@ -17,10 +17,15 @@ from node.zone.name import plain
 from node.zone.rrset import TXT
 from raft.proposal import Committed
 from tests.node.dns.log import KEYS
-from tests.node.dns.server.test_refresher import Pair, _pair, put, view_of  # noqa: F401 - a fixture
 from tests.node.state.conftest import SETTINGS
-from tests.node.state.test_catalogs import ONE, SHOP, accept
-from tests.node.state.test_quotas import quota
+from tests.support.dns.refresher import (
+    Pair,
+    _pair,  # noqa: F401 - a fixture
+    put,
+    view_of,
+)
+from tests.support.state.commands import ONE, SHOP, accept
+from tests.support.state.quotas import quota
 
 
 class Leader:

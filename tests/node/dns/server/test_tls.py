@@ -16,32 +16,11 @@ from node.dns.query_types import Client
 from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.sockets import read_address
 from node.util.tls import BadCertificate, Certificate, CertificateFiles
-from tests.node.dns.server.test_dns_server import serve, start_error, until
-from tests.node.dns.zones import exchange, query, view, zones
+from tests.node.dns.zones import exchange, query, view
+from tests.support.dns.server import serve, start_error, until
+from tests.support.dns.tls import ZONES, certificate_name, client_context, issue, server_context
 
-ZONES = zones({"example.": "www A 192.0.2.1\n"})
 PADDING, KEEPALIVE = 12, 11
-
-
-def server_context(folder: Path, authority: trustme.CA, name: str) -> ssl.SSLContext:
-    files = CertificateFiles(folder / "cert.pem", folder / "key.pem")
-    issue(authority, name, files)
-    return Certificate(files).context
-
-
-def client_context(authority: trustme.CA) -> ssl.SSLContext:
-    context = ssl.create_default_context()
-    authority.configure_trust(context)
-    return context
-
-
-async def certificate_name(port: int, authority: trustme.CA, expected: str) -> str:
-    _, writer = await asyncio.open_connection(
-        "127.0.0.1", port, ssl=client_context(authority), server_hostname=expected
-    )
-    certificate = writer.get_extra_info("peercert")
-    writer.close()
-    return str(certificate["subjectAltName"][0][1])
 
 
 def test_query_over_tls(tmp_path: Path) -> None:
@@ -89,15 +68,6 @@ def test_keepalive_timeout_over_tcp_only() -> None:
     options = exchange(packet, view(ZONES), Client("192.0.2.9", "tcp", 10.0)).options
     assert [(KEEPALIVE, b"\x00\x64")] == [(option.otype, option.to_wire()) for option in options]
     assert () == exchange(packet, view(ZONES), Client("192.0.2.9", "udp", 10.0)).options
-
-
-def issue(authority: trustme.CA, name: str, files: CertificateFiles) -> None:
-    """Write a certificate as a renewal does: new files replace the old ones."""
-    issued = authority.issue_cert(name)
-    for path, pem in ((files.cert, issued.cert_chain_pems[0]), (files.key, issued.private_key_pem)):
-        fresh = path.with_suffix(".new")
-        pem.write_to_path(fresh)
-        fresh.replace(path)
 
 
 def test_renewed_certificate_is_loaded(tmp_path: Path) -> None:

@@ -23,19 +23,11 @@ from node.dns.table.shared_memory import create_memory
 from node.dns.worker import ipc, sandbox, seccomp, stats
 from node.dns.worker.policy import Policy
 from node.dns.worker.process import WorkerResources, kill, read_stderr
-from tests.node.dns.server.test_tcp_worker import Served, serve
-from tests.node.dns.server.test_tls import certificate_name, server_context
 from tests.node.dns.tables import packet
-from tests.node.dns.worker.test_supervisor import (
-    ROOT,
-    WWW,
-    MainProcess,
-    expected,
-    free_address,
-    running,
-    until,
-    until_answers,
-)
+from tests.support.dns.tcp_worker import Served, serve
+from tests.support.dns.tls import certificate_name, server_context
+from tests.support.dns.workers import WWW, MainProcess, expected, free_address, running, until, until_answers
+from tests.support.repository import ROOT
 
 pytestmark = pytest.mark.usefixtures("reader")
 

@@ -12,106 +12,39 @@ import struct
 import subprocess
 import sys
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
 import structlog.testing
 
-from node.dns.query_types import Client, Send
-from node.dns.respond import respond
 from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.sockets import ListenFailed
 from node.dns.worker import ipc, native, process, stats, supervisor
 from node.dns.worker.supervisor import SupervisorSettings
 from node.dns.worker.udp_workers import UdpWorkers, is_supported
 from node.state.state import Changed
-from node.zone.name import Name, from_text
-from node.zone.rrset import RRset, make_rrset
-from node.zone.zone import Replacement, Zone, with_changes
+from node.zone.name import from_text
+from node.zone.rrset import make_rrset
+from node.zone.zone import Replacement, with_changes
 from tests.node.dns.tables import packet
-from tests.node.dns.zones import UDP, view, zones
-from tests.support.ports import free_port
+from tests.node.dns.zones import view, zones
+from tests.support.dns.workers import (
+    WWW,
+    ZONE,
+    MainProcess,
+    ask,
+    expected,
+    free_address,
+    running,
+    until,
+    until_answers,
+)
+from tests.support.repository import ROOT
 
 pytestmark = [
     pytest.mark.skipif(not is_supported(), reason="the fast path wants Linux on x86-64"),
     pytest.mark.usefixtures("reader"),
 ]
-
-ZONE = "www A 192.0.2.1\nal CNAME www\n" + "".join(f"h{number} A 192.0.2.7\n" for number in range(50))
-WWW = from_text("www.example.")
-
-
-class MainProcess:
-    """The main process's part: zones, and responses to forwarded queries."""
-
-    def __init__(self, directory: Path, *, udp_workers: int = 1, ready: bool = True) -> None:
-        self.zones: dict[Name, Zone] = zones({"example.": ZONE})
-        self.ready = ready
-        self.forwarded: list[bytes] = []
-        self.workers = UdpWorkers(
-            SupervisorSettings(directory, udp_workers, orphan_life_s=30),
-            lambda: view(self.zones, ready=self.ready),
-            self.answer,
-        )
-
-    def answer(self, query: bytes, address: str) -> bytes | None:
-        self.forwarded.append(query)
-        outcome = respond(query, Client(address, "udp"), view(self.zones, ready=self.ready))
-        return outcome.packet if isinstance(outcome, Send) else None
-
-    def put(self, rrset: RRset) -> None:
-        apex = from_text("example.")
-        self.zones = {apex: with_changes(self.zones[apex], [Replacement(rrset.name, rrset.type, rrset)], 2)}
-        self.workers.publish(self.zones, Changed(names=((apex, rrset.name), (apex, apex)), zones=(apex,)))
-
-
-def free_address() -> str:
-    return f"127.0.0.1:{free_port()}"
-
-
-@asynccontextmanager
-async def running(main: MainProcess, address: str) -> AsyncIterator[socket.socket]:
-    """Run UDP workers; yield a client's socket."""
-    await main.workers.start((address,))
-    client = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-    client.setblocking(False)
-    host, _, port = address.rpartition(":")
-    client.connect((host, int(port)))
-    try:
-        yield client
-    finally:
-        client.close()
-        await main.workers.stop()
-
-
-async def ask(client: socket.socket, query: bytes, timeout_s: float = 5.0) -> bytes:
-    loop = asyncio.get_running_loop()
-    await loop.sock_sendall(client, query)
-    return await asyncio.wait_for(loop.sock_recv(client, 4096), timeout_s)
-
-
-async def until(condition: Callable[[], Awaitable[bool]], timeout_s: float = 30.0) -> None:
-    deadline = time.monotonic() + timeout_s
-    while not await condition():
-        assert time.monotonic() < deadline, "the condition did not come true in time"
-        await asyncio.sleep(0.01)
-
-
-async def until_answers(client: socket.socket, query: bytes, expected: bytes) -> None:
-    """Wait until a query gets this response."""
-
-    async def is_there() -> bool:
-        return await ask(client, query) == expected
-
-    await until(is_there)
-
-
-def expected(main: MainProcess, query: bytes) -> bytes:
-    outcome = respond(query, UDP, view(main.zones))
-    assert isinstance(outcome, Send)
-    return outcome.packet
 
 
 def test_common_queries_are_not_forwarded(tmp_path: Path) -> None:
@@ -421,7 +354,6 @@ def test_stop_ends_workers(tmp_path: Path) -> None:
     assert ["lock"] == sorted(each.name for each in tmp_path.iterdir())
 
 
-ROOT = Path(__file__).resolve().parents[4]
 PROGRAM = """
 import asyncio, sys
 from pathlib import Path

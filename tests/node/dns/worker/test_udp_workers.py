@@ -17,9 +17,9 @@ from node.util.faults import faults
 from node.zone.name import Name, from_text
 from node.zone.rrset import RRset, make_rrset
 from node.zone.zone import Replacement, Zone, with_changes
-from tests.node.dns.table.test_table import apply_changes, compare, random_changes
 from tests.node.dns.tables import AnswerTable, packet
 from tests.node.dns.zones import view, zones
+from tests.support.dns.table import apply_changes, compare, random_changes
 
 pytestmark = pytest.mark.skipif(not is_supported(), reason="the answer table wants Linux on x86-64")
 SMALL, LARGE = from_text("small."), from_text("large.")

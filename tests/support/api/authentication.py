@@ -1,0 +1,20 @@
+"""An API that requires a token."""
+
+import hashlib
+from typing import Any
+
+from node.api.context import Token
+from tests.node.api.conftest import Api, FakeCluster
+
+SECRET = "qdns_ci_0123456789"
+
+
+def with_token(cluster: FakeCluster, *scopes: str, **fields: Any) -> Api:
+    """Return an API that asks everybody for a token, and one token it knows."""
+    token = Token("ci", hashlib.sha256(SECRET.encode()).hexdigest(), scopes)
+    return Api(cluster, tokens=(token,), trusted_loopback=False, **fields)
+
+
+def bearer(secret: str = SECRET) -> dict[str, str]:
+    """Return the headers that show a secret."""
+    return {"Authorization": f"Bearer {secret}"}

@@ -1,0 +1,29 @@
+"""Reads and sends the forms of the dashboard."""
+
+import html
+import re
+
+import httpx
+
+from tests.node.api.conftest import Api
+
+SERVICE = "/services/www.example.org"
+
+
+def fields(page: httpx.Response, **more: str) -> dict[str, str]:
+    """Return what a form of the page sends."""
+    found = re.search(r'name="form_token" value="([0-9a-f]{64})"', page.text)
+    assert found is not None
+    return {"form_token": found[1]} | more
+
+
+def send(api: Api, path: str, **more: str) -> httpx.Response:
+    """Fill in and send a form that stands on a page."""
+    return api.call("POST", path, data=fields(api.get(path), **more))
+
+
+def hidden(page: httpx.Response) -> dict[str, str]:
+    """Return what the form of a preview sends by itself."""
+    found = re.findall(r'<input type="hidden" name="(\w+)" value="([^"]*)"', page.text)
+    found += re.findall(r'<textarea name="(\w+)"[^>]*>([^<]*)<', page.text)
+    return {name: html.unescape(value) for name, value in found}

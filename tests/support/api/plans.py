@@ -1,0 +1,17 @@
+"""A configuration file, and requests for its plan."""
+
+from typing import Any
+
+import msgspec
+
+from node.state.changes.plan import DesiredState, encode
+from tests.node.api.conftest import SEED, Api
+from tests.support.state.records import record
+
+FILE = DesiredState(SEED.zones, SEED.services, SEED.objects)
+WIDER = msgspec.structs.replace(FILE, zones=(msgspec.structs.replace(SEED.zones[0], rrsets=(record("a"),)),))
+
+
+def post(api: Api, path: str, desired: DesiredState = WIDER, headers: Any = None, **more: Any) -> Any:
+    """Send what a file says."""
+    return api.call("POST", path, content=encode(desired, **more), headers=headers)

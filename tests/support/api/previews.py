@@ -1,0 +1,20 @@
+"""Confirms the preview of a change in the dashboard."""
+
+import httpx
+
+from tests.node.api.conftest import Api
+from tests.support.api.forms import hidden, send
+from tests.support.api.pages import text
+
+
+def commit(api: Api, path: str, *shown: str, **given: str) -> httpx.Response:
+    """Send a form, look at its preview, and commit it."""
+    before = api.cluster.state
+    preview = send(api, path, **given)
+    assert (200, before) == (preview.status_code, api.cluster.state)
+    for each in shown:
+        assert each in text(preview.text)
+    done = api.call("POST", path, data=hidden(preview))
+    assert 303 == done.status_code
+    assert 200 == api.get(done.headers["location"]).status_code
+    return done

@@ -1,0 +1,11 @@
+"""RRsets for tests of the API."""
+
+from node.zone.name import from_text
+from node.zone.rrset import RRset, make_rrset, rdata_from_text, type_from_text
+from tests.node.api.conftest import ZONE
+
+
+def rrset(name: str, type_: str, data: str, comment: str = "") -> RRset:
+    kind, owner = type_from_text(type_), from_text(name)
+    made = make_rrset(owner, kind, 60, [rdata_from_text(kind, data, ZONE)])
+    return RRset(made.name, made.type, made.ttl, made.rdatas, comment)

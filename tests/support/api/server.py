@@ -1,0 +1,49 @@
+"""Serves the API on a real socket."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import httpx
+
+from node.api.http.sockets import ApiSettings
+from node.api.server import ApiServer
+from tests.node.api.conftest import FakeCluster
+
+SETTINGS = ApiSettings(listen=("127.0.0.1:0",), body_bytes_max=10_000, stop_s=1)
+
+
+def serve(
+    cluster: FakeCluster,
+    work: Callable[[ApiServer, httpx.AsyncClient], Awaitable[Any]],
+    settings: ApiSettings = SETTINGS,
+    limit_s: float = 20,
+    **fields: Any,
+) -> Any:
+    """Run work against a started server and stop it, within a time."""
+
+    async def go() -> Any:
+        server = ApiServer(settings, cluster.context(**fields))
+        await server.start()
+        try:
+            async with (
+                asyncio.timeout(limit_s),
+                httpx.AsyncClient(base_url=f"http://{server.addresses[0]}") as client,
+            ):
+                return await work(server, client)
+        finally:
+            await server.stop()
+
+    return asyncio.run(go())
+
+
+async def until(is_so: Callable[[], bool]) -> None:
+    """Wait until something is so, at most 20 s."""
+    async with asyncio.timeout(20):
+        while not is_so():  # noqa: ASYNC110
+            await asyncio.sleep(0.005)
+
+
+def connections(server: ApiServer) -> int:
+    """Return how many connections are open."""
+    return 0 if server._server is None else len(server._server.server_state.connections)

@@ -1,0 +1,30 @@
+"""A secondary that receives NOTIFY."""
+
+import asyncio
+
+import dns.flags
+import dns.message
+import dns.opcode
+import dns.tsig
+
+
+class Secondary(asyncio.DatagramProtocol):
+    """Records notifications and acknowledges all but the first ``unanswered`` ones."""
+
+    def __init__(self, unanswered: int = 0) -> None:
+        self.unanswered = unanswered
+        self.received: list[dns.message.Message] = []
+        self.packets: list[bytes] = []
+        self.ignored = ""
+
+    def names(self) -> list[str]:
+        return [str(message.question[0].name) for message in self.received]
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.transport = transport
+
+    def datagram_received(self, data: bytes, addr: object) -> None:
+        self.packets.append(data)
+        self.received.append(dns.message.from_wire(data, keyring=False))
+        if len(self.received) > self.unanswered and self.names()[-1] != self.ignored:
+            self.transport.sendto(data[:2] + bytes((data[2] | 0x80,)) + data[3:], addr)  # type: ignore[attr-defined]

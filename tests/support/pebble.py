@@ -1,0 +1,35 @@
+"""Settings of Pebble, an ACME server for tests."""
+
+import json
+import socket
+import subprocess
+from pathlib import Path
+
+from tests.support.ports import free_port
+
+
+def is_open(port: int) -> bool:
+    """Say whether somebody listens on the port."""
+    with socket.socket() as trial:
+        return trial.connect_ex(("127.0.0.1", port)) == 0
+
+
+def pebble_config(directory: Path, port: int) -> Path:
+    """Write pebble's configuration and a certificate for its own address."""
+    key, certificate = directory / "key.pem", directory / "cert.pem"
+    request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN=localhost"
+    names = ["-addext", "subjectAltName=DNS:localhost,IP:127.0.0.1"]
+    files = ["-keyout", str(key), "-out", str(certificate)]
+    subprocess.run(["openssl", *request.split(), *files, *names], check=True, capture_output=True)
+    values = {
+        "listenAddress": f"127.0.0.1:{port}",
+        "managementListenAddress": f"127.0.0.1:{free_port()}",
+        "certificate": str(certificate),
+        "privateKey": str(key),
+        "httpPort": 5002,
+        "tlsPort": 5001,
+        "ocspResponderURL": "",
+    }
+    path = directory / "pebble.json"
+    path.write_text(json.dumps({"pebble": values}))
+    return path

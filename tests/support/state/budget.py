@@ -1,0 +1,32 @@
+"""Counts the calls that applying an entry takes."""
+
+import sys
+
+from node.state.machine import apply
+from node.state.model.command import Entry, encode
+from node.state.state import Applied, Refused, State
+from node.zone.budget import LIMITED_STEPS_MAX
+from node.zone.keys import Keyring
+
+CALLS_PER_STEP_MAX = 12
+UNCHARGED_CALLS_MAX = 1_500
+
+
+def apply_counting_calls(state: State, entry: Entry, keyring: Keyring) -> Applied:
+    """Apply an entry, and compare its steps with a measure that no code can forget: the calls of functions."""
+    data, calls = encode(entry), 0
+
+    def count(_frame: object, event: str, _argument: object) -> None:
+        nonlocal calls
+        calls += event in ("call", "c_call")
+
+    former = sys.getprofile()
+    sys.setprofile(count)
+    try:
+        applied = apply(state, state.index + 1, data, keyring=keyring)
+    finally:
+        sys.setprofile(former)
+    what = type(entry.command).__name__
+    assert calls <= UNCHARGED_CALLS_MAX + CALLS_PER_STEP_MAX * applied.steps, f"work of {what} lacks a charge"
+    assert isinstance(applied.result, Refused) or applied.steps <= LIMITED_STEPS_MAX, what
+    return applied

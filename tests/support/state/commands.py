@@ -1,0 +1,35 @@
+"""Applies and undoes commands, and restores the State."""
+
+from node.state import backup, snapshot
+from node.state.changes.audit_log import find_entry
+from node.state.changes.undo import plan_undo
+from node.state.model.command import BatchCommand, Command, RestorePieces, StartRestore
+from node.state.state import Accepted, Refused, State
+from node.zone.name import from_text
+from tests.node.state.conftest import Cluster
+
+ONE, TWO, SHOP = map(from_text, ("one.invalid", "two.invalid", "shop.example"))
+
+
+def accept(cluster: Cluster, *commands: Command) -> None:
+    for command in commands:
+        result = cluster.do(command).result
+        assert isinstance(result, Accepted), result
+
+
+def refusal(cluster: Cluster, command: Command) -> str:
+    result = cluster.do(command).result
+    assert isinstance(result, Refused)
+    return result.detail
+
+
+def restored(state: State) -> State:
+    other, pieces = Cluster(), tuple(backup.pieces_for_log(snapshot.dump(state)))
+    accept(other, StartRestore("sum", state.members, 1, 100), RestorePieces("sum", 0, pieces))
+    return other.state
+
+
+def undo_last(cluster: Cluster) -> None:
+    entry = find_entry(cluster.state.audit, cluster.state.index)
+    assert entry is not None
+    accept(cluster, BatchCommand(plan_undo(cluster.state, entry, lambda: None).steps))

@@ -1,0 +1,59 @@
+"""Keys, and a cluster with a signed zone."""
+
+from node.state.apply.signing import signing_work
+from node.state.model.command import ChangeZone, Member, PutZone, Seed
+from node.state.model.command_types import Change, PutRRset, SignZone
+from node.state.state import Accepted
+from node.zone.keys import Keyring
+from node.zone.name import Name
+from node.zone.signatures import SignatureCheck
+from node.zone.zone import Zone
+from tests.node.state import conftest
+from tests.node.state.conftest import SETTINGS, ZONE, rrset
+
+KEYRING = Keyring(b"0123456789abcdef0123456789abcdef")
+KEY, NEW_KEY = KEYRING.new_key(ZONE), KEYRING.new_key(ZONE)
+TIME_S = 1_900_000_000
+DAY_S = 86_400
+
+
+class Cluster(conftest.Cluster):
+    """A cluster with one zone."""
+
+    def __init__(self, keyring: Keyring = KEYRING) -> None:
+        super().__init__(keyring)
+        self.do(Seed((Member("ns1"),), (PutZone(ZONE, SETTINGS),)))
+
+    @property
+    def zone(self) -> Zone:
+        return self.state.zones[ZONE]
+
+    @property
+    def step(self) -> str:
+        return self.state.signing[ZONE].step
+
+    def keep(self, now_s: int, zone: Name = ZONE) -> None:
+        """Do the leader's work at this time."""
+        for command in signing_work(self.state, zone, now_s):
+            if command is not None:
+                assert isinstance(self.do(command).result, Accepted)
+
+
+def findings(zone: Zone, now_s: int = TIME_S) -> list[str]:
+    nodes = {
+        name: {each.type: each for each in node.rrsets if not each.disabled}
+        for name, node in zone.nodes.items()
+    }
+    names = {name: types for name, types in nodes.items() if types}
+    return [str(each) for each in SignatureCheck(names, zone.name, now_s, 100_000).findings(lambda: None)]
+
+
+def signed(*, nsec3: bool = False) -> Cluster:
+    cluster = Cluster()
+    cluster.do(ChangeZone(ZONE, (PutRRset(rrset("host", "A", "192.0.2.7")),)))
+    assert isinstance(cluster.do(SignZone(ZONE, KEY, TIME_S, nsec3)).result, Accepted)
+    return cluster
+
+
+def many(count: int) -> tuple[Change, ...]:
+    return tuple(PutRRset(rrset(f"n{number:04}", "A", "192.0.2.1")) for number in range(count))

@@ -37,13 +37,13 @@ ALLOWED = {
 }
 """What any module may use. Add a member only if it cannot show a zone that the handler has not named."""
 ALLOWED_IN = {
-    "cluster.propose": {"dispatch.py", "authentication.py", "token_sessions.py"},
+    "cluster.propose": {"dispatch.py", "auth/authentication.py", "auth/token_sessions.py"},
     "cluster.change_nodes": {"v1/nodes.py"},
     "dns.names": {"v1/nodes.py"},
-    "dns.monitor.warnings": {"cluster_status.py"},
+    "dns.monitor.warnings": {"monitoring/cluster_status.py"},
     "pusher.diff": {"v1/push.py"},
     "notifier.test": {"v1/notify.py"},
-    "tables.is_in_file": {"rows.py", "v1/responses.py"},
+    "tables.is_in_file": {"v1/rows.py", "v1/responses.py"},
     "tables.seal": {"v1/responses.py"},
     "tables.push_target": {"v1/push.py"},
     "tables.test_tsig": {"v1/tsig.py", "dashboard/receivers.py"},

@@ -46,8 +46,8 @@ def replace_records(
 ) -> int:
     """Replace a record in all zones.
 
-    Shows the changes and asks before it makes them, 1,000 RRsets in one log entry. Services, leased records and zones that are signed
-    elsewhere are listed, but not changed.
+    Shows the changes and asks before it makes them. Up to 10,000 RRsets change at once: all of them, or none.
+    Services, leased records and zones that are signed elsewhere are listed, but not changed.
     """
     body: Json = {"type": type_, "data": old, "new_data": new, "zone": zone, "name": name}
     return _change(session, body, dry_run=dry_run, yes=yes, reason=reason)
@@ -95,7 +95,7 @@ def set_ttl(
 def undo(session: Session, indexes: tuple[int, ...], dry_run: bool, yes: bool, reason: str) -> int:
     """Undo changes by their log index.
 
-    Undoes changes of records, zones, services, endpoints, overrides, maintenance, push targets and receivers.
+    Undoes changes of records, zones, services and most other objects. Revoked tokens and former keys never return.
     Later changes stay: what was changed again is listed with the reason, and not changed.
     qdns event audit shows the indexes.
     """

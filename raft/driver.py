@@ -250,7 +250,10 @@ class Driver:
 
     @property
     def blocked_s(self) -> float:
-        """Seconds since the last turn; other threads may call this."""
+        """Age of the status in seconds; other threads may read it.
+
+        It grows while the thread is blocked. Otherwise it stays below about two ``TICK_S``.
+        """
         return max(0.0, now_s() - self._status_s)
 
     def stop(self, until_s: float) -> None:

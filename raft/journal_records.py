@@ -10,7 +10,8 @@ truncated file.
 
 Every batch starts with a MARK: the file's salt and the size of the batch. The previous batch was on disk
 before the MARK was written. So a bad record is damage if another batch follows, and an incomplete write in
-the last batch. A final MARK without further records seals the file.
+the last batch. A seal is a batch without entries. The journal writes one within a second of its last
+write and at close, so that damage in the last entries is not taken for an incomplete write.
 """
 
 import struct

@@ -103,7 +103,7 @@ class RaftNode:
         return driver.status if driver is not None else _before_start(self._settings)
 
     def blocked_s(self) -> float | None:
-        """Return the seconds since the Raft thread's last turn; None before the first."""
+        """Return the seconds since the Raft thread updated its status; None before the start."""
         driver = self._driver
         return None if driver is None else driver.blocked_s
 

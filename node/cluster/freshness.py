@@ -111,7 +111,7 @@ class Freshness:
         self._was_expired = bool(reason)
 
     def _note_contact(self) -> None:
-        # The status is as old as the last turn of the Raft thread, which may hang in a write to the disk.
+        # The status may be old: the Raft thread does not update it while it hangs in a write to the disk.
         status_age_s = self._cluster.blocked_s() or 0.0
         if _is_in_contact(self._cluster.status()):
             self._contact.note(status_age_s)

@@ -397,7 +397,7 @@ class AuditSummary(msgspec.Struct, frozen=True):
 
 
 class AuditLog(msgspec.Struct, frozen=True):
-    """The newest audit entries of each actor by number; see ``node.state.changes.audit_log``."""
+    """The newest audit entries of each owner by number; see ``node.state.changes.audit_log``."""
 
     entries: "Map[int, AuditEntry]" = Map()
     next: int = 1
@@ -409,10 +409,10 @@ class AuditLog(msgspec.Struct, frozen=True):
     first_own: int = 1
     """Entries with lower numbers came with a backup: their log indexes are those of another cluster."""
     summaries: "Map[tuple[int, str], AuditSummary]" = Map()
-    """By day since 1970 and actor."""
+    """By day since 1970 and owner."""
     shares: Shares = Shares()
     undo_shares: Shares = Shares()
-    """Bytes of each actor's entries without their undo data, and of the undo data."""
+    """Bytes of each owner's entries without their undo data, and of the undo data."""
 
     @property
     def oldest(self) -> int:

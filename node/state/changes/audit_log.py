@@ -1,9 +1,12 @@
 """Keep the entries of the audit log within limits, and verify their hashes.
 
-Each actor has a share of the log, and an actor that writes too much loses only its own data, oldest first:
+Each owner has a share of the log. An owner is one actor, or all tokens of one user together (``owner_of``).
+An owner that exceeds its share loses its own data, oldest first:
 
 1. The former and new values of its entries go, which undo needs. Who changed what and when stays.
 2. Its entries go. Until they are ``KEPT_DAYS`` old, a summary for each day says how many there were, of which kinds, and in which zones.
+
+When the whole log is full, expired entries go first, and then those of owners with large shares.
 
 Each entry holds the hash of the one before it, so an entry that was tampered with no longer matches its successor.
 An attacker who computes all later hashes again ends up with a newest hash other than the one that an operator wrote down
@@ -209,7 +212,10 @@ def find_entry(log: AuditLog, index: int) -> AuditEntry | None:
 
 
 def first_changed(log: AuditLog, pause: Callable[[], None]) -> int | None:
-    """Return the number of the newest entry that does not have the hash that was computed for it, None if all have it."""
+    """Return the number of the newest entry that was tampered with, or None.
+
+    ``pause`` is called before each entry. It lets other threads run, and may raise to cancel the search.
+    """
     for number, entry in iter_newest(log):
         pause()
         has_other_values = bool(entry.changes) and hash_bytes(entry.changes) != entry.changes_hash

@@ -14,7 +14,7 @@ from node.state.apply.overrides import due_services
 from node.state.apply.tokens import has_future_tokens
 from node.state.model.command import ClearVotes, ExpireImports, Seed, SetFormat
 from node.state.model.command_types import ApplySchedule
-from node.state.node_tags import THIS_PROGRAM, NodeTags, decode
+from node.state.node_tags import DEFAULT_TAGS, NodeTags, decode
 from node.state.state import Accepted, Refused, State
 from node.util.timers import next_period
 from raft.proposal import Committed, NotCommitted, Outcome
@@ -49,7 +49,7 @@ class LeaderTasks:
         settings: LeaderTaskSettings,
         sleep: Callable[[float], Awaitable[None]] = next_period,
         monotonic_s: Callable[[], float] = time.monotonic,
-        own: NodeTags = THIS_PROGRAM,
+        own: NodeTags = DEFAULT_TAGS,
     ) -> None:
         """``own`` are the tags of this node."""
         self._cluster = cluster

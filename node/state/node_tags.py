@@ -40,7 +40,8 @@ class NodeTags:
         }
 
 
-THIS_PROGRAM = NodeTags()
+DEFAULT_TAGS = NodeTags()
+"""Only the command format is set. A running node builds its own tags in ``node.daemon.settings``."""
 
 
 def decode(tags: Mapping[str, str]) -> NodeTags:

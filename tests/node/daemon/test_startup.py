@@ -10,7 +10,7 @@ from node.cluster import startup
 from node.cluster.startup import log_wait, waits_for
 from node.state.machine import apply_entry
 from node.state.model.command import Entry, StartRestore
-from node.state.node_tags import THIS_PROGRAM, NodeTags
+from node.state.node_tags import DEFAULT_TAGS, NodeTags
 from node.state.state import State
 from raft.halt import Halt
 from raft.status import RaftStatus
@@ -26,7 +26,7 @@ RESTORING = apply_entry(EMPTY, 1, Entry(StartRestore("f11e", SEED.members, 1, 1,
 @pytest.mark.parametrize(
     ("state", "replica", "own", "reason"),
     [
-        (SEEDED, LEADER, THIS_PROGRAM, ""),
+        (SEEDED, LEADER, DEFAULT_TAGS, ""),
         (
             EMPTY,
             replace(
@@ -35,19 +35,19 @@ RESTORING = apply_entry(EMPTY, 1, Entry(StartRestore("f11e", SEED.members, 1, 1,
                 peers=(replace(AWAY, name="ns2"), AWAY),
                 refusals=(("ns3", "wrong secret"),),
             ),
-            THIS_PROGRAM,
+            DEFAULT_TAGS,
             "2 of 3 nodes must be connected, but 1 is; start ns2; no connection to ns3 (wrong secret)",
         ),
         (
             EMPTY,
             replace(STARTING, node="replica", leader=None, peers=(replace(AWAY, name="ns1"), PEER, AWAY)),
-            THIS_PROGRAM,
+            DEFAULT_TAGS,
             "2 of 3 nodes must be connected, but 1 is; start ns1, ns3",
         ),
-        (SEEDED, replace(STARTING, halt=Halt(1, "Upgrade it.")), THIS_PROGRAM, ""),
-        (EMPTY, replace(STARTING, halt=Halt(1, "Upgrade it.")), THIS_PROGRAM, "Upgrade it."),
-        (SEEDED, replace(STARTING, leader=None), THIS_PROGRAM, "no contact with a leader yet"),
-        (SEEDED, replace(STARTING, commit_index=9), THIS_PROGRAM, "applied 1 of 9 log entries"),
+        (SEEDED, replace(STARTING, halt=Halt(1, "Upgrade it.")), DEFAULT_TAGS, ""),
+        (EMPTY, replace(STARTING, halt=Halt(1, "Upgrade it.")), DEFAULT_TAGS, "Upgrade it."),
+        (SEEDED, replace(STARTING, leader=None), DEFAULT_TAGS, "no contact with a leader yet"),
+        (SEEDED, replace(STARTING, commit_index=9), DEFAULT_TAGS, "applied 1 of 9 log entries"),
         (
             RESTORING,
             STARTING,
@@ -57,7 +57,7 @@ RESTORING = apply_entry(EMPTY, 1, Entry(StartRestore("f11e", SEED.members, 1, 1,
         (
             RESTORING,
             STARTING,
-            THIS_PROGRAM,
+            DEFAULT_TAGS,
             (
                 "the restore of the backup prod at index 9 has stopped, 0 pieces so far: no connected node has the file; "
                 "start the node that had it with --restore again"
@@ -72,7 +72,7 @@ RESTORING = apply_entry(EMPTY, 1, Entry(StartRestore("f11e", SEED.members, 1, 1,
         (
             EMPTY,
             replace(STARTING, peers=(PEER, AWAY)),
-            THIS_PROGRAM,
+            DEFAULT_TAGS,
             "the leader ns1 is waiting a few seconds for ns3",
         ),
     ],

@@ -1,7 +1,7 @@
 """The one line of ``systemctl status``."""
 
 from node.daemon.systemd import status_line
-from node.state.node_tags import THIS_PROGRAM
+from node.state.node_tags import DEFAULT_TAGS
 from node.state.state import State
 from raft.membership import RaftMember
 from raft.status import PeerStatus, RaftStatus
@@ -34,14 +34,14 @@ def test_status_line() -> None:
     cluster.do(SEED)
     cluster.vote("192.0.2.10", True)
     assert "follower, term 12, 2/3 nodes, 1 of 3 endpoints up" == status_line(
-        cluster.state, replica(), THIS_PROGRAM
+        cluster.state, replica(), DEFAULT_TAGS
     )
     alone = replica(has_quorum=False, role="candidate")
     assert "candidate, term 12, 2/3 nodes, no quorum, 1 of 3 endpoints up" == status_line(
-        cluster.state, alone, THIS_PROGRAM
+        cluster.state, alone, DEFAULT_TAGS
     )
     members = (RaftMember("ns1", "127.0.0.1:7300", "replica"),)
     of_replica = replica(role="learner", voters=("ns2", "ns3"), members=members)
-    assert status_line(cluster.state, of_replica, THIS_PROGRAM).startswith("replica, term 12, 1/2 nodes")
-    starting = status_line(State(), replica(ready=False), THIS_PROGRAM)
+    assert status_line(cluster.state, of_replica, DEFAULT_TAGS).startswith("replica, term 12, 1/2 nodes")
+    starting = status_line(State(), replica(ready=False), DEFAULT_TAGS)
     assert starting.startswith("starting: the leader ns2 is waiting a few seconds for ns3")

@@ -11,7 +11,7 @@ from node.zone.name import Name, from_text
 from node.zone.rrset import type_to_text
 
 _FIELDS = {"A": "ipv4Address", "AAAA": "ipv6Address"}
-_UNSTABLE = frozenset({"unreachable", "silent", "server-failure"})
+_RETRIED_CODES = frozenset({"unreachable", "silent", "server-failure"})
 
 
 class Dynu(RecordProvider):
@@ -70,11 +70,11 @@ class Dynu(RecordProvider):
         return self._paths[zone]
 
     async def _ask(self, zone: Name, path: str, query: dict[str, str] | None = None) -> Any:
-        """Send a GET request; repeat it once if the connection fails."""
+        """Send a GET request; repeat it once after a connection error, a timeout or a server error."""
         try:
             reply = await self.call("GET", path, zone=zone, query=query)
         except PushError as error:
-            if error.code not in _UNSTABLE:
+            if error.code not in _RETRIED_CODES:
                 raise
             reply = await self.call("GET", path, zone=zone, query=query)
         return reply.data

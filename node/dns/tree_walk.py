@@ -1,6 +1,9 @@
 """Finds names in a zone: closest encloser, wildcards and additional records (RFC 1034 section 4.3.2).
 
 Additional records come from the same zone only.
+
+Searches call ``charge``, so they raise ``OverBudget`` if the caller has set a budget. A query has one only while its
+zone has used up its time (``node.dns.server.time_limit``).
 """
 
 from bisect import bisect_left, bisect_right

@@ -3,6 +3,7 @@
 No heartbeats are sent and no verdict changes while a log entry is applied. Limits on sizes cannot keep that short, as
 they multiply: 10,000 changes of an RRset with 1,000 records. So code whose cost depends on a command or on the State
 calls ``charge``, before the work if it can. Outside a ``Budget`` that does nothing.
+The DNS server also uses budgets, for dynamic updates and for queries of zones that have used up their time.
 
 A step takes about a microsecond. ``python -m scripts.bench entries`` shows how well the charges match the processor time.
 

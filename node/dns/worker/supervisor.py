@@ -103,6 +103,7 @@ class Supervisor:
     ) -> bool:
         """Adopt or start workers; return whether adopted ones have a table. Raises ``ListenFailed``.
 
+        ``table`` has the descriptors of the answer table and of its epochs (``Heap.reader_fds``).
         ``given`` are bound sockets by address, used instead of new ones; they are closed here.
         """
         try:

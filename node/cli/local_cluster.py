@@ -279,15 +279,15 @@ class LocalCluster:
         self,
         members: Sequence[Member],
         timeout_s: float = START_TIMEOUT_S,
-        is_over: Callable[[], bool] = lambda: False,
+        is_interrupted: Callable[[], bool] = lambda: False,
     ) -> Ready:
-        """Wait until these nodes are ready and a leader is known. Raises ``Failure``, ``KeyboardInterrupt`` if ``is_over``."""
+        """Wait until these nodes are ready and a leader is known. Raises ``Failure``, ``KeyboardInterrupt`` if ``is_interrupted``."""
         begun_s = time.monotonic()
         waiting = list(members)
         api_token = token(None, self._environ)
         while time.monotonic() - begun_s < timeout_s:
             self._require_alive(members)
-            if is_over():
+            if is_interrupted():
                 raise KeyboardInterrupt
             waiting = [member for member in waiting if not _is_ready(member, api_token, self._ca)]
             leader = None if waiting else _leader(members, api_token, self._ca)
@@ -324,10 +324,10 @@ class LocalCluster:
         stop_all([member.program], STOP_TIMEOUT_S)
         return was_running
 
-    def watch(self, report: Callable[[str], None], is_over: Callable[[], bool]) -> None:
-        """Report each node that ends or starts again, until ``is_over``."""
+    def watch(self, report: Callable[[str], None], is_interrupted: Callable[[], bool]) -> None:
+        """Report each node that ends or starts again, until ``is_interrupted``."""
         pids = {member.name: member.program.last_pid() for member in self.members}
-        while not is_over():
+        while not is_interrupted():
             for member in self.members:
                 old_pid, pid = pids[member.name], member.program.pid()
                 if pid == old_pid:

@@ -80,13 +80,13 @@ def _interrupts() -> Iterator[list[int]]:
             signal.signal(number, handler)
 
 
-def _start(nodes: LocalCluster, is_over: Callable[[], bool]) -> Ready:
+def _start(nodes: LocalCluster, is_interrupted: Callable[[], bool]) -> Ready:
     """Start the nodes that do not run and wait for all; stop the started ones again if that fails."""
     running = nodes.running()
     stopped = [member for member in nodes.members if member not in running]
     nodes.start(stopped)
     try:
-        return nodes.wait_ready(nodes.members, is_over=is_over)
+        return nodes.wait_ready(nodes.members, is_interrupted=is_interrupted)
     except BaseException:
         if stopped:
             nodes.stop(stopped)

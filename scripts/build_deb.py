@@ -121,11 +121,13 @@ def control(stage: Path, python: str) -> None:
     folder = stage / "DEBIAN"
     folder.mkdir()
     major, minor = own_version(python)
-    octets = sum(each.stat().st_size for each in stage.rglob("*") if each.is_file() and not each.is_symlink())
+    size_bytes = sum(
+        each.stat().st_size for each in stage.rglob("*") if each.is_file() and not each.is_symlink()
+    )
     values = {
         "VERSION": project()["version"],
         "ARCHITECTURE": architecture(),
-        "SIZE": str(octets // 1024),
+        "SIZE": str(size_bytes // 1024),
         "PYTHON": f"python3 (>= {major}.{minor}), python3 (<< {major}.{minor + 1})",
     }
     text = (ROOT / "deploy/debian/control.in").read_text()

@@ -1,8 +1,8 @@
-"""Fuzz the DNS room with mutated packets: ``python scripts/fuzz.py --count 100000 --seed 7 [--server]``.
+"""Fuzz the DNS server with mutated packets: ``python scripts/fuzz.py --count 100000 --seed 7 [--server]``.
 
-The invariant: whatever octets arrive, they are answered as ``tests/node/dns/invariants.py`` demands or dropped for a
+The invariant: whatever bytes arrive, they are answered as ``tests/node/dns/invariants.py`` demands or dropped for a
 reason, in bounded time and memory. What breaks it is written to ``tests/corpus/dns/`` under the name of its
-octets' hash, where the ordinary tests replay it. The same seed gives the same packets.
+hash, where the ordinary tests replay it. The same seed gives the same packets.
 
 ``--reader FILE`` gives them to the compiled reader of answers and to ``respond``, which must say the same;
 ``python scripts/build_native.py --sanitize FILE`` builds one that checks every access meanwhile.
@@ -144,7 +144,7 @@ async def _send_frames(host: str, port: int, packet: bytes, chance: random.Rando
 
 def main() -> int:
     """Run as the options say; the exit code tells whether something broke."""
-    options = argparse.ArgumentParser(description="Fuzz the DNS room with mutated packets.")
+    options = argparse.ArgumentParser(description="Fuzz the DNS server with mutated packets.")
     options.add_argument("--count", type=int, default=100_000)
     options.add_argument("--seed", type=int, default=1)
     options.add_argument("--server", action="store_true", help="throw the packets at a real server on loopback")

@@ -1,6 +1,7 @@
 """Apply changes of receivers, TSIG keys and tokens of push targets that the cluster holds, encrypted."""
 
 import hashlib
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -17,8 +18,10 @@ ABOUT_CHARACTERS_MAX = 200
 SEALED_BYTES_MAX = 16 * 1024
 
 
-def table_problem(table: SealedTable) -> str | None:
-    """Return why the State cannot hold the table, or None; needs no secret."""
+def table_problem(kind: SealedKind, table: SealedTable) -> str | None:
+    """Return why the State cannot hold the table among those of this kind, or None; needs no secret."""
+    if table.kind != kind:  # nodes decrypt and use a table by its own kind
+        return f"its kind is {table.kind}, not {kind}"
     if not 0 < len(table.name) <= NAME_CHARACTERS_MAX or not table.name.isprintable():
         return f"a name has 1 to {NAME_CHARACTERS_MAX} printable characters"
     if not 0 < len(table.sealed) <= SEALED_BYTES_MAX:
@@ -44,7 +47,7 @@ RECEIVER = Kind(
     list_command="qdns notify list",
     path="/v1/notify",
     describe=lambda table: table.about,
-    problem=table_problem,
+    problem=partial(table_problem, "receiver"),
     apply=_apply_receiver,
     read_scope="read",
     write_scope="cluster:admin",
@@ -78,7 +81,7 @@ TSIG_KEY = Kind(
     list_command="qdns tsig list",
     path="/v1/tsig",
     describe=lambda table: table.about,
-    problem=table_problem,
+    problem=partial(table_problem, "tsig"),
     apply=_apply_key,
     read_scope="read",
     write_scope="cluster:admin",
@@ -108,7 +111,7 @@ PUSH_TOKEN = Kind(
     count_max=TABLES_MAX,
     list_command="qdns push list",
     describe=lambda _table: "its token",
-    problem=table_problem,
+    problem=partial(table_problem, "push"),
     apply=_apply_push_token,
     read_scope="cluster:admin",
     write_scope="cluster:admin",

@@ -193,3 +193,10 @@ def test_clients_of_other_zones(kind: Kind[Any]) -> None:
     view = update_view(ZoneView(readable=frozenset({ZONE.zone})), state)
     assert EXAMPLES[kind.name].is_hidden == (not kind.rows(view))
     assert msgspec.msgpack.encode(EXAMPLES[kind.name].spec) not in msgspec.msgpack.encode(dict(kind.rows(view)))
+
+
+@pytest.mark.parametrize(
+    ("name", "other"), [("receiver", "tsig"), ("tsig", "push-token"), ("push-token", "receiver")]
+)
+def test_sealed_table_of_another_kind(name: str, other: str) -> None:
+    assert "invalid" == refusal(EMPTY, KINDS[name].put(EXAMPLES[other].spec))

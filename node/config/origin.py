@@ -119,7 +119,9 @@ def _public(field: Field, value: Any) -> Any:
         return f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}/..."
     if field.key.public:
         return value
-    if field.key.hide is not None or field.name in ("healthcheck", "parts"):
+    if field.key.hide is not None:
+        return field.key.hide(value)
+    if field.name in ("healthcheck", "parts"):
         return hide_path(value)
     return HIDDEN if _is_free_text(field.annotation) else value
 

@@ -7,6 +7,7 @@ import itertools
 import re
 from collections.abc import Callable, Iterator, Mapping
 from fnmatch import fnmatchcase
+from functools import partial
 from typing import Annotated, Any, ClassVar, Literal, NamedTuple, Self, get_args
 from urllib.parse import quote
 
@@ -110,10 +111,13 @@ def _require_method(text: str) -> None:
         raise ValueError("must be an HTTP method in capital letters, such as HEAD")
 
 
-def hide_path(text: str) -> str:
-    """Return the URL of a check without a path that may hold a secret; ``HIDDEN`` if it is no such URL."""
+def hide_path(text: str, kind: str = "tcp") -> str:
+    """Return the URL of a check without a path that may hold a secret; ``HIDDEN`` if it is no such URL.
+
+    ``kind`` is the scheme of a text without one.
+    """
     try:
-        check = read_check(text)
+        check = read_check(text, kind)
     except BadCheck:
         return HIDDEN
     return text if is_public_path(check.path) else describe_check(check)
@@ -150,10 +154,19 @@ class Check(Spec, frozen=True):
     tcp: ClassVar[
         Annotated[str, Key("`{}:PORT`; passes if the connection is accepted", hide=hide_path, option=None)]
     ]
-    dns: ClassVar[Annotated[str, Key("`{}:PORT` of a name server", hide=hide_path, option=None)]]
+    dns: ClassVar[
+        Annotated[str, Key("`{}:PORT` of a name server", hide=partial(hide_path, kind="dns"), option=None)]
+    ]
     udp: ClassVar[Annotated[str, Key("`{}:PORT` of a UDP server", hide=hide_path, option=None)]]
     grpc: ClassVar[
-        Annotated[str, Key("`{}:PORT` of a server with the gRPC health service", hide=hide_path, option=None)]
+        Annotated[
+            str,
+            Key(
+                "`{}:PORT` of a server with the gRPC health service",
+                hide=partial(hide_path, kind="grpc"),
+                option=None,
+            ),
+        ]
     ]
     icmp: ClassVar[Annotated[bool, Key("ping", option=None, public=True)]]
     exec: ClassVar[Annotated[Word, Key("name of a program in `[checks.exec]`", option=None, public=True)]]

@@ -168,6 +168,15 @@ def test_path_of_webhook_url_is_hidden(tmp_path, written, shown):
     assert [shown] == [each.value for each in dump_with_origin(config, {}) if each.path == "notify[0].url"]
 
 
+@pytest.mark.parametrize(("key", "target"), [("dns", "{}:53/example.com?type=TXT"), ("grpc", "{}:50051/shop")])
+def test_target_of_a_check_is_read_as_its_kind(tmp_path, key, target):
+    path = tmp_path / "cluster.toml"
+    service = '[[services]]\nfqdn = "www.example.com"\nendpoints = ["192.0.2.1"]\n'
+    path.write_text(f'{MINIMAL}{service}healthcheck.{key} = "{target}"\n')
+    shown = {row.path: row.value for row in dump_with_origin(load(path, {}), {})}
+    assert f'"{target}"' == shown[f"services[0].healthcheck.{key}"]
+
+
 def test_possible_secrets_are_hidden(tmp_path):
     path = tmp_path / "cluster.toml"
     check = """[services.healthcheck]

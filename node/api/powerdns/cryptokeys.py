@@ -70,7 +70,7 @@ def post_cryptokey(context: ApiContext, request: Request) -> Proposal:
     """PowerDNS: Sign the zone with a new or an imported key."""
     zone = find_zone(context.state(), request).name
     body = read_model(CryptokeyBody, request)
-    if body.privatekey or body.content:  # whoever knows the key can sign even after the token is revoked
+    if body.privatekey or body.content:  # anyone with the key can sign even after the token is revoked
         require_scope(request.identity, "cluster:admin")
     algorithm = _ALGORITHMS.get(str(body.algorithm).lower())
     if algorithm is None:

@@ -81,7 +81,7 @@ def put_dnssec(context: ApiContext, request: Request) -> Proposal:
     """Sign a zone with a new key or an imported one."""
     zone = named_zone(context.state(), request.values["zone"]).name
     body = read_model(SignBody, request)
-    if body.private_key:  # whoever knows the key can sign even after the token is revoked
+    if body.private_key:  # anyone with the key can sign even after the token is revoked
         require_scope(request.identity, "cluster:admin")
 
     def answer(state: State, accepted: Accepted) -> Response:

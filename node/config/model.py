@@ -95,6 +95,8 @@ class Config:
     """Tables for the node of a name, without zones and services."""
     shared_hashes: Mapping[str, str] = field(default_factory=dict)
     """12 hexadecimal digits; the same on nodes with the same shared settings."""
+    sets_service_defaults: bool = False
+    """The file has ``[health]`` or ``[dns] default_ttl``."""
     is_rrdnsd: bool = False
     """The file is rrdnsd's JSON."""
     notes: tuple[str, ...] = ()

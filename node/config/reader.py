@@ -121,6 +121,7 @@ def load_source(
         },
         push_tokens={target.name: tokens[path] for target, path in targets if path in tokens},
         tables_of=functools.partial(localized, written, source.base),
+        sets_service_defaults="health" in draft.data or "default_ttl" in draft.data.get("dns", {}),
         is_rrdnsd=source.is_json,
         notes=tuple(notes),
         warnings=tuple(diagnostics),

@@ -115,7 +115,8 @@ def _body(config: "Config", *, prune: bool, agreed: str = "") -> bytes:
     """Return the request; ``agreed`` identifies the plan that was shown, so that no other is applied."""
     from node.state.changes.plan import DesiredState, encode
 
-    desired = DesiredState(config.zones, config.services, config.objects, config.service_defaults)
+    defaults = config.service_defaults if config.sets_service_defaults else None
+    desired = DesiredState(config.zones, config.services, config.objects, defaults)
     return encode(desired, prune=prune, plan=agreed)
 
 

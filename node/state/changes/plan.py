@@ -69,6 +69,7 @@ class DesiredState(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unkno
     services: tuple[Service, ...] = ()
     objects: tuple[Put, ...] = ()
     service_defaults: ServiceDefaults | None = None
+    """None if the file sets none."""
 
 
 class PlanHeader(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -458,8 +459,14 @@ def _plan_defaults(builder: PlanBuilder) -> None:
     state, desired = builder.state, builder.desired.service_defaults
     if state is not state.whole:
         return  # a file for some zones says nothing about the services of others
-    if desired is not None and desired != state.service_defaults:
-        builder.change_defaults(state.service_defaults, desired)
+    present = state.service_defaults
+    if desired is None and builder.prune:
+        desired = ServiceDefaults()
+    if desired is None:
+        if present != ServiceDefaults():
+            builder.keeps_unnamed("defaults", "services", present)
+    elif desired != present:
+        builder.change_defaults(present, desired)
 
 
 def _plan_services(builder: PlanBuilder) -> None:

@@ -1,14 +1,17 @@
 """A service has the same keys, units and defaults in the file and in the API."""
 
+import pytest
 import tomli
 
+from node.cli.commands.plan import _body
 from node.health.service import Service, ServiceDefaults
 from node.state.changes.plan import DesiredState, encode
 from node.state.model.command import SetServiceDefaults
 from node.state.state import Refused
 from node.zone.name import from_text
 from tests.node.api.conftest import Api, FakeCluster
-from tests.node.config.helpers import MINIMAL, accepted
+from tests.node.config.helpers import MINIMAL, SERVICE, accepted
+from tests.support.api.tokens import bearer, body
 
 PATH = "/v1/services/new.example.org"
 PLAIN = {"healthcheck": "tcp://{}:80", "endpoints": ["192.0.2.1"]}
@@ -61,6 +64,35 @@ def test_apply_changes_the_defaults_and_undo_restores_them(api: Api) -> None:
     assert 200 == api.call("POST", f"/v1/audit/{index}/undo", json={}).status_code
     assert ServiceDefaults() == api.cluster.state.service_defaults
     assert (30, 10_000) == (stored(api).ttl, stored(api).interval_ms)
+
+
+def test_file_without_defaults_keeps_them_unless_it_prunes() -> None:
+    cluster = FakeCluster()
+    seeded = accepted(MINIMAL + DEFAULTS)
+    cluster.do(seeded.seed())
+    api = Api(cluster)
+    api.put("/v1/tokens/admin", json=body("admin", secret="admin-secret"))
+    api.put("/v1/tokens/ci", json=body("write", secret="ci-secret"), headers=bearer("admin-secret"))
+    config = accepted(MINIMAL + SERVICE)
+
+    reply = api.call("POST", "/v1/apply", content=_body(config, prune=False), headers=bearer("ci-secret"))
+    assert 200 == reply.status_code, reply.text
+    changes = {(change["change"], change["kind"]) for change in reply.json()["changes"]}
+    assert {("left", "defaults"), ("added", "service")} == changes
+    assert seeded.service_defaults == cluster.state.service_defaults
+
+    pruning = _body(config, prune=True)
+    assert 403 == api.call("POST", "/v1/apply", content=pruning, headers=bearer("ci-secret")).status_code
+    assert 200 == api.call("POST", "/v1/apply", content=pruning, headers=bearer("admin-secret")).status_code
+    assert ServiceDefaults() == cluster.state.service_defaults
+
+
+@pytest.mark.parametrize("written", ["default_ttl = 5\n", "[health]\nfall = 3\n"])
+def test_file_can_set_the_defaults_back(api: Api, written: str) -> None:
+    api.cluster.do(SetServiceDefaults(ServiceDefaults(ttl=30, fall=5)))
+    request = _body(accepted(MINIMAL + written), prune=False)
+    assert 200 == api.call("POST", "/v1/apply", content=request).status_code
+    assert ServiceDefaults() == api.cluster.state.service_defaults
 
 
 def test_invalid_defaults_are_refused_when_applied(cluster: FakeCluster) -> None:

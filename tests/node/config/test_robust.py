@@ -227,6 +227,7 @@ _ORIGINS = (
     "path",
     "base",
     "node_source",
+    "sets_service_defaults",
     "is_rrdnsd",
     "notes",
     "warnings",

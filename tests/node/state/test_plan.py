@@ -81,7 +81,7 @@ def test_no_differences_with_complete_file(tmp_path: Path) -> None:
         (tmp_path / each.name).write_bytes(each.read_bytes())
     environ = {"LOCAL_NODE": "ns3"}
     config = loads((folder / "complete.toml").read_text(), environ, base=tmp_path)
-    desired = DesiredState(config.zones, config.services, config.objects)
+    desired = DesiredState(config.zones, config.services, config.objects, config.service_defaults)
     state = apply_all(State(), config.seed())
     assert [] == lines(state, decode(encode(desired)).desired)
 

@@ -1,5 +1,6 @@
 """Reads HTTP/1 responses (RFC 9112) with httptools, within limits for hostile servers."""
 
+import contextlib
 import re
 import zlib
 
@@ -69,10 +70,19 @@ class HttpReader:
             raise ProbeFailed(
                 "answer ended within its header" if self._buffer else "connection closed unanswered"
             )
-        if not self._ends_with_connection:
+        if not self._ends_with_connection and not self._has_last_chunk():
             raise ProbeFailed("answer ended within its body")
         if self._inflater is not None:
             self._inflater.finish()
+
+    def _has_last_chunk(self) -> bool:
+        """Return whether the last chunk has come, although the empty line after it has not."""
+        if not self._message.is_after_chunk_size:
+            return False
+        # httptools does not tell the size of a chunk. Any but the last one takes these bytes as its data.
+        with contextlib.suppress(httptools.HttpParserError):
+            self._parser.feed_data(b"\r\n")
+        return self._message.is_after_chunk_size
 
     def _find_head_end(self) -> int | None:
         """Return the length of the header with its empty line, or None if more must come."""
@@ -141,6 +151,8 @@ class HttpReader:
         try:
             self._parser.feed_data(data)
         except httptools.HttpParserError:
+            if message.is_after_chunk_size and not message.has_too_many_parts:
+                message.is_complete = True  # a chunk may hold any bytes, so the fault is in the trailer
             if not message.is_complete and not message.has_too_many_parts:
                 raise ProbeFailed("body has a bad chunk") from None
         data = b"".join(message.pieces)
@@ -170,6 +182,8 @@ class _Message:
         """Parts of the body that the reader has not taken yet."""
         self.is_complete = False
         self.has_too_many_parts = False
+        self.is_after_chunk_size = False
+        """Whether no data has followed the size of the latest chunk."""
         self._chunk_count = 0
         self._field_count = 0
 
@@ -183,21 +197,26 @@ class _Message:
             self.has_too_many_parts = True
             raise _StopParsing
         name = name.lower()
-        if name not in _FIELDS_USED:
+        if name.strip() not in _FIELDS_USED:
             return
+        if name not in _FIELDS_USED or value.rstrip(b" ").endswith(b"\t"):
+            raise _StopParsing  # httptools misreads such white space, so the header must be normalized
         if name in self.fields:
             self.fields[name] += b", " + value.strip()
         else:
             self.fields[name] = value.strip()
 
     def on_chunk_header(self) -> None:
+        self.is_after_chunk_size = True
         self._chunk_count += 1
         if self._chunk_count > _CHUNKS_MAX:
             self.has_too_many_parts = True
             raise _StopParsing
 
     def on_body(self, piece: bytes) -> None:
-        self.pieces.append(piece)
+        if piece:
+            self.is_after_chunk_size = False
+            self.pieces.append(piece)
 
     def on_message_complete(self) -> None:
         self.is_complete = True

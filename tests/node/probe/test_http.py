@@ -448,6 +448,31 @@ def test_transfer_encoding_overrides_content_length():
     )
 
 
+@pytest.mark.parametrize("trailer", [b"", b"\r", b"A: b\r\n", b"A b: c\r\n\r\n", b"0\r\n\r\n"])
+def test_body_is_complete_with_its_last_chunk(trailer):
+    reader = HttpReader(wants_body=True)
+    if not reader.feed(HEAD + b"Transfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n" + trailer):
+        reader.finish()
+    assert (False, b"ok") == (reader.is_cut, reader.body)
+
+
+@pytest.mark.parametrize("rest", [b"", b"0", b"1\r\n", b"2\r\n", b"9\r\n", b"9\r\nab"])
+def test_body_is_incomplete_without_its_last_chunk(rest):
+    reader = HttpReader(wants_body=True)
+    assert not reader.feed(HEAD + b"Transfer-Encoding: chunked\r\n\r\n2\r\nok\r\n" + rest)
+    with pytest.raises(ProbeFailed, match="ended within its body"):
+        reader.finish()
+
+
+@pytest.mark.parametrize("field", [b"Transfer-Encoding: chunked\t", b"Transfer-Encoding : chunked"])
+def test_white_space_around_the_transfer_encoding(field):
+    reader = HttpReader(wants_body=True)
+    assert not reader.feed(HEAD + field + b"\r\n\r\n2\r\nok\r\n")
+    assert b"ok" == reader.body
+    with pytest.raises(ProbeFailed, match="ended within its body"):
+        reader.finish()
+
+
 def test_tiny_chunks_end_the_reading_early():
     reader = HttpReader(wants_body=True)
     assert reader.feed(HEAD + b"Transfer-Encoding: chunked\r\n\r\n" + b"1\r\nA\r\n" * 10_000)

@@ -8,6 +8,7 @@ reads the body of a redirect without a limit.
 import contextlib
 import http.client
 import io
+import re
 import socket
 import ssl
 import time
@@ -20,8 +21,13 @@ import requests
 from requests.adapters import HTTPAdapter
 from requests.auth import AuthBase
 from urllib3.connection import HTTPConnection, HTTPSConnection
+from urllib3.exceptions import InvalidHeader
 
 _PIECE_BYTES = 65_536
+_HEAD_BYTES_MAX = 64 * 1024
+"""Limit for interim responses and the final header together."""
+_NESTING_TYPE = re.compile(rb"(?<![!-9;-~])(?=multipart/|message/)", re.IGNORECASE)
+"""The start of a media type that holds other messages, unless it is within a word or a URL."""
 _deadline_s: ContextVar[float] = ContextVar("deadline_s")
 """Monotonic time at which the exchange of this thread must end."""
 
@@ -113,6 +119,8 @@ def _explain(error: Exception) -> HttpError:
             return HttpError("host-name", cause.strerror or "unknown host name")
         if isinstance(cause, http.client.BadStatusLine) and not isinstance(cause, ConnectionError):
             return HttpError("not-http", "the response is not valid HTTP")
+        if isinstance(cause, (http.client.LineTooLong, InvalidHeader)):
+            return HttpError("not-http", "the response is not valid HTTP")
         if isinstance(cause, OSError) and cause.strerror and not isinstance(cause, ssl.SSLError):
             return HttpError("unreachable", cause.strerror.lower())
         cause = cause.__cause__ or cause.__context__
@@ -152,11 +160,36 @@ class _DeadlineReader(io.RawIOBase):
         super().close()
 
 
+class _HeadReader(io.BufferedReader):
+    """Limits the cost of a header, which the deadline cannot interrupt once it has been read.
+
+    ``http.client`` accepts 6 MB, and parses them as an e-mail. For a multipart type, that takes quadratic time in the
+    number of semicolons, and an odd boundary raises ``TypeError``. Nested messages raise ``RecursionError``. No caller
+    reads such types, so ``multipart/mixed`` becomes ``x-multipart/mixed``, which the parser does not look into.
+    """
+
+    is_in_head = True
+    _head_bytes = 0
+
+    def readline(self, size: int | None = -1, /) -> bytes:
+        line = super().readline(size)
+        if not self.is_in_head:
+            return line
+        self._head_bytes += len(line)
+        if self._head_bytes > _HEAD_BYTES_MAX:
+            raise http.client.LineTooLong("header")
+        return _NESTING_TYPE.sub(b"x-", line)
+
+
 class _DeadlineResponse(http.client.HTTPResponse):
     def __init__(self, sock: socket.socket, *arguments: Any, **options: Any) -> None:
         super().__init__(sock, *arguments, **options)
         self.fp.close()
-        self.fp = io.BufferedReader(_DeadlineReader(sock))
+        self.fp = self._reader = _HeadReader(_DeadlineReader(sock))
+
+    def begin(self) -> None:
+        super().begin()
+        self._reader.is_in_head = False
 
 
 class _PlainConnection(HTTPConnection):
@@ -169,6 +202,14 @@ class _TlsConnection(HTTPSConnection):
 
 class ConnectionPool(HTTPAdapter):
     """Keeps connections open between calls of ``fetch``. Its ``verify`` is True or an ``SSLContext``."""
+
+    def close(self) -> None:
+        """Close the idle connections now. urllib3 would wait until no response refers to them."""
+        by_host = self.poolmanager.pools
+        for host in by_host.keys():  # noqa: SIM118 - this container cannot be iterated
+            if connections := by_host.get(host):
+                connections.close()
+        super().close()
 
     def get_connection_with_tls_context(self, *arguments: Any, **options: Any) -> Any:
         """Return the connections to one host, which obey the deadline."""

@@ -67,12 +67,55 @@ def test_status_only_needs_no_end_of_the_body(status: int, content: bytes) -> No
     assert (status, content) == (response.status_code, response.content)
 
 
+@pytest.mark.parametrize(
+    "content_type",
+    [
+        b'multipart/mixed; a="' + b";" * 60_000,
+        b"\r\n Multipart/mixed; boundary*=a'b'c; boundary*0=d",
+        b"message/rfc822" + b"\r\rContent-Type:message/rfc822" * 2000,
+    ],
+    ids=["semicolons", "boundary", "nested"],
+)
+def test_header_is_not_parsed_as_mail(content_type: bytes) -> None:
+    with serving(OK + b"Content-Length: 2\r\nContent-Type: " + content_type + b"\r\n\r\nok") as (url, _):
+        response = fetch("GET", url, LIMITS)
+    assert b"ok" == response.content
+    assert response.headers["Content-Type"].strip().startswith("x-")
+
+
+@pytest.mark.parametrize(
+    "head",
+    [
+        OK + (b"A: " + b"x" * 40_000 + b"\r\n") * 2,
+        b"HTTP/1.1 100 Continue\r\n\r\n" * 3000 + OK,
+        OK + b"Content-Length: 1\r\n",
+    ],
+    ids=["long", "interim", "two lengths"],
+)
+def test_bad_header_is_blamed_on_the_response(head: bytes) -> None:
+    with serving(head + b"Content-Length: 2\r\n\r\nok") as (url, _), pytest.raises(HttpError) as caught:
+        fetch("GET", url, LIMITS)
+    assert "not-http" == caught.value.kind
+
+
+def test_chunk_sizes_do_not_count_as_header() -> None:
+    chunks = (b"1;" + b"e" * 1000 + b"\r\nx\r\n") * 100 + b"0\r\n\r\n"
+    with serving(OK + b"Transfer-Encoding: chunked\r\n\r\n" + chunks) as (url, _):
+        assert b"x" * 100 == fetch("GET", url, LIMITS).content
+
+
 def test_redirects_and_proxies_are_not_used(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("http_proxy", "http://127.0.0.1:1")
     monkeypatch.setenv("no_proxy", "")
     with serving(b"HTTP/1.1 302 Found\r\nLocation: /\r\nContent-Length: 0\r\n\r\n") as (url, ports):
         assert 302 == fetch("GET", url, LIMITS).status_code
     assert 1 == len(ports)
+
+
+def test_connection_is_closed_while_the_response_is_kept() -> None:
+    with serving(OK + b"Content-Length: 2\r\n\r\nok") as (url, _):  # its end waits for the connection to close
+        response = fetch("GET", url, LIMITS)
+    assert b"ok" == response.content
 
 
 def test_pool_reuses_its_connection() -> None:

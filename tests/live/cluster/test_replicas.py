@@ -185,8 +185,10 @@ def test_replica_without_secret(cluster: LocalCluster) -> None:
 def test_status_of_replicas(cluster: LocalCluster) -> None:
     start_with_record(cluster, REPLICA, OTHER_REPLICA)
     for by in (VOTER, REPLICA):
-        status = wait_state(cluster, by, OTHER_REPLICA, "connected")
-        assert ("healthy", []) == (status["health"], status["problems"])
+        wait_state(cluster, by, OTHER_REPLICA, "connected")
+        # A node answers a moment before it has finished starting.
+        wait_until(lambda by=by: cluster.status(by)["problems"] == [], "no problems", PATIENCE_S)
+        assert "healthy" == cluster.status(by)["health"]
         assert "1 of 1 nodes, 2 of 2 replicas, quorum ok" in cluster.qdns("status", by=by)
     for path in ("/", "/cluster", "/zones", "/queries", "/v1/nodes"):
         assert get(cluster, VOTER, path).ok

@@ -2,6 +2,7 @@
 
 import contextlib
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -182,13 +183,17 @@ def test_replica_without_secret(cluster: LocalCluster) -> None:
     assert_caught_up(cluster)
 
 
+def is_healthy(cluster: LocalCluster, by: str) -> bool:
+    status = cluster.status(by)
+    return ("healthy", []) == (status["health"], status["problems"])
+
+
 def test_status_of_replicas(cluster: LocalCluster) -> None:
     start_with_record(cluster, REPLICA, OTHER_REPLICA)
     for by in (VOTER, REPLICA):
         wait_state(cluster, by, OTHER_REPLICA, "connected")
-        # A node answers a moment before it has finished starting.
-        wait_until(lambda by=by: cluster.status(by)["problems"] == [], "no problems", PATIENCE_S)
-        assert "healthy" == cluster.status(by)["health"]
+        # A replica shares its problems every few seconds, so the first report may still say that it is starting.
+        wait_until(partial(is_healthy, cluster, by), f"{by} reports no problems", PATIENCE_S)
         assert "1 of 1 nodes, 2 of 2 replicas, quorum ok" in cluster.qdns("status", by=by)
     for path in ("/", "/cluster", "/zones", "/queries", "/v1/nodes"):
         assert get(cluster, VOTER, path).ok

@@ -48,6 +48,13 @@ def test_node_down_quorum_lost_and_refused_reload(cluster: LocalCluster) -> None
     wait_for_events(inbox, "node_unreachable", "node.down")
     wait_for_events(inbox, "reload_failed", "problem.started")
 
+    def is_delivery_shared() -> bool:
+        alarms = cluster.status("ns1", "monitor")["alarms"]
+        delivered = {alarm["code"] for alarm in alarms if "inbox" in alarm["delivered"]}
+        return {"node_unreachable", "reload_failed"} <= delivered
+
+    # If ns2 sent them, ns1 learns of that in its next round. Without this knowledge it would send them again.
+    wait_until(is_delivery_shared, "ns1 knows what was sent", 150, 0.2)
     cluster.terminate("ns2")
     wait_for_events(inbox, "no_quorum", "quorum.lost")
     metrics = requests.get(f"{cluster.url('ns1')}/metrics", timeout=10).text

@@ -6,9 +6,11 @@ import signal
 import subprocess
 import sys
 from collections.abc import Collection, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+import dns.exception
 import dns.message
 import dns.query
 import dns.rcode
@@ -146,7 +148,11 @@ class LocalCluster:
         return found
 
     def ask(self, name: str, question: str) -> dns.message.Message:
+        """Query a node over UDP, up to three times as dig does: one that is just starting may lose a query."""
         query = dns.message.make_query(question, "A")
+        for _ in range(2):
+            with suppress(dns.exception.Timeout):
+                return dns.query.udp(query, self.address(name), 3, 5300)
         return dns.query.udp(query, self.address(name), 3, 5300)
 
     def stop(self) -> None:

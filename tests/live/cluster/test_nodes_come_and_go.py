@@ -2,10 +2,8 @@
 
 import shutil
 from collections.abc import Iterator
-from contextlib import suppress
 from pathlib import Path
 
-import dns.exception
 import dns.message
 import dns.query
 import dns.rcode
@@ -28,14 +26,7 @@ def _cluster(tmp_path: Path) -> Iterator[LocalCluster]:
 
 def wait_for_answer(cluster: LocalCluster, node: str, name: str) -> None:
     """A node is a voter once it has the log, and answers once it has applied it."""
-
-    def has_answer() -> bool:
-        # Workers of a killed node whose data directory is gone still get some of the queries.
-        with suppress(dns.exception.Timeout):
-            return bool(cluster.ask(node, name).answer)
-        return False
-
-    wait_until(has_answer, f"{node} answers for {name}")
+    wait_until(lambda: cluster.ask(node, name).answer, f"{node} answers for {name}")
 
 
 def start_three_nodes(cluster: LocalCluster) -> None:

@@ -38,7 +38,7 @@ COPIES = {
 
 
 def main() -> None:
-    """Build the package and print where it is."""
+    """Build the package and print its path."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--output", type=Path, default=Path("dist"), help="folder of the package (dist)")
     parser.add_argument("--python", default="/usr/bin/python3", help="the Python it is to run with")
@@ -63,7 +63,7 @@ def build(work: Path, output: Path, python: str) -> Path:
 
 
 def install(home: Path, work: Path, python: str) -> None:
-    """Make the environment, and let its program find it where it will be."""
+    """Create the virtual environment, with the paths that it will have when installed."""
     run(python, "-m", "venv", "--without-pip", "--symlinks", str(home))
     run(
         "env",
@@ -81,9 +81,9 @@ def install(home: Path, work: Path, python: str) -> None:
     (wheel,) = work.glob("quorumdns-*.whl")
     pip = (sys.executable, "-m", "pip", "--python", str(home / "bin" / "python3"))
     run(*pip, "install", "-q", "--no-compile", str(wheel))
-    for each in (home / "bin").iterdir():
-        if each.name not in ("qdns", "python", "python3") and not each.name.startswith("python3."):
-            each.unlink()
+    for path in (home / "bin").iterdir():
+        if path.name not in ("qdns", "python", "python3") and not path.name.startswith("python3."):
+            path.unlink()
     program = home / "bin" / "qdns"
     program.write_text(re.sub(r"^#!.*", f"#!/{HOME}/bin/python3", program.read_text(), count=1))
     settings = home / "pyvenv.cfg"
@@ -105,7 +105,7 @@ def copy(stage: Path) -> None:
 
 
 def documents(stage: Path) -> None:
-    """Write what is made of the program itself: completions, the manual page, the list of changes."""
+    """Write the generated files: shell completions, the manual page and the changelog."""
     for shell, target in SHELLS.items():
         (stage / target).parent.mkdir(parents=True, exist_ok=True)
         (stage / target).write_text(own("-m", "node", "completion", shell))
@@ -117,12 +117,12 @@ def documents(stage: Path) -> None:
 
 
 def control(stage: Path, python: str) -> None:
-    """Write what dpkg is to know."""
+    """Write the control files for dpkg."""
     folder = stage / "DEBIAN"
     folder.mkdir()
     major, minor = own_version(python)
     size_bytes = sum(
-        each.stat().st_size for each in stage.rglob("*") if each.is_file() and not each.is_symlink()
+        file.stat().st_size for file in stage.rglob("*") if file.is_file() and not file.is_symlink()
     )
     values = {
         "VERSION": project()["version"],
@@ -131,16 +131,16 @@ def control(stage: Path, python: str) -> None:
         "PYTHON": f"python3 (>= {major}.{minor}), python3 (<< {major}.{minor + 1})",
     }
     text = (ROOT / "deploy/debian/control.in").read_text()
-    (folder / "control").write_text(re.sub(r"@(\w+)@", lambda found: values[found[1]], text))
+    (folder / "control").write_text(re.sub(r"@(\w+)@", lambda match: values[match[1]], text))
     (folder / "conffiles").write_text("/etc/quorumdns/cluster.toml\n")
     for script in ("postinst", "prerm", "postrm"):
         shutil.copy(ROOT / "deploy/debian" / script, folder / script)
         (folder / script).chmod(0o755)
-    files = sorted(each for each in stage.rglob("*") if each.is_file() and not each.is_symlink())
+    files = sorted(file for file in stage.rglob("*") if file.is_file() and not file.is_symlink())
     lines = [
-        f"{hashlib.md5(each.read_bytes(), usedforsecurity=False).hexdigest()}  {each.relative_to(stage)}"
-        for each in files
-        if folder not in each.parents
+        f"{hashlib.md5(file.read_bytes(), usedforsecurity=False).hexdigest()}  {file.relative_to(stage)}"
+        for file in files
+        if folder not in file.parents
     ]
     (folder / "md5sums").write_text("\n".join(lines) + "\n")
 
@@ -148,25 +148,25 @@ def control(stage: Path, python: str) -> None:
 def settle(stage: Path) -> None:
     """Give every file the modes of a package, and the time of the release where one is given."""
     epoch = int(os.environ.get("SOURCE_DATE_EPOCH", "0"))
-    for each in [stage, *stage.rglob("*")]:
-        if not each.is_symlink():
-            each.chmod(0o755 if each.is_dir() or each.stat().st_mode & 0o100 else 0o644)
+    for path in [stage, *stage.rglob("*")]:
+        if not path.is_symlink():
+            path.chmod(0o755 if path.is_dir() or path.stat().st_mode & 0o100 else 0o644)
         if epoch:
-            os.utime(each, (epoch, epoch), follow_symlinks=False)
+            os.utime(path, (epoch, epoch), follow_symlinks=False)
 
 
 def project() -> dict[str, str]:
-    """Return what pyproject.toml says of the project."""
+    """Return the project's metadata from pyproject.toml."""
     return dict(tomllib.loads((ROOT / "pyproject.toml").read_text())["project"])
 
 
 def architecture() -> str:
-    """Return Debian's name of this machine."""
+    """Return Debian's name for the architecture of this machine."""
     return run("dpkg", "--print-architecture").strip()
 
 
 def own_version(python: str) -> tuple[int, int]:
-    """Return the Python's version."""
+    """Return the major and minor version of this interpreter."""
     major, minor = run(python, "-c", "import sys; print(*sys.version_info[:2])").split()
     return int(major), int(minor)
 
@@ -177,7 +177,7 @@ def own(*words: str) -> str:
 
 
 def run(*words: str, cwd: Path | None = None) -> str:
-    """Run a program; end with what it said when it fails."""
+    """Run a program; exit with its output if it fails."""
     environ = os.environ | {"PYTHONDONTWRITEBYTECODE": "1"}
     done = subprocess.run(words, check=False, capture_output=True, text=True, cwd=cwd, env=environ)
     if done.returncode != 0:

@@ -32,7 +32,7 @@ _WORDS = (
     "-Wl,-z,relro,-z,now,-z,noexecstack",
 )
 _HARDENED = ("-D_FORTIFY_SOURCE=3",)
-"""Not beside the sanitizers, which check more."""
+"""Flags that are left out with the sanitizers, which check more."""
 SANITIZED = (
     "-O1",
     "-g",
@@ -44,26 +44,26 @@ _PATIENCE_S = 120
 
 
 def compiler() -> list[str]:
-    """Return the words that call the C compiler, nothing where there is none; ``CC`` names another one."""
+    """Return the command of the C compiler, or an empty list if there is none; ``CC`` overrides it."""
     named = shlex.split(os.environ.get("CC", ""))
     if named:
         return named
-    found = next(filter(None, map(shutil.which, ("cc", "gcc", "clang"))), None)
-    return [found] if found else []
+    path = next(filter(None, map(shutil.which, ("cc", "gcc", "clang"))), None)
+    return [path] if path else []
 
 
 def checksum() -> str:
-    """Return what the library says of the sources that it was built from; native.py makes the same."""
+    """Return the checksum of the sources that is built into the library; native.py computes the same."""
     return hashlib.sha256(b"".join(source.read_bytes() for source in SOURCES)).hexdigest()
 
 
 def is_supported() -> bool:
-    """Say whether the library is for this machine."""
+    """Return whether the library supports this machine."""
     return sys.platform == "linux" and platform.machine() in ("x86_64", "AMD64")
 
 
 def build(library: Path = LIBRARY, more: tuple[str, ...] = _HARDENED, *, only_if_changed: bool = False) -> bool:
-    """Build the library and say whether it is there. One that is there already and the same stays as it is."""
+    """Build the library and return whether it exists. An identical one is left untouched."""
     if not is_supported() or not compiler():
         return False
     if only_if_changed and library.exists() and checksum().encode() in library.read_bytes():

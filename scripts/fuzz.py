@@ -1,11 +1,11 @@
 """Fuzz the DNS server with mutated packets: ``python scripts/fuzz.py --count 100000 --seed 7 [--server]``.
 
-The invariant: whatever bytes arrive, they are answered as ``tests/node/dns/invariants.py`` demands or dropped for a
-reason, in bounded time and memory. What breaks it is written to ``tests/corpus/dns/`` under the name of its
-hash, where the ordinary tests replay it. The same seed gives the same packets.
+The invariant: any packet is answered as ``tests/node/dns/invariants.py`` demands or dropped for a reason, in
+bounded time and memory. A packet that breaks it is saved in ``tests/corpus/dns/``, where the ordinary tests
+replay it. The same seed gives the same packets.
 
-``--reader FILE`` gives them to the compiled reader of answers and to ``respond``, which must say the same;
-``python scripts/build_native.py --sanitize FILE`` builds one that checks every access meanwhile.
+``--reader FILE`` gives them to the compiled reader and to ``respond``, which must agree.
+``python scripts/build_native.py --sanitize FILE`` builds a reader that checks every memory access.
 
 ``--minutes 30`` runs the compiled reader under libFuzzer instead, and prints the coverage: see ``fuzz_guided.py``.
 """
@@ -74,7 +74,7 @@ def mutated(seeds: list[bytes], chance: random.Random) -> bytes:
 
 
 def fuzz_respond(seeds: list[bytes], count: int, chance: random.Random) -> int:
-    """Judge packets one by one; return how many broke the invariant."""
+    """Check packets one by one; return how many broke the invariant."""
     broken = 0
     for _ in range(count):
         packet = mutated(seeds, chance)
@@ -89,7 +89,7 @@ def fuzz_respond(seeds: list[bytes], count: int, chance: random.Random) -> int:
 
 
 def judge_in_time(packet: bytes) -> None:
-    """Judge one packet. Raises ``AssertionError``, also when that costs too much of the processor's time."""
+    """Check one packet. Raises ``AssertionError``, also if it takes too much processor time."""
     started = time.process_time()
     check(packet)
     if time.process_time() - started > PACKET_S_MAX:
@@ -97,7 +97,7 @@ def judge_in_time(packet: bytes) -> None:
 
 
 async def fuzz_server(seeds: list[bytes], count: int, chance: random.Random) -> int:
-    """Throw packets at a real server over UDP and in broken TCP frames; return how many defects it met."""
+    """Send packets to a real server over UDP and in broken TCP frames; return the number of defects."""
     server = DnsServer(DnsSettings(("127.0.0.1:0",), stream=StreamSettings(idle_s=0.5)), lambda: VIEW)
     await server.start()
     address = read_address(server.addresses[0])
@@ -122,7 +122,7 @@ async def fuzz_server(seeds: list[bytes], count: int, chance: random.Random) -> 
 
 
 async def _ask_plainly(host: str, port: int) -> None:
-    """Check that an honest client is still answered."""
+    """Check that a valid query is still answered."""
     question = (CORPUS / "query-www-example-a.bin").read_bytes()
     reader, writer = await asyncio.open_connection(host, port)
     writer.write(len(question).to_bytes(2, "big") + question)
@@ -132,7 +132,7 @@ async def _ask_plainly(host: str, port: int) -> None:
 
 
 async def _send_frames(host: str, port: int, packet: bytes, chance: random.Random) -> None:
-    """Send a packet as one frame, as many, or with a length that lies, and hang up at some time."""
+    """Send a packet as one frame, as many, or with a wrong length, and close the connection at some point."""
     _, writer = await asyncio.open_connection(host, port)
     length = len(packet) if chance.random() < 0.7 else chance.randrange(65_536)
     writer.write((length.to_bytes(2, "big") + packet) * chance.choice((1, 1, 3)))
@@ -143,7 +143,7 @@ async def _send_frames(host: str, port: int, packet: bytes, chance: random.Rando
 
 
 def main() -> int:
-    """Run as the options say; the exit code tells whether something broke."""
+    """Run the selected fuzzer; the exit code tells whether it found a defect."""
     options = argparse.ArgumentParser(description="Fuzz the DNS server with mutated packets.")
     options.add_argument("--count", type=int, default=100_000)
     options.add_argument("--seed", type=int, default=1)

@@ -136,7 +136,7 @@ def _make_query(name: Name, type_: int, address: str, chance: random.Random) -> 
 
 
 def _valid_cookie(address: str, age_s: int) -> bytes:
-    """No fuzzer guesses the hash in a cookie."""
+    """Return a valid cookie: a fuzzer cannot guess its hash."""
     query = packet(b"\0", 1, edns=512)[:-11] + opt_record(((_COOKIE, bytes(8)),), 0, 512, dnssec_ok=False)
     settings = RespondSettings(cookie_secrets=(bytes(16),))
     outcome = respond(query, Client(address, "udp"), view(zones({".": ""}), settings), 0, _NOW_S - age_s)

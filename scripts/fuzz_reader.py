@@ -47,9 +47,9 @@ _SIGNED_ZONES = {"nsec.": Elsewhere(), "nsec3.": Elsewhere(iterations=1, salt=b"
 
 
 def run(library: Path, words: list[str]) -> int:
-    """Start this program again so that the library can check itself; return its exit code."""
+    """Start this program again with the sanitizers preloaded; return its exit code."""
     compiler = next(filter(None, map(shutil.which, ("gcc", "cc"))))
-    found = [
+    sanitizers = [
         subprocess.run(
             [compiler, f"-print-file-name={name}"], check=True, capture_output=True, text=True
         ).stdout.strip()
@@ -58,7 +58,7 @@ def run(library: Path, words: list[str]) -> int:
     environ = {
         **os.environ,
         _MARK: "1",
-        "LD_PRELOAD": ":".join(found),
+        "LD_PRELOAD": ":".join(sanitizers),
         "ASAN_OPTIONS": "detect_leaks=0",
         "PYTHONMALLOC": "malloc",
     }
@@ -68,7 +68,7 @@ def run(library: Path, words: list[str]) -> int:
 
 
 def is_sanitized() -> bool:
-    """Say whether this process was started by ``run``."""
+    """Return whether this process was started by ``run``."""
     return _MARK in os.environ
 
 
@@ -77,8 +77,8 @@ def fuzz_readers(
     library: Path, seeds: list[bytes], count: int, chance: random.Random, mutated: Callable[..., bytes]
 ) -> int:
     """Give packets to the compiled reader and to ``respond``; return how often they differed."""
-    found = load_library(library)
-    if found is None:
+    native = load_library(library)
+    if native is None:
         raise SystemExit(f"{library} is no compiled reader of this version")
     names = (
         "www",
@@ -114,14 +114,14 @@ def fuzz_readers(
         (12, bytes(9)),
     )
     seeds += [
-        each[:-11] + opt_record(tuple(chance.sample(options, chance.randint(1, 3))), 0, 512, dnssec_ok=True)
-        for each in seeds
-        if each.endswith(b"\x80\0\0\0")
+        seed[:-11] + opt_record(tuple(chance.sample(options, chance.randint(1, 3))), 0, 512, dnssec_ok=True)
+        for seed in seeds
+        if seed.endswith(b"\x80\0\0\0")
     ]
-    broken, both = 0, _Both(found)
+    broken, both = 0, _Both(native)
     for number in range(count):
         if number % _ANEW_EVERY == _ANEW_EVERY - 1:
-            both = _Both(found)
+            both = _Both(native)
         elif number % _CHANGE_EVERY == 0:
             both.change(chance)
         query = mutated(seeds, chance)[:4095]
@@ -155,7 +155,7 @@ class _Both:
         self.stream.use_table(self.twin.writer.heap.buffer)
 
     def change(self, chance: random.Random) -> None:
-        """Change a record, so that blocks move and notices are told."""
+        """Change a record, so that blocks move and readers get a notice."""
         apex, name = (
             from_text("example."),
             from_text(chance.choice(("www.example.", "new.example.", "*.wild.example."))),
@@ -167,12 +167,12 @@ class _Both:
         self.twin.writer.publish(self.twin.zones, None)
 
     def answer(self, query: bytes, address: bytes) -> bytes | None:
-        """Return what the compiled reader says. It also reads the query over TLS, for the sanitizer to check padding."""
+        """Return the compiled reader's response. It also reads the query over TLS, so the sanitizer checks padding."""
         self.stream.answer_stream(bytearray(len(query).to_bytes(2) + query), address, "tls")
         return self.native.answer(query, address)
 
     def is_expected(self, query: bytes, address: bytes, response: bytes) -> bool:
-        """Say whether ``respond`` gives this response, in some turn of addresses; an empty one means a dropped query."""
+        """Return whether ``respond`` gives this response in some rotation of addresses; empty means a dropped query."""
         client, seen = Client(str(ipaddress.ip_address(address)), "udp"), view(self.twin.zones, self.settings)
         outcomes = (respond(query, client, seen, turn, _NOW_S) for turn in range(_TURNS_MAX))
         return any(response == (outcome.packet if isinstance(outcome, Send) else b"") for outcome in outcomes)

@@ -1,4 +1,4 @@
-"""Print the manual page qdns(1), made of the commands themselves.
+"""Print the manual page qdns(1), generated from the commands.
 
 python scripts/make_man.py | man -l -
 """
@@ -48,7 +48,7 @@ def page() -> list[str]:
     ]
     for name, command in commands(cli, context):
         lines += described(name, command)
-    lines += [".SH EXIT STATUS", *terms((str(int(each)), sentence_of(each)) for each in ExitCode)]
+    lines += [".SH EXIT STATUS", *terms((str(int(code)), sentence_of(code)) for code in ExitCode)]
     lines += [".SH ENVIRONMENT", *terms(ENVIRONMENT)]
     lines += [".SH FILES", *terms(FILES)]
     return lines
@@ -57,18 +57,18 @@ def page() -> list[str]:
 def commands(
     group: click.Group, context: click.Context, before: str = "qdns"
 ) -> list[tuple[str, click.Command]]:
-    """Return every command that does something by itself, under its whole name."""
-    found: list[tuple[str, click.Command]] = []
+    """Return every command that does something by itself, with its full name."""
+    leaves: list[tuple[str, click.Command]] = []
     for name in group.list_commands(context):
         command = group.get_command(context, name)
         if command is None or command.hidden or (before == "qdns" and not COMMANDS[name][1]):
             continue  # the plural is a short name of another one
         whole = f"{before} {name}"
         if isinstance(command, click.Group):
-            found += commands(command, context, whole)
+            leaves += commands(command, context, whole)
         else:
-            found.append((whole, command))
-    return found
+            leaves.append((whole, command))
+    return leaves
 
 
 def described(name: str, command: click.Command) -> list[str]:
@@ -76,7 +76,7 @@ def described(name: str, command: click.Command) -> list[str]:
     context = click.Context(command, info_name=name)
     usage = " ".join(command.collect_usage_pieces(context))
     lines = [f".SS {escaped(name)} {escaped(usage)}"]
-    lines += [escaped(each) for each in inspect.cleandoc(command.help or "").split("\n")]
+    lines += [escaped(line) for line in inspect.cleandoc(command.help or "").split("\n")]
     for param in command.get_params(context):
         record = param.get_help_record(context) if isinstance(param, click.Option) else None
         if record is not None and type(param) is click.Option and "--help" not in record[0]:
@@ -85,7 +85,7 @@ def described(name: str, command: click.Command) -> list[str]:
 
 
 def terms(pairs: object) -> list[str]:
-    """Return words with what they mean."""
+    """Return the lines of a definition list."""
     lines = []
     for word, meaning in pairs:  # type: ignore[attr-defined]
         lines += [".TP", f".B {escaped(word)}", escaped(meaning)]
@@ -98,7 +98,7 @@ def sentence_of(code: ExitCode) -> str:
 
 
 def escaped(text: str) -> str:
-    """Write text so that roff takes nothing of it for a request."""
+    """Escape text so that roff does not read any of it as a request."""
     text = text.replace("\\", "\\e").replace("-", "\\-")
     return re.sub(r"^([.'])", r"\\&\1", text)
 

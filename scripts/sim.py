@@ -1,4 +1,4 @@
-"""Play the replicated log against its adversary: one run for each seed, the same run for the same seed.
+"""Simulate the replicated log under random faults: one reproducible run for each seed.
 
 make sim SEEDS=2000
 PYTHONHASHSEED=0 python scripts/sim.py --seed 123
@@ -55,17 +55,17 @@ def _run_one(seed: int, length_s: float) -> int:
 
 
 def _measure_sites(round_trip_s: float, loss: float, length_s: float) -> int:
-    found = measure(distant(round_trip_s, loss), length_s, failovers=20)
-    print(f"elections without a cause in {length_s:g} s: {found.elections}")
+    figures = measure(distant(round_trip_s, loss), length_s, failovers=20)
+    print(f"elections without a cause in {length_s:g} s: {figures.elections}")
     print(
-        f"write on the leader: {1000 * found.leader_write_s:.0f} ms, elsewhere: {1000 * found.other_write_s:.0f} ms"
+        f"write on the leader: {1000 * figures.leader_write_s:.0f} ms, elsewhere: {1000 * figures.other_write_s:.0f} ms"
     )
-    print(f"leader replaced: {mean(found.failovers_s):.2f} s, at most {max(found.failovers_s):.2f} s")
+    print(f"leader replaced: {mean(figures.failovers_s):.2f} s, at most {max(figures.failovers_s):.2f} s")
     return 0
 
 
 def _try(length_s: float, seed: int) -> Report | str:
-    """Run a seed; return what it did, or what went wrong: a broken promise, or whatever else ends a run."""
+    """Run a seed; return its report, or the text of the violated invariant or other error that ended it."""
     try:
         return run_seed(seed, length_s)
     except Exception as error:
@@ -83,7 +83,7 @@ def _run_many(seeds: range, length_s: float, workers: int) -> int:
                 failed += 1
                 _tell_failure(seed, length_s, outcome)
             else:
-                sums.update({name: each for name, each in asdict(outcome).items() if name not in NOT_SUMMED})
+                sums.update({name: count for name, count in asdict(outcome).items() if name not in NOT_SUMMED})
             done = seed - seeds.start + 1
             if done % TOLD_EVERY == 0 and done < len(seeds):
                 print(f"{done} seeds, {failed} failed, {time.monotonic() - begin_s:.0f} s", flush=True)

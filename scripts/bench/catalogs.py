@@ -29,7 +29,7 @@ KINDS = ("bind", "knot", "powerdns")
 KEY = Key(from_text(TSIG_NAME), from_text("hmac-sha256"), base64.b64decode(TSIG_SECRET))
 HOST, FIRST_PORT = Lab.extra(2), 5_300
 POLL_S = 0.1
-"""Real secondaries are asked this often, so their lag appears longer by up to this."""
+"""Seconds between two queries to a real secondary. Its lag appears longer by up to this time."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -67,12 +67,12 @@ def _create_catalog(nodes: Nodes, secondaries: int) -> None:
     qdns(
         nodes,
         f"catalog create {CATALOG} "
-        + " ".join(f"--secondary {HOST}:{FIRST_PORT + each}" for each in range(secondaries)),
+        + " ".join(f"--secondary {HOST}:{FIRST_PORT + number}" for number in range(secondaries)),
     )
 
 
 def _served_after_s(servers: list[CatalogSecondary], zones: list[str], start_s: float) -> list[float]:
-    """Return for each server when it had answered for all zones."""
+    """Return the seconds that each server took until it answered for all zones."""
 
     def wait(server: CatalogSecondary) -> float:
         for zone in zones:
@@ -86,9 +86,9 @@ def _served_after_s(servers: list[CatalogSecondary], zones: list[str], start_s: 
 def _cpu_s(pid: int) -> float:
     """Return the processor time of a node with its UDP workers."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    children = [
-        int(each) for task in Path(f"/proc/{pid}/task").glob("*/children") for each in task.read_text().split()
-    ]
+    children: list[int] = []
+    for task in Path(f"/proc/{pid}/task").glob("*/children"):
+        children += map(int, task.read_text().split())
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK") + sum(map(_cpu_s, children))
 
 
@@ -120,15 +120,15 @@ def _first_serial(packet: bytes) -> int:
 
 
 class Observed:
-    """When a secondary had each serial."""
+    """The times at which a secondary reached each serial."""
 
     def __init__(self) -> None:
         self.serials: dict[Name, int] = {}
         self.seen_s: dict[tuple[Name, int], float] = {}
 
     def note(self, zone: Name, serial: int) -> None:
-        for each in range(self.serials.get(zone, 1) + 1, serial + 1):
-            self.serials[zone], self.seen_s[zone, each] = each, time.monotonic()
+        for reached in range(self.serials.get(zone, 1) + 1, serial + 1):
+            self.serials[zone], self.seen_s[zone, reached] = reached, time.monotonic()
 
     async def poll(self, port: int, written: "Observed") -> None:
         requester = Requester(has_one_server=True)
@@ -146,7 +146,7 @@ class Observed:
 
 
 class Simulated(Observed, asyncio.DatagramProtocol):
-    """Like NSD, it opens a connection and asks for IXFR; at the next node if one is not up to date."""
+    """A secondary that works like NSD: it connects and asks for IXFR, and tries the next node if one is behind."""
 
     def __init__(self, number: int) -> None:
         super().__init__()
@@ -185,9 +185,13 @@ class Simulated(Observed, asyncio.DatagramProtocol):
 async def _change(leader: str, zones: list[str], pid: int, arguments: argparse.Namespace) -> None:
     written, real = Observed(), [Observed() for _ in range(arguments.real)]
     simulated = [Simulated(number) for number in range(arguments.simulated)]
-    polls = [asyncio.create_task(each.poll(port, written)) for port, each in enumerate(real, FIRST_PORT)]
-    for port, each in enumerate(simulated, FIRST_PORT + len(real)):
-        await asyncio.get_running_loop().create_datagram_endpoint(lambda each=each: each, (HOST, port))
+    polls = [
+        asyncio.create_task(secondary.poll(port, written)) for port, secondary in enumerate(real, FIRST_PORT)
+    ]
+    for port, secondary in enumerate(simulated, FIRST_PORT + len(real)):
+        await asyncio.get_running_loop().create_datagram_endpoint(
+            lambda secondary=secondary: secondary, (HOST, port)
+        )
 
     def write() -> None:
         cpu_s, start_s = _cpu_s(pid), time.monotonic()
@@ -199,13 +203,16 @@ async def _change(leader: str, zones: list[str], pid: int, arguments: argparse.N
         share, took_s = (_cpu_s(pid) - cpu_s) / arguments.seconds, time.monotonic() - start_s
         print(f"leader: {100 * share:.0f} % of a core at ten changes per second; they took {took_s:.0f} s")
         wait_until(
-            lambda: all(each.seen_s.keys() >= written.seen_s.keys() for each in (*real, *simulated)),
+            lambda: all(secondary.seen_s.keys() >= written.seen_s.keys() for secondary in (*real, *simulated)),
             "all have all",
         )
 
     await asyncio.to_thread(write)
     for name, group in (("bind", real[::2]), ("knot", real[1::2]), ("simulated", simulated)):
-        if lags := [each.seen_s[key] - at_s for each in group for key, at_s in written.seen_s.items()]:
+        lags = []
+        for secondary in group:
+            lags += [secondary.seen_s[key] - at_s for key, at_s in written.seen_s.items()]
+        if lags:
             print(f"{len(group)} {name}: {median(lags):.2f} s behind, at most {max(lags):.2f} s")
     for task in polls:
         task.cancel()
@@ -217,7 +224,8 @@ def measure_secondaries(nodes: Nodes, leader: str, arguments: argparse.Namespace
         _create(leader, zone)
     _create_catalog(nodes, arguments.real + arguments.simulated)
     servers = [
-        CatalogSecondary(nodes, KINDS[each % 2], HOST, FIRST_PORT + each) for each in range(arguments.real)
+        CatalogSecondary(nodes, KINDS[number % 2], HOST, FIRST_PORT + number)
+        for number in range(arguments.real)
     ]
     with running(servers):
         _served_after_s(servers, zones, 0)

@@ -6,6 +6,7 @@ of ip-location-db is first converted into a file beside it.
 
 import argparse
 import ipaddress
+import itertools
 import os
 import random
 import resource
@@ -74,7 +75,7 @@ def run(arguments: argparse.Namespace) -> int:
         print(
             f"{name}: same region for {same:,} of {len(clients):,}; rate with classes {ratios[0]:.2f}, with subnets {ratios[1]:.2f}"
         )
-    return int(any(each != first for each in answers.values()))
+    return int(any(addresses != first for addresses in answers.values()))
 
 
 def in_geoip2_layout(path: Path) -> Path:
@@ -100,17 +101,17 @@ def in_geoip2_layout(path: Path) -> Path:
 
 def random_clients(path: Path, count: int) -> list[bytes]:
     """Return addresses; every fourth is IPv6, from the small part of that space that the database knows."""
-    chance, found = random.Random(7), []
+    chance, clients = random.Random(7), []
     with maxminddb.open_database(path) as database:
-        while len(found) < count // 4:
+        while len(clients) < count // 4:
             address = (
                 chance.choice((0x200, 0x240, 0x260, 0x280, 0x2A0, 0x2C0)) << 116 | chance.getrandbits(116)
             ).to_bytes(16)
             if database.get(ipaddress.ip_address(address)):
-                found.append(address)
-    found += [chance.randbytes(4) for _ in range(count - len(found))]
-    chance.shuffle(found)
-    return found
+                clients.append(address)
+    clients += [chance.randbytes(4) for _ in range(count - len(clients))]
+    chance.shuffle(clients)
+    return clients
 
 
 def write_zone(folder: Path, data: str) -> Path:
@@ -139,7 +140,7 @@ def ours(name: str, folder: Path, database: Path) -> Iterator[dns_servers.Server
             "load",
             "regions",
             str(database),
-            *(f"--group={each}={GROUPS[each]}" for each in GROUPS),
+            *(f"--group={group}={GROUPS[group]}" for group in GROUPS),
         ]
         began_s, before_s, before_mib = time.monotonic(), used_s(), server.memory_mib()
         subprocess.run([sys.executable, "-m", "node", *words, "--api", api], check=True)
@@ -150,11 +151,10 @@ def ours(name: str, folder: Path, database: Path) -> Iterator[dns_servers.Server
         operations = [
             {
                 "method": "PUT",
-                "path": f"/v1/zones/-/rrsets/g{number}.{ZONE}/A/for/{each}",
-                "body": {"rdatas": [ADDRESSES[each]]},
+                "path": f"/v1/zones/-/rrsets/g{number}.{ZONE}/A/for/{group}",
+                "body": {"rdatas": [ADDRESSES[group]]},
             }
-            for number in range(NAMES)
-            for each in GROUPS
+            for number, group in itertools.product(range(NAMES), GROUPS)
         ]
         requests.post(
             f"{api}/v1/batch?wait=all", json={"operations": operations}, timeout=60
@@ -167,18 +167,22 @@ def ours(name: str, folder: Path, database: Path) -> Iterator[dns_servers.Server
 @contextmanager
 def other(name: str, folder: Path, database: Path) -> Iterator[dns_servers.Server]:
     """Run gdnsd or knotd."""
-    countries = [(code, each) for each, codes in GROUPS.items() for code in codes.split(",")]
+    countries = []
+    for group, codes in GROUPS.items():
+        countries += [(code, group) for code in codes.split(",")]
     if name == "gdnsd":
         zone = write_zone(folder, "DYNA geoip!web")
-        by_country = " ".join(f"{code} => [{each}]" for code, each in countries)
-        continents = " ".join(f"{each} => {{ {by_country} }}" for each in ("AF", "AS", "EU", "NA", "OC", "SA"))
+        by_country = " ".join(f"{code} => [{group}]" for code, group in countries)
+        continents = " ".join(
+            f"{continent} => {{ {by_country} }}" for continent in ("AF", "AS", "EU", "NA", "OC", "SA")
+        )
         more = f"""plugins => {{ geoip => {{
           maps => {{ world => {{ geoip2_db => {database}, datacenters => [{", ".join(ADDRESSES)}], map => {{ {continents} }} }} }}
           resources => {{ web => {{ map => world, dcmap => {{ {" ".join(map(" => ".join, ADDRESSES.items()))} }} }} }}
         }} }}"""
     else:
         zone = write_zone(folder, f"A {ADDRESSES['rest']}")
-        views = "".join(f'  - geo: "{code}"\n    A: {ADDRESSES[each]}\n' for code, each in countries)
+        views = "".join(f'  - geo: "{code}"\n    A: {ADDRESSES[group]}\n' for code, group in countries)
         (folder / "geo").write_text("".join(f"g{number}.{ZONE}:\n{views}" for number in range(NAMES)))
         more = f"""server:\n  edns-client-subnet: on\nmod-geoip:\n  - id: world\n    config-file: {folder}/geo\n    mode: geodb
     geodb-file: {database}\n    geodb-key: country/iso_code\ntemplate:\n  - id: default\n    module: mod-geoip/world\n"""
@@ -194,7 +198,7 @@ def ask_all(port: int, letter: str, clients: list[bytes]) -> list[bytes]:
     packets = []
     for number, address in enumerate(clients):
         name = b"".join(
-            bytes((len(each),)) + each.encode() for each in f"{letter}{number % NAMES}.{ZONE}.".split(".")
+            bytes((len(label),)) + label.encode() for label in f"{letter}{number % NAMES}.{ZONE}.".split(".")
         )
         size = len(address)
         opt = (
@@ -207,9 +211,10 @@ def ask_all(port: int, letter: str, clients: list[bytes]) -> list[bytes]:
         client.settimeout(10)
         client.connect(("127.0.0.1", port))
         for first in range(0, len(packets), _WINDOW):
-            sent = [client.send(each) for each in packets[first : first + _WINDOW]]
+            sent = [client.send(packet) for packet in packets[first : first + _WINDOW]]
             responses += sorted(client.recv(512) for _ in sent)
-    return [each[each.index(0, 12) + 17 :][:4] for each in responses]
+    # The address follows the end of the name (1 byte), type and class (4), and the head of the record (12).
+    return [response[response.index(0, 12) + 17 :][:4] for response in responses]
 
 
 def measure(

@@ -19,8 +19,11 @@ KINDS = {
     "flood": ("flood", dns_load.PLAIN),
     "with cookies": ("mixed", dns_load.COOKIE),
 }
-"""Repeated questions; EDNS and names in random case, where caches of whole packets do not hold; names made up for every
-second question, and for all; a new cookie for each response."""
+"""Workloads by title: the kind of query file, and the EDNS options.
+
+EDNS and names in random case defeat caches of whole packets. A flood asks for names that do not exist.
+With cookies, each response needs a new one.
+"""
 SIGNED_KINDS = {
     "mixed": ("mixed", dns_load.EDNS),
     "flood": ("flood", dns_load.EDNS),
@@ -58,7 +61,11 @@ def run(arguments: argparse.Namespace) -> int:
     kinds = SIGNED_KINDS if arguments.signed else KINDS
     if arguments.over != "udp" and not dns_load.has_dnsperf():
         raise SystemExit("TCP and TLS are measured with dnsperf: install it")
-    unfit = {"gdnsd"} if arguments.signed else {"gdnsd", "knot"} if arguments.over == "tls" else set()
+    unfit = set()
+    if arguments.signed:
+        unfit = {"gdnsd"}
+    elif arguments.over == "tls":
+        unfit = {"gdnsd", "knot"}
     names = [name for name in arguments.servers.split("|") if name not in unfit]
     over = arguments.over
     with tempfile.TemporaryDirectory(prefix="bench-dns-") as home:
@@ -72,8 +79,9 @@ def run(arguments: argparse.Namespace) -> int:
             servers.extend(
                 dns_servers.start(name, zone, folder / name, arguments.workers, serving) for name in names
             )
+            warm_ups = [(kind, opt) for kind, opt in kinds.values() if kind in ("mixed", "spelled")]
             for server in servers:  # caches are filled before anything counts
-                for kind, opt in [each for each in kinds.values() if each[0] in ("mixed", "spelled")]:
+                for kind, opt in warm_ups:
                     port = server.port_for(over)
                     dns_load.saturate(port, folder / kind, 1.0, opt=opt, core=generator, over=over)
             for number in range(arguments.rounds):
@@ -99,7 +107,7 @@ def write_zone(folder: Path, arguments: argparse.Namespace) -> Path:
 
 
 def weigh(arguments: argparse.Namespace, cores: set[int]) -> None:
-    """Print what each server takes for the zone."""
+    """Print the memory that each server needs for the zone."""
     results: dict[str, dict[str, list[float]]] = {}
     with tempfile.TemporaryDirectory(prefix="bench-dns-") as home:
         zone = write_zone(Path(home), arguments)
@@ -133,7 +141,7 @@ def measure(
 
 
 def show(results: dict[str, dict[str, list[float]]]) -> None:
-    """Print medians, and in brackets how they stand to ours."""
+    """Print the medians, with their ratio to ours in brackets."""
     names = list(results)
     print("| " + " | ".join(["", *names]) + " |")
     print("|---" * (len(names) + 1) + "|")

@@ -109,7 +109,7 @@ class Nodes:
         self.call("PUT", f"zones/{ZONES[1]}/dnssec", json={"nsec3": is_hashed})
 
     def pin(self) -> None:
-        """Keep the main processes from the last core. Else a query waits until the kernel interrupts a signing thread."""
+        """Keep the main processes off the last core, or a query waits until the kernel interrupts a signing thread."""
         *others, last = sorted(os.sched_getaffinity(0))
         os.sched_setaffinity(0, {last})
         for process in self.system.processes:
@@ -145,7 +145,7 @@ class Nodes:
         return duration_ms(self._force, zone, ENDPOINTS[0], "down")
 
     def write_rate(self, zone: str, names: int = 2**32) -> float:
-        """Write new addresses to so many names in turn; by default each name is new."""
+        """Return the rate of writes that cycle through ``names`` names; by default each name is new."""
         place = urlsplit(self._url)
         free = [HttpConnection(str(place.hostname), int(place.port or 0)) for _ in range(WRITERS)]
 
@@ -194,7 +194,7 @@ class Nodes:
 
     def cpu_s(self) -> float:
         """Return the mean processor time of the main processes."""
-        rows = [Path(f"/proc/{each.pid}/stat").read_text().split() for each in self.system.processes]
+        rows = [Path(f"/proc/{process.pid}/stat").read_text().split() for process in self.system.processes]
         return statistics.mean(int(row[13]) + int(row[14]) for row in rows) / os.sysconf("SC_CLK_TCK")
 
 
@@ -304,7 +304,7 @@ def measure_table(names: int, *, is_hashed: bool) -> None:
         for number in range(0, names, max(1, names // 500)):
             name = from_text(f"h{number}-new", APEX)
             zone = change(zone, [Replacement(name, A, RRset(name, A, 300, (bytes(4),)))], 2)
-            touched = tuple({(APEX, each.name): None for each in zone.history[-1].added})
+            touched = tuple({(APEX, rrset.name): None for rrset in zone.history[-1].added})
             took_ms.append(duration_ms(writer.publish, {APEX: zone}, Changed(names=touched, zones=(APEX,))))
         medians.append(statistics.median(took_ms))
         writer.close()

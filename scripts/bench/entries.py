@@ -21,7 +21,7 @@ _BISECTIONS = 4
 
 
 class Measurement(NamedTuple):
-    """What an entry of some size cost."""
+    """The cost of an entry of one size."""
 
     seconds: float
     size: int

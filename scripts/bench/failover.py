@@ -1,7 +1,7 @@
-"""Failover: an endpoint killed to its record gone, on three nodes of ours, gdnsd and PowerDNS Lua, in one run.
+"""Failover: the time from killing an endpoint until its record is gone, beside gdnsd and PowerDNS Lua.
 
-All watch the same endpoints, so that each kill is the same moment for all of them. The answers of every server are asked
-for every few milliseconds.
+All systems watch the same endpoints, so each kill is the same moment for all of them. Every server is queried
+every few milliseconds.
 """
 
 import argparse
@@ -16,6 +16,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Sequence
+from itertools import chain
 from pathlib import Path
 
 from scripts.bench.support import failover_systems as systems
@@ -42,7 +43,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 class Poller:
-    """Asks one server all the time, and knows since when it has answered with how many and which addresses."""
+    """Queries one server continuously, and notes when each address leaves its answers."""
 
     def __init__(self, server: tuple[str, int]) -> None:
         self._server = server
@@ -53,7 +54,7 @@ class Poller:
         self._thread.start()
 
     def stop(self) -> None:
-        """Ask no more."""
+        """Stop querying."""
         self._ended.set()
         self._thread.join(10)
 
@@ -73,18 +74,20 @@ class Poller:
                 with contextlib.suppress(OSError):
                     answer = _ask(sock, struct.pack(">H", number))
                     if not answer[3] & 15:
-                        self._note(frozenset(each for each in packed if each in answer), time.monotonic())
+                        self._note(
+                            frozenset(address for address in packed if address in answer), time.monotonic()
+                        )
 
     def _note(self, present: frozenset[bytes], now_s: float) -> None:
-        for each in self.present - present:
-            self._gone_s[each] = now_s
-        for each in present:
-            self._gone_s.pop(each, None)
+        for address in self.present - present:
+            self._gone_s[address] = now_s
+        for address in present:
+            self._gone_s.pop(address, None)
         self.present = present
 
 
 def _ask(sock: socket.socket, id_: bytes) -> bytes:
-    """Ask, and pass over what was answered to earlier questions. Raises ``OSError``, after a while without answer."""
+    """Send a query and return its response, skipping those to earlier ones. Raises ``OSError`` after a timeout."""
     sock.send(id_ + QUESTION[2:])
     while (answer := sock.recv(4096))[:2] != id_:
         pass
@@ -115,10 +118,10 @@ def run(arguments: argparse.Namespace) -> int:
                 time.sleep(chance.uniform(2.0, 4.0))
                 _round(endpoints[number % len(endpoints)], pollers, took, is_hung=arguments.hung)
         finally:
-            for poller in [each for group in pollers.values() for each in group]:
+            for poller in chain.from_iterable(pollers.values()):
                 poller.stop()
-            for each in (*chosen, *endpoints):
-                each.stop()
+            for system_or_endpoint in (*chosen, *endpoints):
+                system_or_endpoint.stop()
     show(took)
     print(f"\nload of the machine: {os.getloadavg()[0]:.1f} on {os.cpu_count()} processors")
     return 0
@@ -131,7 +134,7 @@ def _round(
     *,
     is_hung: bool,
 ) -> None:
-    """Kill or stop one endpoint, and note when each server no longer answers with it; then mend it."""
+    """Kill or suspend one endpoint, note when each server stops answering with it, and start it again."""
     packed = socket.inet_aton(endpoint.address)
     assert endpoint.process is not None
     killed_s = time.monotonic()
@@ -140,10 +143,10 @@ def _round(
 
     def all_gone() -> bool:
         for title, group in pollers.items():
-            times = [each.gone_since_s(packed, killed_s) for each in group]
-            known = [each for each in times if each is not None]
-            if title not in seen and len(known) == len(group):
-                seen[title] = [each - killed_s for each in known]
+            times = [poller.gone_since_s(packed, killed_s) for poller in group]
+            gone_times = [gone_s for gone_s in times if gone_s is not None]
+            if title not in seen and len(gone_times) == len(group):
+                seen[title] = [gone_s - killed_s for gone_s in gone_times]
         return len(seen) == len(pollers)
 
     systems.wait_until(all_gone, f"{endpoint.address} gone everywhere, so far {sorted(seen)}", 30)
@@ -156,8 +159,10 @@ def _round(
 
 def _wait_all_present(pollers: dict[str, list[Poller]], timeout_s: float) -> None:
     everything = frozenset(socket.inet_aton(address) for address in ADDRESSES)
-    flat = [each for group in pollers.values() for each in group]
-    systems.wait_until(lambda: all(each.present == everything for each in flat), "all endpoints", timeout_s)
+    all_pollers = list(chain.from_iterable(pollers.values()))
+    systems.wait_until(
+        lambda: all(poller.present == everything for poller in all_pollers), "all endpoints", timeout_s
+    )
 
 
 def show(took: dict[str, list[list[float]]]) -> None:
@@ -169,7 +174,10 @@ def show(took: dict[str, list[list[float]]]) -> None:
         last = [max(times) for times in rounds]
         spreads = [1000 * (max(times) - min(times)) for times in rounds]
         ratio = f"{statistics.median(last) / ours:.2f}" if ours else "-"
-        cells = [f"{len(last)}", *(f"{each:.2f}" for each in (min(last), statistics.median(last), max(last)))]
+        cells = [
+            f"{len(last)}",
+            *(f"{time_s:.2f}" for time_s in (min(last), statistics.median(last), max(last))),
+        ]
         print(f"| {' | '.join([title, *cells, ratio])} | {_spread(spreads) if len(rounds[0]) > 1 else '-'} |")
 
 

@@ -43,7 +43,7 @@ class Bench:
         self._seconds: float = arguments.seconds
         self._scale: float = arguments.scale
         self._pairs: dict[str, dict[str, list[tuple[float, ...]]]] = defaultdict(lambda: defaultdict(list))
-        """By row and system: a figure of each round; after a rate also p99 in ms and processor time in us."""
+        """The figures of each round, by row and system. A rate is followed by p99 in ms and processor time in us."""
         self._growth: list[str] = []
         self._waits: list[str] = []
 
@@ -75,11 +75,11 @@ class Bench:
     async def writes(self, home: Path) -> None:
         async with OursHttp(home / "ours") as ours, Etcd(home / "etcd") as etcd:
             systems: list[OursHttp | Etcd] = [ours, etcd]
-            for each in self._turns(*systems):
+            for system in self._turns(*systems):
                 for clients in (1, 64):
-                    load = await each.write_http(clients, self._seconds)
+                    load = await system.write_http(clients, self._seconds)
                     row = f"HTTP writes per second, three nodes, {_clients(clients)}"
-                    self._pairs[row][each.name].append((load.rate, load.p99_ms, load.processor_us))
+                    self._pairs[row][system.name].append((load.rate, load.p99_ms, load.processor_us))
 
     async def streams(self, home: Path) -> None:
         """The servers share one core, dnsperf has another one."""
@@ -90,11 +90,11 @@ class Bench:
             await ours.import_zone((home / "zone").read_bytes())
             with _name_server("bind", home, {core}) as bind, _name_server("nsd", home, {core}) as nsd:
                 systems: list[tuple[OursHttp | dns_servers.Server, int]] = [(ours, ours.pids[0])]
-                for each, pid in self._turns(*systems, (bind, bind.process.pid), (nsd, nsd.process.pid)):
+                for server, pid in self._turns(*systems, (bind, bind.process.pid), (nsd, nsd.process.pid)):
                     for over, port, opt in (
-                        ("tcp", each.port, dns_load.PLAIN),
-                        ("tls", each.tls_port, dns_load.PLAIN),
-                        ("tls", each.tls_port, dns_load.COOKIE),
+                        ("tcp", server.port, dns_load.PLAIN),
+                        ("tls", server.tls_port, dns_load.PLAIN),
+                        ("tls", server.tls_port, dns_load.COOKIE),
                     ):
                         before_s = processor_s(pid)
                         load = dns_load.saturate(
@@ -107,19 +107,21 @@ class Bench:
                             is_timed=True,
                         )
                         row = f"responses per second over {over.upper()}{', with cookies' * bool(opt)}"
-                        self._add_load(row, each.name, load, processor_s(pid) - before_s)
+                        self._add_load(row, server.name, load, processor_s(pid) - before_s)
 
     async def idle(self, home: Path) -> None:
         async with OursHttp(home / "ours") as ours, Etcd(home / "etcd") as etcd:
             await asyncio.sleep(2 * self._seconds)
-            for each in self._turns(ours, etcd):
-                before_s, began_s = [processor_s(pid) for pid in each.pids], time.monotonic()
+            for system in self._turns(ours, etcd):
+                before_s, began_s = [processor_s(pid) for pid in system.pids], time.monotonic()
                 await asyncio.sleep(self._seconds)
-                used_s = [processor_s(pid) - was_s for pid, was_s in zip(each.pids, before_s, strict=True)]
+                used_s = [processor_s(pid) - was_s for pid, was_s in zip(system.pids, before_s, strict=True)]
                 shares = [100 * one / (time.monotonic() - began_s) for one in used_s]
-                self._pairs["idle leader, % of a core"][each.name].append((shares.pop(await each.leader()),))
-                self._pairs["idle follower, % of a core"][each.name].append((median(shares),))
-                self._pairs["idle node, MB (PSS)"][each.name].append((median(map(memory_mb, each.pids)),))
+                self._pairs["idle leader, % of a core"][system.name].append(
+                    (shares.pop(await system.leader()),)
+                )
+                self._pairs["idle follower, % of a core"][system.name].append((median(shares),))
+                self._pairs["idle node, MB (PSS)"][system.name].append((median(map(memory_mb, system.pids)),))
 
     async def names(self, home: Path) -> None:
         """Let one node grow by imports while it gets queries, then restart it."""
@@ -139,10 +141,10 @@ class Bench:
                 ended.set()
             self._waits = await waits
             await etcd.fill(max(largest, 1_000))
-            for each in self._turns(ours, etcd):
+            for system in self._turns(ours, etcd):
                 row = f"restart with {largest:,} records, seconds"
-                self._pairs[row][each.name].append((await each.restart_s(),))
-                each.stop()
+                self._pairs[row][system.name].append((await system.restart_s(),))
+                system.stop()
             await ours.restart_s()
             await self._add_growth(f"{largest:,} names", ours)
 
@@ -158,14 +160,17 @@ class Bench:
         await _until_idle(ours, self._seconds)
         memory = memory_mb(ours.pids[0])
         loads = [await ours.write_http(16, self._seconds / 4) for _ in range(self._rounds)]
-        figures = _medians([(each.rate, each.p99_ms, each.processor_us) for each in loads])
+        figures = _medians([(load.rate, load.p99_ms, load.processor_us) for load in loads])
         self._growth.append(f"| {title} | {_cell(figures)} | {memory:,.0f} MB |")
 
     def show(self) -> None:
         pairs = []
         for title, systems in self._pairs.items():
             ours = _medians(systems["ours"])
-            for name, other in ((name, _medians(each)) for name, each in systems.items() if name != "ours"):
+            for name, rounds in systems.items():
+                if name == "ours":
+                    continue
+                other = _medians(rounds)
                 peer = f"{_TITLES.get(name, name)}: {_cell(other)}"
                 pairs.append(f"| {title} | {_cell(ours)} | {peer} | {ours[0] / other[0]:.2f} |")
         print("In brackets: 99th percentile of the latency, and processor time of the servers for one request.")
@@ -175,7 +180,7 @@ class Bench:
 
 
 async def _import(ours: OursHttp, home: Path, records: int) -> None:
-    """Import a zone with about so many records."""
+    """Import a zone with about this number of records."""
     await asyncio.to_thread(dns_load.write_zone, home / "zone", max(2, records * 10 // 11))
     await ours.import_zone((home / "zone").read_bytes())
 
@@ -188,7 +193,7 @@ async def _until_idle(cluster: Cluster, window_s: float) -> None:
 
 
 def _time_answers(ours: OursHttp, over: str, ended: threading.Event) -> str:
-    """Ask at a steady rate; return a row of latencies. A pause also delays the queries that were due during it."""
+    """Query at a steady rate; return a row of latencies. A pause also delays the queries that were due during it."""
     query = dns_servers.QUERY if over == "udp" else len(dns_servers.QUERY).to_bytes(2) + dns_servers.QUERY
     client = socket.socket(type=socket.SOCK_DGRAM if over == "udp" else socket.SOCK_STREAM)
     if over == "tls":

@@ -26,7 +26,7 @@ LOADS = (("http", 1_000, 1), ("https", 300, 1), ("http", 4_000, 1), ("http", 10_
 QUICK = (("http", 50, 1), ("https", 20, 1))
 ENDPOINTS_PER_SERVICE = 10
 NAMED_MAX = 1_000
-"""Endpoints have metrics of their own up to this many."""
+"""Maximum number of endpoints that have metrics of their own."""
 SETTLE_S = 22
 """The metrics on late probes are about the last 20 s, and the start is not measured."""
 NAME = "s0.probe.test"
@@ -147,20 +147,20 @@ def _processor_s(pid: int) -> float:
 
 def _metrics(api: int) -> dict[str, float]:
     """Return the metrics without labels, and the number of endpoints by verdict."""
-    found: dict[str, float] = {}
+    metrics: dict[str, float] = {}
     try:
         with urllib.request.urlopen(f"http://127.0.0.1:{api}/metrics", timeout=20) as answer:
             text = answer.read().decode()
     except OSError:
-        return found
+        return metrics
     for line in text.splitlines():
         name, _, value = line.rpartition(" ")
         if name and "{" not in name and not name.startswith("#"):
-            found[name] = float(value)
+            metrics[name] = float(value)
         elif name.startswith("qdns_endpoint_verdict{"):
             verdict = name.partition('verdict="')[2].partition('"')[0]
-            found[verdict] = found.get(verdict, 0) + float(value)
-    return found
+            metrics[verdict] = metrics.get(verdict, 0) + float(value)
+    return metrics
 
 
 def _write_certificate(folder: Path) -> None:

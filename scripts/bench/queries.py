@@ -71,7 +71,7 @@ class Shape:
     types: int = 0
     """Number of further types at the end of the chain."""
     target_labels: int = 0
-    """Labels that each target has for itself, so that they cannot be compressed; as many as fit."""
+    """Number of labels that each target has for itself, so that they cannot be compressed; limited by the name's length."""
 
 
 CHOICES: dict[str, tuple[int, ...]] = {

@@ -21,7 +21,7 @@ from scripts.bench.support.raft_quorumdns import Ours
 
 @dataclass
 class Row:
-    """One line of the table: what each round measured."""
+    """One line of the table, with the value of each round."""
 
     title: str
     ours: list[float] = field(default_factory=list)
@@ -30,18 +30,18 @@ class Row:
 
 
 class Table:
-    """Rows by title, in the order in which they came."""
+    """Rows by title, in the order in which they were added."""
 
     def __init__(self) -> None:
         self.rows: dict[str, Row] = {}
 
     def add(self, title: str, who: str, value: float, *, more_is_better: bool = False) -> None:
-        """Take one value of ``ours`` or ``etcd``."""
+        """Add one value for ``ours`` or ``etcd``."""
         row = self.rows.setdefault(title, Row(title, more_is_better=more_is_better))
         (row.ours if who == "ours" else row.etcd).append(value)
 
     def add_load(self, what: str, who: str, load: Load, *, records: int = 1) -> None:
-        """Take what came of a closed loop."""
+        """Add the results of a closed loop."""
         unit = "records/s" if records > 1 else "/s"
         self.add(f"{what}, {unit}", who, load.rate * records, more_is_better=True)
         self.add(f"{what}, p50 ms", who, load.p50_ms)
@@ -49,7 +49,7 @@ class Table:
         self.add(f"{what}, processor us each", who, load.processor_us / records)
 
     def show(self) -> None:
-        """Print medians with the best in brackets, and how ours stand to etcd's."""
+        """Print the medians, the best values in brackets, and the ratio of ours to etcd's."""
         print("| | ours, median (best) | etcd, median (best) | ours / etcd |")
         print("|---|---|---|---|")
         for row in self.rows.values():
@@ -66,7 +66,9 @@ def _cell(values: list[float], row: Row) -> str:
 
 
 def number_text(value: float) -> str:
-    return f"{value:,.0f}" if value >= 100 else f"{value:.2f}" if value < 10 else f"{value:.1f}"
+    if value >= 100:
+        return f"{value:,.0f}"
+    return f"{value:.2f}" if value < 10 else f"{value:.1f}"
 
 
 def _ratio(ours: list[float], etcd: list[float]) -> str:
@@ -103,26 +105,28 @@ async def _measure(arguments: argparse.Namespace, home: Path, table: Table) -> N
         for _ in range(arguments.rounds):
             await _measure_in_process(ours, etcd, arguments.seconds, table)
         for _ in range(arguments.kills):
-            for each in (ours, etcd):
-                table.add("kill -9 of the leader to the next write, s", each.name, await each.fail_over_s())
+            for cluster in (ours, etcd):
+                table.add(
+                    "kill -9 of the leader to the next write, s", cluster.name, await cluster.fail_over_s()
+                )
 
 
 async def _measure_in_process(ours: Ours, etcd: Etcd, seconds: float, table: Table) -> None:
-    for each in (ours, etcd):
+    for cluster in (ours, etcd):
         for writers in (1, 64):
-            load = await each.write(writers, seconds)
-            table.add_load(f"writes, {writers} writer{'s' if writers > 1 else ''}", each.name, load)
-        table.add_load("reads of the latest, 64 readers", each.name, await each.read(64, seconds))
+            load = await cluster.write(writers, seconds)
+            table.add_load(f"writes, {writers} writer{'s' if writers > 1 else ''}", cluster.name, load)
+        table.add_load("reads of the latest, 64 readers", cluster.name, await cluster.read(64, seconds))
         for writers, title in ((1, "1 writer"), (8, "8 writers")):
-            load = await each.write(writers, seconds, records=1000)
-            table.add_load(f"entries of 1,000 records, {title}", each.name, load, records=1000)
+            load = await cluster.write(writers, seconds, records=1000)
+            table.add_load(f"entries of 1,000 records, {title}", cluster.name, load, records=1000)
 
 
 def show_environment() -> None:
     etcd = subprocess.run(
         ["etcd", "--version"], capture_output=True, text=True, check=True
     ).stdout.splitlines()[0]
-    load = ", ".join(f"{each:.1f}" for each in os.getloadavg())
+    load = ", ".join(f"{average:.1f}" for average in os.getloadavg())
     print(
         f"{platform.machine()}, {os.cpu_count()} processors, load {load}; Python {platform.python_version()}; {etcd}"
     )

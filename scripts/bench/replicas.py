@@ -50,7 +50,7 @@ class Figures:
     rate: float
     leader_cores: float
     lags_s: list[float]
-    """Of each change on each replica."""
+    """The lag of each change on each replica, in seconds."""
     failovers_s: list[float]
 
 
@@ -60,7 +60,7 @@ class ReplicaWatch:
     def __init__(self, address: str, port: int) -> None:
         self._server = (address, port)
         self.shown_at_s: list[float] = []
-        """On ``time.monotonic``; the first is for change 1."""
+        """The time at which each change was first seen, on ``time.monotonic``; the first is for change 1."""
 
     async def run(self) -> None:
         """Query until cancelled."""
@@ -117,11 +117,9 @@ class WithReplicas(OursHttp):
                     await asyncio.sleep(POLL_S)
             for task in tasks:
                 task.cancel()
-        lags_s = [
-            shown_s - sent_s
-            for watch in watches
-            for sent_s, shown_s in zip(sent_at_s, watch.shown_at_s, strict=True)
-        ]
+        lags_s = []
+        for watch in watches:
+            lags_s += [shown_s - sent_s for sent_s, shown_s in zip(sent_at_s, watch.shown_at_s, strict=True)]
         failovers_s = []
         for _ in range(rounds):
             failovers_s.append(await self.fail_over_s())

@@ -22,7 +22,7 @@ WRITES = 20
 WRITERS = 16
 LONG_S = 600.0
 MEASURING_S = 5.0
-"""A restarted node measures the round trips meanwhile."""
+"""Seconds that a restarted node gets to measure the round trips."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -45,13 +45,13 @@ class Figures:
     leader_write_s: float
     other_write_s: float
     failovers_s: list[float]
-    """From the end of a leader's process to the next write on another node."""
+    """Seconds from the end of a leader's process to the next write on another node."""
     elections: int
     """Elections without a cause."""
 
 
 def site_link(round_trip_s: float, loss: float, bits_s: float) -> Link:
-    """``loss`` is a probability."""
+    """Return a link between two sites; ``loss`` is a probability."""
     return Link(round_trip_s, JITTER * round_trip_s, loss, bits_s)
 
 
@@ -85,20 +85,20 @@ def _write_s(nodes: Nodes, number: int) -> float:
 
 
 def _failovers_s(nodes: Nodes, rounds: int) -> list[float]:
-    found: list[float] = []
+    times_s: list[float] = []
     while True:
         leader, others = _leader_and_others(nodes)
         nodes.kill(leader)
-        found.append(_write_s(nodes, others[0]))
-        if len(found) == rounds:
-            return found
+        times_s.append(_write_s(nodes, others[0]))
+        if len(times_s) == rounds:
+            return times_s
         nodes.start(leader)
         nodes.wait_ready()
         time.sleep(MEASURING_S)
 
 
 def send_snapshot(nodes: Nodes, names: int) -> str:
-    """Let a node miss a large zone and more entries than the log keeps; say how it catches up."""
+    """Let a node miss a large zone and more entries than the log keeps; describe how it catches up."""
     leader, (away, _) = _leader_and_others(nodes)
     nodes.kill(away)
     write_zone(nodes.folder / "zone", names)
@@ -133,8 +133,8 @@ def run(arguments: argparse.Namespace) -> int:
             if arguments.names:
                 print(f"{text} ms: {send_snapshot(nodes, arguments.names)}", flush=True)
                 continue
-            found = measure(nodes, arguments.rounds, arguments.quiet_s)
-        failovers = f"{median(found.failovers_s):.2f} s (at most {max(found.failovers_s):.2f} s)"
-        writes = f"{1000 * found.leader_write_s:.0f} ms | {1000 * found.other_write_s:.0f} ms"
-        print(f"| {text} ms | {writes} | {failovers} | {found.elections} |", flush=True)
+            figures = measure(nodes, arguments.rounds, arguments.quiet_s)
+        failovers = f"{median(figures.failovers_s):.2f} s (at most {max(figures.failovers_s):.2f} s)"
+        writes = f"{1000 * figures.leader_write_s:.0f} ms | {1000 * figures.other_write_s:.0f} ms"
+        print(f"| {text} ms | {writes} | {failovers} | {figures.elections} |", flush=True)
     return 0

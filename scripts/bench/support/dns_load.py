@@ -36,7 +36,7 @@ _OPTS = {
 
 @dataclass(frozen=True)
 class Load:
-    """What came of a run; times in microseconds."""
+    """The results of a run; times are in microseconds."""
 
     rate: float
     lost: int
@@ -45,7 +45,7 @@ class Load:
 
 
 def write_zone(path: Path, names: int) -> None:
-    """Write a zone of addresses, and of aliases a tenth of them."""
+    """Write a zone with address records, and a tenth as many aliases."""
     lines = [
         f"$ORIGIN {ORIGIN}",
         "$TTL 300",
@@ -89,7 +89,7 @@ def has_dnsperf() -> bool:
 def saturate(
     port: int, queries: Path, seconds: float, *, opt: str, core: int, over: str = "udp", is_timed: bool = False
 ) -> Load:
-    """Ask as much as is answered: a closed loop. Connections stay open. Timing each answer slows dnsperf down."""
+    """Send queries as fast as they are answered, over connections that stay open. Timing each one slows dnsperf down."""
     if not has_dnsperf():
         return closed_loop(port, queries, seconds, opt=opt)
     words = ["taskset", "-c", str(core), "dnsperf", "-s", "127.0.0.1", "-p", str(port), "-d", str(queries)]
@@ -102,7 +102,7 @@ def saturate(
         text = output.read()
     rate = re.search(r"Queries per second:\s+([\d.]+)", text)
     lost = re.search(r"Queries lost:\s+(\d+)", text)
-    times = [float(each) * 1e6 for each in re.findall(r"^> .* ([\d.]+)$", text, re.MULTILINE)]
+    times = [float(seconds_text) * 1e6 for seconds_text in re.findall(r"^> .* ([\d.]+)$", text, re.MULTILINE)]
     return Load(float(rate[1]) if rate else 0.0, int(lost[1]) if lost else 0, *_quantiles(times or [0.0]))
 
 
@@ -143,7 +143,7 @@ def _signed_update(number: int) -> bytes:
 
 
 def closed_loop(port: int, queries: Path, seconds: float, *, opt: str, window: int = 64) -> Load:
-    """Keep so many questions on their way on one socket."""
+    """Keep ``window`` queries in flight on one socket."""
     packets = read_packets(queries, opt)
     got = sent = 0
     with _client(port) as client:
@@ -161,9 +161,9 @@ def closed_loop(port: int, queries: Path, seconds: float, *, opt: str, window: i
 
 
 def at_rate(port: int, queries: Path, seconds: float, rate: int) -> Load:
-    """Ask at a steady rate and time each answer from when its question left to when the kernel had the answer.
+    """Query at a steady rate, and time each query from its sending until the kernel has the response.
 
-    So the generator's own waiting for a processor counts on neither side; what is late leaves in a burst.
+    So the time that the generator waits for a processor does not count. Overdue queries are sent in a burst.
     """
     packets = read_packets(queries, PLAIN)
     times: list[float] = []

@@ -1,4 +1,4 @@
-"""The servers that answers are measured on: ours, and those of other people that are installed."""
+"""The name servers that the benchmarks measure: ours, and the others that are installed."""
 
 import contextlib
 import ctypes
@@ -19,7 +19,7 @@ from scripts.build_native import build
 ORIGIN = "bench.example."
 QUERY = b"\x00\x01\x00\x00\x00\x01" + bytes(6) + b"\x02h1\x05bench\x07example\x00\x00\x01\x00\x01"
 UPDATE_SECRET = "YSBzZWNyZXQgb2YgdGhlIGJlbmNobWFyaywgZm9yIGxvb3BiYWNr"
-"""Of the TSIG key "bench"."""
+"""The secret of the TSIG key "bench"."""
 
 OURS = """
 import asyncio, signal, sys
@@ -122,7 +122,7 @@ GDNSD = """options => {{
 """
 _TABLE = "memfd:quorumdns-table"
 _DROP_CAPABILITY, _SYS_NICE = 24, 23
-"""Of prctl(2) and capabilities(7)."""
+"""Constants of prctl(2) and capabilities(7)."""
 
 
 @dataclass
@@ -144,9 +144,9 @@ class Server:
         return processor_s(self.process.pid)
 
     def memory_mib(self) -> float:
-        """Return the memory of what answers, shared pages counted once.
+        """Return the memory of the processes that answer; shared pages count once.
 
-        Of ours that is the table, wherever it is mapped, and the UDP workers; the control process is left out.
+        For our server that is the table, wherever it is mapped, and the UDP workers, without the main process.
         """
         if self.name != "ours":
             return sum(_mapped_kib(pid, "Pss") for pid in process_tree(self.process.pid)) / 1024
@@ -155,7 +155,7 @@ class Server:
         return (rest + _mapped_kib(control, "Rss", _TABLE)) / 1024
 
     def stop(self) -> None:
-        """End it."""
+        """Stop the server."""
         self.process.send_signal(signal.SIGTERM)
         try:
             self.process.wait(10)
@@ -165,7 +165,7 @@ class Server:
 
 
 def _mapped_kib(pid: int, measure: str, name: str = "") -> int:
-    """Add up a process's mappings that have the name in theirs, by a line of smaps(5)."""
+    """Sum one field of smaps(5) over the mappings of a process whose name contains ``name``."""
     total, is_meant = 0, False
     for line in Path(f"/proc/{pid}/smaps").read_text().splitlines():
         word, _, rest = line.partition(":")
@@ -177,7 +177,7 @@ def _mapped_kib(pid: int, measure: str, name: str = "") -> int:
 
 
 def stay_on(cores: set[int]) -> None:
-    """Stay on these cores, at the priority that all have: our UDP workers would raise theirs where they may."""
+    """Pin this process to the cores, at normal priority: our UDP workers would raise theirs if they could."""
     os.sched_setaffinity(0, cores)
     ctypes.CDLL(None).prctl(_DROP_CAPABILITY, _SYS_NICE, 0, 0, 0)
 

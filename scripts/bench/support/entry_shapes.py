@@ -85,7 +85,7 @@ def _shape(shape: Shape) -> Shape:
 
 
 def _name(number: int, labels: int = 0) -> Name:
-    """Return a name with so many more labels, which it shares with no other name."""
+    """Return a name with ``labels`` additional labels, which it shares with no other name."""
     return from_text("a." * labels + f"host{number}", ZONE)
 
 

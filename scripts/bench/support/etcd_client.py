@@ -1,4 +1,4 @@
-"""The least client of etcd's gRPC that can saturate it: one connection, a stream for each call, no library.
+"""A minimal gRPC client that can saturate etcd: one connection, a stream for each call, no library.
 
 HTTP/2 as in RFC 9113, headers without compression (RFC 7541 section 6.2.2), protobuf by hand. It costs a
 fraction of what etcd itself does for a call, so that etcd is what is measured.
@@ -15,7 +15,7 @@ PUT, RANGE, TXN = b"Put", b"Range", b"Txn"
 
 
 class CallFailed(Exception):
-    """etcd did not do it."""
+    """etcd did not complete the call."""
 
 
 class EtcdConnection(asyncio.Protocol):
@@ -25,13 +25,13 @@ class EtcdConnection(asyncio.Protocol):
         self._stream = -1
         self._calls: dict[int, asyncio.Future[None]] = {}
         self._answered: set[int] = set()
-        """Calls to which a message came: what came without one has failed."""
+        """The streams that have received a message. A call that ends without one has failed."""
         self._buffer = bytearray()
         self._heads: dict[bytes, bytes] = {}
         self._transport: asyncio.Transport | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Say hello, with windows that need no care afterwards."""
+        """Send the preface, with flow control windows so large that they need no updates."""
         assert isinstance(transport, asyncio.Transport)
         self._transport = transport
         settings = struct.pack(">HI", 4, _WINDOW_MAX)
@@ -54,7 +54,7 @@ class EtcdConnection(asyncio.Protocol):
         return future
 
     def data_received(self, data: bytes) -> None:
-        """Take whole frames."""
+        """Handle the complete frames received so far."""
         self._buffer += data
         begin = 0
         while len(self._buffer) - begin >= 9:
@@ -69,7 +69,7 @@ class EtcdConnection(asyncio.Protocol):
         del self._buffer[:begin]
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """End what was on its way."""
+        """Fail the calls in flight."""
         self.close()
         for future in self._calls.values():
             if not future.done():
@@ -77,7 +77,7 @@ class EtcdConnection(asyncio.Protocol):
         self._calls.clear()
 
     def close(self) -> None:
-        """Hang up."""
+        """Close the connection."""
         if self._transport is not None:
             self._transport.close()
 
@@ -104,7 +104,7 @@ class EtcdConnection(asyncio.Protocol):
 
 
 async def connect(port: int) -> EtcdConnection:
-    """Connect with a member on loopback."""
+    """Connect to a member on loopback."""
     _, protocol = await asyncio.get_running_loop().create_connection(EtcdConnection, "127.0.0.1", port)
     return protocol
 

@@ -111,12 +111,12 @@ class Endpoint:
         self.process: subprocess.Popen[bytes] | None = None
 
     def start(self) -> None:
-        """Start it, and wait until it answers."""
+        """Start the web server, and wait until it answers."""
         self.process = subprocess.Popen(self._words, stderr=subprocess.DEVNULL)
         wait_until(self._is_there, f"the endpoint {self.address}")
 
     def stop(self) -> None:
-        """End it, however it is."""
+        """Stop the web server, even if it hangs."""
         if self.process is not None:
             self.process.kill()
             self.process.wait(10)
@@ -130,7 +130,7 @@ class Endpoint:
 
 @dataclass
 class System:
-    """What answers for the name: its DNS servers, and the processes behind them."""
+    """A system under test: its DNS servers, and the processes behind them."""
 
     title: str
     servers: list[tuple[str, int]]
@@ -139,7 +139,7 @@ class System:
     processes: list[subprocess.Popen[bytes]] = field(default_factory=list)
 
     def start(self) -> None:
-        """Start its processes."""
+        """Start the system's processes."""
         for number, words in enumerate(self.words):
             log = (self.folder / f"log{number}").open("wb")
             environment = {**os.environ, "PYTHONPATH": str(ROOT)}
@@ -147,7 +147,7 @@ class System:
             self.processes.append(process)
 
     def stop(self) -> None:
-        """End them."""
+        """Stop the system's processes."""
         for process in self.processes:
             process.terminate()
         for process in self.processes:
@@ -160,7 +160,7 @@ class System:
 
 
 def ours(folder: Path, addresses: list[str], port: int, fall: int = 1, size: int = 3) -> System:
-    """Nodes, a majority of which decides."""
+    """Return a cluster of our nodes, in which a majority decides."""
     numbers = range(1, size + 1)
     raft, api, dns = (free_port() for _ in range(3))
     folder.mkdir(parents=True)
@@ -179,7 +179,7 @@ def ours(folder: Path, addresses: list[str], port: int, fall: int = 1, size: int
 
 
 def gdnsd(folder: Path, addresses: list[str], port: int) -> System:
-    """One gdnsd; it probes every two seconds at most."""
+    """Return one gdnsd; it probes every two seconds at most."""
     dns = free_port()
     for part in ("run", "state", "zones"):
         (folder / part).mkdir(parents=True)
@@ -190,7 +190,7 @@ def gdnsd(folder: Path, addresses: list[str], port: int) -> System:
 
 
 def pdns(folder: Path, addresses: list[str], port: int) -> System:
-    """One PowerDNS that probes once a second; without its caches, which would hide changes."""
+    """Return one PowerDNS that probes once a second. Its caches are off, as they would hide changes."""
     dns = free_port()
     folder.mkdir(parents=True)
     endpoints = ", ".join(f"'{address}'" for address in addresses)
@@ -221,7 +221,7 @@ def free_port() -> int:
 
 
 def wait_until(is_so: Callable[[], bool], what: str, timeout_s: float = 60.0) -> None:
-    """Wait until it is so. Raises ``TimeoutError``."""
+    """Wait until the condition holds. Raises ``TimeoutError``."""
     end_s = time.monotonic() + timeout_s
     while not is_so():
         if time.monotonic() > end_s:

@@ -1,10 +1,10 @@
-"""The least HTTP/1.1 client that can saturate a server: keep-alive connections, one request at a time on each."""
+"""A minimal HTTP/1.1 client that can saturate a server: keep-alive connections with one request at a time."""
 
 import asyncio
 
 
 class RequestFailed(Exception):
-    """The answer was no 2xx, or none came."""
+    """The response had no 2xx status, or there was none."""
 
 
 class HttpConnection:
@@ -17,7 +17,7 @@ class HttpConnection:
         self._writer: asyncio.StreamWriter | None = None
 
     async def request(self, method: str, path: str, body: bytes, kind: str = "application/json") -> bytes:
-        """Send a body and return that of the answer. Raises ``RequestFailed``, ``OSError``."""
+        """Send a request and return the body of the response. Raises ``RequestFailed`` and ``OSError``."""
         if self._writer is None or self._reader is None:
             self._reader, self._writer = await asyncio.open_connection(self._host, self._port)
         head = f"{method} {path} HTTP/1.1\r\nHost: {self._host}:{self._port}\r\nContent-Type: {kind}\r\n"
@@ -38,6 +38,6 @@ class HttpConnection:
         return content
 
     def close(self) -> None:
-        """Hang up."""
+        """Close the connection."""
         if self._writer is not None:
             self._writer.close()

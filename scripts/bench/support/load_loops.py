@@ -1,4 +1,4 @@
-"""Workers that do one thing after the other, and how long each took."""
+"""Loops that generate load and measure latencies."""
 
 import asyncio
 import contextlib
@@ -10,7 +10,7 @@ TRY_EVERY_S = 0.01
 
 
 async def closed_loop(workers: int, seconds: float, act: Callable[[], Awaitable[None]]) -> dict[str, Any]:
-    """Let each worker do one thing after the other; return how many were done, and how long each took."""
+    """Let each worker repeat ``act``; return the number of calls and their latencies."""
     took_s: list[float] = []
     begun_s = time.perf_counter()
 
@@ -32,9 +32,9 @@ def _quantiles_ms(took_s: list[float]) -> dict[str, float]:
 
 
 async def first_success(tries: Callable[[], Awaitable[None]]) -> float:
-    """Begin another try every 10 ms until one succeeds; return when that was, on ``time.monotonic``.
+    """Start another attempt every 10 ms until one succeeds; return that time, on ``time.monotonic``.
 
-    What is asked while there is no leader may be lost: whoever waits for its answer measures a timeout.
+    A request may be lost while there is no leader. Waiting for its response would measure a timeout.
     """
     succeeded: asyncio.Future[float] = asyncio.get_running_loop().create_future()
 
@@ -47,8 +47,8 @@ async def first_success(tries: Callable[[], Awaitable[None]]) -> float:
     while not succeeded.done():
         running.append(asyncio.ensure_future(attempt()))
         await asyncio.wait({succeeded}, timeout=TRY_EVERY_S)
-    for each in running:
-        each.cancel()
+    for task in running:
+        task.cancel()
     with contextlib.suppress(asyncio.CancelledError):
         await asyncio.gather(*running, return_exceptions=True)
     return succeeded.result()

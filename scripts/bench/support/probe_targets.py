@@ -13,7 +13,7 @@ BACKLOG = 4096
 
 
 def serve_http(port: int) -> None:
-    """Take connections that have already asked, answer, hang up."""
+    """Accept connections whose request has arrived, respond, and close them."""
     listener = socket.socket()
     listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, 1)
@@ -31,7 +31,7 @@ def serve_http(port: int) -> None:
 
 
 async def serve_https(port: int, certificate: str) -> None:
-    """Shake hands, answer, hang up."""
+    """Complete the TLS handshake, respond, and close the connection."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(certificate)
 

@@ -20,18 +20,18 @@ READY_S = 300.0
 
 @dataclass(frozen=True, slots=True)
 class Load:
-    """What came of a closed loop."""
+    """The results of a closed loop."""
 
     rate: float
     p50_ms: float
     p99_ms: float
     longest_ms: float
     processor_us: float
-    """Of all nodes, for one round of the loop."""
+    """Processor time of all nodes for one request, in microseconds."""
 
 
 class Cluster:
-    """What both have: processes, and how long things take."""
+    """The base of both kinds of cluster: it runs the processes and times them."""
 
     name = ""
 
@@ -63,7 +63,7 @@ class Cluster:
             await self._wait_ready(number)
 
     def stop(self) -> None:
-        """Kill what still runs."""
+        """Kill the remaining processes."""
         for number in self._processes:
             self._kill(number)
 
@@ -73,7 +73,7 @@ class Cluster:
         return [process.pid for process in self._processes.values()]
 
     async def write(self, writers: int, seconds: float, records: int = 1) -> Load:
-        """Put so many records in every entry."""
+        """Let writers put ``records`` records in every entry."""
         raise NotImplementedError
 
     def _launch(self, number: int) -> None:
@@ -83,7 +83,7 @@ class Cluster:
         raise NotImplementedError
 
     async def leader(self) -> int:
-        """Return who leads."""
+        """Return the number of the leader."""
         raise NotImplementedError
 
     async def _first_write(self, numbers: list[int]) -> float:
@@ -91,7 +91,7 @@ class Cluster:
         raise NotImplementedError
 
     async def fail_over_s(self) -> float:
-        """Kill the leader; return after how long a write was committed. The node is started again."""
+        """Kill the leader, and restart it later; return the seconds until the next write was committed."""
         dead = await self.leader()
         self._kill(dead)
         begun_s = time.monotonic()
@@ -153,11 +153,11 @@ async def http_loop(
 
 
 def free_ports(count: int) -> list[int]:
-    """Return ports of loopback that nobody listens on."""
+    """Return loopback ports that are not in use."""
     sockets = [socket.socket() for _ in range(count)]
-    for each in sockets:
-        each.bind(("127.0.0.1", 0))
-    ports = [int(each.getsockname()[1]) for each in sockets]
-    for each in sockets:
-        each.close()
+    for sock in sockets:
+        sock.bind(("127.0.0.1", 0))
+    ports = [int(sock.getsockname()[1]) for sock in sockets]
+    for sock in sockets:
+        sock.close()
     return ports

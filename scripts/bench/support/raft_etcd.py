@@ -16,7 +16,7 @@ from scripts.bench.support.raft_cluster import NODES, READY_S, Cluster, Load, fr
 
 
 class Etcd(Cluster):
-    """etcd as its package installs it, its clients on one gRPC connection with the leader."""
+    """etcd with the defaults of its package. Its clients share one gRPC connection to the leader."""
 
     name = "etcd"
 
@@ -58,7 +58,7 @@ class Etcd(Cluster):
         return await self._loaded(lambda: http_loop("127.0.0.1", port, connections, seconds, put))
 
     async def fill(self, records: int) -> None:
-        """Put so many records."""
+        """Put this number of records."""
         connection = await self._connected()
         rest = iter(range(records // 1000))
 
@@ -69,7 +69,7 @@ class Etcd(Cluster):
         await asyncio.gather(*(work() for _ in range(4)))
 
     async def leader(self) -> int:
-        """Return who leads: the member whose own identity its status names as the leader's."""
+        """Return the number of the member whose status names itself as the leader."""
         until_s = time.monotonic() + READY_S
         while time.monotonic() < until_s:
             for number in range(self._size):
@@ -91,8 +91,8 @@ class Etcd(Cluster):
         client = http_client.HttpConnection("127.0.0.1", self.ports[number])
         try:
             answer = await client.request("POST", "/v3/maintenance/status", b"{}")
-            found: dict[str, Any] = json.loads(answer)
-            return found
+            document: dict[str, Any] = json.loads(answer)
+            return document
         except (OSError, http_client.RequestFailed):
             return None
         finally:
@@ -101,22 +101,24 @@ class Etcd(Cluster):
     def _launch(self, number: int) -> None:
         if self._connection is not None and self._connection[0] == number:
             self._connection = None
-        name = [f"e{each}" for each in range(self._size)]
+        names = [f"e{member}" for member in range(self._size)]
         peer, client = (f"http://127.0.0.1:{ports[number]}" for ports in (self._peers, self.ports))
         options = {
-            "name": name[number],
-            "data-dir": str(self._folder / name[number]),
+            "names": names[number],
+            "data-dir": str(self._folder / names[number]),
             "listen-peer-urls": peer,
             "initial-advertise-peer-urls": peer,
             "listen-client-urls": client,
             "advertise-client-urls": client,
             "initial-cluster": ",".join(
-                f"{name[each]}=http://127.0.0.1:{port}" for each, port in enumerate(self._peers)
+                f"{names[member]}=http://127.0.0.1:{port}" for member, port in enumerate(self._peers)
             ),
             "max-txn-ops": "1000",
             "log-level": "error",
         }
-        words = [word for option, value in options.items() for word in (f"--{option}", value)]
+        words = []
+        for option, value in options.items():
+            words += [f"--{option}", value]
         self._processes[number] = subprocess.Popen(
             ["etcd", *words], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, text=True
         )

@@ -1,4 +1,4 @@
-"""One node's log and state in a process of its own, for ``scripts.bench.raft``: told on stdin what to do, a JSON line each.
+"""One node's log and state in a process of its own. ``scripts.bench.raft`` sends it JSON lines on stdin.
 
 The writers run here, as those of a node do: an event loop beside the log's thread.
 """
@@ -32,7 +32,7 @@ Act = Callable[..., Awaitable[dict[str, Any]]]
 
 
 class MemberProcess:
-    """What the benchmark can ask of a node."""
+    """The operations that the benchmark can request from a node."""
 
     def __init__(self, node: str, members: dict[str, str], folder: Path) -> None:
         settings = RaftSettings(node, members, members[node], "bench", folder, SECRET)
@@ -41,11 +41,11 @@ class MemberProcess:
         self._number = 0
 
     async def start(self) -> None:
-        """Read what is on the disk, and join."""
+        """Load the data directory, and join the cluster."""
         await self._cluster.start()
 
     async def do(self, order: dict[str, Any]) -> dict[str, Any]:
-        """Do what an order says."""
+        """Run one order, and return its result."""
         acts: dict[str, Act] = {
             "status": self.status,
             "seed": self.seed,
@@ -56,7 +56,7 @@ class MemberProcess:
         return await acts[order.pop("do")](**order)
 
     async def status(self) -> dict[str, Any]:
-        """Say who leads and what is here."""
+        """Return whether this node leads, and whether it is ready."""
         status = self._cluster.status()
         return {
             "leads": status.role == "leader" and status.has_quorum,
@@ -64,18 +64,18 @@ class MemberProcess:
         }
 
     async def seed(self) -> dict[str, Any]:
-        """Make the zone that everything is written to."""
+        """Create the zone for all writes."""
         settings = ZoneSettings((from_text("ns.bench.test"),), from_text("hostmaster.bench.test"))
         members = tuple(Member(name) for name in self._members)
         await self._propose(Seed(members, (PutZone(ZONE, settings),)))
         return {}
 
     async def write(self, writers: int, seconds: float, records: int = 1) -> dict[str, Any]:
-        """Let writers put ``records`` records an entry, each after the last was committed and applied."""
+        """Let writers put ``records`` records per entry; each waits until its last entry is applied."""
         return await closed_loop(writers, seconds, lambda: self._put(records))
 
     async def read(self, readers: int, seconds: float) -> dict[str, Any]:
-        """Let readers wait until all that was committed is applied here, again and again."""
+        """Let readers wait repeatedly until all committed entries are applied here."""
 
         async def barrier() -> None:
             outcome = await self._cluster.read_index()
@@ -84,7 +84,7 @@ class MemberProcess:
         return await closed_loop(readers, seconds, barrier)
 
     async def first(self) -> dict[str, Any]:
-        """Write until a write is committed; say when that was."""
+        """Write until a write is committed; return that time."""
         return {"at_s": await first_success(lambda: self._put(1))}
 
     async def _put(self, records: int) -> None:
@@ -106,7 +106,7 @@ class MemberProcess:
 
 
 async def serve(process: MemberProcess) -> None:
-    """Take orders from stdin until it ends."""
+    """Run the orders from stdin until it is closed."""
     gc.disable()
     await process.start()
     tune_interpreter()

@@ -54,7 +54,7 @@ class Ours(Cluster):
         self._members = {f"n{number}": f"127.0.0.1:{port}" for number, port in enumerate(free_ports(NODES))}
 
     async def start(self) -> None:
-        """Start all nodes and make the zone: they are ready when they hold something."""
+        """Start all nodes and create the zone: a node is ready only when it has data."""
         self._folder.mkdir(parents=True)
         for number in range(self._size):
             self._launch(number)
@@ -76,7 +76,7 @@ class Ours(Cluster):
         return await self._loaded(lambda: self._ask(leader, do="read", readers=readers, seconds=seconds))
 
     async def leader(self) -> int:
-        """Return who leads."""
+        """Return the number of the leader."""
         until_s = time.monotonic() + READY_S
         while time.monotonic() < until_s:
             for number in range(self._size):
@@ -128,7 +128,7 @@ class Ours(Cluster):
 
 
 class OursHttp(Cluster):
-    """Whole nodes of ours, written to through their HTTP API."""
+    """Complete nodes that get their writes through the HTTP API."""
 
     name = "ours"
 
@@ -186,7 +186,7 @@ class OursHttp(Cluster):
         return await self._loaded(lambda: http_loop(address, self._api, connections, seconds, put))
 
     async def leader(self) -> int:
-        """Return who leads."""
+        """Return the number of the leader."""
         until_s = time.monotonic() + READY_S
         while time.monotonic() < until_s:
             for number in range(self._size):
@@ -232,8 +232,8 @@ class OursHttp(Cluster):
     async def _get(self, number: int, path: str) -> dict[str, Any] | None:
         client = http_client.HttpConnection(address_of(number), self._api)
         try:
-            found: dict[str, Any] = json.loads(await client.request("GET", path, b""))
-            return found
+            document: dict[str, Any] = json.loads(await client.request("GET", path, b""))
+            return document
         except (OSError, http_client.RequestFailed):
             return None
         finally:

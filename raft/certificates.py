@@ -66,7 +66,8 @@ def issue(
 ) -> KeyPair:
     """Create a node's key and certificate. Raises ``ValueError`` if the CA's PEM cannot be read."""
     usages = (ExtendedKeyUsageOID.CLIENT_AUTH, ExtendedKeyUsageOID.SERVER_AUTH)
-    return _issue(authority, who.node, [x509.UniformResourceIdentifier(_uri(who))], usages, now(), days)
+    uri = f"raft://{quote(who.cluster, safe='')}/{who.role}/{quote(who.node, safe='')}"
+    return _issue(authority, who.node, [x509.UniformResourceIdentifier(uri)], usages, now(), days)
 
 
 def issue_server_certificate(
@@ -167,10 +168,6 @@ def is_issued_by(certificate: x509.Certificate, authority: x509.Certificate) -> 
     except (ValueError, TypeError, InvalidSignature):
         return False
     return True
-
-
-def _uri(who: NodeIdentity) -> str:
-    return f"raft://{quote(who.cluster, safe='')}/{who.role}/{quote(who.node, safe='')}"
 
 
 def _parse(uri: str) -> NodeIdentity | None:

@@ -116,6 +116,9 @@ class Compaction:
 
     def _restore_log(self, meta: SnapshotMeta, reset: Callable[[list[Entry]], None]) -> None:
         """Restore log and members from the snapshot. Later log entries stay if the log matches the snapshot."""
+        # With a snapshot up to entry 90 of term 4, a log whose entry 90 has term 4 keeps the entries after it:
+        # this node may have acknowledged them. With another term there, they come from a former leader (Raft
+        # §7).
         agrees = self._engine.term_at(meta.last_index) == meta.last_term
         if not agrees:
             reset(_log_after(meta))
@@ -165,6 +168,7 @@ class Compaction:
         previous_term, last_term = engine.term_at(last - 1), engine.term_at(last)
         assert previous_term is not None
         assert last_term is not None
+        # Not the current membership: that may come from a later entry, which a new leader can still truncate.
         membership = self._members.log.at(last)
         names = tuple(member.name for member in self._members.log.current.members)
         encoded = encode_membership(membership) if membership is not None else b""
@@ -182,6 +186,7 @@ class Compaction:
         logger.info("snapshot.written", index=last)
         self.index = last
         self._members.log.compact(last)
+        # The log is cut only now that the snapshot is on disk. In the other order, a crash would lose entries.
         position = self._cut_position(last)
         if position > 0:
             # The worker copies the rest of the journal. The Raft thread then adds only what was appended meanwhile.
@@ -280,6 +285,8 @@ class Compaction:
             store.abort()
             return
         meta, prepared = read
+        # Entries are applied while the worker decodes. A snapshot up to 90 would undo the applied entries 91 to
+        # 95.
         if meta.last_index <= engine.applied_index:
             store.abort()
             return
@@ -289,6 +296,8 @@ class Compaction:
         """Replace the snapshot file and the state by the received ones. Raises ``RaftError``."""
         store, engine = self._store, self._engine
         assert store is not None
+        # The file comes before the log. After a crash between the two, ``load`` finds the new snapshot and
+        # resets the log. A log that was reset first would begin after the end of the old snapshot.
         store.promote()
         self._restore_log(meta, engine.log.reset)  # the disk may fail up to here, and the state stays as it is
         self._machine.install(prepared)

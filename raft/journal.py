@@ -421,8 +421,5 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
         try:
             yield
         except OSError as error:
-            self._broken = self._fault(what, error)
+            self._broken = DiskFault(f"The journal {self._path} could not be {what}", error)
             raise self._broken from error
-
-    def _fault(self, what: str, error: OSError) -> DiskFault:
-        return DiskFault(f"The journal {self._path} could not be {what}", error)

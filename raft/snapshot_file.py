@@ -101,6 +101,7 @@ class SnapshotStore:
             size = self._disk.size(self._path)
             if size is None:
                 return None
+            # The file is read twice, so that the state machine never gets a piece of a damaged snapshot.
             header, digest = self._verified(self._path, size)
         except OSError as error:
             raise self._fault("read", error) from error
@@ -140,6 +141,7 @@ class SnapshotStore:
     def start_sending(self) -> "Sending":
         """Open the newest snapshot. It can be sent completely, even if a newer one replaces it."""
         with self._lock:
+            # The lock keeps ``_replace`` out, which would pair the old ID and size with the new file.
             assert self._current is not None
             try:
                 return Sending(*self._current, self._disk.open_read(self._path))
@@ -166,6 +168,7 @@ class SnapshotStore:
         if not 0 < total <= RECEIVED_BYTES_MAX:
             raise SnapshotDamaged(f"a snapshot of {total} bytes cannot be received")
         try:
+            # The sender has started a transfer, perhaps of a newer snapshot. Earlier chunks are useless.
             if offset == 0:
                 self.abort()
                 self._receiving = _Receiving(identity, total, self._disk.create(self._part_path))
@@ -304,6 +307,7 @@ def _write(file: AppendFile, header: bytes, pieces: Iterator[bytes]) -> tuple[in
     file.write(header)
     size, synced = len(header), 0
     for piece in pieces:
+        # A length of 0 marks the end of the file.
         if not piece:
             continue
         head = _PIECE.pack(len(piece), zlib.crc32(piece))

@@ -208,6 +208,7 @@ class StateComparison:
             self._comparisons[number].is_awaited = False
         if not numbers:
             return
+        # The state is taken now, before the next entry is applied. Only the hashing runs in the worker.
         compute = self._machine.digest()
         self._worker_number = max(numbers)
         self._worker = asyncio.get_running_loop().run_in_executor(None, _timed_digest, compute)
@@ -249,6 +250,7 @@ class StateComparison:
         if not has_own or not (is_complete or now_s() >= comparison.wait_until_s):
             return
         comparison.is_concluded = True
+        # An older comparison that ends late must not replace the result of a newer one.
         if number < self._concluded:
             return
         self._concluded = number
@@ -266,6 +268,7 @@ class StateComparison:
 
     def _note_differing(self, number: _Number, comparison: _Comparison, right_digest: str) -> None:
         for name, digest in comparison.digests.items():
+            # Digests arrive in any order. One from before a repair must not mark the node as diverged again.
             if number <= self._checked_in.get(name, (0, 0)):
                 continue
             self._checked_in[name] = number

@@ -103,6 +103,7 @@ class StateRepair:
             for node in self._core.members.connected:
                 self._leader_snapshots.stop(node)
         self._avoid_leadership()
+        # An attempt needs the snapshot store and the worker, which the compaction may still use.
         if self._compaction.is_busy:
             return
         if self._attempt is not None:
@@ -237,6 +238,8 @@ class StateRepair:
             elif self._comparison.is_disputed:
                 self._core.outbox.send(node, {"type": "repair_refused", "number": request["number"]})
                 self._forget_request(node)
+            # The other node's state must not go back. If it has applied entry 95, a snapshot up to 90 will not
+            # do: write a new one once this node has applied 95, too.
             elif self._compaction.index >= request["index"]:
                 self._send_chunks(node, request["number"])
             elif self._core.engine.applied_index >= request["index"]:

@@ -165,7 +165,7 @@ def _diagnostic(fault: validation.Fault) -> Diagnostic:
     path, table = fault.path, path_text(fault.path[:-1])
     where = f" in {table}" if table else ""
     if fault.code == "unknown-key":
-        suggestion = re.sub("^one of:", "known keys here:", did_you_mean(str(path[-1]), fault.known))
+        suggestion = re.sub("^one of:", "known keys here:", did_you_mean(str(path[-1]), fault.choices))
         return Diagnostic(f'unknown key "{path[-1]}"{where}', fault.code, path=path, suggestion=suggestion)
     if fault.code == "missing-key":
         key = path[-1]
@@ -174,5 +174,5 @@ def _diagnostic(fault: validation.Fault) -> Diagnostic:
     if fault.code == "bad-healthcheck":
         return Diagnostic(fault.message, fault.code, path=path, suggestion=fault.hint)
     message = f"{path_text(path)}: {fault.message}".replace("an object", "a table")
-    suggestion = did_you_mean(str(fault.given), map(str, fault.known)) if fault.known else fault.hint
+    suggestion = did_you_mean(str(fault.given), map(str, fault.choices)) if fault.choices else fault.hint
     return Diagnostic(message, fault.code, path=path, suggestion=suggestion)

@@ -6,7 +6,7 @@ import hashlib
 import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any, Literal, TypeVar, cast, get_args
+from typing import Any, Literal, NamedTuple, TypeVar, cast, get_args
 
 import msgspec
 
@@ -19,6 +19,7 @@ from node.config.schema import LOCAL_TABLES, Root, ZoneTable, service_defaults
 from node.config.secret import NODE_PLACEHOLDER, Secret
 from node.config.services import build_services
 from node.config.toml import Index
+from node.health.service import Service
 from node.state.all_kinds import KINDS
 from node.util.logs import LogFormat, LogLevel
 
@@ -66,21 +67,7 @@ def load_source(
         secret = Secret(rrdnsd.CREDENTIALS, file.credentials)
         root.tsig = [msgspec.structs.replace(key, secret=secret) for key in root.tsig]
 
-    zones = seed.build_zones(draft)
-    services_with_paths = build_services(draft, members)
-    services = [service for service, _ in services_with_paths]
-    targets = seed.build_targets(draft, members)
-    tokens = localized(seed.read_push_tokens(draft, targets), source.base, own.name)
-    rules.check_dns(draft, members)
-    rules.check_signing(draft)
-    rules.check_classes(draft, services_with_paths)
-    rules.check_receivers(draft)
-    rules.check_records(draft, zones, services)
-    rules.check_pushed(draft, services, targets)
-    rules.check_files(draft, tokens, environ)
-    if not draft.has_errors:  # the state would refuse most of them again, with a less exact position
-        seed.check_seed(draft, members, zones, services_with_paths)
-
+    objects = _build_objects(draft, members, own, source.base, environ)
     diagnostics = _located(draft, source)
     sources = {source.name: source.text, **draft.sources}
     if draft.has_errors:
@@ -107,8 +94,8 @@ def load_source(
         notify=root.notify,
         statsd=root.statsd,
         log=root.log,
-        zones=tuple(zone.command for zone in zones),
-        services=tuple(services),
+        zones=tuple(zone.command for zone in objects.zones),
+        services=tuple(objects.services),
         specs={
             kind.plural: tuple(spec for spec, _ in seed.objects_of(draft, kind))
             for kind in KINDS.values()
@@ -119,7 +106,7 @@ def load_source(
             for zone in root.zones
             if isinstance(zone, ZoneTable) and zone.dnssec is not None
         },
-        push_tokens={target.name: tokens[path] for target, path in targets if path in tokens},
+        push_tokens=objects.push_tokens,
         tables_of=functools.partial(localized, written, source.base),
         sets_service_defaults="health" in draft.data or "default_ttl" in draft.data.get("dns", {}),
         is_rrdnsd=source.is_json,
@@ -128,6 +115,36 @@ def load_source(
         sources=sources,
     )
     return dataclasses.replace(config, shared_hashes=shared_hashes(config))
+
+
+class _Objects(NamedTuple):
+    """The zones and services of the file, and the tokens of its push targets by target name."""
+
+    zones: Sequence[seed.BuiltZone]
+    services: Sequence[Service]
+    push_tokens: dict[str, Secret]
+
+
+def _build_objects(
+    draft: Draft, members: Sequence[Node], own: Node, base: Path, environ: Mapping[str, str]
+) -> _Objects:
+    """Build the objects, and check the rules that span several tables. Errors are added to the draft."""
+    zones = seed.build_zones(draft)
+    services_with_paths = build_services(draft, members)
+    services = [service for service, _ in services_with_paths]
+    targets = seed.build_targets(draft, members)
+    tokens = localized(seed.read_push_tokens(draft, targets), base, own.name)
+    rules.check_dns(draft, members)
+    rules.check_signing(draft)
+    rules.check_classes(draft, services_with_paths)
+    rules.check_receivers(draft)
+    rules.check_records(draft, zones, services)
+    rules.check_pushed(draft, services, targets)
+    rules.check_files(draft, tokens, environ)
+    if not draft.has_errors:  # the state would refuse most of them again, with a less exact position
+        seed.check_seed(draft, members, zones, services_with_paths)
+    push_tokens = {target.name: tokens[path] for target, path in targets if path in tokens}
+    return _Objects(zones, services, push_tokens)
 
 
 def _choose(

@@ -116,13 +116,13 @@ Listed = msgspec.Meta(extra_json_schema={"$comment": "or one text"})
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """An error at a path. ``known`` has the keys or values that are possible in place of ``given``."""
+    """An error at a path. ``choices`` has the keys or values that are possible in place of ``given``."""
 
     path: Path
     message: str
     code: Code = "invalid-value"
     given: object = None
-    known: tuple[Any, ...] = ()
+    choices: tuple[Any, ...] = ()
     hint: str = ""
 
 
@@ -209,7 +209,7 @@ def _integer(value: int, path: Path, faults: Faults) -> Any:
 def _choice(choices: tuple[Any, ...], value: Any, path: Path, faults: Faults) -> Any:
     if value in choices:
         return value
-    faults.append(Fault(path, f"{json.dumps(value)} is not possible here", given=value, known=choices))
+    faults.append(Fault(path, f"{json.dumps(value)} is not possible here", given=value, choices=choices))
     return INVALID
 
 

@@ -19,8 +19,8 @@ def read_data(model: type[Model], data: object) -> Model:
     made = validation.read(model, data, faults)
     if faults or made is None:
         shown = [
-            (pointer(each.path)[:_FAULT_CHARACTERS_MAX], _message(each)[:_FAULT_CHARACTERS_MAX])
-            for each in faults[:FAULTS_MAX]
+            (pointer(fault.path)[:_FAULT_CHARACTERS_MAX], _message(fault)[:_FAULT_CHARACTERS_MAX])
+            for fault in faults[:FAULTS_MAX]
         ]
         raise invalid_body(shown, len(faults))
     return made
@@ -32,6 +32,6 @@ def _message(fault: Fault) -> str:
     if not fault.path and fault.message.startswith(("must ", "has ")):  # other messages have a subject
         return f"the body {fault.message}"
     if fault.code != "unknown-key":
-        return fault.message + (f"; it can be {', '.join(map(str, fault.known))}" if fault.known else "")
-    close = difflib.get_close_matches(str(fault.given)[:_FAULT_CHARACTERS_MAX], fault.known, 1)
+        return fault.message + (f"; it can be {', '.join(map(str, fault.choices))}" if fault.choices else "")
+    close = difflib.get_close_matches(str(fault.given)[:_FAULT_CHARACTERS_MAX], fault.choices, 1)
     return fault.message + (f"; did you mean {close[0]}?" if close else "")

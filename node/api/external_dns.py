@@ -5,7 +5,7 @@ would be refused: one wrong Ingress must not block the others. Its "endpoints" a
 """
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Annotated
 
 import msgspec
@@ -88,15 +88,14 @@ def list_rrsets(context: ApiContext, request: Request) -> Reply:
     """List the RRsets that the client may change."""
     state = context.state()
 
-    def work() -> Response:
-        return _list_response(
-            encode(_row(rrset))
-            for zone in state.zones.values()
-            for rrset in until_cancelled(zone.iter_rrsets())
-            if _writable_zone(state, request, rrset.name, rrset.type) is zone
-        )
+    def encoded_rows() -> Iterator[bytes]:
+        for zone in state.zones.values():
+            for rrset in until_cancelled(zone.iter_rrsets()):
+                if _writable_zone(state, request, rrset.name, rrset.type) is zone:
+                    yield encode(_row(rrset))
 
-    return compute_if_large(sum(zone.rrset_count for zone in state.zones.values()), work)
+    rrset_count = sum(zone.rrset_count for zone in state.zones.values())
+    return compute_if_large(rrset_count, lambda: _list_response(encoded_rows()))
 
 
 @_route("POST", "/adjustendpoints")

@@ -111,7 +111,7 @@ def _affected_zones(command: Command, state: State) -> list[Name | None]:
 def _zone_of(state: State, fqdn: Name) -> Name | None:
     if fqdn in state.services:
         return state.services[fqdn].service.zone
-    return next((each for each in iter_ancestors(fqdn) if each in state.zones), None)
+    return next((name for name in iter_ancestors(fqdn) if name in state.zones), None)
 
 
 def _key_scopes(command: Command, signed: Container[Name]) -> Iterator[Need]:

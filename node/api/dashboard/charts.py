@@ -3,6 +3,7 @@
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import chain
 
 from node.api.v1.rows import DAY_MS
 from node.state.state import EndpointState, Event, State, events_since_ms, newest_events
@@ -40,7 +41,7 @@ class Chart:
 
 def chart(series: Mapping[str, Sequence[int | None]], step_s: int, unit_word: str = "ms") -> Chart:
     """Return a chart of values by node, oldest first, one every ``step_s`` seconds."""
-    highest = max((value for values in series.values() for value in values if value is not None), default=0)
+    highest = max((value for value in chain.from_iterable(series.values()) if value is not None), default=0)
     unit = _unit(highest)
     top = unit * _GRID_LINES
     count = max((len(values) for values in series.values()), default=1)

@@ -21,12 +21,12 @@ def list_classes(context: ApiContext, request: Request) -> Response:
     """Show classes and maps, and find the class of an address."""
     state, address = context.state(), request.query.get("address", "")
     try:
-        found = classes.client_row(state, address)["text"] if address else ""
+        match_text = classes.client_row(state, address)["text"] if address else ""
     except Problem as problem:
-        found = problem.detail
+        match_text = problem.detail
     return render_page(
         "classes.html.j2", context, request, part="zones", command="qdns class list",
-        classes=CLASSES.show_all(context, state), maps=classes.map_rows(state), address=address, found=found,
+        classes=CLASSES.show_all(context, state), maps=classes.map_rows(state), address=address, match_text=match_text,
         class_keys=options(ClientClass),
     )  # fmt: skip
 
@@ -35,18 +35,20 @@ def list_classes(context: ApiContext, request: Request) -> Response:
 def get_class(context: ApiContext, request: Request) -> Reply:
     """Show a class with its records."""
     state, name = context.state(), request.values["class"]
-    known = CLASSES.show(context, CLASSES.find_key(state, name), state)
-    assert known is not None
+    client_class = CLASSES.show(context, CLASSES.find_key(state, name), state)
+    assert client_class is not None
 
     def show() -> Response:
-        rows = classes.rrset_rows(state, (each for each in iter_class_rrsets(state) if each.class_name == name))
+        rows = classes.rrset_rows(
+            state, (rrset for rrset in iter_class_rrsets(state) if rrset.class_name == name)
+        )
         edited = next((row for row in rows if row["key"] == request.query.get("edit")), {})
         return render_page(
             "class.html.j2", context, request, part="zones", command=f"qdns class show {name}",
-            known=known, rows=rows, edited=edited, class_keys=options(ClientClass),
+            client_class=client_class, rows=rows, edited=edited, class_keys=options(ClientClass),
         )  # fmt: skip
 
-    return compute_if_large(known["rrsets"], show)
+    return compute_if_large(client_class["rrsets"], show)
 
 
 @form("/classes", "cluster:admin", is_heavy=True)
@@ -77,7 +79,7 @@ def change_records(context: ApiContext, request: Request) -> Reply:
     if sent.get("action") != "records":
         return change_class(context, request)
     values = {"zone": "-", "name": sent.get("name", ""), "type": sent.get("type", "").upper(), "class": name}
-    rdatas = [each.strip() for each in sent.get("rdatas", "").splitlines() if each.strip()]
+    rdatas = [line.strip() for line in sent.get("rdatas", "").splitlines() if line.strip()]
     body = {"rdatas": rdatas, "comment": sent.get("comment", ""), **read_numbers(sent, "ttl")}
     proposal = call_api(classes.put_rrset if rdatas else classes.delete_rrset, context, request, values, body)
     words = " ".join(map(quote, ("set" if rdatas else "remove", values["name"], values["type"], *rdatas)))

@@ -225,7 +225,7 @@ def _query_page(context: ApiContext, request: Request) -> Response:
             error = problem.detail
     return render_page(
         "query.html.j2", context, request, part="query", command=command,
-        name=name, type=type_, client=client, at=at, types=TYPES, found=explanation, error=error,
+        name=name, type=type_, client=client, at=at, types=TYPES, explanation=explanation, error=error,
     )  # fmt: skip
 
 
@@ -246,5 +246,5 @@ def _search_page(context: ApiContext, request: Request) -> Response:
         error = problem.detail
     return render_page(
         "search.html.j2", context, request, part="search", command=f"qdns find {quote(words) or 'WORD'}",
-        words=words, found=matches, is_cut=is_cut, error=error,
+        words=words, matches=matches, is_cut=is_cut, error=error,
     )  # fmt: skip

@@ -82,12 +82,16 @@ def _decrypt(context: ApiContext, kind: SealedKind, name: str) -> Row:
 
 def _difference(before: Row, after: Row, keys: tuple[str, ...]) -> list[str]:
     """Return these keys of two bodies as lines of ``diff``, as far as they differ."""
-    return [
-        f"{sign}{key} = {json.dumps(body[key])}"
-        for key in keys
-        for sign, body in (("-", before), ("+", after))
-        if body.get(key) and before.get(key) != after.get(key)
-    ]
+    lines = []
+    for key in keys:
+        old, new = before.get(key), after.get(key)
+        if old == new:
+            continue
+        if old:
+            lines.append(f"-{key} = {json.dumps(old)}")
+        if new:
+            lines.append(f"+{key} = {json.dumps(new)}")
+    return lines
 
 
 @page("/notify")

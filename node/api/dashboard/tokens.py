@@ -37,7 +37,7 @@ def _tokens_page(context: ApiContext, request: Request, new_secret: str = "") ->
     is_admin, user = identity.has_scope("cluster:admin"), context.state().users.get(identity.user)
     return render_page(
         "tokens.html.j2", context, request, part="cluster", command="qdns token list",
-        tokens=[each for each in token_rows(context) if is_admin or each["name"].startswith(f"{identity.user}/")],
+        tokens=[row for row in token_rows(context) if is_admin or row["name"].startswith(f"{identity.user}/")],
         may_own=user is not None and not user.subject, scopes=identity.scopes, new_secret=new_secret,
     )  # fmt: skip
 
@@ -101,9 +101,9 @@ def _create(context: ApiContext, request: Request, name: str, user: str) -> tupl
 
 def _change(context: ApiContext, request: Request, name: str) -> Proposal:
     """Give a token other scopes; its secret and its end stay. Raises ``Problem``."""
-    known = context.state().tokens.get(name)
-    if known is None:
+    stored = context.state().tokens.get(name)
+    if stored is None:
         raise Problem("not_found", f"there is no token {name}")
-    token = msgspec.structs.replace(known.spec, scopes=read_scopes(request.form))
-    index = read_numbers(request.form, "index").get("index", known.index)
+    token = msgspec.structs.replace(stored.spec, scopes=read_scopes(request.form))
+    index = read_numbers(request.form, "index").get("index", stored.index)
     return Proposal(TOKEN.put(token, index, force=not has_no_other_way(context, request)), write_response)

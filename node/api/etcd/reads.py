@@ -408,7 +408,9 @@ def get_leader(context: ApiContext, request: Request) -> Response:
 def list_machines(context: ApiContext, request: Request) -> Response:
     """The nodes' URLs (etcd v2)."""
     state = context.state()
-    urls = [url for member in _members(state, context, request) for url in member["clientURLs"]]
+    urls = []
+    for member in _members(state, context, request):
+        urls += member["clientURLs"]
     return PlainTextResponse(", ".join(urls), headers=headers(context, state.index))
 
 

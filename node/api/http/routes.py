@@ -181,7 +181,7 @@ def _has_secrets(request: Request) -> bool:
     if request.route.pattern != "/v1/batch":
         return request.route.has_secrets
     body = request.body.replace(b"\\/", b"/")  # JSON permits both
-    return any(each.pattern.partition("{")[0].encode() in body for each in ROUTES if each.has_secrets)
+    return any(route.pattern.partition("{")[0].encode() in body for route in ROUTES if route.has_secrets)
 
 
 def _digest(request: Request) -> bytes:

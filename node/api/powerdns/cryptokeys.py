@@ -51,7 +51,9 @@ class CryptokeyState(PowerDnsBody):
 def list_cryptokeys(context: ApiContext, request: Request) -> Response:
     """PowerDNS: List the keys without their private parts."""
     state = context.state()
-    return json_response(_rows(state, find_zone(state, request).name))
+    zone = find_zone(state, request).name
+    keys = state.signing[zone].keys if zone in state.signing else ()
+    return json_response([_row(state, zone, key) for key in keys])
 
 
 @powerdns_route("GET", _KEY, "cluster:admin")
@@ -111,10 +113,6 @@ def _key(state: State, zone: Name, request: Request) -> ZoneKey:
     if key is None:
         raise Problem("not_found", "Not Found")
     return key
-
-
-def _rows(state: State, zone: Name) -> list[Row]:
-    return [_row(state, zone, key) for key in state.signing[zone].keys] if zone in state.signing else []
 
 
 def _row(state: State, zone: Name, key: ZoneKey) -> Row:

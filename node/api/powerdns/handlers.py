@@ -257,8 +257,11 @@ def _require_primary(kind: str | None) -> None:
 
 def _settings(apex: Name, nameservers: list[Name], rrsets: list[RRset]) -> ZoneSettings:
     defaults = default_settings(apex)
-    at_apex = [rrset for rrset in rrsets if (rrset.name, rrset.type) == (apex, NS)]
-    names = nameservers or [from_wire(rdata) for rrset in at_apex for rdata in rrset.rdatas]
+    names = list(nameservers)
+    if not nameservers:
+        for rrset in rrsets:
+            if (rrset.name, rrset.type) == (apex, NS):
+                names += map(from_wire, rrset.rdatas)
     return ZoneSettings(nameservers=tuple(names) or defaults.nameservers, contact=defaults.contact)
 
 

@@ -97,7 +97,8 @@ def write_new(files: Mapping[Path, NewFile]) -> None:
     written: list[Path] = []
     try:
         for path, file in files.items():
-            _make_folder(path.parent, file.mode)
+            is_private = file.mode == PRIVATE and path.parent.name in _PRIVATE_FOLDERS
+            path.parent.mkdir(parents=True, exist_ok=True, mode=0o700 if is_private else 0o755)
             _write(path, file)
             written.append(path)
     except OSError as error:
@@ -123,11 +124,6 @@ def keep_copy(path: Path, to: Path) -> None:
         raise unwritable(error) from None
     if not to.exists() or to.read_bytes() != content:
         write_new({to: NewFile(content, PRIVATE)})
-
-
-def _make_folder(folder: Path, mode: int) -> None:
-    is_private = mode == PRIVATE and folder.name in _PRIVATE_FOLDERS
-    folder.mkdir(parents=True, exist_ok=True, mode=0o700 if is_private else 0o755)
 
 
 _PRIVATE_FOLDERS = ("offline", "secrets", "old")

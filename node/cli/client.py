@@ -257,7 +257,9 @@ class Client:
 
         def send(url: str) -> Answer:
             response = self._send(method, url + path, params, body, headers)
-            return Answer(url, value_of(method, response), _index(response))
+            index_text = response.headers.get("Qdns-Index", "")
+            index = int(index_text) if index_text.isascii() and index_text.isdigit() else 0
+            return Answer(url, value_of(method, response), index)
 
         return self._first(send)
 
@@ -435,8 +437,3 @@ def _reason_header(reason: str) -> dict[str, str | bytes]:
 
 def _query(params: Mapping[str, object]) -> dict[str, str]:
     return {key: str(value) for key, value in params.items() if value is not None}
-
-
-def _index(response: requests.Response) -> int:
-    text = response.headers.get("Qdns-Index", "")
-    return int(text) if text.isascii() and text.isdigit() else 0

@@ -309,16 +309,12 @@ def _write(
     out.line(f"cluster  {running.cluster}   index {grouped(running.index)}   now, from {running.node}")
     out.line(f"backup   {header.cluster}   index {grouped(header.index)}   {backup_time(header)}, {file}")
     for difference in shown:
-        out.line(f"{_SIGNS[difference.change]} {difference.name}  {_values(difference)}".rstrip())
+        values = " -> ".join(_cut(text) for text in (difference.before, difference.after) if text)
+        out.line(f"{_SIGNS[difference.change]} {difference.name}  {values}".rstrip())
     rest = counts.total() - len(shown)
     if rest:
         out.line(f"  and {grouped(rest)} more: --lines {counts.total()}")
     out.line("; ".join(_summaries(counts)) if counts else "no differences")
-
-
-def _values(difference: "Difference") -> str:
-    texts = [_cut(text) for text in (difference.before, difference.after) if text]
-    return " -> ".join(texts)
 
 
 def _cut(text: str) -> str:

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 from dataclasses import dataclass
+from itertools import product
 from pathlib import Path
 
 import click
@@ -187,7 +188,7 @@ def _questions(
         transferred = {(rrset.name, int(rrset.rdtype)) for rrset in iter_transfer(address, zone, key)}
     except (dns.exception.DNSException, OSError, EOFError, ValueError) as error:
         names = {name for name, type_ in ours if type_ not in GENERATED_TYPES}
-        return ours | {(name, type_) for name in names for type_ in _COMMON_TYPES}, transfer_error(error)
+        return ours | set(product(names, _COMMON_TYPES)), transfer_error(error)
     return ours | transferred, ""
 
 

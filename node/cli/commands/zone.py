@@ -194,7 +194,9 @@ def check_zone(session: Session, what: tuple[str, ...], zone: str | None) -> Non
             for row in rows:
                 kind = f" {row['type']}" if row["type"] else ""
                 session.out.line(f"{row['level']}: {row['name']}{kind}: {row['text']}")
-            session.out.line(f"{name}  {_counted(rows)}")
+            errors = sum(row["level"] == "error" for row in rows)
+            counts = f"{pluralize(errors, 'error')}, {pluralize(len(rows) - errors, 'warning')}"
+            session.out.line(f"{name}  {counts if rows else 'ok'}")
         if any(row["level"] == "error" for row in rows):
             raise click.exceptions.Exit(ExitCode.DEGRADED)
 
@@ -204,11 +206,6 @@ def check_zone(session: Session, what: tuple[str, ...], zone: str | None) -> Non
         is_folder = "/" in name and Path(name).is_dir()
         paths += zone_files(Path(name)) if is_folder else [Path(name)]
     _for_each([(path, zone) for path in paths], check)
-
-
-def _counted(rows: list[Json]) -> str:
-    errors = sum(row["level"] == "error" for row in rows)
-    return f"{pluralize(errors, 'error')}, {pluralize(len(rows) - errors, 'warning')}" if rows else "ok"
 
 
 def _check_file(path: Path, zone: str | None) -> list[Json]:

@@ -75,6 +75,8 @@ class TakeoverServer:
             self._listener.close()
             self._path().unlink(missing_ok=True)
         if self._successor is not None:
+            # The names are in the order of the descriptors, such as ["tcp", "192.0.2.1:53"]. The message also
+            # tells the new process that the data directory is free.
             names = json.dumps({"sockets": [list(key) for key in self._given]}).encode()
             with contextlib.suppress(OSError):
                 socket.send_fds(self._successor, [names], [bound.fileno() for bound in self._given.values()])
@@ -96,6 +98,8 @@ class TakeoverServer:
         except OSError:
             return
         pid, user = peer_credentials(link)
+        # The client ends this process and gets its sockets, so it must run as the same user. The kernel tells
+        # the user; the client cannot fake it.
         if user != os.geteuid() or self._successor is not None:
             link.close()
             return
@@ -128,7 +132,7 @@ def _receive_sockets(link: socket.socket, timeout_s: float) -> Sockets:
     link.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack("ll", seconds, 0))
     try:
         message, fds, _, _ = socket.recv_fds(link, _MESSAGE_BYTES_MAX, _SOCKETS_MAX)
-    except BlockingIOError:
+    except BlockingIOError:  # this is how SO_RCVTIMEO reports its timeout
         raise TakeoverFailed(f"the running node did not stop within {seconds} s; check its log") from None
     except OSError:
         message, fds = b"", []

@@ -60,6 +60,7 @@ class ZoneChain:
             owner = cached_owner(name, self.zone.name, *self.parameters)
         if owner is None or not self.owners:
             return []
+        # The chain is a ring: a hash before the first owner is in the span of the last record.
         proof = self.proof(owner if is_exact else self.owners.at_or_before(owner))
         return [proof] if proof else []
 

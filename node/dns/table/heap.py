@@ -136,6 +136,7 @@ class Heap:
     def _take(self, size: int) -> int:
         free = self._free.get(size)
         if free:
+            # Large blocks gave their pages back in ``advance``, so they were not counted.
             if size < _LARGE_BYTES:
                 self.free_bytes -= size
             return free.pop()

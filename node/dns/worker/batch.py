@@ -138,7 +138,8 @@ class SocketBatch:
             for start, vectors in ((received, reads), (replies, writes)):
                 vector = vectors + 16 * number
                 header = (name, name_bytes, base + vector, 1, *shared)
-                words[start // 8 + 8 * number : start // 8 + 8 * number + 8] = _pack_words(header)
+                first_word = start // 8 + 8 * number
+                words[first_word : first_word + 8] = memoryview(struct.pack("8Q", *header)).cast("Q")
                 words[vector // 8] = ctypes.addressof(ctypes.c_char.from_buffer(self._buffers[number]))
                 words[vector // 8 + 1] = PACKET_BYTES_MAX
         self._head = memoryview(head)
@@ -146,10 +147,6 @@ class SocketBatch:
         self._initial_headers = bytes(self._head[: BATCH * 64])
         self._received_at, self._replies_at = base + received, base + replies
         self._names_start, self._controls_start = names, controls
-
-
-def _pack_words(values: tuple[int, ...]) -> memoryview:
-    return memoryview(struct.pack("8Q", *values)).cast("Q")
 
 
 def _has_pktinfo(bound: socket.socket) -> bool:

@@ -16,7 +16,7 @@ import socket
 import sys
 import time
 import traceback
-from itertools import islice
+from itertools import chain, islice
 from pathlib import Path
 from typing import Any
 
@@ -191,7 +191,7 @@ class UdpWorker:
             case ipc.STOP:
                 self.end()
             case ipc.PING:
-                names = (name for _, batch in self._sockets.values() for name in batch.take_names())
+                names = chain.from_iterable(batch.take_names() for _, batch in self._sockets.values())
                 self._send(ipc.PONG + b"".join(islice(names, ipc.NAMES_MAX)))
                 self._load_reader()
 

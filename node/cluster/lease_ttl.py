@@ -157,6 +157,8 @@ class LeaseAwareZones:
             self._notify(Changed(), places)
         if status.role == "leader" and status.has_quorum:
             self._end_due(status.node)
+        # An answer is correct while its TTL ends before the lease does. With 100 s left and a TTL of 30, that
+        # is for 70 s less the slack. Workers need this time, in case the main process stops.
         ends_s = (
             lease.end_s - SLACK_S - (lease.ttl if lease.limit is None else lease.limit)
             for lease in self._leases.values()
@@ -180,6 +182,8 @@ class LeaseAwareZones:
         now_s = self._monotonic_s()
         due = sorted((lease.end_s, key) for key, lease in self._leases.items() if lease.end_s <= now_s)
         if due:
+            # The index names the grant that expired, so that a renewal which is committed first keeps the
+            # lease.
             grants = tuple(LeasePeriod(key, self._leases[key].index) for _, key in due[:GRANTS_MAX])
             proposal = self._cluster.propose(ExpireLeases(grants), actor=node, reason="not renewed")
             self._ending = asyncio.ensure_future(proposal)
@@ -315,6 +319,8 @@ class LeaseAwareZones:
 
     def _ttl_limit(self, lease: _Lease, left_s: float) -> int | None:
         """Return the highest TTL allowed for the remaining time; None if no limit is needed."""
+        # Without a leader nobody removes the records, so stop answering with them. With one, they stay until
+        # the log says so: a renewal may be on its way.
         if left_s <= 0 and not self._has_leader:
             return 0
         if left_s <= 0 or lease.is_old:

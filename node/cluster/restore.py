@@ -147,6 +147,7 @@ class Restorer:
         self._now_ms = now_ms
         self._sleep = sleep
         self._parts = _Parts(backup)
+        # -1 means that the restore has not started. This value differs, so the first step restarts the timer.
         self._position = -2
         self._progress_at_s = monotonic_s()
 
@@ -189,6 +190,7 @@ class Restorer:
     async def _next(self, state: State) -> Command:
         backup = self._backup
         if state.restoring is not None:
+            # The position comes from the State, so any node can go on where another one has stopped.
             first = state.restoring.next
             pieces = await asyncio.to_thread(self._parts.take, first)
             if not pieces:
@@ -251,6 +253,8 @@ class _Parts:
 
     def _read(self, reader: BackupReader) -> Iterator[bytes]:
         """Yield the pieces; the last one only if the checksum of the file is still the same."""
+        # The checksum is known only at the end of the file. So stay one piece behind: the last piece completes
+        # the restore, and must not reach the log if somebody has replaced the file meanwhile.
         last = None
         for piece in reader.pieces():
             if last is not None:

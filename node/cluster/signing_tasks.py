@@ -156,6 +156,8 @@ class SigningTasks:
         if zone not in state.signing:
             return False
         signing = state.signing[zone]
+        # An urgent pass proposes one entry after the other. A routine renewal has days, so it pauses between
+        # entries.
         is_urgent = progress.is_late or progress.is_ahead or signing.step in PASS_STEPS
         # The pass is taken out of ``progress``, and put back only after the command is accepted. So after a refusal or
         # an error a new pass starts, RETRY_S later.
@@ -265,6 +267,7 @@ class SigningTasks:
         signing = self._cluster.state.signing.get(zone)
         if signing is None:
             return
+        # A roll-over, the removal of DNSSEC and a zone without a DS all wait for the parent, so ask more often.
         is_waiting = signing.step in ("replace-ds", "withdraw-ds") or not signing.ds_tags
         progress.ds_at_s = self._monotonic_s() + (DS_INTERVAL_S if is_waiting else HOUR_S)
         ds = _own_parent_ds(self._cluster.state, zone)
@@ -276,6 +279,8 @@ class SigningTasks:
                 logger.info("ds.unknown", zone=plain(zone), detail=str(error))
                 return
             self._report_wrong_ds(zone, ds)
+        # Applying an entry cannot query the parent. So the leader puts what it saw into the log: the tags of
+        # our keys that have a DS there. In a roll-over they change from the old key's to the new key's.
         tags = tuple(sorted({key.tag for key in signing.keys if _is_named(zone, key, ds.rdatas)}))
         if ds.rdatas and not tags and signing.step == "withdraw-ds":
             return  # with this DS, perhaps of a former key, resolvers would reject the unsigned zone

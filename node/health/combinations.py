@@ -181,7 +181,9 @@ def _check_conflicts(check: Check) -> Iterator[str]:
 def _http_conflicts(check: Check) -> Iterator[str]:
     method = check.method.upper()
     headers = {name.lower() for name, _ in check.headers}
-    statuses = {status for low, high in check.expect_status for status in range(low, high + 1)}
+    statuses: set[int] = set()
+    for low, high in check.expect_status:
+        statuses.update(range(low, high + 1))
     # Codes below 200 are interim responses, except for 101 Switching Protocols.
     if not statuses - {100, *range(102, 200)}:
         yield "expect_status has no final status code, so the check never passes"

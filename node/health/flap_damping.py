@@ -75,6 +75,7 @@ def changes_within(limit: FlapLimit, changes: Sequence[int], at_ms: int) -> tupl
 def hold_duration_ms(hold: Hold, limit: FlapLimit | None, failback: Failback) -> int:
     """Return the duration of a hold, 0 if only an operator ends it."""
     if hold.kind == "flapping":
+        # Without a limit the hold ends at once. 0 would mean that it waits for an operator.
         return limit.hold_ms if limit is not None else 1
     return failback.after_ms if failback.kind == "after" else 0
 

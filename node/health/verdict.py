@@ -29,6 +29,8 @@ def decide_by_majority(
     if not voters:
         return last
     counted = [votes[voter] for voter in voters if voter in votes]
+    # The majority is one of all voters, not of those that voted. Otherwise a single node with a broken network
+    # could withdraw an endpoint before the others have probed it.
     needed = quorum(len(voters))
     up = sum(counted)
     if up >= needed:

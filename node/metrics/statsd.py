@@ -66,7 +66,8 @@ class Statsd:
         lines = list(self._lines())
         for packet in packed(lines):
             with contextlib.suppress(OSError):
-                self._send(packet)
+                if self._socket is not None and self._address is not None:
+                    self._socket.sendto(packet, self._address[1])
 
     def close(self) -> None:
         if self._socket is not None:
@@ -132,10 +133,6 @@ class Statsd:
             self._socket = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC)
             self._socket.setblocking(False)
         self._address = family, (str(address[0]), int(address[1]))
-
-    def _send(self, packet: bytes) -> None:
-        if self._socket is not None and self._address is not None:
-            self._socket.sendto(packet, self._address[1])
 
 
 def packed(lines: list[bytes]) -> Iterator[bytes]:

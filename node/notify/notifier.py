@@ -155,7 +155,7 @@ class Notifier:
 
     async def _step(self, schedule: ReceiverSchedule) -> float:
         """Run the next step if it is due; return the seconds to wait otherwise."""
-        now = _now()
+        now = asyncio.get_running_loop().time()
         step = next_step(
             schedule, self._state(), self._node, self._reachable(), self._settings, self._maintenances, now
         )
@@ -223,7 +223,3 @@ class Notifier:
 
     def _notification(self, event: Event) -> Notification:
         return Notification(self._settings.cluster, event)
-
-
-def _now() -> float:
-    return asyncio.get_running_loop().time()

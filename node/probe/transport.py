@@ -137,13 +137,10 @@ class TcpTransport(asyncio.Transport):
             self._end(None)
 
     def _flush(self) -> None:
-        self._stop_writing()
-        pending, self._unsent = self._unsent, b""
-        self.write(pending)
-
-    def _stop_writing(self) -> None:
         self._writing = False
         self._loop.remove_writer(self._descriptor)
+        pending, self._unsent = self._unsent, b""
+        self.write(pending)
 
     def _end(self, error: OSError | None) -> None:
         if not self._closed:

@@ -161,6 +161,7 @@ def back_off_s(failures: int, settings: PusherSettings, random: float, error: Pu
     doubled = settings.retry_first_s * 2 ** min(failures - 1, 30)
     permanent = error is not None and error.kind in ("permanent", "stale")
     ceiling = settings.retry_max_s if permanent else min(doubled, settings.retry_max_s)
+    # Wait a random 50 to 100 % of that time, so that nodes and targets do not retry together.
     wait_s = ceiling * (0.5 + random / 2)
     return float(max(wait_s, error.retry_after_s if error is not None else 0.0))
 

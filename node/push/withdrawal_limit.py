@@ -71,6 +71,7 @@ class Withdrawals:
             for at_s, index in records_of_zone.withdrawn.values()
             if index > since_index and now_s - at_s < WINDOW_S
         )
+        # The share is of what was published before: 6 withdrawn and 4 remaining records are 60 %.
         total = withdrawn + sum(len(records) for records in records_of_zone.published.values())
         if total < RECORDS_MIN or withdrawn * 100 <= total * percent_max:
             return None
@@ -99,7 +100,7 @@ class Withdrawals:
         zone = self._zones.setdefault(name, _Zone())
         before = zone.published.get(fqdn, frozenset())
         for record in sorted(before - records):
-            zone.withdrawn.pop(record, None)
+            zone.withdrawn.pop(record, None)  # so that it moves to the end: ``_forget`` relies on the order
             zone.withdrawn[record] = (now_s, self._index)
         for record in records:
             zone.withdrawn.pop(record, None)

@@ -149,6 +149,8 @@ class Keyring:
         self._signers: dict[tuple[Name, ZoneKey], Sign] = {}
 
     def _cipher(self, secret_id: str, zone: Name, algorithm: int, public: bytes) -> ChaCha20Poly1305:
+        # The zone is part of the encryption key. So a client that copies the encrypted key of a.example into a
+        # command for b.example cannot sign with it: decrypting fails.
         purpose = b"dnssec key " + zone + bytes((algorithm,)) + public
         return ChaCha20Poly1305(_derive(self._secrets[secret_id], purpose, 32))
 

@@ -304,11 +304,13 @@ def type_to_text(type_: int) -> str:
 
 
 class RecordReader(dns.tokenizer.Tokenizer):
-    """Parses a record in zone file syntax; ``notes`` lists what is stored differently."""
+    """Parses a record in zone file syntax; it remembers what is stored differently."""
 
     def __init__(self, text: str) -> None:
         super().__init__(text, idna_codec=dns.name.IDNA_2008_Practical)
-        self.notes: list[str] = []
+        self.encoded_names: dict[str, dns.name.Name] = {}
+        """Names that are not ASCII, and their IDNA forms."""
+        self.has_split_string = False
 
     def as_name(
         self,
@@ -320,7 +322,7 @@ class RecordReader(dns.tokenizer.Tokenizer):
         """Parse a name. dnspython calls this for the names in all record types."""
         name = super().as_name(token, origin, relativize, relativize_to)
         if not token.value.isascii():
-            self.notes.append(f"{token.value} is stored as {name}")
+            self.encoded_names[token.value] = name
         return name
 
     def read_strings(self) -> list[dns.tokenizer.Token]:
@@ -343,7 +345,7 @@ class RecordReader(dns.tokenizer.Tokenizer):
         if type_ in _TEXT_TYPES and first.value != "\\#" and not first.is_eol_or_eof():
             strings = [token.unescape_to_bytes().value for token in self.read_strings()]
             if any(len(string) > STRING_BYTES_MAX for string in strings):
-                self.notes.append(f"a string of more than {STRING_BYTES_MAX} bytes is stored as several")
+                self.has_split_string = True
             return b"".join(map(_character_strings, strings)), self.get_eol_as_token().comment or ""
         if type_ in (_NID, _L64) and first.value != "\\#":
             return self._read_ilnp(), self.get_eol_as_token().comment or ""

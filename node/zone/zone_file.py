@@ -7,8 +7,10 @@ every invalid entry with its line. Ignored or changed records are warnings.
 import codecs
 import io
 import re
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
+from enum import StrEnum
 from typing import TextIO
 
 import dns.exception
@@ -25,6 +27,7 @@ from node.zone.rrset import (
     NS,
     RRSIG,
     SOA,
+    STRING_BYTES_MAX,
     TTL_MAX,
     BadRdata,
     RecordReader,
@@ -87,6 +90,26 @@ class ZoneFilePosition(msgspec.Struct, frozen=True, gc=False):
         return f"{self.file}, line {self.line}" if self.file else f"line {self.line}"
 
 
+class ProblemKind(StrEnum):
+    """The reasons why an entry is not stored as it is written. The values are headings for lists of entries."""
+
+    INVALID = "the record cannot be stored"
+    WINS = "lookups at a WINS server are not available"
+    LOWERED_TTL = "an RRset gets the lowest of its TTLs, but BIND uses another one"
+    ENCODED_NAME = "a name that is not ASCII is stored in its IDNA form"
+    MIXED_TTLS = "an RRset gets the first and lowest of its TTLs, as in BIND"
+    LARGE_TTL = "a TTL above the limit becomes 0, as in BIND"
+    OUTSIDE = "records outside the zone are ignored, as in BIND"
+    TSIG = "the signature of a transfer is ignored"
+    SOA_NAME = "the name of the SOA record has no final dot"
+    SPLIT_STRING = "a long string is stored as several"
+
+    @property
+    def is_loss(self) -> bool:
+        """Whether the server that had the file answers differently."""
+        return self in (self.INVALID, self.WINS, self.LOWERED_TTL, self.ENCODED_NAME)
+
+
 @dataclass(frozen=True, slots=True)
 class ZoneFileProblem:
     """An invalid entry with its position; a warning also has the record's name and type."""
@@ -95,10 +118,15 @@ class ZoneFileProblem:
     text: str
     name: Name | None = None
     type: int = 0
+    kind: ProblemKind = ProblemKind.INVALID
 
     def __str__(self) -> str:
+        return f"{self.place}: {self.describe()}"
+
+    def describe(self) -> str:
+        """Return the record and its problem, without the position."""
         record = f"{to_text(self.name)} {type_to_text(self.type)}: " if self.name and self.type else ""
-        return f"{self.place}: {record}{self.text}"
+        return f"{record}{self.text}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,9 +159,9 @@ PAUSE_CHARACTERS = 4_096
 PROBLEMS_MAX = 100
 INCLUDE_DEPTH_MAX = 8
 _IGNORED_TYPES = {
-    "WINS": "Windows asks a WINS server here",
-    "WINSR": "Windows asks a WINS server here",
-    "TSIG": "it is the signature of a transfer",
+    "WINS": (ProblemKind.WINS, "Windows asks a WINS server here"),
+    "WINSR": (ProblemKind.WINS, "Windows asks a WINS server here"),
+    "TSIG": (ProblemKind.TSIG, "it is the signature of a transfer"),
 }
 """Types in exported files that are not zone data."""
 _DIRECTIVE = re.compile(r"(\$[A-Za-z]+)(?=[\s;]|$)")
@@ -172,15 +200,16 @@ def parse(
     include: Include | None = None,
     pause: Pause = lambda: None,
     before_generate: Callable[[int], None] = lambda _records: None,
+    problems_max: int = PROBLEMS_MAX,
 ) -> ZoneFileContents:
     """Parse a file of the zone ``origin``: records, $ORIGIN, $TTL, $GENERATE, $INCLUDE. Raises ``BadZoneFile``.
 
     ``default_ttl`` (seconds) is for texts without $TTL and SOA; if it ``holds``, it replaces a $TTL. ``include`` returns
     the text of a file in $INCLUDE or raises ``OSError``; without it $INCLUDE is refused. ``pause`` is called every
     thousand lines, so that other threads can run. ``before_generate`` gets the number of records of each $GENERATE
-    before they are made, and may raise.
+    before they are made, and may raise. ``problems_max`` limits the errors, and the warnings of each kind.
     """
-    parser = _ZoneFileParser(origin, default_ttl, include, pause, before_generate)
+    parser = _ZoneFileParser(origin, default_ttl, include, pause, before_generate, problems_max)
     parser.has_ttl_directive = holds
     parser.read(text, file, depth=0)
     contents = parser.contents()
@@ -222,8 +251,11 @@ class _ZoneFileParser:
         include: Include | None,
         pause: Pause,
         before_generate: Callable[[int], None],
+        problems_max: int,
     ) -> None:
         self.before_generate = before_generate
+        self.problems_max = problems_max
+        self.warning_counts: Counter[ProblemKind] = Counter()
         self.zone = origin
         self.include = include
         self.pause = pause
@@ -239,6 +271,9 @@ class _ZoneFileParser:
         self.disabled = False
         self.owner = origin
         """Owner of the last record, also for lines that begin with a blank."""
+        self.block_owner = origin
+        self.block_start = self.place
+        """The first of the latest consecutive records of one owner."""
         self.default_ttl: int | None = default_ttl
         """TTL of records without one; None if the last explicit TTL is used (RFC 1035 section 5.1)."""
         self.last_ttl = default_ttl
@@ -254,7 +289,7 @@ class _ZoneFileParser:
     def read(self, text: str | TextIO, file: str, depth: int) -> None:
         """Parse one text; after an invalid entry it continues with the next."""
         for line, entry in iter_entries(text):
-            if len(self.problems) >= PROBLEMS_MAX:
+            if len(self.problems) >= self.problems_max:
                 self.is_incomplete = True
                 return
             if line % PAUSE_LINES == 0 or len(entry) > PAUSE_CHARACTERS:
@@ -344,7 +379,8 @@ class _ZoneFileParser:
             else:
                 break
         if token.value.upper() in _IGNORED_TYPES:
-            self._add_warning(f"{token.value} is left out: {_IGNORED_TYPES[token.value.upper()]}", owner)
+            kind, reason = _IGNORED_TYPES[token.value.upper()]
+            self._add_warning(kind, f"{token.value} is left out: {reason}", owner)
             return
         if class_ not in (None, dns.rdataclass.IN):
             raise _BadEntry(f"{_shorten_entry(entry)}: only the class IN can be stored")
@@ -354,15 +390,20 @@ class _ZoneFileParser:
         except (dns.exception.DNSException, ValueError) as error:
             data = without_comments(entry).split(maxsplit=head)[head:]
             raise _BadEntry(rdata_error(type_, " ".join(data), error)) from None
-        for note in reader.notes:
-            self._add_warning(note, owner, type_)
+        for written, encoded in reader.encoded_names.items():
+            self._add_warning(ProblemKind.ENCODED_NAME, f"{written} is stored as {encoded}", owner, type_)
+        if reader.has_split_string:
+            text = f"a string of more than {STRING_BYTES_MAX} bytes is stored as several"
+            self._add_warning(ProblemKind.SPLIT_STRING, text, owner, type_)
         self._add(owner, ttl, type_, rdata, "" if "\n" in entry else comment.strip())
 
     def _limited(self, ttl: int) -> int:
         """Return a TTL; one beyond the limit is 0 (RFC 2181 section 8)."""
         if ttl <= TTL_MAX:
             return ttl
-        self._add_warning(f"the ttl {ttl} is more than {TTL_MAX} and becomes 0 (RFC 2181 section 8)")
+        self._add_warning(
+            ProblemKind.LARGE_TTL, f"the ttl {ttl} is more than {TTL_MAX} and becomes 0 (RFC 2181 section 8)"
+        )
         return 0
 
     def _ttl(self, stated: int | None, type_: int, rdata: bytes) -> int:
@@ -379,17 +420,23 @@ class _ZoneFileParser:
         # "example.com SOA" without the final dot means example.com.example.com. The root cannot be doubled.
         is_doubled = owner == self.zone[:-1] + self.zone and owner != self.zone
         if type_ == SOA and is_doubled and self.origin == dnspython_name(self.zone):
-            self._add_warning("its name has no final dot: it is taken for the zone's own", owner, type_)
+            self._add_warning(
+                ProblemKind.SOA_NAME, "its name has no final dot: it is taken for the zone's own", owner, type_
+            )
             owner = self.zone
         if owner is not None:
             self.owner = owner
         name, ttl = self.owner, self._ttl(stated_ttl, type_, rdata)
+        if name != self.block_owner:
+            self.block_owner, self.block_start = name, self.place
         self.records += 1
         if self.records > RECORDS_MAX:
             raise _BadEntry(f"there are more than {RECORDS_MAX} records")
         if not is_within(name, self.zone):
             self.foreign.setdefault(type_, (self.place, name))
-            self._add_warning(f"left out: it is not inside the zone {to_text(self.zone)}", name, type_)
+            self._add_warning(
+                ProblemKind.OUTSIDE, f"left out: it is not inside the zone {to_text(self.zone)}", name, type_
+            )
             return
         group = self.groups.get((name, type_))
         if group is not None and group.disabled != self.disabled:
@@ -405,10 +452,16 @@ class _ZoneFileParser:
             if type_ != RRSIG:
                 lower = min(group.ttl, ttl)
                 text = f"the ttl {ttl} differs from {group.ttl} at {group.place}: all get {lower} (RFC 2181 section 5.2)"
-                self._add_warning(text, name, type_)
+                self._add_warning(self._ttl_problem(group, ttl), text, name, type_)
             group.ttl = min(group.ttl, ttl)
         group.comment = group.comment or comment
         group.add(rdata)
+
+    def _ttl_problem(self, group: _RecordGroup, ttl: int) -> ProblemKind:
+        # BIND keeps the first TTL among consecutive records of an owner. If the owner returns later, the later TTL wins.
+        start = self.block_start
+        is_consecutive = group.place.file == start.file and group.place.line >= start.line
+        return ProblemKind.MIXED_TTLS if is_consecutive and ttl > group.ttl else ProblemKind.LOWERED_TTL
 
     def contents(self) -> ZoneFileContents:
         """Build the RRsets that are valid."""
@@ -483,9 +536,11 @@ class _ZoneFileParser:
     def _add_problem(self, text: str, place: ZoneFilePosition | None = None) -> None:
         self.problems.append(ZoneFileProblem(place or self.place, text))
 
-    def _add_warning(self, text: str, name: Name | None = None, type_: int = 0) -> None:
-        if len(self.warnings) < PROBLEMS_MAX:
-            self.warnings.append(ZoneFileProblem(self.place, text, name or self.owner, type_))
+    def _add_warning(self, kind: ProblemKind, text: str, name: Name | None = None, type_: int = 0) -> None:
+        # Each kind has its own limit, so that many harmless warnings cannot hide a loss.
+        self.warning_counts[kind] += 1
+        if self.warning_counts[kind] <= self.problems_max:
+            self.warnings.append(ZoneFileProblem(self.place, text, name or self.owner, type_, kind))
 
 
 def _class_of(text: str) -> int | None:

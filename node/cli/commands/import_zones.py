@@ -4,14 +4,14 @@ import json
 import re
 import sys
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
 from node.cli import terminal
-from node.cli.errors import ExitCode, usage
+from node.cli.errors import ExitCode, Failure, usage
 from node.cli.main import Command
 from node.cli.options import client_options, reason_option, yes_option
 from node.cli.output import Column, Json, Progress
@@ -21,12 +21,13 @@ from node.cli.zone_files import DIFF_SHOWN_MAX, FILE_BYTES_MAX
 from node.util.text import pluralize
 
 if TYPE_CHECKING:
-    from node.cli.sources.source import Skipped, SourceZone
+    from node.cli.sources.source import Loss, Skipped, SourceZone
     from node.zone.name import Name
     from node.zone.rrset import RRset
     from node.zone.zone_file import ZoneFileProblem
 
-NOTES_SHOWN_MAX = 20
+PROBLEMS_MAX = 100_000
+"""After this number of invalid records, the rest of a zone is not read."""
 ZONES_SHOWN_MAX = 20
 """With more zones than this, the table leaves out the unchanged ones."""
 NAMES_SHOWN_MAX = 3
@@ -46,13 +47,22 @@ class _Preview:
     """The zone files to send, by zone."""
     skipped: "list[Skipped]" = field(default_factory=list)
     notes: dict[str, list[str]] = field(default_factory=dict)
-    """For each note, such as a setting that is not taken over, the zones that it applies to."""
+    """For each note, the zones or records that it applies to. Notes change no answers."""
+    losses: "dict[str, list[Loss]]" = field(default_factory=dict)
+    """What cannot be taken over exactly, by zone."""
+    refused: list[str] = field(default_factory=list)
+    """The zones that are not imported because of their losses."""
     rows: list[Json] = field(default_factory=list)
 
-    def add_note(self, zone: str, text: str) -> None:
-        zones = self.notes.setdefault(text, [])
-        if zone not in zones:
-            zones.append(zone)
+    def add_note(self, subject: str, text: str) -> None:
+        subjects = self.notes.setdefault(text, [])
+        if subject not in subjects[-1:]:
+            subjects.append(subject)
+
+    def refuse_zones_with_losses(self) -> None:
+        self.refused = [zone for zone in self.files if zone in self.losses]
+        for zone in self.refused:
+            del self.files[zone]
 
 
 @click.command("import", cls=Command, example=_EXAMPLE)
@@ -71,6 +81,7 @@ class _Preview:
 @click.option(
     "--key", type=click.Path(path_type=Path), metavar="FILE", help="TSIG key, or API key of PowerDNS."
 )
+@click.option("--accept-loss", is_flag=True, help="Also import zones that cannot be taken over exactly.")
 @click.option("--dry-run", is_flag=True, help="Only show the changes; exit code 12 if there are any.")
 @yes_option
 @reason_option
@@ -83,6 +94,7 @@ def import_(
     view: str | None,
     root: Path | None,
     key: Path | None,
+    accept_loss: bool,
     dry_run: bool,
     yes: bool,
     reason: str,
@@ -94,7 +106,10 @@ def import_(
     server that allows zone transfers. Without --zone, such a server is asked for the zones that the cluster has.
 
     Shows the changes of each zone and asks for confirmation. Then all zones take effect at once. Zones that are not in the
-    source stay. Exit code 3 if a zone could not be read; the others are imported all the same.
+    source stay.
+
+    A zone is refused if the cluster would answer differently than the old server; each such record is listed. Exit code 3
+    if a zone is refused or cannot be read, also with --dry-run. The other zones are imported all the same.
     """
     from node.cli.sources.detect import read_source
     from node.cli.sources.source import SourceOptions, plain_name
@@ -106,14 +121,13 @@ def import_(
             row["zone"] or "." for row in session.client.items("/v1/zones") if row["kind"] == "primary"
         )
     preview = _read(read_source(source, SourceOptions(root, view, zone_names, key)), nameservers)
+    if not accept_loss:
+        preview.refuse_zones_with_losses()
     if preview.files:
         _compare(session, preview)
     _show(session, preview)
-    has_errors = any(skipped.is_error for skipped in preview.skipped)
     changed = [row for row in preview.rows if _change(row) != "unchanged"]
-    if dry_run and changed:
-        return ExitCode.DIFFERENT
-    if changed:
+    if changed and not dry_run:
         if not yes:
             _confirm(len(changed))
         # With the serials of the preview, the node refuses the import if one of the zones has changed since.
@@ -121,7 +135,20 @@ def import_(
         reply = _send(session, preview.files, {}, reason, conditions)
         if session.out.is_for_people:
             session.out.line(f"imported {pluralize(len(changed), 'zone')}   index {reply['index']}")
-    return ExitCode.CONFIG if has_errors else ExitCode.DONE
+    _raise_if_incomplete(preview)
+    return ExitCode.DIFFERENT if dry_run and changed else ExitCode.DONE
+
+
+def _raise_if_incomplete(preview: _Preview) -> None:
+    unread = sum(skipped.is_error for skipped in preview.skipped)
+    reasons, hint = [], ""
+    if preview.refused:
+        reasons.append(f"{pluralize(len(preview.refused), 'zone')} cannot be taken over exactly")
+        hint = "correct the listed records in the source, or import the zones as they are: --accept-loss"
+    if unread:
+        reasons.append(f"{pluralize(unread, 'zone or file', 'zones or files')} cannot be imported")
+    if reasons:
+        raise Failure(", and ".join(reasons), ExitCode.CONFIG, hint=hint)
 
 
 def _read(zones: "Iterable[SourceZone | Skipped]", nameservers: tuple[str, ...]) -> _Preview:
@@ -155,38 +182,51 @@ def _read(zones: "Iterable[SourceZone | Skipped]", nameservers: tuple[str, ...])
 
 
 def _convert(zone: "SourceZone", apex: "Name", nameservers: tuple[str, ...], preview: _Preview) -> str | None:
-    """Return the zone file to send, None if the zone cannot be read."""
-    from node.cli.sources.source import SIGNED, Skipped
+    """Return the zone file to send, None if the zone cannot be read. Adds its losses and notes to the preview."""
+    from node.cli.sources.source import SIGNED, Loss, Skipped
+    from node.zone.name import plain
     from node.zone.rrset import RRSIG
-    from node.zone.zone_file import BadZoneFile, format_zone_file, parse
+    from node.zone.zone_file import BadZoneFile, ZoneFileContents, format_zone_file, parse
 
+    name = plain(apex)
+    contents: ZoneFileContents | None
     try:
-        contents = parse(zone.text, apex, 5, file=zone.place, include=zone.include)
+        contents = parse(zone.text, apex, 5, file=zone.place, include=zone.include, problems_max=PROBLEMS_MAX)
+        problems = contents.warnings
     except BadZoneFile as bad:
-        if bad.others is None:
-            more = f" and {pluralize(len(bad.problems) - 1, 'more problem')}" if bad.problems[1:] else ""
-            preview.skipped.append(Skipped(zone.name, f"{bad.problems[0]}{more}"))
-            return None
         contents = bad.others
-        for problem in bad.problems:
-            preview.add_note(zone.name, f"left out: {_describe(zone, problem)}")
+        problems = bad.problems if contents is None else (*bad.problems, *contents.warnings)
+    losses = list(zone.losses)
+    lines = zone.text.split("\n") if problems and not zone.place else []
+    for problem in problems:
+        place = _place_of(problem, zone, lines)
+        if problem.kind.is_loss:
+            losses.append(Loss(str(problem.kind), place, problem.describe()))
+        else:
+            preview.add_note(place, str(problem.kind))
+    if losses:
+        preview.losses[name] = losses
+    if contents is None:
+        preview.skipped.append(Skipped(name, "its errors affect more than single records"))
+        return None
     if not contents.rrsets:  # with --ns, it would replace all records of the zone
-        preview.skipped.append(Skipped(zone.name, "it has no records"))
+        preview.skipped.append(Skipped(name, "it has no records"))
         return None
     if any(rrset.type == RRSIG for rrset in contents.rrsets):
-        preview.add_note(zone.name, SIGNED)
-    for note in (*zone.notes, *(_describe(zone, warning) for warning in contents.warnings)):
-        preview.add_note(zone.name, note)
+        preview.add_note(name, SIGNED)
+    for note in zone.notes:
+        preview.add_note(name, note)
     rrsets = _with_nameservers(contents.rrsets, apex, nameservers) if nameservers else contents.rrsets
     return format_zone_file(rrsets, apex)
 
 
-def _describe(zone: "SourceZone", problem: "ZoneFileProblem") -> str:
-    """Return a problem with its file and line, or with the record if there is no file."""
+def _place_of(problem: "ZoneFileProblem", zone: "SourceZone", lines: list[str]) -> str:
+    """Return the position of a problem in the source, or the record if the source has no positions."""
+    if zone.line_places:
+        return zone.line_places[problem.place.line - 1]
     if zone.place:
-        return str(problem)
-    entry = zone.text.split("\n", problem.place.line)[problem.place.line - 1]
-    return f"{entry[:RECORD_CHARACTERS_MAX]}: {problem.text}"
+        return str(problem.place)
+    return lines[problem.place.line - 1][:RECORD_CHARACTERS_MAX]
 
 
 def _with_nameservers(
@@ -228,7 +268,7 @@ def _compare(session: Session, preview: _Preview) -> None:
     if SIGNED in preview.notes:
         moved = {row["zone"] for row in session.client.items("/v1/dnssec")}
         signed = [zone for zone in preview.notes.pop(SIGNED) if plain_name(zone) not in moved]
-        if signed:  # first, so that it is always shown
+        if signed:  # first, because it matters most
             preview.notes = {SIGNED: signed} | preview.notes
 
 
@@ -285,8 +325,7 @@ def _show(session: Session, preview: _Preview) -> None:
     """Print the changes of each zone, what is not taken over, and totals."""
     out, skipped = session.out, preview.skipped
     if not out.is_for_people:
-        reasons = [{"name": zone.name, "reason": zone.reason} for zone in skipped]
-        out.document({"zones": preview.rows, "skipped": reasons, "notes": preview.notes})
+        out.document(_document(preview))
         return
     rows = [row for row in preview.rows if len(preview.rows) <= ZONES_SHOWN_MAX or _change(row) != "unchanged"]
     if rows:
@@ -304,15 +343,47 @@ def _show(session: Session, preview: _Preview) -> None:
         by_reason.setdefault(f"{sign} skipped: {zone.reason}", []).append(zone.name)
     for text, names in sorted(by_reason.items()):
         out.line(f"{text}: {_listed(names)}")
-    for text, names in [*preview.notes.items()][:NOTES_SHOWN_MAX]:
-        out.line(f"# {text}: {_listed(names)}")
-    if len(preview.notes) > NOTES_SHOWN_MAX:
-        out.line(f"# {pluralize(len(preview.notes) - NOTES_SHOWN_MAX, 'more note')}: -o json")
+    for text, subjects in preview.notes.items():
+        out.line(f"# {text}: {_listed(subjects)}")
+    _show_losses(session, preview)
     changes = [_change(row) for row in preview.rows]
     counts = [f"{changes.count(what)} {what}" for what in ("new", "changed", "unchanged") if what in changes]
     records = sum(row["records"] for row in preview.rows)
-    totals = [*counts, f"{len(skipped)} skipped"] if skipped else counts
-    out.line(f"{pluralize(len(changes), 'zone')}: {', '.join(totals) or 'none'}; {grouped(records)} records")
+    if preview.refused:
+        counts.append(f"{len(preview.refused)} refused")
+    if skipped:
+        counts.append(f"{len(skipped)} skipped")
+    out.line(f"{pluralize(len(changes), 'zone')}: {', '.join(counts) or 'none'}; {grouped(records)} records")
+
+
+def _show_losses(session: Session, preview: _Preview) -> None:
+    """Print all losses, grouped by kind, and the zones that are refused for them."""
+    by_kind: dict[str, list[str]] = {}
+    for zone, losses in preview.losses.items():
+        for loss in losses:
+            by_kind.setdefault(loss.kind, []).append(f"{zone}: {loss.place}: {loss.detail}")
+    for kind, lines in by_kind.items():
+        session.out.line(f"! loss: {kind}")
+        for line in lines:
+            session.out.line(f"    {line}")
+    if preview.refused:
+        session.out.line(f"! refused: {', '.join(preview.refused)}")
+
+
+def _document(preview: _Preview) -> Json:
+    skipped = [
+        {"name": zone.name, "reason": zone.reason, "is_error": zone.is_error} for zone in preview.skipped
+    ]
+    losses = []
+    for zone, zone_losses in preview.losses.items():
+        losses += [{"zone": zone, **asdict(loss)} for loss in zone_losses]
+    return {
+        "zones": preview.rows,
+        "refused": preview.refused,
+        "losses": losses,
+        "skipped": skipped,
+        "notes": preview.notes,
+    }
 
 
 def _listed(names: list[str]) -> str:

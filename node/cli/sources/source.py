@@ -1,21 +1,39 @@
 """Zones as other servers have them.
 
 A reader yields each zone as the text of a zone file, and what it cannot read with the reason. It never raises for one zone.
+Each record or setting that the cluster would answer differently is a ``Loss``, which keeps its zone from being imported.
 """
 
 import codecs
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from node.cli.errors import Failure, os_reason
 from node.cli.zone_files import FILE_BYTES_MAX, zone_of
-from node.zone.zone_file import Include, open_text
+from node.zone.zone_file import Include, ProblemKind, ZoneFilePosition, open_text
 
 SIGNED = "signed there: move the key, too, before you switch"
 """Note of a signed zone; left out if the cluster signs the zone."""
 SECONDARY = "secondary zone: import it from its primary, or: qdns zone follow"
 """The reason why a secondary zone is skipped."""
+
+
+@dataclass(frozen=True, slots=True)
+class Loss:
+    """A record or setting that cannot be taken over exactly."""
+
+    kind: str
+    """The problem and its remedy. Losses are grouped by this text, so it names no record."""
+    place: str
+    """File and line, as ``file_line`` returns them. A source without lines has its path or address here."""
+    detail: str
+    """The record or setting."""
+
+
+def file_line(path: Path | str, line: int) -> str:
+    """Return a position for messages; lines count from 1."""
+    return str(ZoneFilePosition(str(path), line))
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +47,41 @@ class SourceZone:
     """The path of the zone's file, for messages."""
     include: Include | None = None
     notes: tuple[str, ...] = ()
-    """Settings that are not taken over."""
+    """Advice that changes no answer to a query, such as where to allow zone transfers."""
+    losses: tuple[Loss, ...] = ()
+    """What ``text`` lacks or has only in part. The command adds the lines of ``text`` that cannot be stored."""
+    line_places: tuple[str, ...] = ()
+    """If a reader wrote ``text``: the position in the source of each of its lines."""
+
+
+@dataclass(slots=True)
+class ZoneBuilder:
+    """Collects a zone from a source that is not a zone file."""
+
+    name: str
+    notes: list[str] = field(default_factory=list)
+    losses: list[Loss] = field(default_factory=list)
+    _lines: list[str] = field(default_factory=list)
+    _places: list[str] = field(default_factory=list)
+
+    def add(self, line: str, place: str) -> None:
+        """Add one line of a zone file, without its line break; ``place`` is as in ``Loss``."""
+        # Otherwise the data of one record could add other records or directives.
+        if "\n" in line or "\r" in line:
+            self.losses.append(Loss(str(ProblemKind.INVALID), place, f"{line!r} has a line break"))
+            return
+        self._lines.append(f"{line}\n")
+        self._places.append(place)
+
+    def build(self) -> SourceZone:
+        """Return the zone."""
+        return SourceZone(
+            self.name,
+            "".join(self._lines),
+            notes=tuple(self.notes),
+            losses=tuple(self.losses),
+            line_places=tuple(self._places),
+        )
 
 
 @dataclass(frozen=True, slots=True)

@@ -57,12 +57,12 @@ def fixture_bind() -> None:
 
 @pytest.mark.usefixtures("bind")
 def test_named_conf(run_commands: RunCommands, cluster: FakeCluster) -> None:
-    command = "import old/etc/named.conf --root old"
+    command = "import old/etc/named.conf --root old --accept-loss"
     no_view, preview, done, again = run_commands(
         command, f"{command} --view external --dry-run", f"{command} --view external --yes", f"{command} --view external --yes"
     )  # fmt: skip
     assert (2, True) == (no_view.code, "choose one view: internal, external" in no_view.err)
-    assert [12, 3, 3] == [preview.code, done.code, again.code], (preview, done, again)
+    assert [3, 3, 3] == [preview.code, done.code, again.code], (preview, done, again)
     for line in (
         "example.com  new           5  ",
         "! skipped: cannot be included: no such file or directory: old/etc/gone.conf",
@@ -72,7 +72,7 @@ def test_named_conf(run_commands: RunCommands, cluster: FakeCluster) -> None:
         "is binary: transfer the zone, or convert it with named-compilezone -f raw: example.info",
         "# allow-transfer is not taken over: set [dns] allow_transfer: example.com",
         "# the newest updates may be only in its journal: run rndc sync -clean, then import again: example.net",
-        "# left out: old/var/named/net, line 7: 192.0.2.300 is not an IPv4 address: example.net",
+        "    example.net: old/var/named/net, line 7: 192.0.2.300 is not an IPv4 address",
         "2 zones: 2 new, 5 skipped; 8 records",
     ):
         assert line.rstrip() in preview.out, line
@@ -106,6 +106,40 @@ def test_folder(run_commands: RunCommands, cluster: FakeCluster) -> None:
         assert soa.rdatas[0].startswith(servers.rdatas[0])
     assert "move" == cluster.entries[-1].reason
     assert from_text("example.com") not in cluster.state.zones
+
+
+def test_zone_with_a_loss_is_refused(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    """A typo does not delete the record, unless the loss is accepted. Other zones are imported."""
+    Path("zones").mkdir()
+    Path("zones/typo.test.zone").write_text(ZONE)
+    assert 0 == run_commands("import zones --yes")[0].code
+    Path("zones/typo.test.zone").write_text(ZONE.replace("192.0.2.1", "192.0.2,1"))
+    Path("zones/good.test.zone").write_text(ZONE)
+    preview, document, refused = run_commands(
+        "import zones --dry-run", "import zones --dry-run -o json", "import zones --yes"
+    )
+    assert [3, 3, 3] == [preview.code, document.code, refused.code]
+    assert "typo.test: zones/typo.test.zone, line 5: 192.0.2,1 is not an IPv4 address" in preview.out
+    assert "--accept-loss" in refused.err
+    report = json.loads(document.out)
+    assert ["typo.test"] == report["refused"]
+    assert ["zones/typo.test.zone, line 5"] == [loss["place"] for loss in report["losses"]]
+    assert from_text("good.test") in cluster.state.zones
+    apex, www = from_text("typo.test"), from_text("www.typo.test")
+    assert cluster.state.zones[apex].get(www, A) is not None
+    (accepted,) = run_commands("import zones --yes --accept-loss")
+    assert (0, True) == (accepted.code, "line 5: 192.0.2,1" in accepted.out)
+    assert cluster.state.zones[apex].get(www, A) is None
+
+
+def test_no_loss_is_hidden(run_commands: RunCommands) -> None:
+    outside = "".join(f"host{number}.other.test. A 192.0.2.1\n" for number in range(150))
+    invalid = "".join(f"host{number} A 192.0.{number}\n" for number in range(150))
+    Path("many.test.zone").write_text(f"{ZONE}{outside}{invalid}www 60 A 192.0.2.2\n")
+    (preview,) = run_commands("import many.test.zone --dry-run")
+    assert 150 == preview.out.count("is not an IPv4 address")
+    assert 1 == preview.out.count("outside the zone")
+    assert "line 306: www.many.test. A: the ttl 60 differs" in preview.out
 
 
 def test_preview_of_many_zones_shows_what_matters(run_commands: RunCommands) -> None:

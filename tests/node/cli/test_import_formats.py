@@ -125,7 +125,10 @@ CASES = {
 def read(source: str) -> tuple[_Preview, str]:
     """Return the preview before the cluster is asked, and all that is said of what is not taken over."""
     preview = _read(read_source(source, SourceOptions()), ())
-    return preview, "\n".join([*preview.notes, *(f"{each.name}: {each.reason}" for each in preview.skipped)])
+    lines = [*preview.notes, *(f"{zone.name}: {zone.reason}" for zone in preview.skipped)]
+    for losses in preview.losses.values():
+        lines += [f"loss: {loss.kind}: {loss.place}: {loss.detail}" for loss in losses]
+    return preview, "\n".join(lines)
 
 
 @pytest.mark.parametrize("name", CASES)

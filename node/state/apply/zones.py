@@ -21,6 +21,7 @@ from node.zone.name_tree import NO_NODE, node_steps
 from node.zone.rrset import (
     AAAA,
     ANY,
+    BESIDE_CNAME,
     CNAME,
     DNAME,
     DS,
@@ -44,8 +45,6 @@ from node.zone.rrset import (
 from node.zone.serial import is_newer
 from node.zone.zone import Replacement, Zone, new_zone, serial_of, soa_with_serial
 
-_BESIDE_CNAME = frozenset({CNAME, RRSIG, NSEC, NSEC3, 25})
-"""The types that are allowed beside a CNAME; 25 is KEY (RFC 4034 section 2.5, RFC 2181 section 10.1)."""
 _MANAGED = (A, AAAA)
 _HIDING_TYPES = (NS, DNAME)
 _STRUCTURAL_TYPES = frozenset({*_HIDING_TYPES, DS, NSEC3})
@@ -200,8 +199,8 @@ def _cname_problem(draft: Draft, zone: Zone, name: Name, changes: dict[int, RRse
         return None
     types = {rrset.type for rrset in node.rrsets if changes.get(rrset.type, rrset) is not None}
     types |= {type_ for type_, rrset in changes.items() if rrset is not None}
-    if CNAME in types and not types <= _BESIDE_CNAME:
-        others = ", ".join(type_to_text(type_) for type_ in sorted(types - _BESIDE_CNAME))
+    if CNAME in types and not types <= BESIDE_CNAME:
+        others = ", ".join(type_to_text(type_) for type_ in sorted(types - BESIDE_CNAME))
         return draft.refused("conflict", f"{to_text(name)} cannot have a CNAME beside {others}")
     return None
 

@@ -2,8 +2,7 @@
 
 A session has the rights that its user has now. A token of a user has those of its scopes that the user's cover now.
 
-Users keep their own command ``PutUser``. It changes single fields, so that users can set their password but not their
-scopes, and so that a log-in at the identity provider is one entry. Their kind deletes, restores and compares them.
+``PutUser`` creates and changes users, and says why. Their kind deletes, restores and compares them.
 """
 
 import re

@@ -75,7 +75,10 @@ ClassRRsetKey = tuple[Name, Name, int, str]
 
 
 class PutClassMap(BaseCommand, frozen=True):
-    """Create or replace a map, and create those of its classes that do not exist."""
+    """Create or replace a map, and create those of its classes that do not exist.
+
+    Maps are not plain objects with ``Put`` and ``Delete``: they are too large for the audit log, undo and plans.
+    """
 
     is_step = True
     gives_access = False

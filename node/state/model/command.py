@@ -193,7 +193,10 @@ class ExpireLeases(BaseCommand, frozen=True):
 
 
 class PutService(BaseCommand, frozen=True):
-    """Create or replace a service; votes on remaining addresses are kept."""
+    """Create or replace a service; votes on remaining addresses are kept.
+
+    This cannot be a ``Put``: the rights to a service depend on its zone, and the command says whether its author is limited.
+    """
 
     scope = "services:write"
     is_step = True

@@ -89,7 +89,12 @@ class RecordTokenUses(BaseCommand, frozen=True):
 
 
 class PutUser(BaseCommand, frozen=True):
-    """Create or change a user; None keeps what is there."""
+    """Create or change a user; None keeps what is there.
+
+    This cannot be a ``Put``, which replaces a whole spec. The command names the fields that it sets, so that a user may
+    set a password but no scopes. A user's tokens also change without a new ``index``: a ``Put`` of a spec that was read
+    a moment ago would bring back a token that was revoked since.
+    """
 
     name: str
     scopes: tuple[str, ...] | None = None

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from itertools import chain
+from typing import TypeVar
 
 import msgspec
 from immutables import Map
@@ -15,7 +16,6 @@ from immutables import Map
 from node.dns.lookup import STEPS_MAX, zone_for
 from node.dns.tree_walk import NameStatus, VaryingNode, enabled_rrset, locate, signatures
 from node.state.apply.classes import compile_stack, healthy_sites, zone_conflict
-from node.state.changes.audit import changed_keys
 from node.state.model.class_types import ClassRRset, ClassState
 from node.state.state import ServiceState, State
 from node.zone.class_map import make_stack
@@ -30,6 +30,13 @@ Key = tuple[Name, Name]
 """Zone and name."""
 Zones = Mapping[Name, Zone]
 _NO_LAYERS = make_stack(())
+K = TypeVar("K")
+
+
+def _changed_keys(old: Mapping[K, object], new: Mapping[K, object]) -> set[K]:
+    if old is new:
+        return set()
+    return {key for key in {*old, *new} if old.get(key) != new.get(key)}
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,13 +82,13 @@ class ClassView:
 
     def changed_since(self, old: "ClassView") -> set[Key]:
         """Return the names that may look different to a class now, although their zones are the same."""
-        keys = changed_keys(old.below, self.below) | changed_keys(old.services, self.services)
-        for name in changed_keys(old.rrsets, self.rrsets):
+        keys = _changed_keys(old.below, self.below) | _changed_keys(old.services, self.services)
+        for name in _changed_keys(old.rrsets, self.rrsets):
             for view in (old, self):
                 keys.update((class_rrset.zone, name) for class_rrset in view.rrsets.get(name, ()))
         if old.orders != self.orders:
             keys.update(self.services)
-        if zones := changed_keys(old.keys, self.keys):
+        if zones := _changed_keys(old.keys, self.keys):
             keys.update(key for key in (*self.below, *self.services) if key[0] in zones)
         if any(self.numbers.get(name, number) != number for name, number in old.numbers.items()):
             keys.update(self.below)

@@ -37,8 +37,7 @@ KINDS = {kind.name: kind for kind in _IN_ORDER}
 def changes(before: State, after: State) -> Iterator[Change[Any]]:
     """Yield the plain objects whose specs differ between two States."""
     for kind in _IN_ORDER:
-        if getattr(before, kind.table) is not getattr(after, kind.table):  # this runs for every write
-            yield from kind.changes(before, after)
+        yield from kind.changes(before, after)
 
 
 def read_command(command: Put | Delete) -> tuple[Kind[Any], Any, Any]:

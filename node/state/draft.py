@@ -95,8 +95,6 @@ class Draft:
         """Zones that only the cluster writes, while it does so."""
         self.changed_zones: dict[Name, set[Name] | None] = {}
         """For each zone the names at which its RRsets may differ; None for any."""
-        self.changed_secondaries: set[Name] = set()
-        self.changed_class_names: set[Name] = set()
         self.grown_zones: set[Name] = set()
         """Zones whose ``State.usage`` grew; known after the command."""
         self._events: list[Event] = []
@@ -104,6 +102,8 @@ class Draft:
         self._digests: list[tuple[Name, int]] = []
         self._services: dict[Name, None] = {}
         self._leases: dict[LeaseKey, None] = {}
+        self._touched: dict[str, dict[Any, None]] = {"services": self._services}
+        """The keys that were written, by table. A dict keeps their order, which a set would not."""
         self._later: dict[Name, dict[tuple[Name, int], Replacement]] = {}
         self._names_left = CHANGED_NAMES_MAX if entry.command.has_signing_limit else inf
         self._refusal: Refused | None = None
@@ -120,8 +120,18 @@ class Draft:
         return self._leases.keys()
 
     def update(self, **fields: Any) -> None:
-        """Replace fields of the State."""
+        """Replace fields of the State. The audit log misses rows that change this way: use ``put_row`` for them."""
         self.state = msgspec.structs.replace(self.state, **fields)
+
+    def put_row(self, table: str, key: Any, row: Any) -> None:
+        """Set a row in a map of the State, or with None delete a row that exists."""
+        rows = getattr(self.state, table)
+        self.update(**{table: rows.delete(key) if row is None else rows.set(key, row)})
+        self._touched.setdefault(table, {})[key] = None
+
+    def touched_keys(self, table: str) -> Collection[Any]:
+        """Return the keys that ``put_row`` or ``mark_service`` got so far. Their rows may be as they were."""
+        return self._touched.get(table, ())
 
     def add_event(self, kind: str, subject: str, text: str, **data: str) -> None:
         """Add an event; it is dropped if the command is refused. Data without a text is left out."""
@@ -302,9 +312,7 @@ class Draft:
 
     def put_class_rrsets(self, name: Name, rrsets: Iterable[ClassRRset]) -> None:
         """Set the RRsets that client classes have at a name."""
-        by_name, kept = self.state.class_rrsets, tuple(sorted(rrsets, key=lambda row: row.key))
-        self.changed_class_names.add(name)
-        self.update(class_rrsets=by_name.set(name, kept) if kept else by_name.delete(name))
+        self.put_row("class_rrsets", name, tuple(sorted(rrsets, key=lambda row: row.key)) or None)
 
     def put_lease(self, key: LeaseKey, lease: Lease | None) -> None:
         """Set a lease, or end it."""
@@ -430,7 +438,7 @@ class Draft:
     def finish(self, result: Result) -> Applied:
         """Return the new State with its events, or the old one if the command was refused.
 
-        The audit entry is still missing: see ``node.state.changes.audit.with_audit_entry``.
+        The audit entry is still missing: see ``node.state.changes.audit.finish_with_audit``.
         """
         if self._refusal is not None and not isinstance(result, Refused):
             result = self._refusal

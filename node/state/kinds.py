@@ -67,14 +67,11 @@ def store(draft: Draft, edit: Edit[Any], **row_fields: Any) -> None:
 
 def write_row(draft: Draft, edit: Edit[Any], **row_fields: Any) -> None:
     """Write or delete the row without an event."""
-    kind, rows = edit.kind, edit.kind.rows(draft.state)
-    if edit.after is None:
-        rows = rows.delete(edit.key)
-    else:
-        row_type = TABLES[kind.table][1]
+    row = None
+    if edit.after is not None:
+        row_type = TABLES[edit.kind.table][1]
         row = row_type(edit.after, draft.index, draft.entry.at_ms, draft.entry.actor, **row_fields)
-        rows = rows.set(edit.key, row)
-    draft.update(**{kind.table: rows})
+    draft.put_row(edit.kind.table, edit.key, row)
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -184,14 +181,16 @@ class Kind(Generic[S]):
         """Decode a key. Raises one of ``DECODING_ERRORS``."""
         return msgspec.msgpack.decode(data, type=TABLES[self.table][0])
 
-    def changes(self, before: State, after: State) -> Iterator[Change[S]]:
-        """Yield the objects whose specs differ between two States, in the order of their keys."""
-        old, new = self.rows(before), self.rows(after)
-        if old is new:
-            return
-        # States share unchanged rows, so few specs have to be compared.
-        touched = [key for key in {*old, *new} if old.get(key) is not new.get(key)]
-        for key in sorted(touched):
+    def changes(self, before: State, after: State, keys: Collection[Any] | None = None) -> Iterator[Change[S]]:
+        """Yield the objects whose specs differ between two States, in the order of their keys.
+
+        With ``keys``, only these objects are compared.
+        """
+        if keys is None:
+            old, new = getattr(before, self.table), getattr(after, self.table)
+            # States share unchanged rows, so few specs have to be compared.
+            keys = [key for key in {*old, *new} if old.get(key) is not new.get(key)]
+        for key in sorted(keys):
             change = Change(self, key, self.find(before, key), self.find(after, key))
             if change.before != change.after:
                 yield change

@@ -207,7 +207,7 @@ def put_map(draft: Draft, command: PutClassMap) -> Result:
         return draft.refused("invalid", problem)
     if old is None and len(maps) >= MAPS_MAX:
         return draft.refused("conflict", f"a cluster has at most {MAPS_MAX} maps", "qdns class unload MAP")
-    draft.update(class_maps=maps.set(new.name, new))
+    draft.put_row("class_maps", new.name, new)
     draft.add_event("class.map_loaded", new.name, new.source)
     for name in new.classes:
         result = None if name in draft.state.classes else put_object(draft, CLASS, ClientClass(name))
@@ -222,7 +222,7 @@ def delete_map(draft: Draft, command: DeleteClassMap) -> Result:
     old = draft.state.class_maps.get(command.name)
     if old is None:
         return draft.refused("not-found", f"there is no map {command.name[:63]}", "qdns class maps")
-    draft.update(class_maps=draft.state.class_maps.delete(old.name))
+    draft.put_row("class_maps", old.name, None)
     draft.add_event("class.map_deleted", old.name, old.source)
     return check_index(draft, command.if_index, old.index) or draft.accepted()
 

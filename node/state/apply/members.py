@@ -5,7 +5,7 @@ from typing import Literal
 import msgspec
 
 from node.state.apply import services
-from node.state.changes.audit import with_audit_entry
+from node.state.changes.audit import finish_with_audit
 from node.state.draft import Draft
 from node.state.model.command import Entry, Member, Seed
 from node.state.state import Applied, Learner, State
@@ -67,7 +67,7 @@ def change_members(
     if _names(members) != _names(state.members):
         services.update_voters(draft, ROOT)
         draft.make_later_changes()
-    return with_audit_entry(state, draft.finish(draft.accepted()), draft.entry)
+    return finish_with_audit(draft, draft.accepted())
 
 
 def _member(members: dict[str, Member], node: ClusterNode) -> Member:

@@ -62,7 +62,7 @@ def _apply(draft: Draft, edit: Edit[Target]) -> None:
     name, state = edit.key, draft.state
     store(draft, edit)
     if edit.after is None and name in state.push_tokens:
-        draft.update(push_tokens=state.push_tokens.delete(name))
+        draft.put_row("push_tokens", name, None)
     if edit.after is None and name in state.deliveries:
         draft.update(deliveries=state.deliveries.delete(name))
 

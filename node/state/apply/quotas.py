@@ -140,10 +140,10 @@ def update_usage(draft: Draft) -> None:
     if before.restored != after.restored:
         draft.state = with_usage(after)
         return
-    secondaries = draft.changed_secondaries
+    secondaries = set(draft.touched_keys("secondary_zones"))
     if after.secondary_zones:
-        secondaries = secondaries | {zone for zone in draft.changed_zones if zone in after.secondary_zones}
-    changed = draft.changed_services, draft.changed_leases, draft.changed_class_names, secondaries
+        secondaries.update(zone for zone in draft.changed_zones if zone in after.secondary_zones)
+    changed = draft.changed_services, draft.changed_leases, draft.touched_keys("class_rrsets"), secondaries
     if not any(changed):
         return
     # Only what the entry touched is counted: subtract what it used before, and add what it uses now.

@@ -71,8 +71,7 @@ def followed_members(state: State, catalog: Name) -> list[Name]:
 
 
 def _store(draft: Draft, secondary: SecondaryState) -> None:
-    draft.update(secondary_zones=draft.state.secondary_zones.set(secondary.spec.name, secondary))
-    draft.changed_secondaries.add(secondary.spec.name)
+    draft.put_row("secondary_zones", secondary.spec.name, secondary)
 
 
 def _with_source(draft: Draft, row: SecondaryState, source: SecondaryZone) -> SecondaryState:
@@ -81,11 +80,6 @@ def _with_source(draft: Draft, row: SecondaryState, source: SecondaryZone) -> Se
     return replace(
         row, spec=source, index=draft.index, at_ms=entry.at_ms, actor=entry.actor, requested=draft.index
     )
-
-
-def _forget(draft: Draft, name: Name) -> None:
-    draft.update(secondary_zones=draft.state.secondary_zones.delete(name))
-    draft.changed_secondaries.add(name)
 
 
 # --- operators ------------------------------------------------------------------------------------
@@ -220,7 +214,7 @@ def delete_zone(draft: Draft, command: DeleteZone) -> Result:
     if secondary.spec.is_catalog:
         for name in followed_members(draft.state, command.zone):
             _store(draft, replace(draft.state.secondary_zones[name], catalog=None, label=b""))
-    _forget(draft, command.zone)
+    draft.put_row("secondary_zones", command.zone, None)
     return _member_refusal(draft, secondary) or zones.delete_zone(draft, command)
 
 
@@ -240,7 +234,7 @@ def promote_zone(draft: Draft, command: PromoteZone) -> Result:
                 "conflict", f"{plain(name)} was never transferred", f"qdns zone show {plain(name)}"
             )
     for name in names:
-        _forget(draft, name)
+        draft.put_row("secondary_zones", name, None)
         draft.put_zone(draft.state.zones[name], ())
         _add_event(draft, "zone.promoted", name, f"serial {draft.state.zones[name].serial}")
     return delete_zone(draft, DeleteZone(command.zone)) if secondary.spec.is_catalog else draft.accepted()
@@ -517,7 +511,7 @@ def follow_catalog(draft: Draft, command: FollowCatalog) -> Result:
             secondary = _with_source(draft, secondary, source)
             _store(draft, replace(secondary, catalog=command.zone, label=label))
         elif not label and old is not None and old.catalog == command.zone:
-            _forget(draft, name)
+            draft.put_row("secondary_zones", name, None)
             result = zones.delete_zone(draft, DeleteZone(name))
             if isinstance(result, Refused):
                 return result

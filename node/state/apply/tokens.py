@@ -183,13 +183,12 @@ def find_token(state: State, name: str) -> TokenState | None:
 
 def _replace_token(draft: Draft, name: str, changed: TokenState) -> None:
     user_name, slash, _ = name.partition("/")
-    state = draft.state
     if not slash:
-        draft.update(tokens=state.tokens.set(name, changed))
+        draft.put_row("tokens", name, changed)
         return
-    user = state.users[user_name]
+    user = draft.state.users[user_name]
     tokens = tuple(changed if row.spec.name == changed.spec.name else row for row in user.tokens)
-    draft.update(users=state.users.set(user_name, msgspec.structs.replace(user, tokens=tokens)))
+    draft.put_row("users", user_name, msgspec.structs.replace(user, tokens=tokens))
 
 
 def lockout(draft: Draft, name: str) -> Refused | None:

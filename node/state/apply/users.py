@@ -206,4 +206,4 @@ def _store(draft: Draft, user: UserState, *, is_definition: bool = False) -> Non
     if is_definition:
         entry = draft.entry
         user = msgspec.structs.replace(user, index=draft.index, at_ms=entry.at_ms, actor=entry.actor)
-    draft.update(users=draft.state.users.set(user.name, user))
+    draft.put_row("users", user.name, user)

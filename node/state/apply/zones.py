@@ -304,7 +304,7 @@ def delete_zone(draft: Draft, command: DeleteZone) -> Result:
     if above is not None and not is_read_only(draft.state, above):
         _undelegate(draft, above, zone, was_signed=was_signed)
     if command.zone in draft.state.serial_policies:
-        draft.update(serial_policies=draft.state.serial_policies.delete(command.zone))
+        draft.put_row("serial_policies", command.zone, None)
     text = to_text(command.zone)
     draft.add_event("zone.deleted", text, "the zone and all its records", zone=text)
     return draft.accepted()
@@ -414,8 +414,7 @@ def _store_policy(draft: Draft, command: PutZone) -> None:
     policies, policy = draft.state.serial_policies, command.serial_policy
     if policy is None or policies.get(command.zone, "increment") == policy:
         return
-    changed = policies.delete(command.zone) if policy == "increment" else policies.set(command.zone, policy)
-    draft.update(serial_policies=changed)
+    draft.put_row("serial_policies", command.zone, None if policy == "increment" else policy)
     text = to_text(command.zone)
     draft.add_event("zone.serial_policy_changed", text, f"serials by {policy}", zone=text)
 

@@ -13,13 +13,12 @@ from typing import Any, Final, TypeVar
 import msgspec
 
 from node.health.service import Maintenance, Override, Service, ServiceDefaults
-from node.state import all_kinds
 from node.state.all_kinds import KINDS
 from node.state.changes.audit_log import with_entry
+from node.state.draft import Draft
 from node.state.kinds import Change
 from node.state.model.class_types import ClassRRsetKey
 from node.state.model.command import (
-    Entry,
     PutZone,
     RestorePieces,
 )
@@ -29,6 +28,7 @@ from node.state.state import (
     Applied,
     AuditEntry,
     Changed,
+    Result,
     State,
     is_automatic,
 )
@@ -141,21 +141,22 @@ def is_about(entry: AuditEntry, name: Name) -> bool:
 TOO_LARGE = "the change is too large to be kept"
 
 
-def with_audit_entry(before: State, applied: Applied, entry: Entry) -> Applied:
-    """Return the result of a log entry with its audit entry, if it belongs in the audit log."""
-    if entry.command.is_automatic or all(event.kind in _SESSION_KINDS for event in applied.changed.events):
+def finish_with_audit(draft: Draft, result: Result) -> Applied:
+    """Finish a draft, and add an audit entry if its command belongs in the audit log."""
+    applied = draft.finish(result)
+    # A command that was refused or had no effect has no events, and so gets no entry either.
+    if draft.entry.command.is_automatic or all(
+        event.kind in _SESSION_KINDS for event in applied.changed.events
+    ):
         return applied
-    after = applied.state
-    log = with_entry(after.audit, make_entry(before, after, applied.changed, entry))
-    return Applied(msgspec.structs.replace(after, audit=log), applied.result, applied.changed)
+    log = with_entry(applied.state.audit, _make_entry(draft, applied.changed))
+    return Applied(msgspec.structs.replace(applied.state, audit=log), applied.result, applied.changed)
 
 
-def make_entry(before: State, after: State, changed: Changed, entry: Entry) -> AuditEntry:
-    """Return the audit entry of a log entry."""
+def _make_entry(draft: Draft, changed: Changed) -> AuditEntry:
+    entry, after = draft.entry, draft.state
     is_restore = isinstance(entry.command, RestorePieces)  # everything is new then
-    changes = AuditedChanges() if is_restore else _find_changes(before, after, changed)
-    if (before.classes or after.classes) and not is_restore:
-        changes = _with_classes(changes, before, after)
+    changes = _NO_CHANGES if is_restore else _find_changes(draft, changed)
     encoded = b"" if changes == _NO_CHANGES else _encode(changes)
     if len(encoded) > 2 * ENTRY_BYTES_MAX:  # thousands of services
         encoded = _encode(AuditedChanges(missing=TOO_LARGE))
@@ -178,9 +179,11 @@ def make_entry(before: State, after: State, changed: Changed, entry: Entry) -> A
     )
 
 
-def _find_changes(before: State, after: State, changed: Changed) -> AuditedChanges:
+def _find_changes(draft: Draft, changed: Changed) -> AuditedChanges:
+    """Compare the objects that a draft touched, so that the work does not grow with the number of other objects."""
+    before, after = draft.base, draft.state
     zones = []
-    for name in sorted({*changed.zones, *changed_keys(before.serial_policies, after.serial_policies)}):
+    for name in sorted({*changed.zones, *draft.touched_keys("serial_policies")}):
         if is_automatic(before, name) or is_automatic(after, name):
             continue
         if name in before.zones and name in after.zones and before.serial_policies is after.serial_policies:
@@ -218,38 +221,38 @@ def _find_changes(before: State, after: State, changed: Changed) -> AuditedChang
         tuple(overrides),
         tuple(maintenance),
         missing,
-        objects=tuple(_find_objects(before, after)),
+        class_rrsets=tuple(_find_class_rrsets(draft)),
+        class_maps=tuple(_find_class_maps(draft)),
+        objects=tuple(_find_objects(draft)),
         limited=tuple(limited),
         service_defaults=None if defaults[0] == defaults[1] else defaults,
     )
 
 
-def _with_classes(changes: AuditedChanges, before: State, after: State) -> AuditedChanges:
-    owners = changed_keys(before.class_rrsets, after.class_rrsets)
+def _find_class_rrsets(draft: Draft) -> Iterator[tuple[ClassRRsetKey, RRset | None, RRset | None]]:
     old: dict[ClassRRsetKey, RRset] = {}
     new: dict[ClassRRsetKey, RRset] = {}
-    for name in owners:
-        old.update((row.key, row.rrset) for row in before.class_rrsets.get(name, ()))
-        new.update((row.key, row.rrset) for row in after.class_rrsets.get(name, ()))
-    return msgspec.structs.replace(
-        changes,
-        class_rrsets=tuple(_differences(old, new)),
-        class_maps=tuple(sorted(changed_keys(before.class_maps, after.class_maps))),
-    )
+    for name in draft.touched_keys("class_rrsets"):
+        old.update((row.key, row.rrset) for row in draft.base.class_rrsets.get(name, ()))
+        new.update((row.key, row.rrset) for row in draft.state.class_rrsets.get(name, ()))
+    return _differences(old, new)
 
 
-def changed_keys(old: Mapping[K, V], new: Mapping[K, V]) -> set[K]:
-    """Return the keys whose values differ."""
-    return set() if old is new else {key for key in {*old, *new} if old.get(key) != new.get(key)}
+def _find_class_maps(draft: Draft) -> list[str]:
+    old, new = draft.base.class_maps, draft.state.class_maps
+    return sorted(name for name in draft.touched_keys("class_maps") if old.get(name) != new.get(name))
 
 
-def _find_objects(before: State, after: State) -> Iterator[_EncodedChange]:
-    for change in all_kinds.changes(before, after):
-        kind = change.kind
-        if kind.can_undo(change, before, after):
-            old = None if change.before is None else _encode(kind.redact(change.before))
-            new = None if change.after is None else _encode(kind.redact(change.after))
-            yield _EncodedChange(kind.name, _encode(change.key), old, new)
+def _find_objects(draft: Draft) -> Iterator[_EncodedChange]:
+    before, after = draft.base, draft.state
+    for kind in KINDS.values():
+        if getattr(before, kind.table) is getattr(after, kind.table):
+            continue
+        for change in kind.changes(before, after, draft.touched_keys(kind.table)):
+            if kind.can_undo(change, before, after):
+                old = None if change.before is None else _encode(kind.redact(change.before))
+                new = None if change.after is None else _encode(kind.redact(change.after))
+                yield _EncodedChange(kind.name, _encode(change.key), old, new)
 
 
 def _differences(old: Mapping[K, V], new: Mapping[K, V]) -> Iterator[tuple[K, V | None, V | None]]:

@@ -1,10 +1,15 @@
-"""Kinds of plain objects, such as catalogs and tokens, and the changes of such objects.
+"""Kinds of objects, such as catalogs and tokens, and the changes of such objects.
 
-An object is a struct, its *spec*, in a ``Row`` of a table of the State. Its ``Kind`` gives it the commands ``Put`` and
+A plain object is a struct, its *spec*, in a ``Row`` of a table of the State. Its ``Kind`` gives it the commands ``Put`` and
 ``Delete``, events, the audit log, undo, plans, the comparison with a backup, and its scopes.
-``node.state.all_kinds`` lists the kinds. Zones, RRsets, services, leases and signing have their own commands.
+``node.state.all_kinds`` lists these kinds.
+
+Services have their own commands, and use only ``BaseKind``: see ``node.state.changes.service_kinds``.
+Zones, RRsets, leases and signing have no kind.
 """
 
+import hashlib
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 from operator import attrgetter
@@ -13,8 +18,11 @@ from typing import Any, Generic, Literal, TypeVar
 import msgspec
 from immutables import Map
 
+from node.state.apply.health_evaluation import describe_changes
 from node.state.apply.zones import check_index
+from node.state.changes.plan_difference import PlanDifference, change_word, make_difference
 from node.state.draft import Draft
+from node.state.model.command import Step
 from node.state.model.command_types import Delete, Put, Row
 from node.state.state import TABLES, Refused, Result, State
 from node.zone.name import Name, plain, to_text
@@ -29,7 +37,7 @@ _encode = msgspec.msgpack.Encoder().encode
 class Change(Generic[S]):
     """The spec of an object before and after; None where the object does not exist."""
 
-    kind: "Kind[S]"
+    kind: "BaseKind[S]"
     key: Any
     before: S | None
     after: S | None
@@ -37,13 +45,21 @@ class Change(Generic[S]):
     @property
     def name(self) -> str:
         """The name of the object, for people."""
-        return key_text(self.key)
+        return self.kind.name_of(self.key)
+
+    @property
+    def spec(self) -> S:
+        """The later spec, or the last one of a deleted object."""
+        spec = self.before if self.after is None else self.after
+        assert spec is not None
+        return spec
 
 
 @dataclass(frozen=True)
 class Edit(Change[S]):
     """A change that a command asks for. Its specs may be equal."""
 
+    kind: "Kind[S]"
     force: bool = False
 
 
@@ -58,7 +74,7 @@ def store(draft: Draft, edit: Edit[Any], **row_fields: Any) -> None:
     write_row(draft, edit, **row_fields)
     subject = to_text(edit.key) if isinstance(edit.key, bytes) else edit.name
     if edit.after is None:
-        text = kind.deletion_text or kind.describe(edit.before)
+        text = kind.deletion_text or kind.describe(edit.spec)
         draft.add_event(f"{kind.name}.{kind.deletion_verb}", subject, text)
     else:
         verb = "created" if edit.before is None else "changed"
@@ -75,16 +91,109 @@ def write_row(draft: Draft, edit: Edit[Any], **row_fields: Any) -> None:
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
-class Kind(Generic[S]):
-    """The rules for one kind of object."""
+class BaseKind(ABC, Generic[S]):
+    """What the audit log, plans and undo know about one kind of object."""
 
     name: str
-    """The word for it in commands and events."""
-    noun: str
-    """The words for one object in messages."""
+    """The word for it in commands, events and the audit log."""
     spec: type[S]
     table: str
-    """The field of the State that maps keys to rows."""
+    """The field of the State that holds the objects."""
+    describe: Callable[[S], str]
+    """Return a short text for events and plans. It never has a secret."""
+    shown_as: str = ""
+    """The word for it in plans, if that is not ``name``."""
+    deletion_verb: str = "deleted"
+    deletion_warning: str = ""
+    """Plans show this and then delete by force, as people confirm the plan."""
+    has_secret: bool = False
+    """Plans show only the description, and undo never merges two versions."""
+    hashed_field: str = ""
+    """A field of bytes of which the audit log keeps only the SHA-256."""
+    can_undo: Callable[[Change[S], State, State], bool] = lambda _change, _before, _after: True
+    """Hook: return whether the audit log may keep a change between two States."""
+
+    @property
+    def label(self) -> str:
+        """The word for it in plans."""
+        return self.shown_as or self.name
+
+    @property
+    def key_type(self) -> Any:
+        """The type of its keys."""
+        return TABLES[self.table][0]
+
+    @abstractmethod
+    def find(self, state: State, key: Any, /) -> S | None:
+        """Return the spec of an object, or None."""
+
+    @abstractmethod
+    def command(self, change: Change[S], state: State, /) -> Step:
+        """Return the step of a plan that makes a change in this State."""
+
+    def name_of(self, key: Any) -> str:
+        """Return the name of an object, for people."""
+        return key_text(key)
+
+    def index_of(self, state: State, key: Any) -> int:
+        """Return the log index of the last change of a row in ``table``; 0 if it does not exist."""
+        row = getattr(state, self.table).get(key)
+        return 0 if row is None else int(row.index)
+
+    def decode_spec(self, data: bytes) -> S:
+        """Decode a spec. Raises one of ``DECODING_ERRORS``."""
+        return msgspec.msgpack.decode(data, type=self.spec)
+
+    def decode_key(self, data: bytes) -> Any:
+        """Decode a key. Raises one of ``DECODING_ERRORS``."""
+        return msgspec.msgpack.decode(data, type=self.key_type)
+
+    def redact(self, spec: S) -> S:
+        """Return a spec as the audit log keeps it."""
+        if not self.hashed_field:
+            return spec
+        digest = hashlib.sha256(getattr(spec, self.hashed_field)).digest()
+        return msgspec.structs.replace(spec, **{self.hashed_field: digest})
+
+    def changes(
+        self, before: State, after: State, keys: Collection[Any] | None = None, /
+    ) -> Iterator[Change[S]]:
+        """Yield the objects whose specs differ between two States, in the order of their keys.
+
+        With ``keys``, only these rows of ``table`` are compared.
+        """
+        if keys is None:
+            old, new = getattr(before, self.table), getattr(after, self.table)
+            # States share unchanged rows, so few specs have to be compared.
+            keys = [key for key in {*old, *new} if old.get(key) is not new.get(key)]
+        for key in sorted(keys):
+            old_spec, new_spec = self.find(before, key), self.find(after, key)
+            if old_spec != new_spec:
+                yield Change(self, key, old_spec, new_spec)
+
+    def differences(self, change: Change[S]) -> Iterator[PlanDifference]:
+        """Yield a change as plans show it."""
+        before, after = change.before, change.after
+        if self.has_secret:
+            texts = dict.fromkeys(self.describe(spec) for spec in (before, after) if spec is not None)
+            yield PlanDifference(change_word(before, after), self.label, change.name, " -> ".join(texts))
+        elif after is None:
+            yield make_difference(self.label, change.name, before, None, self.deletion_warning)
+        else:
+            text = describe_changes(before, after) or self.describe(after)
+            yield make_difference(self.label, change.name, before, after, text)
+
+
+@dataclass(frozen=True, kw_only=True, eq=False)
+class Kind(BaseKind[S]):
+    """The rules for one kind of plain object.
+
+    There are three hooks: ``apply``, ``view`` and ``can_undo``. Write any other special rule by hand where it is needed,
+    as ``backup``, ``plan`` and ``undo`` do for classes and secondary zones.
+    """
+
+    noun: str
+    """The words for one object in messages."""
     key: Callable[[S], Any] = attrgetter("name")
     count_max: int | None
     """None if ``apply`` enforces a limit."""
@@ -92,24 +201,20 @@ class Kind(Generic[S]):
     """The hint for a client that names an unknown object."""
     path: str = ""
     """The path of the list in the API. Empty if the objects are shown only as parts of others."""
-    describe: Callable[[S], str]
-    """Return a short text for events and plans. It never has a secret."""
     problem: Callable[[S], str | None]
     """Return why a spec is invalid in any State, or None."""
     apply: Callable[[Draft, Edit[S]], Refused | None] = store
-    """Refuse a valid edit that conflicts with the State, or ``store`` it and carry out what follows from it."""
+    """Hook: refuse a valid edit that conflicts with the State, or ``store`` it and carry out what follows from it."""
     force_put: str = ""
     """What ``force`` allows when a client puts an object; empty if the usual routes and commands do not offer it."""
     force_delete: str = ""
     """The same for deleting an object."""
-    restore: Callable[[dict[Any, Any], State, int], dict[Any, Any]] | None = None
-    """Check and adapt valid rows of a backup, given the content so far and the log index. Raises ``ValueError``."""
 
     # Who may do what.
     read_scope: str
     write_scope: str
     view: "Callable[[Map[Any, Any], frozenset[Name]], Map[Any, Any]] | None" = None
-    """Return the rows that a client of these zones sees. Without this function it sees none."""
+    """Hook: return the rows that a client of these zones sees. Without this function it sees none."""
     needs_confirmation: tuple[Verb, ...] = ("put", "delete")
     """These commands can give access that outlives a session; see ``BaseCommand.gives_access``."""
     in_batch: tuple[Verb, ...] = ("put", "delete")
@@ -118,32 +223,10 @@ class Kind(Generic[S]):
     """The key is the name of a zone that the commands may change; see ``node.state.apply.effects``."""
 
     # Events and plans.
-    deletion_verb: str = "deleted"
     deletion_text: str = ""
     """The text of the event, in place of the description."""
-    deletion_warning: str = ""
-    """Plans show this and then delete by force, as people confirm the plan."""
-    shown_as: str = ""
-    """The word for it in plans, if that is not ``name``."""
     in_file: bool = False
     """``cluster.toml`` can define such objects; ``node.config.schema.Root`` has a list of them."""
-    implicit: Callable[[State], Collection[Any]] = lambda _state: ()
-    """Return the keys of the objects that a plan neither reports nor deletes if the file lacks them."""
-
-    # The audit log and undo.
-    has_secret: bool = False
-    """Plans show only the description, and undo never merges two versions."""
-    can_undo: Callable[[Change[S], State, State], bool] = lambda _change, _before, _after: True
-    """Return whether the audit log may keep a change between two States."""
-    redact: Callable[[S], S] = lambda spec: spec
-    """Return the spec as the audit log keeps it."""
-    undo_obstacle: Callable[[Change[S], State], str | None] = lambda _change, _state: None
-    """Return why a change cannot be undone in this State, or None."""
-
-    @property
-    def label(self) -> str:
-        """The word for it in plans."""
-        return self.shown_as or self.name
 
     @property
     def plural(self) -> str:
@@ -155,15 +238,10 @@ class Kind(Generic[S]):
         rows: Map[Any, Row[S]] = getattr(state, self.table)
         return rows
 
-    def find(self, state: State, key: Any) -> S | None:
+    def find(self, state: State, key: Any, /) -> S | None:
         """Return the spec of an object, or None."""
         row = self.rows(state).get(key)
         return None if row is None else row.spec
-
-    def index_of(self, state: State, key: Any) -> int:
-        """Return the log index of an object's last change; 0 if it does not exist."""
-        row = self.rows(state).get(key)
-        return 0 if row is None else row.index
 
     def put(self, spec: S, if_index: int | None = None, *, force: bool = False) -> Put:
         """Return the command that creates or replaces an object."""
@@ -173,27 +251,12 @@ class Kind(Generic[S]):
         """Return the command that deletes an object."""
         return Delete(self.name, _encode(key), if_index, force)
 
-    def decode_spec(self, data: bytes) -> S:
-        """Decode a spec. Raises one of ``DECODING_ERRORS``."""
-        return msgspec.msgpack.decode(data, type=self.spec)
-
-    def decode_key(self, data: bytes) -> Any:
-        """Decode a key. Raises one of ``DECODING_ERRORS``."""
-        return msgspec.msgpack.decode(data, type=TABLES[self.table][0])
-
-    def changes(self, before: State, after: State, keys: Collection[Any] | None = None) -> Iterator[Change[S]]:
-        """Yield the objects whose specs differ between two States, in the order of their keys.
-
-        With ``keys``, only these objects are compared.
-        """
-        if keys is None:
-            old, new = getattr(before, self.table), getattr(after, self.table)
-            # States share unchanged rows, so few specs have to be compared.
-            keys = [key for key in {*old, *new} if old.get(key) is not new.get(key)]
-        for key in sorted(keys):
-            change = Change(self, key, self.find(before, key), self.find(after, key))
-            if change.before != change.after:
-                yield change
+    def command(self, change: Change[S], state: State, /) -> Step:
+        """Return the ``Put`` or ``Delete`` of a plan. It fails if the object changes after this State."""
+        index = self.index_of(state, change.key)
+        if change.after is None:
+            return self.delete(change.key, index, force=bool(self.deletion_warning))
+        return self.put(change.after, index)
 
     def not_found(self, draft: Draft, key: Any) -> Refused:
         """Refuse a command about an unknown object."""

@@ -32,7 +32,8 @@ from node.api.v1.rows import Row, settings_row
 from node.state import backup, snapshot
 from node.state.all_kinds import KINDS
 from node.state.changes import plan as wire
-from node.state.changes.plan import Definition, Plan, PlanDifference, TooManyDifferences, make_plan
+from node.state.changes.plan import Plan, TooManyDifferences, make_plan
+from node.state.changes.plan_difference import Definition, PlanDifference
 from node.state.changes.staging import split_steps
 from node.state.machine import apply_entry, bad_name, over_budget_hint
 from node.state.model.command import ENTRY_BYTES_MAX, BatchCommand, Command, Entry, Step, ZoneSettings

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from node.state.apply.rrset_edits import RRsetEdit
 from node.state.apply.zones import TYPES_MAX, check_index, find_hiding_rrset, zone_not_found
 from node.state.draft import Draft
-from node.state.kinds import Change, Edit, Kind, put_object, store
+from node.state.kinds import Edit, Kind, put_object, store
 from node.state.model.class_types import (
     ChangeClassRRset,
     ClassMap,
@@ -135,13 +135,13 @@ def class_uses(state: State) -> dict[str, str]:
     return uses
 
 
-def _check_restored(rows: dict[str, ClassState], content: State, _index: int) -> dict[str, ClassState]:
+def check_restored(rows: dict[str, ClassState], content: State) -> None:
+    """Raise ``ValueError`` unless classes of a backup fit those that came before."""
     classes = content.classes.update(rows)
     if len({row.number for row in classes.values() if 0 < row.number <= CLASSES_MAX}) != len(classes):
         raise ValueError("its client classes do not fit together")
     if problem := networks_problem(classes):
         raise ValueError(problem)
-    return rows
 
 
 def _without_networks(rows: "Map[str, ClassState]", _zones: frozenset[Name]) -> "Map[str, ClassState]":
@@ -149,11 +149,6 @@ def _without_networks(rows: "Map[str, ClassState]", _zones: frozenset[Name]) -> 
     return Map(
         {name: replace(row, spec=replace(row.spec, networks=()), actor="") for name, row in rows.items()}
     )
-
-
-def _undo_obstacle(change: Change[ClientClass], state: State) -> str | None:
-    is_mapped = any(change.key in loaded.classes for loaded in state.class_maps.values())
-    return "it is in a map" if change.before is None and is_mapped else None
 
 
 CLASS = Kind(
@@ -167,14 +162,11 @@ CLASS = Kind(
     describe=describe_class,
     problem=_class_problem,
     apply=_apply,
-    restore=_check_restored,
     read_scope="read",
     write_scope="cluster:admin",
     view=_without_networks,
     needs_confirmation=(),
     in_file=True,
-    implicit=class_uses,  # a file has no maps and no records of classes, so it need not name their classes
-    undo_obstacle=_undo_obstacle,
 )
 
 

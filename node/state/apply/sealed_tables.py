@@ -1,9 +1,6 @@
 """Apply changes of receivers, TSIG keys and tokens of push targets that the cluster holds, encrypted."""
 
-import hashlib
 from functools import partial
-
-from msgspec.structs import replace
 
 from node.state.apply.notification_progress import RECEIVERS_MAX
 from node.state.draft import Draft
@@ -90,7 +87,7 @@ TSIG_KEY = Kind(
     has_secret=True,
     # A former key may be stolen, so it never comes back. A hash is enough to undo its creation.
     can_undo=lambda change, _before, _after: change.before is None,
-    redact=lambda table: replace(table, sealed=hashlib.sha256(table.sealed).digest()),
+    hashed_field="sealed",
 )
 
 

@@ -112,8 +112,8 @@ def _apply(draft: Draft, edit: Edit[SecondaryZone]) -> Refused | None:
     return None
 
 
-def _restore(rows: dict[Name, SecondaryState], content: State, index: int) -> dict[Name, SecondaryState]:
-    """Return the zones of a backup, to be refreshed at once."""
+def restored_zones(rows: dict[Name, SecondaryState], content: State, index: int) -> dict[Name, SecondaryState]:
+    """Return the zones of a backup, to be refreshed at once. Raises ``ValueError``."""
     if any(row.catalog is not None and row.catalog not in content.zones for row in rows.values()):
         raise ValueError("the catalog of a secondary zone is missing")
     return {name: replace(row, requested=index, forced=row.forced and index) for name, row in rows.items()}
@@ -122,7 +122,7 @@ def _restore(rows: dict[Name, SecondaryState], content: State, index: int) -> di
 def _can_undo(change: Change[SecondaryZone], before: State, after: State) -> bool:
     """Leave out the members of catalogs, and zones that were or became the cluster's own: undo would lose their records."""
     name = change.key
-    if _catalog_of(before, name) is not None or _catalog_of(after, name) is not None:
+    if catalog_of(before, name) is not None or catalog_of(after, name) is not None:
         return False
     if change.before is None:
         return name not in before.zones
@@ -130,7 +130,8 @@ def _can_undo(change: Change[SecondaryZone], before: State, after: State) -> boo
     return not any(zone in after.zones and zone not in after.secondary_zones for zone in (name, *members))
 
 
-def _catalog_of(state: State, zone: Name) -> Name | None:
+def catalog_of(state: State, zone: Name) -> Name | None:
+    """Return the catalog that added a secondary zone, or None."""
     row = state.secondary_zones.get(zone)
     return None if row is None else row.catalog
 
@@ -145,16 +146,13 @@ SECONDARY_ZONE = Kind(
     describe=lambda source: f"from {' '.join(source.primaries)}",
     problem=source_problem,
     apply=_apply,
-    restore=_restore,
     read_scope="read",
     write_scope="cluster:admin",
     view=lambda rows, readable: Map({zone: rows[zone] for zone in readable if zone in rows}),
     is_zone=True,
     shown_as="zone",
     in_file=True,
-    implicit=lambda state: state.secondary_zones,  # plans report them with all other zones
     can_undo=_can_undo,
-    undo_obstacle=lambda change, state: "a catalog lists it now" if _catalog_of(state, change.key) else None,
 )
 
 

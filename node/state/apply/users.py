@@ -16,7 +16,7 @@ from node.state.kinds import Edit, Kind, store
 from node.state.model.command_base import applies
 from node.state.model.command_types import AddUserToken, ApiToken, PutUser, RevokeUserTokens
 from node.state.model.token_scopes import covers
-from node.state.state import Refused, Result, State, TokenState, User, UserState
+from node.state.state import Refused, Result, TokenState, User, UserState
 from node.util.passwords import HASH
 
 USERS_MAX = 1_000
@@ -86,7 +86,8 @@ def _apply(draft: Draft, edit: Edit[User]) -> Refused | None:
     return None if edit.force else lockout(draft, edit.key)
 
 
-def _without_sessions(rows: dict[str, UserState], _content: State, index: int) -> dict[str, UserState]:
+def without_sessions(rows: dict[str, UserState], index: int) -> dict[str, UserState]:
+    """Return the users of a backup with only their tokens, which get this log index."""
     users = {}
     for name, user in rows.items():
         tokens = tuple(msgspec.structs.replace(row, index=index) for row in user.tokens if row.spec.scopes)
@@ -105,7 +106,6 @@ USER = Kind(
     describe=lambda user: ", ".join(user.scopes),
     problem=user_problem,
     apply=_apply,
-    restore=_without_sessions,
     read_scope="cluster:admin",
     write_scope="cluster:admin",
     needs_confirmation=("put",),

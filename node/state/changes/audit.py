@@ -12,11 +12,11 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
-from node.health.service import Maintenance, Override, Service, ServiceDefaults
 from node.state.all_kinds import KINDS
 from node.state.changes.audit_log import with_entry
+from node.state.changes.service_kinds import DEFAULTS, MAINTENANCE, OVERRIDE, SERVICE
 from node.state.draft import Draft
-from node.state.kinds import Change
+from node.state.kinds import BaseKind, Change
 from node.state.model.class_types import ClassRRsetKey
 from node.state.model.command import (
     PutZone,
@@ -59,6 +59,10 @@ V = TypeVar("V")
 _SESSION_KINDS = ("user.logged_in", "user.logged_out")
 """Events that get no audit entry. Users who may only read could otherwise push out all entries."""
 
+_SERVICE_KINDS: tuple[BaseKind[Any], ...] = (DEFAULTS, SERVICE, OVERRIDE, MAINTENANCE)
+_AUDITED_KINDS: dict[str, BaseKind[Any]] = {kind.name: kind for kind in _SERVICE_KINDS} | KINDS
+"""The kinds by name, in the order in which an entry shows their changes."""
+
 RecordPair = tuple[Name, RRset | None, RRset | None]
 
 
@@ -74,18 +78,13 @@ class _EncodedChange(msgspec.Struct, frozen=True, array_like=True):
 class AuditedChanges(msgspec.Struct, frozen=True, omit_defaults=True):
     """Objects before and after an entry, None if there is none; each with its key.
 
-    All plain objects are in ``objects``. A service is not one: its undo involves records, overrides and egress marks.
+    Everything that has a kind is in ``objects``. Zones and RRsets have none: their undo follows the rules of DNS.
     """
 
     zones: tuple[tuple[Name, PutZone | None, PutZone | None], ...] = ()
     """Created and deleted zones, and changed serial policies. Other settings are in the SOA and NS records."""
     records: tuple[RecordPair, ...] = ()
     """Each pair follows the name of its zone. A deleted zone also has its SOA, for the serial."""
-    services: tuple[tuple[Name, Service | None, Service | None], ...] = ()
-    overrides: tuple[tuple[Name, str, Override | None, Override | None], ...] = ()
-    """Each pair follows the name of its service and the address."""
-    maintenance: tuple[tuple[Name, Maintenance | None, Maintenance | None], ...] = ()
-    """Each pair follows the name of its service."""
     missing: str = ""
     """Why the rest of the changes is not here."""
     class_rrsets: tuple[tuple[ClassRRsetKey, RRset | None, RRset | None], ...] = ()
@@ -94,7 +93,6 @@ class AuditedChanges(msgspec.Struct, frozen=True, omit_defaults=True):
     objects: tuple[_EncodedChange, ...] = ()
     limited: tuple[tuple[Name, bool, tuple[str, ...]], ...] = ()
     """The former ``has_limited_check`` and ``limited`` of changed services that had any."""
-    service_defaults: tuple[ServiceDefaults, ServiceDefaults] | None = None
 
 
 _NO_CHANGES = AuditedChanges()
@@ -110,10 +108,10 @@ def read_changes(entry: AuditEntry) -> AuditedChanges:
 
 
 def object_changes(audited: AuditedChanges) -> list[Change[Any]]:
-    """Return the changes of plain objects, with their specs as ``Kind.redact`` left them."""
+    """Return the changes of objects that have a kind, with their specs as ``BaseKind.redact`` left them."""
     decoded = []
     for change in audited.objects:
-        kind = KINDS[change.kind]
+        kind = _AUDITED_KINDS[change.kind]
         before = None if change.before is None else kind.decode_spec(change.before)
         after = None if change.after is None else kind.decode_spec(change.after)
         decoded.append(Change(kind, kind.decode_key(change.key), before, after))
@@ -129,8 +127,11 @@ def is_about(entry: AuditEntry, name: Name) -> bool:
     changes = read_changes(entry)
     names = [zone for zone, *_ in changes.zones]
     names += [owner for owner, _ in entry.rrsets]
-    names += [fqdn for fqdn, *_ in (*changes.services, *changes.maintenance)]
-    names += [fqdn for fqdn, *_ in changes.overrides]
+    for change in object_changes(changes):
+        if change.kind in (SERVICE, MAINTENANCE):
+            names.append(change.key)
+        elif change.kind is OVERRIDE:
+            names.append(change.key[0])
     names += [(before or after).name for _, before, after in changes.records]  # type: ignore[union-attr]
     return any(is_within(changed_name, name) for changed_name in names)
 
@@ -181,9 +182,21 @@ def _make_entry(draft: Draft, changed: Changed) -> AuditEntry:
 
 def _find_changes(draft: Draft, changed: Changed) -> AuditedChanges:
     """Compare the objects that a draft touched, so that the work does not grow with the number of other objects."""
+    records, missing = _find_records(draft.base, draft.state, changed)
+    return AuditedChanges(
+        zones=tuple(_find_zones(draft)),
+        records=records,
+        missing=missing,
+        class_rrsets=tuple(_find_class_rrsets(draft)),
+        class_maps=tuple(_find_class_maps(draft)),
+        objects=tuple(_find_objects(draft)),
+        limited=tuple(_find_limited(draft)),
+    )
+
+
+def _find_zones(draft: Draft) -> Iterator[tuple[Name, PutZone | None, PutZone | None]]:
     before, after = draft.base, draft.state
-    zones = []
-    for name in sorted({*changed.zones, *draft.touched_keys("serial_policies")}):
+    for name in sorted({*draft.changed_zones, *draft.touched_keys("serial_policies")}):
         if is_automatic(before, name) or is_automatic(after, name):
             continue
         if name in before.zones and name in after.zones and before.serial_policies is after.serial_policies:
@@ -192,41 +205,16 @@ def _find_changes(draft: Draft, changed: Changed) -> AuditedChanges:
         if was is not None and now is not None:  # the settings are in the records
             was = msgspec.structs.replace(was, settings=now.settings)
         if was != now:
-            zones.append((name, was, now))
-    records, missing = _find_records(before, after, changed)
-    services: list[tuple[Name, Service | None, Service | None]] = []
-    overrides: list[tuple[Name, str, Override | None, Override | None]] = []
-    maintenance: list[tuple[Name, Maintenance | None, Maintenance | None]] = []
-    limited: list[tuple[Name, bool, tuple[str, ...]]] = []
-    for fqdn in sorted(changed.services):
-        old, new = before.services.get(fqdn), after.services.get(fqdn)
-        old_service = old.service if old else None
-        new_service = new.service if new else None
-        if old_service != new_service:
-            services.append((fqdn, old_service, new_service))
-            if old is not None and (old.has_limited_check or old.limited):
-                limited.append((fqdn, old.has_limited_check, old.limited))
-        if old is None:
-            continue  # to undo this, the service is deleted
-        later = dict(new.overrides) if new else {}
-        overrides += [(fqdn, *difference) for difference in _differences(dict(old.overrides), later)]
-        later_maintenance = new.maintenance if new else None
-        if old.maintenance != later_maintenance:
-            maintenance.append((fqdn, old.maintenance, later_maintenance))
-    defaults = before.service_defaults, after.service_defaults
-    return AuditedChanges(
-        tuple(zones),
-        records,
-        tuple(services),
-        tuple(overrides),
-        tuple(maintenance),
-        missing,
-        class_rrsets=tuple(_find_class_rrsets(draft)),
-        class_maps=tuple(_find_class_maps(draft)),
-        objects=tuple(_find_objects(draft)),
-        limited=tuple(limited),
-        service_defaults=None if defaults[0] == defaults[1] else defaults,
-    )
+            yield name, was, now
+
+
+def _find_limited(draft: Draft) -> Iterator[tuple[Name, bool, tuple[str, ...]]]:
+    for fqdn in sorted(draft.changed_services):
+        old = draft.base.services.get(fqdn)
+        if old is None or not (old.has_limited_check or old.limited):
+            continue
+        if old.service != SERVICE.find(draft.state, fqdn):
+            yield fqdn, old.has_limited_check, old.limited
 
 
 def _find_class_rrsets(draft: Draft) -> Iterator[tuple[ClassRRsetKey, RRset | None, RRset | None]]:
@@ -245,7 +233,7 @@ def _find_class_maps(draft: Draft) -> list[str]:
 
 def _find_objects(draft: Draft) -> Iterator[_EncodedChange]:
     before, after = draft.base, draft.state
-    for kind in KINDS.values():
+    for kind in _AUDITED_KINDS.values():
         if getattr(before, kind.table) is getattr(after, kind.table):
             continue
         for change in kind.changes(before, after, draft.touched_keys(kind.table)):

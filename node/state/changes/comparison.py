@@ -12,7 +12,7 @@ import msgspec
 from node.health.service import Service
 from node.state.all_kinds import KINDS, changes
 from node.state.apply.classes import describe_key, iter_class_rrsets
-from node.state.changes.plan import change_word
+from node.state.changes.plan_difference import change_word
 from node.state.kinds import Change
 from node.state.model.class_types import ClassMap
 from node.state.snapshot import ZoneHead, decode_value, split_piece

@@ -13,7 +13,7 @@ import hashlib
 import io
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from functools import cached_property
-from typing import Any, Literal
+from typing import Any
 
 import msgspec
 
@@ -21,18 +21,18 @@ from node.health.check import describe_check
 from node.health.service import Service, ServiceDefaults
 from node.state import kinds
 from node.state.all_kinds import KINDS, read_command
-from node.state.apply.classes import describe_key, find_class_rrset
+from node.state.apply.classes import CLASS, class_uses, describe_key, find_class_rrset
 from node.state.apply.health_evaluation import describe_changes
 from node.state.apply.secondary_zones import SECONDARY_ZONE
 from node.state.apply.signing import is_kept, own_rrset
+from node.state.changes.plan_difference import Definition, PlanDifference, make_difference
+from node.state.changes.service_kinds import DEFAULTS, DEFAULTS_KEY, SERVICE
 from node.state.model.class_types import ChangeClassRRset, ClassRRsetKey
 from node.state.model.command import (
     ChangeZone,
     DeleteService,
     DeleteZone,
-    PutService,
     PutZone,
-    SetServiceDefaults,
     Step,
 )
 from node.state.model.command_types import (
@@ -184,32 +184,6 @@ _CHALLENGE = b"_acme-challenge"
 _VALUES_SHOWN_MAX = 4
 
 
-Definition = msgspec.Struct
-"""The settings of a zone, an RRset, a service, an endpoint, or the spec of a plain object."""
-
-
-class PlanDifference(msgspec.Struct, frozen=True):
-    """One difference; ``left`` is an object that only the cluster has and that stays."""
-
-    change: Literal["added", "removed", "changed", "left"]
-    kind: str
-    """``zone``, ``record``, ``service``, ``endpoint``, or the label of a ``Kind``."""
-    name: str
-    text: str = ""
-    """The change, for people."""
-    before: Definition | None = None
-    """Definition in the cluster, or None."""
-    after: Definition | None = None
-    """Definition in the file, or None."""
-
-
-def change_word(before: object, after: object) -> Literal["added", "removed", "changed"]:
-    """Return what happens to an object, which is None where it does not exist."""
-    if before is None:
-        return "added"
-    return "removed" if after is None else "changed"
-
-
 class TooManyDifferences(ValueError):
     """There are more than ``DIFFERENCES_MAX`` differences."""
 
@@ -246,7 +220,7 @@ class PlanBuilder:
         self, kind: Any, name: str, before: Definition | None, after: Definition | None, text: str = ""
     ) -> None:
         """Add a difference between two definitions; None means that the object is absent."""
-        self.append(PlanDifference(change_word(before, after), kind, name, text, before, after))
+        self.append(make_difference(kind, name, before, after, text))
 
     def keeps_unnamed(self, kind: Any, name: str, present: Definition | None) -> bool:
         """Add an object that the file does not name; return whether it stays."""
@@ -282,27 +256,11 @@ class PlanBuilder:
         if changes:
             self.steps.append(ChangeZone(zone, tuple(changes), tuple(required)))
 
-    def change_object(self, change: kinds.Change[Any]) -> None:
-        """Add the change of a plain object, with the step that makes it."""
-        kind, before, after = change.kind, change.before, change.after
-        if kind.has_secret:
-            texts = dict.fromkeys(kind.describe(spec) for spec in (before, after) if spec is not None)
-            self.append(PlanDifference(change_word(before, after), kind.label, change.name, " -> ".join(texts)))
-        elif after is None:
-            self.add(kind.label, change.name, before, None, kind.deletion_warning)
-        else:
-            text = describe_changes(before, after) or kind.describe(after)
-            self.add(kind.label, change.name, before, after, text)
-        index = kind.index_of(self.state, change.key)
-        if after is None:
-            self.steps.append(kind.delete(change.key, index, force=bool(kind.deletion_warning)))
-        else:
-            self.steps.append(kind.put(after, index))
-
-    def change_defaults(self, before: ServiceDefaults, after: ServiceDefaults) -> None:
-        """Add the change of the defaults of services."""
-        self.add("defaults", "services", before, after, describe_changes(before, after))
-        self.steps.append(SetServiceDefaults(after))
+    def add_change(self, change: kinds.Change[Any]) -> None:
+        """Add the change of an object of any kind, with the step that makes it."""
+        for difference in change.kind.differences(change):
+            self.append(difference)
+        self.steps.append(change.kind.command(change, self.state))
 
     def change_class_rrset(self, key: ClassRRsetKey, before: RRset | None, after: RRset | None) -> None:
         """Add the change of an RRset of a client class."""
@@ -464,36 +422,20 @@ def _plan_defaults(builder: PlanBuilder) -> None:
         desired = ServiceDefaults()
     if desired is None:
         if present != ServiceDefaults():
-            builder.keeps_unnamed("defaults", "services", present)
+            builder.keeps_unnamed(DEFAULTS.label, DEFAULTS_KEY, present)
     elif desired != present:
-        builder.change_defaults(present, desired)
+        builder.add_change(kinds.Change(DEFAULTS, DEFAULTS_KEY, present, desired))
 
 
 def _plan_services(builder: PlanBuilder) -> None:
     for desired in builder.desired.services:
-        present, name = builder.state.services.get(desired.fqdn), plain(desired.fqdn)
-        if present is None:
-            text = f"{describe_check(desired.check)}, {pluralize(len(desired.endpoints), 'endpoint')}"
-            builder.add("service", name, None, desired, text)
-            builder.steps.append(PutService(desired, 0))
-        elif present.service != desired:
-            add_service(builder, name, present.service, desired)
-            builder.steps.append(PutService(desired, present.index))
-
-
-def add_service(builder: PlanBuilder, name: str, before: Service, after: Service) -> None:
-    """Add the differences between two definitions of a service, with those of its endpoints."""
-    text = describe_changes(before, after)
-    if text:
-        builder.add("service", name, before, after, text)
-    old = {endpoint.address: endpoint for endpoint in before.endpoints}
-    new = {endpoint.address: endpoint for endpoint in after.endpoints}
-    for address in dict.fromkeys((*old, *new)):
-        was, now = old.get(address), new.get(address)
-        if was != now:
-            builder.add("endpoint", f"{name}/{address}", was, now, describe_changes(was, now))
-    if not text and list(old) != list(new) and set(old) == set(new):
-        builder.add("service", name, before, after, "order of endpoints")
+        change = kinds.Change(SERVICE, desired.fqdn, SERVICE.find(builder.state, desired.fqdn), desired)
+        if change.before is None:  # a plan also shows the check of a new service
+            text = f"{describe_check(desired.check)}, {SERVICE.describe(desired)}"
+            builder.add(SERVICE.label, change.name, None, desired, text)
+            builder.steps.append(SERVICE.command(change, builder.state))
+        elif change.before != desired:
+            builder.add_change(change)
 
 
 # --- plain objects --------------------------------------------------------------------------------
@@ -505,13 +447,18 @@ def _plan_objects(builder: PlanBuilder, kind: kinds.Kind[Any], desired: Mapping[
     for key, spec in desired.items():
         present = kind.find(state, key)
         if present != spec:
-            builder.change_object(kinds.Change(kind, key, present, spec))
+            builder.add_change(kinds.Change(kind, key, present, spec))
     if state is not state.whole:
         return  # a file for some zones says nothing about the objects of the whole cluster
-    for key in sorted(set(kind.rows(state)).difference(desired, kind.implicit(state))):
+    if kind is SECONDARY_ZONE:
+        return  # ``_plan_unnamed_zones`` reports them with all other zones
+    unnamed = set(kind.rows(state)).difference(desired)
+    if kind is CLASS:  # a file has no maps and no records of classes, so it need not name their classes
+        unnamed.difference_update(class_uses(state))
+    for key in sorted(unnamed):
         deletion = kinds.Change(kind, key, kind.find(state, key), None)
         if builder.prune:
-            builder.change_object(deletion)
+            builder.add_change(deletion)
         else:
             builder.keeps_unnamed(kind.label, deletion.name, deletion.before)
 

@@ -16,13 +16,13 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from node.health.service import Endpoint, Maintenance, Override, Service, find_endpoint
+from node.health.service import Endpoint, Service, find_endpoint
+from node.state.all_kinds import KINDS
 from node.state.apply.classes import CLASS, describe_key, find_class_rrset, iter_class_rrsets
 from node.state.apply.health_evaluation import describe_changes
-from node.state.apply.overrides import OVERRIDE_TEXTS
 from node.state.apply.push_targets import TARGET
 from node.state.apply.sealed_tables import PUSH_TOKEN
-from node.state.apply.secondary_zones import SECONDARY_ZONE
+from node.state.apply.secondary_zones import SECONDARY_ZONE, catalog_of
 from node.state.apply.signing import is_kept
 from node.state.changes.audit import (
     AuditedChanges,
@@ -30,8 +30,10 @@ from node.state.changes.audit import (
     read_changes,
     zone_definition,
 )
-from node.state.changes.plan import Plan, PlanDifference, TooManyDifferences, add_service, record_name
+from node.state.changes.plan import Plan, TooManyDifferences, record_name
+from node.state.changes.plan_difference import PlanDifference
 from node.state.changes.record_changes import Pair, RecordPlanBuilder
+from node.state.changes.service_kinds import DEFAULTS, MAINTENANCE, OVERRIDE, SERVICE
 from node.state.kinds import Change
 from node.state.model.class_types import ChangeClassRRset
 from node.state.model.command import ChangeZone, DeleteService, DeleteZone, PutService, PutZone, Step
@@ -39,9 +41,7 @@ from node.state.model.command_types import (
     ClearOverrides,
     Delete,
     DeleteRRset,
-    EndpointKey,
     Put,
-    SetMaintenance,
     SetOverrides,
 )
 from node.state.state import AuditEntry, State
@@ -72,53 +72,36 @@ class _ChangeBuilder(RecordPlanBuilder):
         else:
             self.steps.append(replace(after, if_index=0 if before is None else None))
 
-    def change_service(self, fqdn: Name, before: Service | None, after: Service | None) -> None:
-        name, present = plain(fqdn), self.state.services.get(fqdn)
-        index = 0 if present is None else present.index
-        if before is not None and after is not None:
-            add_service(self, name, before, after)
-        else:
-            service = before or after
-            assert service is not None
-            self.add("service", name, before, after, pluralize(len(service.endpoints), "endpoint"))
-        self.steps.append(DeleteService(fqdn, index) if after is None else PutService(after, index))
-
-    def change_override(
-        self, fqdn: Name, address: str, before: Override | None, after: Override | None
-    ) -> None:
-        texts = (OVERRIDE_TEXTS[override.kind] if override else "no override" for override in (before, after))
-        self.append(PlanDifference("changed", "endpoint", f"{plain(fqdn)}/{address}", " -> ".join(texts)))
-        endpoints = (EndpointKey(fqdn, address),)
-        is_new = fqdn not in self.state.services  # it comes back as it was, even without any address
-        step: SetOverrides | ClearOverrides
-        if after:
-            step = SetOverrides(endpoints, after.kind, after.until_ms, is_new)
-        else:
-            step = ClearOverrides(endpoints)
-        # Consecutive steps that differ only in their endpoints become one.
-        last = self.steps[-1] if self.steps else None
-        if isinstance(last, SetOverrides | ClearOverrides) and step == replace(last, endpoints=endpoints):
-            step = replace(step, endpoints=last.endpoints + endpoints)
-            self.steps.pop()
-        self.steps.append(step)
-
-    def change_maintenance(self, fqdn: Name, before: Maintenance | None, after: Maintenance | None) -> None:
-        texts = ("maintenance" if maintenance else "no maintenance" for maintenance in (before, after))
-        self.append(PlanDifference("changed", "service", plain(fqdn), " -> ".join(texts)))
-        from_ms, until_ms = (after.from_ms, after.until_ms) if after else (0, 0)
-        self.steps.append(SetMaintenance(fqdn, after is not None, from_ms, until_ms))
-
-    def change_object(self, change: Change[Any]) -> None:
-        """Add the change of a plain object. The token of a push target comes and goes with its target."""
+    def add_change(self, change: Change[Any]) -> None:
+        """Add the change of an object. The token of a push target comes and goes with its target, and is not shown."""
         if change.kind is not PUSH_TOKEN or None not in (change.before, change.after):
-            super().change_object(change)
+            super().add_change(change)
         elif change.after is not None:
             self.steps.append(PUSH_TOKEN.put(change.after, 0))
 
     def finish(self) -> Plan:
         """Return the plan, with its steps in an order in which they are possible."""
-        self.steps.sort(key=_rank)
+        self.steps = sorted(_join_overrides(self.steps), key=_rank)
         return super().finish()
+
+
+def _join_overrides(steps: list[Step]) -> list[Step]:
+    """Join consecutive steps that differ only in their endpoints.
+
+    So one step undoes a command that drained 100 endpoints, although each of them is a change of its own.
+    """
+    joined: list[Step] = []
+    for step in steps:
+        last = joined[-1] if joined else None
+        if (
+            isinstance(last, SetOverrides | ClearOverrides)
+            and isinstance(step, SetOverrides | ClearOverrides)
+            and step == replace(last, endpoints=step.endpoints)
+        ):
+            joined[-1] = replace(last, endpoints=last.endpoints + step.endpoints)
+        else:
+            joined.append(step)
+    return joined
 
 
 def _rank(step: Step) -> int:
@@ -146,16 +129,8 @@ def find_differences(entry: AuditEntry, pause: Callable[[], None]) -> tuple[Plan
             builder.change_zone(*zone)
         for apex, pairs in _by_zone(changes).items():
             builder.change_records(apex, pairs)
-        if changes.service_defaults is not None:
-            builder.change_defaults(*changes.service_defaults)
-        for service in changes.services:
-            builder.change_service(*service)
-        for override in changes.overrides:
-            builder.change_override(*override)
-        for maintenance in changes.maintenance:
-            builder.change_maintenance(*maintenance)
         for change in object_changes(changes):
-            builder.change_object(change)
+            builder.add_change(change)
         for rrset in changes.class_rrsets:
             builder.change_class_rrset(*rrset)
         _keep_missing(builder, entry, changes)
@@ -192,21 +167,16 @@ class _ChangedSince(Exception):
 def plan_undo(state: State, entry: AuditEntry, pause: Callable[[], None]) -> Plan:
     """Plan to undo an entry, whose log index must be one of this cluster. Raises ``TooManyDifferences``."""
     changes, builder = read_changes(entry), _ChangeBuilder(state, pause)
+    objects = object_changes(changes)
     # Services come first: the addresses at their names are not undone as records, and a zone with a service must stay.
-    services = _undo_services(builder, changes)
+    services = _undo_services(builder, objects, changes)
     builder.managed = services.keys() & state.services.keys()
     _undo_zones(builder, changes, entry.index, {service.zone for service in services.values()})
-    _undo_objects(builder, object_changes(changes))
+    _undo_plain_objects(builder, [change for change in objects if change.kind.name in KINDS])
     _undo_class_rrsets(builder, changes)
-    if changes.service_defaults is not None:
-        _undo(
-            builder,
-            "defaults",
-            "services",
-            *changes.service_defaults,
-            state.service_defaults,
-            builder.change_defaults,
-        )
+    for change in objects:
+        if change.kind is DEFAULTS:
+            _undo_object(builder, change)
     for kind, name, _ in entry.events:
         if kind == "tsig.changed":
             builder.keep("tsig", name, "former versions of a key are not kept")
@@ -225,7 +195,7 @@ def _undo_class_rrsets(builder: _ChangeBuilder, changes: AuditedChanges) -> None
             builder.keep("record", describe_key(key), "its zone was deleted")
 
 
-def _undo_objects(builder: _ChangeBuilder, changes: list[Change[Any]]) -> None:
+def _undo_plain_objects(builder: _ChangeBuilder, changes: list[Change[Any]]) -> None:
     """Undo the changes of plain objects.
 
     A push token works only with the URL that it was made for. So a target and its token are undone together or not at all.
@@ -238,25 +208,38 @@ def _undo_objects(builder: _ChangeBuilder, changes: list[Change[Any]]) -> None:
     for change in changes:
         if change.kind in (TARGET, PUSH_TOKEN) and change.key in kept_targets:
             continue
-        try:
-            _undo_object(builder, change)
-        except _ChangedSince as error:
-            builder.keep(change.kind.label, change.name, str(error))
-            if change.kind is TARGET:
-                kept_targets.add(change.key)
+        if _undo_object(builder, change) is None and change.kind is TARGET:
+            kept_targets.add(change.key)
 
 
-def _undo_object(builder: _ChangeBuilder, change: Change[Any]) -> None:
-    """Add the change that undoes ``change``, if any is needed. Raises ``_ChangedSince``."""
+def _undo_object(builder: _ChangeBuilder, change: Change[Any]) -> Change[Any] | None:
+    """Add the change that undoes ``change``, and return it. Its specs are equal if the object is as it was already.
+
+    If the object must stay as it is, add the reason and return None.
+    """
     kind, present = change.kind, _present(builder.state, change)
-    if obstacle := kind.undo_obstacle(change, builder.state):
-        raise _ChangedSince(obstacle)
+    try:
+        _require_no_obstacle(builder.state, change, present)
+        reverse = Change(kind, change.key, present, _undone(change.before, change.after, present))
+    except _ChangedSince as error:
+        builder.keep(kind.label, change.name, str(error))
+        return None
+    if reverse.before != reverse.after:
+        builder.add_change(reverse)
+    return reverse
+
+
+def _require_no_obstacle(state: State, change: Change[Any], present: Any) -> None:
+    """Raise ``_ChangedSince`` if an object must stay as it is, whatever a merge would give."""
+    kind = change.kind
+    if kind is SECONDARY_ZONE and catalog_of(state, change.key) is not None:
+        raise _ChangedSince("a catalog lists it now")
+    is_new_class = kind is CLASS and change.before is None
+    if is_new_class and any(change.key in loaded.classes for loaded in state.class_maps.values()):
+        raise _ChangedSince("it is in a map")
     # An object with a secret is never merged field by field: it is undone as a whole or not at all.
     if kind.has_secret and present not in (change.before, change.after):
         raise _ChangedSince(f"it was {kind.deletion_verb if present is None else 'changed'} since")
-    undone = _undone(change.before, change.after, present)
-    if undone != present:
-        builder.change_object(Change(kind, change.key, present, undone))
 
 
 def _present(state: State, change: Change[Any]) -> Any:
@@ -267,17 +250,15 @@ def _present(state: State, change: Change[Any]) -> Any:
 
 def _undo(
     builder: _ChangeBuilder, kind: str, name: str, old: T, new: T, present: T, change: Callable[[T, T], None]
-) -> bool:
-    """Merge an object, and call ``change(present, undone)`` if it must change. Return whether it must."""
+) -> None:
+    """Merge a zone or an RRset of a class, and call ``change(present, undone)`` if it must change."""
     try:
         undone = _undone(old, new, present)
     except _ChangedSince as error:
         builder.keep(kind, name, str(error))
-        return False
-    if undone == present:
-        return False
-    change(present, undone)
-    return True
+        return
+    if undone != present:
+        change(present, undone)
 
 
 def _undone(old: Any, new: Any, present: Any) -> Any:
@@ -319,39 +300,31 @@ def _undone_endpoints(old: Endpoints, new: Endpoints, present: Endpoints) -> End
     return tuple(merged)
 
 
-def _undo_services(builder: _ChangeBuilder, changes: AuditedChanges) -> dict[Name, Service]:
-    """Undo the changes of services; return all services as they will be."""
+def _undo_services(
+    builder: _ChangeBuilder, objects: list[Change[Any]], audited: AuditedChanges
+) -> dict[Name, Service]:
+    """Undo the changes of services, their overrides and their maintenance; return all services as they will be."""
     services = {fqdn: service_state.service for fqdn, service_state in builder.state.services.items()}
-    marks = {fqdn: (has_limited_check, limited) for fqdn, has_limited_check, limited in changes.limited}
-    for fqdn, old, new in changes.services:
-        change = partial(builder.change_service, fqdn)
-        if _undo(builder, "service", plain(fqdn), old, new, services.get(fqdn), change):
-            step = builder.steps[-1]
-            services.pop(fqdn, None)
-            if isinstance(step, PutService):
-                services[fqdn] = step.service
-                # What a limited client defined comes back limited, also if an administrator undoes.
-                has_limited_check, limited = marks.get(fqdn, (False, ()))
-                builder.steps[-1] = replace(step, is_limited=has_limited_check, limited=limited)
-    for fqdn, address, was, became in changes.overrides:
-        if fqdn in services and find_endpoint(services[fqdn], address):
-            service_state = builder.state.services.get(fqdn)
-            override = dict(service_state.overrides).get(address) if service_state else None
-            name, change_back = f"{plain(fqdn)}/{address}", partial(builder.change_override, fqdn, address)
-            _undo(builder, "endpoint", name, was, became, override, change_back)
-    for fqdn, before, after in changes.maintenance:
-        if fqdn in services:
-            service_state = builder.state.services.get(fqdn)
-            present = service_state.maintenance if service_state else None
-            _undo(
-                builder,
-                "service",
-                plain(fqdn),
-                before,
-                after,
-                present,
-                partial(builder.change_maintenance, fqdn),
-            )
+    marks = {fqdn: (has_limited_check, limited) for fqdn, has_limited_check, limited in audited.limited}
+    # An entry lists services before overrides and maintenance, so those find their service as it will be.
+    for change in objects:
+        if change.kind is SERVICE:
+            reverse = _undo_object(builder, change)
+            if reverse is None or reverse.before == reverse.after:
+                continue
+            if reverse.after is None:
+                del services[change.key]
+                continue
+            services[change.key] = reverse.after
+            # What a limited client defined comes back limited, also if an administrator undoes.
+            has_limited_check, limited = marks.get(change.key, (False, ()))
+            builder.steps[-1] = replace(builder.steps[-1], is_limited=has_limited_check, limited=limited)
+        elif change.kind is OVERRIDE:
+            fqdn, address = change.key
+            if fqdn in services and find_endpoint(services[fqdn], address):
+                _undo_object(builder, change)
+        elif change.kind is MAINTENANCE and change.key in services:
+            _undo_object(builder, change)
     return services
 
 

@@ -1,0 +1,37 @@
+"""One line of a plan. ``qdns plan``, undo and the audit log all show changes in this form."""
+
+from typing import Literal
+
+import msgspec
+
+Definition = msgspec.Struct
+"""The settings of a zone, an RRset, a service, an endpoint, or the spec of a plain object."""
+
+
+class PlanDifference(msgspec.Struct, frozen=True):
+    """One difference; ``left`` is an object that only the cluster has and that stays."""
+
+    change: Literal["added", "removed", "changed", "left"]
+    kind: str
+    """``zone``, ``record``, ``endpoint``, or the label of a kind."""
+    name: str
+    text: str = ""
+    """The change, for people."""
+    before: Definition | None = None
+    """Definition in the cluster, or None."""
+    after: Definition | None = None
+    """Definition in the file, or None."""
+
+
+def change_word(before: object, after: object) -> Literal["added", "removed", "changed"]:
+    """Return what happens to an object, which is None where it does not exist."""
+    if before is None:
+        return "added"
+    return "removed" if after is None else "changed"
+
+
+def make_difference(
+    kind: str, name: str, before: Definition | None, after: Definition | None, text: str = ""
+) -> PlanDifference:
+    """Return the difference between two definitions; None means that the object is absent."""
+    return PlanDifference(change_word(before, after), kind, name, text, before, after)

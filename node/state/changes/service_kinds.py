@@ -1,0 +1,154 @@
+"""The kinds that give services their audit entries, plans and undo.
+
+Services keep their own commands. The overrides and the maintenance of a service are objects of their own here, as people
+set and undo them apart from its definition.
+"""
+
+from collections.abc import Collection, Iterator
+from typing import Any
+
+from node.health.service import Maintenance, Override, Service, ServiceDefaults
+from node.state.apply.health_evaluation import describe_changes
+from node.state.apply.overrides import OVERRIDE_TEXTS
+from node.state.changes.plan_difference import PlanDifference, make_difference
+from node.state.kinds import BaseKind, Change
+from node.state.model.command import DeleteService, PutService, SetServiceDefaults, Step
+from node.state.model.command_types import ClearOverrides, EndpointKey, SetMaintenance, SetOverrides
+from node.state.state import State
+from node.util.text import pluralize
+from node.zone.name import Name, plain
+
+DEFAULTS_KEY = "services"
+"""The key of the only object of the kind ``DEFAULTS``."""
+
+
+class _DefaultsKind(BaseKind[ServiceDefaults]):
+    @property
+    def key_type(self) -> Any:
+        return str
+
+    def find(self, state: State, _key: str, /) -> ServiceDefaults:
+        return state.service_defaults
+
+    def changes(
+        self, before: State, after: State, _keys: Collection[Any] | None = None, /
+    ) -> Iterator[Change[ServiceDefaults]]:
+        return super().changes(before, after, [DEFAULTS_KEY])
+
+    def command(self, change: Change[ServiceDefaults], _state: State, /) -> Step:
+        return SetServiceDefaults(change.after or ServiceDefaults())
+
+
+class _ServiceKind(BaseKind[Service]):
+    def find(self, state: State, fqdn: Name, /) -> Service | None:
+        service_state = state.services.get(fqdn)
+        return None if service_state is None else service_state.service
+
+    def command(self, change: Change[Service], state: State, /) -> Step:
+        index = self.index_of(state, change.key)
+        return DeleteService(change.key, index) if change.after is None else PutService(change.after, index)
+
+    def differences(self, change: Change[Service]) -> Iterator[PlanDifference]:
+        """Yield one difference for the settings, and one for each changed endpoint."""
+        name, before, after = change.name, change.before, change.after
+        if before is None or after is None:
+            yield make_difference(self.label, name, before, after, self.describe(change.spec))
+            return
+        text = describe_changes(before, after)
+        if text:
+            yield make_difference(self.label, name, before, after, text)
+        old = {endpoint.address: endpoint for endpoint in before.endpoints}
+        new = {endpoint.address: endpoint for endpoint in after.endpoints}
+        for address in dict.fromkeys((*old, *new)):
+            was, now = old.get(address), new.get(address)
+            if was != now:
+                yield make_difference("endpoint", f"{name}/{address}", was, now, describe_changes(was, now))
+        if not text and list(old) != list(new) and set(old) == set(new):
+            yield make_difference(self.label, name, before, after, "order of endpoints")
+
+
+class _OverrideKind(BaseKind[Override]):
+    """The key is the name of a service and the address of an endpoint."""
+
+    @property
+    def key_type(self) -> Any:
+        return tuple[Name, str]
+
+    def name_of(self, key: tuple[Name, str]) -> str:
+        return f"{plain(key[0])}/{key[1]}"
+
+    def find(self, state: State, key: tuple[Name, str], /) -> Override | None:
+        fqdn, address = key
+        return _overrides_of(state, fqdn).get(address)
+
+    def changes(
+        self, before: State, after: State, fqdns: Collection[Name] | None = None, /
+    ) -> Iterator[Change[Override]]:
+        for fqdn in sorted({*before.services, *after.services} if fqdns is None else fqdns):
+            old, new = _overrides_of(before, fqdn), _overrides_of(after, fqdn)
+            for address in sorted({*old, *new}):
+                if old.get(address) != new.get(address):
+                    yield Change(self, (fqdn, address), old.get(address), new.get(address))
+
+    def command(self, change: Change[Override], state: State, /) -> Step:
+        fqdn, address = change.key
+        endpoints = (EndpointKey(fqdn, address),)
+        if change.after is None:
+            return ClearOverrides(endpoints)
+        is_new = fqdn not in state.services  # the service comes back as it was, even without any address
+        return SetOverrides(endpoints, change.after.kind, change.after.until_ms, is_new)
+
+    def differences(self, change: Change[Override]) -> Iterator[PlanDifference]:
+        yield _switch_difference(change, "no override")
+
+
+class _MaintenanceKind(BaseKind[Maintenance]):
+    def find(self, state: State, fqdn: Name, /) -> Maintenance | None:
+        service_state = state.services.get(fqdn)
+        return None if service_state is None else service_state.maintenance
+
+    def command(self, change: Change[Maintenance], _state: State, /) -> Step:
+        after = change.after
+        from_ms, until_ms = (after.from_ms, after.until_ms) if after else (0, 0)
+        return SetMaintenance(change.key, after is not None, from_ms, until_ms)
+
+    def differences(self, change: Change[Maintenance]) -> Iterator[PlanDifference]:
+        yield _switch_difference(change, "no maintenance")
+
+
+def _overrides_of(state: State, fqdn: Name) -> dict[str, Override]:
+    service_state = state.services.get(fqdn)
+    return {} if service_state is None else dict(service_state.overrides)
+
+
+def _switch_difference(change: Change[Any], absent_text: str) -> PlanDifference:
+    """Show an override or a maintenance as a change of its endpoint or service, which stays."""
+    kind = change.kind
+    texts = [absent_text if spec is None else kind.describe(spec) for spec in (change.before, change.after)]
+    return PlanDifference("changed", kind.label, change.name, " -> ".join(texts))
+
+
+DEFAULTS = _DefaultsKind(name="defaults", spec=ServiceDefaults, table="service_defaults", describe=lambda _: "")
+SERVICE = _ServiceKind(
+    name="service",
+    spec=Service,
+    table="services",
+    describe=lambda service: pluralize(len(service.endpoints), "endpoint"),
+)
+# Undo deletes a new service as a whole, so its overrides and its maintenance are not kept.
+OVERRIDE = _OverrideKind(
+    name="override",
+    shown_as="endpoint",
+    spec=Override,
+    table="services",
+    describe=lambda override: OVERRIDE_TEXTS[override.kind],
+    can_undo=lambda change, before, _after: change.key[0] in before.services,
+)
+MAINTENANCE = _MaintenanceKind(
+    name="maintenance",
+    shown_as="service",
+    spec=Maintenance,
+    table="services",
+    describe=lambda _: "maintenance",
+    can_undo=lambda change, before, _after: change.key in before.services,
+)

@@ -14,7 +14,6 @@ import structlog
 
 from node.api.http.body_data import read_data
 from node.api.http.problem_details import Problem, invalid_body
-from node.api.v1.schemas import TsigTestResult
 from node.cluster.cluster import Cluster
 from node.config.schema import NotifyTable, TsigTable
 from node.config.secret import Secret, SecretError
@@ -62,6 +61,14 @@ class TsigKey:
     algorithm: str
     grant: tuple[str, ...]
     transfer: bool
+
+
+class TsigTestResult(msgspec.Struct):
+    """Whether a server has the same TSIG key."""
+
+    server: str
+    ok: bool
+    detail: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -190,8 +197,8 @@ class ClusterTables:
                 tls = await asyncio.to_thread(client_context, self._own.dns.tls) if tls_name else None
                 await Rfc2136(server, name, key).test_key(zone, tls, tls_name)
             except Exception as error:
-                return {"server": server, "ok": False, "detail": str(explain_failure(error, server, zone))}
-            return {"server": server, "ok": True, "detail": f"{server} accepts the key"}
+                return TsigTestResult(server, ok=False, detail=str(explain_failure(error, server, zone)))
+            return TsigTestResult(server, ok=True, detail=f"{server} accepts the key")
 
         return await asyncio.gather(
             *(ask(server, tls_name) for server, tls_name in sorted(servers)[:TESTED_SERVERS_MAX])

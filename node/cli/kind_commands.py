@@ -6,7 +6,8 @@ The ``Kind`` gives the words, the path in the API and the options. Add further c
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from dataclasses import dataclass
+from typing import Any, Literal
 
 import click
 
@@ -20,6 +21,7 @@ from node.cli.spec_options import given_keys, make_options
 from node.state.kinds import Kind
 from node.util import fields
 
+Verb = Literal["list", "show", "create", "set", "delete", "revoke"]
 Writer = Callable[[Json, Printer], None]
 
 
@@ -33,59 +35,74 @@ def command_group(
     *,
     about: str,
     example: str,
-    verbs: Sequence[str] = ("list", "show", "create", "set", "delete"),
-    notes: Mapping[str, str] | None = None,
-    write: Writer = _write_fields,
+    verbs: Sequence[Verb] = ("list", "show", "create", "set", "delete"),
+    notes: Mapping[Verb, str] | None = None,
+    write: Verb = Literal["list", "show", "create", "set", "delete", "revoke"]
+Writer = _write_fields,
 ) -> Group:
-    """Return the group with the commands in ``verbs``. The cell of the first column is the key of the name.
+    """Return the group with the commands in ``verbs``; ``revoke`` is another word for ``delete``.
 
-    ``about`` is the help of the group, and ``notes`` has a second paragraph for the help of some commands. ``example`` is a
-    name, followed by options for ``create`` and ``set``. ``write`` prints an object for ``show``.
+    The title of the first column stands for the name in usage lines. ``about`` is the help of the group, and ``notes`` has
+    a second paragraph for the help of some commands. ``example`` is a name, followed by options for ``create`` and ``set``.
+    ``write`` prints an object for ``show``.
     """
-    _, word, _ = kind.list_command.split()
-    group = Group(word, help=about, example=kind.list_command)
-    name_key, example_name = str(columns[0].cell), example.split(maxsplit=1)[0]
-    name_argument = click.Argument(
-        ["name"], metavar=name_key.upper(), shell_complete=make_completer(kind.path, name_key)
-    )
+    _, group_name, _ = kind.list_command.split()
+    group = Group(group_name, help=about, example=kind.list_command)
+    builder = _GroupBuilder(group, kind, columns, example, notes or {})
+    for verb in verbs:
+        match verb:
+            case "list":
+                builder.add_list()
+            case "show":
+                builder.add_show(write)
+            case "create":
+                builder.add_create()
+            case "set":
+                builder.add_set()
+            case "delete" | "revoke":
+                builder.add_delete(verb)
+    return group
 
-    def command(verb: str, summary: str, arguments: str, params: list[click.Parameter]) -> Callable[..., Any]:
-        help_text = f"{summary}\n\n{(notes or {}).get(verb, '')}".rstrip()
-        return group.command(
-            verb, help=help_text, params=params, example=f"qdns {word} {verb} {arguments}".rstrip()
-        )
 
-    if "list" in verbs:
+@dataclass(frozen=True)
+class _GroupBuilder:
+    """Adds commands to a group. The fields are the arguments of ``command_group``."""
 
-        @command("list", f"List {kind.plural}.", "", [])
+    group: Group
+    kind: Kind[Any]
+    columns: Sequence[Column]
+    example: str
+    notes: Mapping[Verb, str]
+
+    def add_list(self) -> None:
+        @self._command("list", f"List {self.kind.plural}.", "", [])
         @client_options
         def list_objects(session: Session) -> None:
-            session.show_list(kind.path, columns, name_key)
+            session.show_list(self.kind.path, self.columns, "name")
 
-    if "show" in verbs:
-
-        @command("show", f"Show a {kind.noun}.", example_name, [name_argument])
+    def add_show(self, write: Writer) -> None:
+        @self._command("show", f"Show a {self.kind.noun}.", self._example_name(), [self._name_argument()])
         @client_options
         def show_object(session: Session, name: str) -> None:
-            session.out.show(session.client.get(object_path(kind, name)), write)
+            session.out.show(session.client.get(object_path(self.kind, name)), write)
 
-    if "create" in verbs:
+    def add_create(self) -> None:
+        kind = self.kind
         options = make_options(fields.options(kind.spec)) + _force_option(kind.force_put)
 
-        @command("create", f"Create a {kind.noun}.", example, [click.Argument(["name"]), *options])
+        @self._command("create", f"Create a {kind.noun}.", self.example, [click.Argument(["name"]), *options])
         @reason_option
         @client_options
         def create_object(session: Session, name: str, reason: str, **given: Any) -> None:
-            what, hint = f"{kind.noun} {name}", f"qdns {word} show {name}"
-            reply = session.client.create(
-                what, object_path(kind, name), given_keys(given), reason=reason, hint=hint
-            )
-            report(session.out, "created", what, reply)
+            hint = f"qdns {self.group.name} show {name}"
+            reply = create(session, kind, name, given_keys(given), reason=reason, hint=hint)
+            report(session.out, "created", f"{kind.noun} {name}", reply)
 
-    if "set" in verbs:
+    def add_set(self) -> None:
+        kind = self.kind
         options = make_options(fields.options(kind.spec), show_defaults=False) + _force_option(kind.force_put)
 
-        @command("set", f"Change a {kind.noun}.", example, [name_argument, *options])
+        @self._command("set", f"Change a {kind.noun}.", self.example, [self._name_argument(), *options])
         @reason_option
         @client_options
         def set_object(session: Session, name: str, reason: str, **given: Any) -> None:
@@ -95,28 +112,39 @@ def command_group(
             reply = session.client.write("PUT", path, body, reason=reason, unchanged_since=row["index"])
             report(session.out, "changed", f"{kind.noun} {name}", reply)
 
-    if "delete" in verbs:
+    def add_delete(self, verb: Verb) -> None:
+        kind = self.kind
+        params = [self._name_argument(), *_force_option(kind.force_delete)]
 
-        @command(
-            "delete",
-            f"Delete a {kind.noun}.",
-            f"{example_name} --yes",
-            [name_argument, *_force_option(kind.force_delete)],
-        )
+        @self._command(verb, f"{verb.capitalize()} a {kind.noun}.", f"{self._example_name()} --yes", params)
         @yes_option
         @reason_option
         @client_options
         def delete_object(session: Session, name: str, yes: bool, reason: str, force: bool = False) -> None:
-            confirm(f"delete {kind.noun}", name, yes=yes)
+            confirm(f"{verb} {kind.noun}", name, yes=yes)
             path = object_path(kind, name) + ("?force=true" if force else "")
-            report(
-                session.out,
-                "deleted",
-                f"{kind.noun} {name}",
-                session.client.write("DELETE", path, reason=reason),
-            )
+            reply = session.client.write("DELETE", path, reason=reason)
+            report(session.out, kind.deletion_verb, f"{kind.noun} {name}", reply)
 
-    return group
+    def _command(
+        self, verb: Verb, summary: str, example_arguments: str, params: list[click.Parameter]
+    ) -> Callable[..., Any]:
+        """Return the decorator that makes a function a command of the group."""
+        help_text = f"{summary}\n\n{self.notes.get(verb, '')}".rstrip()
+        example = f"qdns {self.group.name} {verb} {example_arguments}".rstrip()
+        return self.group.command(verb, help=help_text, params=params, example=example)
+
+    def _name_argument(self) -> click.Parameter:
+        completer = make_completer(self.kind.path, "name")
+        return click.Argument(["name"], metavar=self.columns[0].title, shell_complete=completer)
+
+    def _example_name(self) -> str:
+        return self.example.split()[0]
+
+
+def create(session: Session, kind: Kind[Any], name: str, body: Json, *, reason: str, hint: str) -> Json:
+    """Create an object and return the response. Raises ``Failure``, with ``hint`` if it exists already."""
+    return session.client.create(f"{kind.noun} {name}", object_path(kind, name), body, reason=reason, hint=hint)
 
 
 def _force_option(meaning: str) -> list[click.Option]:

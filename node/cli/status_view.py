@@ -246,7 +246,7 @@ def parts(status: Json) -> dict[str, str]:
     for service in status["services"]:
         states[f"service {service['fqdn']}"] = f"{in_dns(service)} in DNS  {verdict_summary(service)}"
     for push in status["pushes"]:
-        states[f"push {push['target']}"] = PUSH_STATES.get(push["state"], push["state"])
+        states[f"push {push['name']}"] = PUSH_STATES.get(push["state"], push["state"])
     return states
 
 

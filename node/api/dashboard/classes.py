@@ -35,7 +35,7 @@ def list_classes(context: ApiContext, request: Request) -> Response:
 def get_class(context: ApiContext, request: Request) -> Reply:
     """Show a class with its records."""
     state, name = context.state(), request.values["class"]
-    known = CLASSES.show(context, CLASSES.find_key(state, name), state)
+    known = CLASSES.show(context, CLASSES.find_key(context, state, name), state)
     assert known is not None
 
     def show() -> Response:
@@ -73,7 +73,7 @@ def change_class(context: ApiContext, request: Request) -> Reply:
 @form("/classes/{class}", "records:write", is_heavy=True)
 def change_records(context: ApiContext, request: Request) -> Reply:
     """Replace or delete an RRset of a class, or change the class."""
-    sent, name = request.form, CLASSES.find_key(context.state(), request.values["class"])
+    sent, name = request.form, CLASSES.find_key(context, context.state(), request.values["class"])
     if sent.get("action") != "records":
         return change_class(context, request)
     values = {"zone": "-", "name": sent.get("name", ""), "type": sent.get("type", "").upper(), "class": name}

@@ -31,14 +31,13 @@ from node.api.v1.nodes import (
     query_history_row,
     read_steps,
 )
-from node.api.v1.rows import Row, event_row, push_rows
+from node.api.v1.rows import Row, event_row
 from node.api.v1.search import find_rows
 from node.state.changes.older_events import iter_kept_events
 from node.state.model.command_types import TARGET_KEYS, Target
 from node.state.model.target_types import TARGET_TYPES
 from node.state.state import Event, State, event_matches
 from node.state.zone_view import find_readable_entry
-from node.util.fields import to_data
 from node.util.text import Glob
 
 LEADER_TERMS_SHOWN = 20
@@ -168,9 +167,10 @@ def _entry_page(context: ApiContext, request: Request, index: int) -> Response:
 @page("/push")
 def list_push(context: ApiContext, request: Request) -> Response:
     """Show the push targets with the last attempt of each node."""
+    targets = push.TARGETS.show_all(context, context.state())
     return render_page(
-        "push.html.j2", context, request, part="push", command="qdns push list", targets=push_rows(context),
-        definitions=context.state().targets, types=TARGET_TYPES, to_data=to_data,
+        "push.html.j2", context, request, part="push", command="qdns push list", targets=targets,
+        types=TARGET_TYPES,
         server_keys=settings_of_type(Target, "rfc2136", TARGET_KEYS),
         provider_keys=settings_of_type(Target, "desec", TARGET_KEYS),  # all providers have the same keys
     )  # fmt: skip

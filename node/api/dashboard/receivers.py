@@ -17,10 +17,10 @@ from node.api.dashboard.layout import form, page, render_page
 from node.api.dashboard.preview import call_api, propose_or_preview, read_fields, show_after
 from node.api.http.http_types import Handler, Proposal, Reply, Request
 from node.api.http.problem_details import Problem, invalid_body
-from node.api.v1.notify import delete_notify, put_notify, send_test
-from node.api.v1.push import delete_push, put_push
-from node.api.v1.rows import Row, receiver_rows
-from node.api.v1.tsig import delete_tsig, put_tsig, tsig_rows
+from node.api.v1.notify import RECEIVERS, delete_notify, put_notify, send_test
+from node.api.v1.push import TARGETS, put_push
+from node.api.v1.rows import Row
+from node.api.v1.tsig import TSIG_KEYS, delete_tsig, put_tsig
 from node.config.schema import RECEIVER_KEYS, NotifyTable, TsigTable
 from node.state.apply.sealed_tables import SEALED_KINDS
 from node.state.model.command_types import SealedKind, Target, purpose
@@ -97,10 +97,10 @@ def get_notify(context: ApiContext, request: Request) -> Response:
 
 
 def _notify_page(context: ApiContext, request: Request, tested: str = "") -> Response:
-    rows = receiver_rows(context)
+    rows = RECEIVERS.show_all(context, context.state())
     for row in rows if request.identity.has_scope("cluster:admin") else ():
         with suppress(Problem):  # it is in the file, or its row says what is wrong
-            body = _decrypt(context, "receiver", row["receiver"])
+            body = _decrypt(context, "receiver", row["name"])
             row["settings"] = {key: body.get(key) for key in _SUBSCRIPTION}
     return render_page(
         "notify.html.j2",
@@ -145,7 +145,7 @@ def edit_target(context: ApiContext, request: Request) -> Reply:
     body = _read_with_secrets(request.form, Target)
     shown = ("type", "server", "url", "tsig", "zones", "records") if action == "add" else ()
     return propose_or_preview(
-        context, request, _call(context, request, put_push, delete_push, body), part="push",
+        context, request, _call(context, request, put_push, TARGETS.delete, body), part="push",
         title=f"{_VERBS[action]} push target {name}", command=f"qdns push show {quote(name)}", next_path="/push",
         details=_difference({}, body, shown),
         notes=["Its records stay on the server." if action == "delete" else "An undo does not take back what was pushed."],
@@ -161,9 +161,10 @@ def get_tsig(context: ApiContext, request: Request) -> Response:
 def _tsig_page(
     context: ApiContext, request: Request, created: dict[str, str] | None = None, tested: Sequence[object] = ()
 ) -> Response:
+    keys = TSIG_KEYS.show_all(context, context.state())
     return render_page(
         "tsig.html.j2", context, request, part="push", command="qdns tsig list",
-        keys=tsig_rows(context), rights=_RIGHTS, created=created, tested=tested, tested_key=request.form.get("name"),
+        keys=keys, rights=_RIGHTS, created=created, tested=tested, tested_key=request.form.get("name"),
     )  # fmt: skip
 
 

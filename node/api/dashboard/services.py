@@ -117,7 +117,7 @@ def _add_details(context: ApiContext, services: list[Row], status: Row) -> None:
         service["pushes"] = [
             push
             for push in status["pushes"]
-            if push["target"] in state.targets and state.targets[push["target"]].spec.covers(zone)
+            if push["name"] in state.targets and state.targets[push["name"]].spec.covers(zone)
         ]
 
 

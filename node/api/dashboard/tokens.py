@@ -14,10 +14,9 @@ from node.api.dashboard.login import count_attempt
 from node.api.dashboard.preview import call_api, propose_or_preview, read_numbers, read_scopes, show_after
 from node.api.http.http_types import Proposal, Reply, Request
 from node.api.http.problem_details import Problem, invalid_body
-from node.api.v1.models import EXPIRES_S_MAX
 from node.api.v1.responses import write_response
 from node.api.v1.rows import DAY_MS
-from node.api.v1.tokens import delete_token, has_no_other_way, put_token, token_rows
+from node.api.v1.tokens import EXPIRES_S_MAX, TOKENS, delete_token, has_no_other_way, put_token
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import AddUserToken
 
@@ -35,9 +34,12 @@ def get_tokens(context: ApiContext, request: Request) -> Response:
 def _tokens_page(context: ApiContext, request: Request, new_secret: str = "") -> Response:
     identity = request.identity
     is_admin, user = identity.has_scope("cluster:admin"), context.state().users.get(identity.user)
+    tokens = TOKENS.show_all(context, context.state())
+    if not is_admin:
+        tokens = [token for token in tokens if token["name"].startswith(f"{identity.user}/")]
     return render_page(
         "tokens.html.j2", context, request, part="cluster", command="qdns token list",
-        tokens=[each for each in token_rows(context) if is_admin or each["name"].startswith(f"{identity.user}/")],
+        tokens=tokens,
         may_own=user is not None and not user.subject, scopes=identity.scopes, new_secret=new_secret,
     )  # fmt: skip
 

@@ -21,7 +21,8 @@ from node.api.monitoring.replica_rows import best_reports, report_replicas, repo
 from node.api.name_order import ROWS_PER_OBJECT
 from node.api.peers import PeerAnswer, announced_url
 from node.api.v1 import schemas
-from node.api.v1.rows import DAY_MS, Row, format_time, push_rows, service_row
+from node.api.v1.push import TARGETS
+from node.api.v1.rows import DAY_MS, Row, format_time, service_row
 from node.metrics.counters import ProbeSummary
 from node.state.model.command import Member
 from node.state.model.command_formats import newest_read, nodes_blocking_upgrade
@@ -101,7 +102,11 @@ def find_own_problems(context: ApiContext, answers: Mapping[str, PeerAnswer]) ->
     if context.node in replica.replica_names:
         nodes = [row for row in nodes if row["name"] == context.node]
     return find_problems(
-        context, state, replica, {"nodes": nodes, "pushes": push_rows(context)}, is_for_people=False
+        context,
+        state,
+        replica,
+        {"nodes": nodes, "pushes": TARGETS.show_all(context, state)},
+        is_for_people=False,
     )
 
 
@@ -196,7 +201,7 @@ def build_status(context: ApiContext, answers: Mapping[str, PeerAnswer]) -> Row:
         "format": {"present": state.format, "newest": newest, "blocked_by": list(blocked_by)},
         "nodes": [readable_row(state, row) for row in nodes],
         "services": [service_row(state.services[fqdn]) for fqdn in until_cancelled(sort_names(state.services))],
-        "pushes": push_rows(context),
+        "pushes": TARGETS.show_all(context, state),
         "zones": [
             {
                 "zone": plain(zone.name),

@@ -40,7 +40,7 @@ def find_transfer_problems(state: State, nodes: list[Row]) -> Iterator[Row]:
 
 def find_push_problems(state: State, row: Row, now_ms: int) -> Iterator[Row]:
     """Yield the problem of a push target, if it has one."""
-    name, since_ms = row["target"], entry_time_ms(state, row["desired_index"])
+    name, since_ms = row["name"], entry_time_ms(state, row["desired_index"])
     show, since_at = ("qdns push show", name), format_time(since_ms)
     if row["state"] == "held":
         text = f"push target {name} is held: {row['held']}; check it first: qdns push diff {name}"

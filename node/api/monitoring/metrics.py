@@ -12,7 +12,8 @@ from heapq import nsmallest
 from typing import TYPE_CHECKING, Any
 
 from node.api.context import ApiContext
-from node.api.v1.rows import Row, push_rows, service_row
+from node.api.v1.push import TARGETS
+from node.api.v1.rows import Row, service_row
 from node.metrics.counters import Histogram
 from node.state.state import State
 from node.zone.name import Name, plain, sort_key
@@ -248,7 +249,7 @@ def _request_seconds(answers: Mapping[str, Any]) -> Metric:
 def _state_metrics(context: ApiContext) -> Iterator[Metric]:
     """Yield what this node has applied."""
     state = context.state()
-    services, pushes = _first_services(state), push_rows(context)
+    services, pushes = _first_services(state), TARGETS.show_all(context, state)
     shown = sum(len(service["endpoints"]) for service in services)
     count = sum(len(stored.endpoints) for stored in state.services.values())
     yield _gauge("zones", "Zones.", len(state.zones))
@@ -324,21 +325,21 @@ def _service_metrics(services: Sequence[Row]) -> Iterator[Metric]:
 
 def _push_metrics(state: State, rows: Sequence[Row]) -> Iterator[Metric]:
     def samples(key: str) -> Samples:
-        return [((row["target"],), row[key]) for row in rows]
+        return [((row["name"],), row[key]) for row in rows]
 
     states: list[tuple[Sequence[str], float]] = []
     for row in rows:
-        states += _one_of((row["target"],), PUSH_STATES, row["state"])
+        states += _one_of((row["name"],), PUSH_STATES, row["state"])
     text = "1 for the push target's current state, 0 for the others."
     yield _gauge("push_state", text, states, "target", "state")
     text = "Log index that a push target should have."
     yield _gauge("push_desired_index", text, samples("desired_index"), "target")
     yield _gauge("push_applied_index", "Log index that a push target has.", samples("applied_index"), "target")
     yield _gauge("push_failed_rrsets", "RRsets that a push target rejected.", samples("failed"), "target")
-    behind = [((row["target"],), max(0, row["desired_index"] - row["applied_index"])) for row in rows]
+    behind = [((row["name"],), max(0, row["desired_index"] - row["applied_index"])) for row in rows]
     yield _gauge("push_behind_entries", "Log entries a push target is behind.", behind, "target")
     text = "Seconds that a push target has been behind without progress."
     yield _gauge("push_lag_seconds", text, samples("behind_s"), "target")
-    done = [((row["target"],), state.deliveries[row["target"]].at_ms / 1000) for row in rows if row["done_at"]]
+    done = [((row["name"],), state.deliveries[row["name"]].at_ms / 1000) for row in rows if row["done_at"]]
     text = "Last time a push target was up to date, in seconds since the Unix epoch."
     yield _gauge("push_last_success_timestamp_seconds", text, done, "target")

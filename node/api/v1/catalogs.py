@@ -14,11 +14,9 @@ from node.api.http.routes import Route
 from node.api.v1.kinds import Status, add_routes
 from node.api.v1.rows import Row
 from node.state.apply.catalogs import CATALOG, members_of
-from node.state.model import command_types
 from node.state.secondary_lag import SecondaryLag
 from node.state.state import State
-from node.zone.catalog import Catalog
-from node.zone.name import plain
+from node.zone.name import Name, plain
 
 
 class CatalogStatus(Status):
@@ -28,13 +26,11 @@ class CatalogStatus(Status):
     serial: int
 
     @classmethod
-    def of(
-        cls, _context: ApiContext, state: State, rows: Sequence[command_types.Row[Catalog]]
-    ) -> Iterator[Self]:
+    def of(cls, _context: ApiContext, state: State, keys: Sequence[Name]) -> Iterator[Self]:
         """Yield the members and the serial of each catalog."""
-        for row in rows:
-            members = sorted(map(plain, members_of(state, row.spec.name)))
-            yield cls(members, state.zones[row.spec.name].serial)
+        for name in keys:
+            members = sorted(map(plain, members_of(state, name)))
+            yield cls(members, state.zones[name].serial)
 
     @staticmethod
     def work(state: State) -> int:
@@ -59,10 +55,13 @@ async def list_secondaries(context: ApiContext, request: Request) -> Response:
 
 async def survey_page(context: ApiContext, request: Request) -> tuple[list[Row], str | None]:
     """Return the secondaries of some zones, and where the next page starts. Raises ``Problem``."""
-    state, only = context.state(), request.query.get("zone")
-    zones = [named_zone(state, only).name] if only else state.zones
+    state, zone_name = context.state(), request.query.get("zone")
+    zones = [named_zone(state, zone_name).name] if zone_name else state.zones
     names, after = page_of_names(zones, request, read_limit(request, 100))
-    found = await context.dns.monitor.survey(names)
-    if len(found) < len(names):
-        _, after = page_of_names(names, request, len(found))
-    return [msgspec.structs.asdict(lag) for lags in found.values() for lag in lags], after
+    lags_by_zone = await context.dns.monitor.survey(names)
+    if len(lags_by_zone) < len(names):
+        _, after = page_of_names(names, request, len(lags_by_zone))
+    rows: list[Row] = []
+    for lags in lags_by_zone.values():
+        rows += map(msgspec.structs.asdict, lags)
+    return rows, after

@@ -25,13 +25,11 @@ from node.api.v1.rows import Row, rrset_row
 from node.api.v1.rrsets import read_patch, read_path, with_rdatas
 from node.state.apply import classes
 from node.state.apply.classes import CLASS
-from node.state.model import command_types
 from node.state.model.class_types import (
     ChangeClassRRset,
     ClassMap,
     ClassRRset,
     ClassRRsetKey,
-    ClientClass,
     DeleteClassMap,
     PutClassMap,
 )
@@ -104,13 +102,10 @@ class ClassStatus(Status):
     rrsets: int
 
     @classmethod
-    def of(
-        cls, _context: ApiContext, state: State, rows: Sequence[command_types.Row[ClientClass]]
-    ) -> Iterator[Self]:
+    def of(cls, _context: ApiContext, state: State, keys: Sequence[str]) -> Iterator[Self]:
         """Yield the maps and the number of RRsets of each class."""
         counts = Counter(rrset.class_name for rrset in classes.iter_class_rrsets(state))
-        for row in rows:
-            name = row.spec.name
+        for name in keys:
             maps = sorted(loaded.name for loaded in state.class_maps.values() if name in loaded.classes)
             yield cls(maps, counts[name])
 
@@ -237,7 +232,7 @@ def list_rrsets(context: ApiContext, request: Request) -> Reply:
     state, query = context.state(), request.query
     zone = named_zone(state, query["zone"]).name if query.get("zone") else None
     type_ = read_type(query["type"]) if query.get("type") else None
-    name = CLASSES.find_key(state, query["class_name"]) if query.get("class_name") else None
+    name = CLASSES.find_key(context, state, query["class_name"]) if query.get("class_name") else None
     pattern = Glob(read_name_pattern(request).removesuffix(".") or "*")
     found = (
         each

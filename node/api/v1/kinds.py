@@ -4,14 +4,18 @@
 
 The ``Kind`` gives the path and the scopes. A request has the keys of the spec. A response has these keys with secrets
 hidden, the fields of the status, and ``index``.
+
+A spec that is not a ``Spec``, such as a token, has no keys that say what is public. It is never shown, so the status of
+such a kind must have ``name``.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial, update_wrapper
-from typing import Any, Self
+from typing import Any, Literal, Self
 
 import msgspec
+from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.http.body_data import read_data
@@ -33,18 +37,22 @@ from node.api.v1.responses import live_object_response, propose_write
 from node.api.v1.rows import Row
 from node.api.v1.schemas import SPEC_IN_ROW, Index
 from node.state.kinds import Kind, key_text
+from node.state.model.command import Command
 from node.state.state import TABLES, State
-from node.util.fields import hide_secrets, to_data
+from node.util.fields import Spec, hide_secrets, to_data
 from node.zone.name import Name
+
+Verb = Literal["list", "get", "put", "delete"]
+Indexes = Callable[[ApiContext, State], Mapping[Any, int]]
 
 
 class Status(msgspec.Struct):
-    """What a response says about an object besides its spec. Subclasses add the fields."""
+    """The fields of a response besides the spec and ``index``. Subclasses add them."""
 
     @classmethod
-    def of(cls, _context: ApiContext, _state: State, rows: Sequence[Any]) -> Iterator[Self]:
-        """Yield the status of each row. It gets all rows at once, so that it can share work between them."""
-        for _ in rows:
+    def of(cls, _context: ApiContext, _state: State, keys: Sequence[Any]) -> Iterator[Self]:
+        """Yield the status for each key. It gets all keys at once, so that it can share work between them."""
+        for _ in keys:
             yield cls()
 
     @staticmethod
@@ -55,34 +63,39 @@ class Status(msgspec.Struct):
 
 @dataclass(frozen=True)
 class KindRoutes:
-    """The handlers of a kind. The dashboard calls them, too."""
+    """The handlers of a kind. The dashboard and the handlers that are written by hand call them, too."""
 
     kind: Kind[Any]
     status: type[Status]
-    shows_spec: bool
+    indexes: Indexes
 
     def show_all(self, context: ApiContext, state: State) -> list[Row]:
-        """Show all objects, in the order of their names."""
-        return self._show(context, state, sorted(self.kind.rows(state), key=key_text))
+        """Show all objects."""
+        return self._show(context, state, self.indexes(context, state))
 
     def show(self, context: ApiContext, key: Any, state: State) -> Row | None:
         """Show an object; None if it does not exist."""
-        if key not in self.kind.rows(state):
+        index = self.indexes(context, state).get(key)
+        if index is None:
             return None
-        return self._show(context, state, [key])[0]
+        return self._show(context, state, {key: index})[0]
 
-    def _show(self, context: ApiContext, state: State, keys: list[Any]) -> list[Row]:
-        rows = [self.kind.rows(state)[key] for key in keys]
-        shown = []
-        for row, status in zip(rows, self.status.of(context, state, rows), strict=True):
-            spec = hide_secrets(self.kind.spec, to_data(row.spec)) if self.shows_spec else {}
-            shown.append({**spec, **msgspec.structs.asdict(status), "index": row.index})
-        return shown
+    def _show(self, context: ApiContext, state: State, indexes: Mapping[Any, int]) -> list[Row]:
+        keys, rows = list(indexes), []
+        for key, status in zip(keys, self.status.of(context, state, keys), strict=True):
+            row: Row = {}
+            spec = self.kind.find(state, key)
+            if isinstance(spec, Spec):
+                row |= hide_secrets(type(spec), to_data(spec))
+            row |= msgspec.to_builtins(status)
+            row["index"] = indexes[key]
+            rows.append(row)
+        return rows
 
-    def find_key(self, state: State, name: str) -> Any:
+    def find_key(self, context: ApiContext, state: State, name: str) -> Any:
         """Return the key of the object with this name. Raises ``Problem`` if there is none."""
         key = self._read_key(name)
-        if key not in self.kind.rows(state):
+        if key not in self.indexes(context, state):
             detail = f"there is no {self.kind.noun} {key_text(key)[:100]}"
             raise Problem("not_found", detail, self.kind.list_command)
         return key
@@ -91,23 +104,32 @@ class KindRoutes:
         key_type, _ = TABLES[self.kind.table]
         return read_name(name) if key_type is Name else name
 
+    def propose(self, context: ApiContext, request: Request, key: Any, command: Command) -> Proposal:
+        """Propose a command that changes an object, with the request's condition. Raises ``Problem``."""
+        # A write can be prepared in a thread, where some statuses cannot be read. So the condition gets only the index.
+        index = self.indexes(context, context.state()).get(key, 0)
+        return propose_write(context, request, command, partial(self.show, context, key), index=index)
+
     def get_all(self, context: ApiContext, request: Request) -> Reply:
         """Answer with a page of the objects."""
         state = context.state()
-        return compute_if_large(
-            self.status.work(state),
-            lambda: json_response(list_page(request, self.show_all(context, state), "name"), state.index),
-        )
+
+        def respond() -> Response:
+            return json_response(list_page(request, self.show_all(context, state), "name"), state.index)
+
+        return compute_if_large(self.status.work(state), respond)
 
     def get(self, context: ApiContext, request: Request) -> Reply:
         """Answer with the object that the path names."""
         state = context.state()
-        key = self.find_key(state, request.values["name"])
-        index = self.kind.index_of(state, key)
-        return compute_if_large(
-            self.status.work(state),
-            lambda: live_object_response(self.show(context, key, state), index, state.index),
-        )
+        key = self.find_key(context, state, request.values["name"])
+
+        def respond() -> Response:
+            row = self.show(context, key, state)
+            assert row is not None
+            return live_object_response(row, row["index"], state.index)
+
+        return compute_if_large(self.status.work(state), respond)
 
     def put(self, context: ApiContext, request: Request) -> Proposal:
         """Create or replace the object that the path names."""
@@ -119,43 +141,60 @@ class KindRoutes:
         spec = read_data(self.kind.spec, {"name": request.values["name"]} | body)
         if self.kind.key(spec) != key:
             raise invalid_body([("/name", "must be the name in the path")])
-        return propose_write(
-            context, request, self.kind.put(spec, force=force), partial(self.show, context, key)
-        )
+        return self.propose(context, request, key, self.kind.put(spec, force=force))
 
     def delete(self, context: ApiContext, request: Request) -> Proposal:
         """Delete the object that the path names."""
         key = self._read_key(request.values["name"])
         force = bool(self.kind.force_delete and read_flag(request, "force"))
-        command = self.kind.delete(key, force=force)
-        return propose_write(context, request, command, partial(self.show, context, key))
+        return self.propose(context, request, key, self.kind.delete(key, force=force))
 
 
-def add_routes(kind: Kind[Any], *, status: type[Status] = Status, only_reads: bool = False) -> KindRoutes:
-    """Add the routes of a kind whose spec is a ``Spec`` with the key ``name``.
+def add_routes(
+    kind: Kind[Any],
+    *,
+    status: type[Status] = Status,
+    verbs: Sequence[Verb] = ("list", "get", "put", "delete"),
+    indexes: Indexes | None = None,
+) -> KindRoutes:
+    """Add the routes in ``verbs``. ``put`` needs a ``Spec`` with the key ``name``.
 
-    ``only_reads`` is for a kind whose spec must not be shown, and which has its own handlers for writes. Its responses
-    have only the status, which must include ``name``.
+    ``indexes`` is for a kind that also has objects outside its table, such as those in the file of a node. It returns all
+    keys in the order of the list, each with the log index of its last change, or 0 if it is not in the log.
     """
-    routes = KindRoutes(kind, status, shows_spec=not only_reads)
-    response: Any = msgspec.defstruct(
-        kind.spec.__name__, [("index", Index)], bases=(status,), namespace={"__doc__": f"A {kind.noun}."}
-    )
-    one = f"{kind.path}/{{name}}"
-    _add(
-        Route("GET", kind.path, kind.read_scope, returns=list[response]),
-        routes.get_all,
-        f"List the {kind.plural}.",
-    )
-    _add(Route("GET", one, kind.read_scope, returns=response), routes.get, f"Show a {kind.noun}.")
-    if only_reads:
-        return routes
-    SPEC_IN_ROW[response] = kind.spec
-    put = Route("PUT", one, kind.write_scope, kind.spec, has_secrets=kind.has_secret)
-    _add(put, routes.put, f"Create or replace a {kind.noun}.")
-    query = (Parameter("force", FLAG, kind.force_delete),) if kind.force_delete else ()
-    _add(Route("DELETE", one, kind.write_scope, query=query), routes.delete, f"Delete a {kind.noun}.")
+    routes = KindRoutes(kind, status, indexes or partial(_indexes_in_table, kind))
+    response: Any = _define_response(kind, status)
+    object_path = f"{kind.path}/{{name}}"
+    if "list" in verbs:
+        route = Route("GET", kind.path, kind.read_scope, returns=list[response])
+        _add(route, routes.get_all, f"List the {kind.plural}.")
+    if "get" in verbs:
+        route = Route("GET", object_path, kind.read_scope, returns=response)
+        _add(route, routes.get, f"Show a {kind.noun}.")
+    if "put" in verbs:
+        route = Route("PUT", object_path, kind.write_scope, kind.spec, has_secrets=kind.has_secret)
+        _add(route, routes.put, f"Create or replace a {kind.noun}.")
+    if "delete" in verbs:
+        query = (Parameter("force", FLAG, kind.force_delete),) if kind.force_delete else ()
+        route = Route("DELETE", object_path, kind.write_scope, query=query)
+        _add(route, routes.delete, f"Delete a {kind.noun}.")
     return routes
+
+
+def _indexes_in_table(kind: Kind[Any], _context: ApiContext, state: State) -> dict[Any, int]:
+    rows = kind.rows(state)
+    return {key: rows[key].index for key in sorted(rows, key=key_text)}
+
+
+def _define_response(kind: Kind[Any], status: type[Status]) -> Any:
+    """Return the type of a response, for OpenAPI and ``?fields=``. The noun "push target" gives ``PushTarget``."""
+    name = kind.noun.title().replace(" ", "")
+    response = msgspec.defstruct(
+        name, [("index", Index)], bases=(status,), namespace={"__doc__": f"A {kind.noun}."}
+    )
+    if issubclass(kind.spec, Spec):
+        SPEC_IN_ROW[response] = kind.spec
+    return response
 
 
 def _add(route: Route, method: Handler, summary: str) -> None:

@@ -15,8 +15,6 @@ from node.zone.rrset import RDATAS_MAX, TTL_MAX
 
 COMMENT_CHARACTERS_MAX = 255
 OPERATIONS_MAX = 1_000
-EXPIRES_S_MAX = 10 * 365 * 86_400
-_ExpirySeconds = Annotated[int, Meta(ge=1, le=EXPIRES_S_MAX)]
 _LeaseSeconds = Annotated[int, Meta(ge=1, le=LEASE_S_MAX)]
 
 
@@ -120,38 +118,6 @@ class BatchBody(Body):
     """Writes that are applied together, in this order, or not at all."""
 
     operations: Annotated[list[Operation], Meta(min_length=1, max_length=OPERATIONS_MAX)]
-
-
-class TokenBody(Body):
-    """An API token: hash of a secret that the client has created, and scopes."""
-
-    sha256: Annotated[
-        str,
-        Meta(
-            pattern="^[0-9a-f]{64}$",
-            description="of the whole secret in hexadecimal; the secret itself is never sent",
-            examples=["9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08"],
-        ),
-    ]
-    scopes: Annotated[
-        list[str], Meta(min_length=1, max_length=16, examples=[["records:write zone=example.org"]])
-    ]
-    expires_in_s: Annotated[
-        _ExpirySeconds | None, Meta(description="seconds until it expires; omitted: never")
-    ] = None
-
-
-class UserBody(Body):
-    """A user; what is omitted stays as it is."""
-
-    scopes: Annotated[list[str], Meta(min_length=1, max_length=16, examples=[["write"]])] | None = None
-    password_hash: (
-        Annotated[
-            str,
-            Meta(max_length=120, description="Argon2id, as qdns makes it; empty: no log-in with a password"),
-        ]
-        | None
-    ) = None
 
 
 class ReplaceBody(Body):

@@ -1,27 +1,85 @@
-"""/v1/notify.
+"""/v1/notify. ``node.api.v1.sealed_tables`` says why the writes have their own handlers."""
 
-``add_routes`` does not fit: the State has receivers only in sealed form, and the list includes those of this node's file.
-"""
+from collections.abc import Iterator, Sequence
+from typing import Annotated, Literal, Self
 
+import msgspec
 from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.http.http_types import Proposal, Request, json_response
 from node.api.http.problem_details import Problem
-from node.api.http.query_params import list_page
 from node.api.http.routes import Route
-from node.api.v1 import schemas
-from node.api.v1.responses import delete_table, put_table
-from node.api.v1.rows import receiver_rows
+from node.api.v1.kinds import Status, add_routes
+from node.api.v1.rows import format_time
+from node.api.v1.schemas import Timestamp
+from node.api.v1.sealed_tables import Source, delete_table, list_tables, put_table, source_of
 from node.config.schema import NotifyTable
+from node.state.apply.notification_progress import ReceiverStatus
 from node.state.apply.sealed_tables import RECEIVER
 from node.state.notification import NotificationError
+from node.state.state import Receiver, State
+
+_Condition = Literal["new", "ok", "failing", "unreadable"]
 
 
-@Route("GET", "/v1/notify", RECEIVER.read_scope, returns=list[schemas.Receiver])
-def list_notify(context: ApiContext, request: Request) -> Response:
-    """List the notification receivers."""
-    return json_response(list_page(request, receiver_rows(context), "receiver"), context.state().index)
+class NotifyStatus(Status):
+    """A notification receiver without its secrets, and its progress."""
+
+    name: str
+    kind: str
+    destination: str
+    source: Source
+    state: Annotated[_Condition, msgspec.Meta(description="unreadable: this node cannot use it")]
+    failures: int
+    delivered: int
+    abandoned: int
+    last_at: Timestamp
+    node: str
+    detail: str
+
+    @classmethod
+    def of(cls, context: ApiContext, state: State, keys: Sequence[str]) -> Iterator[Self]:
+        """Yield the status of each receiver. Of an unreadable one, only the name and the problem are known."""
+        usable = {receiver.name: receiver for receiver in context.receivers()}
+        for name in keys:
+            receiver = usable.get(name) or ReceiverStatus(name, "", "", None)
+            progress = receiver.progress or Receiver(0, 0)
+            problem = context.unreadable().get(("receiver", name), "")
+            yield cls(
+                name=name,
+                kind=receiver.kind,
+                destination=receiver.address,
+                source=source_of(context, state, "receiver", name),
+                state="unreadable" if problem else _describe_progress(receiver.progress),
+                failures=progress.failures,
+                delivered=progress.delivered,
+                abandoned=progress.abandoned,
+                last_at=format_time(progress.at_ms),
+                node=progress.node,
+                detail=problem or progress.detail,
+            )
+
+
+def _describe_progress(progress: Receiver | None) -> _Condition:
+    if progress is None:
+        return "new"
+    return "failing" if progress.failures else "ok"
+
+
+class ReceiverTest(msgspec.Struct):
+    """Result of a test notification."""
+
+    receiver: str
+    node: str
+    detail: str
+
+
+def _list_receivers(context: ApiContext, state: State) -> dict[str, int]:
+    return list_tables(context, state, "receiver", (receiver.name for receiver in context.receivers()))
+
+
+RECEIVERS = add_routes(RECEIVER, status=NotifyStatus, verbs=("list",), indexes=_list_receivers)
 
 
 @Route("PUT", "/v1/notify/{name}", RECEIVER.write_scope, NotifyTable, has_secrets=True, is_heavy=True)
@@ -36,12 +94,12 @@ def delete_notify(context: ApiContext, request: Request) -> Proposal:
     return delete_table(context, request, "receiver", request.values["name"])
 
 
-@Route("POST", "/v1/notify/{name}/test", "services:write", returns=schemas.ReceiverTest)
+@Route("POST", "/v1/notify/{name}/test", "services:write", returns=ReceiverTest)
 async def test_notify(context: ApiContext, request: Request) -> Response:
     """Send a test notification."""
     name = request.values["name"]
     detail = await send_test(context, name)
-    return json_response({"receiver": name, "node": context.node, "detail": detail}, context.state().index)
+    return json_response(ReceiverTest(name, context.node, detail), context.state().index)
 
 
 async def send_test(context: ApiContext, name: str) -> str:
@@ -51,5 +109,5 @@ async def send_test(context: ApiContext, name: str) -> str:
     except NotificationError as error:
         raise Problem("unreachable", f"{name} rejected the test notification: {error}") from None
     if reply is None:
-        raise Problem("not_found", f"there is no receiver {name}", "qdns notify list")
+        raise Problem("not_found", f"there is no receiver {name}", RECEIVER.list_command)
     return reply

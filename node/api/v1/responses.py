@@ -1,7 +1,6 @@
 """Responses that the handlers of /v1 share."""
 
 from collections.abc import Callable
-from functools import partial
 
 import msgspec
 from starlette.responses import Response
@@ -9,24 +8,29 @@ from starlette.responses import Response
 from node.api.context import ApiContext
 from node.api.http.http_types import Proposal, Request, etag, index_headers, json_response
 from node.api.http.problem_details import Problem, refusal_problem
-from node.api.http.request_body import is_unchanged, read_condition, read_named
+from node.api.http.request_body import is_unchanged, read_condition
 from node.api.v1.rows import Row
-from node.state.apply.sealed_tables import SEALED_KINDS
 from node.state.model.command import BatchCommand, Command
-from node.state.model.command_types import SealedKind
 from node.state.state import Accepted, Refused, State
 
 
 def propose_write(
-    context: ApiContext, request: Request, command: Command, show: Callable[[State], Row | None]
+    context: ApiContext,
+    request: Request,
+    command: Command,
+    show: Callable[[State], Row | None],
+    *,
+    index: int | None = None,
 ) -> Proposal:
     """Propose a command with the request's condition, and answer with its log index. Raises ``Problem``.
 
     ``show`` returns the object as it is in a State, None if it does not exist. If the condition fails, the response
-    contains it as ``present``.
+    contains it as ``present``. With ``index``, the object's present index, ``show`` is called only for that response.
     """
 
     def present_index() -> int:
+        if index is not None:
+            return index
         present = show(context.state())
         return 0 if present is None else int(present["index"])
 
@@ -44,33 +48,6 @@ def propose_write(
     elif condition is not None and hasattr(command, "if_index"):
         command = msgspec.structs.replace(command, if_index=condition)
     return Proposal(command, write_response, refuse)
-
-
-def put_table(context: ApiContext, request: Request, kind: SealedKind) -> Proposal:
-    """Create or replace the receiver or TSIG key that the path names. Raises ``Problem``."""
-    table = context.tables.seal(kind, read_named(request, request.values["name"]))
-    require_not_in_file(context, kind, table.name)
-    return propose_write(
-        context, request, SEALED_KINDS[kind].put(table), partial(_show_table, kind, table.name)
-    )
-
-
-def delete_table(context: ApiContext, request: Request, kind: SealedKind, name: str) -> Proposal:
-    """Delete a receiver or TSIG key. Raises ``Problem``."""
-    require_not_in_file(context, kind, name)
-    return propose_write(context, request, SEALED_KINDS[kind].delete(name), partial(_show_table, kind, name))
-
-
-def require_not_in_file(context: ApiContext, kind: SealedKind, name: str) -> None:
-    """Raise ``Problem`` if the configuration of this node has the secret."""
-    if context.tables.is_in_file(kind, name):
-        detail = f"{name} is in the configuration file of {context.node}"
-        raise Problem("conflict", detail, "change the file on all nodes and reload them")
-
-
-def _show_table(kind: SealedKind, name: str, state: State) -> Row | None:
-    stored = SEALED_KINDS[kind].rows(state).get(name)
-    return None if stored is None else {"name": name, "text": stored.spec.about, "index": stored.index}
 
 
 def write_response(_state: State, accepted: Accepted, **more: object) -> Response:

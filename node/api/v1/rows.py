@@ -8,28 +8,21 @@ from typing import Any, get_type_hints
 
 import msgspec
 
-from node.api.context import ApiContext
 from node.api.v1 import schemas
 from node.health.check import describe_check, write_check
 from node.health.flap_damping import Hold
 from node.health.service import Endpoint, Maintenance, Override, Service
 from node.state.apply.catalogs import catalog_of
 from node.state.apply.health_evaluation import current_selection
-from node.state.apply.notification_progress import ReceiverStatus
-from node.state.apply.push_targets import TARGET, PushProgress, describe_delivery
-from node.state.apply.sealed_tables import SEALED_KINDS
 from node.state.apply.secondary_zones import expiry_ms
 from node.state.apply.tokens import DAY_MAX
 from node.state.changes.older_events import iter_kept_events
 from node.state.model.command import ZoneSettings
-from node.state.model.command_types import SealedKind, Target
 from node.state.model.secondary_types import SecondaryZone
 from node.state.model.zone_settings import settings_index, zone_settings
 from node.state.state import (
-    Delivery,
     EndpointState,
     Event,
-    Receiver,
     ServiceState,
     State,
     is_catalog,
@@ -214,84 +207,6 @@ def definition_row(service: Service, *, with_secrets: bool) -> Row:
     if with_secrets:
         return {"definition": definition, "check_text": write_check(service.check)}
     return {"definition": hide_secrets(Service, definition), "check_text": describe_check(service.check)}
-
-
-def push_rows(context: ApiContext) -> list[Row]:
-    """Show every push target."""
-    state, progress = context.state(), {each.target: each for each in context.pushes()}
-    return [push_row(state, state.targets[name].spec, progress.get(name)) for name in sorted(state.targets)]
-
-
-def push_row(state: State, target: Target, progress: PushProgress | None) -> Row:
-    """Show a push target with each node's last attempt."""
-    delivery = state.deliveries.get(target.name, Delivery())
-    desired_index = progress.wanted if progress is not None else delivery.applied_index
-    word, detail = describe_delivery(delivery, desired_index)
-    return make_row(
-        schemas.PushTarget,
-        target,
-        target=target.name,
-        server=target.server or target.url,
-        zones=[plain(zone) for zone in target.zones],
-        state=word,
-        max_withdrawal_percent=target.withdrawal_percent_max,
-        held=delivery.held,
-        applied_index=delivery.applied_index,
-        desired_index=desired_index,
-        behind_s=round(progress.behind_s, 1) if progress is not None else 0.0,
-        done_at=format_time(delivery.at_ms),
-        detail=detail,
-        failed=delivery.failed,
-        failures=[
-            make_row(
-                schemas.PushFailure,
-                each,
-                zone=plain(each.zone),
-                name=plain(each.name),
-                type=type_to_text(each.type) if each.type else "",
-            )
-            for each in delivery.failures
-        ],
-        attempts=[
-            make_row(schemas.Attempt, each, node=node, at=format_time(each.at_ms))
-            for node, each in delivery.attempts
-        ],
-        index=TARGET.index_of(state, target.name),
-    )
-
-
-def receiver_rows(context: ApiContext) -> list[Row]:
-    """Show the notification receivers and their progress, also those that this node cannot use."""
-    unreadable = {name: why for (kind, name), why in context.unreadable().items() if kind == "receiver"}
-    known = [*context.receivers(), *(ReceiverStatus(name, "", "", None) for name in unreadable)]
-    return [
-        _receiver_row(context, each, unreadable.get(each.name, ""))
-        for each in sorted(known, key=lambda each: each.name)
-    ]
-
-
-def _receiver_row(context: ApiContext, receiver: ReceiverStatus, problem: str) -> Row:
-    progress, index = receiver.progress or Receiver(0, 0), sealed_index(context, "receiver", receiver.name)
-    state = "new" if receiver.progress is None else "failing" if progress.failures else "ok"
-    return {
-        "receiver": receiver.name,
-        "kind": receiver.kind,
-        "destination": receiver.address,
-        "source": "cluster" if index else "file",
-        "state": "unreadable" if problem else state,
-        "failures": progress.failures,
-        "delivered": progress.delivered,
-        "abandoned": progress.abandoned,
-        "last_at": format_time(progress.at_ms),
-        "node": progress.node,
-        "detail": problem or progress.detail,
-        "index": index,
-    }
-
-
-def sealed_index(context: ApiContext, kind: SealedKind, name: str) -> int:
-    """Return the log index at which a receiver or TSIG key of the cluster last changed; 0 if it is in the file."""
-    return 0 if context.tables.is_in_file(kind, name) else SEALED_KINDS[kind].index_of(context.state(), name)
 
 
 def newest_event_rows(state: State, count: int, is_wanted: Callable[[Event], bool]) -> list[Row]:

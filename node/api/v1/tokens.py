@@ -1,123 +1,159 @@
 """/v1/tokens.
 
-``add_routes`` does not fit: the list includes the tokens of users and of this node's file.
+The list has the tokens of the cluster, those of users as ``USER/NAME``, and those in the file of this node.
 """
 
-from functools import partial
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Annotated, Literal, Self
 
-from starlette.responses import Response
+from msgspec import Meta
 
-from node.api.context import ApiContext, Token
-from node.api.http.http_types import Proposal, Request, json_response
+from node.api.context import ApiContext
+from node.api.context import Token as FileToken
+from node.api.http.http_types import Proposal, Request
 from node.api.http.problem_details import Problem
-from node.api.http.query_params import list_page
-from node.api.http.request_body import read_model
+from node.api.http.request_body import Body, read_model
 from node.api.http.routes import Route
 from node.api.http.sockets import UNIX
-from node.api.v1 import schemas
-from node.api.v1.models import TokenBody
-from node.api.v1.responses import live_object_response, propose_write
-from node.api.v1.rows import Row, format_day, format_time
+from node.api.v1.kinds import Status, add_routes
+from node.api.v1.rows import format_day, format_time
+from node.api.v1.schemas import Timestamp
 from node.state.apply.tokens import TOKEN, find_token
-from node.state.model.command_types import ApiToken, Delete, RevokeUserTokens
-from node.state.model.token_scopes import Need, allows
-from node.state.state import State, TokenState
+from node.state.model.command_types import ApiToken, RevokeUserTokens
+from node.state.model.token_scopes import SCOPES_MAX, Need, allows
+from node.state.state import State
 
+EXPIRES_S_MAX = 10 * 365 * 86_400
 _ADMIN = Need("cluster:admin")
+Scopes = Annotated[
+    list[str], Meta(min_length=1, max_length=SCOPES_MAX, examples=[["records:write zone=example.org"]])
+]
 
 
-@Route("GET", "/v1/tokens", TOKEN.read_scope, returns=list[schemas.Token])
-def list_tokens(context: ApiContext, request: Request) -> Response:
-    """List the tokens, without their secrets."""
-    rows = list_page(request, token_rows(context), "name")
-    return json_response(rows, context.state().index)
+class TokenBody(Body):
+    """An API token: hash of a secret that the client has created, and scopes."""
 
-
-def token_rows(context: ApiContext) -> list[Row]:
-    """Show the cluster's tokens, those of users, then those of this node's configuration."""
-    state = context.state()
-    of_users = (
-        _row(context, f"{name}/{each.spec.name}", each)
-        for name in sorted(state.users)
-        for each in state.users[name].tokens
-        if each.spec.scopes
-    )
-    return [
-        *(_row(context, name, state.tokens[name]) for name in sorted(state.tokens)),
-        *of_users,
-        *map(_file_row, context.file.tokens),
+    sha256: Annotated[
+        str,
+        Meta(
+            pattern="^[0-9a-f]{64}$",
+            description="of the whole secret in hexadecimal; the secret itself is never sent",
+            examples=["9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08"],
+        ),
     ]
+    scopes: Scopes
+    expires_in_s: Annotated[
+        Annotated[int, Meta(ge=1, le=EXPIRES_S_MAX)] | None,
+        Meta(description="seconds until it expires; omitted: never"),
+    ] = None
 
 
-@Route("GET", "/v1/tokens/{name}", TOKEN.read_scope, returns=schemas.Token)
-def get_token(context: ApiContext, request: Request) -> Response:
-    """Show a token."""
-    state = context.state()
-    name, known = _known(state, request)
-    return live_object_response(_row(context, name, known), known.index, state.index)
+class TokenStatus(Status):
+    """A token without the hash of its secret."""
+
+    name: str
+    scopes: tuple[str, ...]
+    source: Annotated[
+        Literal["cluster", "user", "file"],
+        Meta(description="cluster: in the log; user: of a user; file: in this node's configuration"),
+    ]
+    created_at: Timestamp
+    created_by: str
+    expires_at: Timestamp
+    expired: bool
+    last_used_on: Annotated[str | None, Meta(description="the last day of use, in UTC; null if unknown")]
+
+    @classmethod
+    def of(cls, context: ApiContext, state: State, keys: Sequence[str | FileToken]) -> Iterator[Self]:
+        """Yield what administrators may see of each token."""
+        now_ms = context.cluster.now_ms()
+        for key in keys:
+            if isinstance(key, FileToken):
+                yield cls(
+                    name=key.name,
+                    scopes=key.scopes,
+                    source="file",
+                    created_at=None,
+                    created_by="",
+                    expires_at=None,
+                    expired=False,
+                    last_used_on=None,
+                )
+                continue
+            row = find_token(state, key)
+            assert row is not None
+            yield cls(
+                name=key,
+                scopes=row.spec.scopes,
+                source="user" if "/" in key else "cluster",
+                created_at=format_time(row.at_ms),
+                created_by=row.actor,
+                expires_at=format_time(row.spec.expires_ms),
+                expired=0 < row.spec.expires_ms <= now_ms,
+                last_used_on=format_day(row.used_day),
+            )
+
+
+def _list_tokens(context: ApiContext, state: State) -> dict[str | FileToken, int]:
+    """Return the keys of all tokens, each with the log index of its last change."""
+    indexes: dict[str | FileToken, int] = {name: state.tokens[name].index for name in sorted(state.tokens)}
+    for user_name in sorted(state.users):
+        for row in state.users[user_name].tokens:
+            if row.spec.scopes:  # one without scopes is a session
+                indexes[f"{user_name}/{row.spec.name}"] = row.index
+    # A token in the file is its own key. The cluster can have one of the same name, and then both are valid.
+    for token in context.file.tokens:
+        indexes[token] = 0
+    return indexes
+
+
+TOKENS = add_routes(TOKEN, status=TokenStatus, verbs=("list", "get"), indexes=_list_tokens)
 
 
 @Route("PUT", "/v1/tokens/{name}", TOKEN.write_scope, TokenBody)
 def put_token(context: ApiContext, request: Request) -> Proposal:
-    """Create or replace a token."""
+    """Create or replace a token.
+
+    The body is not the spec: it has a lifetime, so that the cluster's clock decides the end and not the client's.
+    """
     name, body = request.values["name"], read_model(TokenBody, request)
-    if any(each.name == name for each in context.file.tokens):
-        raise Problem("conflict", f"{name} is a token of this node's configuration")
-    expires_ms = context.cluster.now_ms() + body.expires_in_s * 1000 if body.expires_in_s is not None else 0
-    token = ApiToken(
-        name, bytes.fromhex(body.sha256), tuple(" ".join(each.split()) for each in body.scopes), expires_ms
-    )
+    require_not_file_token(context, name)
+    expires_ms = 0
+    if body.expires_in_s is not None:
+        expires_ms = context.cluster.now_ms() + body.expires_in_s * 1000
+    token = ApiToken(name, bytes.fromhex(body.sha256), normalize_scopes(body.scopes), expires_ms)
     command = TOKEN.put(token, force=not has_no_other_way(context, request))
-    return propose_write(context, request, command, partial(_show, context, name))
+    return TOKENS.propose(context, request, name, command)
 
 
 @Route("DELETE", "/v1/tokens/{name}", TOKEN.write_scope)
 def delete_token(context: ApiContext, request: Request) -> Proposal:
-    """Revoke a token."""
-    name, known = _known(context.state(), request)
-    command: Delete | RevokeUserTokens = TOKEN.delete(name, force=not has_no_other_way(context, request))
-    if "/" in name:
-        command = RevokeUserTokens(name.partition("/")[0], (known.spec.name,))
-    return propose_write(context, request, command, partial(_show, context, name))
+    """Revoke a token.
+
+    The usual handler does not fit: a token of a user is part of that user, and the node decides about ``force``.
+    """
+    name = request.values["name"]
+    if find_token(context.state(), name) is None:
+        raise Problem("not_found", f"there is no token {name}", TOKEN.list_command)
+    user_name, slash, own_name = name.partition("/")
+    if slash:
+        return TOKENS.propose(context, request, name, RevokeUserTokens(user_name, (own_name,)))
+    command = TOKEN.delete(name, force=not has_no_other_way(context, request))
+    return TOKENS.propose(context, request, name, command)
+
+
+def normalize_scopes(scopes: Iterable[str]) -> tuple[str, ...]:
+    """Return the scopes with single spaces between their words."""
+    return tuple(" ".join(scope.split()) for scope in scopes)
+
+
+def require_not_file_token(context: ApiContext, name: str) -> None:
+    """Raise ``Problem`` if the file of this node has a token with this name."""
+    if any(token.name == name for token in context.file.tokens):
+        raise Problem("conflict", f"{name} is a token of this node's configuration")
 
 
 def has_no_other_way(context: ApiContext, request: Request) -> bool:
     """Return whether only the cluster's users and tokens can be administrators; then the last one stays."""
-    in_file = any(allows(each.scopes, _ADMIN) for each in context.file.tokens)
+    in_file = any(allows(token.scopes, _ADMIN) for token in context.file.tokens)
     return not in_file and not request.client.startswith(UNIX)
-
-
-def _known(state: State, request: Request) -> tuple[str, TokenState]:
-    name = request.values["name"]
-    known = find_token(state, name)
-    if known is None:
-        raise Problem("not_found", f"there is no token {name}", "qdns token list")
-    return name, known
-
-
-def _show(context: ApiContext, name: str, state: State) -> Row | None:
-    known = find_token(state, name)
-    return None if known is None else _row(context, name, known)
-
-
-def _row(context: ApiContext, name: str, known: TokenState) -> Row:
-    token = known.spec
-    return {
-        "name": name,
-        "scopes": list(token.scopes),
-        "source": "user" if "/" in name else "cluster",
-        "created_at": format_time(known.at_ms),
-        "created_by": known.actor,
-        "expires_at": format_time(token.expires_ms),
-        "expired": bool(token.expires_ms) and token.expires_ms <= context.cluster.now_ms(),
-        "last_used_on": format_day(known.used_day),
-        "index": known.index,
-    }
-
-
-def _file_row(token: Token) -> Row:
-    """Show a token of this node's configuration."""
-    unknown = {"created_at": None, "created_by": "", "expires_at": None, "expired": False}
-    return {
-        "name": token.name, "scopes": list(token.scopes), "source": "file", **unknown, "last_used_on": None, "index": 0,
-    }  # fmt: skip

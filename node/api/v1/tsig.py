@@ -1,26 +1,61 @@
-"""/v1/tsig.
+"""/v1/tsig. ``node.api.v1.sealed_tables`` says why the writes have their own handlers."""
 
-``add_routes`` does not fit: the State has the keys only in sealed form, and the list includes those of this node's file.
-"""
+from collections.abc import Iterator, Sequence
+from typing import Annotated, Self
 
+import msgspec
+from msgspec import Meta
 from starlette.responses import Response
 
-from node.api.cluster_tables import TsigKey
+from node.api.cluster_tables import TsigKey, TsigTestResult
 from node.api.context import ApiContext
 from node.api.http.http_types import Proposal, Request, json_response
-from node.api.http.query_params import list_page
 from node.api.http.routes import Route
-from node.api.v1 import schemas
-from node.api.v1.responses import delete_table, put_table
-from node.api.v1.rows import Row, sealed_index
+from node.api.v1.kinds import Status, add_routes
+from node.api.v1.sealed_tables import Source, delete_table, list_tables, put_table, source_of
 from node.config.schema import TsigTable
 from node.state.apply.sealed_tables import TSIG_KEY
+from node.state.state import State
 
 
-@Route("GET", "/v1/tsig", TSIG_KEY.read_scope, returns=list[schemas.TsigKey])
-def list_tsig(context: ApiContext, request: Request) -> Response:
-    """List the TSIG keys, without their secrets."""
-    return json_response(list_page(request, tsig_rows(context), "name"), context.state().index)
+class TsigKeyStatus(Status):
+    """A TSIG key without its secret."""
+
+    name: str
+    algorithm: str
+    grant: Annotated[tuple[str, ...], Meta(description="updates that it may send: a name pattern and types")]
+    transfer: Annotated[bool, Meta(description="whether it may transfer all zones")]
+    source: Source
+    problem: Annotated[str, Meta(description="why this node cannot use it; empty if it can")]
+
+    @classmethod
+    def of(cls, context: ApiContext, state: State, keys: Sequence[str]) -> Iterator[Self]:
+        """Yield the status of each key. Of an unreadable one, only the name and the problem are known."""
+        usable = {key.name: key for key in context.tsig_keys()}
+        for name in keys:
+            key = usable.get(name) or TsigKey(name, "", (), transfer=False)
+            yield cls(
+                name=name,
+                algorithm=key.algorithm,
+                grant=key.grant,
+                transfer=key.transfer,
+                source=source_of(context, state, "tsig", name),
+                problem=context.unreadable().get(("tsig", name), ""),
+            )
+
+
+class TsigTest(msgspec.Struct):
+    """Results of signed queries from one node."""
+
+    node: str
+    servers: list[TsigTestResult]
+
+
+def _list_keys(context: ApiContext, state: State) -> dict[str, int]:
+    return list_tables(context, state, "tsig", (key.name for key in context.tsig_keys()))
+
+
+TSIG_KEYS = add_routes(TSIG_KEY, status=TsigKeyStatus, verbs=("list",), indexes=_list_keys)
 
 
 @Route("PUT", "/v1/tsig/{name}", TSIG_KEY.write_scope, TsigTable, has_secrets=True)
@@ -35,30 +70,8 @@ def delete_tsig(context: ApiContext, request: Request) -> Proposal:
     return delete_table(context, request, "tsig", request.values["name"].lower().rstrip("."))
 
 
-@Route("POST", "/v1/tsig/{name}/test", "cluster:admin", returns=schemas.TsigTest)
+@Route("POST", "/v1/tsig/{name}/test", "cluster:admin", returns=TsigTest)
 async def test_tsig(context: ApiContext, request: Request) -> Response:
     """Send a signed query to the push targets and primaries that use a TSIG key."""
     servers = await context.tables.test_tsig(request.values["name"].lower().rstrip("."))
-    return json_response({"node": context.node, "servers": servers}, context.state().index)
-
-
-def tsig_rows(context: ApiContext) -> list[Row]:
-    """Show the TSIG keys, also those that this node cannot use."""
-    unreadable = {name: why for (kind, name), why in context.unreadable().items() if kind == "tsig"}
-    keys = [*context.tsig_keys(), *(TsigKey(name, "", (), transfer=False) for name in unreadable)]
-    return [
-        _row(context, each, unreadable.get(each.name, "")) for each in sorted(keys, key=lambda each: each.name)
-    ]
-
-
-def _row(context: ApiContext, key: TsigKey, problem: str) -> Row:
-    index = sealed_index(context, "tsig", key.name)
-    return {
-        "name": key.name,
-        "algorithm": key.algorithm,
-        "grant": list(key.grant),
-        "transfer": key.transfer,
-        "source": "cluster" if index else "file",
-        "problem": problem,
-        "index": index,
-    }
+    return json_response(TsigTest(context.node, servers), context.state().index)

@@ -1,28 +1,32 @@
-"""/v1/users.
-
-Writes are by hand: they keep the keys that a request omits, and they keep the last administrator.
-"""
+"""/v1/users."""
 
 from collections.abc import Iterator, Sequence
-from functools import partial
 from typing import Annotated, Self
 
 from msgspec import Meta
 
 from node.api.context import ApiContext
 from node.api.http.http_types import Proposal, Request
-from node.api.http.problem_details import Problem
-from node.api.http.request_body import read_model
+from node.api.http.request_body import Body, read_model
 from node.api.http.routes import Route
 from node.api.v1.kinds import Status, add_routes
-from node.api.v1.models import UserBody
-from node.api.v1.responses import propose_write
 from node.api.v1.rows import format_time
 from node.api.v1.schemas import Timestamp
-from node.api.v1.tokens import has_no_other_way
+from node.api.v1.tokens import Scopes, has_no_other_way, normalize_scopes, require_not_file_token
 from node.state.apply.users import USER
 from node.state.model.command_types import PutUser, RevokeUserTokens
-from node.state.state import State, UserState
+from node.state.state import State
+
+_PasswordHash = Annotated[
+    str, Meta(max_length=120, description="Argon2id, as qdns makes it; empty: no log-in with a password")
+]
+
+
+class UserBody(Body):
+    """A change of a user. An omitted key keeps its value."""
+
+    scopes: Scopes | None = None
+    password_hash: _PasswordHash | None = None
 
 
 class UserStatus(Status):
@@ -36,10 +40,11 @@ class UserStatus(Status):
     changed_by: str
 
     @classmethod
-    def of(cls, context: ApiContext, _state: State, rows: Sequence[UserState]) -> Iterator[Self]:
+    def of(cls, context: ApiContext, state: State, keys: Sequence[str]) -> Iterator[Self]:
         """Yield what administrators may see of each user."""
         now_ms = context.cluster.now_ms()
-        for user in rows:
+        for name in keys:
+            user = state.users[name]
             # A session is a token without scopes of its own.
             sessions = [token.spec for token in user.tokens if not token.spec.scopes]
             yield cls(
@@ -52,30 +57,35 @@ class UserStatus(Status):
             )
 
 
-USERS = add_routes(USER, status=UserStatus, only_reads=True)
+USERS = add_routes(USER, status=UserStatus, verbs=("list", "get"))
 
 
 @Route("PUT", "/v1/users/{name}", USER.write_scope, UserBody)
 def put_user(context: ApiContext, request: Request) -> Proposal:
-    """Create or change a user."""
+    """Create or change a user.
+
+    The usual handler replaces the whole spec. Clients cannot read the hash of the password, so they could not keep it.
+    """
     name, body = request.values["name"], read_model(UserBody, request)
-    if any(each.name == name for each in context.file.tokens):
-        raise Problem("conflict", f"{name} is a token of this node's configuration")
-    scopes = None if body.scopes is None else tuple(" ".join(each.split()) for each in body.scopes)
+    require_not_file_token(context, name)
+    scopes = None if body.scopes is None else normalize_scopes(body.scopes)
     command = PutUser(name, scopes, body.password_hash, keeps_administrator=has_no_other_way(context, request))
-    return propose_write(context, request, command, partial(USERS.show, context, name))
+    return USERS.propose(context, request, name, command)
 
 
 @Route("DELETE", "/v1/users/{name}", USER.write_scope)
 def delete_user(context: ApiContext, request: Request) -> Proposal:
-    """Delete a user with the sessions and tokens."""
-    name = USERS.find_key(context.state(), request.values["name"])
+    """Delete a user with the sessions and tokens.
+
+    The usual handler lets the client choose ``force``. Here the node decides whether the last administrator may go.
+    """
+    name = USERS.find_key(context, context.state(), request.values["name"])
     command = USER.delete(name, force=not has_no_other_way(context, request))
-    return propose_write(context, request, command, partial(USERS.show, context, name))
+    return USERS.propose(context, request, name, command)
 
 
 @Route("DELETE", "/v1/users/{name}/sessions", USER.write_scope)
 def delete_sessions(context: ApiContext, request: Request) -> Proposal:
     """Log a user out everywhere; tokens stay valid."""
-    name = USERS.find_key(context.state(), request.values["name"])
-    return propose_write(context, request, RevokeUserTokens(name), partial(USERS.show, context, name))
+    name = USERS.find_key(context, context.state(), request.values["name"])
+    return USERS.propose(context, request, name, RevokeUserTokens(name))

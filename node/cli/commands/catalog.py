@@ -48,7 +48,7 @@ def _show(row: Json, out: Printer) -> None:
             ("groups", " ".join(map("=".join, row["group"].items())) or None),
             ("secondaries", " ".join(row["secondaries"]) or "only those of [dns] also_notify"),
             ("members", first),
-            *(("", each) for each in others),
+            *(("", member) for member in others),
         )
     )
 
@@ -77,10 +77,8 @@ def move_zone(session: Session, zone: str, name: str, reason: str) -> None:
 
     The old catalog names the new one (coo) until you run qdns catalog set on it.
     """
-    member, new = (
-        session.client.get(f"/v1/zones/{segment(zone)}"),
-        session.client.get(object_path(CATALOG, name)),
-    )
+    member = session.client.get(f"/v1/zones/{segment(zone)}")
+    new = session.client.get(object_path(CATALOG, name))
     zone = member["zone"]
     steps = [(new, zone)]
     if member["catalog"] not in (None, new["name"]):
@@ -134,7 +132,7 @@ def print_config(
     if static and server != "nsd":
         raise usage(f"--static is for nsd; {server} follows the catalog")
     row = session.client.get(object_path(CATALOG, name))
-    primaries = [_read_address(each, 853 if tls else 53) for each in primary]
+    primaries = [_read_address(text, 853 if tls else 53) for text in primary]
     primaries = primaries or [(host, 853 if tls else port) for host, port in _node_addresses(session)]
     first = zlib.crc32((listen or "").encode()) % len(primaries)  # secondaries prefer different nodes
     values = {
@@ -175,7 +173,7 @@ def _read_key(path: Path | None) -> Json | None:
     key = read_key(path)
     if key is None:
         return None
-    name, algorithm = (_plain_name(str(each).rstrip(".")) for each in (key.name, key.algorithm))
+    name, algorithm = (_plain_name(str(part).rstrip(".")) for part in (key.name, key.algorithm))
     return {"name": name, "algorithm": algorithm, "secret": base64.b64encode(key.secret).decode()}
 
 
@@ -188,7 +186,7 @@ def _read_address(text: str, port: int) -> Address:
 
 def _node_addresses(session: Session) -> list[Address]:
     """Return where the voters and learners answer DNS; the address of its API for a node that listens on all. Raises ``Failure``."""
-    found: list[Address] = []
+    addresses: list[Address] = []
     nodes, _ = split_replicas(session.client.get("/v1/status")["nodes"])
     for node in nodes:
         api = urlsplit(node["api"]).hostname or ""
@@ -201,5 +199,5 @@ def _node_addresses(session: Session) -> list[Address]:
             own = []
         if not own:
             raise usage(f"the DNS address of {node['name']} is unknown", "add --primary ADDRESS for each node")
-        found += [each for each in own if not is_loopback(each[0])] or own
-    return list(dict.fromkeys(found))
+        addresses += [(host, port) for host, port in own if not is_loopback(host)] or own
+    return list(dict.fromkeys(addresses))

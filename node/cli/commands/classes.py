@@ -48,14 +48,12 @@ class_ = command_group(CLASS, COLUMNS, about=_ABOUT, example="office", verbs=("l
 def show_class(session: Session, name: str) -> None:
     """Show a class, or the class of an address."""
     if "." in name or ":" in name:
-        session.out.show(
-            session.client.get(f"/v1/clients/{segment(name)}"), lambda row, out: out.line(row["text"])
-        )
+        client = session.client.get(f"/v1/clients/{segment(name)}")
+        session.out.show(client, lambda row, out: out.line(row["text"]))
         return
     row = session.client.get(object_path(CLASS, name))
-    session.out.show(
-        row | {"records": list(session.client.items("/v1/class-rrsets", class_name=name))}, _write_class
-    )
+    records = list(session.client.items("/v1/class-rrsets", class_name=name))
+    session.out.show(row | {"records": records}, _write_class)
 
 
 def _write_class(row: Json, out: Printer) -> None:
@@ -89,16 +87,10 @@ def set_class(
         "networks": list(networks) if networks or no_networks else before["networks"],
         "sites": before["sites"] if sites is None else split_list(sites),
     }
-    note = "; ".join(
-        f"{key} were: {' '.join(before[key])}" for key in body if before[key] not in ([], body[key])
-    )
-    report(
-        session.out,
-        "set",
-        f"class {name}",
-        session.client.write("PUT", path, body, reason=reason),
-        note=note and f"({note})",
-    )
+    replaced = [f"{key} were: {' '.join(before[key])}" for key in body if before[key] not in ([], body[key])]
+    note = f"({'; '.join(replaced)})" if replaced else ""
+    reply = session.client.write("PUT", path, body, reason=reason)
+    report(session.out, "set", f"class {name}", reply, note=note)
 
 
 @class_.command("delete", example="qdns class delete office")
@@ -149,13 +141,8 @@ def load_map(session: Session, name: str, file: Path, by: str, groups: tuple[str
         "source": f"{file.name[:200]} by {by}",
     }
     reply = session.client.write("PUT", f"/v1/class-maps/{segment(name)}", body, reason=reason)
-    report(
-        session.out,
-        "loaded",
-        f"map {name}",
-        reply,
-        note=f"ranges: {grouped(compiled.ranges)}, classes: {len(compiled.classes)}",
-    )
+    note = f"ranges: {grouped(compiled.ranges)}, classes: {len(compiled.classes)}"
+    report(session.out, "loaded", f"map {name}", reply, note=note)
 
 
 @class_.command("maps", example="qdns class maps")
@@ -173,9 +160,5 @@ def list_maps(session: Session) -> None:
 def unload_map(session: Session, name: str, yes: bool, reason: str) -> None:
     """Delete a map; its classes stay."""
     confirm("delete map", name, yes=yes)
-    report(
-        session.out,
-        "deleted",
-        f"map {name}",
-        session.client.write("DELETE", f"/v1/class-maps/{segment(name)}", reason=reason),
-    )
+    reply = session.client.write("DELETE", f"/v1/class-maps/{segment(name)}", reason=reason)
+    report(session.out, "deleted", f"map {name}", reply)

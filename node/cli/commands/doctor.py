@@ -293,12 +293,12 @@ def _delegation(zone: str, session: Session) -> CheckResult:
 def check_targets(status: Json) -> Iterator[CheckResult]:
     """Check the push targets."""
     for row in status["pushes"]:
-        subject = f"push {row['target']}"
+        subject = f"push {row['name']}"
         text = f"{row['state']}: {row['detail']}" if row.get("detail") else row["state"]
         if row["state"] in ("synced", "idle", "paused"):
             yield CheckResult(subject, "ok", text)
         else:
-            yield CheckResult(subject, "warning", text, f"qdns push show {row['target']}")
+            yield CheckResult(subject, "warning", text, f"qdns push show {row['name']}")
 
 
 _SIGNS = {"ok": "● ok", "warning": "! look", "critical": "✕ bad", "skipped": "- skipped"}

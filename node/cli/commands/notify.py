@@ -4,9 +4,8 @@ from typing import Any
 
 import click
 
-from node.cli.api_address import segment
 from node.cli.errors import usage
-from node.cli.kind_commands import command_group, object_path
+from node.cli.kind_commands import command_group, create, object_path
 from node.cli.options import (
     SECRET_FILE,
     client_options,
@@ -24,7 +23,7 @@ _STATES = {"ok": "● ok", "failing": "✕ failing", "new": "◐ new", "unreadab
 
 
 COLUMNS = (
-    Column("RECEIVER", "receiver"),
+    Column("RECEIVER", "name"),
     Column("KIND", "kind"),
     Column("DESTINATION", "destination"),
     Column("FROM", "source"),
@@ -82,32 +81,31 @@ def add_notify(session: Session, receiver: str, type_: str, reason: str, **optio
 
     The cluster stores it encrypted. TYPE chat sends to Slack, Teams, Telegram, Matrix, ntfy, PagerDuty and others.
     """
-    secrets = _secrets(type_, options)
+    secrets = _take_secrets(type_, options)
     body = given_keys(options) | secrets | {"type": type_}
     hint = f"qdns notify delete {receiver}   or choose another name"
-    path = object_path(RECEIVER, receiver)
-    reply = session.client.create(f"receiver {receiver}", path, body, reason=reason, hint=hint)
+    reply = create(session, RECEIVER, receiver, body, reason=reason, hint=hint)
     report(session.out, "added", f"receiver {receiver}", reply)
     if session.out.is_for_people:
         click.echo(f"test it: {session.out.commands(f'qdns notify test {receiver}')}", err=True)
 
 
-def _secrets(type_: str, options: dict[str, Any]) -> Json:
+def _take_secrets(type_: str, options: dict[str, Any]) -> Json:
     """Take the secrets out of the options, from files or prompts. Raises ``Failure``."""
     url_file, secret_file, password_file = (options.pop(f"{key}_file") for key in ("url", "secret", "password"))
-    found: Json = {}
+    secrets: Json = {}
     if options["url"]:
         try:
             parse_url(options["url"])
         except ValueError as error:
             raise usage(f"--url: {error}", "keep a URL with a secret in a file: --url-file FILE") from None
     elif type_ != "mail" or url_file:
-        found["url"] = read_secret(url_file, "--url-file", "URL")
+        secrets["url"] = read_secret(url_file, "--url-file", "URL")
     if secret_file:
-        found["secret"] = read_secret(secret_file, "--secret-file", "Secret")
+        secrets["secret"] = read_secret(secret_file, "--secret-file", "Secret")
     if options["user"] or password_file:
-        found["password"] = read_secret(password_file, "--password-file", "Password")
-    return found
+        secrets["password"] = read_secret(password_file, "--password-file", "Password")
+    return secrets
 
 
 @notify.command("test", example="qdns notify test ops")
@@ -115,6 +113,6 @@ def _secrets(type_: str, options: dict[str, Any]) -> Json:
 @client_options
 def test_notify(session: Session, receiver: str) -> None:
     """Send a test notification."""
-    reply = session.client.write("POST", f"/v1/notify/{segment(receiver)}/test")
+    reply = session.client.write("POST", f"{object_path(RECEIVER, receiver)}/test")
     line = f"{receiver} accepted a test notification from {reply['node']}: {reply['detail']}"
     session.out.result(reply, line)

@@ -5,9 +5,8 @@ from typing import Any
 
 import click
 
-from node.cli.api_address import segment
 from node.cli.errors import ExitCode
-from node.cli.kind_commands import command_group, object_path
+from node.cli.kind_commands import command_group, create, object_path
 from node.cli.options import (
     SECRET_FILE,
     client_options,
@@ -24,9 +23,9 @@ from node.state.apply.push_targets import TARGET
 from node.state.model.target_types import TARGET_TYPES
 
 COLUMNS = (
-    Column("TARGET", "target"),
-    Column("KIND", "kind"),
-    Column("SERVER", "server"),
+    Column("TARGET", "name"),
+    Column("KIND", "type"),
+    Column("SERVER", lambda row: row["server"] or row["url"]),
     Column("ZONES", "zones"),
     state_column(PUSH_STATES),
     age_column("DONE", "done_at"),
@@ -50,29 +49,26 @@ FAILURE_COLUMNS = (
 )
 
 
-def _terms(row: Json) -> str:
+def _describe_records(row: Json) -> str:
+    records = "all with apex NS" if row["apex_ns"] else row["records"]
     fence = ", fenced" if row["fence"] else ""
-    records = "all with apex NS" if row.get("apex_ns") else row["records"]
-    return f"{records}, ownership {row['ownership']}{fence}, max withdrawal {row['max_withdrawal_percent']}%"
+    return f"{records}, ownership {row['ownership']}{fence}, max withdrawal {row['max_withdrawal']}"
 
 
 def _show(row: Json, out: Printer) -> None:
-    out.heading("   ".join((row["target"], row["kind"], row["server"] or "-")))
+    state = str(PUSH_STATES.get(row["state"], row["state"]))
+    if row["detail"]:
+        state += f": {row['detail']}"
+    applied = "nothing"
+    if row["applied_index"]:
+        applied = f"index {row['applied_index']}, {ago(row['done_at'])}"
+    out.heading("   ".join((row["name"], row["type"], row["server"] or row["url"] or "-")))
     out.fields(
         (
-            (
-                "state",
-                str(PUSH_STATES.get(row["state"], row["state"]))
-                + (f": {row['detail']}" if row.get("detail") else ""),
-            ),
-            ("records", _terms(row) if "records" in row else None),
+            ("state", state),
+            ("records", _describe_records(row) if "records" in row else None),
             ("zones", " ".join(row["zones"]) or "-"),
-            (
-                "applied",
-                f"index {row['applied_index']}, {ago(row.get('done_at'))}"
-                if row["applied_index"]
-                else "nothing",
-            ),
+            ("applied", applied),
             ("desired", f"index {row['desired_index']}" if row["desired_index"] else None),
         )
     )
@@ -128,13 +124,8 @@ def add_push(
     if type_ != "rfc2136" or secret_file:
         body["token"] = read_secret(secret_file, "--secret-file", "API token")
     hint = f"qdns push delete {target}   or choose another name"
-    path = object_path(TARGET, target)
-    report(
-        session.out,
-        "added",
-        target,
-        session.client.create(f"push target {target}", path, body, reason=reason, hint=hint),
-    )
+    reply = create(session, TARGET, target, body, reason=reason, hint=hint)
+    report(session.out, "added", target, reply)
 
 
 def _records(rrset: Json | None) -> str:
@@ -161,7 +152,7 @@ def diff_push(session: Session, target: str) -> int:
 
     Exit code 12 if there are any.
     """
-    reply = session.client.get(f"/v1/push/{segment(target)}/diff")
+    reply = session.client.get(f"{object_path(TARGET, target)}/diff")
     out = session.out
     if out.is_for_people and reply.get("note"):
         out.line(f"note: {reply['note']}")
@@ -179,8 +170,8 @@ def _add_action(action: str, verb: str, about: str, example: str) -> None:
     @click.argument("target", shell_complete=complete_targets)
     @reason_option
     @client_options
-    def steer(session: Session, target: str, reason: str) -> None:
-        reply = session.client.write("POST", f"/v1/push/{segment(target)}/{action}", reason=reason)
+    def send_action(session: Session, target: str, reason: str) -> None:
+        reply = session.client.write("POST", f"{object_path(TARGET, target)}/{action}", reason=reason)
         report(session.out, verb, target, reply)
 
 

@@ -5,9 +5,9 @@ import secrets
 
 import click
 
-from node.cli.kind_commands import command_group, object_path
-from node.cli.options import client_options, complete_tokens, for_option, reason_option, yes_option
-from node.cli.output import Column, Json, age_column, confirm, report
+from node.cli.kind_commands import command_group, create
+from node.cli.options import client_options, for_option, reason_option
+from node.cli.output import Column, Json, age_column
 from node.cli.session import Session
 from node.cli.times import until
 from node.state.apply.tokens import TOKEN
@@ -15,7 +15,7 @@ from node.state.apply.tokens import TOKEN
 SECRET_BYTES = 32
 
 
-def _end(row: Json) -> str:
+def _expiry(row: Json) -> str:
     if row["expires_at"] is None:
         return "never"
     return "✕ expired" if row["expired"] else until(row["expires_at"])
@@ -28,7 +28,7 @@ COLUMNS = (
     age_column("CREATED", "created_at"),
     Column("BY", "created_by"),
     Column("USED", "last_used_on", raw=lambda row: row.get("last_used_on")),
-    Column("EXPIRES", _end, raw=lambda row: row["expires_at"]),
+    Column("EXPIRES", _expiry, raw=lambda row: row["expires_at"]),
 )
 
 
@@ -37,7 +37,7 @@ token = command_group(
     COLUMNS,
     about="Manage API tokens.",
     example="ci",
-    verbs=("list",),  # create makes the secret and prints it, and a token is revoked, not deleted
+    verbs=("list", "revoke"),  # create makes the secret and prints it
     notes={"list": "Their secrets are not shown."},
 )
 list_tokens = token.commands["list"]
@@ -71,8 +71,7 @@ def create_token(
     if for_s is not None:
         body["expires_in_s"] = max(1, round(for_s))
     hint = f"qdns token revoke {name}   or choose another name"
-    path = object_path(TOKEN, name)
-    reply = session.client.create(f"token {name}", path, body, reason=reason, hint=hint)
+    reply = create(session, TOKEN, name, body, reason=reason, hint=hint)
     if not session.out.is_for_people:
         session.out.document({"name": name, "token": secret, **reply})
         return
@@ -82,15 +81,3 @@ def create_token(
         "save it now, it is not shown again; use it with QDNS_TOKEN_FILE=FILE or Authorization: Bearer",
         err=True,
     )
-
-
-@token.command("revoke", example="qdns token revoke ci --yes")
-@click.argument("name", shell_complete=complete_tokens)
-@yes_option
-@reason_option
-@client_options
-def revoke_token(session: Session, name: str, yes: bool, reason: str) -> None:
-    """Revoke an API token."""
-    confirm("revoke token", name, yes=yes)
-    reply = session.client.write("DELETE", object_path(TOKEN, name), reason=reason)
-    report(session.out, "revoked", f"token {name}", reply)

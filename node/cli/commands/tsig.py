@@ -8,9 +8,8 @@ from typing import Any
 
 import click
 
-from node.cli.api_address import segment
 from node.cli.errors import ExitCode, usage
-from node.cli.kind_commands import command_group, object_path
+from node.cli.kind_commands import command_group, create, object_path
 from node.cli.options import (
     SECRET_FILE,
     client_options,
@@ -25,7 +24,8 @@ from node.state.apply.sealed_tables import TSIG_KEY
 
 
 def _rights(row: Json) -> str:
-    return "; ".join((*(["transfer"] if row["transfer"] else []), *row["grant"])) or "-"
+    rights = ["transfer"] if row["transfer"] else []
+    return "; ".join(rights + row["grant"]) or "-"
 
 
 COLUMNS = (
@@ -75,9 +75,8 @@ def create_tsig(session: Session, name: str, secret_file: Path | None, reason: s
     """
     algorithm = options["algorithm"] or "hmac-sha256"
     if secret_file is None:
-        digest_bytes = hashlib.new(
-            algorithm.removeprefix("hmac-")
-        ).digest_size  # as RFC 8945 section 6 recommends
+        # The secret is as long as the digest, as RFC 8945 section 6 recommends.
+        digest_bytes = hashlib.new(algorithm.removeprefix("hmac-")).digest_size
         secret = base64.b64encode(secrets.token_bytes(digest_bytes)).decode()
     else:
         secret = read_secret(secret_file, "--secret-file", "Secret")
@@ -85,9 +84,7 @@ def create_tsig(session: Session, name: str, secret_file: Path | None, reason: s
             algorithm, secret = _read_clause(secret, secret_file, name)
     body = given_keys(options) | {"secret": secret, "algorithm": algorithm}
     hint = f"qdns tsig delete {name}   or choose another name"
-    reply = session.client.create(
-        f"TSIG key {name}", object_path(TSIG_KEY, name), body, reason=reason, hint=hint
-    )
+    reply = create(session, TSIG_KEY, name, body, reason=reason, hint=hint)
     if not session.out.is_for_people:
         session.out.document({"name": name, "algorithm": algorithm, "secret": secret, **reply})
         return
@@ -101,9 +98,11 @@ def _read_clause(text: str, path: Path, name: str) -> tuple[str, str]:
     from node.cli.sources.transfer import parse_key
 
     key = parse_key(text, path)
-    found = str(key.name).rstrip(".")
-    if found.lower() != name.lower().rstrip("."):
-        raise usage(f"the key in {path} is called {found}, not {name}", "both servers must use the same name")
+    name_in_file = str(key.name).rstrip(".")
+    if name_in_file.lower() != name.lower().rstrip("."):
+        raise usage(
+            f"the key in {path} is called {name_in_file}, not {name}", "both servers must use the same name"
+        )
     return str(key.algorithm).rstrip(".").lower(), base64.b64encode(key.secret).decode()
 
 
@@ -115,11 +114,11 @@ def test_tsig(session: Session, name: str) -> None:
 
     The node sends a signed query to these push targets and primaries. The exit code is 10 if one of them fails.
     """
-    reply = session.client.write("POST", f"/v1/tsig/{segment(name)}/test")
+    reply = session.client.write("POST", f"{object_path(TSIG_KEY, name)}/test")
     if session.out.is_for_people:
-        for each in reply["servers"]:
-            session.out.line(each["detail"])
+        for server in reply["servers"]:
+            session.out.line(server["detail"])
     else:
         session.out.document(reply)
-    if not all(each["ok"] for each in reply["servers"]):
+    if not all(server["ok"] for server in reply["servers"]):
         raise click.exceptions.Exit(ExitCode.DEGRADED)

@@ -4,9 +4,8 @@ import sys
 
 import click
 
-from node.cli.api_address import segment
 from node.cli.errors import usage
-from node.cli.kind_commands import command_group, object_path
+from node.cli.kind_commands import command_group, create, object_path
 from node.cli.options import client_options, reason_option
 from node.cli.output import Column, Json, age_column, report
 from node.cli.session import Session
@@ -52,7 +51,7 @@ def create_user(session: Session, name: str, scopes: tuple[str, ...], reason: st
     """
     body: Json = {"scopes": list(scopes), "password_hash": _read_password_hash(name)}
     hint = f"qdns user change {name}   or choose another name"
-    reply = session.client.create(f"user {name}", object_path(USER, name), body, reason=reason, hint=hint)
+    reply = create(session, USER, name, body, reason=reason, hint=hint)
     report(session.out, "created", f"user {name}", reply)
 
 
@@ -89,7 +88,7 @@ def change_user(session: Session, name: str, scopes: tuple[str, ...], has_passwo
 @client_options
 def log_out_user(session: Session, name: str, reason: str) -> None:
     """End all sessions of a user."""
-    reply = session.client.write("DELETE", f"/v1/users/{segment(name)}/sessions", reason=reason)
+    reply = session.client.write("DELETE", f"{object_path(USER, name)}/sessions", reason=reason)
     report(session.out, "logged out", f"user {name}", reply)
 
 

@@ -1,6 +1,6 @@
 """Apply changes of push targets and reports about pushes."""
 
-from typing import Any
+from typing import Any, Literal
 
 import msgspec
 
@@ -39,7 +39,10 @@ class PushProgress(msgspec.Struct, frozen=True):
     """Seconds without progress."""
 
 
-def describe_delivery(delivery: Delivery, desired_index: int) -> tuple[str, str]:
+DeliveryWord = Literal["idle", "synced", "partial", "behind", "failing", "paused", "held"]
+
+
+def describe_delivery(delivery: Delivery, desired_index: int) -> tuple[DeliveryWord, str]:
     """Return a target's state in one word, with details."""
     latest = max((attempt for _, attempt in delivery.attempts), key=lambda attempt: attempt.at_ms, default=None)
     detail = latest.detail if latest is not None else ""

@@ -157,7 +157,7 @@ def test_reload(node: tuple[Process, trustme.CA]) -> None:
     process.reload(DNS.replace("{tls_port}", "1") + 'version = "ours"\n' + wider + receiver)
     assert ["dns.version", "tsig", "notify"] == process.events("config.reloaded")[-1]["keys"]
     with urlopen(f"http://127.0.0.1:{process.api}/v1/notify", timeout=10) as reply:
-        assert ["ops"] == [each["receiver"] for each in json.load(reply)["items"]]
+        assert ["ops"] == [each["name"] for each in json.load(reply)["items"]]
     assert ["nodes", "dns.tls_listen"] == process.events("config.restart_needed")[-1]["keys"]
     assert dns.rcode.NOERROR == update(process, "www").rcode()
     assert 'version.bind. 0 CH TXT "ours"' == str(ask(process, "version.bind.", "TXT", rdclass="CH").answer[0])

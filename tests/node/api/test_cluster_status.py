@@ -27,7 +27,7 @@ def test_healthy(cluster: FakeCluster) -> None:
     ]
     assert [{"zone": "example.org", "serial": 2, "rrsets": 4, "is_served": True}] == status["zones"]
     assert 1 == len(status["services"])
-    assert ("knot", "behind") == (status["pushes"][0]["target"], status["pushes"][0]["state"])
+    assert ("knot", "behind") == (status["pushes"][0]["name"], status["pushes"][0]["state"])
 
 
 def test_unreachable_node(cluster: FakeCluster) -> None:
@@ -245,7 +245,7 @@ def test_index_of_a_status_is_that_of_its_content(cluster: FakeCluster) -> None:
     answer = Api(cluster, notifier__status=apply_entry).get("/v1/status")
     assert (str(index), ["knot"]) == (
         answer.headers["Qdns-Index"],
-        [each["target"] for each in answer.json()["pushes"]],
+        [each["name"] for each in answer.json()["pushes"]],
     )
 
 

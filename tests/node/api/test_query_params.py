@@ -67,10 +67,10 @@ ENDPOINTS = "/v1/services/www.example.org/endpoints"
         (f"{RECORDS}?published=false", "name", ["off.example.org."]),
         (f"{RECORDS}?published=true&name=o*", "name", ["on.example.org."]),
         (f"{RECORDS}?published=true&name=o*&type=TXT", "name", []),
-        ("/v1/push?limit=1", "target", ["knot"]),
-        ("/v1/push?after=knot", "target", ["pdns"]),
-        ("/v1/push?after=lost", "target", ["pdns"]),
-        ("/v1/push?after=pdns", "target", []),
+        ("/v1/push?limit=1", "name", ["knot"]),
+        ("/v1/push?after=knot", "name", ["pdns"]),
+        ("/v1/push?after=lost", "name", ["pdns"]),
+        ("/v1/push?after=pdns", "name", []),
     ],
 )
 def test_filters(api: Api, path: str, key: str, expected: list[str]) -> None:
@@ -83,7 +83,7 @@ def test_pages_of_filtered_lists(api: Api) -> None:
     for path, key in (
         (f"{SERVICES}?verdict=undecided", "fqdn"),
         (f"{ENDPOINTS}?", "address"),
-        ("/v1/push?", "target"),
+        ("/v1/push?", "name"),
     ):
         seen: list[str] = []
         after: str | None = ""

@@ -37,8 +37,7 @@ def command_group(
     example: str,
     verbs: Sequence[Verb] = ("list", "show", "create", "set", "delete"),
     notes: Mapping[Verb, str] | None = None,
-    write: Verb = Literal["list", "show", "create", "set", "delete", "revoke"]
-Writer = _write_fields,
+    write: Writer = _write_fields,
 ) -> Group:
     """Return the group with the commands in ``verbs``; ``revoke`` is another word for ``delete``.
 

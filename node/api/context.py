@@ -19,6 +19,7 @@ from immutables import Map
 from node.api.cluster_tables import ClusterTables, TsigKey
 from node.api.http.watchers import Watchers
 from node.api.monitoring.liveness import LivenessChecks
+from node.api.monitoring.problem_rows import StatusProblem
 from node.api.monitoring.query_history import QueryHistory
 from node.api.monitoring.replication_history import ReplicationHistory
 from node.api.monitoring.status_page import StatusPage
@@ -148,7 +149,7 @@ class Findings:
 
     counts: Mapping[tuple[str, str], int] = field(default_factory=dict)
     """Number of problems that this node found by itself, by code and severity."""
-    replica_problems: Sequence[Mapping[str, Any]] = ()
+    replica_problems: Sequence[StatusProblem] = ()
     """Problems that replicas found themselves: its own on a replica, those of all on the leader."""
     alarms: Alarms | None = None
     """Knows which problems were notified; None until the monitor exists."""

@@ -14,9 +14,9 @@ import structlog
 
 from node.api.context import ApiContext
 from node.api.monitoring.cluster_status import find_own_problems
+from node.api.monitoring.problem_rows import StatusProblem
 from node.api.monitoring.replica_rows import read_replica_problems
 from node.api.peers import PeerAnswer, Peers
-from node.api.v1.rows import Row
 from node.notify.alarms import Alarms, ClusterView, Send
 from node.notify.problems import ROUND_S, ProblemTracker, SeenProblem
 from node.push.pusher import desired_index
@@ -54,7 +54,7 @@ class ProblemMonitor:
         context.findings.alarms = self.alarms
         self._pushes: list[PushProgress] = []
         self._pushes_index = 0
-        self._of_replicas: dict[str, list[Row]] = {}
+        self._of_replicas: dict[str, list[StatusProblem]] = {}
         """What each replica last said of itself; the one that was asked longest ago is first."""
         self._task: asyncio.Task[None] | None = None
 
@@ -92,16 +92,16 @@ class ProblemMonitor:
         except Exception:
             logger.exception("problem_check.failed")
             rows, is_complete = [self._failure_row()], False
-        context.findings.counts = Counter((row["code"], row["severity"]) for row in rows)
+        context.findings.counts = Counter((row.code, row.severity) for row in rows)
         problems = [
-            SeenProblem(row["code"], row["subject"], row["severity"], row["text"], " ".join(row["next"]))
+            SeenProblem(row.code, row.subject, row.severity, row.text, " ".join(row.next))
             for row in rows
-            if row["severity"] != "note"
+            if row.severity != "note"
         ]
         self._tracker.update(problems, is_complete=is_complete)
         if context.state().seeded:  # the first node of a new cluster may wait long for the second
             self.alarms.update(self._view(answers, is_replica=is_replica))
-        own_problems = [row for row in rows if is_replica and row["subject"] == context.node]
+        own_problems = [row for row in rows if is_replica and row.subject == context.node]
         await self._ask_replicas()
         shared = [*own_problems, *chain.from_iterable(self._of_replicas.values())]
         context.findings.replica_problems = shared[:SHARED_PROBLEMS_MAX]
@@ -127,7 +127,7 @@ class ProblemMonitor:
             row = answers.get(name, PeerAnswer()).row
             self._of_replicas[name] = former if row is None else read_replica_problems(row)
 
-    def _find(self, context: ApiContext, answers: Mapping[str, PeerAnswer]) -> list[Row]:
+    def _find(self, context: ApiContext, answers: Mapping[str, PeerAnswer]) -> list[StatusProblem]:
         """Return the problems; this runs in a thread.
 
         The progress of pushes may visit every zone, so it is computed here, once per State.
@@ -142,11 +142,10 @@ class ProblemMonitor:
         values = replace(context.loop_values, pushes=self._pushes)
         return find_own_problems(replace(context, loop_values=values), answers)
 
-    def _failure_row(self) -> Row:
+    def _failure_row(self) -> StatusProblem:
         node = self._context.node
         text = f'{node} cannot look for problems after an internal error; see "problem_check.failed" in its log'
-        row: Row = {"code": "check_failed", "subject": node, "severity": "critical", "text": text}
-        return row | {"since_at": None, "next": ["qdns", "bugreport"]}
+        return StatusProblem("check_failed", node, "critical", text, since_at=None, next=["qdns", "bugreport"])
 
     def _view(self, answers: Mapping[str, PeerAnswer], *, is_replica: bool) -> ClusterView:
         node, raft = self._context.node, self._context.cluster.status()

@@ -7,7 +7,8 @@ import time
 from array import array
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import NamedTuple
+
+from msgspec import Struct
 
 from node.zone.name import Name
 
@@ -21,7 +22,7 @@ _COUNT_MAX = 65_535
 _NEVER = 0xFFFFFFFF
 
 
-class Cell(NamedTuple):
+class Cell(Struct, frozen=True):
     """The results of one time span."""
 
     probes: int

@@ -9,9 +9,8 @@ from node.api.context import ApiContext
 from node.api.dashboard.layout import form, page, redirect_after, render_page
 from node.api.http.http_types import Compute, Download, Proposal, Reply, Request
 from node.api.http.json_encoding import encode
-from node.api.v1.audit import audit_page, plan_entry_undo, propose_undo, verify_hashes
+from node.api.v1.audit import AuditVerification, audit_page, plan_entry_undo, propose_undo, verify_hashes
 from node.api.v1.bulk import plan_row
-from node.api.v1.rows import Row
 from node.state.state import AuditLog
 from node.state.zone_view import readable_audit
 
@@ -34,7 +33,7 @@ def _read_filters(request: Request) -> tuple[dict[str, str], dict[str, str]]:
     return values, values | times | {"limit": str(ENTRIES_SHOWN)}
 
 
-def _audit_page(context: ApiContext, request: Request, verified: Row | None = None) -> Response:
+def _audit_page(context: ApiContext, request: Request, verified: AuditVerification | None = None) -> Response:
     values, query = _read_filters(request)
     entries, older = audit_page(readable_audit(context.state()), replace(request, query=query))
     return render_page(
@@ -75,13 +74,13 @@ def get_undo(context: ApiContext, request: Request) -> Compute:
 def _undo_page(context: ApiContext, request: Request) -> Response:
     plan, state = plan_entry_undo(context, request)
     row, index = plan_row(plan, state.index), request.values["index"]
-    changes = [change for change in row["changes"] if change["change"] != "left"]
+    changes = [change for change in row.changes if change.change != "left"]
     return render_page(
         "records_plan.html.j2", context, request, part="events", command=f"qdns undo {index}",
         title=f"Undo index {index}", action=f"/undo/{index}", back=("/audit", "Audit log"),
         changes=changes[:CHANGES_SHOWN], count=len(changes),
-        kept=[change for change in row["changes"] if change["change"] == "left"][:CHANGES_SHOWN],
-        sent={"plan": row["plan"]},
+        kept=[change for change in row.changes if change.change == "left"][:CHANGES_SHOWN],
+        sent={"plan": row.plan},
     )  # fmt: skip
 
 

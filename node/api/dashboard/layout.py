@@ -23,7 +23,7 @@ from node.api.http.http_types import LOCAL, Proposal, Request, index_headers
 from node.api.http.problem_details import Problem
 from node.api.http.routes import Route
 from node.api.monitoring.cluster_status import linked_origins, node_links
-from node.api.v1.rows import Row, event_row
+from node.api.v1.event_rows import EventRow, event_row
 from node.state.state import State, ZoneView, iter_events_after
 from node.state.zone_view import find_readable_entry
 from node.zone.keys import CannotDecrypt, Keyring
@@ -311,7 +311,7 @@ def _action_result(context: ApiContext, request: Request) -> dict[str, Any] | No
     text = request.query.get("done", "")
     if not (text.isascii() and text.isdigit() and len(text) <= 18):
         return None
-    rows: list[Row] = []
+    rows: list[EventRow] = []
     for event in iter_events_after(context.state(), int(text) - 1):
         if event.index != int(text) or len(rows) == _DONE_EVENTS_MAX:
             break

@@ -15,7 +15,7 @@ from node.api.http.names import read_name
 from node.api.http.problem_details import invalid_body
 from node.api.v1.bulk import state_after, with_state
 from node.api.v1.responses import write_response
-from node.api.v1.rows import service_row
+from node.api.v1.service_rows import service_row
 from node.api.v1.services import put_service
 from node.api.v1.zones import put_zone
 from node.state.model.command import BatchCommand, Step

@@ -14,13 +14,16 @@ from node.api.dashboard.layout import form, page, redirect_after, render_page
 from node.api.dashboard.receivers import edit_target, settings_of_type
 from node.api.http.cancellation import until_cancelled
 from node.api.http.http_types import Compute, Download, Reply, Request, compute_if_large
+from node.api.http.json_encoding import as_dict
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_count, read_limit
-from node.api.monitoring.cluster_status import compute_with_status
+from node.api.monitoring.cluster_status import ClusterStatus, compute_with_status
+from node.api.monitoring.node_status import NodeStatus
 from node.api.monitoring.replication_history import STEP_S, STEPS, Lags, merge_lags, step_number
 from node.api.peers import PeerAnswer
 from node.api.v1 import push
 from node.api.v1.bulk import get_backup
+from node.api.v1.event_rows import event_row
 from node.api.v1.events import compute_explanation, entry_row, explanation_row, read_patterns
 from node.api.v1.nodes import (
     QUERY_HISTORY_PATH,
@@ -31,8 +34,8 @@ from node.api.v1.nodes import (
     query_history_row,
     read_steps,
 )
-from node.api.v1.rows import Row, event_row, push_rows
-from node.api.v1.search import find_rows
+from node.api.v1.rows import push_rows
+from node.api.v1.search import SearchMatch, find_rows
 from node.state.changes.older_events import iter_kept_events
 from node.state.model.command_types import TARGET_KEYS, Target
 from node.state.model.target_types import TARGET_TYPES
@@ -56,28 +59,28 @@ TYPES = ("A", "AAAA", "CNAME", "MX", "NS", "SOA", "SRV", "TXT", "CAA", "PTR", "H
 async def get_cluster(context: ApiContext, request: Request) -> Reply:
     """Show the status and the recent replication lag of all nodes."""
 
-    def show(context: ApiContext, status: Row, histories: dict[str, PeerAnswer]) -> Response:
+    def show(context: ApiContext, status: ClusterStatus, histories: dict[str, PeerAnswer]) -> Response:
         lags, leader_terms = merge_histories(context, histories)
         return render_page(
             "cluster.html.j2", context, request, part="cluster", command="qdns node list",
             status=status, span_min=STEP_S * STEPS // 60,
-            lag=chart(_lag_series(status["nodes"], lags), STEP_S, "entries"),
+            lag=chart(_lag_series(status.nodes, lags), STEP_S, "entries"),
             leader_terms=[leader_row(term) for term in leader_terms[:LEADER_TERMS_SHOWN]],
         )  # fmt: skip
 
     return await compute_with_status(context, show, REPLICATION_HISTORY_PATH)
 
 
-def _lag_series(nodes: list[Row], lags: Lags) -> Lags:
+def _lag_series(nodes: list[NodeStatus], lags: Lags) -> Lags:
     """Return one series for each voter and learner, and one for all replicas."""
     series: Lags = {}
     replica_lags = []
     for node in nodes:
-        steps = lags.get(node["name"], [None] * STEPS)
-        if node["member_role"] == "replica":
+        steps = lags.get(node.name, [None] * STEPS)
+        if node.member_role == "replica":
             replica_lags.append({"slowest replica": steps})
         else:
-            series[node["name"]] = steps
+            series[node.name] = steps
     return series | merge_lags(replica_lags)
 
 
@@ -87,7 +90,10 @@ async def get_queries(context: ApiContext, request: Request) -> Response:
     replicas = context.cluster.status().replica_names - {context.node}
     asks_all = request.query.get("scope") == "all"
     answers = await context.peers.ask(QUERY_HISTORY_PATH, replicas if asks_all else ())
-    rows = [query_history_row(context), *(answer.row for answer in answers.values() if answer.row is not None)]
+    rows = [
+        as_dict(query_history_row(context)),
+        *(answer.row for answer in answers.values() if answer.row is not None),
+    ]
     series: dict[str, list[int | None]] = {name: [None] * STEPS for name in sorted({context.node, *answers})}
     for row in rows:
         series |= read_steps(row, "responses", step_number(context.cluster.now_ms()))
@@ -237,7 +243,7 @@ def get_search(context: ApiContext, request: Request) -> Compute:
 
 def _search_page(context: ApiContext, request: Request) -> Response:
     words = request.query.get("q", "").strip()
-    matches: list[Row] = []
+    matches: list[SearchMatch] = []
     is_cut, error = False, ""
     try:
         if words:

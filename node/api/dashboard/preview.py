@@ -15,8 +15,8 @@ from node.api.dashboard.layout import fields_to_repeat, redirect_after, render_p
 from node.api.http.cancellation import raise_if_cancelled
 from node.api.http.http_types import Handler, Proposal, Request
 from node.api.http.problem_details import invalid_body
-from node.api.v1.bulk import change_row, state_after
-from node.api.v1.rows import Row, event_row
+from node.api.v1.bulk import PlanChange, change_row, state_after
+from node.api.v1.event_rows import EventRow, event_row
 from node.state.changes.audit import read_changes
 from node.state.changes.audit_log import find_entry
 from node.state.changes.undo import find_differences
@@ -129,7 +129,7 @@ def propose_or_preview(
     # the commit would.
     require_allowed(request.identity, proposal.command, context.state().whole)
     require_permitted_checks(context, request.identity, proposal.command, context.state().whole)
-    changes, events, can_undo = list[Row](), list[Row](), True
+    changes, events, can_undo = list[PlanChange](), list[EventRow](), True
     if not lines:
         after = state_after(context.state(), proposal.command, request, context)
         entry = find_entry(after.audit, after.index)

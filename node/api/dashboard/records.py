@@ -42,13 +42,13 @@ def post_records(context: ApiContext, request: Request) -> Reply:
         return redirect_after(reply, "/events", "at") if isinstance(reply, Proposal) else reply
     try_plan(plan, state, request, context)
     row = plan_row(plan, state.index)
-    changes = [change for change in row["changes"] if change["change"] != "left"]
+    changes = [change for change in row.changes if change.change != "left"]
     selection = {key: value for key, value in body.items() if value and key != "plan"}
     return render_page(
         "records_plan.html.j2", context, request, part="zones",
         command=_COMMAND, title="Change records", action="/records",
         back=(f"/records?{urlencode(selection)}", "Change the selection"),
         changes=changes[:CHANGES_SHOWN], count=len(changes),
-        kept=[change for change in row["changes"] if change["change"] == "left"][:CHANGES_SHOWN],
-        sent={key: value for key, value in body.items() if value not in ("", None)} | {"plan": row["plan"]},
+        kept=[change for change in row.changes if change.change == "left"][:CHANGES_SHOWN],
+        sent={key: value for key, value in body.items() if value not in ("", None)} | {"plan": row.plan},
     )  # fmt: skip

@@ -11,8 +11,8 @@ from node.api.dashboard.zones import read_field
 from node.api.http.http_types import Reply, Request, compute_if_large
 from node.api.http.names import read_name
 from node.api.v1.catalogs import CATALOGS, survey_page
-from node.api.v1.rows import source_row
 from node.api.v1.secondary_zones import promote_zone, put_source, refresh_zone
+from node.api.v1.zone_rows import source_row
 from node.state.apply.secondary_zones import SECONDARY_ZONE
 from node.state.model.secondary_types import SecondaryZone
 from node.util.fields import options, to_data

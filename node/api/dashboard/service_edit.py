@@ -14,7 +14,7 @@ from node.api.http.http_types import Reply, Request
 from node.api.http.names import read_name
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.v1 import services
-from node.api.v1.rows import Row
+from node.api.v1.service_rows import ServiceRow, full_row
 from node.health.check import BadCheck, read_check, write_check
 from node.health.service import Endpoint, Service
 from node.util.fields import form_fields, options, to_data, write_typed
@@ -33,13 +33,13 @@ def get_service_edit(context: ApiContext, request: Request) -> Response:
     """Show the forms for a service and its endpoints."""
     stored = services.find_service(context.state(), request.values["fqdn"])
     return _edit_page(
-        context, request, services.full_row(stored, with_secrets=request.identity.may_change(stored.service))
+        context, request, full_row(stored, with_secrets=request.identity.may_change(stored.service))
     )
 
 
-def _edit_page(context: ApiContext, request: Request, service: Row | None) -> Response:
+def _edit_page(context: ApiContext, request: Request, service: ServiceRow | None) -> Response:
     command = (
-        f"qdns service edit {service['fqdn']}" if service else "qdns service create NAME ADDRESS --check CHECK"
+        f"qdns service edit {service.fqdn}" if service else "qdns service create NAME ADDRESS --check CHECK"
     )
     return render_page(
         "service_edit.html.j2", context, request, part="services", command=command, service=service,
@@ -56,7 +56,7 @@ def post_new_service(context: ApiContext, request: Request) -> Reply:
     if not sent.get("fqdn"):
         raise invalid_body([("/fqdn", "enter the name of the service")])
     fqdn = plain(read_field("fqdn", lambda: read_name(sent["fqdn"])))
-    body = _read_settings(sent, {}) | {"endpoints": split_list(sent.get("endpoints", ""))}
+    body = _read_settings(sent, None) | {"endpoints": split_list(sent.get("endpoints", ""))}
     query = {"replace_records": "true"} if "replace_records" in sent else {}
     return propose_or_preview(
         context, request, call_api(services.put_service, context, request, {"fqdn": fqdn}, body, query), part="services",
@@ -69,8 +69,8 @@ def post_new_service(context: ApiContext, request: Request) -> Reply:
 def post_service_edit(context: ApiContext, request: Request) -> Reply:
     """Preview or make a change: ``action`` is settings, endpoint, remove or delete."""
     sent = request.form
-    row = services.full_row(services.find_service(context.state(), request.values["fqdn"]))
-    fqdn, address, action = row["fqdn"], sent.get("address", ""), sent.get("action")
+    row = full_row(services.find_service(context.state(), request.values["fqdn"]))
+    fqdn, address, action = row.fqdn, sent.get("address", ""), sent.get("action")
     values, next_path = {"fqdn": fqdn, "address": address}, f"/services/{url_part(fqdn)}/edit"
     if action == "settings":
         title, command = f"Settings of {fqdn}", f"qdns service edit {fqdn}"
@@ -92,16 +92,16 @@ def post_service_edit(context: ApiContext, request: Request) -> Reply:
     )
 
 
-def _read_settings(sent: Mapping[str, str], row: Row) -> dict[str, Any]:
+def _read_settings(sent: Mapping[str, str], row: ServiceRow | None) -> dict[str, Any]:
     """Return the definition of a service with the form's settings; all others stay. Raises ``Problem``."""
-    return read_fields(sent, Service, row.get("definition", {})) | {"healthcheck": _read_check(sent, row)}
+    return read_fields(sent, Service, row.definition if row else {}) | {"healthcheck": _read_check(sent, row)}
 
 
-def _read_check(sent: Mapping[str, str], row: Row) -> dict[str, Any]:
+def _read_check(sent: Mapping[str, str], row: ServiceRow | None) -> dict[str, Any]:
     """Return the form's check. While its kind stays, it keeps the options that the form does not have. Raises ``Problem``."""
     text = sent.get("healthcheck", "")
-    check = dict(row["definition"]["healthcheck"]) if row else {}
-    if text != row.get("check_text"):
+    check = dict(row.definition["healthcheck"]) if row else {}
+    if row is None or text != row.check_text:
         try:
             typed = read_check(text)
         except BadCheck as error:
@@ -117,7 +117,7 @@ def _read_check(sent: Mapping[str, str], row: Row) -> dict[str, Any]:
     return check
 
 
-def _read_endpoint(sent: Mapping[str, str], row: Row) -> dict[str, Any]:
+def _read_endpoint(sent: Mapping[str, str], row: ServiceRow) -> dict[str, Any]:
     """Return the settings of an endpoint with those of the form. Raises ``Problem``."""
-    endpoints = {endpoint["address"]: endpoint for endpoint in row["definition"]["endpoints"]}
+    endpoints = {endpoint["address"]: endpoint for endpoint in row.definition["endpoints"]}
     return read_fields(sent, Endpoint, endpoints.get(sent.get("address"), {}))

@@ -6,6 +6,7 @@ from dataclasses import replace
 from shlex import quote
 from typing import Any
 
+import msgspec
 from starlette.responses import RedirectResponse, Response
 
 from node.api.context import ApiContext
@@ -16,13 +17,17 @@ from node.api.http.http_types import Handler, Proposal, Reply, Request, compute_
 from node.api.http.names import read_name
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.http.query_params import page_of_names, read_duration_s, read_limit
-from node.api.monitoring.cluster_status import compute_with_status
+from node.api.monitoring.cluster_status import ClusterStatus, compute_with_status
+from node.api.monitoring.node_status import NodeStatus
 from node.api.name_order import ROWS_PER_OBJECT
 from node.api.peers import PeerAnswer
 from node.api.v1 import overrides
-from node.api.v1.rows import Row, newest_event_rows, service_row
-from node.api.v1.services import SPANS, find_service, full_row, probe_interval_rows
+from node.api.v1.event_rows import newest_event_rows
+from node.api.v1.rows import Row
+from node.api.v1.service_rows import EndpointRow, ServiceSummary, full_row, service_row
+from node.api.v1.services import SPANS, find_service
 from node.health.verdict import quorum
+from node.probe.history import Cell
 from node.state.state import Event, ServiceState, ZoneView
 from node.util.text import split_list
 from node.zone.name import plain, to_text
@@ -31,6 +36,8 @@ EVENTS_SHOWN = 12
 SERVICES_SHOWN = 50
 SERVICE_EVENTS_SHOWN = 30
 Answers = Mapping[str, PeerAnswer]
+Probes = Mapping[str, list[Cell | None]]
+"""The probes of one node, by address."""
 
 
 @form("/services/{fqdn}", "endpoints:operate")
@@ -90,22 +97,22 @@ async def get_overview(context: ApiContext, request: Request) -> Reply:
     if isinstance(context.state(), ZoneView):
         return RedirectResponse("/zones", 303)
 
-    def show(context: ApiContext, status: Row) -> Response:
+    def show(context: ApiContext, status: ClusterStatus) -> Response:
         # Services with a problem sort first, so they are the last to be cut off.
-        shown = sorted(status["services"], key=_is_healthy)[:SERVICES_SHOWN]
-        _add_details(context, shown, status)
+        shown = sorted(status.services, key=_is_healthy)[:SERVICES_SHOWN]
         return render_page(
             "overview.html.j2", context, request, part="overview", command="qdns status",
-            status=status, services=shown, counts=_counts(status),
+            status=status, services=_with_details(context, shown, status), counts=_counts(status),
             events=newest_event_rows(context.state(), EVENTS_SHOWN, lambda _event: True),
         )  # fmt: skip
 
     return await compute_with_status(context, show)
 
 
-def _add_details(context: ApiContext, services: list[Row], status: Row) -> None:
-    """Add what only the pages show: timelines, votes by node, and push targets of the service."""
+def _with_details(context: ApiContext, rows: list[ServiceSummary], status: ClusterStatus) -> list[Row]:
+    """Return services with what only the pages show: timelines, votes by node, and push targets."""
     state = context.state()
+    services: list[Row] = msgspec.to_builtins(rows)
     timelines = verdict_timelines(state, context.cluster.now_ms(), [read_name(row["fqdn"]) for row in services])
     for service in services:
         fqdn, zone = read_name(service["fqdn"]), read_name(service["zone"])
@@ -116,14 +123,15 @@ def _add_details(context: ApiContext, services: list[Row], status: Row) -> None:
             endpoint["cells"] = timelines.get((fqdn, endpoint["address"]), ["undecided"] * TIMELINE_MINUTES)
         service["pushes"] = [
             push
-            for push in status["pushes"]
+            for push in status.pushes
             if push["target"] in state.targets and state.targets[push["target"]].spec.covers(zone)
         ]
+    return services
 
 
-def _is_healthy(service: Row) -> bool:
-    return not service["fail_open"] and all(
-        endpoint["verdict"] == "up" and not endpoint["override"] for endpoint in service["endpoints"]
+def _is_healthy(service: ServiceSummary) -> bool:
+    return not service.fail_open and all(
+        endpoint.verdict == "up" and not endpoint.override for endpoint in service.endpoints
     )
 
 
@@ -134,29 +142,27 @@ def _has_no_majority(endpoint: Row, members: int) -> bool:
     return bool(endpoint["verdict"] != "undecided" and agreeing < needed)
 
 
-def _without_replicas(status: Row) -> list[Row]:
-    return [node for node in status["nodes"] if node["member_role"] != "replica"]
+def _without_replicas(status: ClusterStatus) -> list[NodeStatus]:
+    return [node for node in status.nodes if node.member_role != "replica"]
 
 
-def _counts(status: Row) -> Row:
-    endpoints: list[Row] = []
-    for service in status["services"]:
-        endpoints += service["endpoints"]
+def _counts(status: ClusterStatus) -> Row:
+    endpoints: list[EndpointRow] = []
+    for service in status.services:
+        endpoints += service.endpoints
     nodes = _without_replicas(status)
-    replicas = [node for node in status["nodes"] if node["member_role"] == "replica"]
-    lags = [node["lag_entries"] for node in replicas if node["lag_entries"] is not None]
+    replicas = [node for node in status.nodes if node.member_role == "replica"]
+    lags = [node.lag_entries for node in replicas if node.lag_entries is not None]
     return {
         "nodes": len(nodes),
-        "reachable": sum(node["state"] != "unreachable" for node in nodes),
+        "reachable": sum(node.state != "unreachable" for node in nodes),
         "replicas": len(replicas),
-        "replicas_following": sum(node["state"] in ("ready", "connected") for node in replicas),
+        "replicas_following": sum(node.state in ("ready", "connected") for node in replicas),
         "replica_lag": max(lags, default=None),
-        "is_halted": any(
-            node["name"] == status["node"] and node["state"] == "halted" for node in status["nodes"]
-        ),
+        "is_halted": any(node.name == status.node and node.state == "halted" for node in status.nodes),
         "endpoints": len(endpoints),
-        "published": sum(endpoint["published"] for endpoint in endpoints),
-        "withdrawn": sum(endpoint["verdict"] == "down" and not endpoint["published"] for endpoint in endpoints),
+        "published": sum(endpoint.published for endpoint in endpoints),
+        "withdrawn": sum(endpoint.verdict == "down" and not endpoint.published for endpoint in endpoints),
     }
 
 
@@ -184,12 +190,11 @@ async def get_service(context: ApiContext, request: Request) -> Reply:
     if span not in SPANS:
         raise Problem("bad_request", f"span={span} is none of {', '.join(SPANS)}")
 
-    def show(context: ApiContext, status: Row, answers: Answers) -> Response:
+    def show(context: ApiContext, status: ClusterStatus, answers: Answers) -> Response:
         with_secrets = request.identity.may_change(stored.service)
-        row = full_row(stored, with_secrets=with_secrets)
-        _add_details(context, [row], status)
+        (row,) = _with_details(context, [full_row(stored, with_secrets=with_secrets)], status)
         nodes = _without_replicas(status)
-        names = [node["name"] for node in nodes]
+        names = [node.name for node in nodes]
         _add_probes(row, names, _probe_histories(context, stored, answers, span), span)
         _add_uptime(context, stored, row)
         fqdn = to_text(stored.service.fqdn)
@@ -208,62 +213,53 @@ async def get_service(context: ApiContext, request: Request) -> Reply:
 
 def _probe_histories(
     context: ApiContext, stored: ServiceState, answers: Answers, span: str
-) -> dict[str, Mapping[str, Any]]:
+) -> dict[str, Probes]:
     """Return the probes of each node by address."""
     fqdn, (count, minutes) = stored.service.fqdn, SPANS[span]
     own = {
-        address: probe_interval_rows(context.prober.history.cells(fqdn, address, count, minutes))
-        for address, _ in stored.endpoints
+        address: context.prober.history.cells(fqdn, address, count, minutes) for address, _ in stored.endpoints
     }
     return {name: _read_history(answer, count) for name, answer in answers.items()} | {context.node: own}
 
 
-def _read_history(answer: PeerAnswer, count: int) -> Mapping[str, Any]:
+def _read_history(answer: PeerAnswer, count: int) -> Probes:
     """Return the probes in a peer's answer; a node of another version may send something else."""
-    endpoints = answer.row.get("endpoints") if answer.row is not None else None
-    if not isinstance(endpoints, dict):
+    try:
+        endpoints = msgspec.convert((answer.row or {}).get("endpoints"), dict[str, list[Cell | None]])
+    except msgspec.ValidationError:
         return {}
-    return {
-        address: cells
-        for address, cells in endpoints.items()
-        if isinstance(cells, list) and len(cells) == count and all(map(_is_interval, cells))
-    }
+    return {address: cells for address, cells in endpoints.items() if len(cells) == count}
 
 
-def _is_interval(cell: object) -> bool:
-    keys = ("probes", "good", "mean_ms", "longest_ms")
-    return cell is None or (isinstance(cell, dict) and all(isinstance(cell.get(key), int) for key in keys))
-
-
-def _add_probes(row: Row, names: list[str], histories: Mapping[str, Mapping[str, Any]], span: str) -> None:
+def _add_probes(row: Row, names: list[str], histories: Mapping[str, Probes], span: str) -> None:
     count, minutes = SPANS[span]
     for endpoint in row["endpoints"]:
         cells = {name: histories.get(name, {}).get(endpoint["address"], [None] * count) for name in names}
         endpoint["by_node_cells"] = {name: _summary(cells[name]) for name in names}
         latencies = {
-            name: [cell["mean_ms"] if cell and cell["good"] else None for cell in cells[name]] for name in names
+            name: [cell.mean_ms if cell and cell.good else None for cell in cells[name]] for name in names
         }
         endpoint["chart"] = chart(latencies, minutes * 60)
 
 
-def _summary(cells: list[Row | None]) -> Row:
-    probes = sum(cell["probes"] for cell in cells if cell)
-    good = sum(cell["good"] for cell in cells if cell)
+def _summary(cells: list[Cell | None]) -> Row:
+    probes = sum(cell.probes for cell in cells if cell)
+    good = sum(cell.good for cell in cells if cell)
     latest = cells[-1] or cells[-2]  # the present minute may have no probe yet
     return {
-        "latency_ms": latest["mean_ms"] if latest and latest["good"] else None,
+        "latency_ms": latest.mean_ms if latest and latest.good else None,
         "cells": [_verdict_label(cell) for cell in cells],
         "percent": 100 * good / probes if probes else None,
         "probes": probes,
     }
 
 
-def _verdict_label(cell: Row | None) -> str:
+def _verdict_label(cell: Cell | None) -> str:
     if cell is None:
         return "none"
-    if cell["good"] == cell["probes"]:
+    if cell.good == cell.probes:
         return "up"
-    return "some" if cell["good"] else "down"
+    return "some" if cell.good else "down"
 
 
 def _add_uptime(context: ApiContext, stored: ServiceState, row: Row) -> None:

@@ -12,7 +12,7 @@ from node.api.http.names import named_zone
 from node.api.http.problem_details import Problem
 from node.api.v1 import zone_files
 from node.api.v1.responses import write_response
-from node.api.v1.rows import zone_row
+from node.api.v1.zone_rows import zone_row
 from node.api.v1.zones import delete_zone, put_zone
 from node.state.changes.staging import PART_CHANGES
 from node.util.text import pluralize, split_list
@@ -72,7 +72,7 @@ def post_zone_edit(context: ApiContext, request: Request) -> Reply:
     if action != "settings":
         raise Problem("bad_request", f"{action!r} is none of settings, import, delete")
     row = zone_row(state, zone)
-    body = {key: row[key] for key in ("refresh_s", "retry_s", "expire_s")}
+    body: dict[str, object] = {"refresh_s": row.refresh_s, "retry_s": row.retry_s, "expire_s": row.expire_s}
     body |= read_numbers(sent, "default_ttl", "negative_ttl")
     body |= {key: sent[key] for key in ("contact", "serial_policy") if sent.get(key)}
     body["nameservers"] = split_list(sent.get("nameservers", ""))
@@ -96,8 +96,8 @@ def import_file(context: ApiContext, request: Request, apex: Name) -> Proposal |
     request.form = {"serial": str(plan.base_serial), **request.form}
     if request.form["serial"] != str(plan.base_serial):
         raise Problem("precondition", f"{name} changed since the preview", "look at the changes again")
-    notes = list(row["findings"])
-    if row["diff_is_cut"]:
+    notes = list(row.findings)
+    if row.diff_is_cut:
         notes.append("Only the first differences are shown.")
     command = plan.at_once(PART_CHANGES)
     if command is None:
@@ -109,5 +109,5 @@ def import_file(context: ApiContext, request: Request, apex: Name) -> Proposal |
     return propose_or_preview(
         context, request, proposal, part="zones", title=f"Import zone file of {name}",
         command=f"qdns zone import {name} FILE", next_path=f"/zones/{url_part(name)}",
-        lines=row["diff"], notes=notes,
+        lines=row.diff, notes=notes,
     )  # fmt: skip

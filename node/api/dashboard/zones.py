@@ -12,15 +12,20 @@ from node.api.context import ApiContext
 from node.api.dashboard.layout import form, page, redirect_after, render_page, url_part
 from node.api.dashboard.preview import call_api, condition_headers, propose_or_preview, read_numbers
 from node.api.http.http_types import Handler, Proposal, Reply, Request, compute_if_large
+from node.api.http.json_encoding import as_dict
 from node.api.http.names import named_zone, read_name, read_type
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.http.query_params import page_of_names, read_limit
 from node.api.monitoring.cluster_status import node_rows
+from node.api.monitoring.node_status import NodeStatus
 from node.api.v1 import dnssec, rrsets
 from node.api.v1.bulk import try_commands
 from node.api.v1.classes import rrset_rows
-from node.api.v1.rows import Row, newest_event_rows, rrset_row, zone_row
+from node.api.v1.event_rows import newest_event_rows
+from node.api.v1.rows import Row
+from node.api.v1.rrsets import rrset_row
 from node.api.v1.signed_zones import signing_row
+from node.api.v1.zone_rows import zone_row
 from node.state.apply.classes import iter_class_rrsets
 from node.state.apply.quotas import zone_limits, zone_usage
 from node.state.apply.signing import find_own_rrset
@@ -41,8 +46,8 @@ T = TypeVar("T")
 async def list_zones(context: ApiContext, request: Request) -> Reply:
     """Show the zones, and which nodes have the present serial of each."""
     members, state = node_rows(context, await context.peers.ask()), context.state()
-    nodes = [node for node in members if node["member_role"] != "replica"]
-    replicas = [node for node in members if node["member_role"] == "replica"]
+    nodes = [node for node in members if node.member_role != "replica"]
+    replicas = [node for node in members if node.member_role == "replica"]
 
     def show() -> Response:
         word = request.query.get("q", "").strip().lower()
@@ -57,15 +62,16 @@ async def list_zones(context: ApiContext, request: Request) -> Reply:
     return compute_if_large(len(state.zones), show)
 
 
-def _zone_row(state: State, name: Name, nodes: list[Row], replicas: list[Row]) -> Row:
+def _zone_row(state: State, name: Name, nodes: list[NodeStatus], replicas: list[NodeStatus]) -> Row:
     """Show a zone; a node that has applied its last change has its serial."""
     zone = state.zones[name]
     row = zone_row(state, zone)
-    changed_index = zone.history[-1].index if zone.history else row["index"]
-    applied = {node["name"]: node["applied_index"] for node in nodes}
+    changed_index = zone.history[-1].index if zone.history else row.index
+    applied = {node.name: node.applied_index for node in nodes}
     # Of a replica that was not asked, the leader knows only which entries it has received.
-    indexes = [node["applied_index"] or node["commit_index"] or 0 for node in replicas]
-    return row | {
+    indexes = [node.applied_index or node.commit_index or 0 for node in replicas]
+    return {
+        **as_dict(row),
         # None stays None: the index of a node that does not answer is unknown.
         "nodes": {node: index and index >= changed_index for node, index in applied.items()},
         "current_replicas": sum(index >= changed_index for index in indexes),
@@ -81,11 +87,13 @@ def get_zone(context: ApiContext, request: Request) -> Reply:
 
 
 def _zone_page(context: ApiContext, state: State, zone: Zone, request: Request) -> Response:
-    rows, after = rrsets.matching_rows(context, state, zone, request)
+    matching, after = rrsets.matching_rows(context, state, zone, request)
     scopes = () if is_automatic(state, zone.name) else request.identity.scopes
-    for row in rows:
-        name, type_ = read_name(row["name"]), read_type(row["type"])
-        row["may_edit"] = allows(scopes, Need("records:write", zone.name, name, type_))
+    rows = []
+    for row in matching:
+        name, type_ = read_name(row.name), read_type(row.type)
+        may_edit = allows(scopes, Need("records:write", zone.name, name, type_))
+        rows.append({**as_dict(row), "may_edit": may_edit})
     apex = to_text(zone.name)
     class_rrsets = sorted(
         (stored for stored in iter_class_rrsets(state) if stored.zone == zone.name),
@@ -117,7 +125,7 @@ def _edited(context: ApiContext, state: State, zone: Zone, request: Request) -> 
     if not slash:
         return None
     row = rrsets.present_row(context, state, zone.name, read_name(name, zone.name), read_type(type_))
-    return None if row is None else row | {"adds": False}
+    return None if row is None else {**as_dict(row), "adds": False}
 
 
 @form("/zones/{zone}", "records:write", is_heavy=True)

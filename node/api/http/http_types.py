@@ -7,15 +7,16 @@ Handlers are functions of ``(ApiContext, Request)``. Those that are not coroutin
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Literal
+from typing import Annotated, Any, Literal
 
+from msgspec import Struct
 from starlette.responses import Response
 
 from node.api.context import ApiContext
+from node.api.http.field_types import Index, doc
 from node.api.http.json_encoding import JSON, encode
 from node.api.http.problem_details import Problem, render_problem
 from node.api.name_order import ROWS_IN_EVENT_LOOP_MAX
-from node.api.v1.schemas import Written
 from node.health.service import Service
 from node.state.model.command import Command
 from node.state.model.token_scopes import covers, includes, includes_in_zone
@@ -88,6 +89,14 @@ class Parameter:
     name: str
     schema: Mapping[str, Any]
     text: str
+
+
+class Written(Struct):
+    """Result of a write."""
+
+    index: Index
+    serial: Annotated[int | None, doc("the zone's serial")]
+    changed: Annotated[bool, doc("whether it made a difference")]
 
 
 @dataclass(slots=True)

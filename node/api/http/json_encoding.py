@@ -1,6 +1,7 @@
 """Encodes the JSON of responses."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from typing import Any
 
 import msgspec
 
@@ -11,6 +12,13 @@ PROBLEM = "application/problem+json"
 _ROWS_PER_PART = 100
 
 
+def as_dict(row: msgspec.Struct | Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return the members of a JSON object. Fields that are unset are not among them."""
+    if not isinstance(row, msgspec.Struct):
+        return row
+    return {key: value for key, value in msgspec.structs.asdict(row).items() if value is not msgspec.UNSET}
+
+
 def encode(value: object) -> bytes:
     """Encode JSON, long lists in parts so that other threads can run in between."""
     return b"".join(_encoded(value)) + b"\n"
@@ -18,8 +26,9 @@ def encode(value: object) -> bytes:
 
 def _encoded(value: object) -> Iterator[bytes]:
     raise_if_cancelled()
-    if isinstance(value, dict) and any(isinstance(member, list) for member in value.values()):
-        for number, (key, member) in enumerate(value.items()):
+    members = as_dict(value) if isinstance(value, dict | msgspec.Struct) else {}
+    if any(isinstance(member, list) for member in members.values()):
+        for number, (key, member) in enumerate(members.items()):
             yield b"%s%s:" % (b"," if number else b"{", msgspec.json.encode(str(key)))
             yield from _encoded(member)
         yield b"}"

@@ -8,8 +8,11 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, TypeVar, get_args, get_type_hints
 
+from msgspec import Struct
+
 from node.api.context import ApiContext
 from node.api.http.http_types import Request
+from node.api.http.json_encoding import as_dict
 from node.api.http.names import read_name
 from node.api.http.problem_details import Problem, outcome_problem
 from node.api.http.routes import LIMIT_MAX
@@ -103,23 +106,25 @@ def check_parameters(request: Request) -> None:
             read_count(request, name, 0, schema["minimum"], schema.get("maximum", INDEX_MAX))
 
 
-def list_response(request: Request, items: Sequence[Row], after: str | None) -> Row:
+def list_response(request: Request, items: Sequence[Row | Struct], after: str | None) -> Row:
     """Return a page of a list with the keys in ``fields``. Raises ``Problem``."""
     fields = _read_fields(request)
-    rows = items if fields is None else [{key: item[key] for key in fields if key in item} for item in items]
+    if fields is None:
+        return {"items": items, "next": after}
+    rows = [{key: row[key] for key in fields if key in row} for row in map(as_dict, items)]
     return {"items": rows, "next": after}
 
 
-def list_page(request: Request, items: Sequence[Row], key: str) -> Row:
+def list_page(request: Request, items: Sequence[Row | Struct], key: str) -> Row:
     """Cut a page out of all items, whose names are at ``key``. Raises ``Problem``."""
     limit, after = read_limit(request, LIMIT_MAX), request.query.get("after")
-    names = [str(item[key]) for item in items]
+    names = [str(as_dict(item)[key]) for item in items]
     if after in names:
         items = items[names.index(after) + 1 :]
     elif after is not None:  # the item was deleted between two pages
         items = [item for item, name in zip(items, names, strict=True) if name > after]
     page = items[:limit]
-    return list_response(request, page, str(page[-1][key]) if len(items) > limit else None)
+    return list_response(request, page, str(as_dict(page[-1])[key]) if len(items) > limit else None)
 
 
 def _read_fields(request: Request) -> list[str] | None:
@@ -128,7 +133,7 @@ def _read_fields(request: Request) -> list[str] | None:
     (row,) = get_args(request.route.returns)
     keys = list(get_type_hints(row))
     if row in SPEC_IN_ROW:
-        keys += keys_of(SPEC_IN_ROW[row])
+        keys += [key for key in keys_of(SPEC_IN_ROW[row]) if key not in keys]
     fields = list(dict.fromkeys(text.strip() for text in request.query["fields"].split(",")))
     for field in fields:
         if field not in keys:

@@ -9,6 +9,9 @@ a problem in log lines and notifications: they must stay the same while it lasts
 
 from collections import defaultdict
 from collections.abc import Iterator
+from typing import Literal
+
+from msgspec.structs import replace
 
 from node.api.context import ApiContext
 from node.api.monitoring.delivery_problems import (
@@ -23,8 +26,8 @@ from node.api.monitoring.node_problems import (
     find_format_problems,
     find_node_problems,
 )
-from node.api.monitoring.problem_rows import problem_row
-from node.api.monitoring.replica_rows import read_replica_problems
+from node.api.monitoring.node_status import NodeStatus
+from node.api.monitoring.problem_rows import StatusProblem, problem_row
 from node.api.monitoring.replication_problems import (
     find_consistency_problems,
     find_digest_problems,
@@ -36,10 +39,13 @@ from node.api.monitoring.service_problems import find_service_problems, unsettle
 from node.api.monitoring.signing_problems import find_signing_problems
 from node.api.monitoring.trust_problems import find_token_problems, find_trust_problems
 from node.api.monitoring.zone_problems import find_record_faults
-from node.api.v1.rows import Row, service_row
+from node.api.v1.rows import Row
+from node.api.v1.service_rows import service_row
 from node.state.state import State, ZoneView
 from node.util.text import DIVERGED_TEXT
 from raft.status import RaftStatus
+
+Health = Literal["healthy", "degraded", "critical"]
 
 REPLICA_PROBLEMS_MAX = 3
 """If more replicas have the same problem, it is reported once."""
@@ -47,31 +53,37 @@ _SEVERITIES = ("critical", "warning", "note")
 
 
 def find_problems(
-    context: ApiContext, state: State, replica: RaftStatus, status: Row, *, is_for_people: bool = True
-) -> list[Row]:
+    context: ApiContext,
+    state: State,
+    replica: RaftStatus,
+    nodes: list[NodeStatus],
+    pushes: list[Row],
+    *,
+    is_for_people: bool = True,
+) -> list[StatusProblem]:
     """Return the problems: critical ones, warnings, then notes.
 
-    ``status`` has the ``nodes`` and ``pushes`` of the status document. With ``is_for_people``, the list includes what
-    replicas have found and notified themselves, and a problem of many replicas appears once.
+    With ``is_for_people``, the list includes what replicas have found and notified themselves, and a problem of many
+    replicas appears once.
     """
-    now_ms, nodes = context.cluster.now_ms(), status["nodes"]
-    own = next(row for row in nodes if row["name"] == context.node)
+    now_ms = context.cluster.now_ms()
+    own = next(row for row in nodes if row.name == context.node)
     zone_problems = list(_find_zone_problems(context, state, now_ms))
     if isinstance(state, ZoneView):  # a client of some zones learns only what affects their answers
         if replica.is_diverged:
             zone_problems.append(problem_row("state_diverged", "critical", DIVERGED_TEXT, "qdns status"))
         return sorted([*find_quorum_problems(replica, own), *zone_problems], key=_rank)
-    member_problems: list[Row] = []
-    replica_problems: list[Row] = []
-    fault_problems: list[Row] = []
+    member_problems: list[StatusProblem] = []
+    replica_problems: list[StatusProblem] = []
+    fault_problems: list[StatusProblem] = []
     for row in nodes:
-        role_problems = replica_problems if row["member_role"] == "replica" else member_problems
+        role_problems = replica_problems if row.member_role == "replica" else member_problems
         for problem in find_node_problems(row, is_cut_off=row is not own and replica.has_quorum):
-            role_problems.append(problem | {"subject": row["name"]})
+            role_problems.append(replace(problem, subject=row.name))
         fault_problems += find_fault_problems(row)
-    push_problems: list[Row] = []
-    for row in status["pushes"]:
-        push_problems += find_push_problems(state, row, now_ms)
+    push_problems: list[StatusProblem] = []
+    for push in pushes:
+        push_problems += find_push_problems(state, push, now_ms)
     problems = [
         *find_digest_problems(nodes),
         *find_consistency_problems(nodes),
@@ -92,19 +104,19 @@ def find_problems(
         *find_transfer_problems(state, nodes),
     ]
     if is_for_people:
-        listed = {(problem["code"], problem["subject"]) for problem in (*problems, *replica_problems)}
+        listed = {(problem.code, problem.subject) for problem in (*problems, *replica_problems)}
         # The leader's status carries what the replicas have found themselves.
-        relayed: list[Row] = []
+        relayed: list[StatusProblem] = []
         for row in nodes:
-            if row["role"] == "leader":
-                relayed += read_replica_problems(row)
+            if row.role == "leader":
+                relayed += row.replica_problems
         problems += _summarize(
-            [problem for problem in relayed if (problem["code"], problem["subject"]) not in listed]
+            [problem for problem in relayed if (problem.code, problem.subject) not in listed]
         )
     return sorted(problems, key=_rank)
 
 
-def _find_zone_problems(context: ApiContext, state: State, now_ms: int) -> Iterator[Row]:
+def _find_zone_problems(context: ApiContext, state: State, now_ms: int) -> Iterator[StatusProblem]:
     """Yield the problems of signatures, records and services."""
     yield from find_signing_problems(state, now_ms // 1000)
     for fault in find_record_faults(context.zone_checks, state, now_ms // 1000):
@@ -113,26 +125,26 @@ def _find_zone_problems(context: ApiContext, state: State, now_ms: int) -> Itera
         yield from find_service_problems(state, service_row(stored), stored, now_ms)
 
 
-def _summarize(replica_problems: list[Row]) -> Iterator[Row]:
+def _summarize(replica_problems: list[StatusProblem]) -> Iterator[StatusProblem]:
     """Yield the problems of replicas; one that many have appears once, with their number."""
-    by_code: dict[str, list[Row]] = defaultdict(list)
+    by_code: dict[str, list[StatusProblem]] = defaultdict(list)
     for problem in replica_problems:
-        by_code[problem["code"]].append(problem)
+        by_code[problem.code].append(problem)
     for problems in by_code.values():
         if len(problems) <= REPLICA_PROBLEMS_MAX:
             yield from problems
         else:
-            text = f"{len(problems)} replicas have this problem: {problems[0]['text']}"
-            yield problems[0] | {"subject": "", "text": text, "next": ["qdns", "node", "list"]}
+            text = f"{len(problems)} replicas have this problem: {problems[0].text}"
+            yield replace(problems[0], subject="", text=text, next=["qdns", "node", "list"])
 
 
-def _rank(problem: Row) -> int:
-    return _SEVERITIES.index(problem["severity"])
+def _rank(problem: StatusProblem) -> int:
+    return _SEVERITIES.index(problem.severity)
 
 
-def health_of(problems: list[Row]) -> str:
+def health_of(problems: list[StatusProblem]) -> Health:
     """Return healthy, degraded or critical."""
-    severities = {problem["severity"] for problem in problems}
+    severities = {problem.severity for problem in problems}
     if "critical" in severities:
         return "critical"
     return "degraded" if "warning" in severities else "healthy"

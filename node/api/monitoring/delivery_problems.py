@@ -3,7 +3,8 @@
 from collections.abc import Iterator
 
 from node.api.context import ApiContext
-from node.api.monitoring.problem_rows import problem_row
+from node.api.monitoring.node_status import NodeStatus
+from node.api.monitoring.problem_rows import StatusProblem, problem_row
 from node.api.v1.rows import Row, format_time
 from node.state.state import State, entry_time_ms
 from node.util.text import pluralize
@@ -13,7 +14,7 @@ from node.zone.name import plain
 PUSH_DELAY_MS_MAX = 5_000
 
 
-def find_transfer_problems(state: State, nodes: list[Row]) -> Iterator[Row]:
+def find_transfer_problems(state: State, nodes: list[NodeStatus]) -> Iterator[StatusProblem]:
     """Yield the problems of secondary zones, and of the secondaries of our zones.
 
     One lost primary may have thousands of zones, so each kind of problem names only the first.
@@ -34,11 +35,11 @@ def find_transfer_problems(state: State, nodes: list[Row]) -> Iterator[Row]:
             command = f"qdns zone show {plain(first)}"
             yield problem_row(code, "critical" if what == "expired" else "warning", text, command)
     for row in nodes:
-        for text in row["secondary_warnings"]:
+        for text in row.secondary_warnings:
             yield problem_row("secondary_behind", "warning", f"the secondary {text}", "qdns zone secondaries")
 
 
-def find_push_problems(state: State, row: Row, now_ms: int) -> Iterator[Row]:
+def find_push_problems(state: State, row: Row, now_ms: int) -> Iterator[StatusProblem]:
     """Yield the problem of a push target, if it has one."""
     name, since_ms = row["target"], entry_time_ms(state, row["desired_index"])
     show, since_at = ("qdns push show", name), format_time(since_ms)
@@ -56,7 +57,7 @@ def find_push_problems(state: State, row: Row, now_ms: int) -> Iterator[Row]:
         yield problem_row("push_behind", "warning", text, *show, since_at=since_at)
 
 
-def find_receiver_problems(context: ApiContext) -> Iterator[Row]:
+def find_receiver_problems(context: ApiContext) -> Iterator[StatusProblem]:
     """Yield a problem for each receiver whose last notification failed."""
     for receiver in context.receivers():
         progress = receiver.progress

@@ -2,8 +2,8 @@
 
 Functions import prometheus_client, so that it takes no memory before the first request. They run in a thread.
 """
-# ruff: noqa: PLC0415
 
+# ruff: noqa: PLC0415
 from __future__ import annotations
 
 import hashlib
@@ -12,7 +12,8 @@ from heapq import nsmallest
 from typing import TYPE_CHECKING, Any
 
 from node.api.context import ApiContext
-from node.api.v1.rows import Row, push_rows, service_row
+from node.api.v1.rows import Row, push_rows
+from node.api.v1.service_rows import ServiceSummary, service_row
 from node.metrics.counters import Histogram
 from node.state.state import State
 from node.zone.name import Name, plain, sort_key
@@ -249,7 +250,7 @@ def _state_metrics(context: ApiContext) -> Iterator[Metric]:
     """Yield what this node has applied."""
     state = context.state()
     services, pushes = _first_services(state), push_rows(context)
-    shown = sum(len(service["endpoints"]) for service in services)
+    shown = sum(len(service.endpoints) for service in services)
     count = sum(len(stored.endpoints) for stored in state.services.values())
     yield _gauge("zones", "Zones.", len(state.zones))
     yield _gauge("rrsets", "RRsets of all zones.", sum(zone.rrset_count for zone in state.zones.values()))
@@ -284,7 +285,7 @@ def _state_metrics(context: ApiContext) -> Iterator[Metric]:
     yield from _push_metrics(state, pushes[:TARGETS_MAX])
 
 
-def _first_services(state: State) -> list[Row]:
+def _first_services(state: State) -> list[ServiceSummary]:
     """Return the first services that together have at most ``ENDPOINTS_MAX`` endpoints."""
     rows, left = [], ENDPOINTS_MAX
     for fqdn in _first(state.services, ENDPOINTS_MAX):
@@ -299,20 +300,20 @@ def _first(names: Mapping[Name, object], count: int) -> list[Name]:
     return nsmallest(count, names, key=sort_key)
 
 
-def _service_metrics(services: Sequence[Row]) -> Iterator[Metric]:
+def _service_metrics(services: Sequence[ServiceSummary]) -> Iterator[Metric]:
     text = "Whether a service is in fail-open: addresses that are down stay in DNS."
-    fail_open = [((row["fqdn"],), row["fail_open"]) for row in services]
+    fail_open = [((row.fqdn,), row.fail_open) for row in services]
     yield _gauge("service_fail_open", text, fail_open, "service")
     verdicts: list[tuple[Sequence[str], float]] = []
     published, up, times = [], [], []
     for service in services:
-        for endpoint in service["endpoints"]:
-            key = (service["fqdn"], endpoint["address"])
-            verdicts += _one_of(key, VERDICTS, endpoint["verdict"])
-            published.append((key, endpoint["published"]))
-            for vote in endpoint["votes"]:
-                up.append(((*key, vote["node"]), vote["up"]))
-                times.append(((*key, vote["node"]), vote["latency_ms"] / 1000))
+        for endpoint in service.endpoints:
+            key = (service.fqdn, endpoint.address)
+            verdicts += _one_of(key, VERDICTS, endpoint.verdict)
+            published.append((key, endpoint.published))
+            for vote in endpoint.votes:
+                up.append(((*key, vote.node), vote.up))
+                times.append(((*key, vote.node), vote.latency_ms / 1000))
     labels = ("service", "address")
     text = "1 for the endpoint's current verdict, 0 for the others."
     yield _gauge("endpoint_verdict", text, verdicts, *labels, "verdict")

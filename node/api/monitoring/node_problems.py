@@ -1,13 +1,13 @@
 """Problems of single nodes: their state, disks, probes, versions and clocks."""
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
-from typing import Any
+from collections.abc import Iterator
+
+from msgspec.structs import replace
 
 from node.api.context import ApiContext
-from node.api.monitoring.problem_rows import problem_row
-from node.api.v1.rows import Row
-from node.state.model.command_formats import newest_read, nodes_blocking_upgrade
+from node.api.monitoring.node_status import NodeStatus, ProberStatus, newest_read, nodes_blocking_upgrade
+from node.api.monitoring.problem_rows import StatusProblem, problem_row
 from node.state.state import State
 from node.util.text import describe_halt, pluralize
 from raft.clocks import OFFSET_S_MAX
@@ -22,95 +22,88 @@ STALE_S_MAX = 10.0
 """A replica without contact to a leader for longer is a problem."""
 
 
-def find_node_problems(row: Row, *, is_cut_off: bool) -> Iterator[Row]:
+def find_node_problems(row: NodeStatus, *, is_cut_off: bool) -> Iterator[StatusProblem]:
     """Yield the problems in the status row of a node.
 
     ``is_cut_off`` is true if the node that asks has a quorum: another node without one is then isolated.
     """
-    name, show = row["name"], ("qdns node show", row["name"])
-    if row["state"] == "unreachable":
-        since = f" since {row['since_at'][11:19]} UTC" if row.get("since_at") else ""
-        text = f"{name} is unreachable{since} ({row['error']})"
-        yield problem_row("node_unreachable", "warning", text, *show, since_at=row.get("since_at"))
+    name, show = row.name, ("qdns node show", row.name)
+    if row.state == "unreachable":
+        since = f" since {row.since_at[11:19]} UTC" if row.since_at else ""
+        text = f"{name} is unreachable{since} ({row.error})"
+        yield problem_row("node_unreachable", "warning", text, *show, since_at=row.since_at)
         return
-    if row["state"] == "halted":
-        halt = describe_halt(name, row["applied_index"], row["error"])
+    if row.state == "halted":
+        halt = describe_halt(name, row.applied_index or 0, row.error or "")
         yield problem_row("node_halted", "warning", f"{halt} Until then, its DNS answers are outdated.", *show)
         return
-    if row["state"] == "unknown":
-        yield problem_row(
-            "replica_unknown", "warning", f"the state of {name} is unknown: {row['error']}", *show
-        )
-    if row["state"] == "starting":
-        text = f"{name} is starting and answers SERVFAIL: {row['error'] or 'catching up with the log'}"
+    if row.state == "unknown":
+        yield problem_row("replica_unknown", "warning", f"the state of {name} is unknown: {row.error}", *show)
+    if row.state == "starting":
+        text = f"{name} is starting and answers SERVFAIL: {row.error or 'catching up with the log'}"
         yield problem_row("node_starting", "warning", text, *show)
     yield from _answering_problems(row)
-    if row["state"] == "connected" and row["error"]:  # a replica that was not asked has no error
-        yield problem_row("node_status_unknown", "warning", f"{name} is connected; {row['error']}", *show)
-    if is_cut_off and row["quorum"] is False and not row["stalled_s"]:
+    if row.state == "connected" and row.error:  # a replica that was not asked has no error
+        yield problem_row("node_status_unknown", "warning", f"{name} is connected; {row.error}", *show)
+    if is_cut_off and row.quorum is False and not row.stalled_s:
         yield problem_row("node_isolated", "warning", f"{name} is not connected to the other nodes", *show)
-    if (row["lag_entries"] or 0) > LAG_ENTRIES_MAX:
-        yield problem_row("node_lags", "warning", f"{name} is {row['lag_entries']} entries behind", *show)
-    if row["member_role"] == "replica" and (row["stale_s"] or 0) > STALE_S_MAX:
-        text = (
-            f"{name} has had no contact with a leader for {row['stale_s']:.0f} s; its DNS data may be outdated"
-        )
+    if (row.lag_entries or 0) > LAG_ENTRIES_MAX:
+        yield problem_row("node_lags", "warning", f"{name} is {row.lag_entries} entries behind", *show)
+    if row.member_role == "replica" and (row.stale_s or 0) > STALE_S_MAX:
+        text = f"{name} has had no contact with a leader for {row.stale_s:.0f} s; its DNS data may be outdated"
         yield problem_row("replica_stale", "warning", text, *show)
-    if (row["disk_write_ms"] or 0) > DISK_WRITE_MS_MAX:
-        text = (
-            f"the disk of {name} needs {row['disk_write_ms']} ms for a write; changes and failover may be slow"
-        )
+    if (row.disk_write_ms or 0) > DISK_WRITE_MS_MAX:
+        text = f"the disk of {name} needs {row.disk_write_ms} ms for a write; changes and failover may be slow"
         yield problem_row("disk_slow", "warning", text, *show)
-    if row["unreadable"]:
-        more = f" ({len(row['unreadable']) - 1} more)" if len(row["unreadable"]) > 1 else ""
-        text = f"{name} cannot use the {row['unreadable'][0]}{more}"
+    if row.unreadable:
+        more = f" ({len(row.unreadable) - 1} more)" if len(row.unreadable) > 1 else ""
+        text = f"{name} cannot use the {row.unreadable[0]}{more}"
         yield problem_row("table_unreadable", "warning", text, "qdns config show")
-    yield from _probe_problems(name, row["probes"] or {})
+    if row.probes is not None:
+        yield from _probe_problems(name, row.probes)
 
 
-def _answering_problems(row: Row) -> Iterator[Row]:
-    name, show = row["name"], ("qdns node show", row["name"])
-    if row["state"] == "outdated":
-        text = f"{name} has not caught up since its start: {row['error']}"
+def _answering_problems(row: NodeStatus) -> Iterator[StatusProblem]:
+    name, show = row.name, ("qdns node show", row.name)
+    if row.state == "outdated":
+        text = f"{name} has not caught up since its start: {row.error}"
         yield problem_row("node_outdated", "warning", text, *show)
-    if row["state"] == "expired":
-        yield problem_row("data_expired", "critical", f"{name} answers SERVFAIL: {row['error']}", *show)
-    if row.get("worker_problem"):
-        text = f"{name} leaves DNS queries unanswered: {row['worker_problem']}"
+    if row.state == "expired":
+        yield problem_row("data_expired", "critical", f"{name} answers SERVFAIL: {row.error}", *show)
+    if row.worker_problem:
+        text = f"{name} leaves DNS queries unanswered: {row.worker_problem}"
         yield problem_row("worker_failed", "critical", text, *show)
 
 
-def find_fault_problems(row: Row) -> Iterator[Row]:
+def find_fault_problems(row: NodeStatus) -> Iterator[StatusProblem]:
     """Yield what the components of a node have reported to ``node.util.faults``."""
-    name = row["name"]
-    for fault in row["faults"]:
-        problem = problem_row(
-            fault["code"], fault["severity"], f"{name}: {fault['text']}", "qdns node show", name
-        )
-        yield problem | {"subject": fault["subject"] or name}
+    name = row.name
+    for fault in row.faults:
+        problem = problem_row(fault.code, fault.severity, f"{name}: {fault.text}", "qdns node show", name)
+        yield replace(problem, subject=fault.subject or name)
 
 
-def _probe_problems(name: str, probes: Mapping[str, Any]) -> Iterator[Row]:
-    late, percent = probes.get("late", 0), probes.get("late_percent", 0.0)
+def _probe_problems(name: str, probes: ProberStatus) -> Iterator[StatusProblem]:
+    late, percent = probes.late, probes.late_percent
     if late or percent > LATE_PERCENT_MAX:
         text = f"{percent:g} % of the probes of {name} start late"
         if late:
             are = "is" if late == 1 else "are"
             text = f"{pluralize(late, 'probe')} of {name} {are} overdue, {percent:g} % start late"
-        is_full = probes.get("load", 0) >= 1
+        is_full = probes.load >= 1
         why = "it has too many probes" if is_full else "its machine is busy or was paused"
-        text += f", by up to {probes.get('delay_ms', 0)} ms, because {why}: its health votes are delayed"
+        text += f", by up to {probes.delay_ms} ms, because {why}: its health votes are delayed"
         yield problem_row("probes_late", "warning", text, "qdns node show", name)
-    if probes.get("isolated"):
+    if probes.isolated:
         text = f"{name} reaches no endpoint and does not vote; check its network"
         yield problem_row("probes_isolated", "warning", text, "qdns node show", name)
-    if probes.get("stale"):
-        why = f": {probes['why_stale']}" if probes.get("why_stale") else ""
-        text = f"{name} cannot check {pluralize(probes['stale'], 'endpoint')} and does not vote on them{why}"
+    if probes.stale:
+        why = f": {probes.why_stale}" if probes.why_stale else ""
+        text = f"{name} cannot check {pluralize(probes.stale, 'endpoint')} and does not vote on them{why}"
         yield problem_row("probes_stale", "warning", text, "qdns node show", name)
 
 
-def find_format_problems(state: State, nodes: list[Row]) -> Iterator[Row]:
+def find_format_problems(state: State, nodes: list[NodeStatus]) -> Iterator[StatusProblem]:
     """Report the voters and learners that must be upgraded before a new log format can be used."""
     newest = newest_read(nodes)
     blocking = nodes_blocking_upgrade(newest, nodes) if newest > state.format else ()
@@ -119,7 +112,7 @@ def find_format_problems(state: State, nodes: list[Row]) -> Iterator[Row]:
         yield problem_row("format_blocked", "warning", text, "qdns nodes -o wide")
 
 
-def find_clock_problems(status: RaftStatus) -> Iterator[Row]:
+def find_clock_problems(status: RaftStatus) -> Iterator[StatusProblem]:
     """Report the nodes whose clocks are wrong, or that the voters do not agree on the time."""
     clock = status.clock
     if clock.is_disputed:
@@ -148,12 +141,12 @@ def _offset_text(offset_s: float) -> str:
     return f"{abs(offset_s):.1f} s {'ahead of' if offset_s > 0 else 'behind'}"
 
 
-def find_config_problems(context: ApiContext, state: State, nodes: list[Row]) -> Iterator[Row]:
+def find_config_problems(context: ApiContext, state: State, nodes: list[NodeStatus]) -> Iterator[StatusProblem]:
     """Report configuration files that differ from each other, or from the cluster's list of members."""
     by_hash: dict[frozenset[tuple[str, str]], list[str]] = defaultdict(list)
     for row in nodes:
-        if row.get("config_hashes"):
-            by_hash[frozenset(row["config_hashes"].items())].append(row["name"])
+        if row.config_hashes:
+            by_hash[frozenset(row.config_hashes.items())].append(row.name)
     if len(by_hash) > 1:
         sides = " and ".join(", ".join(names) for names in sorted(by_hash.values(), key=len))
         # A pair of setting and hash that not all nodes have names a setting that differs.

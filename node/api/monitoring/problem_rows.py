@@ -1,26 +1,35 @@
 """The form of a problem in the status."""
 
-from typing import Literal
+from typing import Annotated
 
-from node.api.v1.rows import Row
+from msgspec import Struct
+
+from node.api.http.field_types import Timestamp, doc
+from node.util.faults import FaultSeverity
+
+
+class StatusProblem(Struct):
+    """Something that needs attention, or a note on overrides and maintenance."""
+
+    code: Annotated[str, doc("one word for programs")]
+    subject: Annotated[str, doc("the node, zone, service, push target or receiver, if any")]
+    severity: FaultSeverity
+    text: str
+    since_at: Timestamp
+    next: Annotated[list[str], doc("the command to go on with")]
 
 
 def problem_row(
     code: str,
-    severity: Literal["critical", "warning", "note"],
+    severity: FaultSeverity,
     text: str,
     command: str,
     subject: str = "",
     *,
     since_at: str | None = None,
-) -> Row:
+) -> StatusProblem:
     """Return a problem. ``command`` is what an operator runs next, and ``subject`` is added as its last argument."""
     arguments = command.split() + ([subject] if subject else [])
-    return {
-        "code": code,
-        "subject": subject,
-        "severity": severity,
-        "text": text,
-        "since_at": since_at,
-        "next": arguments,
-    }
+    return StatusProblem(
+        code=code, subject=subject, severity=severity, text=text, since_at=since_at, next=arguments
+    )

@@ -5,15 +5,31 @@ best: only the leader knows how much of the log each replica has.
 """
 
 from collections.abc import Mapping
+from typing import Annotated
 
 import msgspec
+from msgspec import Struct
 
+from node.api.http.field_types import doc
+from node.api.monitoring.problem_rows import StatusProblem
 from node.api.peers import PeerAnswer, announced_url
-from node.api.v1.rows import Row, format_time
-from node.api.v1.schemas import ReplicaReport, StatusProblem
 from node.state.node_tags import decode
 from node.util.text import one_line
 from raft.status import PeerStatus, RaftStatus
+
+
+class ReplicaReport(Struct):
+    """What a voter knows of a replica from their Raft connection."""
+
+    api: Annotated[str, doc("the API URL that it announced; empty if unknown")]
+    connected: bool
+    last_contact_s: float | None
+    index: Annotated[int | None, doc("the last log entry that it is known to have")]
+    lag_entries: int | None
+    version: str | None
+    reads_format: int | None
+    is_empty: Annotated[bool, doc("it has confirmed no data to this leader")]
+    halt_reason: Annotated[str | None, doc("why it has stopped applying the log")]
 
 
 def report_replicas(status: RaftStatus) -> dict[str, ReplicaReport]:
@@ -28,18 +44,17 @@ def _report(peer: PeerStatus, commit_index: int) -> ReplicaReport:
     tags = decode(peer.tags)
     # A new leader starts with a match index of 0, which says nothing about a replica that is away.
     index = peer.halt.applied_index if peer.halt is not None else peer.match_index or None
-    return {
-        "connected": peer.connected,
-        "api": announced_url(peer),
-        "last_contact_s": None if peer.last_contact_s is None else round(peer.last_contact_s, 3),
-        "index": index,
-        "lag_entries": None if index is None else max(0, commit_index - index),
-        "version": tags.version or None,
-        "reads_format": tags.reads_format or None,
-        # Every log starts with entry 1. Only the leader has a match index.
-        "is_empty": peer.match_index is not None and peer.match_index <= 1,
-        "halt_reason": None if peer.halt is None else one_line(peer.halt.reason),
-    }
+    return ReplicaReport(
+        connected=peer.connected,
+        api=announced_url(peer),
+        last_contact_s=None if peer.last_contact_s is None else round(peer.last_contact_s, 3),
+        index=index,
+        lag_entries=None if index is None else max(0, commit_index - index),
+        version=tags.version or None,
+        reads_format=tags.reads_format or None,
+        is_empty=peer.match_index is not None and peer.match_index <= 1,
+        halt_reason=None if peer.halt is None else one_line(peer.halt.reason),
+    )
 
 
 def best_reports(status: RaftStatus, answers: Mapping[str, PeerAnswer]) -> dict[str, tuple[str, ReplicaReport]]:
@@ -66,33 +81,9 @@ def _read_reports(answer: PeerAnswer) -> dict[str, ReplicaReport]:
         return {}
 
 
-def read_replica_problems(row: Mapping[str, object]) -> list[Row]:
+def read_replica_problems(row: Mapping[str, object]) -> list[StatusProblem]:
     """Return the ``replica_problems`` in the status of a node; one of another version may send something else."""
     try:
-        return [
-            dict(problem) for problem in msgspec.convert(row.get("replica_problems", []), list[StatusProblem])
-        ]
+        return msgspec.convert(row.get("replica_problems", []), list[StatusProblem])
     except msgspec.ValidationError:
         return []
-
-
-def reported_row(reporter: str, report: ReplicaReport, now_ms: int) -> Row:
-    """Return the parts of a replica's status row that follow from a report."""
-    row: Row = {
-        "state": "connected",
-        "commit_index": report["index"],
-        "lag_entries": report["lag_entries"],
-        "version": report["version"],
-        "reads_format": report["reads_format"],
-    }
-    if report["api"]:
-        row["api"] = report["api"]
-    if not report["connected"]:
-        row |= {"state": "unreachable", "error": f"no Raft connection with {reporter}"}
-        if report["last_contact_s"] is not None:
-            row["since_at"] = format_time(now_ms - int(report["last_contact_s"] * 1000))
-    elif report["halt_reason"] is not None:
-        row |= {"state": "halted", "error": report["halt_reason"], "applied_index": report["index"]}
-    elif report["is_empty"]:
-        row["error"] = f"it has not confirmed any data to {reporter}"
-    return row

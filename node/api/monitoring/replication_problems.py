@@ -4,9 +4,11 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import Literal
 
-from node.api.monitoring.problem_rows import problem_row
+from msgspec.structs import replace
+
+from node.api.monitoring.node_status import Consistency, NodeStatus
+from node.api.monitoring.problem_rows import StatusProblem, problem_row
 from node.api.monitoring.zone_problems import DAY_S
-from node.api.v1.rows import Row
 from node.state.state import State
 from node.util.text import pluralize
 from raft.status import RaftStatus
@@ -15,16 +17,14 @@ REPAIRED_WARNING_S = 60
 """A repair may take less than a second. It stays a warning for this many seconds, so that monitoring sees it."""
 
 
-def find_digest_problems(nodes: list[Row]) -> Iterator[Row]:
+def find_digest_problems(nodes: list[NodeStatus]) -> Iterator[StatusProblem]:
     """Report a difference that the rows show, before the nodes have found it with their next comparison."""
-    if any(
-        row["consistency"] and (row["consistency"]["differing"] or row["consistency"]["sides"]) for row in nodes
-    ):
+    if any(row.consistency and (row.consistency.differing or row.consistency.sides) for row in nodes):
         return
     by_index: dict[int, dict[str, list[str]]] = defaultdict(lambda: defaultdict(list))
     for row in nodes:
-        if row["state_digest"] and row["applied_index"] is not None:
-            by_index[row["applied_index"]][row["state_digest"]].append(row["name"])
+        if row.state_digest and row.applied_index is not None:
+            by_index[row.applied_index][row.state_digest].append(row.name)
     for index, digests in by_index.items():
         if len(digests) > 1:
             sides = " and ".join(", ".join(names) for names in digests.values())
@@ -32,20 +32,20 @@ def find_digest_problems(nodes: list[Row]) -> Iterator[Row]:
             yield problem_row("digest_mismatch", "critical", text, "qdns status -o wide")
 
 
-def find_consistency_problems(nodes: list[Row]) -> Iterator[Row]:
+def find_consistency_problems(nodes: list[NodeStatus]) -> Iterator[StatusProblem]:
     """Report what the nodes have found by comparing their digests, and entries that they could not apply."""
-    reports = {row["name"]: row["consistency"] for row in nodes if row["consistency"]}
+    reports = {row.name: row.consistency for row in nodes if row.consistency}
     differing: dict[str, int] = {}
     for report in reports.values():
-        differing |= report["differing"]
+        differing |= report.differing
     for name, index in sorted(differing.items()):
-        if name in reports and name not in reports[name]["differing"] and _is_just_repaired(reports[name]):
+        if name in reports and name not in reports[name].differing and _is_just_repaired(reports[name]):
             continue  # the others learn of the repair with the next comparison
         text = f"the data of {name} differs from that of the majority at log index {index}, so its answers may be wrong"
         yield problem_row(
             "state_diverged", "critical", text + _repair_text(reports.get(name)), "qdns node show", name
         )
-    sides = next((report["sides"] for report in reports.values() if report["sides"]), None)
+    sides = next((report.sides for report in reports.values() if report.sides), None)
     if sides:
         text = (
             f"the data of {' and '.join(', '.join(side) for side in sides)} differs, and no version has a majority, "
@@ -54,34 +54,34 @@ def find_consistency_problems(nodes: list[Row]) -> Iterator[Row]:
         yield problem_row("states_split", "critical", text, "qdns status -o wide")
     skipped_by: dict[int, list[str]] = defaultdict(list)
     for name, report in reports.items():
-        if report["skipped_index"] is not None:
-            skipped_by[report["skipped_index"]].append(name)
-        if report["repaired_s"] is not None and report["repaired_s"] < DAY_S:
+        if report.skipped_index is not None:
+            skipped_by[report.skipped_index].append(name)
+        if report.repaired_s is not None and report.repaired_s < DAY_S:
             text = f"{name} had other data than the majority, and has repaired itself; please report this bug"
             severity: Literal["warning", "note"] = "warning" if _is_just_repaired(report) else "note"
-            yield problem_row("state_repaired", severity, text, "qdns bugreport") | {"subject": name}
+            yield replace(problem_row("state_repaired", severity, text, "qdns bugreport"), subject=name)
     for index, names in skipped_by.items():
         text = f"{', '.join(names)} skipped the change at log index {index} because of an internal error; please report this bug"
         yield problem_row("entry_skipped", "warning", text, "qdns bugreport")
 
 
-def _is_just_repaired(report: Row) -> bool:
-    return report["repaired_s"] is not None and report["repaired_s"] < REPAIRED_WARNING_S
+def _is_just_repaired(report: Consistency) -> bool:
+    return report.repaired_s is not None and report.repaired_s < REPAIRED_WARNING_S
 
 
-def _repair_text(report: Row | None) -> str:
+def _repair_text(report: Consistency | None) -> str:
     """Return what a diverged node does about it, as the end of a sentence."""
     if report is None:
         return ""
-    if report["is_repairing"]:
+    if report.is_repairing:
         return "; it is repairing itself"
-    if not report["next_repair_s"]:
+    if not report.next_repair_s:
         return "; it repairs itself as soon as it reaches a node of the majority"
-    why = report["repair_error"] or "the fault came back"
-    return f"; its last repair did not help ({why}), the next is in {report['next_repair_s']} s"
+    why = report.repair_error or "the fault came back"
+    return f"; its last repair did not help ({why}), the next is in {report.next_repair_s} s"
 
 
-def find_restore_problems(state: State) -> Iterator[Row]:
+def find_restore_problems(state: State) -> Iterator[StatusProblem]:
     """Report a restore that is still running."""
     if state.restoring is not None:
         pieces = pluralize(state.restoring.next, "piece")
@@ -89,18 +89,19 @@ def find_restore_problems(state: State) -> Iterator[Row]:
         yield problem_row("restoring", "critical", text, "qdns status --watch")
 
 
-def find_replication_problems(nodes: list[Row]) -> Iterator[Row]:
+def find_replication_problems(nodes: list[NodeStatus]) -> Iterator[StatusProblem]:
     """Yield what the leader knows: that it cannot commit, and which nodes have lost acknowledged entries."""
-    lags = {row["name"]: row["lag_entries"] for row in nodes}
+    lags = {row.name: row.lag_entries for row in nodes}
     for row in nodes:
-        if row["stalled_s"]:
+        if row.stalled_s:
             text = (
-                f"the leader {row['name']} has been unable to commit for {row['stalled_s']:.0f} s, because too few nodes "
+                f"the leader {row.name} has been unable to commit for {row.stalled_s:.0f} s, because too few nodes "
                 "are up to date; writes fail, and failed endpoints stay in DNS"
             )
             yield problem_row("cannot_commit", "critical", text, "qdns node list")
-        for name, count in row["lost_entries"].items():
-            has_caught_up = lags.get(name) is not None and lags[name] < count
+        for name, count in row.lost_entries.items():
+            lag = lags.get(name)
+            has_caught_up = lag is not None and lag < count
             text = (
                 f"{name} came back without {pluralize(count, 'change')} that it had confirmed, as after a rollback of "
                 f"its disk; {'it has caught up' if has_caught_up else 'it is catching up'}. Such a node can lose "
@@ -109,10 +110,10 @@ def find_replication_problems(nodes: list[Row]) -> Iterator[Row]:
             yield problem_row("entries_lost", "warning", text, "qdns node show", name)
 
 
-def find_quorum_problems(replica: RaftStatus, own: Row) -> Iterator[Row]:
+def find_quorum_problems(replica: RaftStatus, own: NodeStatus) -> Iterator[StatusProblem]:
     """Report that this node has halted, or has no quorum or no leader; ``own`` is its status row."""
-    answers = f"DNS queries are answered from log index {own['applied_index']}, writes are refused"
-    if own["state"] in ("starting", "expired"):
+    answers = f"DNS queries are answered from log index {own.applied_index}, writes are refused"
+    if own.state in ("starting", "expired"):
         answers = "DNS queries get SERVFAIL, writes are refused"
     if replica.halt is not None:  # it hears no leader, so it cannot tell whether there is a quorum
         text = "this node has halted; what it shows of zones and services is outdated"

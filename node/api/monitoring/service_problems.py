@@ -3,8 +3,9 @@
 from collections.abc import Iterator
 
 from node.api.http.cancellation import until_cancelled
-from node.api.monitoring.problem_rows import problem_row
-from node.api.v1.rows import Row, format_time
+from node.api.monitoring.problem_rows import StatusProblem, problem_row
+from node.api.v1.rows import format_time
+from node.api.v1.service_rows import EndpointRow, MaintenanceRow, OverrideRow, ServiceSummary
 from node.health.combinations import find_idle_settings
 from node.health.service import Endpoint
 from node.health.verdict import evaluate_votes
@@ -40,38 +41,40 @@ def unsettled_services(state: State) -> Iterator[ServiceState]:
     return (state.services[fqdn] for fqdn in until_cancelled(sort_names(names)))
 
 
-def find_service_problems(state: State, row: Row, stored: ServiceState, now_ms: int) -> Iterator[Row]:
+def find_service_problems(
+    state: State, row: ServiceSummary, stored: ServiceState, now_ms: int
+) -> Iterator[StatusProblem]:
     """Yield the problems and notes of a service; ``row`` is its ``service_row``."""
-    fqdn, maintenance = row["fqdn"], row["maintenance"]
+    fqdn, maintenance = row.fqdn, row.maintenance
     if maintenance is not None:
         yield _maintenance_note(row, maintenance)
-    for endpoint_row in row["endpoints"]:
+    for endpoint_row in row.endpoints:
         yield from _endpoint_notes(fqdn, endpoint_row)
     for conflict in find_idle_settings(stored.service, len(state.members)):
         yield problem_row(
             "setting_without_effect", "warning", f"{fqdn}: {conflict.message}", "qdns service edit", fqdn
         )
-    if maintenance is not None and maintenance["active"]:
+    if maintenance is not None and maintenance.active:
         return  # endpoints are expected to fail during maintenance
-    judged = [endpoint for endpoint in row["endpoints"] if endpoint["override"] is None]
-    down = [endpoint for endpoint in judged if endpoint["verdict"] == "down"]
-    since_at = max((endpoint["since_at"] for endpoint in down if endpoint["since_at"]), default=None)
+    judged = [endpoint for endpoint in row.endpoints if endpoint.override is None]
+    down = [endpoint for endpoint in judged if endpoint.verdict == "down"]
+    since_at = max((endpoint.since_at for endpoint in down if endpoint.since_at), default=None)
     if stored.is_down:
         text = f"{fqdn} is down: all {len(judged)} endpoints are down; {_published_text(row)}"
         yield problem_row("service_down", "critical", text, "qdns service show", fqdn, since_at=since_at)
-    elif row["fail_open"]:
+    elif row.fail_open:
         text = f"{fqdn}: {len(down)} of {len(judged)} endpoints are down; all stay published (fail-open)"
         yield problem_row("fail_open", "warning", text, "qdns service show", fqdn, since_at=since_at)
     else:
         for endpoint in down:
-            against = sum(not vote["up"] for vote in endpoint["votes"])
-            voters = len(endpoint["probe_from"]) or len(state.members)
-            text = f"{fqdn} {endpoint['address']} is withdrawn: {against} of {voters} nodes voted down"
+            against = sum(not vote.up for vote in endpoint.votes)
+            voters = len(endpoint.probe_from) or len(state.members)
+            text = f"{fqdn} {endpoint.address} is withdrawn: {against} of {voters} nodes voted down"
             yield problem_row(
-                "endpoint_down", "warning", text, "qdns service show", fqdn, since_at=endpoint["since_at"]
+                "endpoint_down", "warning", text, "qdns service show", fqdn, since_at=endpoint.since_at
             )
     yield from _frozen_problems(state, stored, fqdn)
-    undecided = [endpoint["address"] for endpoint in judged if endpoint["verdict"] == "undecided"]
+    undecided = [endpoint.address for endpoint in judged if endpoint.verdict == "undecided"]
     patience_ms = UNDECIDED_INTERVALS * max(stored.service.interval_ms, stored.service.timeout_ms)
     defined_ms = entry_time_ms(state, stored.index)
     if undecided and (now_ms - defined_ms >= patience_ms or is_in_future(defined_ms, now_ms)):
@@ -80,7 +83,7 @@ def find_service_problems(state: State, row: Row, stored: ServiceState, now_ms: 
         yield problem_row("undecided", "warning", text, "qdns service show", fqdn, since_at=since_at)
 
 
-def _frozen_problems(state: State, stored: ServiceState, fqdn: str) -> Iterator[Row]:
+def _frozen_problems(state: State, stored: ServiceState, fqdn: str) -> Iterator[StatusProblem]:
     """Report endpoints that keep an old verdict, because too few nodes can check them."""
     if stored.service.check.kind == "push":  # nodes that get no heartbeat have no vote, and need none
         return
@@ -117,49 +120,49 @@ def _is_frozen(state: State, stored: ServiceState, endpoint: Endpoint, health: E
     return evaluate_votes(stored.service.rule, against, sites, health.verdict) == health.verdict
 
 
-def _maintenance_note(row: Row, maintenance: Row) -> Row:
-    fqdn, command = row["fqdn"], f"qdns service maintenance {row['fqdn']} off"
-    if not maintenance["active"]:
-        text = f"{fqdn} will be in maintenance from {maintenance['from_at']}{_author_text(maintenance)}"
+def _maintenance_note(row: ServiceSummary, maintenance: MaintenanceRow) -> StatusProblem:
+    fqdn, command = row.fqdn, f"qdns service maintenance {row.fqdn} off"
+    if not maintenance.active:
+        text = f"{fqdn} will be in maintenance from {maintenance.from_at}{_author_text(maintenance)}"
         return problem_row("maintenance_planned", "note", text, command)
-    down = sum(endpoint["verdict"] == "down" for endpoint in row["endpoints"])
-    meanwhile = f"; {down} of {len(row['endpoints'])} endpoints are down" if down else ""
+    down = sum(endpoint.verdict == "down" for endpoint in row.endpoints)
+    meanwhile = f"; {down} of {len(row.endpoints)} endpoints are down" if down else ""
     text = f"{fqdn} is in maintenance{_author_text(maintenance)}; its records are frozen{meanwhile}"
-    return problem_row("maintenance", "note", text, command, since_at=maintenance["from_at"])
+    return problem_row("maintenance", "note", text, command, since_at=maintenance.from_at)
 
 
-def _endpoint_notes(fqdn: str, endpoint: Row) -> Iterator[Row]:
+def _endpoint_notes(fqdn: str, endpoint: EndpointRow) -> Iterator[StatusProblem]:
     """Report the override of an endpoint, else its hold."""
-    place, command_place = f"{fqdn} {endpoint['address']}", f"{fqdn}/{endpoint['address']}"
-    override, hold, is_down = endpoint["override"], endpoint["hold"], endpoint["verdict"] == "down"
+    place, command_place = f"{fqdn} {endpoint.address}", f"{fqdn}/{endpoint.address}"
+    override, hold, is_down = endpoint.override, endpoint.hold, endpoint.verdict == "down"
     if override is not None:
-        code, words, command = _OVERRIDES[override["kind"]]
-        against = "; verdict by votes: down" if override["kind"] == "up" and is_down else ""
+        code, words, command = _OVERRIDES[override.kind]
+        against = "; verdict by votes: down" if override.kind == "up" and is_down else ""
         text = f"{place} {words}{_author_text(override)}{against}"
-        yield problem_row(code, "note", text, command.format(command_place), since_at=override["since_at"])
+        yield problem_row(code, "note", text, command.format(command_place), since_at=override.since_at)
     elif hold is not None and not is_down:
-        until = f" until {hold['until_at'][:19]}Z" if hold["until_at"] else ""
+        until = f" until {hold.until_at[:19]}Z" if hold.until_at else ""
         code, text = "held", f"{place} is flapping and on hold{until}"
-        if hold["kind"] != "flapping":
+        if hold.kind != "flapping":
             code, text = "failback", f"{place} has recovered and is on hold{until or ' until failback'}"
         command = f"qdns endpoint failback {command_place}"
-        yield problem_row(code, "note", text, command, since_at=hold["since_at"])
+        yield problem_row(code, "note", text, command, since_at=hold.since_at)
 
 
-def _author_text(row: Row) -> str:
+def _author_text(row: OverrideRow | MaintenanceRow) -> str:
     """Return author, reason and end of an override as text."""
-    by = f" by {row['author']}" if row["author"] else ""
-    why = f" ({row['reason']})" if row["reason"] else ""
-    until = f" until {row['until_at'][:19]}Z" if row["until_at"] else ""
+    by = f" by {row.author}" if row.author else ""
+    why = f" ({row.reason})" if row.reason else ""
+    until = f" until {row.until_at[:19]}Z" if row.until_at else ""
     return f"{by}{why}{until}"
 
 
-def _published_text(row: Row) -> str:
+def _published_text(row: ServiceSummary) -> str:
     """Return which addresses of a service that is down are published, as text."""
-    addresses = {endpoint["address"] for endpoint in row["endpoints"]}
-    if not row["published"]:
+    addresses = {endpoint.address for endpoint in row.endpoints}
+    if not row.published:
         return "no address is published"
-    if not addresses.issuperset(row["published"]):
+    if not addresses.issuperset(row.published):
         return "its fallback addresses are published"
-    has_all = len(row["published"]) == len(addresses)
-    return "all stay published" if has_all else f"{len(row['published'])} of them stay published"
+    has_all = len(row.published) == len(addresses)
+    return "all stay published" if has_all else f"{len(row.published)} of them stay published"

@@ -3,16 +3,16 @@
 from collections.abc import Iterator
 from typing import Literal
 
-from node.api.monitoring.problem_rows import problem_row
+from node.api.monitoring.problem_rows import StatusProblem, problem_row
 from node.api.monitoring.zone_problems import DAY_S, SIGNATURE_DAYS
-from node.api.v1.rows import Row, format_time
+from node.api.v1.rows import format_time
 from node.api.v1.signed_zones import describe_step
 from node.state.state import State, ZoneSigning
 from node.zone.name import plain
 from node.zone.signer import CLOCK_ERROR_S
 
 
-def find_signing_problems(state: State, now_s: int) -> Iterator[Row]:
+def find_signing_problems(state: State, now_s: int) -> Iterator[StatusProblem]:
     """Report what makes resolvers refuse signed zones, now or soon, and what waits for a person."""
     for zone, signing in state.signing.items():
         name, left_s = plain(zone), signing.valid_until_s - now_s
@@ -32,7 +32,7 @@ def find_signing_problems(state: State, now_s: int) -> Iterator[Row]:
             )
 
 
-def _signing_time_problems(zone: str, signing: ZoneSigning, now_s: int) -> Iterator[Row]:
+def _signing_time_problems(zone: str, signing: ZoneSigning, now_s: int) -> Iterator[StatusProblem]:
     """Report signatures from the future until all are replaced, and afterwards that the clock went back."""
     latest_s = signing.time_s if signing.valid_until_s else max(signing.time_s, signing.ahead_s)
     if latest_s - CLOCK_ERROR_S > now_s and signing.step != "unsign":

@@ -1,12 +1,13 @@
 """Problems of certificates, refused connections and admin tokens."""
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Literal
+from collections.abc import Iterator, Sequence
+from typing import Literal
 
 from node.api.context import Token
-from node.api.monitoring.problem_rows import problem_row
-from node.api.v1.rows import DAY_MS, Row, format_time
+from node.api.monitoring.node_status import CertificateRow, NodeStatus
+from node.api.monitoring.problem_rows import StatusProblem, problem_row
+from node.api.v1.rows import DAY_MS, format_time
 from node.state.apply.tokens import has_administrator, is_administrator
 from node.state.model.token_scopes import Need, allows
 from node.state.state import State
@@ -16,35 +17,35 @@ EXPIRY_DAYS = 30
 """A certificate that expires sooner is a problem. An earlier expiry of the last admin token is a warning, not a note."""
 
 
-def find_trust_problems(rows: Sequence[Row]) -> Iterator[Row]:
+def find_trust_problems(rows: Sequence[NodeStatus]) -> Iterator[StatusProblem]:
     """Yield problems with certificates and connections."""
     for row in rows:
-        yield from _certificate_problems(row["name"], row.get("certificate"))
+        yield from _certificate_problems(row.name, row.certificate)
     seen_by: dict[tuple[str, str], list[str]] = defaultdict(list)
     for row in rows:
-        for name, reason in (row.get("refusals") or {}).items():
-            seen_by[name, reason].append(row["name"])
+        for name, reason in row.refusals.items():
+            seen_by[name, reason].append(row.name)
     for (name, reason), observers in seen_by.items():
         text = f"{', '.join(observers)}: no connection to {name}: it {reason}"
         yield problem_row("node_refused", "warning", text, "qdns node show", name)
 
 
-def _certificate_problems(name: str, certificate: Mapping[str, Any] | None) -> Iterator[Row]:
+def _certificate_problems(name: str, certificate: CertificateRow | None) -> Iterator[StatusProblem]:
     if not certificate:
         return
-    days, day = certificate["days_left"], str(certificate["ends_at"])[:10]
+    days, day = certificate.days_left, str(certificate.ends_at)[:10]
     if days < 0:
         text = f"the certificate of {name} expired on {day}; other nodes refuse new connections"
         yield problem_row("certificate_expired", "critical", text, "qdns init --renew", name)
     elif days < EXPIRY_DAYS:
         text = f"the certificate of {name} expires in {pluralize(days, 'day')}, on {day}"
         yield problem_row("certificate_ends_soon", "warning", text, "qdns init --renew", name)
-    if certificate["problem"]:
-        text = f"{name} still uses its old certificate: {certificate['problem']}"
+    if certificate.problem:
+        text = f"{name} still uses its old certificate: {certificate.problem}"
         yield problem_row("certificate_unusable", "warning", text, "qdns config check --node", name)
 
 
-def find_token_problems(state: State, in_file: Sequence[Token], now_ms: int) -> Iterator[Row]:
+def find_token_problems(state: State, in_file: Sequence[Token], now_ms: int) -> Iterator[StatusProblem]:
     """Warn if every admin token expires and the configuration of this node has none.
 
     A cluster without admin tokens is administered over the Unix socket.

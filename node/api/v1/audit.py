@@ -1,22 +1,24 @@
 """/v1/audit: who changed what, when and why; undo."""
 
 import re
+from typing import Annotated
 
+from msgspec import Struct
 from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.http.cancellation import raise_if_cancelled
+from node.api.http.field_types import Index, Timestamp, doc
 from node.api.http.http_types import Compute, Parameter, Reply, Request, json_response
 from node.api.http.names import read_name
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import list_response, read_count, read_limit
 from node.api.http.request_body import read_model
 from node.api.http.routes import Route
-from node.api.v1 import schemas
-from node.api.v1.bulk import change_row, plan_row, propose_plan, try_plan
+from node.api.v1.bulk import AppliedPlan, PlanChange, PlanRow, change_row, plan_row, propose_plan, try_plan
 from node.api.v1.events import read_patterns
 from node.api.v1.models import UndoBody
-from node.api.v1.rows import Row, format_time, parse_time
+from node.api.v1.rows import format_time, parse_time
 from node.state.changes.audit import is_about
 from node.state.changes.audit_log import chain_start, first_changed, iter_newest, recorded_hash
 from node.state.changes.plan import Plan, TooManyDifferences
@@ -30,11 +32,33 @@ _TIME = {"type": "string", "format": "date-time"}
 _HASH = re.compile(r"([0-9]{1,18}):([0-9a-f]{40})")
 
 
+class AuditEvent(Struct):
+    """A committed event of an entry."""
+
+    kind: str
+    subject: str
+    text: str
+
+
+class AuditEntryRow(Struct):
+    """A change: who, what, when and why."""
+
+    number: Annotated[int, doc("counts the entries, also across a restore")]
+    index: Index
+    at: Timestamp
+    actor: str
+    reason: str
+    events: Annotated[list[AuditEvent], doc("the first 20")]
+    changes: list[PlanChange]
+    can_undo: bool
+    hash: Annotated[str, doc("covers this entry and the earlier ones, back to a dropped one")]
+
+
 @Route(
     "GET",
     "/v1/audit",
     "read",
-    returns=list[schemas.AuditEntry],
+    returns=list[AuditEntryRow],
     query=(
         Parameter("actor", {"type": "string"}, "name of the token or user"),
         Parameter("name", {"type": "string", "examples": ["example.org"]}, "changes at or below this name"),
@@ -51,13 +75,13 @@ def list_audit(context: ApiContext, request: Request) -> Compute:
     )
 
 
-def audit_page(log: AuditLog, request: Request) -> tuple[list[Row], str | None]:
+def audit_page(log: AuditLog, request: Request) -> tuple[list[AuditEntryRow], str | None]:
     """Return a page of the entries that the query selects, and where the next one begins. Raises ``Problem``."""
     query, limit, patterns = request.query, read_limit(request), read_patterns(request.query.get("kind", ""))
     name = read_name(query["name"]) if query.get("name") else None
     since_ms, until_ms = _read_time(request, "since", 0), _read_time(request, "until", 2**63)
     after = read_count(request, "after", log.next)
-    items: list[Row] = []
+    items: list[AuditEntryRow] = []
     shown = 0
     for number, entry in iter_newest(log, after):
         raise_if_cancelled()
@@ -68,9 +92,9 @@ def audit_page(log: AuditLog, request: Request) -> tuple[list[Row], str | None]:
         if name is not None and not is_about(entry, name):
             continue
         if len(items) == limit or shown > PAGE_CHANGES_MAX:
-            return items, str(items[-1]["number"])
+            return items, str(items[-1].number)
         items.append(_entry_row(log, number, entry))
-        shown += len(items[-1]["changes"])
+        shown += len(items[-1].changes)
     return items, None
 
 
@@ -82,25 +106,49 @@ def _read_time(request: Request, key: str, default_ms: int) -> int:
     return at_ms
 
 
-def _entry_row(log: AuditLog, number: int, entry: AuditEntry) -> Row:
-    return {
-        "number": number,
-        "index": entry.index,
-        "at": format_time(entry.at_ms),
-        "actor": entry.actor,
-        "reason": entry.reason,
-        "events": [{"kind": kind, "subject": subject, "text": text} for kind, subject, text in entry.events],
-        "changes": [change_row(difference) for difference in find_differences(entry, raise_if_cancelled)],
-        "can_undo": number >= log.first_own and bool(entry.changes),
-        "hash": f"{number}:{entry.hash.hex()}",
-    }
+def _entry_row(log: AuditLog, number: int, entry: AuditEntry) -> AuditEntryRow:
+    return AuditEntryRow(
+        number=number,
+        index=entry.index,
+        at=format_time(entry.at_ms),
+        actor=entry.actor,
+        reason=entry.reason,
+        events=[AuditEvent(kind=kind, subject=subject, text=text) for kind, subject, text in entry.events],
+        changes=[change_row(difference) for difference in find_differences(entry, raise_if_cancelled)],
+        can_undo=number >= log.first_own and bool(entry.changes),
+        hash=f"{number}:{entry.hash.hex()}",
+    )
+
+
+class AuditSummaryRow(Struct):
+    """Entries of one actor and day that were dropped before they were 30 days old."""
+
+    actor: str
+    entries: int
+    first: Timestamp
+    last: Timestamp
+    kinds: list[str]
+    zones: Annotated[list[str], doc("the first 16")]
+
+
+class AuditVerification(Struct):
+    """Result of a verification of the audit log."""
+
+    entries: int
+    oldest: Annotated[int, doc("number of the oldest entry")]
+    hash: Annotated[str, doc("hash of the newest entry")]
+    problem: Annotated[str, doc("what was changed; empty if nothing was")]
+    chained: Annotated[int, doc("entries that the given hash covers, or else the newest")]
+    dropped: Annotated[int, doc("entries that are no longer kept")]
+    without_undo: Annotated[int, doc("entries whose former values are no longer kept")]
+    dropped_early: list[AuditSummaryRow]
 
 
 @Route(
     "GET",
     "/v1/audit/verify",
     "read",
-    returns=schemas.AuditVerification,
+    returns=AuditVerification,
     query=(Parameter("hash", {"type": "string"}, "hash of an entry that was noted earlier"),),
 )
 def verify_audit(context: ApiContext, request: Request) -> Compute:
@@ -109,7 +157,7 @@ def verify_audit(context: ApiContext, request: Request) -> Compute:
     return Compute(lambda: json_response(verify_hashes(log, request.query.get("hash", ""))))
 
 
-def verify_hashes(log: AuditLog, noted: str) -> Row:
+def verify_hashes(log: AuditLog, noted: str) -> AuditVerification:
     """Verify the chain of hashes, and a hash that was noted earlier unless it is empty. Raises ``Problem``."""
     changed = first_changed(log, raise_if_cancelled)
     problem = "" if changed is None else f"entry {changed} was changed after it was made"
@@ -118,27 +166,27 @@ def verify_hashes(log: AuditLog, noted: str) -> Row:
         problem = f"{newest} entries were made and {log.dropped} dropped, but the log has {len(log.entries)}"
     number, digest = _read_noted(noted) if noted else (newest, log.hash.hex())
     first = chain_start(log, number) if number in log.entries else number + 1
-    return {
-        "entries": len(log.entries),
-        "oldest": log.oldest,
-        "hash": f"{newest}:{log.hash.hex()}",
-        "problem": problem or _compare_noted(log, number, digest),
-        "chained": number + 1 - first,
-        "dropped": log.dropped,
-        "without_undo": sum(entry.lost_changes for entry in log.entries.values()),
-        "dropped_early": [_summary_row(log.summaries[key]) for key in sorted(log.summaries)],
-    }
+    return AuditVerification(
+        entries=len(log.entries),
+        oldest=log.oldest,
+        hash=f"{newest}:{log.hash.hex()}",
+        problem=problem or _compare_noted(log, number, digest),
+        chained=number + 1 - first,
+        dropped=log.dropped,
+        without_undo=sum(entry.lost_changes for entry in log.entries.values()),
+        dropped_early=[_summary_row(log.summaries[key]) for key in sorted(log.summaries)],
+    )
 
 
-def _summary_row(summary: AuditSummary) -> Row:
-    return {
-        "actor": summary.actor,
-        "entries": summary.count,
-        "first": format_time(summary.first_ms),
-        "last": format_time(summary.last_ms),
-        "kinds": list(summary.kinds),
-        "zones": list(summary.zones),
-    }
+def _summary_row(summary: AuditSummary) -> AuditSummaryRow:
+    return AuditSummaryRow(
+        actor=summary.actor,
+        entries=summary.count,
+        first=format_time(summary.first_ms),
+        last=format_time(summary.last_ms),
+        kinds=list(summary.kinds),
+        zones=list(summary.zones),
+    )
 
 
 def _read_noted(noted: str) -> tuple[int, str]:
@@ -162,7 +210,7 @@ def _compare_noted(log: AuditLog, number: int, digest: str) -> str:
 # --- undo -------------------------------------------------------------------------------------------
 
 
-@Route("GET", "/v1/audit/{index}/undo", "read", returns=schemas.Plan)
+@Route("GET", "/v1/audit/{index}/undo", "read", returns=PlanRow)
 def get_undo(context: ApiContext, request: Request) -> Compute:
     """Show what it would change to undo a log entry."""
 
@@ -173,7 +221,7 @@ def get_undo(context: ApiContext, request: Request) -> Compute:
     return Compute(show, kind="past")
 
 
-@Route("POST", "/v1/audit/{index}/undo", "read", UndoBody, returns=schemas.Applied, is_heavy=True)
+@Route("POST", "/v1/audit/{index}/undo", "read", UndoBody, returns=AppliedPlan, is_heavy=True)
 def post_undo(context: ApiContext, request: Request) -> Reply:
     """Undo a log entry; needs the scopes of all changes.
 

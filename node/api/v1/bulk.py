@@ -8,9 +8,11 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from datetime import UTC, datetime
+from typing import Annotated, Any, Literal
 from uuid import uuid4
 
 import msgspec
+from msgspec import Struct
 from starlette.responses import Response
 
 from node.api.auth.authentication import require_scope
@@ -20,15 +22,16 @@ from node.api.auth.confirmation import require_confirmation
 from node.api.auth.zone_access import identity_on
 from node.api.context import ApiContext
 from node.api.http.cancellation import raise_if_cancelled, until_cancelled
+from node.api.http.field_types import Index, doc
 from node.api.http.http_types import SAFE_METHODS, Download, Proposal, Reply, Request, json_response
-from node.api.http.json_encoding import encode
+from node.api.http.json_encoding import as_dict, encode
 from node.api.http.problem_details import Problem, refusal_problem
 from node.api.http.request_body import read_model
 from node.api.http.routes import Route, find_route
-from node.api.v1 import schemas
 from node.api.v1.models import BatchBody, Operation
 from node.api.v1.responses import write_response
-from node.api.v1.rows import Row, settings_row
+from node.api.v1.rows import Row
+from node.api.v1.zone_rows import settings_row
 from node.state import backup, snapshot
 from node.state.all_kinds import KINDS
 from node.state.changes import plan as wire
@@ -194,21 +197,53 @@ def _problem_at(problem: Problem, number: int) -> Problem:
     return Problem(problem.code, f"{where}: {problem.detail}", problem.hint, errors, problem.headers)
 
 
-CHANGES = ("added", "changed", "removed", "left")
+class PlanChange(Struct):
+    """A difference between the cluster and what is wanted."""
+
+    change: Literal["added", "changed", "removed", "left"]
+    kind: Annotated[str, doc("zone, record, service, endpoint, target, class and so on")]
+    name: str
+    before: Annotated[dict[str, Any] | None, doc("in the cluster")]
+    after: Annotated[dict[str, Any] | None, doc("as wanted")]
+    text: Annotated[str, doc("for people")]
 
 
-def plan_row(plan: Plan, index: int) -> Row:
+class PlanCounts(Struct):
+    """Number of changes by kind."""
+
+    added: int = 0
+    changed: int = 0
+    removed: int = 0
+    left: int = 0
+
+
+class PlanRow(Struct):
+    """Changes that a request would make."""
+
+    index: Index
+    plan: Annotated[str, doc("equal for plans that do the same")]
+    changes: list[PlanChange]
+    counts: PlanCounts
+
+
+class AppliedPlan(PlanRow):
+    """Changes that a request made."""
+
+    changed: bool
+
+
+def plan_row(plan: Plan, index: int) -> PlanRow:
     """Show a plan that was made at this log index."""
     counts = Counter[str](difference.change for difference in plan.differences)
-    return {
-        "index": index,
-        "plan": plan.digest,
-        "changes": [change_row(difference) for difference in until_cancelled(plan.differences)],
-        "counts": {change: counts[change] for change in CHANGES},
-    }
+    return PlanRow(
+        index=index,
+        plan=plan.digest,
+        changes=[change_row(difference) for difference in until_cancelled(plan.differences)],
+        counts=PlanCounts(**counts),
+    )
 
 
-def change_row(difference: PlanDifference) -> Row:
+def change_row(difference: PlanDifference) -> PlanChange:
     """Show a difference; of a changed object only the changed keys."""
     before, after = (_defined_row(value) for value in (difference.before, difference.after))
     if (
@@ -223,14 +258,14 @@ def change_row(difference: PlanDifference) -> Row:
         before, after = ({key: row[key] for key in keys} for row in (before, after))
     _hide_secrets(before, difference.before)
     _hide_secrets(after, difference.after)
-    row = {
-        "change": difference.change,
-        "kind": difference.kind,
-        "name": difference.name,
-        "before": before,
-        "after": after,
-    }
-    return row | {"text": difference.text}
+    return PlanChange(
+        change=difference.change,
+        kind=difference.kind,
+        name=difference.name,
+        before=before,
+        after=after,
+        text=difference.text,
+    )
 
 
 def _hide_secrets(row: Row | None, value: Definition | None) -> None:
@@ -262,7 +297,7 @@ def _record_row(rrset: RRset) -> Row:
     "POST",
     "/v1/plan",
     "read",
-    returns=schemas.Plan,
+    returns=PlanRow,
     body_bytes_max=DESIRED_BYTES_MAX,
     is_heavy=True,
     makes_entry=False,
@@ -276,7 +311,7 @@ def post_plan(context: ApiContext, request: Request) -> Response:
     return json_response(plan_row(plan, state.index), state.index)
 
 
-@Route("POST", "/v1/apply", "read", returns=schemas.Applied, body_bytes_max=DESIRED_BYTES_MAX, is_heavy=True)
+@Route("POST", "/v1/apply", "read", returns=AppliedPlan, body_bytes_max=DESIRED_BYTES_MAX, is_heavy=True)
 def post_apply(context: ApiContext, request: Request) -> Reply:
     """Apply a configuration file, as qdns apply sends it; needs the scopes of all changes."""
     plan_request, state = _read(request), context.state()
@@ -288,10 +323,10 @@ def propose_plan(plan: Plan, agreed_digest: str, state: State) -> Reply:
     if agreed_digest and agreed_digest != plan.digest:
         raise Problem("precondition", "the cluster changed since the plan was made", "make the plan again")
     if not plan.steps:
-        return json_response(plan_row(plan, state.index) | {"changed": False})
+        return json_response(AppliedPlan(**as_dict(plan_row(plan, state.index)), changed=False))
 
     def answer(_state: State, accepted: Accepted) -> Response:
-        body = plan_row(plan, accepted.index) | {"changed": accepted.changed}
+        body = AppliedPlan(**as_dict(plan_row(plan, accepted.index)), changed=accepted.changed)
         return json_response(body, headers={"Qdns-Index": str(accepted.index)})
 
     def refuse(refused: Refused, _state: State) -> Problem:

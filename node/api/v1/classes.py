@@ -11,18 +11,19 @@ from msgspec import Meta
 from starlette.responses import Response
 
 from node.api.context import ApiContext
+from node.api.http.field_types import Index
 from node.api.http.http_types import Parameter, Proposal, Reply, Request, compute_if_large, json_response
+from node.api.http.json_encoding import as_dict
 from node.api.http.names import default_ttl, named_zone, read_rdatas, read_type
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.http.query_params import list_page, read_name_pattern
 from node.api.http.request_body import Body, read_model
 from node.api.http.routes import Route, name_parameter
-from node.api.v1 import schemas
 from node.api.v1.kinds import Status, add_routes
 from node.api.v1.models import RRsetBody, RRsetPatch
 from node.api.v1.responses import live_object_response, propose_write
-from node.api.v1.rows import Row, rrset_row
-from node.api.v1.rrsets import read_patch, read_path, with_rdatas
+from node.api.v1.rows import Row
+from node.api.v1.rrsets import RRsetWritten, read_patch, read_path, rrset_row, with_rdatas
 from node.state.apply import classes
 from node.state.apply.classes import CLASS
 from node.state.model import command_types
@@ -69,7 +70,7 @@ class ClassMapRow(TypedDict):
     classes: list[str]
     ranges: int
     source: str
-    index: schemas.Index
+    index: Index
 
 
 class ClientRow(TypedDict):
@@ -94,7 +95,7 @@ class ClassRRsetRow(TypedDict):
     rdatas: list[str]
     comment: str
     problem: Annotated[str, Meta(description="why it is not in answers; empty if it is")]
-    index: schemas.Index
+    index: Index
 
 
 class ClassStatus(Status):
@@ -205,7 +206,7 @@ def rrset_rows(state: State, rrsets: Iterable[ClassRRset]) -> list[Row]:
     rows = [
         {
             key: value
-            for key, value in rrset_row(state, each.rrset, each.index).items()
+            for key, value in as_dict(rrset_row(state, each.rrset, each.index)).items()
             if key in ClassRRsetRow.__annotations__
         }
         | {
@@ -271,7 +272,7 @@ def get_rrset(context: ApiContext, request: Request) -> Response:
     return live_object_response(row, row["index"], state.index)
 
 
-@Route("PUT", RRSET_PATH, "records:write", RRsetBody, returns=schemas.RRsetWritten)
+@Route("PUT", RRSET_PATH, "records:write", RRsetBody, returns=RRsetWritten)
 def put_rrset(context: ApiContext, request: Request) -> Proposal:
     """Replace an RRset of a client class."""
     key, body = _read_key(context.state(), request), read_model(RRsetBody, request)
@@ -286,7 +287,7 @@ def put_rrset(context: ApiContext, request: Request) -> Proposal:
     )
 
 
-@Route("PATCH", RRSET_PATH, "records:write", RRsetPatch, returns=schemas.RRsetWritten)
+@Route("PATCH", RRSET_PATH, "records:write", RRsetPatch, returns=RRsetWritten)
 def patch_rrset(context: ApiContext, request: Request) -> Proposal:
     """Add and remove single records of a client class."""
     key, body = _read_key(context.state(), request), read_model(RRsetPatch, request)

@@ -2,21 +2,21 @@
 
 from typing import Annotated
 
-from msgspec import Meta
+from msgspec import Meta, Struct
 from starlette.responses import Response
 
 from node.api.auth.authentication import require_scope
 from node.api.auth.confirmation import require_confirmation
 from node.api.context import ApiContext
-from node.api.http.http_types import Parameter, Proposal, Request, json_response
+from node.api.http.field_types import doc
+from node.api.http.http_types import Parameter, Proposal, Request, Written, json_response
 from node.api.http.names import named_zone
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import list_page, read_flag
 from node.api.http.request_body import Body, read_model
 from node.api.http.routes import FLAG, Route
-from node.api.v1 import schemas
 from node.api.v1.responses import write_response
-from node.api.v1.signed_zones import ALGORITHM_NAMES, replica_warnings, signing_row
+from node.api.v1.signed_zones import ALGORITHM_NAMES, SignedZone, replica_warnings, signing_row
 from node.state.model.command_types import NoteDs, RollKey, SignZone, UnsignZone
 from node.state.state import Accepted, State, ZoneSigning
 from node.zone.check import iter_signing_findings
@@ -58,25 +58,31 @@ class DsSeenBody(Body):
     tag: Annotated[int, Meta(ge=0, le=65_535, description="key tag, the first number of the DS")]
 
 
-@Route("GET", "/v1/dnssec", "read", returns=list[schemas.SignedZone])
+@Route("GET", "/v1/dnssec", "read", returns=list[SignedZone])
 def list_signed(context: ApiContext, request: Request) -> Response:
     """List the signed zones."""
     state = context.state()
     warnings = replica_warnings(context.cluster.status())
-    rows = [signing_row(state, zone) | {"warnings": warnings} for zone in sort_names(state.signing)]
+    rows = [signing_row(state, zone, warnings) for zone in sort_names(state.signing)]
     return json_response(list_page(request, rows, "zone"), state.index)
 
 
-@Route("GET", _DNSSEC, "read", returns=schemas.SignedZone)
+@Route("GET", _DNSSEC, "read", returns=SignedZone)
 def get_dnssec(context: ApiContext, request: Request) -> Response:
     """Show keys, DS records and the present step of a zone."""
     state = context.state()
     zone, _ = _signed_zone(state, request)
-    row = signing_row(state, zone) | {"warnings": replica_warnings(context.cluster.status())}
+    row = signing_row(state, zone, replica_warnings(context.cluster.status()))
     return json_response(row, state.index)
 
 
-@Route("PUT", _DNSSEC, "records:write", SignBody, returns=schemas.ZoneSigned)
+class ZoneSigned(Written):
+    """Result of signing a zone."""
+
+    warnings: Annotated[list[str], doc("times in the SOA that do not suit a signed zone")]
+
+
+@Route("PUT", _DNSSEC, "records:write", SignBody, returns=ZoneSigned)
 def put_dnssec(context: ApiContext, request: Request) -> Proposal:
     """Sign a zone with a new key or an imported one."""
     zone = named_zone(context.state(), request.values["zone"]).name
@@ -92,7 +98,7 @@ def put_dnssec(context: ApiContext, request: Request) -> Proposal:
             warnings.append(
                 "the nodes are still signing the names of the zone; its status shows when they are done"
             )
-        return write_response(state, accepted, warnings=warnings)
+        return write_response(state, accepted, ZoneSigned, warnings=warnings)
 
     return Proposal(sign(context, zone, body), answer)
 
@@ -140,7 +146,23 @@ def post_ds_seen(context: ApiContext, request: Request) -> Proposal:
     return Proposal(NoteDs(zone, _now_s(context), (tag,), DS_SEEN_TTL_S), write_response)
 
 
-@Route("GET", f"{_DNSSEC}/keys", "cluster:admin", returns=schemas.PrivateKeys)
+class PrivateKey(Struct):
+    """A key in the format of BIND."""
+
+    name: Annotated[str, doc("of the files, without .key and .private")]
+    tag: int
+    public_key: str
+    private_key: str
+
+
+class PrivateKeys(Struct):
+    """The keys of a zone with their private parts."""
+
+    zone: str
+    keys: list[PrivateKey]
+
+
+@Route("GET", f"{_DNSSEC}/keys", "cluster:admin", returns=PrivateKeys)
 def get_keys(context: ApiContext, request: Request) -> Response:
     """Show the keys with their private parts, in the format of BIND."""
     require_confirmation(context, request)
@@ -149,9 +171,9 @@ def get_keys(context: ApiContext, request: Request) -> Response:
     items = []
     for key in signing.keys:
         name, public, private = export_key(context, zone, key)
-        items.append({"name": name, "tag": key.tag, "public_key": public, "private_key": private})
+        items.append(PrivateKey(name=name, tag=key.tag, public_key=public, private_key=private))
     return json_response(
-        {"zone": plain(zone), "keys": items}, state.index, headers={"Cache-Control": "no-store"}
+        PrivateKeys(zone=plain(zone), keys=items), state.index, headers={"Cache-Control": "no-store"}
     )
 
 

@@ -1,13 +1,17 @@
 """/v1/events, /v1/explain."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
+from typing import Annotated
 
+import msgspec
+from msgspec import UNSET, Struct, UnsetType
 from starlette.responses import Response
 
 from node.api.auth.authentication import may_still_read
 from node.api.context import ApiContext
 from node.api.http.cancellation import until_cancelled
+from node.api.http.field_types import Index, Timestamp, doc
 from node.api.http.http_types import (
     Compute,
     EventStream,
@@ -17,31 +21,38 @@ from node.api.http.http_types import (
     compute_if_large,
     json_response,
 )
+from node.api.http.json_encoding import as_dict
 from node.api.http.names import read_name, read_type
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_count, read_limit
 from node.api.http.routes import LIMIT, Route
-from node.api.v1 import schemas
 from node.api.v1.classes import read_client
-from node.api.v1.rows import Row, event_row, format_time, make_row
+from node.api.v1.event_rows import EventRow, event_row
+from node.api.v1.rows import format_time
 from node.dns.explain import explain, explain_at
 from node.health.service import canonical_address
 from node.state.apply.classes import iter_class_rrsets
-from node.state.changes.entry_details import entry_details
+from node.state.changes.entry_details import RecordChange, ServiceChange, entry_details
 from node.state.changes.history import HistoryUnavailable, state_at
 from node.state.changes.older_events import iter_kept_events
-from node.state.service_explanation import explain_address
+from node.state.service_explanation import Explanation, explain_address
 from node.state.state import State, event_matches, has_gap, iter_events_after
 from node.util.text import Glob
-from node.zone.name import Name, plain
+from node.zone.name import Name
 from node.zone.rrset import RRset
+
+
+class ExplanationRow(Explanation, frozen=True, kw_only=True):
+    """Why a query gets its response from a node."""
+
+    node: str
 
 
 @Route(
     "GET",
     "/v1/explain",
     "read",
-    returns=schemas.Explanation,
+    returns=ExplanationRow,
     query=(
         Parameter(
             "name", {"type": "string", "examples": ["www.example.org"]}, "domain name or IP address; required"
@@ -67,7 +78,7 @@ def compute_explanation(request: Request, work: Callable[[], Response]) -> Respo
     return work() if _address(request) is None else Compute(work)
 
 
-def explanation_row(context: ApiContext, request: Request) -> Row:
+def explanation_row(context: ApiContext, request: Request) -> ExplanationRow:
     """Explain the answer to ``name`` and ``type``, now or at the log index ``at``. Raises ``Problem``."""
     state, address = context.state(), _address(request)
     index = read_count(request, "at", 0) if request.query.get("at") else 0
@@ -85,9 +96,8 @@ def explanation_row(context: ApiContext, request: Request) -> Row:
             )
     except HistoryUnavailable as error:
         raise not_held_problem(error) from None
-    return make_row(
-        schemas.Explanation, explanation, node=context.node, name=explanation.name.removesuffix(".") or "."
-    )
+    shown = msgspec.structs.replace(explanation, name=explanation.name.removesuffix(".") or ".")
+    return ExplanationRow(**as_dict(shown), node=context.node)
 
 
 def _iter_all_rrsets(state: State) -> Iterator[RRset]:
@@ -124,11 +134,19 @@ _PATTERNS_PER_ROW = 4
 """The number of patterns that take as long to match as one event takes to encode."""
 
 
+class EventPage(Struct):
+    """Events, oldest first."""
+
+    items: list[EventRow]
+    next: Annotated[str | None, doc("send it as after for the next page")]
+    gap: Annotated[bool | UnsetType, doc("events after that index may be forgotten already")] = UNSET
+
+
 @Route(
     "GET",
     "/v1/events",
     "read",
-    returns=schemas.EventPage,
+    returns=EventPage,
     query=(
         Parameter(
             "kind",
@@ -164,7 +182,7 @@ def _page(state: State, after: str | None, patterns: list[Glob], limit: int) -> 
             event for event in until_cancelled(iter_kept_events(state)) if event_matches(event, patterns)
         )
         newest = [event_row(event) for event in islice(matching, limit)]
-        return json_response({"items": newest[::-1], "next": None}, state.index)
+        return json_response(EventPage(items=newest[::-1], next=None), state.index)
     index, number = _read_cursor(after)
     following = (
         event
@@ -175,10 +193,24 @@ def _page(state: State, after: str | None, patterns: list[Glob], limit: int) -> 
     page = events[:limit]
     cursor = f"{page[-1].index}.{page[-1].number}" if len(events) > limit else None
     items = [event_row(event) for event in page]
-    return json_response({"items": items, "next": cursor, "gap": has_gap(state, index)}, state.index)
+    return json_response(EventPage(items=items, next=cursor, gap=has_gap(state, index)), state.index)
 
 
-@Route("GET", "/v1/events/{index}", "read", returns=schemas.LogEntry)
+class LogEntry(Struct):
+    """The changes of a log entry."""
+
+    index: Index
+    node: str
+    at: Timestamp
+    actor: str
+    reason: str
+    events: list[EventRow]
+    services: Sequence[ServiceChange]
+    records: Sequence[RecordChange]
+    notes: Annotated[Sequence[str], doc("missing information")]
+
+
+@Route("GET", "/v1/events/{index}", "read", returns=LogEntry)
 def get_entry(context: ApiContext, request: Request) -> Compute:
     """Show what a log entry changed."""
     index, _ = _read_cursor(request.values["index"])
@@ -186,23 +218,22 @@ def get_entry(context: ApiContext, request: Request) -> Compute:
     return Compute(lambda: json_response(entry_row(context, state, index), state.index), kind="past")
 
 
-def entry_row(context: ApiContext, state: State, index: int) -> Row:
+def entry_row(context: ApiContext, state: State, index: int) -> LogEntry:
     """Return what a log entry changed. Raises ``Problem``."""
     try:
         details = entry_details(state, index)
     except HistoryUnavailable as error:
         raise not_held_problem(error) from None
-    return make_row(
-        schemas.LogEntry,
-        details,
+    return LogEntry(
+        index=details.index,
         node=context.node,
         at=format_time(details.at_ms),
+        actor=details.actor,
+        reason=details.reason,
         events=[event_row(event) for event in details.events],
-        services=[
-            make_row(schemas.ServiceChange, change, service=plain(change.service))
-            for change in details.services
-        ],
-        records=[make_row(schemas.RecordChange, change, zone=plain(change.zone)) for change in details.records],
+        services=details.services,
+        records=details.records,
+        notes=details.notes,
     )
 
 

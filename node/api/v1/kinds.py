@@ -15,6 +15,7 @@ import msgspec
 
 from node.api.context import ApiContext
 from node.api.http.body_data import read_data
+from node.api.http.field_types import Index
 from node.api.http.http_types import (
     Handler,
     Parameter,
@@ -31,7 +32,7 @@ from node.api.http.request_body import read_object
 from node.api.http.routes import FLAG, Route
 from node.api.v1.responses import live_object_response, propose_write
 from node.api.v1.rows import Row
-from node.api.v1.schemas import SPEC_IN_ROW, Index
+from node.api.v1.schemas import SPEC_IN_ROW
 from node.state.kinds import Kind, key_text
 from node.state.state import TABLES, State
 from node.util.fields import hide_secrets, to_data

@@ -4,14 +4,16 @@ The replication history is what this node saw. Query each node for the others.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Literal
+from typing import Annotated, Literal
 
 import structlog
+from msgspec import Struct
 from starlette.responses import Response
 
 from node.api.auth.authentication import authenticate_again
 from node.api.auth.confirmation import require_confirmation
 from node.api.context import ApiContext
+from node.api.http.field_types import Index, Timestamp, doc
 from node.api.http.http_types import Request, json_response
 from node.api.http.problem_details import Problem, outcome_problem
 from node.api.http.query_params import list_page
@@ -19,11 +21,11 @@ from node.api.http.request_body import read_model
 from node.api.http.routes import Route
 from node.api.monitoring import replication_history
 from node.api.monitoring.cluster_status import node_rows
+from node.api.monitoring.node_status import NodeStatus
 from node.api.monitoring.replication_history import Lags, LeaderTerm
 from node.api.peers import PeerAnswer
-from node.api.v1 import schemas
 from node.api.v1.models import LogBody, NodeBody, ReplaceBody
-from node.api.v1.rows import Row, format_time, parse_time
+from node.api.v1.rows import format_time, parse_time
 from node.state.model.command import Member
 from node.state.state import State
 from node.util import logs
@@ -37,17 +39,36 @@ logger = structlog.get_logger()
 REPLICATION_HISTORY_PATH = "/v1/replication-history"
 
 
-@Route("GET", REPLICATION_HISTORY_PATH, "read", returns=schemas.ReplicationHistory)
+class LeaderTermRow(Struct):
+    """The leader of a term."""
+
+    term: int
+    leader: str
+    at: Timestamp
+    began: Annotated[bool, doc("whether the node saw the term begin")]
+
+
+class ReplicationHistoryRow(Struct):
+    """Recent replication lag and leaders, as one node saw them."""
+
+    name: Annotated[str, doc("the node that saw it")]
+    step_s: int
+    step: Annotated[int, doc("number of the last step")]
+    lag_entries: Annotated[dict[str, list[int | None]], doc("by node, oldest first; null where unknown")]
+    leaders: list[LeaderTermRow]
+
+
+@Route("GET", REPLICATION_HISTORY_PATH, "read", returns=ReplicationHistoryRow)
 def get_replication_history(context: ApiContext, _request: Request) -> Response:
     """Show recent replication lag and leaders."""
     now_ms = context.cluster.now_ms()
-    row: Row = {
-        "name": context.node,
-        "step_s": replication_history.STEP_S,
-        "step": replication_history.step_number(now_ms),
-        "lag_entries": context.replication_history.lags(now_ms),
-        "leaders": [leader_row(term) for term in context.replication_history.leader_terms],
-    }
+    row = ReplicationHistoryRow(
+        name=context.node,
+        step_s=replication_history.STEP_S,
+        step=replication_history.step_number(now_ms),
+        lag_entries=context.replication_history.lags(now_ms),
+        leaders=[leader_row(term) for term in context.replication_history.leader_terms],
+    )
     return json_response(row, context.state().index)
 
 
@@ -65,32 +86,44 @@ def merge_histories(
     return replication_history.merge_lags(lags), replication_history.merge_leader_terms(leader_terms)
 
 
-def leader_row(term: LeaderTerm) -> Row:
+def leader_row(term: LeaderTerm) -> LeaderTermRow:
     """Show the leader of a term."""
-    return {"term": term.term, "leader": term.leader, "at": format_time(term.at_ms), "began": term.began}
+    return LeaderTermRow(term=term.term, leader=term.leader, at=format_time(term.at_ms), began=term.began)
 
 
 QUERY_HISTORY_PATH = "/v1/query-history"
 
 
-@Route("GET", QUERY_HISTORY_PATH, "read", returns=schemas.QueryHistory)
+class QueryHistoryRow(Struct):
+    """DNS responses of one node in the last quarter of an hour."""
+
+    name: Annotated[str, doc("the node that sent them")]
+    step_s: int
+    step: Annotated[int, doc("number of the last step")]
+    responses: Annotated[dict[str, list[int | None]], doc("in each step, oldest first; null where unknown")]
+    rcodes: dict[str, int]
+    types: dict[str, int]
+    names: Annotated[dict[str, int], doc("the most frequent names in a sample of the latest UDP queries")]
+
+
+@Route("GET", QUERY_HISTORY_PATH, "read", returns=QueryHistoryRow)
 def get_query_history(context: ApiContext, _request: Request) -> Response:
     """Show recent DNS responses of this node."""
     return json_response(query_history_row(context), context.state().index)
 
 
-def query_history_row(context: ApiContext) -> Row:
+def query_history_row(context: ApiContext) -> QueryHistoryRow:
     """Return the recent DNS responses of this node."""
     now_ms, history = context.cluster.now_ms(), context.query_history
-    return {
-        "name": context.node,
-        "step_s": replication_history.STEP_S,
-        "step": replication_history.step_number(now_ms),
-        "responses": {context.node: history.responses(now_ms)},
-        "rcodes": history.counts("rcodes"),
-        "types": history.counts("types"),
-        "names": dict(context.dns.names()),
-    }
+    return QueryHistoryRow(
+        name=context.node,
+        step_s=replication_history.STEP_S,
+        step=replication_history.step_number(now_ms),
+        responses={context.node: history.responses(now_ms)},
+        rcodes=history.counts("rcodes"),
+        types=history.counts("types"),
+        names=dict(context.dns.names()),
+    )
 
 
 def read_steps(row: Mapping[str, object], key: str, last_step: int) -> Lags:
@@ -139,13 +172,20 @@ def _read_leader_terms(row: Mapping[str, object]) -> Iterable[LeaderTerm]:
             yield LeaderTerm(term, leader, at_ms, began=leader_report.get("began") is True)
 
 
-@Route("GET", "/v1/log", "read", returns=schemas.LogLevel)
+class LogLevel(Struct):
+    """Log level of a node."""
+
+    node: str
+    level: str
+
+
+@Route("GET", "/v1/log", "read", returns=LogLevel)
 def get_log(context: ApiContext, _request: Request) -> Response:
     """Show the log level of this node."""
-    return json_response({"node": context.node, "level": logs.level()})
+    return json_response(LogLevel(node=context.node, level=logs.level()))
 
 
-@Route("PUT", "/v1/log", "cluster:admin", LogBody, returns=schemas.LogLevel)
+@Route("PUT", "/v1/log", "cluster:admin", LogBody, returns=LogLevel)
 async def put_log(context: ApiContext, request: Request) -> Response:
     """Change the log level of this node.
 
@@ -157,14 +197,14 @@ async def put_log(context: ApiContext, request: Request) -> Response:
     return get_log(context, request)
 
 
-@Route("GET", "/v1/nodes", "read", returns=list[schemas.Node])
+@Route("GET", "/v1/nodes", "read", returns=list[NodeStatus])
 async def list_nodes(context: ApiContext, request: Request) -> Response:
     """List the nodes."""
     rows = node_rows(context, await context.peers.ask())
     return json_response(list_page(request, rows, "name"), context.state().index)
 
 
-@Route("GET", "/v1/nodes/{name}", "read", returns=schemas.Node)
+@Route("GET", "/v1/nodes/{name}", "read", returns=NodeStatus)
 async def get_node(context: ApiContext, request: Request) -> Response:
     """Show a node.
 
@@ -175,12 +215,25 @@ async def get_node(context: ApiContext, request: Request) -> Response:
     if name != context.node and name in context.cluster.status().replica_names:
         answers.setdefault(name, PeerAnswer(error=f"{context.node} lacks its API URL or token; ask a voter"))
     for row in node_rows(context, answers):
-        if row["name"] == name:
+        if row.name == name:
             return json_response(row, context.state().index)
     raise Problem("not_found", f"{name} is not a node of this cluster", "qdns node list")
 
 
-@Route("PUT", "/v1/nodes/{name}", "cluster:admin", NodeBody, returns=schemas.NodeAdded)
+class NodesChanged(Struct):
+    """Result of a change of the nodes."""
+
+    index: Index
+    changed: bool
+
+
+class NodeAdded(NodesChanged):
+    """The result of adding a node."""
+
+    is_new: Annotated[bool, doc("false if it was a member already")]
+
+
+@Route("PUT", "/v1/nodes/{name}", "cluster:admin", NodeBody, returns=NodeAdded)
 async def put_node(context: ApiContext, request: Request) -> Response:
     """Add a node, or change its addresses."""
     body, present = read_model(NodeBody, request), _named_member(context.state(), request)
@@ -192,29 +245,31 @@ async def put_node(context: ApiContext, request: Request) -> Response:
     role: Literal["learner", "replica"] = "replica" if body.role == "replica" else "learner"
     is_new = present not in _members(context.state())
     index = await change_nodes(context, request, "add", raft=_raft_address(body.raft), role=role, member=member)
-    return _response(index, is_new=is_new)
+    return _response(NodeAdded(index, changed=True, is_new=is_new))
 
 
-@Route("DELETE", "/v1/nodes/{name}", "cluster:admin", returns=schemas.NodesChanged)
+@Route("DELETE", "/v1/nodes/{name}", "cluster:admin", returns=NodesChanged)
 async def delete_node(context: ApiContext, request: Request) -> Response:
     """Remove a node from the cluster."""
-    return _response(await change_nodes(context, request, "remove"))
+    return _response(NodesChanged(await change_nodes(context, request, "remove"), changed=True))
 
 
-@Route("POST", "/v1/nodes/{name}/replace", "cluster:admin", ReplaceBody, returns=schemas.NodesChanged)
+@Route("POST", "/v1/nodes/{name}/replace", "cluster:admin", ReplaceBody, returns=NodesChanged)
 async def replace_node(context: ApiContext, request: Request) -> Response:
     """Replace a node by one with an empty data directory."""
     body = read_model(ReplaceBody, request) if request.body else ReplaceBody()
     present = _named_member(context.state(), request)
     member = Member(present.name, api=body.api if body.api is not None else present.api, site=present.site)
     raft = _raft_address(body.raft) if body.raft else ""
-    return _response(await change_nodes(context, request, "replace", raft=raft, member=member))
+    return _response(
+        NodesChanged(await change_nodes(context, request, "replace", raft=raft, member=member), changed=True)
+    )
 
 
-@Route("POST", "/v1/nodes/{name}/transfer-leader", "cluster:admin", returns=schemas.NodesChanged)
+@Route("POST", "/v1/nodes/{name}/transfer-leader", "cluster:admin", returns=NodesChanged)
 async def transfer_leader(context: ApiContext, request: Request) -> Response:
     """Transfer leadership to a node."""
-    return _response(await change_nodes(context, request, "lead"))
+    return _response(NodesChanged(await change_nodes(context, request, "lead"), changed=True))
 
 
 async def change_nodes(
@@ -264,5 +319,5 @@ def _raft_address(text: str) -> str:
         raise Problem("invalid", f"raft: {error}") from None
 
 
-def _response(index: int, **more: object) -> Response:
-    return json_response({"index": index, "changed": True, **more}, headers={"Qdns-Index": str(index)})
+def _response(body: NodesChanged) -> Response:
+    return json_response(body, headers={"Qdns-Index": str(body.index)})

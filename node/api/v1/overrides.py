@@ -6,18 +6,18 @@ from datetime import datetime
 from fnmatch import fnmatchcase
 from typing import Annotated, Literal, TypeVar
 
-from msgspec import Meta
+from msgspec import UNSET, Meta, Struct, UnsetType
 from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.http.cancellation import until_cancelled
-from node.api.http.http_types import Proposal, Reply, Request, json_response
+from node.api.http.http_types import Proposal, Reply, Request, Written, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.request_body import Body, read_model
 from node.api.http.routes import SHORT_BYTES_MAX, Route
-from node.api.v1 import schemas
 from node.api.v1.responses import write_response
-from node.api.v1.rows import Row, maintenance_row, override_row
+from node.api.v1.rows import Row
+from node.api.v1.service_rows import MaintenanceRow, OverrideRow, maintenance_row, override_row
 from node.api.v1.services import find_service, read_address
 from node.health.service import Endpoint, OverrideKind, Service, canonical_address
 from node.state.apply.overrides import ENDPOINTS_MAX
@@ -176,12 +176,28 @@ _KINDS: dict[str, OverrideKind] = {"drain": "drain", "force-up": "up", "force-do
 Model = TypeVar("Model", bound=Body)
 
 
+class ChangedEndpoint(Struct):
+    """An endpoint after a change of its override."""
+
+    service: str
+    address: str
+    published: bool
+    ttl: int | None
+    override: OverrideRow | None
+
+
+class OverridesChanged(Written):
+    """Result of draining, forcing or releasing endpoints."""
+
+    endpoints: list[ChangedEndpoint]
+
+
 @Route(
     "PUT",
     "/v1/services/{fqdn}/endpoints/{address}/drain",
     "endpoints:operate",
     DrainBody,
-    returns=schemas.OverridesChanged,
+    returns=OverridesChanged,
 )
 def put_drain(context: ApiContext, request: Request) -> Proposal:
     """Drain an endpoint."""
@@ -194,7 +210,7 @@ def put_drain(context: ApiContext, request: Request) -> Proposal:
     "/v1/services/{fqdn}/endpoints/{address}/force",
     "endpoints:operate",
     ForceBody,
-    returns=schemas.OverridesChanged,
+    returns=OverridesChanged,
 )
 def put_force(context: ApiContext, request: Request) -> Proposal:
     """Force an endpoint up or down."""
@@ -206,7 +222,7 @@ def put_force(context: ApiContext, request: Request) -> Proposal:
     "DELETE",
     "/v1/services/{fqdn}/endpoints/{address}/drain",
     "endpoints:operate",
-    returns=schemas.OverridesChanged,
+    returns=OverridesChanged,
 )
 def delete_drain(context: ApiContext, request: Request) -> Proposal:
     """Undrain an endpoint."""
@@ -217,16 +233,14 @@ def delete_drain(context: ApiContext, request: Request) -> Proposal:
     "DELETE",
     "/v1/services/{fqdn}/endpoints/{address}/force",
     "endpoints:operate",
-    returns=schemas.OverridesChanged,
+    returns=OverridesChanged,
 )
 def delete_force(context: ApiContext, request: Request) -> Proposal:
     """Remove the forced verdict of an endpoint."""
     return _clear_overrides(context, request, "up", "down")
 
 
-@Route(
-    "POST", "/v1/overrides", "endpoints:operate", OverridesBody, returns=schemas.OverridesChanged, is_heavy=True
-)
+@Route("POST", "/v1/overrides", "endpoints:operate", OverridesBody, returns=OverridesChanged, is_heavy=True)
 def post_overrides(context: ApiContext, request: Request) -> Proposal:
     """Drain, force or release many endpoints, all or nothing."""
     body = read_model(OverridesBody, request)
@@ -238,9 +252,7 @@ def post_overrides(context: ApiContext, request: Request) -> Proposal:
     return _set_overrides(context, keys, _KINDS[body.action], body)
 
 
-@Route(
-    "PUT", "/v1/services/{fqdn}/failover", "endpoints:operate", FailoverBody, returns=schemas.OverridesChanged
-)
+@Route("PUT", "/v1/services/{fqdn}/failover", "endpoints:operate", FailoverBody, returns=OverridesChanged)
 def put_failover(context: ApiContext, request: Request) -> Proposal:
     """Publish only some endpoints of a service."""
     body = read_model(FailoverBody, request)
@@ -262,7 +274,7 @@ def put_failover(context: ApiContext, request: Request) -> Proposal:
     return _overrides_proposal(command, (*chosen_keys, *others))
 
 
-@Route("DELETE", "/v1/services/{fqdn}/failover", "endpoints:operate", returns=schemas.OverridesChanged)
+@Route("DELETE", "/v1/services/{fqdn}/failover", "endpoints:operate", returns=OverridesChanged)
 def delete_failover(context: ApiContext, request: Request) -> Reply:
     """End a failover."""
     stored = find_service(context.state(), request.values["fqdn"])
@@ -274,7 +286,16 @@ def delete_failover(context: ApiContext, request: Request) -> Reply:
     if forced:
         return _overrides_proposal(ClearOverrides(forced, ("up", "down")), forced)
     index = context.state().index
-    return json_response({"index": index, "serial": None, "changed": False, "endpoints": []}, index)
+    return json_response(OverridesChanged(index=index, serial=None, changed=False, endpoints=[]), index)
+
+
+class MaintenanceChanged(Written):
+    """Result of starting, planning or ending a maintenance."""
+
+    service: str
+    maintenance: MaintenanceRow | None
+    published: int | UnsetType = UNSET
+    endpoints: int | UnsetType = UNSET
 
 
 @Route(
@@ -282,7 +303,7 @@ def delete_failover(context: ApiContext, request: Request) -> Reply:
     "/v1/services/{fqdn}/maintenance",
     "endpoints:operate",
     MaintenanceBody,
-    returns=schemas.MaintenanceChanged,
+    returns=MaintenanceChanged,
 )
 def put_maintenance(context: ApiContext, request: Request) -> Proposal:
     """Freeze the DNS records of a service, now or later."""
@@ -293,7 +314,7 @@ def put_maintenance(context: ApiContext, request: Request) -> Proposal:
     return _maintenance_proposal(SetMaintenance(fqdn, True, from_ms, until_ms))
 
 
-@Route("DELETE", "/v1/services/{fqdn}/maintenance", "endpoints:operate", returns=schemas.MaintenanceChanged)
+@Route("DELETE", "/v1/services/{fqdn}/maintenance", "endpoints:operate", returns=MaintenanceChanged)
 def delete_maintenance(context: ApiContext, request: Request) -> Proposal:
     """End a maintenance."""
     return _maintenance_proposal(
@@ -301,11 +322,18 @@ def delete_maintenance(context: ApiContext, request: Request) -> Proposal:
     )
 
 
+class RefreshedTargets(Struct):
+    """Push targets of a service that are compared now."""
+
+    service: str
+    targets: list[str]
+
+
 @Route(
     "POST",
     "/v1/services/{fqdn}/refresh",
     "endpoints:operate",
-    returns=schemas.RefreshedTargets,
+    returns=RefreshedTargets,
     body_bytes_max=SHORT_BYTES_MAX,
     makes_entry=False,
 )
@@ -318,7 +346,7 @@ def post_refresh(context: ApiContext, request: Request) -> Response:
         for name in sorted(state.targets)
         if state.targets[name].spec.covers(stored.service.zone) and context.pusher.refresh(name)
     ]
-    return json_response({"service": plain(stored.service.fqdn), "targets": names}, state.index)
+    return json_response(RefreshedTargets(service=plain(stored.service.fqdn), targets=names), state.index)
 
 
 def _optional(model: type[Model], request: Request) -> Model:
@@ -350,7 +378,9 @@ def _clear_overrides(context: ApiContext, request: Request, *kinds: OverrideKind
 def _overrides_proposal(command: Command, keys: Sequence[EndpointKey]) -> Proposal:
     def answer(state: State, accepted: Accepted) -> Response:
         state = _state_at_write(state, accepted, {key.fqdn for key in keys})
-        return write_response(state, accepted, endpoints=[_changed_endpoint(state, key) for key in keys])
+        return write_response(
+            state, accepted, OverridesChanged, endpoints=[_changed_endpoint(state, key) for key in keys]
+        )
 
     return Proposal(command, answer)
 
@@ -362,7 +392,7 @@ def _maintenance_proposal(command: SetMaintenance) -> Proposal:
         if stored is not None:
             counts = {"published": len(stored.published), "endpoints": len(stored.endpoints)}
             row |= counts | {"maintenance": maintenance_row(stored.maintenance)}
-        return write_response(state, accepted, **row)
+        return write_response(state, accepted, MaintenanceChanged, **row)
 
     return Proposal(command, answer)
 
@@ -375,9 +405,9 @@ def _state_at_write(state: State, accepted: Accepted, fqdns: Collection[Name]) -
         return state
 
 
-def _changed_endpoint(state: State, key: EndpointKey) -> Row:
-    stored, row = state.services.get(key.fqdn), {"service": plain(key.fqdn), "address": key.address}
+def _changed_endpoint(state: State, key: EndpointKey) -> ChangedEndpoint:
+    stored = state.services.get(key.fqdn)
     if stored is None:
-        return row | {"published": False, "ttl": None, "override": None}
+        return ChangedEndpoint(plain(key.fqdn), key.address, published=False, ttl=None, override=None)
     override = override_row(dict(stored.overrides).get(key.address))
-    return row | {"published": key.address in stored.published, "ttl": stored.ttl, "override": override}
+    return ChangedEndpoint(plain(key.fqdn), key.address, key.address in stored.published, stored.ttl, override)

@@ -5,20 +5,19 @@
 
 from typing import Annotated
 
-from msgspec import Meta
+from msgspec import Meta, Struct
 from msgspec.structs import asdict
 from starlette.responses import Response
 
 from node.api.context import ApiContext
+from node.api.http.field_types import doc
 from node.api.http.http_types import Proposal, Request, json_response
 from node.api.http.names import read_name
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import list_page
 from node.api.http.request_body import Body, read_model
 from node.api.http.routes import Route
-from node.api.v1 import schemas
 from node.api.v1.responses import write_response
-from node.api.v1.rows import Row
 from node.state.apply.quotas import QUOTA, limits_of
 from node.state.model.quota_types import ALL, LIMIT_MAX, Quota, QuotaKind
 from node.state.shares import client_of
@@ -48,7 +47,17 @@ class ClientQuotaBody(Body):
     )
 
 
-@Route("GET", "/v1/quotas", QUOTA.read_scope, returns=list[schemas.Quota])
+class QuotaRow(Struct):
+    """The quota of a zone or client; the name * stands for the default."""
+
+    id: str
+    kind: QuotaKind
+    name: str
+    limits: Annotated[dict[str, int], doc("all limits that apply")]
+    own: Annotated[dict[str, int], doc("those that were set for this name")]
+
+
+@Route("GET", "/v1/quotas", QUOTA.read_scope, returns=list[QuotaRow])
 def list_quotas(context: ApiContext, request: Request) -> Response:
     """List the defaults, and the quotas of single zones and clients."""
     state = context.state()
@@ -56,7 +65,7 @@ def list_quotas(context: ApiContext, request: Request) -> Response:
     return json_response(list_page(request, [_row(state, *key) for key in sorted(keys)], "id"), state.index)
 
 
-@Route("GET", "/v1/quotas/zones/{zone}", QUOTA.read_scope, returns=schemas.Quota)
+@Route("GET", "/v1/quotas/zones/{zone}", QUOTA.read_scope, returns=QuotaRow)
 def get_zone_quota(context: ApiContext, request: Request) -> Response:
     """Show the quota of a zone, or with * the default."""
     state = context.state()
@@ -69,7 +78,7 @@ def put_zone_quota(_context: ApiContext, request: Request) -> Proposal:
     return _propose("zone", _zone_name(request), read_model(ZoneQuotaBody, request))
 
 
-@Route("GET", "/v1/quotas/clients/{client}", QUOTA.read_scope, returns=schemas.Quota)
+@Route("GET", "/v1/quotas/clients/{client}", QUOTA.read_scope, returns=QuotaRow)
 def get_client_quota(context: ApiContext, request: Request) -> Response:
     """Show the quota of a client, or with * the default."""
     state = context.state()
@@ -102,7 +111,7 @@ def _propose(kind: QuotaKind, name: str, body: Body) -> Proposal:
     return Proposal(QUOTA.put(Quota(kind, name, tuple(limits))), write_response)
 
 
-def _row(state: State, kind: QuotaKind, name: str) -> Row:
+def _row(state: State, kind: QuotaKind, name: str) -> QuotaRow:
     own = QUOTA.find(state, (kind, name)) or Quota(kind, name)
     limits = limits_of(state, kind, name)
-    return {"id": f"{kind}s/{name}", "kind": kind, "name": name, "limits": limits, "own": dict(own.limits)}
+    return QuotaRow(id=f"{kind}s/{name}", kind=kind, name=name, limits=limits, own=dict(own.limits))

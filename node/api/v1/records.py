@@ -9,8 +9,7 @@ from node.api.http.names import named_zone, read_rdatas, read_type
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.http.request_body import read_model
 from node.api.http.routes import Route
-from node.api.v1 import schemas
-from node.api.v1.bulk import plan_row, propose_plan, try_plan
+from node.api.v1.bulk import AppliedPlan, PlanRow, plan_row, propose_plan, try_plan
 from node.api.v1.models import RecordsBody
 from node.health.service import canonical_address
 from node.state.changes.plan import Plan, TooManyDifferences
@@ -24,7 +23,7 @@ from node.zone.rrset import AAAA, A
     "/v1/records/plan",
     "read",
     RecordsBody,
-    returns=schemas.Plan,
+    returns=PlanRow,
     is_heavy=True,
     makes_entry=False,
 )
@@ -36,7 +35,7 @@ def post_records_plan(context: ApiContext, request: Request) -> Response:
     return json_response(plan_row(plan, state.index), state.index)
 
 
-@Route("POST", "/v1/records/apply", "records:write", RecordsBody, returns=schemas.Applied, is_heavy=True)
+@Route("POST", "/v1/records/apply", "records:write", RecordsBody, returns=AppliedPlan, is_heavy=True)
 def post_records_apply(context: ApiContext, request: Request) -> Reply:
     """Change up to 10,000 RRsets at once."""
     body, state = read_model(RecordsBody, request), context.state()

@@ -7,7 +7,8 @@ import msgspec
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.http_types import Proposal, Request, etag, index_headers, json_response
+from node.api.http.http_types import Proposal, Request, Written, etag, index_headers, json_response
+from node.api.http.json_encoding import as_dict
 from node.api.http.problem_details import Problem, refusal_problem
 from node.api.http.request_body import is_unchanged, read_condition, read_named
 from node.api.v1.rows import Row
@@ -18,7 +19,10 @@ from node.state.state import Accepted, Refused, State
 
 
 def propose_write(
-    context: ApiContext, request: Request, command: Command, show: Callable[[State], Row | None]
+    context: ApiContext,
+    request: Request,
+    command: Command,
+    show: Callable[[State], Row | msgspec.Struct | None],
 ) -> Proposal:
     """Propose a command with the request's condition, and answer with its log index. Raises ``Problem``.
 
@@ -28,7 +32,7 @@ def propose_write(
 
     def present_index() -> int:
         present = show(context.state())
-        return 0 if present is None else int(present["index"])
+        return 0 if present is None else int(as_dict(present)["index"])
 
     def refuse(refused: Refused, state: State) -> Problem:
         problem = refusal_problem(refused)
@@ -73,9 +77,11 @@ def _show_table(kind: SealedKind, name: str, state: State) -> Row | None:
     return None if stored is None else {"name": name, "text": stored.spec.about, "index": stored.index}
 
 
-def write_response(_state: State, accepted: Accepted, **more: object) -> Response:
-    """Answer a write: its log index, the zone's serial, whether anything changed, and ``more``."""
-    body = {"index": accepted.index, "serial": accepted.serial, "changed": accepted.changed, **more}
+def write_response(
+    _state: State, accepted: Accepted, returns: type[Written] = Written, **more: object
+) -> Response:
+    """Answer a write. ``more`` has the fields that ``returns`` adds to ``Written``."""
+    body = returns(accepted.index, accepted.serial, accepted.changed, **more)
     return json_response(body, headers={"Qdns-Index": str(accepted.index)})
 
 

@@ -6,28 +6,35 @@ from functools import partial
 from typing import Annotated
 
 import msgspec
-from msgspec import Meta
+from msgspec import UNSET, Meta, Struct, UnsetType, field
 from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.http import names
-from node.api.http.http_types import Parameter, Proposal, Reply, Request, compute_if_large, json_response
+from node.api.http.field_types import Index, doc
+from node.api.http.http_types import (
+    Parameter,
+    Proposal,
+    Reply,
+    Request,
+    Written,
+    compute_if_large,
+    json_response,
+)
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import list_response, read_flag, read_limit, read_name_pattern
 from node.api.http.request_body import Body, read_model
 from node.api.http.routes import FLAG, Route, name_parameter
-from node.api.v1 import schemas
 from node.api.v1.models import RRsetBody, RRsetPatch
 from node.api.v1.responses import object_response, propose_write, write_response
-from node.api.v1.rows import Row, rrset_row
 from node.state.apply.signing import find_own_rrset, own_rrsets
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import AddRdatas, Change, DeleteRRset, LeaseRequest, PutRRset, RemoveRdatas
 from node.state.state import State
 from node.util.text import Glob
 from node.zone.lease import LeaseKey
-from node.zone.name import BadName, Name, from_text, to_text
-from node.zone.rrset import TXT, RRset, make_rrset, rdata_to_text, type_to_text
+from node.zone.name import BadName, Name, from_text, plain, to_text
+from node.zone.rrset import AAAA, TXT, A, RRset, make_rrset, rdata_to_text, type_to_text
 from node.zone.zone import Zone
 
 
@@ -76,11 +83,49 @@ def lease_left_s(context: ApiContext, state: State, key: LeaseKey) -> tuple[int,
     return lease.ttl_s, float(lease.ttl_s) if left_s is None else left_s
 
 
+class RecordLease(Struct):
+    """The lease of a record."""
+
+    rdata: str
+    lease_s: int
+    lease_left_s: float
+
+
+class RRsetRow(Struct):
+    """All records of one name and type."""
+
+    name: str
+    type: str
+    ttl: int
+    rdatas: Annotated[list[str], doc("in zone file format")]
+    comment: str
+    disabled: bool
+    managed_by: Annotated[str | None, doc("the service whose verdicts decide it")]
+    index: Index
+    lease_s: int | None = None
+    lease_left_s: float | None = None
+    record_leases: list[RecordLease] = field(default_factory=list)
+
+
+def rrset_row(state: State, rrset: RRset, index: int) -> RRsetRow:
+    """Show an RRset without its leases."""
+    return RRsetRow(
+        name=to_text(rrset.name),
+        type=type_to_text(rrset.type),
+        ttl=rrset.ttl,
+        rdatas=[rdata_to_text(rrset.type, rdata) for rdata in rrset.rdatas],
+        comment=rrset.comment,
+        disabled=rrset.disabled,
+        managed_by=plain(rrset.name) if rrset.type in (A, AAAA) and rrset.name in state.services else None,
+        index=index,
+    )
+
+
 @Route(
     "GET",
     "/v1/zones/{zone}/rrsets",
     "read",
-    returns=list[schemas.RRset],
+    returns=list[RRsetRow],
     query=(
         name_parameter("records"),
         Parameter("type", {"type": "string", "examples": ["AAAA"]}, "only records of this type"),
@@ -101,10 +146,10 @@ def _page(context: ApiContext, state: State, zone: Zone, request: Request) -> Re
 
 def matching_rows(
     context: ApiContext, state: State, zone: Zone, request: Request
-) -> tuple[list[Row], str | None]:
+) -> tuple[list[RRsetRow], str | None]:
     """Return the rows that the query asks for, and ``after`` for the next page, None at the end. Raises ``Problem``."""
     limit = read_limit(request)
-    items: list[Row] = []
+    items: list[RRsetRow] = []
     last = None
     for rrset, index in _iter_matching(context, state, zone, request):
         if len(items) == limit:
@@ -159,7 +204,7 @@ def _read_after(text: str | None) -> tuple[Name | None, int]:
         raise Problem("bad_request", f"after={text} is not the next of a previous page") from None
 
 
-@Route("GET", "/v1/zones/{zone}/rrsets/{name}/{type}", "read", returns=schemas.RRset)
+@Route("GET", "/v1/zones/{zone}/rrsets/{name}/{type}", "read", returns=RRsetRow)
 def get_rrset(context: ApiContext, request: Request) -> Response:
     """Show an RRset."""
     state = context.state()
@@ -171,7 +216,13 @@ def get_rrset(context: ApiContext, request: Request) -> Response:
     return object_response(request, _row(context, state, zone.name, rrset, index), index)
 
 
-@Route("PUT", "/v1/zones/{zone}/rrsets/{name}/{type}", "records:write", RRsetBody, returns=schemas.RRsetWritten)
+class RRsetWritten(Written):
+    """Result of a change of records."""
+
+    rdatas: Annotated[list[str] | UnsetType, doc("the records of the request, as they were understood")] = UNSET
+
+
+@Route("PUT", "/v1/zones/{zone}/rrsets/{name}/{type}", "records:write", RRsetBody, returns=RRsetWritten)
 def put_rrset(context: ApiContext, request: Request) -> Proposal:
     """Replace an RRset."""
     zone, name, type_ = _write_target(context, request)
@@ -191,9 +242,7 @@ def delete_rrset(context: ApiContext, request: Request) -> Proposal:
     return _propose(context, request, ChangeZone(zone.name, (DeleteRRset(name, type_),)), name, type_)
 
 
-@Route(
-    "PATCH", "/v1/zones/{zone}/rrsets/{name}/{type}", "records:write", RRsetPatch, returns=schemas.RRsetWritten
-)
+@Route("PATCH", "/v1/zones/{zone}/rrsets/{name}/{type}", "records:write", RRsetPatch, returns=RRsetWritten)
 def patch_rrset(context: ApiContext, request: Request) -> Proposal:
     """Add and remove single records."""
     zone, name, type_ = _write_target(context, request)
@@ -239,31 +288,32 @@ def with_rdatas(proposal: Proposal, changes: tuple[Change, ...]) -> Proposal:
     """Answer with the records as they were understood."""
     written = [change.rrset for change in changes if not isinstance(change, DeleteRRset)]
     rdatas = [rdata_to_text(rrset.type, rdata) for rrset in written for rdata in rrset.rdatas]
-    return replace(proposal, answer=partial(write_response, rdatas=rdatas)) if written else proposal
+    return (
+        replace(proposal, answer=partial(write_response, returns=RRsetWritten, rdatas=rdatas))
+        if written
+        else proposal
+    )
 
 
-def present_row(context: ApiContext, state: State, zone: Name, name: Name, type_: int) -> Row | None:
+def present_row(context: ApiContext, state: State, zone: Name, name: Name, type_: int) -> RRsetRow | None:
     """Show an RRset, None if it does not exist."""
     rrset = _find_rrset(state, zone, name, type_)
     return None if rrset is None else _row(context, state, zone, rrset, state.zones[zone].nodes[name].index)
 
 
-def _row(context: ApiContext, state: State, zone: Name, rrset: RRset, index: int) -> Row:
-    rrset_lease = lease_left_s(context, state, LeaseKey(zone, rrset.name, rrset.type))
-    row: Row = rrset_row(state, rrset, index) | {
-        "lease_s": rrset_lease[0] if rrset_lease else None,
-        "lease_left_s": round(rrset_lease[1], 1) if rrset_lease else None,
-        "record_leases": [],
-    }
+def _row(context: ApiContext, state: State, zone: Name, rrset: RRset, index: int) -> RRsetRow:
+    row = rrset_row(state, rrset, index)
     if not state.leases:
         return row
+    rrset_lease = lease_left_s(context, state, LeaseKey(zone, rrset.name, rrset.type))
+    if rrset_lease is not None:
+        row.lease_s, row.lease_left_s = rrset_lease[0], round(rrset_lease[1], 1)
     for rdata in rrset.rdatas:
         times = lease_left_s(context, state, LeaseKey(zone, rrset.name, rrset.type, rdata))
         if times is not None:
             lease_s, left_s = times
             text = rdata_to_text(rrset.type, rdata)
-            lease = {"rdata": text, "lease_s": lease_s, "lease_left_s": round(left_s, 1)}
-            row["record_leases"].append(lease)
+            row.record_leases.append(RecordLease(text, lease_s, round(left_s, 1)))
     return row
 
 

@@ -7,18 +7,18 @@ import ipaddress
 import re
 from collections.abc import Callable, Iterator
 from itertools import islice
-from typing import TypeVar
+from typing import Annotated, Literal, TypeVar
 
+from msgspec import Struct
 from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.http.cancellation import until_cancelled
+from node.api.http.field_types import doc
 from node.api.http.http_types import Compute, Parameter, Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_limit
 from node.api.http.routes import LIMIT, Route
-from node.api.v1 import schemas
-from node.api.v1.rows import Row
 from node.state.apply.classes import iter_class_rrsets
 from node.state.apply.health_evaluation import current_selection
 from node.state.apply.signing import own_rrsets
@@ -167,7 +167,22 @@ def _reverse_address(name: Name) -> Network | None:
     return None
 
 
-def search(state: State, query: SearchQuery) -> Iterator[Row]:
+MatchKind = Literal["endpoint", "zone", "record"]
+
+
+class SearchMatch(Struct):
+    """A zone, a record or an endpoint that a search found."""
+
+    kind: MatchKind
+    zone: str
+    name: str
+    type: Annotated[str, doc("empty for a zone")]
+    ttl: int | None
+    data: str
+    note: Annotated[str, doc("comment, and whether DNS has it")]
+
+
+def search(state: State, query: SearchQuery) -> Iterator[SearchMatch]:
     """Yield matching endpoints, zones and records, each in the order of their names."""
     for fqdn in sorted(state.services, key=sort_key):
         yield from _service_rows(state.services[fqdn], query)
@@ -183,7 +198,7 @@ def search(state: State, query: SearchQuery) -> Iterator[Row]:
             yield from _rrset_rows(class_rrset.zone, class_rrset.rrset, query, f"for {class_rrset.class_name}")
 
 
-def _service_rows(stored: ServiceState, query: SearchQuery) -> Iterator[Row]:
+def _service_rows(stored: ServiceState, query: SearchQuery) -> Iterator[SearchMatch]:
     service = stored.service
     for endpoint in service.endpoints:
         type_ = AAAA if ":" in endpoint.address else A
@@ -198,7 +213,7 @@ def _service_rows(stored: ServiceState, query: SearchQuery) -> Iterator[Row]:
             )
 
 
-def _record_rows(state: State, zone: Zone, query: SearchQuery) -> Iterator[Row]:
+def _record_rows(state: State, zone: Zone, query: SearchQuery) -> Iterator[SearchMatch]:
     names = [name for name, node in until_cancelled(zone.nodes.items()) if query.may_match(name, node)]
     for name in sort_names(until_cancelled(names)):
         for rrset in own_rrsets(state, zone, name):
@@ -207,7 +222,7 @@ def _record_rows(state: State, zone: Zone, query: SearchQuery) -> Iterator[Row]:
             yield from _rrset_rows(zone.name, rrset, query, "disabled" if rrset.disabled else "")
 
 
-def _rrset_rows(zone: Name, rrset: RRset, query: SearchQuery, remark: str) -> Iterator[Row]:
+def _rrset_rows(zone: Name, rrset: RRset, query: SearchQuery, remark: str) -> Iterator[SearchMatch]:
     note = ", ".join(filter(None, (remark, rrset.comment)))
     for rdata in until_cancelled(rrset.rdatas):
         data = rdata_to_text(rrset.type, rdata)
@@ -216,23 +231,29 @@ def _rrset_rows(zone: Name, rrset: RRset, query: SearchQuery, remark: str) -> It
 
 
 def _row(
-    kind: str, zone: Name, name: Name, type_: str, data: str, note: str = "", ttl: int | None = None
-) -> Row:
-    names = {"zone": plain(zone), "name": plain(name)}
-    return {"kind": kind, **names, "type": type_, "ttl": ttl, "data": data, "note": note}
+    kind: MatchKind, zone: Name, name: Name, type_: str, data: str, note: str = "", ttl: int | None = None
+) -> SearchMatch:
+    return SearchMatch(kind, plain(zone), plain(name), type_, ttl, data, note)
 
 
-def find_rows(context: ApiContext, text: str, limit: int) -> tuple[list[Row], bool]:
+def find_rows(context: ApiContext, text: str, limit: int) -> tuple[list[SearchMatch], bool]:
     """Return the first matches, and whether there are more. Raises ``Problem``."""
     rows = list(islice(search(context.state(), SearchQuery(text)), limit + 1))
     return rows[:limit], len(rows) > limit
+
+
+class SearchResult(Struct):
+    """The first matches of a search."""
+
+    items: list[SearchMatch]
+    more: Annotated[bool, doc("whether there are more: add a word or raise the limit")]
 
 
 @Route(
     "GET",
     "/v1/search",
     "read",
-    returns=schemas.SearchResult,
+    returns=SearchResult,
     query=(
         Parameter(
             "q",
@@ -247,6 +268,6 @@ def get_search(context: ApiContext, request: Request) -> Compute:
 
     def work() -> Response:
         items, is_cut = find_rows(context, request.query.get("q", ""), read_limit(request))
-        return json_response({"items": items, "more": is_cut}, context.state().index)
+        return json_response(SearchResult(items, is_cut), context.state().index)
 
     return Compute(work)

@@ -4,20 +4,21 @@ The probe history is that of this node. Query each node for the others.
 """
 
 import asyncio
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
 from ipaddress import ip_address
-from typing import Annotated, Any, cast
+from typing import Annotated, Any, Literal, cast
 
 import msgspec
-from msgspec import Meta
+from msgspec import Meta, Struct
 from starlette.responses import Response
 
 from node.api.auth.authorization import missing_scope
 from node.api.context import ApiContext
 from node.api.http import query_params
 from node.api.http.body_data import read_data
+from node.api.http.field_types import Index, Timestamp, doc
 from node.api.http.http_types import (
     Parameter,
     Proposal,
@@ -31,12 +32,13 @@ from node.api.http.problem_details import Problem, invalid_body
 from node.api.http.request_body import Body, read_model, read_object
 from node.api.http.routes import FLAG, SHORT_BYTES_MAX, VERDICT, Route, name_parameter
 from node.api.name_order import ROWS_PER_OBJECT
-from node.api.v1 import schemas
 from node.api.v1.responses import live_object_response, propose_write
-from node.api.v1.rows import Row, definition_row, format_time, make_row, service_row
+from node.api.v1.rows import Row, format_time
+from node.api.v1.service_rows import EndpointRow, ServiceRow, full_row, service_row
 from node.health import combinations
 from node.health.check import describe_check
 from node.health.service import Endpoint, Service, Simulated, canonical_address, find_endpoint, service_problem
+from node.health.verdict import HealthVerdict
 from node.probe.history import Cell
 from node.state.changes.simulation import Comparison, Withdrawal, simulate
 from node.state.model.command import (
@@ -59,7 +61,7 @@ from node.zone.rrset import AAAA, CNAME, A, RRset
     "GET",
     "/v1/services",
     "read",
-    returns=list[schemas.Service],
+    returns=list[ServiceRow],
     query=(
         name_parameter("services"),
         Parameter("verdict", VERDICT, "services with an endpoint with this verdict"),
@@ -89,7 +91,7 @@ def _page(state: State, request: Request) -> Response:
     return json_response(query_params.list_response(request, rows, after), state.index)
 
 
-@Route("GET", "/v1/services/{fqdn}", "read", returns=schemas.Service)
+@Route("GET", "/v1/services/{fqdn}", "read", returns=ServiceRow)
 def get_service(context: ApiContext, request: Request) -> Response:
     """Show a service."""
     state = context.state()
@@ -210,7 +212,7 @@ def delete_service(context: ApiContext, request: Request) -> Proposal:
     "GET",
     "/v1/services/{fqdn}/endpoints",
     "read",
-    returns=list[schemas.Endpoint],
+    returns=list[EndpointRow],
     query=(
         Parameter("verdict", VERDICT, "endpoints with this verdict"),
         Parameter("published", FLAG, "true: published endpoints; false: others"),
@@ -223,8 +225,8 @@ def list_endpoints(context: ApiContext, request: Request) -> Response:
     verdict, published = request.query.get("verdict"), query_params.read_flag(request, "published")
     rows = [
         endpoint
-        for endpoint in service_row(stored)["endpoints"]
-        if verdict in (None, endpoint["verdict"]) and published in (None, endpoint["published"])
+        for endpoint in service_row(stored).endpoints
+        if verdict in (None, endpoint.verdict) and published in (None, endpoint.published)
     ]
     value = query_params.list_page(request, rows, "address")
     return live_object_response(value, stored.index, state.index)
@@ -262,13 +264,7 @@ def delete_endpoint(context: ApiContext, request: Request) -> Proposal:
     return propose_write(context, request, command, partial(_show, fqdn))
 
 
-def full_row(stored: ServiceState, *, with_secrets: bool = True) -> Row:
-    """Show a service; only clients that may change it see the secrets of its check."""
-    definition = definition_row(stored.service, with_secrets=with_secrets)
-    return service_row(stored) | definition | {"index": stored.index}
-
-
-def _show(fqdn: Name, state: State) -> Row | None:
+def _show(fqdn: Name, state: State) -> ServiceRow | None:
     return full_row(state.services[fqdn]) if fqdn in state.services else None
 
 
@@ -301,11 +297,23 @@ def read_address(request: Request) -> str:
         raise invalid_body([("", str(error))]) from None
 
 
+class HeartbeatReceipt(Struct):
+    """A received heartbeat, its lease, and the endpoint."""
+
+    service: str
+    address: str
+    node: str
+    lease_s: int
+    verdict: HealthVerdict
+    published: bool
+    index: Index
+
+
 @Route(
     "POST",
     "/v1/services/{fqdn}/endpoints/{address}/heartbeat",
     "heartbeat",
-    returns=schemas.Heartbeat,
+    returns=HeartbeatReceipt,
     body_bytes_max=SHORT_BYTES_MAX,
     makes_entry=False,
 )
@@ -329,26 +337,37 @@ def post_heartbeat(context: ApiContext, request: Request) -> Response:
         raise Problem("not_ready", f"{context.node} does not vote", "ask another node")
     if not context.prober.record_heartbeat(service.fqdn, address):
         raise Problem("not_ready", f"{context.node} does not know {text} {address} yet", "try again")
-    row = {
-        "service": text,
-        "address": address,
-        "node": context.node,
-        "lease_s": service.check.lease_s,
-        "verdict": endpoint.verdict,
-        "published": address in stored.published,
-    }
-    return json_response(row | {"index": state.index}, state.index)
+    row = HeartbeatReceipt(
+        service=text,
+        address=address,
+        node=context.node,
+        lease_s=service.check.lease_s,
+        verdict=endpoint.verdict,
+        published=address in stored.published,
+        index=state.index,
+    )
+    return json_response(row, state.index)
 
 
 SPANS = {"1h": (60, 1), "24h": (96, 15)}
 """For each span of the probe history: the number of cells, and the minutes in one cell."""
 
 
+class ProbeHistoryRow(Struct):
+    """Probes of a service by one node, oldest first."""
+
+    name: Annotated[str, doc("the node")]
+    service: str
+    span: str
+    step_s: int
+    endpoints: dict[str, list[Cell | None]]
+
+
 @Route(
     "GET",
     "/v1/probe-history",
     "read",
-    returns=schemas.ProbeHistory,
+    returns=ProbeHistoryRow,
     query=(
         Parameter("service", {"type": "string", "examples": ["www.example.org"]}, "required"),
         Parameter("span", {"enum": ["1h", "24h"], "default": "1h"}, "length of the history"),
@@ -361,25 +380,17 @@ def get_probe_history(context: ApiContext, request: Request) -> Response:
         raise Problem("bad_request", "service is missing: /v1/probe-history?service=www.example.org&span=1h")
     stored, span = find_service(context.state(), text), request.query.get("span", "1h")
     fqdn, (count, minutes) = stored.service.fqdn, SPANS[span]
-    row: Row = {
-        "name": context.node,
-        "service": plain(fqdn),
-        "span": span,
-        "step_s": minutes * 60,
-        "endpoints": {
-            address: probe_interval_rows(context.prober.history.cells(fqdn, address, count, minutes))
+    row = ProbeHistoryRow(
+        name=context.node,
+        service=plain(fqdn),
+        span=span,
+        step_s=minutes * 60,
+        endpoints={
+            address: context.prober.history.cells(fqdn, address, count, minutes)
             for address, _ in stored.endpoints
         },
-    }
+    )
     return json_response(row, context.state().index)
-
-
-def probe_interval_rows(cells: Sequence[Cell | None]) -> list[Row | None]:
-    """Show probes; null where there were none."""
-    return [
-        None if cell is None else dict(zip(("probes", "good", "mean_ms", "longest_ms"), cell, strict=True))
-        for cell in cells
-    ]
 
 
 SINCE_S_MAX = 366 * 86_400
@@ -404,12 +415,45 @@ class SimulationBody(Body):
         return combinations.adapt_priorities(read_data(Service, to_data(present) | self.settings), present)
 
 
+WithdrawalChange = Literal["same", "gone", "new"]
+
+
+class WithdrawalRow(Struct):
+    """A period in which an endpoint was withdrawn."""
+
+    out_at: Timestamp
+    back_at: Timestamp
+    reason: str
+
+
+class SimulatedWithdrawal(Struct):
+    """A withdrawal under the present settings and under the others."""
+
+    endpoint: str
+    change: WithdrawalChange
+    present: WithdrawalRow | None
+    other: WithdrawalRow | None
+
+
+class SimulationRow(Struct):
+    """Withdrawals under the present and under other settings."""
+
+    service: str
+    index: Index
+    begins_at: Timestamp
+    votes: int
+    withdrawals: int
+    would_be: int
+    rows: list[SimulatedWithdrawal]
+    notes: list[str]
+
+
 @Route(
     "POST",
     "/v1/services/{fqdn}/simulate",
     "read",
     SimulationBody,
-    returns=schemas.Simulation,
+    returns=SimulationRow,
 )
 async def post_simulation(context: ApiContext, request: Request) -> Response:
     """Compare withdrawals under other settings."""
@@ -424,9 +468,9 @@ async def post_simulation(context: ApiContext, request: Request) -> Response:
         if not has_slot:
             raise Problem("busy", "this node has too many simulations and imports", "try again")
         simulation = await asyncio.to_thread(simulate, state, stored, other, since_ms, now_ms)
-    row = make_row(
-        schemas.Simulation,
-        simulation,
+    row = SimulationRow(
+        votes=simulation.votes,
+        notes=list(simulation.notes),
         service=plain(stored.service.fqdn),
         index=state.index,
         begins_at=format_time(simulation.begins_ms),
@@ -437,7 +481,8 @@ async def post_simulation(context: ApiContext, request: Request) -> Response:
     return json_response(row, state.index)
 
 
-def _comparison_row(comparison: Comparison) -> Row:
+def _comparison_row(comparison: Comparison) -> SimulatedWithdrawal:
+    change: WithdrawalChange
     if not comparison.present:
         change = "new"
     elif comparison.other:
@@ -445,14 +490,12 @@ def _comparison_row(comparison: Comparison) -> Row:
     else:
         change = "gone"
     present, other = (_withdrawal_row(withdrawal) for withdrawal in (comparison.present, comparison.other))
-    return {"endpoint": comparison.address, "change": change, "present": present, "other": other}
+    return SimulatedWithdrawal(endpoint=comparison.address, change=change, present=present, other=other)
 
 
-def _withdrawal_row(withdrawal: Withdrawal | None) -> Row | None:
+def _withdrawal_row(withdrawal: Withdrawal | None) -> WithdrawalRow | None:
     if withdrawal is None:
         return None
-    return {
-        "out_at": format_time(withdrawal.out_ms),
-        "back_at": format_time(withdrawal.back_ms),
-        "reason": withdrawal.reason,
-    }
+    return WithdrawalRow(
+        out_at=format_time(withdrawal.out_ms), back_at=format_time(withdrawal.back_ms), reason=withdrawal.reason
+    )

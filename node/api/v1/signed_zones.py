@@ -1,11 +1,15 @@
 """Signed zones as JSON rows."""
 
-from collections.abc import Mapping
-from typing import Final
+from collections.abc import Mapping, Sequence
+from typing import Annotated, Final
 
-from node.api.v1.rows import Row, format_time
+import msgspec
+from msgspec import Struct
+
+from node.api.http.field_types import Index, Timestamp, doc
+from node.api.v1.rows import format_time
 from node.state.apply.signing import zone_for_ds
-from node.state.state import State, ZoneSigning
+from node.state.state import SigningStep, State, ZoneSigning
 from node.zone.keys import ALGORITHMS, ZoneKey
 from node.zone.name import Name, plain
 from node.zone.rrset import CDS, DNSKEY, DS, rdata_to_text
@@ -15,23 +19,50 @@ from raft.status import RaftStatus
 ALGORITHM_NAMES: Final[Mapping[int, str]] = {number: name for name, number in ALGORITHMS.items()}
 
 
-def signing_row(state: State, zone: Name) -> Row:
+class DnssecKey(Struct):
+    """A key of a signed zone."""
+
+    tag: int
+    algorithm: Annotated[str, msgspec.Meta(extra_json_schema={"enum": list(ALGORITHMS)})]
+    dnskey: str
+
+
+class SignedZone(Struct):
+    """How the cluster signs a zone."""
+
+    zone: str
+    step: SigningStep
+    text: Annotated[str, doc("what happens now and what to do")]
+    since_at: Timestamp
+    next_at: Annotated[Timestamp, doc("earliest time of the next step")]
+    nsec3: bool
+    keys: Annotated[list[DnssecKey], doc("during a roll-over the new one, too")]
+    ds: Annotated[list[str], doc("DS records that the parent zone should have")]
+    ds_seen: Annotated[list[int], doc("key tags of the DS records that it has")]
+    ds_seen_at: Timestamp
+    signatures_end_at: Annotated[Timestamp, doc("no signature ends earlier")]
+    warnings: Annotated[list[str], doc("replicas whose answers the DS makes bogus")]
+    index: Index
+
+
+def signing_row(state: State, zone: Name, warnings: Sequence[str] = ()) -> SignedZone:
     """Show how a zone is signed."""
     signing = state.signing[zone]
-    return {
-        "zone": plain(zone),
-        "step": signing.step,
-        "text": _describe(state, state.zones[zone]),
-        "since_at": format_time(signing.since_s * 1000),
-        "next_at": format_time(signing.next_s * 1000),
-        "nsec3": signing.nsec3,
-        "keys": [_key_row(key) for key in signing.keys],
-        "ds": ds_texts(state, zone),
-        "ds_seen": list(signing.ds_tags),
-        "ds_seen_at": format_time(signing.ds_s * 1000),
-        "signatures_end_at": format_time(signing.valid_until_s * 1000),
-        "index": signing.index,
-    }
+    return SignedZone(
+        zone=plain(zone),
+        step=signing.step,
+        text=_describe(state, state.zones[zone]),
+        since_at=format_time(signing.since_s * 1000),
+        next_at=format_time(signing.next_s * 1000),
+        nsec3=signing.nsec3,
+        keys=[_key_row(key) for key in signing.keys],
+        ds=ds_texts(state, zone),
+        ds_seen=list(signing.ds_tags),
+        ds_seen_at=format_time(signing.ds_s * 1000),
+        signatures_end_at=format_time(signing.valid_until_s * 1000),
+        warnings=list(warnings),
+        index=signing.index,
+    )
 
 
 def replica_warnings(status: RaftStatus) -> list[str]:
@@ -62,9 +93,9 @@ def _describe(state: State, zone: Zone) -> str:
     return describe_step(signing)
 
 
-def _key_row(key: ZoneKey) -> Row:
+def _key_row(key: ZoneKey) -> DnssecKey:
     name = ALGORITHM_NAMES[key.algorithm]
-    return {"tag": key.tag, "algorithm": name, "dnskey": rdata_to_text(DNSKEY, key.dnskey)}
+    return DnssecKey(tag=key.tag, algorithm=name, dnskey=rdata_to_text(DNSKEY, key.dnskey))
 
 
 def ds_texts(state: State, zone: Name) -> list[str]:

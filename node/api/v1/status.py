@@ -8,6 +8,7 @@ from node.api.context import ApiContext
 from node.api.http.http_types import Compute, Parameter, Reply, Request, json_response
 from node.api.http.routes import Route
 from node.api.monitoring.cluster_status import (
+    ClusterStatus,
     compute_with_status,
     cors_headers,
     local_row,
@@ -15,7 +16,7 @@ from node.api.monitoring.cluster_status import (
     readable_row,
 )
 from node.api.monitoring.metrics import CONTENT_TYPE, expose
-from node.api.v1 import schemas
+from node.api.monitoring.node_status import NodeStatus
 from node.util.text import DIVERGED_TEXT, describe_halt
 
 
@@ -30,7 +31,7 @@ def get_metrics(context: ApiContext, _request: Request) -> Compute:
     "GET",
     "/v1/status",
     "read",
-    returns=schemas.Status | schemas.Node,
+    returns=ClusterStatus | NodeStatus,
     query=(
         Parameter(
             "scope",

@@ -10,6 +10,7 @@ from typing import Annotated, Self
 from msgspec import Meta
 
 from node.api.context import ApiContext
+from node.api.http.field_types import Timestamp
 from node.api.http.http_types import Proposal, Request
 from node.api.http.problem_details import Problem
 from node.api.http.request_body import read_model
@@ -18,7 +19,6 @@ from node.api.v1.kinds import Status, add_routes
 from node.api.v1.models import UserBody
 from node.api.v1.responses import propose_write
 from node.api.v1.rows import format_time
-from node.api.v1.schemas import Timestamp
 from node.api.v1.tokens import has_no_other_way
 from node.state.apply.users import USER
 from node.state.model.command_types import PutUser, RevokeUserTokens

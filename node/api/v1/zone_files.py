@@ -7,14 +7,15 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import chain, islice
-from typing import Any
 from uuid import uuid4
 
+from msgspec import UNSET, Struct, UnsetType
 from starlette.responses import Response
 
 from node.api.auth.authorization import missing_scope
 from node.api.context import ApiContext
 from node.api.http.cancellation import raise_if_cancelled
+from node.api.http.field_types import Index
 from node.api.http.http_types import (
     Compute,
     Download,
@@ -28,9 +29,7 @@ from node.api.http.names import default_ttl, named_zone, new_zone_settings, read
 from node.api.http.problem_details import Problem, invalid_body, refusal_problem
 from node.api.http.query_params import read_flag
 from node.api.http.routes import FLAG, Route
-from node.api.v1 import schemas
 from node.api.v1.bulk import try_commands
-from node.api.v1.rows import Row
 from node.state.apply.quotas import find_excess, limits_of, zone_size
 from node.state.apply.signing import find_own_rrset, is_kept, own_rrsets
 from node.state.changes.staging import PART_BYTES, PART_CHANGES, change_bytes, change_weight, stage_changes
@@ -67,6 +66,24 @@ _UNTRIED = f"warning: more than {TRIED_CHANGES_MAX} RRsets change, too many to t
 _SIGNED_HERE = "warning: the file's signatures and keys are left out: this cluster signs the zone"
 
 
+class ImportReport(Struct):
+    """The changes of a zone file, or of a dry run."""
+
+    zone: str
+    is_new: bool
+    base_serial: int | None
+    records: int
+    rrsets_added: int
+    rrsets_changed: int
+    rrsets_removed: int
+    diff: list[str]
+    diff_is_cut: bool
+    findings: list[str]
+    index: Index | UnsetType = UNSET
+    serial: int | UnsetType | None = UNSET
+    changed: bool | UnsetType = UNSET
+
+
 @dataclass(frozen=True, slots=True)
 class ImportPlan:
     """The difference between a zone and a zone file."""
@@ -86,24 +103,24 @@ class ImportPlan:
     is_signed: bool = False
     """The cluster signs the zone."""
 
-    def row(self, lines_max: int = DIFF_LINES_MAX) -> dict[str, Any]:
+    def row(self, lines_max: int = DIFF_LINES_MAX) -> ImportReport:
         """Show what would change."""
         lines = list(islice(iter_diff_lines(self.differences, self.zone, lines_max + 1), lines_max + 1))
-        return {
-            "zone": plain(self.zone),
-            "is_new": self.create is not None,
-            "base_serial": self.base_serial,
-            "records": self.records,
-            "rrsets_added": sum(difference.before is None for difference in self.differences),
-            "rrsets_changed": sum(
+        return ImportReport(
+            zone=plain(self.zone),
+            is_new=self.create is not None,
+            base_serial=self.base_serial,
+            records=self.records,
+            rrsets_added=sum(difference.before is None for difference in self.differences),
+            rrsets_changed=sum(
                 difference.before is not None and difference.after is not None
                 for difference in self.differences
             ),
-            "rrsets_removed": sum(difference.after is None for difference in self.differences),
-            "diff": lines[:lines_max],
-            "diff_is_cut": len(lines) > lines_max,
-            "findings": list(self.findings),
-        }
+            rrsets_removed=sum(difference.after is None for difference in self.differences),
+            diff=lines[:lines_max],
+            diff_is_cut=len(lines) > lines_max,
+            findings=list(self.findings),
+        )
 
     def as_untried(self) -> "ImportPlan":
         """Return the plan with a finding that its commands were not run."""
@@ -343,18 +360,34 @@ def _iter_ordered(context: ApiContext, state: State, zone: Zone) -> Iterator[RRs
                 yield rrset
 
 
-@Route("GET", "/v1/zones/{zone}/check", "read", returns=schemas.ZoneCheck)
+class FindingRow(Struct):
+    """A problem of a zone."""
+
+    level: str
+    name: str
+    type: str | None
+    text: str
+
+
+class ZoneCheck(Struct):
+    """Problems of a zone."""
+
+    items: list[FindingRow]
+    serial: int
+
+
+@Route("GET", "/v1/zones/{zone}/check", "read", returns=ZoneCheck)
 def get_check(context: ApiContext, request: Request) -> Response | Compute:
     """Check a zone."""
     state = context.state()
     zone = named_zone(state, request.values["zone"])
     return compute_if_large(
         zone.rrset_count,
-        lambda: json_response({"items": finding_rows(state, zone), "serial": zone.serial}, state.index),
+        lambda: json_response(ZoneCheck(items=finding_rows(state, zone), serial=zone.serial), state.index),
     )
 
 
-def finding_rows(state: State, zone: Zone) -> list[Row]:
+def finding_rows(state: State, zone: Zone) -> list[FindingRow]:
     """Check all records of a zone, and show what is wrong."""
     if not is_served(state, zone.name):
         return []
@@ -362,12 +395,12 @@ def finding_rows(state: State, zone: Zone) -> list[Row]:
     if zone.name in state.signing:
         findings += iter_signing_findings(zone.iter_rrsets(), zone.name)
     return [
-        {
-            "level": finding.level,
-            "name": plain(finding.name),
-            "type": type_to_text(finding.type) if finding.type else None,
-            "text": finding.text,
-        }
+        FindingRow(
+            level=finding.level,
+            name=plain(finding.name),
+            type=type_to_text(finding.type) if finding.type else None,
+            text=finding.text,
+        )
         for finding in findings
     ]
 
@@ -387,7 +420,7 @@ def require_any_scope(identity: Identity, apex: Name) -> None:
     "PUT",
     "/v1/zones/{zone}/file",
     "records:write",
-    returns=schemas.ZoneImport,
+    returns=ImportReport,
     query=(
         Parameter("dry_run", FLAG, "true: only return what would change"),
         Parameter("if_serial", {"type": "integer", "minimum": 0}, "refuse if the zone has another serial"),
@@ -469,8 +502,10 @@ async def _apply_plan(context: ApiContext, request: Request, plan: ImportPlan) -
 def _import_response(plan: ImportPlan, result: Accepted | Refused) -> Response:
     if isinstance(result, Refused):
         raise refusal_problem(result)
-    body = {"index": result.index, "serial": result.serial, "changed": bool(plan.differences or plan.create)}
-    return json_response(body | plan.row(), headers={"Qdns-Index": str(result.index)})
+    report = plan.row()
+    report.index, report.serial = result.index, result.serial
+    report.changed = bool(plan.differences or plan.create)
+    return json_response(report, headers={"Qdns-Index": str(result.index)})
 
 
 def _pause() -> None:

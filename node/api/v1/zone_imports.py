@@ -7,18 +7,20 @@ from collections.abc import Iterator
 from uuid import uuid4
 
 import msgspec
+from msgspec import UNSET, Struct, UnsetType
 from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.http.cancellation import raise_if_cancelled
+from node.api.http.field_types import Index
 from node.api.http.http_types import Parameter, Request, json_response
 from node.api.http.names import read_name
 from node.api.http.problem_details import Problem, refusal_problem
 from node.api.http.query_params import read_flag
 from node.api.http.routes import FLAG, Route
-from node.api.v1 import schemas, zone_files
+from node.api.v1 import zone_files
 from node.api.v1.bulk import try_commands
-from node.api.v1.zone_files import ImportPlan
+from node.api.v1.zone_files import ImportPlan, ImportReport
 from node.state.apply.zone_import import IMPORTS_MAX
 from node.state.changes.staging import batch_parts
 from node.state.model.command import BatchCommand, StageImport, Step
@@ -41,11 +43,21 @@ class ZoneFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The zone must have this serial; null: it must not exist."""
 
 
+class ImportReports(Struct):
+    """The changes of several zone files, or of a dry run."""
+
+    zones: list[ImportReport]
+    refused: dict[str, str]
+    """Of a dry run: zones that cannot be imported, and why."""
+    index: Index | UnsetType = UNSET
+    changed: bool = False
+
+
 @Route(
     "PUT",
     "/v1/zone-files",
     "records:write",
-    returns=schemas.ZoneImports,
+    returns=ImportReports,
     query=(Parameter("dry_run", FLAG, "true: only return what would change"),),
     body_bytes_max=zone_files.FILE_BYTES_MAX,
 )
@@ -78,14 +90,14 @@ async def _apply_all(
         plans = [plan.as_untried() for plan in plans]
     elif is_dry_run and changed:
         await asyncio.to_thread(try_commands, _commands(context.state(), changed), request, context)
-    body: dict[str, object] = {"zones": await asyncio.to_thread(_rows, plans), "refused": refused}
+    body = ImportReports(await asyncio.to_thread(_rows, plans), refused)
     if is_dry_run or not changed:
-        return json_response(body | {"changed": False}, context.state().index)
+        return json_response(body, context.state().index)
     for command in _commands(context.state(), changed):
         result = await request.submit(request, command)
         if isinstance(result, Refused):
             raise refusal_problem(result)
-    body |= {"index": result.index, "changed": True}
+    body.index, body.changed = result.index, True
     return json_response(body, headers={"Qdns-Index": str(result.index)})
 
 
@@ -126,12 +138,13 @@ def _iter_lines(body: bytes) -> Iterator[bytes]:
             yield line
 
 
-def _rows(plans: list[ImportPlan]) -> list[dict[str, object]]:
+def _rows(plans: list[ImportPlan]) -> list[ImportReport]:
     rows, left = [], DIFF_LINES_MAX
     for plan in plans:
         row = plan.row(0 if plan.create else left)
-        left -= len(row["diff"])
-        rows.append(row | {"findings": row["findings"][:FINDINGS_MAX]})
+        left -= len(row.diff)
+        del row.findings[FINDINGS_MAX:]
+        rows.append(row)
     return rows
 
 

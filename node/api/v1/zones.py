@@ -1,24 +1,26 @@
 """/v1/zones."""
 
 import dataclasses
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from functools import partial
+from typing import Annotated
 
 from msgspec.structs import replace
 from starlette.responses import Response
 
 from node.api.context import ApiContext
+from node.api.http.field_types import doc
 from node.api.http.http_types import Proposal, Reply, Request, compute_if_large, json_response
+from node.api.http.json_encoding import as_dict
 from node.api.http.names import named_zone, read_contact, read_host, read_name
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import filter_by_name, list_response, page_of_names, read_limit
 from node.api.http.request_body import read_model
 from node.api.http.routes import Route, name_parameter
 from node.api.name_order import ROWS_PER_OBJECT
-from node.api.v1 import schemas
 from node.api.v1.models import ZoneBody
 from node.api.v1.responses import live_object_response, propose_write
-from node.api.v1.rows import Row, zone_row
+from node.api.v1.zone_rows import ZoneRow, zone_row
 from node.state.apply.quotas import zone_limits, zone_usage
 from node.state.model.command import DeleteZone, PutZone, ZoneSettings
 from node.state.model.zone_settings import settings_index, zone_settings
@@ -43,7 +45,7 @@ TEMPLATE_RECORDS_MAX = 300
 _TIMES = ("default_ttl", "negative_ttl", "refresh_s", "retry_s", "expire_s")
 
 
-@Route("GET", "/v1/zones", "read", returns=list[schemas.Zone], query=(name_parameter("zones"),))
+@Route("GET", "/v1/zones", "read", returns=list[ZoneRow], query=(name_parameter("zones"),))
 def list_zones(context: ApiContext, request: Request) -> Reply:
     """List the zones."""
     state = context.state()
@@ -58,15 +60,23 @@ def _page(state: State, request: Request) -> Response:
     return json_response(list_response(request, items, after), state.index)
 
 
-@Route("GET", "/v1/zones/{zone}", "read", returns=schemas.ZoneDetails)
+class ZoneDetails(ZoneRow):
+    """A zone with its settings and its quota."""
+
+    quota: Mapping[str, int]
+    usage: Annotated[dict[str, int], doc("how much of each limit of the quota it uses")]
+
+
+@Route("GET", "/v1/zones/{zone}", "read", returns=ZoneDetails)
 def get_zone(context: ApiContext, request: Request) -> Response:
     """Show a zone."""
     state = context.state()
     zone = named_zone(state, request.values["zone"])
-    row = zone_row(state, zone) | {
-        "quota": zone_limits(state, zone.name),
-        "usage": zone_usage(state, zone.name),
-    }
+    row = ZoneDetails(
+        **as_dict(zone_row(state, zone)),
+        quota=zone_limits(state, zone.name),
+        usage=zone_usage(state, zone.name),
+    )
     return live_object_response(row, settings_index(zone), state.index)
 
 
@@ -154,5 +164,5 @@ def _hostmaster(apex: Name) -> Name:
     return from_labels([b"hostmaster", *iter_labels(apex)])
 
 
-def _show(apex: Name, state: State) -> Row | None:
+def _show(apex: Name, state: State) -> ZoneRow | None:
     return zone_row(state, state.zones[apex]) if apex in state.zones else None

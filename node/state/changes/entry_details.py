@@ -11,7 +11,7 @@ from node.state.apply.health_evaluation import describe_service_changes, format_
 from node.state.changes.history import HistoryUnavailable, PastState, oldest_index, require_history, state_at
 from node.state.service_explanation import Line, explain_service
 from node.state.state import EndpointState, Event, ServiceState, State, iter_events_after
-from node.zone.name import Name, from_text, to_text
+from node.zone.name import Name, from_text, plain, to_text
 from node.zone.rrset import GENERATED_TYPES, SOA, RRset, rdata_to_text, type_to_text
 from node.zone.zone import Delta
 
@@ -23,7 +23,7 @@ ENDPOINTS_SHOWN_MAX = 100
 class ServiceChange(msgspec.Struct, frozen=True):
     """Published addresses of a service before and after, with an explanation."""
 
-    service: Name
+    service: str
     before: tuple[str, ...] | None
     """None if unknown."""
     after: tuple[str, ...]
@@ -33,7 +33,7 @@ class ServiceChange(msgspec.Struct, frozen=True):
 class RecordChange(msgspec.Struct, frozen=True):
     """Records that a zone lost and gained, as text."""
 
-    zone: Name
+    zone: str
     serial_from: int
     serial_to: int
     removed: tuple[str, ...]
@@ -115,7 +115,7 @@ def _service_change(fqdn: Name, before: PastState | None, after: PastState) -> S
     earlier_notes = before.notes.get(fqdn, ()) if before is not None else ()
     notes = dict.fromkeys((*earlier_notes, *after.notes.get(fqdn, ())))
     lines.extend(Line(1, note) for note in notes)
-    return ServiceChange(fqdn, was, published, tuple(lines))
+    return ServiceChange(plain(fqdn), was, published, tuple(lines))
 
 
 def _headline(fqdn: Name, before: tuple[str, ...] | None, after: tuple[str, ...]) -> str:
@@ -175,7 +175,9 @@ def _record_change(zone: Name, deltas: list[Delta]) -> RecordChange:
     added = [text for text in added if text not in same]
     shown_removed, shown_added = tuple(removed[:RECORDS_SHOWN_MAX]), tuple(added[:RECORDS_SHOWN_MAX])
     more = len(removed) + len(added) - len(shown_removed) - len(shown_added)
-    return RecordChange(zone, deltas[0].serial_from, deltas[-1].serial_to, shown_removed, shown_added, more)
+    return RecordChange(
+        plain(zone), deltas[0].serial_from, deltas[-1].serial_to, shown_removed, shown_added, more
+    )
 
 
 def _texts(rrset: RRset) -> Iterator[str]:

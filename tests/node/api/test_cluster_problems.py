@@ -3,12 +3,12 @@
 import pytest
 
 from node.api.context import Token
-from node.api.monitoring.cluster_status import build_status
 from node.api.monitoring.trust_problems import EXPIRY_DAYS, find_token_problems
 from node.api.v1.rows import DAY_MS
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import ApiToken
 from tests.node.api.conftest import NOW_MS, FakeCluster
+from tests.support.api.status import read_status
 
 READER, ADMIN = ("read",), ("admin",)
 
@@ -37,15 +37,15 @@ def test_last_admin_token_expires(
         cluster.do(TOKEN.put(ApiToken(f"secret-{number}", number.to_bytes(32), scopes, end_ms), force=True))
     file_tokens = [Token("file", "00" * 32, scopes) for scopes in in_file]
     told = list(find_token_problems(cluster.state, file_tokens, NOW_MS))
-    assert found == [(each["code"], each["severity"]) for each in told]
-    assert not any("secret-" in each["text"] for each in told)
+    assert found == [(each.code, each.severity) for each in told]
+    assert not any("secret-" in each.text for each in told)
 
 
 def test_status_reports_token_expiry(cluster: FakeCluster) -> None:
     """It stands among the problems of the status, with what to do; the doctor passes these on."""
     cluster.do(TOKEN.put(ApiToken("boss", b"\x01" * 32, ADMIN, NOW_MS + DAY_MS), force=True))
     (problem,) = [
-        each for each in build_status(cluster.context(), {})["problems"] if each["code"] == "administrator_ends"
+        each for each in read_status(cluster.context(), {})["problems"] if each["code"] == "administrator_ends"
     ]
     assert "expires on 2023-11-15" in problem["text"]
     assert ["qdns", "token", "create", "NAME", "--scope", "admin"] == problem["next"]

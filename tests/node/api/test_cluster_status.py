@@ -5,22 +5,23 @@ from typing import Any
 
 import pytest
 
-from node.api.monitoring.cluster_status import build_status
+from node.api.monitoring.node_status import NodeStatus, newest_read, nodes_blocking_upgrade
 from node.api.peers import PeerAnswer
 from node.metrics.counters import ProbeSummary
 from node.state.apply.notification_progress import ReceiverStatus
 from node.state.apply.push_targets import TARGET, PushProgress
+from node.state.model.command_formats import unsupported_reason
 from node.state.model.command_types import ReportPush, WithdrawnVote, WithdrawVotes
 from node.state.node_tags import NodeTags
 from node.state.state import Receiver
 from tests.node.api.conftest import NOW_MS, WWW, Api, FakeCluster, Peer
-from tests.support.api.status import codes, decided, peers
+from tests.support.api.status import codes, decided, peers, read_status
 
 
 def test_healthy(cluster: FakeCluster) -> None:
     """A cluster at peace has one row a node and no problems."""
     decided(cluster)
-    status = build_status(cluster.context(), peers(cluster))
+    status = read_status(cluster.context(), peers(cluster))
     assert ("healthy", []) == (status["health"], status["problems"])
     assert [("ns1", "fra", "leader", 0), ("ns2", "ams", "follower", 0), ("ns3", "lhr", "follower", 0)] == [
         (row["name"], row["site"], row["role"], row["lag_entries"]) for row in status["nodes"]
@@ -36,7 +37,7 @@ def test_unreachable_node(cluster: FakeCluster) -> None:
     lost = Peer("ns3", connected=False, last_contact_s=130.0, match_index=2)
     cluster.replica = replace(cluster.replica, peers=(Peer("ns2"), lost))
     answers = peers(cluster) | {"ns3": PeerAnswer(error="connection refused 127.0.0.3:7380")}
-    status = build_status(cluster.context(), answers)
+    status = read_status(cluster.context(), answers)
     row = status["nodes"][2]
     assert ("unreachable", None, 2, cluster.state.index - 2) == (
         row["state"],
@@ -55,7 +56,7 @@ def test_raft_connection_decides_unreachable(cluster: FakeCluster) -> None:
     cut_off = Peer("ns3", connected=False, last_contact_s=5.0)
     cluster.replica = replace(cluster.replica, peers=(Peer("ns2", tags=tags), cut_off))
     answers = peers(cluster) | {"ns2": PeerAnswer(error="127.0.0.2:7380: it asks for a token")}
-    _, second, third = build_status(cluster.context(), answers)["nodes"]
+    _, second, third = read_status(cluster.context(), answers)["nodes"]
     assert ("connected", "2.0", 7) == (second["state"], second["version"], second["reads_format"])
     assert "its status is unknown: 127.0.0.2:7380: it asks for a token" == second["error"]
     assert ("unreachable", "follower") == (third["state"], third["role"])
@@ -75,10 +76,10 @@ def test_differing_digests(cluster: FakeCluster) -> None:
     """Two states at one index are critical and stand first."""
     decided(cluster)
     cluster.vote("192.0.2.10", False)
-    status = build_status(cluster.context(), peers(cluster, state_digest="0000"))
+    status = read_status(cluster.context(), peers(cluster, state_digest="0000"))
     assert ("critical", "digest_mismatch") == (status["health"], codes(status)[0])
     assert "digest_mismatch" not in codes(
-        build_status(cluster.context(), peers(cluster, state_digest="0000", applied_index=1))
+        read_status(cluster.context(), peers(cluster, state_digest="0000", applied_index=1))
     )
 
 
@@ -93,7 +94,7 @@ def test_without_a_leader(cluster: FakeCluster, fields: Any, code: str, sentence
     """Without quorum or leader the status is critical and says what still works."""
     lonely = tuple(replace(peer, connected=False) for peer in cluster.replica.peers)
     cluster.replica = replace(cluster.replica, peers=lonely, **fields)
-    status = build_status(cluster.context(), {})
+    status = read_status(cluster.context(), {})
     problem = status["problems"][0]
     assert ("critical", code) == (status["health"], problem["code"])
     assert sentence in problem["text"]
@@ -104,21 +105,21 @@ def test_endpoints_down(cluster: FakeCluster) -> None:
     """One endpoint down is told with its votes, most of them down as fail-open, all down as critical."""
     decided(cluster)
     cluster.vote("2001:db8::12", False, "ns1", "ns2")
-    status = build_status(cluster.context(), peers(cluster))
+    status = read_status(cluster.context(), peers(cluster))
     assert "www.example.org 2001:db8::12 is withdrawn: 2 of 3 nodes voted down" == status["problems"][0]["text"]
     assert ["qdns", "service", "show", "www.example.org"] == status["problems"][0]["next"]
     cluster.vote("192.0.2.11", False)
-    assert ["fail_open"] == codes(build_status(cluster.context(), peers(cluster)))
+    assert ["fail_open"] == codes(read_status(cluster.context(), peers(cluster)))
     cluster.vote("192.0.2.10", False)
-    status = build_status(cluster.context(), peers(cluster))
+    status = read_status(cluster.context(), peers(cluster))
     assert ("critical", ["service_down"]) == (status["health"], codes(status))
 
 
 def test_undecided_endpoints(cluster: FakeCluster) -> None:
     """An endpoint without a majority is a problem once it should have had one."""
-    assert [] == codes(build_status(cluster.context(), peers(cluster)))
+    assert [] == codes(read_status(cluster.context(), peers(cluster)))
     cluster.now_ms = NOW_MS + 11_000
-    status = build_status(cluster.context(), peers(cluster))
+    status = read_status(cluster.context(), peers(cluster))
     assert ["undecided", "push_behind"] == codes(status)
     assert "192.0.2.10, 192.0.2.11, 2001:db8::12" in status["problems"][0]["text"]
 
@@ -128,7 +129,7 @@ def test_frozen_failover(cluster: FakeCluster) -> None:
 
     def withdraw(node: str) -> dict[str, Any]:
         cluster.do(WithdrawVotes(node, (WithdrawnVote(WWW, "192.0.2.10", "cannot read the password"),)))
-        return build_status(cluster.context(), peers(cluster))
+        return read_status(cluster.context(), peers(cluster))
 
     decided(cluster)
     assert [] == codes(withdraw("ns1"))
@@ -137,7 +138,7 @@ def test_frozen_failover(cluster: FakeCluster) -> None:
     assert "192.0.2.10, so the last verdict stays (ns1: cannot read" in status["problems"][0]["text"]
     assert ["failover_frozen"] == codes(withdraw("ns3"))
     cluster.vote("192.0.2.10", True, "ns1", "ns2")
-    assert [] == codes(build_status(cluster.context(), peers(cluster)))
+    assert [] == codes(read_status(cluster.context(), peers(cluster)))
 
 
 def test_failing_receivers(cluster: FakeCluster) -> None:
@@ -148,7 +149,7 @@ def test_failing_receivers(cluster: FakeCluster) -> None:
         ReceiverStatus("new", "script", "/bin/page", None),
         ReceiverStatus("ops", "webhook", "hooks.test", Receiver(7, 9, delivered=3)),
     )
-    status = build_status(cluster.context(notifier__status=lambda: rows), peers(cluster))
+    status = read_status(cluster.context(notifier__status=lambda: rows), peers(cluster))
     (problem,) = status["problems"]
     assert ("degraded", "receiver_failing") == (status["health"], problem["code"])
     assert problem["text"] == ("notifications to mail fail: 3 failed attempts, the last from ns2: HTTP 503")
@@ -160,7 +161,7 @@ def test_failing_push(cluster: FakeCluster) -> None:
     decided(cluster)
     cluster.do(ReportPush("knot", "ns2", 5, False, "NOTAUTH"))
     context = cluster.context(pusher__progress=lambda: [PushProgress("knot", 5)])
-    (problem,) = build_status(context, peers(cluster))["problems"]
+    (problem,) = read_status(context, peers(cluster))["problems"]
     assert ("push_failing", "push target knot fails: NOTAUTH") == (problem["code"], problem["text"])
     assert ["qdns", "push", "show", "knot"] == problem["next"]
 
@@ -171,7 +172,7 @@ def test_pushes(cluster: FakeCluster) -> None:
 
     def state(wanted: int) -> tuple[str, str]:
         context = cluster.context(pusher__progress=lambda: [PushProgress("knot", wanted)])
-        row = build_status(context, peers(cluster))["pushes"][0]
+        row = read_status(context, peers(cluster))["pushes"][0]
         return row["state"], row["detail"]
 
     assert ("idle", "") == state(0)
@@ -180,7 +181,7 @@ def test_pushes(cluster: FakeCluster) -> None:
     assert ("failing", "NOTAUTH") == state(5)
     assert "push target knot fails: NOTAUTH" in [
         problem["text"]
-        for problem in build_status(
+        for problem in read_status(
             cluster.context(pusher__progress=lambda: [PushProgress("knot", 5)]), peers(cluster)
         )["problems"]
     ]
@@ -192,29 +193,29 @@ def test_problems_of_other_nodes(cluster: FakeCluster) -> None:
     """Lag, late probes, a starting and a cut off node are told of."""
     decided(cluster)
     late = {"running": True, "endpoints": 3, "late": 2}
-    status = build_status(
+    status = read_status(
         cluster.context(),
         peers(cluster, applied_index=-500, probes=late, quorum=False),
     )
     assert ["node_isolated", "node_lags", "probes_late"] == codes(status)
-    assert ["node_starting"] == codes(build_status(cluster.context(), peers(cluster, state="starting")))
+    assert ["node_starting"] == codes(read_status(cluster.context(), peers(cluster, state="starting")))
 
 
 def test_probe_problems(cluster: FakeCluster) -> None:
     """A share of probes that begin late is told with how late and how loaded; a node that is isolated or cannot probe is told of."""
     decided(cluster)
     behind = ProbeSummary(endpoints=3, late_percent=12.5, schedule_delay_ms=340, load_factor=1.25)
-    (problem,) = build_status(cluster.context(prober__summary=lambda: behind), peers(cluster))["problems"]
+    (problem,) = read_status(cluster.context(prober__summary=lambda: behind), peers(cluster))["problems"]
     expected = "12.5 % of the probes of ns1 start late, by up to 340 ms, because it has too many probes: its health votes are delayed"
     assert ("probes_late", "warning", expected) == (problem["code"], problem["severity"], problem["text"])
     now_and_then = ProbeSummary(endpoints=3, late_percent=0.5, schedule_delay_ms=200, load_factor=0.1)
-    assert [] == codes(build_status(cluster.context(prober__summary=lambda: now_and_then), peers(cluster)))
-    isolated = build_status(
+    assert [] == codes(read_status(cluster.context(prober__summary=lambda: now_and_then), peers(cluster)))
+    isolated = read_status(
         cluster.context(prober__summary=lambda: ProbeSummary(is_isolated=True)), peers(cluster)
     )
     assert ["probes_isolated"] == codes(isolated)
     barred = ProbeSummary(stale=3, why_stale="it may not ping")
-    (stale,) = build_status(cluster.context(prober__summary=lambda: barred), peers(cluster))["problems"]
+    (stale,) = read_status(cluster.context(prober__summary=lambda: barred), peers(cluster))["problems"]
     expected = "ns1 cannot check 3 endpoints and does not vote on them: it may not ping"
     assert ("probes_stale", expected) == (stale["code"], stale["text"])
 
@@ -305,3 +306,18 @@ def test_starting_node_is_live_but_not_ready(cluster: FakeCluster) -> None:
     assert f"[-]store not ok: {reason}\n" in api.get("/readyz").text
     (problem,) = (each for each in api.get("/v1/status").json()["problems"] if each["code"] == "node_starting")
     assert f"ns1 is starting and answers SERVFAIL: {reason}" == problem["text"]
+
+
+class TestBlockingNodes:
+    def test_reason_names_blocking_nodes(self) -> None:
+        rows = [
+            NodeStatus(name="ns1", reads_format=2, version="2.0"),
+            NodeStatus(name="ns2", reads_format=1, version="1.0"),
+            NodeStatus(name="ns3", reads_format=None, version=None),
+            NodeStatus(name="old", member_role="replica", reads_format=1, version="1.0"),
+            NodeStatus(name="new", member_role="replica", reads_format=3, version="3.0"),
+        ]
+        assert 2 == newest_read(rows)
+        holders = nodes_blocking_upgrade(2, rows)
+        assert ("ns2 (version 1.0, reads format 1)", "ns3 (does not answer)") == holders
+        assert "log format 2, but the cluster uses format 1: upgrade ns2" in unsupported_reason(2, 1, holders)

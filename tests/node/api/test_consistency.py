@@ -4,12 +4,11 @@ from dataclasses import replace
 
 import pytest
 
-from node.api.monitoring.cluster_status import build_status
 from raft.state_comparison import Divergence
 from raft.state_repair import RepairStatus
 from tests.node.api.conftest import Api, FakeCluster
 from tests.support.api.pages import text
-from tests.support.api.status import codes, decided, peers
+from tests.support.api.status import codes, decided, peers, read_status
 
 
 @pytest.mark.parametrize(
@@ -25,7 +24,7 @@ def test_diverged_node(api: Api, repair: RepairStatus, sentence: str) -> None:
     answers = peers(cluster)
     assert 200 == api.get("/readyz").status_code
     cluster.replica = replace(cluster.replica, divergence=Divergence((("ns1", 7),)), repair=repair)
-    status = build_status(cluster.context(), answers)
+    status = read_status(cluster.context(), answers)
     assert ("critical", "state_diverged") == (status["health"], codes(status)[0])
     assert sentence in status["problems"][0]["text"]
     assert "✕ diverged" in text(api.get("/").text)
@@ -36,7 +35,7 @@ def test_diverged_node(api: Api, repair: RepairStatus, sentence: str) -> None:
 def test_no_majority_leaves_all_nodes_ready(api: Api) -> None:
     cluster = decided(api.cluster)
     cluster.replica = replace(cluster.replica, divergence=Divergence(sides=(("ns1",), ("ns2",))))
-    status = build_status(cluster.context(), peers(cluster))
+    status = read_status(cluster.context(), peers(cluster))
     assert ("critical", ["states_split"]) == (status["health"], codes(status))
     assert 200 == api.get("/readyz").status_code
 
@@ -45,10 +44,10 @@ def test_no_majority_leaves_all_nodes_ready(api: Api) -> None:
 def test_repair_is_a_warning_then_a_note(cluster: FakeCluster, repaired_s: int, health: str) -> None:
     answers = peers(decided(cluster))
     cluster.replica = replace(cluster.replica, repair=RepairStatus(repaired_s=repaired_s))
-    status = build_status(cluster.context(), answers)
+    status = read_status(cluster.context(), answers)
     assert (health, ["state_repaired"]) == (status["health"], codes(status))
 
 
 def test_skipped_entry_is_a_warning(cluster: FakeCluster) -> None:
-    status = build_status(decided(cluster).context(cluster__skipped_index=lambda: 5), peers(cluster))
+    status = read_status(decided(cluster).context(cluster__skipped_index=lambda: 5), peers(cluster))
     assert ("degraded", ["entry_skipped"]) == (status["health"], codes(status))

@@ -4,7 +4,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.api.dashboard.charts import BOTTOM, HEIGHT, TOP, Uptime, chart, uptime
-from node.api.v1.rows import DAY_MS, service_row
+from node.api.v1.rows import DAY_MS
+from node.api.v1.service_rows import service_row
 from node.state.changes.simulation import simulate
 from node.state.service_explanation import explain_service
 from tests.node.api.conftest import NOW_MS, WWW, FakeCluster
@@ -42,7 +43,7 @@ def test_uptime_after_restore(cluster: FakeCluster) -> None:
     assert ("up", 0) == (known.verdict, known.at_ms)
     now_ms = restored_ms + 8 * 60_000
     assert Uptime(100.0, 8 * 60_000) == uptime(after.state, WWW, (ADDRESS, known), now_ms, 30 * DAY_MS)
-    assert service_row(after.state.services[WWW])["changed_at"] is None
+    assert service_row(after.state.services[WWW]).changed_at is None
     story = "\n".join(
         line.text for each in explain_service(after.state, after.state.services[WWW]) for line in each.lines
     )

@@ -11,7 +11,6 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from node.api.context import Token
 from node.api.monitoring import metrics
-from node.api.monitoring.cluster_status import build_status, local_row
 from node.api.monitoring.metrics import expose
 from node.dns.server.counters import Counters, dns_metrics
 from node.dns.worker.stats import LINE_WORDS
@@ -22,6 +21,7 @@ from node.state.model.command_types import ReportPush
 from node.zone.name import from_text
 from raft.status import CertificateStatus
 from tests.node.api.conftest import NOW_MS, SETTINGS, Api, FakeCluster, Peer
+from tests.support.api.status import read_node, read_status
 
 Labels = frozenset[tuple[str, str]]
 
@@ -73,7 +73,7 @@ def _busy(cluster: FakeCluster) -> Api:
 
 def test_raft_metrics_equal_status(busy: Api) -> None:
     """Role, term, indexes, quorum and peers are those of the node's own row."""
-    found, row = read(busy.get("/metrics").text), local_row(busy.context)
+    found, row = read(busy.get("/metrics").text), read_node(busy.context)
     for key in ("term", "commit_index", "applied_index", "lag_entries"):
         assert row[key] == at(found, f"raft_{key}")
     assert 4 == at(found, "raft_lag_entries")
@@ -100,7 +100,7 @@ def test_raft_metrics_equal_status(busy: Api) -> None:
 
 def test_state_metrics_equal_status(busy: Api) -> None:
     """Zones, verdicts, votes and pushes are those of the status document."""
-    found, status = read(busy.get("/metrics").text), build_status(busy.context, {})
+    found, status = read(busy.get("/metrics").text), read_status(busy.context, {})
     (zone,), (service,), (push,) = status["zones"], status["services"], status["pushes"]
     assert (zone["serial"], zone["rrsets"]) == (
         at(found, "zone_serial", zone="example.org"),
@@ -133,7 +133,7 @@ def test_state_metrics_equal_status(busy: Api) -> None:
 
 def test_dns_metrics_equal_status(busy: Api) -> None:
     """What was answered is counted by transport, type and rcode, what was not by reason."""
-    found, row = read(busy.get("/metrics").text), local_row(busy.context)["answers"]
+    found, row = read(busy.get("/metrics").text), read_node(busy.context)["answers"]
     for key, name, label in (
         ("queries", "dns_queries_total", "transport"),
         ("types", "dns_queries_by_type_total", "type"),
@@ -178,7 +178,7 @@ def test_limits(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
 def test_escaped_names(cluster: FakeCluster) -> None:
     """A zone whose name holds quotes and backslashes is read back as it is."""
     cluster.do(PutZone(from_text('a\\"b.test'), SETTINGS))
-    zones = build_status(cluster.context(), {})["zones"]
+    zones = read_status(cluster.context(), {})["zones"]
     found = read(expose(cluster.context()).decode())
     for row in zones:
         assert row["serial"] == at(found, "zone_serial", zone=row["zone"])

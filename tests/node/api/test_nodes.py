@@ -6,11 +6,11 @@ from typing import Any
 import pytest
 
 from node.api.context import Token
-from node.api.monitoring.cluster_status import build_status, local_row
 from node.api.peers import PeerAnswer
 from node.state.model.command import Member
 from raft.proposal import Committed, NotCommitted, Outcome
 from tests.node.api.conftest import Api, FakeCluster
+from tests.support.api.status import read_node, read_status
 
 
 class Asked:
@@ -137,18 +137,18 @@ def test_invalid_names(cluster: FakeCluster, name: str) -> None:
 def test_different_configuration_files(cluster: FakeCluster) -> None:
     """Nodes whose files say otherwise in what all share are named, those of the smaller side first."""
     context = cluster.context(file__config_hashes={"dns.cookies": "a", "[[nodes]]": "a"})
-    own = local_row(context)
+    own = read_node(context)
     answers = {
         "ns2": PeerAnswer(own | {"name": "ns2", "config_hashes": {"dns.cookies": "b", "[[nodes]]": "a"}}),
         "ns3": PeerAnswer(own | {"name": "ns3"}),
     }
-    told = {each["code"]: each["text"] for each in build_status(context, answers)["problems"]}
+    told = {each["code"]: each["text"] for each in read_status(context, answers)["problems"]}
     assert (
         "the configuration files of ns2 and ns1, ns3 differ in settings that must be equal: dns.cookies"
         == told["config_drift"]
     )
     answers["ns2"] = PeerAnswer(own | {"name": "ns2", "config_hashes": {}})
-    assert "config_drift" not in {each["code"] for each in build_status(context, answers)["problems"]}
+    assert "config_drift" not in {each["code"] for each in read_status(context, answers)["problems"]}
 
 
 def test_configuration_differs_from_members(cluster: FakeCluster) -> None:

@@ -5,7 +5,6 @@ from typing import Any
 
 import pytest
 
-from node.api.monitoring.cluster_status import build_status, local_row
 from node.api.monitoring.replica_rows import report_replicas
 from node.api.peers import PeerAnswer, Peers
 from node.cli.status_view import headline
@@ -13,7 +12,7 @@ from node.state.node_tags import NodeTags
 from raft.halt import Halt
 from tests.node.api.conftest import Api, FakeCluster, Peer, Replica
 from tests.support.api.replicas import MEMBERS, NAMES, with_replicas
-from tests.support.api.status import codes, peers
+from tests.support.api.status import codes, peers, read_node, read_status
 
 VOTER_URLS = {name: f"http://{name}" for name in ("ns1", "ns2", "ns3")}
 
@@ -68,7 +67,7 @@ def test_replica_asks_another_only_with_shared_token(cluster: FakeCluster) -> No
 
 
 def test_healthy_without_asking(cluster: FakeCluster) -> None:
-    status = build_status(with_replicas(cluster).context(), peers(cluster))
+    status = read_status(with_replicas(cluster).context(), peers(cluster))
     row = row_of(status, "r7")
     assert ("connected", 2, "1.0", None) == (row["state"], row["lag_entries"], row["version"], row["error"])
     assert [] == status["problems"]
@@ -77,12 +76,12 @@ def test_healthy_without_asking(cluster: FakeCluster) -> None:
 
 def test_follower_and_replica_show_leaders_view(cluster: FakeCluster) -> None:
     with_replicas(cluster, r1={"connected": False}, r2={"halt": Halt(3, "Upgrade it.")})
-    answers = peers(cluster) | {"ns1": PeerAnswer(local_row(cluster.context()))}
+    answers = peers(cluster) | {"ns1": PeerAnswer(read_node(cluster.context()))}
     cut_off = tuple(Peer(name, connected=False) for name in NAMES)
     cluster.replica = replace(cluster.replica, node="ns2", role="follower", learners=cut_off)
-    on_follower = build_status(cluster.context(node="ns2"), answers)
+    on_follower = read_status(cluster.context(node="ns2"), answers)
     become_replica(cluster)
-    for status in (on_follower, build_status(cluster.context(node="r0"), answers)):
+    for status in (on_follower, read_status(cluster.context(node="r0"), answers)):
         assert ["node_unreachable", "node_halted"] == codes(status)
         assert "(no Raft connection with ns1)" in status["problems"][0]["text"]
         assert (
@@ -94,25 +93,25 @@ def test_follower_and_replica_show_leaders_view(cluster: FakeCluster) -> None:
 
 def test_failed_request_is_reported(cluster: FakeCluster) -> None:
     answers = peers(with_replicas(cluster)) | {"r7": PeerAnswer(error="timed out r7")}
-    status = build_status(cluster.context(), answers)
+    status = read_status(cluster.context(), answers)
     assert ["r7 is connected; its status is unknown: timed out r7"] == [p["text"] for p in status["problems"]]
 
 
 def test_problem_of_many_replicas_appears_once(cluster: FakeCluster) -> None:
     with_replicas(cluster, **{name: {"connected": False} for name in NAMES[:12]})
-    (problem,) = build_status(cluster.context(), peers(cluster))["problems"]
+    (problem,) = read_status(cluster.context(), peers(cluster))["problems"]
     assert problem["text"].startswith("12 replicas have this problem: r0 is unreachable")
 
 
 def test_new_leader_invents_no_lag(cluster: FakeCluster) -> None:
     with_replicas(cluster, r1={"connected": False, "match_index": 0})
-    assert None is report_replicas(cluster.replica)["r1"]["lag_entries"]
+    assert None is report_replicas(cluster.replica)["r1"].lag_entries
 
 
 def test_replica_without_majority(cluster: FakeCluster) -> None:
     voters = (Peer("ns1"), Peer("ns2", connected=False), Peer("ns3", connected=False))
     become_replica(with_replicas(cluster), peers=voters, has_quorum=False, leader=None)
-    status = build_status(cluster.context(node="r0"), {"ns1": PeerAnswer({"name": "ns1", "replicas": 5})})
+    status = read_status(cluster.context(node="r0"), {"ns1": PeerAnswer({"name": "ns1", "replicas": 5})})
     assert "this node reaches 1 of 3 nodes" in status["problems"][0]["text"]
     assert "unknown" == row_of(status, "r7")["state"]
 
@@ -121,7 +120,7 @@ def test_replica_without_majority(cluster: FakeCluster) -> None:
 def test_replica_without_data_is_not_healthy(cluster: FakeCluster, match_index: int) -> None:
     """It has not replied yet, or waits for its first snapshot. A short log makes no large lag."""
     with_replicas(cluster, r1={"match_index": match_index})
-    status = build_status(cluster.context(), peers(cluster))
+    status = read_status(cluster.context(), peers(cluster))
     assert ["r1 is connected; it has not confirmed any data to ns1"] == [p["text"] for p in status["problems"]]
 
 
@@ -135,7 +134,7 @@ def test_announced_url_replaces_configured_one(cluster: FakeCluster, announced: 
 
 
 def test_replica_says_that_it_cannot_ask_another(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    leader = PeerAnswer(local_row(with_replicas(cluster).context()))
+    leader = PeerAnswer(read_node(with_replicas(cluster).context()))
     monkeypatch.setattr(Peers, "_ask", lambda *_: leader)
     become_replica(cluster)
     row = Api(cluster, node="r0", peer_urls=VOTER_URLS).get("/v1/nodes/r7").json()
@@ -144,6 +143,6 @@ def test_replica_says_that_it_cannot_ask_another(cluster: FakeCluster, monkeypat
 
 def test_halted_replica_without_data_claims_no_answers(cluster: FakeCluster) -> None:
     become_replica(with_replicas(cluster), halt=Halt(1, "Upgrade it."))
-    status = build_status(cluster.context(node="r0"), {})
+    status = read_status(cluster.context(node="r0"), {})
     assert "DNS answers from log index" in headline(status)
     assert headline(status | {"zones": []}).endswith("it has no zones to answer from")

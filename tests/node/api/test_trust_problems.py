@@ -3,30 +3,33 @@
 from dataclasses import replace
 from typing import Any
 
+import msgspec
 import pytest
 
-from node.api.monitoring.cluster_status import build_status, local_row
+from node.api.monitoring.cluster_status import local_row
 from node.api.monitoring.node_problems import find_clock_problems
+from node.api.monitoring.node_status import NodeStatus
 from node.api.monitoring.trust_problems import find_trust_problems
 from node.api.peers import PeerAnswer
 from raft.clocks import ClockStatus
 from raft.status import CertificateStatus
 from tests.node.api.conftest import NOW_MS, FakeCluster
+from tests.support.api.status import read_node, read_status
 
 
 def row(name: str, **fields: Any) -> dict[str, Any]:
     return {"name": name, "certificate": None, "refusals": {}} | fields
 
 
-def told(*rows: dict[str, Any]) -> list[tuple[str, str, str]]:
-    return [(each["code"], each["severity"], each["text"]) for each in find_trust_problems(rows)]
+def told(*rows: NodeStatus) -> list[tuple[str, str, str]]:
+    return [(problem.code, problem.severity, problem.text) for problem in find_trust_problems(rows)]
 
 
-def ending(name: str, in_days: float, problem: str = "") -> dict[str, Any]:
+def ending(name: str, in_days: float, problem: str = "") -> NodeStatus:
     cluster = FakeCluster()
     certificate = CertificateStatus(0, NOW_MS / 1000 + in_days * 86_400, problem)
     cluster.replica = replace(cluster.replica, certificate=certificate)
-    return local_row(cluster.context()) | {"name": name}
+    return msgspec.structs.replace(local_row(cluster.context()), name=name)
 
 
 @pytest.mark.parametrize(
@@ -41,9 +44,9 @@ def ending(name: str, in_days: float, problem: str = "") -> dict[str, Any]:
 def test_certificate_expiry(in_days: float, expected: list[tuple[str, str]]) -> None:
     """Nothing while there is time, a warning in the last 30 days, critical afterwards; with the command that renews."""
     found = list(find_trust_problems([ending("ns3", in_days)]))
-    assert expected == [(each["code"], each["severity"]) for each in found]
-    assert [["qdns", "init", "--renew", "ns3"]] * len(expected) == [each["next"] for each in found]
-    assert all("ns3" in each["text"] for each in found)
+    assert expected == [(each.code, each.severity) for each in found]
+    assert [["qdns", "init", "--renew", "ns3"]] * len(expected) == [each.next for each in found]
+    assert all("ns3" in each.text for each in found)
 
 
 def test_unusable_certificate() -> None:
@@ -71,21 +74,21 @@ def test_refused_node() -> None:
 )
 def test_wrong_clocks(cluster: FakeCluster, offsets_s: dict[str, float], expected: list[str]) -> None:
     status = replace(cluster.replica, clock=ClockStatus(offsets_s=offsets_s))
-    assert expected == [problem["text"].partition(";")[0] for problem in find_clock_problems(status)]
+    assert expected == [problem.text.partition(";")[0] for problem in find_clock_problems(status)]
 
 
 def test_disputed_time_blames_nobody(cluster: FakeCluster) -> None:
     clock = ClockStatus(is_agreed=False, is_disputed=True, offsets_s={"ns1": 0.0, "ns2": -900.0})
     (problem,) = find_clock_problems(replace(cluster.replica, clock=clock))
-    assert "clocks_disagree" == problem["code"]
-    assert problem["text"].startswith("no majority agrees on the time: ns1 is 900.0 s ahead of ns2;")
+    assert "clocks_disagree" == problem.code
+    assert problem.text.startswith("no majority agrees on the time: ns1 is 900.0 s ahead of ns2;")
 
 
 def test_problems_in_status(cluster: FakeCluster) -> None:
     """A peer's refusals come from its answer. Its clock is known without one."""
     cluster.replica = replace(cluster.replica, clock=ClockStatus(offsets_s={"ns1": 0.0, "ns2": 7.0}))
-    own = local_row(cluster.context())
+    own = read_node(cluster.context())
     third = own | {"name": "ns3", "role": "follower", "refusals": {"ns2": "has another shared secret"}}
-    status = build_status(cluster.context(), {"ns3": PeerAnswer(third)})
+    status = read_status(cluster.context(), {"ns3": PeerAnswer(third)})
     assert {"clock_off", "node_refused"} <= {each["code"] for each in status["problems"]}
     assert [0.0, 7.0, None] == [each["clock_offset_s"] for each in status["nodes"]]

@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from node.api.monitoring import zone_problems
-from node.api.monitoring.cluster_status import build_status, find_own_problems
+from node.api.monitoring.cluster_status import find_own_problems
 from node.state import snapshot
 from node.state.backup import BackupReader
 from node.state.model.command import PutZone
@@ -16,7 +16,7 @@ from node.zone.rrset import DNSKEY, DS, NS, NSEC3PARAM, RRSIG, SOA, A, RRset, ma
 from node.zone.zone import Replacement, with_changes
 from tests.node.api.conftest import KEYRING, NOW_MS, SETTINGS, ZONE, FakeCluster
 from tests.support.api.dnssec import sign
-from tests.support.api.status import decided, peers
+from tests.support.api.status import decided, peers, read_status
 from tests.support.state.backups import backup_of
 
 CHILD = from_text("sub.example.org")
@@ -36,7 +36,7 @@ def signatures(name: Name, covered: int, *left_s: int) -> RRset:
 
 
 def problems(cluster: FakeCluster) -> list[tuple[str, str, str]]:
-    rows = build_status(cluster.context(), peers(cluster))["problems"]
+    rows = read_status(cluster.context(), peers(cluster))["problems"]
     return [(row["code"], row["subject"], row["severity"]) for row in rows]
 
 
@@ -71,7 +71,7 @@ def test_scan_finds_a_signature_below_the_apex(cluster: FakeCluster, monkeypatch
         read.clear()
         rows = find_own_problems(context, peers(cluster))
         assert len(read) <= 5 + 2
-    assert ["signatures_end"] == [row["code"] for row in rows]
+    assert ["signatures_end"] == [row.code for row in rows]
     put(cluster, ZONE, signatures(names[7], A, 30 * DAY_S))
     assert [] == find_own_problems(context, peers(cluster))
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from node.api.http.json_encoding import encode
-from node.api.v1.services import full_row
+from node.api.v1.service_rows import full_row
 from node.cli.commands.service_edit import TEXT_BYTES_MAX
 from node.health.service import Service
 from node.state.state import EndpointState, ServiceState

@@ -10,7 +10,7 @@ import pytest
 import structlog
 from msgspec import structs
 
-from node.api.monitoring.cluster_status import build_status, local_row, monitor_row
+from node.api.monitoring.cluster_status import monitor_row
 from node.api.peers import PeerAnswer
 from node.daemon import problem_monitor
 from node.daemon.problem_monitor import ProblemMonitor
@@ -23,7 +23,7 @@ from node.util.faults import INTERNAL_ERROR_S, Fault, Faults, faults
 from node.util.tasks import log_loop_error, start_task
 from tests.node.api.conftest import SEED, FakeCluster
 from tests.support.api.replicas import with_replicas
-from tests.support.api.status import decided, peers
+from tests.support.api.status import as_json, decided, peers, read_node, read_status
 
 SETTINGS = NotifierSettings("prod", {"ops": Receiver("ops", Webhook("https://hooks.example.net/"))})
 TABLE = Fault("table_failed", "warning", "the answer table has failed")
@@ -85,7 +85,7 @@ def test_fault_becomes_status_metric_and_notification(cluster: FakeCluster) -> N
     assert ({}, []) == (watched.findings.counts, watched.received)
     faults.begin(TABLE)
     watched.run()
-    status = build_status(cluster.context(), peers(cluster))
+    status = read_status(cluster.context(), peers(cluster))
     assert ("degraded", "ns1: the answer table has failed") == (status["health"], status["problems"][0]["text"])
     assert {("table_failed", "warning"): 1} == watched.findings.counts
     faults.end(TABLE.code)
@@ -125,15 +125,15 @@ def test_problem_of_a_replica_is_sent_by_it_and_shown_by_the_leader(cluster: Fak
     faults.begin(TABLE)
     replica.run()
     assert [("problem.started", "table_failed r0")] == replica.received
-    row = monitor_row(cluster.context(node="r0", findings=replica.findings))
+    row = as_json(monitor_row(cluster.context(node="r0", findings=replica.findings)))
     faults.end(TABLE.code)
 
     leader = Watched(cluster)
     leader.answers["r0"] = PeerAnswer(row)
     leader.run()
     assert ("problem.started", "table_failed r0") not in leader.received
-    leader_row = local_row(cluster.context(findings=leader.findings))
-    status = build_status(cluster.context(node="ns2"), peers(cluster) | {"ns1": PeerAnswer(leader_row)})
+    leader_row = read_node(cluster.context(findings=leader.findings))
+    status = read_status(cluster.context(node="ns2"), peers(cluster) | {"ns1": PeerAnswer(leader_row)})
     assert "r0: the answer table has failed" in [problem["text"] for problem in status["problems"]]
 
 

@@ -13,7 +13,6 @@ from node.cluster.cluster import Cluster, Machine
 from node.cluster.leader_tasks import LeaderTasks, LeaderTaskSettings
 from node.state import machine, snapshot
 from node.state.model.command import ClearVotes, Command, Entry, Member, PutZone, Seed, SetFormat, encode
-from node.state.model.command_formats import newest_read, nodes_blocking_upgrade, unsupported_reason
 from node.state.node_tags import NodeTags
 from node.state.state import Accepted, Refused, State
 from raft.errors import RaftError
@@ -80,21 +79,6 @@ class TestApply:
         assert 3 == state.format == machine.apply_entry(state, 2, Entry(SetFormat(2), 0)).state.format
         for number in (0, -1, 256):
             assert isinstance(machine.apply_entry(state, 2, Entry(SetFormat(number), 0)).result, Refused)
-
-
-class TestBlockingNodes:
-    def test_reason_names_blocking_nodes(self) -> None:
-        rows = [
-            {"name": "ns1", "reads_format": 2, "version": "2.0"},
-            {"name": "ns2", "reads_format": 1, "version": "1.0"},
-            {"name": "ns3", "reads_format": None, "version": None},
-            {"name": "old", "member_role": "replica", "reads_format": 1, "version": "1.0"},
-            {"name": "new", "member_role": "replica", "reads_format": 3, "version": "3.0"},
-        ]
-        assert 2 == newest_read(rows)
-        holders = nodes_blocking_upgrade(2, rows)
-        assert ("ns2 (version 1.0, reads format 1)", "ns3 (does not answer)") == holders
-        assert "log format 2, but the cluster uses format 1: upgrade ns2" in unsupported_reason(2, 1, holders)
 
 
 class TestLeader:

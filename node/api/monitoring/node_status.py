@@ -1,0 +1,144 @@
+"""The status of one node, as it tells it to clients and to the other nodes."""
+
+from collections.abc import Iterable
+from typing import Annotated, Any, Literal
+
+from msgspec import UNSET, Struct, UnsetType, field
+
+from node.api.http.field_types import Timestamp, doc
+from node.api.monitoring.problem_rows import StatusProblem
+from node.api.monitoring.replica_rows import ReplicaReport
+from node.util.faults import Fault
+
+NodeState = Literal[
+    "ready", "starting", "outdated", "expired", "connected", "halted", "diverged", "unreachable", "unknown"
+]
+
+
+class ProberStatus(Struct):
+    """State of a node's prober."""
+
+    running: bool = False
+    endpoints: int = 0
+    late: int = 0
+    late_percent: float = 0.0
+    delay_ms: int = 0
+    load: float = 0.0
+    isolated: bool = False
+    stale: Annotated[int, doc("endpoints that the node cannot check")] = 0
+    why_stale: Annotated[str, doc("the reasons, three at most")] = ""
+
+
+class CertificateRow(Struct):
+    """A node's own certificate."""
+
+    ends_at: Timestamp
+    days_left: int
+    problem: str
+
+
+class Consistency(Struct):
+    """What a node knows from comparing digests with the others, and its own repairs."""
+
+    differing: Annotated[dict[str, int], doc("nodes that differ from the majority, with the log index")]
+    sides: Annotated[list[list[str]], doc("the voters by digest, if they differ and none has a majority")]
+    is_repairing: bool
+    next_repair_s: Annotated[int, doc("seconds until another repair is allowed")]
+    repair_error: Annotated[str, doc("why the latest repair failed")]
+    repaired_s: Annotated[int | None, doc("seconds since the latest repair")]
+    skipped_index: Annotated[int | None, doc("a log entry that it could not apply in the last hour")]
+
+
+class NodeStatus(Struct):
+    """Status of a node; unknown values are null. Of a replica that was not asked, it has what the leader knows.
+
+    Every field but the name has a default, as a node of another version may not send it.
+    """
+
+    name: str
+    member_role: Literal["voter", "learner", "replica"] = "voter"
+    site: str = ""
+    api: str = ""
+    role: str | None = None
+    leader: str | None = None
+    quorum: bool | None = None
+    state: Annotated[
+        NodeState,
+        doc(
+            "outdated: it answers DNS from its disk, and has not caught up since its start; "
+            "expired: it answers SERVFAIL because of serve_stale_for; "
+            "connected: its Raft connection works, its status is unknown; "
+            "unreachable: that connection is down; "
+            "halted: its disk has failed, or it is a replica that cannot apply the log; "
+            "it answers DNS from its old data, or SERVFAIL without any; "
+            "diverged: its data differs from that of the majority; "
+            "unknown: no voter has reported on this replica"
+        ),
+    ] = "unreachable"
+    term: int | None = None
+    commit_index: int | None = None
+    applied_index: int | None = None
+    lag_entries: int | None = None
+    state_digest: str | None = None
+    consistency: Consistency | None = None
+    version: str | None = None
+    started_at: Timestamp = None
+    dns: list[str] = field(default_factory=list)
+    format: int | None = None
+    reads_format: int | None = None
+    config_hashes: Annotated[dict[str, str], doc("of the settings that must be equal")] = field(
+        default_factory=dict
+    )
+    probes: ProberStatus | None = None
+    answers: Annotated[dict[str, Any], doc("counts of DNS answers since the start")] = field(
+        default_factory=dict
+    )
+    stale_s: Annotated[float | None, doc("since it heard a leader")] = None
+    election_timeout_ms: Annotated[int | None, doc("minimum; grows with the round-trip time")] = None
+    heartbeat_ms: Annotated[int | None, doc("heartbeat interval while it is the leader")] = None
+    disk_write_ms: Annotated[int | None, doc("median of its latest writes to disk")] = None
+    stalled_s: Annotated[float | None, doc("for how long this leader cannot commit")] = None
+    lost_entries: Annotated[
+        dict[str, int], doc("by node: acknowledged changes that it lacked in the last 5 minutes")
+    ] = field(default_factory=dict)
+    error: Annotated[str | None, doc("why it is not ready, and what to do")] = None
+    worker_problem: Annotated[str | None, doc("which UDP or TCP workers do not answer, and why")] = None
+    certificate: CertificateRow | None = None
+    refusals: Annotated[dict[str, str], doc("by node: why there is no connection")] = field(
+        default_factory=dict
+    )
+    secondary_warnings: Annotated[list[str], doc("what the leader finds at secondaries")] = field(
+        default_factory=list
+    )
+    unreadable: Annotated[
+        list[str], doc("receivers and TSIG keys of the cluster that it cannot use, and why")
+    ] = field(default_factory=list)
+    faults: list[Fault] = field(default_factory=list)
+    replica_problems: Annotated[
+        list[StatusProblem], doc("found by replicas; only on them and on the leader")
+    ] = field(default_factory=list)
+    alarms: Annotated[list[dict[str, Any]] | UnsetType, doc("what was notified; only with scope=monitor")] = (
+        UNSET
+    )
+    clock_offset_s: Annotated[float | None, doc("how far its clock is ahead of the cluster's time")] = None
+    round_trip_ms: Annotated[float | None, doc("between it and the node that answers")] = None
+    clock_ms: int | UnsetType = UNSET
+    replicas: Annotated[dict[str, ReplicaReport] | UnsetType, doc("by name; only with scope=local")] = UNSET
+    since_at: Timestamp = None
+
+
+def newest_read(nodes: Iterable[NodeStatus]) -> int:
+    """Return the newest log format that any voter or learner reads."""
+    return max((node.reads_format or 0 for node in nodes if node.member_role != "replica"), default=0)
+
+
+def nodes_blocking_upgrade(needed: int, nodes: Iterable[NodeStatus]) -> tuple[str, ...]:
+    """Return the voters and learners, as text, that are not known to read the log format."""
+    members = (node for node in nodes if node.member_role != "replica")
+    return tuple(_describe_format(node) for node in members if (node.reads_format or 0) < needed)
+
+
+def _describe_format(node: NodeStatus) -> str:
+    if node.reads_format is not None:
+        return f"{node.name} (version {node.version}, reads format {node.reads_format})"
+    return f"{node.name} ({node.version or 'does not answer'})"

@@ -1,0 +1,110 @@
+"""Zones in responses and pages."""
+
+from typing import Annotated, Literal
+
+import msgspec
+from msgspec import Struct
+
+from node.api.http.field_types import Index, doc
+from node.api.v1.rows import Row, format_time
+from node.state.apply.catalogs import catalog_of
+from node.state.apply.secondary_zones import expiry_ms
+from node.state.model.command import ZoneSettings
+from node.state.model.zone_settings import settings_index, zone_settings
+from node.state.state import State, is_catalog, is_served
+from node.zone.name import Name, plain, to_text
+from node.zone.zone import Zone
+
+ZoneKind = Literal["primary", "secondary", "catalog"]
+
+
+class ZoneSummary(Struct):
+    """A zone in the status."""
+
+    zone: str
+    serial: int
+    rrsets: Annotated[int, doc("how many there are")]
+    is_served: Annotated[bool, doc("false for catalogs, and secondary zones without data")]
+
+
+class ZoneSource(Struct):
+    """Where a secondary zone comes from, and its last refresh."""
+
+    primaries: list[str]
+    tsig: str
+    tls: str
+    is_catalog: bool
+    catalog: Annotated[str | None, doc("the catalog that added the zone")]
+    status: Literal["empty", "loaded", "expired"]
+    is_pending: Annotated[bool, doc("a refresh was requested and has not ended")]
+    refreshed_at: str | None
+    next_at: str | None
+    expires_at: str | None
+    failures: int
+    problem: str
+    index: Index
+
+
+class ZoneRow(ZoneSummary):
+    """A zone with its settings."""
+
+    index: Index
+    nameservers: list[str]
+    contact: str
+    default_ttl: int
+    negative_ttl: int
+    refresh_s: int
+    retry_s: int
+    expire_s: int
+    serial_policy: str
+    kind: ZoneKind
+    source: ZoneSource | None
+    catalog: Annotated[str | None, doc("the catalog of this cluster that lists it")]
+
+
+def zone_row(state: State, zone: Zone) -> ZoneRow:
+    """Show a zone with its settings."""
+    catalog, source = catalog_of(state, zone.name), source_row(state, zone.name)
+    kind: ZoneKind = "secondary" if source else "primary"
+    return ZoneRow(
+        zone=plain(zone.name),
+        serial=zone.serial,
+        rrsets=zone.rrset_count,
+        is_served=is_served(state, zone.name),
+        index=settings_index(zone),
+        serial_policy=state.serial_policies.get(zone.name, "increment"),
+        kind="catalog" if is_catalog(state, zone.name) else kind,
+        source=source,
+        catalog=plain(catalog.name) if catalog else None,
+        **settings_row(zone_settings(zone)),
+    )
+
+
+def source_row(state: State, name: Name) -> ZoneSource | None:
+    """Show the source and timers of a secondary zone; None for another zone."""
+    stored = state.secondary_zones.get(name)
+    if stored is None:
+        return None
+    return ZoneSource(
+        primaries=list(stored.spec.primaries),
+        tsig=stored.spec.tsig,
+        tls=stored.spec.tls,
+        is_catalog=stored.spec.is_catalog,
+        catalog=plain(stored.catalog) if stored.catalog else None,
+        status=stored.status,
+        is_pending=bool(stored.requested),
+        refreshed_at=format_time(stored.refreshed_ms),
+        next_at=format_time(stored.due_ms),
+        expires_at=None if stored.status == "empty" else format_time(expiry_ms(state, stored)),
+        failures=stored.failures,
+        problem=stored.problem,
+        index=stored.index,
+    )
+
+
+def settings_row(settings: ZoneSettings) -> Row:
+    """Show the settings of a zone."""
+    return msgspec.structs.asdict(settings) | {
+        "nameservers": [to_text(name) for name in settings.nameservers],
+        "contact": to_text(settings.contact),
+    }

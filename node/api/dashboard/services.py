@@ -124,7 +124,7 @@ def _with_details(context: ApiContext, rows: list[ServiceSummary], status: Clust
         service["pushes"] = [
             push
             for push in status.pushes
-            if push["target"] in state.targets and state.targets[push["target"]].spec.covers(zone)
+            if push["name"] in state.targets and state.targets[push["name"]].spec.covers(zone)
         ]
     return services
 

@@ -8,7 +8,7 @@ import asyncio
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
-from typing import cast
+from typing import Annotated
 from urllib.parse import urlencode, urlsplit
 
 import msgspec
@@ -17,7 +17,7 @@ from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.http.cancellation import until_cancelled
-from node.api.http.field_types import Index
+from node.api.http.field_types import Index, reference
 from node.api.http.http_types import Compute, Request, compute_if_large
 from node.api.monitoring.cluster_problems import Health, find_problems, health_of
 from node.api.monitoring.node_status import (
@@ -33,8 +33,8 @@ from node.api.monitoring.problem_rows import StatusProblem
 from node.api.monitoring.replica_rows import ReplicaReport, best_reports, report_replicas
 from node.api.name_order import ROWS_PER_OBJECT
 from node.api.peers import PeerAnswer, announced_url
-from node.api.v1 import schemas
-from node.api.v1.rows import DAY_MS, Row, format_time, push_rows
+from node.api.v1.push import TARGETS
+from node.api.v1.rows import DAY_MS, Row, format_time
 from node.api.v1.service_rows import ServiceSummary, service_row
 from node.api.v1.zone_rows import ZoneSummary
 from node.metrics.counters import ProbeSummary
@@ -116,7 +116,7 @@ def find_own_problems(context: ApiContext, answers: Mapping[str, PeerAnswer]) ->
     nodes = node_rows(context, answers, has_digest=False)
     if context.node in replica.replica_names:
         nodes = [row for row in nodes if row.name == context.node]
-    return find_problems(context, state, replica, nodes, push_rows(context), is_for_people=False)
+    return find_problems(context, state, replica, nodes, TARGETS.show_all(context, state), is_for_people=False)
 
 
 def _own_state(context: ApiContext, status: RaftStatus) -> NodeState:
@@ -214,7 +214,7 @@ class ClusterStatus(Struct):
     format: LogFormats
     nodes: list[NodeStatus]
     services: list[ServiceSummary]
-    pushes: list[schemas.PushTarget]
+    pushes: list[Annotated[Row, reference("PushTarget")]]
     zones: list[ZoneSummary]
     problems: list[StatusProblem]
 
@@ -226,7 +226,7 @@ def build_status(context: ApiContext, answers: Mapping[str, PeerAnswer]) -> Clus
     newest = max(state.format, newest_read(nodes))
     blocked_by = nodes_blocking_upgrade(newest, nodes) if newest > state.format else ()
     zones = (state.zones[name] for name in sort_names(state.zones))
-    pushes = push_rows(context)
+    pushes = TARGETS.show_all(context, state)
     problems = find_problems(context, state, replica, nodes, pushes)
     return ClusterStatus(
         cluster=context.cluster_name,
@@ -242,7 +242,7 @@ def build_status(context: ApiContext, answers: Mapping[str, PeerAnswer]) -> Clus
         format=LogFormats(present=state.format, newest=newest, blocked_by=list(blocked_by)),
         nodes=[readable_row(state, row) for row in nodes],
         services=[service_row(state.services[fqdn]) for fqdn in until_cancelled(sort_names(state.services))],
-        pushes=cast("list[schemas.PushTarget]", pushes),
+        pushes=pushes,
         zones=[
             ZoneSummary(
                 zone=plain(zone.name),

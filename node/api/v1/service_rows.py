@@ -6,10 +6,9 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Struct
 
-from node.api.http.field_types import Index, Timestamp, doc
+from node.api.http.field_types import SPEC_IN_ROW, Index, Timestamp, doc, reference
 from node.api.http.json_encoding import as_dict
 from node.api.v1.rows import format_time
-from node.api.v1.schemas import SPEC_IN_ROW
 from node.health.check import describe_check, write_check
 from node.health.flap_damping import Hold
 from node.health.service import Endpoint, Maintenance, Mode, Override, OverrideKind, Service
@@ -105,9 +104,7 @@ class ServiceSummary(Struct):
 class ServiceRow(ServiceSummary):
     """A service with its definition."""
 
-    definition: Annotated[
-        dict[str, Any], msgspec.Meta(extra_json_schema={"$ref": "#/components/schemas/ServiceSpec"})
-    ]
+    definition: Annotated[dict[str, Any], reference("ServiceSpec")]
     check_text: Annotated[str, doc("the health check in one line")]
     index: Index
 

@@ -14,6 +14,7 @@ from node.state.model.command_formats import unsupported_reason
 from node.state.model.command_types import ReportPush, WithdrawnVote, WithdrawVotes
 from node.state.node_tags import NodeTags
 from node.state.state import Receiver
+from node.util.fields import to_data
 from tests.node.api.conftest import NOW_MS, WWW, Api, FakeCluster, Peer
 from tests.support.api.status import codes, decided, peers, read_status
 
@@ -28,7 +29,7 @@ def test_healthy(cluster: FakeCluster) -> None:
     ]
     assert [{"zone": "example.org", "serial": 2, "rrsets": 4, "is_served": True}] == status["zones"]
     assert 1 == len(status["services"])
-    assert ("knot", "behind") == (status["pushes"][0]["target"], status["pushes"][0]["state"])
+    assert ("knot", "behind") == (status["pushes"][0]["name"], status["pushes"][0]["state"])
 
 
 def test_unreachable_node(cluster: FakeCluster) -> None:
@@ -201,6 +202,21 @@ def test_problems_of_other_nodes(cluster: FakeCluster) -> None:
     assert ["node_starting"] == codes(read_status(cluster.context(), peers(cluster, state="starting")))
 
 
+def test_status_in_another_form_is_a_problem(cluster: FakeCluster) -> None:
+    status = read_status(decided(cluster).context(), peers(cluster, faults="none"))
+    assert ["node_status_unknown"] == codes(status)
+    assert "ns3 is connected; its status is unknown: its answer cannot be read" in status["problems"][0]["text"]
+
+
+def test_endpoints_have_the_keys_of_the_file(cluster: FakeCluster) -> None:
+    """A response has the stored values of an endpoint, so these must equal the written ones."""
+    (stored,) = cluster.state.services.values()
+    (service,) = read_status(cluster.context(), peers(cluster))["services"]
+    for endpoint, row in zip(stored.service.endpoints, service["endpoints"], strict=True):
+        written = to_data(endpoint)
+        assert written == {key: row[key] for key in written}
+
+
 def test_probe_problems(cluster: FakeCluster) -> None:
     """A share of probes that begin late is told with how late and how loaded; a node that is isolated or cannot probe is told of."""
     decided(cluster)
@@ -246,7 +262,7 @@ def test_index_of_a_status_is_that_of_its_content(cluster: FakeCluster) -> None:
     answer = Api(cluster, notifier__status=apply_entry).get("/v1/status")
     assert (str(index), ["knot"]) == (
         answer.headers["Qdns-Index"],
-        [each["target"] for each in answer.json()["pushes"]],
+        [each["name"] for each in answer.json()["pushes"]],
     )
 
 

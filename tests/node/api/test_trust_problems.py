@@ -1,7 +1,6 @@
 """Certificates, refusals and clocks in the status: who is meant, what is wrong, what to do."""
 
 from dataclasses import replace
-from typing import Any
 
 import msgspec
 import pytest
@@ -15,10 +14,6 @@ from raft.clocks import ClockStatus
 from raft.status import CertificateStatus
 from tests.node.api.conftest import NOW_MS, FakeCluster
 from tests.support.api.status import read_node, read_status
-
-
-def row(name: str, **fields: Any) -> dict[str, Any]:
-    return {"name": name, "certificate": None, "refusals": {}} | fields
 
 
 def told(*rows: NodeStatus) -> list[tuple[str, str, str]]:
@@ -59,7 +54,7 @@ def test_unusable_certificate() -> None:
 def test_refused_node() -> None:
     """Two nodes that refuse a third for one reason make one line."""
     refusals = {"ns3": "has a certificate that has expired"}
-    found = told(row("ns1", refusals=refusals), row("ns2", refusals=refusals), row("ns3"))
+    found = told(NodeStatus("ns1", refusals=refusals), NodeStatus("ns2", refusals=refusals), NodeStatus("ns3"))
     text = "ns1, ns2: no connection to ns3: it has a certificate that has expired"
     assert [("node_refused", "warning", text)] == found
 

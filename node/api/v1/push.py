@@ -8,13 +8,13 @@ from msgspec import Meta
 from starlette.responses import Response
 
 from node.api.context import ApiContext
+from node.api.http.field_types import Index, Timestamp
 from node.api.http.http_types import Proposal, Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.request_body import read_named
 from node.api.http.routes import Route
 from node.api.v1.kinds import Status, add_routes
 from node.api.v1.rows import format_time
-from node.api.v1.schemas import Index, Timestamp
 from node.api.v1.sealed_tables import require_not_in_file
 from node.push.delivery import Replacement
 from node.push.errors import PushError

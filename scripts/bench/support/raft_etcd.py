@@ -104,7 +104,7 @@ class Etcd(Cluster):
         names = [f"e{member}" for member in range(self._size)]
         peer, client = (f"http://127.0.0.1:{ports[number]}" for ports in (self._peers, self.ports))
         options = {
-            "names": names[number],
+            "name": names[number],
             "data-dir": str(self._folder / names[number]),
             "listen-peer-urls": peer,
             "initial-advertise-peer-urls": peer,

@@ -22,6 +22,7 @@ from node.zone.rrset import SOA
 _PORT_TRIES = 20
 _BUFFER_BYTES = 1024 * 1024
 _BACKLOG = 512
+_IN_USE_INTERVAL_S = 0.01
 _IP_PKTINFO = 8  # Linux; in the socket module since Python 3.14
 _IP_MTU_DISCOVER, _IPV6_MTU_DISCOVER, _PMTUDISC_OMIT = 10, 23, 5
 
@@ -97,6 +98,30 @@ def shared_datagram(address: ListenAddress, given: socket.socket | None) -> sock
     if given is None:
         return open_datagram(address, is_shared=True)
     return set_datagram_options(given.dup(), address)
+
+
+async def wait_until_unused(address: ListenAddress, timeout_s: float) -> None:
+    """Wait until no UDP socket is bound to an address, not even a shared one. Raises ``ListenFailed``."""
+    if _is_in_use(address):
+        # A program that does not share the address is no UDP worker of ours, so this fails without the wait.
+        open_datagram(address, is_shared=True).close()
+    deadline = time.monotonic() + timeout_s
+    while _is_in_use(address):
+        if time.monotonic() >= deadline:
+            raise ListenFailed(
+                f"cannot listen for DNS on {address} (UDP): address already in use; another program listens there, "
+                "or the UDP workers of a killed node with another data directory: stop them or choose another port"
+            )
+        await asyncio.sleep(_IN_USE_INTERVAL_S)
+
+
+def _is_in_use(address: ListenAddress) -> bool:
+    with _new_socket(address, "UDP") as exclusive:
+        try:
+            exclusive.bind((address.host, address.port))
+        except OSError as error:
+            return error.errno == errno.EADDRINUSE
+    return False
 
 
 def set_datagram_options(datagram: socket.socket, address: ListenAddress) -> socket.socket:

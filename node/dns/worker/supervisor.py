@@ -11,6 +11,8 @@ Workers keep answering from their table while the main process restarts. The nex
 3. Of a worker of another version it keeps only the sockets. When the new table is written, a successor starts on
    these sockets, and the old worker ends when the successor connects. So the sockets are never closed.
 4. It kills the workers that have not connected in time, and starts new ones for the free slots.
+
+Workers whose directory was deleted cannot be adopted. They end after a second, and new ones start only then.
 """
 
 import asyncio
@@ -27,7 +29,7 @@ from pathlib import Path
 import structlog
 
 from node.dns.rate_limit import Limiter
-from node.dns.sockets import ListenAddress, read_address, shared_datagram
+from node.dns.sockets import ListenAddress, read_address, shared_datagram, wait_until_unused
 from node.dns.worker import ipc, process
 from node.dns.worker.native import BATCH
 from node.dns.worker.policy import Policy
@@ -40,6 +42,8 @@ logger = structlog.get_logger()
 
 _ADOPT_S = 2.0
 """Maximum time to wait for the workers of the previous main process."""
+_RELEASE_S = 8.0
+"""Maximum time to wait for workers that cannot be adopted to release an address."""
 _CHECK_INTERVAL_S = 0.25
 _ENDING_S = 0.05
 """A process closes its connection a moment before it has ended."""
@@ -114,6 +118,7 @@ class Supervisor:
             self._registration.open()
             listen_addresses = [read_address(text) for text in addresses]
             await self._wait_for_orphans()
+            await self._wait_for_addresses(listen_addresses, given or {})
             adopted = self.resources.fill(table)
             self._fill_slots(listen_addresses, given or {})
         except BaseException:
@@ -319,6 +324,20 @@ class Supervisor:
                     "udp_worker.ended", pid=pid, reason="left by an earlier process, cannot be adopted"
                 )
                 process.send_signal(pid, born, signal.SIGKILL)
+
+    async def _wait_for_addresses(
+        self, addresses: list[ListenAddress], given: Mapping[str, socket.socket]
+    ) -> None:
+        """Wait until no other process has a socket on our addresses. Raises ``ListenFailed``.
+
+        SO_REUSEPORT would let us bind beside it, for example beside the workers of a deleted data directory. They
+        would answer a share of our queries with old data, and lose those that are waiting when they end.
+        """
+        if self.slots:  # the adopted sockets would count as those of another process
+            return
+        for address in addresses:
+            if str(address) not in given:
+                await wait_until_unused(address, _RELEASE_S)
 
     # --- supervision -----------------------------------------------------------------------------
 

@@ -17,6 +17,7 @@ from pathlib import Path
 import pytest
 import structlog.testing
 
+from node.dns.message import SERVFAIL
 from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.sockets import ListenFailed
 from node.dns.worker import ipc, native, process, stats, supervisor
@@ -339,6 +340,55 @@ def test_adopted_workers_have_the_former_table_until_the_new_one_is_written(tmp_
             assert not main.workers.has_former_table
 
     asyncio.run(scenario())
+
+
+def test_workers_of_deleted_directory_get_no_queries_after_start(tmp_path: Path) -> None:
+    """They would answer with old data, and lose the queries that are waiting when they end."""
+    directory, address, query = tmp_path / "run", free_address(), packet(WWW, 1)
+
+    async def scenario() -> None:
+        former = MainProcess(directory, udp_workers=2)
+        await leave_workers(former, address)
+        shutil.rmtree(directory)
+        wiped = MainProcess(directory, ready=False)
+        async with running(wiped, address) as client:
+            # The kernel chooses a worker by the client's port.
+            for _ in range(32):
+                with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as other_client:
+                    other_client.setblocking(False)
+                    other_client.connect(client.getpeername())
+                    assert SERVFAIL == (await ask(other_client, query))[3] & 15
+        assert 32 == len(wiped.forwarded)
+
+    asyncio.run(scenario())
+
+
+def test_address_is_not_shared_with_workers_of_other_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(supervisor, "_RELEASE_S", 0.1)
+    address = free_address()
+
+    async def scenario() -> None:
+        await leave_workers(MainProcess(tmp_path / "former"), address)
+        try:
+            with pytest.raises(ListenFailed, match="UDP workers of a killed node with another data directory"):
+                await MainProcess(tmp_path / "other").workers.start((address,))
+        finally:
+            process.stop_orphans(tmp_path / "former")
+
+    asyncio.run(scenario())
+
+
+async def leave_workers(main: MainProcess, address: str) -> None:
+    """Start workers, and leave them running without a main process once they all answer."""
+
+    async def are_set_up() -> bool:
+        return main.workers.is_shown and all(slot.reports for slot in main.workers.slots)
+
+    await main.workers.start((address,))
+    await until(are_set_up)
+    await main.workers.leave()
 
 
 def test_stop_ends_workers(tmp_path: Path) -> None:

@@ -6,16 +6,16 @@ import signal
 import subprocess
 import sys
 from collections.abc import Collection, Sequence
-from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-import dns.exception
 import dns.message
 import dns.query
 import dns.rcode
 import requests
 
+from node.dns.server.component import WORKERS_DIRECTORY
+from node.dns.worker.process import stop_orphans
 from tests.support.secrets import CLUSTER_SECRET
 from tests.support.wait import wait_until
 
@@ -127,6 +127,17 @@ class LocalCluster:
     def status(self, by: str, scope: str = "cluster") -> dict[str, Any]:
         return dict(requests.get(f"{self.url(by)}/v1/status?scope={scope}", timeout=10).json())
 
+    def wait_for_api(self, name: str) -> None:
+        """Wait until a node has started; it need not be ready."""
+
+        def is_answering() -> bool:
+            try:
+                return bool(self.status(name))
+            except requests.RequestException:
+                return False
+
+        wait_until(is_answering, f"the API of {name} answers", every_s=0.1)
+
     def wait_for(self, by: str, **parts: str) -> dict[str, Any]:
         """Wait until a node sees exactly these members with these roles, ready and with the same state."""
         found: dict[str, Any] = {}
@@ -148,11 +159,8 @@ class LocalCluster:
         return found
 
     def ask(self, name: str, question: str) -> dns.message.Message:
-        """Query a node over UDP, up to three times as dig does: one that is just starting may lose a query."""
+        """Query a node once over UDP. It listens for DNS by the time its API answers."""
         query = dns.message.make_query(question, "A")
-        for _ in range(2):
-            with suppress(dns.exception.Timeout):
-                return dns.query.udp(query, self.address(name), 3, 5300)
         return dns.query.udp(query, self.address(name), 3, 5300)
 
     def stop(self) -> None:
@@ -160,3 +168,6 @@ class LocalCluster:
             process.terminate()
         for process in self._processes.values():
             process.wait(60)
+        # The workers of killed nodes would keep their addresses, which a later run may choose again.
+        for directory in self.folder.glob(f"data/*/{WORKERS_DIRECTORY}"):
+            stop_orphans(directory)

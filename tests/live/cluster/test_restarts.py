@@ -33,8 +33,6 @@ def _cluster(tmp_path: Path) -> Iterator[LocalCluster]:
     cluster = LocalCluster(tmp_path)
     yield cluster
     cluster.stop()
-    for directory in tmp_path.glob("data/*/udp_workers"):
-        stop_orphans(directory)
 
 
 def start(cluster: LocalCluster, *names: str, replicas: tuple[str, ...] = (), dns_lines: str = "") -> None:

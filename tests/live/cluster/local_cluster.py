@@ -168,6 +168,6 @@ class LocalCluster:
             process.terminate()
         for process in self._processes.values():
             process.wait(60)
-        # The workers of killed nodes would keep their addresses, which a later run may choose again.
+        # The workers of killed nodes would keep their addresses, which another test may choose.
         for directory in self.folder.glob(f"data/*/{WORKERS_DIRECTORY}"):
             stop_orphans(directory)

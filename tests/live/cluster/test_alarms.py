@@ -57,8 +57,12 @@ def test_node_down_quorum_lost_and_refused_reload(cluster: LocalCluster) -> None
     wait_until(is_delivery_shared, "ns1 knows what was sent", 150, 0.2)
     cluster.terminate("ns2")
     wait_for_events(inbox, "no_quorum", "quorum.lost")
-    metrics = requests.get(f"{cluster.url('ns1')}/metrics", timeout=10).text
-    assert 'qdns_problems{code="no_quorum",severity="critical"} 1.0' in metrics
+    metric = 'qdns_problems{code="no_quorum",severity="critical"} 1.0'
+    wait_until(
+        lambda: metric in requests.get(f"{cluster.url('ns1')}/metrics", timeout=10).text,
+        "the metric",
+        every_s=0.2,
+    )
 
     configuration.write_text(valid)
     cluster.reload("ns1")
@@ -71,6 +75,7 @@ def test_node_down_quorum_lost_and_refused_reload(cluster: LocalCluster) -> None
         return [body["event"] for body in notifications(inbox, "node_unreachable") if body["subject"] == "ns3"]
 
     wait_until(lambda: of_ns3() == ["node.down", "node.up"], "ns3 is back", 150, 0.2)
+    cluster.wait_for_api("ns2")
     wait_until(
         lambda: "ns3 is back" in cluster.qdns("event", "list", "--kind", "node.*", by="ns2"), "the event"
     )

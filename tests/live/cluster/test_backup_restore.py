@@ -218,7 +218,7 @@ def test_restore_continues_after_the_leader_fails(tmp_path: Path) -> None:
         for node in (*left, again):
             wait_until(lambda n=node: "restore.finished" in n.log(), f"it is restored\n{node.log()}", 120)
         wait_until(lambda: len(digests()) == 1, "all nodes have one digest")
-        assert not list((tmp_path / "data").glob("*/restoring"))
+        wait_until(lambda: not list((tmp_path / "data").glob("*/restoring")), "the marks are deleted")
     finally:
         new.stop()
 

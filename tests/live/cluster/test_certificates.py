@@ -153,11 +153,12 @@ def test_renew_and_revoke_while_the_cluster_runs(cluster: TlsCluster) -> None:
     cluster.qdns("init", "--revoke", "ns3")
     for name in ("ns1", "ns2"):
         cluster.signal(name, signal.SIGHUP)
+    wait_until(lambda: cluster.has_problem("ns1", "ns1", "ns3", "a revoked certificate"), "ns1 reports ns3")
+    wait_until(lambda: cluster.has_problem("ns3", "refuses this node: it"), "ns3 says why it is alone")
+    # Until ns2 has reloaded too, it could send the next write to ns3.
     wait_until(
-        lambda: cluster.has_problem("ns1", "ns1", "ns3", "a revoked certificate"), "ns1 has_problem of ns3"
+        lambda: all("a revoked certificate" in cluster.log(name) for name in ("ns1", "ns2")), "both refuse ns3"
     )
-    wait_until(lambda: cluster.has_problem("ns3", "refuses this node: it"), "ns3 has_problem why it is alone")
-    assert "a revoked certificate" in cluster.log("ns1")
     cluster.write("ns1", "b.example.org", "192.0.2.2")
     wait_until(lambda: cluster.answers("ns2", "b.example.org") == ["192.0.2.2"], "the others go on")
     assert [] == cluster.answers("ns3", "b.example.org")
@@ -173,7 +174,8 @@ def test_node_of_another_ca_is_refused(cluster: TlsCluster, tmp_path: Path) -> N
     cluster.start("ns1", "ns2")
     cluster.start("ns3", folder=tmp_path / "foreign")
     wait_until(lambda: cluster.is_ready("ns1") and cluster.is_ready("ns2"), "two of three are enough")
-    wait_until(lambda: cluster.has_problem("ns1", "ns3", reason), "the status of ns1 says why")
+    for name in ("ns1", "ns2"):
+        wait_until(lambda name=name: cluster.has_problem(name, "ns3", reason), f"the status of {name} says why")
     wait_until(lambda: cluster.has_problem("ns3", reason), "the status of ns3 says why")
     wait_until(lambda: all(reason in cluster.log(name) for name in ("ns1", "ns3")), "both logs say why")
     shown = cluster.qdns("status", "--api", f"http://{cluster.address('ns2')}:7380")

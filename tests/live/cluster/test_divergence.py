@@ -1,10 +1,8 @@
 """A real node that skips an entry is found out by the others, says so, and repairs itself."""
 
-import contextlib
 from collections.abc import Iterator
 from pathlib import Path
 
-import dns.exception
 import pytest
 import requests
 
@@ -36,9 +34,7 @@ def problem_codes(cluster: LocalCluster, by: str) -> set[str]:
 
 
 def has_answer(cluster: LocalCluster, name: str, label: str) -> bool:
-    with contextlib.suppress(OSError, dns.exception.Timeout):
-        return bool(cluster.ask(name, f"{label}.example.org").answer)
-    return False
+    return bool(cluster.ask(name, f"{label}.example.org").answer)
 
 
 def readiness(cluster: LocalCluster, name: str) -> requests.Response:
@@ -61,7 +57,11 @@ def test_node_that_skips_an_entry_repairs_itself(cluster: LocalCluster) -> None:
     wait_until(lambda: "differs from that of the majority" in readiness(cluster, "ns3").text, "not ready")
     assert 503 == readiness(cluster, "ns3").status_code
     for name in NAMES:
-        assert {"state_diverged", "entry_skipped"} <= problem_codes(cluster, name)
+        wait_until(
+            lambda name=name: {"state_diverged", "entry_skipped"} <= problem_codes(cluster, name),  # type: ignore[misc]
+            f"{name} reports it",
+            PATIENCE_S,
+        )
     assert (True, False) == (has_answer(cluster, "ns3", "ns1"), has_answer(cluster, "ns3", "poison"))
     consistent_read = requests.get(f"{cluster.url('ns3')}/v1/zones?consistency=leader", timeout=10)
     assert (503, True) == (consistent_read.status_code, "differs" in consistent_read.text)

@@ -35,8 +35,8 @@ class Receiver:
             def do_POST(self) -> None:
                 body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
                 if receiver.is_available:
+                    receiver.by.append(self.headers["Qdns-Node"])  # first: the test waits for the event
                     receiver.received_events.append(body)
-                    receiver.by.append(self.headers["Qdns-Node"])
                 else:
                     receiver.refusals += 1
                 self.send_response(204 if receiver.is_available else 503)
@@ -113,6 +113,8 @@ def _run(lab: Lab, folder: Path) -> None:
         wait_until(lambda: ("endpoint.up", TWO) in receiver.events()[count:], "the new event arrives", 120)
         # Delivered at least once: a receiver drops what has a known ID.
         received = list(dict.fromkeys((each["index"], each["number"]) for each in receiver.received_events))
+        last_index = max(index for index, _ in received)
+        wait_until(lambda: (nodes.status(1) or {}).get("applied_index", 0) >= last_index, "ns1 has the event")
         events = nodes.api("GET", 1, "/v1/events?kind=verdict.changed&limit=1000").json()["items"]
         changes = [(each["index"], each["number"]) for each in events]
         assert received == changes[changes.index(received[0]) :][: len(received)]

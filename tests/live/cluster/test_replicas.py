@@ -6,7 +6,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import dns.exception
 import dns.rcode
 import pytest
 import requests
@@ -64,8 +63,8 @@ def get(cluster: LocalCluster, name: str, path: str) -> requests.Response:
 
 def wait_answer(cluster: LocalCluster, name: str, label: str) -> None:
     def is_answered() -> bool:
-        with contextlib.suppress(OSError, dns.exception.Timeout):
-            return bool(cluster.ask(name, f"{label}.example.org").answer) and get(cluster, name, "/healthz").ok
+        with contextlib.suppress(requests.RequestException):
+            return get(cluster, name, "/healthz").ok and bool(cluster.ask(name, f"{label}.example.org").answer)
         return False
 
     wait_until(is_answered, f"{name} answers for {label}", PATIENCE_S, every_s=0.1)
@@ -84,21 +83,34 @@ def wait_state(cluster: LocalCluster, by: str, name: str, state: str) -> dict[st
     return status
 
 
+def wait_metric(cluster: LocalCluster, name: str, line: str) -> None:
+    wait_until(lambda: line in get(cluster, name, "/metrics").text, f"{name} has {line}", PATIENCE_S, 0.1)
+
+
+def problem_texts(cluster: LocalCluster, by: str) -> dict[str, str]:
+    """Return the texts of the problems by code."""
+    return {problem["code"]: problem["text"] for problem in cluster.status(by)["problems"]}
+
+
 def assert_halted(cluster: LocalCluster, reason: str) -> None:
     """The replica answers from the data that it had, and every place says why."""
     wait_state(cluster, VOTER, VOTER, "ready")
+
+    def reports_only_the_halt(by: str) -> bool:
+        problems = problem_texts(cluster, by)
+        return reason in problems.get("node_halted", "") and "no_quorum" not in problems
+
     for by in (REPLICA, VOTER):
-        problems = wait_state(cluster, by, REPLICA, "halted")["problems"]
-        (text,) = (problem["text"] for problem in problems if problem["code"] == "node_halted")
-        assert reason in text
-        assert "no_quorum" not in [problem["code"] for problem in problems]
+        wait_state(cluster, by, REPLICA, "halted")
+        # A restarted replica can halt before it has connected to the voter.
+        wait_until(partial(reports_only_the_halt, by), f"{by} says why, and has a quorum", PATIENCE_S, 0.1)
     assert reason in (cluster.folder / f"{REPLICA}.log").read_text()
     readiness = get(cluster, REPLICA, "/readyz")
     assert (503, True) == (readiness.status_code, reason in readiness.text)
     wait_until(lambda: get(cluster, REPLICA, "/readyz?noleader").ok, "its UDP workers are ready", PATIENCE_S)
     assert get(cluster, REPLICA, "/healthz").ok
-    assert "qdns_raft_halted 1" in get(cluster, REPLICA, "/metrics").text
-    assert f'qdns_raft_peer_halted{{peer="{REPLICA}"}} 1' in get(cluster, VOTER, "/metrics").text
+    wait_metric(cluster, REPLICA, "qdns_raft_halted 1")
+    wait_metric(cluster, VOTER, f'qdns_raft_peer_halted{{peer="{REPLICA}"}} 1')
     assert reason in put(cluster, "after", "?wait=all").json()["unconfirmed"][REPLICA]
     assert 1 == len(cluster.ask(REPLICA, "before.example.org").answer)
     assert dns.rcode.NXDOMAIN == cluster.ask(REPLICA, "after.example.org").rcode()
@@ -121,8 +133,13 @@ def compact_log(cluster: LocalCluster) -> None:
 def assert_caught_up(cluster: LocalCluster) -> None:
     wait_answer(cluster, REPLICA, "after")
     wait_state(cluster, VOTER, REPLICA, "connected")
-    digests = {get(cluster, name, "/v1/status?scope=local").json()["state_digest"] for name in (VOTER, REPLICA)}
-    assert 1 == len(digests)
+    wait_until(
+        lambda: (
+            cluster.status(VOTER, "local")["state_digest"] == cluster.status(REPLICA, "local")["state_digest"]
+        ),
+        "both nodes have one digest",
+        PATIENCE_S,
+    )
 
 
 def test_old_replica_halts_at_new_format(cluster: LocalCluster) -> None:
@@ -228,9 +245,13 @@ def test_replica_that_is_only_in_its_own_file(cluster: LocalCluster) -> None:
     wait_answer(cluster, REPLICA, "before")
     assert cluster.qdns(*add, by=VOTER).startswith(f"updated  node {REPLICA}")
     assert 200 == put(cluster, "after", "?wait=all").status_code
-    row = get(cluster, VOTER, f"/v1/nodes/{REPLICA}").json()
-    assert ("ready", cluster.url(REPLICA)) == (row["state"], row["api"])
-    assert "config_drift" not in [problem["code"] for problem in cluster.status(REPLICA)["problems"]]
+
+    def is_shown_as_ready() -> bool:
+        row = get(cluster, VOTER, f"/v1/nodes/{REPLICA}").json()
+        return ("ready", cluster.url(REPLICA)) == (row["state"], row["api"])
+
+    wait_until(is_shown_as_ready, "the voter knows the replica's state and URL", PATIENCE_S, 0.1)
+    assert "config_drift" not in problem_texts(cluster, REPLICA)
 
     write = ("record", "set", "a.example.org", "A", "192.0.2.1")
     assert "replicas accept no writes" in cluster.qdns(*write, by=REPLICA, code=2)

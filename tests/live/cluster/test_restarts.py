@@ -109,15 +109,20 @@ def test_nodes_without_a_leader_answer_with_their_last_write(cluster: LocalClust
     for name in ("ns1", "ns4"):
         wait_for_answer(cluster, name, ADDRESS)
         wait_for_answer(cluster, name, ADDRESS, tcp=True)
+        cluster.wait_for_api(name)  # DNS starts before the API
         wait_until(lambda n=name: get(cluster, n, "/readyz?noleader").ok, "it is ready for queries")
         assert "[!]data may be outdated: no contact" in get(cluster, name, "/readyz?noleader").text
         assert 503 == get(cluster, name, "/readyz").status_code
-        assert {"no_quorum", "node_outdated"} <= problems(cluster, name)
+        wait_until(lambda n=name: {"no_quorum", "node_outdated"} <= problems(cluster, n), "the status says why")
     assert "DNS queries are answered" in cluster.qdns("status", by="ns1")
     cluster.qdns("record", "set", "www.example.org", "A", "192.0.2.8", by="ns1", code=8)
     cluster.start("ns2")
-    wait_until(lambda: get(cluster, "ns1", "/readyz").ok, "ns1 has a leader")
-    assert "outdated" not in get(cluster, "ns1", "/readyz").text
+
+    def is_up_to_date() -> bool:
+        readiness = get(cluster, "ns1", "/readyz")
+        return readiness.ok and "outdated" not in readiness.text
+
+    wait_until(is_up_to_date, "ns1 has a leader and has caught up")
 
 
 def test_serve_stale_for_counts_across_restarts(cluster: LocalCluster) -> None:

@@ -11,6 +11,7 @@ import tarfile
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -151,12 +152,17 @@ def change_while_resolving(world: World, numbers: random.Random) -> None:
         assert {"secure"} == set(results.result()), world.unbound.log()[-2000:]
 
 
-def zones(world: World) -> list[dns.zone.Zone]:
-    """Wait until all servers have one serial, and transfer the zone from each."""
+def wait_for_one_serial(world: World) -> list[tuple[str, int]]:
+    """Wait until all servers have one serial; return their addresses and ports."""
     places = [(Lab.address(number), DNS_PORT) for number in world.nodes.numbers]
     places += [(each.address, each.port) for each in world.secondaries]
     wait_until(lambda: len({serial(*place) for place in places}) == 1, "one serial everywhere", 60, every_s=0.1)
-    return [transfer(*place) for place in places]
+    return places
+
+
+def zones(world: World) -> list[dns.zone.Zone]:
+    """Wait until all servers have one serial, and transfer the zone from each."""
+    return [transfer(*place) for place in wait_for_one_serial(world)]
 
 
 def is_delegated(zone: dns.zone.Zone, label: str) -> bool:
@@ -243,7 +249,10 @@ def test_no_private_key_is_in_clear(world: World, tmp_path: Path) -> None:
     subprocess.run(
         words, check=True, capture_output=True, timeout=60, env={**os.environ, "QDNS_TOKEN": API_TOKEN}
     )
-    contents = {str(path): path.read_bytes() for path in nodes.folder.rglob("*") if path.is_file()}
+    contents = {}
+    for path in filter(Path.is_file, nodes.folder.rglob("*")):
+        with suppress(FileNotFoundError):  # a running node has renamed its temporary file
+            contents[str(path)] = path.read_bytes()
     for name in ("backup", "status", "events", "zones/example.net/dnssec"):
         response = nodes.api("GET", 1, f"/v1/{name}")
         assert response.ok, response.text
@@ -265,6 +274,7 @@ def test_zonemaster_accepts_the_zone(world: World, tmp_path: Path) -> None:
     rdatas = [f"{name}." for name in servers]
     assert nodes.api("PUT", 1, f"{PATH}/rrsets/{ZONE}./NS", json={"rdatas": rdatas}).status_code < 300
     ds = nodes.api("GET", 1, f"{PATH}/dnssec").json()["ds"][0]
+    wait_for_one_serial(world)
     root = Root(tmp_path, Lab.extra(9), ZONE, ds, servers)
     root.start()
     try:
@@ -282,12 +292,19 @@ def test_a_new_secret_comes_node_by_node(world: World, tmp_path: Path) -> None:
     config = nodes.folder / "cluster.toml"
     listed = re.sub(r"(\[encryption\]\nsecret = )(.+)", rf'\1["file:{secret}", \2]', config.read_text())
     config.write_text(listed)
+
+    def roll(number: int) -> int:
+        return nodes.api("POST", number, f"{PATH}/dnssec/roll", json={}).status_code
+
     for number in nodes.numbers:
         nodes.kill(number)
         nodes.start(number)
         nodes.wait_ready()
-        rolled = nodes.api("POST", number, f"{PATH}/dnssec/roll", json={})
-        assert rolled.status_code == (200 if number == nodes.numbers[-1] else 409), rolled.text
+        if number == nodes.numbers[-1]:
+            # A node is ready once it has a leader. It may learn the secrets of the other follower later.
+            wait_until(lambda n=number: roll(n) == 200, "the key rollover starts", every_s=0.2)
+        else:
+            assert 409 == roll(number)
         assert world.unbound.ask(f"ns1.{ZONE}", "A") == "secure"
     found = zones(world)
     assert all(each == found[0] for each in found)

@@ -91,9 +91,12 @@ def test_one_wrong_clock_does_no_harm(cluster: SignedCluster) -> None:
     cluster.clocks.move(leader, AHEAD_S)
     cluster.sign(leader)
     assert cluster.validates(leader)
+    report = f"the clock of ns{leader} is 10"
     for number in nodes.numbers:
-        wait_until(lambda n=number: cluster.problems(n).get("clock_off"), "the wrong clock is reported")
-        assert cluster.problems(number)["clock_off"].startswith(f"the clock of ns{leader} is 10")
+        wait_until(
+            lambda n=number: cluster.problems(n).get("clock_off", "").startswith(report),
+            "the wrong clock is reported",
+        )
 
     nodes.kill(leader)
     nodes.start(leader)

@@ -27,6 +27,15 @@ def test_pause_and_resume(far, api):
     assert "paused" != api.get("/v1/push/far").json()["state"]
 
 
+def test_response_has_the_keys_of_the_file(far, api):
+    """The status of the cluster shows a target in the same form. Neither has the key of its token."""
+    far.do(TARGET.put(Target("cloud", "desec", zones=(ZONE,), token="cloud", min_interval_ms=5_000)))
+    row = api.get("/v1/push/cloud").json()
+    assert {"name": "cloud", "type": "desec", "min_interval": "5s"}.items() <= row.items()
+    assert "token" not in row
+    assert row in api.get("/v1/status").json()["pushes"]
+
+
 def test_refusals(far, api):
     """A target that is not held cannot be released, one that is not there cannot be steered."""
     assert 412 == api.call("POST", "/v1/push/far/release").status_code

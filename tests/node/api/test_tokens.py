@@ -129,6 +129,20 @@ def test_names_in_configuration(cluster: FakeCluster) -> None:
     assert [("b", "cluster"), ("ci", "file")] == [(each["name"], each["source"]) for each in listed]
 
 
+def test_same_name_in_file_and_cluster(cluster: FakeCluster) -> None:
+    """The list hides neither token, and a revocation ends only that of the cluster."""
+    cluster.do(TOKEN.put(ApiToken("ci", bytes.fromhex(digest_of(ADMIN)), ("read",)), force=True))
+    api = Api(cluster, tokens=(Token("ci", digest_of(SECRET), ("admin",)),))
+
+    def list_sources() -> list[str]:
+        return [row["source"] for row in api.get("/v1/tokens", headers=bearer(SECRET)).json()["items"]]
+
+    assert ["cluster", "file"] == list_sources()
+    assert 200 == api.call("DELETE", "/v1/tokens/ci", headers=bearer(SECRET)).status_code
+    assert 404 == api.call("DELETE", "/v1/tokens/ci", headers=bearer(SECRET)).status_code
+    assert ["file"] == list_sources()
+
+
 RECORD = "/v1/zones/example.org/rrsets/{}/{}"
 NARROW = "records:write zone=example.org name=**.lab.example.org type=A,TXT"
 

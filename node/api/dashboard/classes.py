@@ -8,6 +8,7 @@ from node.api.context import ApiContext
 from node.api.dashboard.layout import form, page, render_page
 from node.api.dashboard.preview import call_api, propose_or_preview, read_fields, read_numbers
 from node.api.http.http_types import Reply, Request, compute_if_large
+from node.api.http.json_encoding import as_dict
 from node.api.http.problem_details import Problem
 from node.api.v1 import classes
 from node.api.v1.classes import CLASSES
@@ -21,7 +22,7 @@ def list_classes(context: ApiContext, request: Request) -> Response:
     """Show classes and maps, and find the class of an address."""
     state, address = context.state(), request.query.get("address", "")
     try:
-        found = classes.client_row(state, address)["text"] if address else ""
+        found = classes.client_row(state, address).text if address else ""
     except Problem as problem:
         found = problem.detail
     return render_page(
@@ -40,7 +41,7 @@ def get_class(context: ApiContext, request: Request) -> Reply:
 
     def show() -> Response:
         rows = classes.rrset_rows(state, (each for each in iter_class_rrsets(state) if each.class_name == name))
-        edited = next((row for row in rows if row["key"] == request.query.get("edit")), {})
+        edited = next((as_dict(row) for row in rows if row.key == request.query.get("edit")), {})
         return render_page(
             "class.html.j2", context, request, part="zones", command=f"qdns class show {name}",
             known=known, rows=rows, edited=edited, class_keys=options(ClientClass),

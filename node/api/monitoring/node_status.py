@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from typing import Annotated, Any, Literal
 
-from msgspec import UNSET, Struct, UnsetType, field
+from msgspec import UNSET, Struct, UnsetType
 
 from node.api.http.field_types import Timestamp, doc
 from node.api.monitoring.problem_rows import StatusProblem
@@ -83,16 +83,12 @@ class NodeStatus(Struct):
     consistency: Consistency | None = None
     version: str | None = None
     started_at: Timestamp = None
-    dns: list[str] = field(default_factory=list)
+    dns: list[str] = []
     format: int | None = None
     reads_format: int | None = None
-    config_hashes: Annotated[dict[str, str], doc("of the settings that must be equal")] = field(
-        default_factory=dict
-    )
+    config_hashes: Annotated[dict[str, str], doc("of the settings that must be equal")] = {}
     probes: ProberStatus | None = None
-    answers: Annotated[dict[str, Any], doc("counts of DNS answers since the start")] = field(
-        default_factory=dict
-    )
+    answers: Annotated[dict[str, Any], doc("counts of DNS answers since the start")] = {}
     stale_s: Annotated[float | None, doc("since it heard a leader")] = None
     election_timeout_ms: Annotated[int | None, doc("minimum; grows with the round-trip time")] = None
     heartbeat_ms: Annotated[int | None, doc("heartbeat interval while it is the leader")] = None
@@ -100,23 +96,19 @@ class NodeStatus(Struct):
     stalled_s: Annotated[float | None, doc("for how long this leader cannot commit")] = None
     lost_entries: Annotated[
         dict[str, int], doc("by node: acknowledged changes that it lacked in the last 5 minutes")
-    ] = field(default_factory=dict)
+    ] = {}
     error: Annotated[str | None, doc("why it is not ready, and what to do")] = None
     worker_problem: Annotated[str | None, doc("which UDP or TCP workers do not answer, and why")] = None
     certificate: CertificateRow | None = None
-    refusals: Annotated[dict[str, str], doc("by node: why there is no connection")] = field(
-        default_factory=dict
-    )
-    secondary_warnings: Annotated[list[str], doc("what the leader finds at secondaries")] = field(
-        default_factory=list
-    )
+    refusals: Annotated[dict[str, str], doc("by node: why there is no connection")] = {}
+    secondary_warnings: Annotated[list[str], doc("what the leader finds at secondaries")] = []
     unreadable: Annotated[
         list[str], doc("receivers and TSIG keys of the cluster that it cannot use, and why")
-    ] = field(default_factory=list)
-    faults: list[Fault] = field(default_factory=list)
+    ] = []
+    faults: list[Fault] = []
     replica_problems: Annotated[
         list[StatusProblem], doc("found by replicas; only on them and on the leader")
-    ] = field(default_factory=list)
+    ] = []
     alarms: Annotated[list[dict[str, Any]] | UnsetType, doc("what was notified; only with scope=monitor")] = (
         UNSET
     )

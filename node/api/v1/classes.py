@@ -4,16 +4,15 @@ import base64
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
-from typing import Annotated, Self, TypedDict
+from typing import Annotated, Self
 
 import msgspec
-from msgspec import Meta
+from msgspec import Meta, Struct
 from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.http.field_types import Index
 from node.api.http.http_types import Parameter, Proposal, Reply, Request, compute_if_large, json_response
-from node.api.http.json_encoding import as_dict
 from node.api.http.names import default_ttl, named_zone, read_rdatas, read_type
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.http.query_params import list_page, read_name_pattern
@@ -22,8 +21,7 @@ from node.api.http.routes import Route, name_parameter
 from node.api.v1.kinds import Status, add_routes
 from node.api.v1.models import RRsetBody, RRsetPatch
 from node.api.v1.responses import live_object_response, propose_write
-from node.api.v1.rows import Row
-from node.api.v1.rrsets import RRsetWritten, read_patch, read_path, rrset_row, with_rdatas
+from node.api.v1.rrsets import RRsetWritten, read_patch, read_path, with_rdatas
 from node.state.apply import classes
 from node.state.apply.classes import CLASS
 from node.state.model.class_types import (
@@ -39,8 +37,8 @@ from node.state.state import State
 from node.util.addresses import read_plain
 from node.util.text import Glob
 from node.zone import class_map
-from node.zone.name import plain
-from node.zone.rrset import make_rrset
+from node.zone.name import plain, to_text
+from node.zone.rrset import make_rrset, rdata_to_text, type_to_text
 
 RRSET_PATH = "/v1/zones/{zone}/rrsets/{name}/{type}/for/{class}"
 
@@ -61,7 +59,7 @@ class ClassMapBody(Body):
     source: Annotated[str, Meta(description="for people")] = ""
 
 
-class ClassMapRow(TypedDict):
+class ClassMapRow(Struct):
     """A map of networks to classes."""
 
     name: str
@@ -71,7 +69,7 @@ class ClassMapRow(TypedDict):
     index: Index
 
 
-class ClientRow(TypedDict):
+class ClientRow(Struct):
     """The class of an address."""
 
     address: str
@@ -81,7 +79,7 @@ class ClientRow(TypedDict):
     text: str
 
 
-class ClassRRsetRow(TypedDict):
+class ClassRRsetRow(Struct):
     """The records of one name and type for one class."""
 
     key: str
@@ -114,8 +112,8 @@ class ClassStatus(Status):
 CLASSES = add_routes(CLASS, status=ClassStatus)
 
 
-def _named(rows: Iterable[Row], name: str) -> Row | None:
-    return next((each for each in rows if each["name"] == name), None)
+def _map_row(name: str, state: State) -> ClassMapRow | None:
+    return next((row for row in map_rows(state) if row.name == name), None)
 
 
 def read_client(text: str) -> str:
@@ -136,25 +134,25 @@ def client_row(state: State, text: str) -> ClientRow:
     """Show the class of an address. Raises ``Problem``."""
     address = read_client(text)
     match = classes.match_client(state, address)
-    return {
-        "address": address,
-        "class_name": match.known.spec.name if match.known else None,
-        "network": match.network,
-        "map": match.map or None,
-        "text": f"{address} is in {match.describe()}",
-    }
+    return ClientRow(
+        address=address,
+        class_name=match.known.spec.name if match.known else None,
+        network=match.network,
+        map=match.map or None,
+        text=f"{address} is in {match.describe()}",
+    )
 
 
 # --- maps -----------------------------------------------------------------------------------------
 
 
-def map_rows(state: State) -> list[Row]:
+def map_rows(state: State) -> list[ClassMapRow]:
     """Show all maps."""
-    return [
-        {"name": name, "classes": each.classes, "source": each.source, "index": each.index}
-        | {"ranges": class_map.count_ranges(class_map.decompress_layer(each.data))}
-        for name, each in sorted(state.class_maps.items())
-    ]
+    rows = []
+    for name, stored in sorted(state.class_maps.items()):
+        ranges = class_map.count_ranges(class_map.decompress_layer(stored.data))
+        rows.append(ClassMapRow(name, list(stored.classes), ranges, stored.source, stored.index))
+    return rows
 
 
 @Route("GET", "/v1/class-maps", "read", returns=list[ClassMapRow])
@@ -183,36 +181,37 @@ def put_map(context: ApiContext, request: Request) -> Proposal:
     if not class_map.is_sorted(layer) or class_map.renumber(layer, range(1, len(body.classes) + 1)) != layer:
         raise invalid_body([("/data", "its addresses do not ascend, or one of its classes has no name")])
     command = PutClassMap(ClassMap(name, tuple(body.classes), data, body.source))
-    return propose_write(context, request, command, lambda state: _named(map_rows(state), name))
+    return propose_write(context, request, command, partial(_map_row, name))
 
 
 @Route("DELETE", "/v1/class-maps/{map}", "cluster:admin")
 def delete_map(context: ApiContext, request: Request) -> Proposal:
     """Delete a map; its classes stay."""
     name = request.values["map"]
-    return propose_write(context, request, DeleteClassMap(name), lambda state: _named(map_rows(state), name))
+    return propose_write(context, request, DeleteClassMap(name), partial(_map_row, name))
 
 
 # --- records --------------------------------------------------------------------------------------
 
 
-def rrset_rows(state: State, rrsets: Iterable[ClassRRset]) -> list[Row]:
+def rrset_rows(state: State, rrsets: Iterable[ClassRRset]) -> list[ClassRRsetRow]:
     """Show RRsets of classes, sorted by name."""
     rows = [
-        {
-            key: value
-            for key, value in as_dict(rrset_row(state, each.rrset, each.index)).items()
-            if key in ClassRRsetRow.__annotations__
-        }
-        | {
-            "key": f"{classes.describe_key(each.key)} in {plain(each.zone)}",
-            "class_name": each.class_name,
-            "zone": plain(each.zone),
-            "problem": classes.unserved_reason(state, each) or "",
-        }
-        for each in rrsets
+        ClassRRsetRow(
+            key=f"{classes.describe_key(stored.key)} in {plain(stored.zone)}",
+            class_name=stored.class_name,
+            zone=plain(stored.zone),
+            name=to_text(stored.rrset.name),
+            type=type_to_text(stored.rrset.type),
+            ttl=stored.rrset.ttl,
+            rdatas=[rdata_to_text(stored.rrset.type, rdata) for rdata in stored.rrset.rdatas],
+            comment=stored.rrset.comment,
+            problem=classes.unserved_reason(state, stored) or "",
+            index=stored.index,
+        )
+        for stored in rrsets
     ]
-    return sorted(rows, key=lambda row: str(row["key"]))
+    return sorted(rows, key=lambda row: row.key)
 
 
 @Route(
@@ -252,7 +251,7 @@ def _read_key(state: State, request: Request) -> ClassRRsetKey:
     return zone.name, name, type_, request.values["class"]
 
 
-def _rrset_row(key: ClassRRsetKey, state: State) -> Row | None:
+def _rrset_row(key: ClassRRsetKey, state: State) -> ClassRRsetRow | None:
     known = classes.find_class_rrset(state, key)
     return None if known is None else rrset_rows(state, [known])[0]
 
@@ -264,7 +263,7 @@ def get_rrset(context: ApiContext, request: Request) -> Response:
     row = _rrset_row(key := _read_key(state, request), state)
     if row is None:
         raise Problem("not_found", f"there is no {classes.describe_key(key)}")
-    return live_object_response(row, row["index"], state.index)
+    return live_object_response(row, row.index, state.index)
 
 
 @Route("PUT", RRSET_PATH, "records:write", RRsetBody, returns=RRsetWritten)

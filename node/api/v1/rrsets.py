@@ -6,7 +6,7 @@ from functools import partial
 from typing import Annotated
 
 import msgspec
-from msgspec import UNSET, Meta, Struct, UnsetType, field
+from msgspec import UNSET, Meta, Struct, UnsetType
 from starlette.responses import Response
 
 from node.api.context import ApiContext
@@ -104,7 +104,7 @@ class RRsetRow(Struct):
     index: Index
     lease_s: int | None = None
     lease_left_s: float | None = None
-    record_leases: list[RecordLease] = field(default_factory=list)
+    record_leases: list[RecordLease] = []
 
 
 def rrset_row(state: State, rrset: RRset, index: int) -> RRsetRow:

@@ -103,9 +103,9 @@ def _create(context: ApiContext, request: Request, name: str, user: str) -> tupl
 
 def _change(context: ApiContext, request: Request, name: str) -> Proposal:
     """Give a token other scopes; its secret and its end stay. Raises ``Problem``."""
-    known = context.state().tokens.get(name)
-    if known is None:
+    stored = context.state().tokens.get(name)
+    if stored is None:
         raise Problem("not_found", f"there is no token {name}")
-    token = msgspec.structs.replace(known.spec, scopes=read_scopes(request.form))
-    index = read_numbers(request.form, "index").get("index", known.index)
+    token = msgspec.structs.replace(stored.spec, scopes=read_scopes(request.form))
+    index = read_numbers(request.form, "index").get("index", stored.index)
     return Proposal(TOKEN.put(token, index, force=not has_no_other_way(context, request)), write_response)

@@ -333,7 +333,7 @@ class Draft:
         later, self._later = self._later, {}
         for name, replacements in later.items():
             zone = self.state.zones.get(name)
-            if zone is not None:
+            if zone is not None:  # a service may be in a zone that only a push target has
                 self.change_zone(zone, list(replacements.values()))
 
     def change_zone(
@@ -388,6 +388,7 @@ class Draft:
                 replacements = [change for change in replacements if not _is_new_signature(change)]
             return with_changes(zone, replacements, self.index, serial=serial, expired=expired)
         own = [self._with_own_records(change) for change in replacements if change.type not in GENERATED_TYPES]
+        # The limit is for the whole entry: after 300 names in one zone of a batch, 200 are left for all others.
         signer.names_left = self._names_left
         try:
             after = signer.with_changes(zone, own, self.index, serial=serial, expired=expired, renewed=renewed)
@@ -443,6 +444,7 @@ class Draft:
         if self._refusal is not None and not isinstance(result, Refused):
             result = self._refusal
         if isinstance(result, Refused):
+            # The entry is in the log all the same, so the index moves on.
             return Applied(with_index(self.base, self.index), result, Changed())
         if len(self._events) > REPEATED_EVENTS_MAX:
             self._events = _without_repetitions(self._events)
@@ -491,6 +493,7 @@ class Draft:
         events = self.state.events.mutate()
         older, number = self.state.older_events, self.state.events_next
         for event in self._events:
+            # The events are a window: event N pushes out event N - EVENTS_MAX.
             events[number] = event
             oldest = events.pop(number - EVENTS_MAX, None)
             if oldest is not None and oldest.kind not in _RECORD_EVENTS:

@@ -200,6 +200,7 @@ def evaluate_service(draft: Draft, fqdn: Name) -> None:
     if is_republished:
         after = msgspec.structs.replace(after, published_index=draft.index)
         report_published(draft, service_state, after)
+    # Storing marks the service as changed, which makes work for all that follow the State.
     if after != service_state:
         store_service(draft, after)
     if is_republished:
@@ -226,6 +227,7 @@ def _update_verdict(
     sites: Mapping[str, str],
 ) -> EndpointState:
     service = service_state.service
+    # Only the nodes in ``sites`` count. With ``probe_from`` of three nodes, two are a majority even in a cluster of five.
     if endpoint.probe_from:
         sites = {name: site for name, site in sites.items() if name in endpoint.probe_from}
     votes = {name: vote.up for name, vote in state.votes}

@@ -12,6 +12,13 @@ A zone goes through these steps (``ZoneSigning.step``):
 Resolvers cache the DNSKEY records, the DS and the signatures separately, so they may combine an old one with a new one.
 Each step of a roll-over therefore changes one of the three, and the next step waits until the old version has expired
 (RFC 6781 section 4.1). An emergency roll-over starts at "resign" and does not wait for caches.
+
+Example: key 2 replaces key 1, and the TTLs of the DS and of the longest record are one day.
+
+1. publish: the DNSKEY records have both keys. After two hours (``KEY_TTL + SLACK_S``), no cache lacks key 2.
+2. replace-ds: the CDS names key 2. One day after the leader saw the new DS, no cache has the old one.
+3. resign: key 2 signs all names, which takes as long as the leader needs.
+4. retire: after one day and ``SLACK_S``, no cache has a signature that needs key 1, and its DNSKEY goes.
 """
 
 import re

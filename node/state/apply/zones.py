@@ -551,7 +551,7 @@ class _ChangeMerger:
         rrset = change.rrset
         name, type_ = rrset.name, rrset.type
         if len(rrset.rdatas) > 1:
-            rrset = _with_unique_rdatas(rrset)
+            rrset = msgspec.structs.replace(rrset, rdatas=unique_rdatas(rrset.type, rrset.rdatas))
         sentence = rrset_problem(rrset)
         if type_ == SOA and name != zone.name:
             sentence = "an SOA record is only allowed at the top of its zone"
@@ -632,10 +632,6 @@ def _rrset_refusal(draft: Draft, name: Name, type_: int, sentence: str | None) -
     if sentence is None:
         return None
     return draft.refused("invalid", f"{to_text(name)} {type_to_text(type_)}: {sentence}")
-
-
-def _with_unique_rdatas(rrset: RRset) -> RRset:
-    return msgspec.structs.replace(rrset, rdatas=unique_rdatas(rrset.type, rrset.rdatas))
 
 
 def check_index(draft: Draft, if_index: int | None, present: int) -> Refused | None:

@@ -13,7 +13,6 @@ from node.health.service import Service
 from node.state.all_kinds import KINDS, changes
 from node.state.apply.classes import describe_key, iter_class_rrsets
 from node.state.changes.plan_difference import change_word
-from node.state.kinds import Change
 from node.state.model.class_types import ClassMap
 from node.state.snapshot import ZoneHead, decode_value, split_piece
 from node.state.state import State
@@ -61,11 +60,8 @@ def compare(
     yield from _compare_tables(
         "class-map", _class_maps(before), _class_maps(after), lambda loaded: loaded.source
     )
-    yield from map(_object_difference, changes(before, after))
-
-
-def _object_difference(change: Change[Any]) -> Difference:
-    return _difference(change.kind.name, change.name, change.before, change.after, change.kind.describe)
+    for change in changes(before, after):
+        yield _difference(change.kind.name, change.name, change.before, change.after, change.kind.describe)
 
 
 def _difference(kind: str, name: str, before: Any, after: Any, describe: Callable[[Any], str]) -> Difference:

@@ -348,7 +348,8 @@ def _plan_zone(builder: PlanBuilder, desired: PutZone) -> None:
         is_replaced = builder.prune and type_ in (A, AAAA) and name in builder.state.services
         present = None if is_replaced else zone.get(name, type_)
         after = soa_with_serial(rrset, zone.serial) if type_ == SOA else rrset
-        if present is None or not _is_equal(present, after):
+        # A different comment alone is not a change.
+        if present is None or not is_same(msgspec.structs.replace(present, comment=after.comment), after):
             pairs.append((present, after))
     gone = _list_unnamed(builder, zone, given) if desired.rrsets else []
     builder.change_records(zone.name, (*pairs, *((rrset, None) for rrset in gone)))
@@ -363,10 +364,6 @@ def _list_unnamed(builder: PlanBuilder, zone: Zone, given: Container[tuple[Name,
     if len(gone) > DIFFERENCES_MAX:
         raise TooManyDifferences(f"more than {DIFFERENCES_MAX} records would be deleted")
     return sorted(gone, key=lambda rrset: (sort_key(rrset.name), rrset.type))
-
-
-def _is_equal(present: RRset, desired: RRset) -> bool:
-    return is_same(msgspec.structs.replace(present, comment=desired.comment), desired)
 
 
 def _require_unchanged(rrset: RRset, present: RRset | None) -> Prerequisite:

@@ -105,7 +105,10 @@ def _join_overrides(steps: list[Step]) -> list[Step]:
 
 
 def _rank(step: Step) -> int:
-    """Return the place of a step in a plan: records make way for a service, and a service needs its zone."""
+    """Return the place of a step in a plan: records make way for a service, and a service needs its zone.
+
+    Example: an entry deleted a service and then its zone. Undo creates the zone, then the service, then its overrides.
+    """
     match step:
         case DeleteService() | Put(kind=CLASS.name) | ChangeClassRRset(changes=(DeleteRRset(),)):
             return 0
@@ -271,6 +274,8 @@ def _undone(old: Any, new: Any, present: Any) -> Any:
     # A value without fields cannot be merged. Neither can an object that the entry created or deleted.
     if not (isinstance(old, msgspec.Struct) and isinstance(new, msgspec.Struct)):
         raise _ChangedSince("it was created again" if new is None else "it was changed since")
+    # Merge field by field, also inside nested structs. If the entry changed ``check.port`` and a later one
+    # ``check.path``, the port goes back and the path stays.
     fields: dict[str, Any] = {}
     for field in present.__struct_fields__:
         was, became, now = (getattr(version, field) for version in (old, new, present))

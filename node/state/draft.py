@@ -119,6 +119,11 @@ class Draft:
         """The leases that were granted, renewed or ended so far."""
         return self._leases.keys()
 
+    @property
+    def has_touched_rows(self) -> bool:
+        """Whether any table has ``touched_keys``."""
+        return any(self._touched.values())
+
     def update(self, **fields: Any) -> None:
         """Replace fields of the State. The audit log misses rows that change this way: use ``put_row`` for them."""
         self.state = msgspec.structs.replace(self.state, **fields)

@@ -183,8 +183,11 @@ def _make_entry(draft: Draft, changed: Changed) -> AuditEntry:
 def _find_changes(draft: Draft, changed: Changed) -> AuditedChanges:
     """Compare the objects that a draft touched, so that the work does not grow with the number of other objects."""
     records, missing = _find_records(draft.base, draft.state, changed)
+    zones = tuple(_find_zones(draft))
+    if not draft.has_touched_rows and draft.base.service_defaults is draft.state.service_defaults:
+        return AuditedChanges(zones, records, missing)  # most entries change only records
     return AuditedChanges(
-        zones=tuple(_find_zones(draft)),
+        zones=zones,
         records=records,
         missing=missing,
         class_rrsets=tuple(_find_class_rrsets(draft)),

@@ -6,12 +6,12 @@ from typing import Annotated, Self
 from msgspec import Meta
 
 from node.api.context import ApiContext
+from node.api.http.field_types import Timestamp
 from node.api.http.http_types import Proposal, Request
 from node.api.http.request_body import Body, read_model
 from node.api.http.routes import Route
 from node.api.v1.kinds import Status, add_routes
 from node.api.v1.rows import format_time
-from node.api.v1.schemas import Timestamp
 from node.api.v1.tokens import Scopes, has_no_other_way, normalize_scopes, require_not_file_token
 from node.state.apply.users import USER
 from node.state.model.command_types import PutUser, RevokeUserTokens

@@ -2,11 +2,13 @@
 
 import asyncio
 import contextlib
+import gc
 import os
 import signal
 from pathlib import Path
 
 import pytest
+import structlog
 from hypothesis import HealthCheck, settings
 
 from node.util.faults import faults
@@ -21,11 +23,31 @@ settings.register_profile("check", ALWAYS, max_examples=30, derandomize=True)
 settings.register_profile("fuzz", ALWAYS, max_examples=3_000)
 settings.load_profile("check")
 
+# By default structlog lets the package rich draw each traceback, which takes half a second.
+structlog.configure(
+    processors=[
+        *structlog.get_config()["processors"][:-1],
+        structlog.dev.ConsoleRenderer(colors=False, exception_formatter=structlog.dev.plain_traceback),
+    ]
+)
+
 
 def pytest_configure(config: pytest.Config) -> None:
     """Build the compiled DNS reader before the test processes start."""
     if not hasattr(config, "workerinput"):
         build(only_if_changed=True)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """Hide modules and test items from the garbage collector: each full collection would visit them for 0.3 s."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.set_threshold(10_000)
+        gc.enable()
 
 
 class _NodeLoopPolicy(asyncio.DefaultEventLoopPolicy):

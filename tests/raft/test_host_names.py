@@ -122,7 +122,9 @@ def test_all_addresses_are_tried(names: Names) -> None:
 
 @BOTH_LOOPS
 @pytest.mark.parametrize("failure", ["error", "hang"])
-def test_last_address_is_used_while_the_resolver_fails(names: Names, failure: str) -> None:
+def test_last_address_is_used_while_the_resolver_fails(
+    names: Names, monkeypatch: pytest.MonkeyPatch, failure: str
+) -> None:
     async def run() -> None:
         a, b = TransportNode("a", settings={"lookup": names}), accepting_only("127.0.0.2:0")
         to_b = peer_node("b", f"b.test:{b.port}")
@@ -130,6 +132,7 @@ def test_last_address_is_used_while_the_resolver_fails(names: Names, failure: st
         async with closing(a, b):
             a.transport.addNode(to_b)
             await until(lambda: a.transport.is_connected(to_b))
+            monkeypatch.setattr("raft.resolver.LOOKUP_WAIT_S", 0.1)
             (names.addresses if failure == "error" else names.answers).clear()
             assert a.transport.send(to_b, {"text": "still"})
             await until(lambda: b.texts() == ["still"])

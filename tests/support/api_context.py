@@ -1,10 +1,9 @@
 """The context of an API whose components are stubs."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import reduce
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import AsyncMock
 
 from node.api.context import ApiContext, FileSettings, Token
 from node.api.http.watchers import Watchers
@@ -49,6 +48,15 @@ def make_context(
     return context
 
 
+def returning(value: Any) -> Callable[..., Awaitable[Any]]:
+    """Return a coroutine function with a fixed result. To create an ``AsyncMock`` takes longer than most requests."""
+
+    async def stub(*_arguments: Any, **_options: Any) -> Any:
+        return value
+
+    return stub
+
+
 def _stub_components() -> dict[str, Any]:
     async def survey(zones: Sequence[bytes]) -> dict[bytes, tuple[()]]:
         return dict.fromkeys(zones, ())
@@ -70,15 +78,15 @@ def _stub_components() -> dict[str, Any]:
             permissions=SimpleNamespace(refusal=lambda *_, **__: None),
             record_heartbeat=lambda _fqdn, _address: False,
         ),
-        "pusher": SimpleNamespace(progress=tuple, diff=AsyncMock(return_value=()), refresh=lambda _name: False),
-        "notifier": SimpleNamespace(status=tuple, test=AsyncMock(return_value=None), settings=None),
+        "pusher": SimpleNamespace(progress=tuple, diff=returning(()), refresh=lambda _name: False),
+        "notifier": SimpleNamespace(status=tuple, test=returning(None), settings=None),
         "tables": SimpleNamespace(
             tsig_keys=tuple,
-            test_tsig=AsyncMock(return_value=[]),
+            test_tsig=returning([]),
             is_in_file=lambda _kind, _name: False,
             unreadable={},
             seal=None,
             push_target=None,
         ),
-        "liveness": SimpleNamespace(check=AsyncMock(return_value={"raft": "", "dns": "", "probes": ""})),
+        "liveness": SimpleNamespace(check=returning({"raft": "", "dns": "", "probes": ""})),
     }

@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
-from unittest.mock import AsyncMock
 
 import httpx
 import pytest
@@ -38,7 +37,7 @@ from node.zone.keys import Keyring
 from node.zone.name import Name, from_text
 from raft.proposal import Committed, NotCommitted, Outcome
 from raft.status import CertificateStatus, PeerStatus, RaftStatus
-from tests.support.api_context import make_context
+from tests.support.api_context import make_context, returning
 
 NOW_MS = 1_700_000_000_000
 KEYRING = Keyring(bytes(32))
@@ -189,9 +188,7 @@ class _ClusterStub:
         self.keyring = KEYRING
         self.signing_problem = lambda **_: ""
         self.skipped_index = lambda: None
-        self.change_nodes = AsyncMock(
-            return_value=NotCommitted("refused", "the nodes of this cluster cannot change")
-        )
+        self.change_nodes = returning(NotCommitted("refused", "the nodes of this cluster cannot change"))
 
     @property
     def state(self) -> State:

@@ -76,6 +76,9 @@ def iter_questions(state: State) -> Iterator[tuple[Name, int]]:
             yield from ((name, type_) for type_ in (A, NS, DS, TXT) if (name, type_) != (INNER, DS))
 
 
+QUESTIONS = list(iter_questions(TenantCluster().state))
+
+
 def seen_by_others(state: State) -> dict[object, object]:
     """Return the records, services and answers of the zones of others. The tenant, as its parent, decides the DS of one."""
     others = [from_text(zone) for zone in OTHER_ZONES]
@@ -83,7 +86,7 @@ def seen_by_others(state: State) -> dict[object, object]:
     seen["services"] = [fqdn for fqdn, value in state.services.items() if value.service.zone in others]
     seen["leases"] = [key for key in state.leases if key.zone in others]
     seen["classes"] = [rrset for rrset in classes.iter_class_rrsets(state) if rrset.zone in others]
-    for name, type_ in iter_questions(TenantCluster().state):
+    for name, type_ in QUESTIONS:
         answer, zone = lookup(state.zones, name, type_), zone_for(state.zones, name, type_)
         referral = [rrset for rrset in answer.authority if rrset.type != SOA]
         seen[name, type_] = zone and zone.name, answer.kind, answer.answer, referral, answer.glue

@@ -17,11 +17,12 @@ from tests.support.command_lines import understood
 def texts(path: Path) -> Iterator[str]:
     """Yield the strings of a module without docstrings. Inserted values become VALUE."""
     tree = ast.parse(path.read_text())
-    inner = {id(part) for node in ast.walk(tree) if isinstance(node, ast.JoinedStr) for part in node.values}
-    for node in ast.walk(tree):
+    inner = set()
+    for node in ast.walk(tree):  # a node comes before its children
         if isinstance(node, ast.Expr):
             inner.add(id(node.value))
         if isinstance(node, ast.JoinedStr):
+            inner.update(map(id, node.values))
             yield "".join(
                 str(part.value) if isinstance(part, ast.Constant) else " VALUE" for part in node.values
             )
@@ -32,6 +33,8 @@ def texts(path: Path) -> Iterator[str]:
 def test_printed_commands_exist() -> None:
     problems = {}
     for path in sorted(ROOT.glob("node/**/*.py")):
+        if "qdns" not in path.read_text():
+            continue
         for text in texts(path):
             for line in re.findall(r"(?:^|: |   |\n)(qdns [a-z][^`\n]*)", text):
                 command = re.split(r"   |[,;.)] |[.,;)]$| \(|: ", line)[0]

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 from node.cluster.cluster import Cluster
-from node.cluster.lease_ttl import LeaseAwareZones
+from node.cluster.lease_ttl import PERIOD_S, LeaseAwareZones
 from node.state.model.command import ChangeZone, Member, PutZone, Seed
 from node.state.model.command_types import LeaseRequest, PutRRset
 from node.state.state import Changed, State
@@ -90,7 +90,7 @@ def test_lease_expires_at_same_index_on_all_nodes(tmp_path: Path) -> None:
             while not all(node.expired_at for node in nodes):
                 for node in nodes:  # again, since a node restarts its leases when it learns of a leader
                     node.advanced_s += 601
-                await asyncio.sleep(2)
+                await asyncio.sleep(2 * PERIOD_S)
         assert 1 == len({tuple(node.expired_at) for node in nodes})
         assert not any(node.answers() for node in nodes)
 
@@ -108,7 +108,7 @@ def test_node_without_quorum_stops_answering_after_lease(tmp_path: Path) -> None
         async with asyncio.timeout(60):
             while alone.answers():  # a change of leader restarts the lease
                 alone.advanced_s += 1300
-                await asyncio.sleep(2)
+                await asyncio.sleep(2 * PERIOD_S)
         assert alone.cluster.state.zones[ZONE].get(HOST, A) is not None
         assert not alone.expired_at
 

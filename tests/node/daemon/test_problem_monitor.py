@@ -30,10 +30,10 @@ TABLE = Fault("table_failed", "warning", "the answer table has failed")
 
 
 @pytest.fixture(autouse=True)
-def _log_plainly() -> Iterator[None]:
-    structlog.configure(processors=[structlog.processors.KeyValueRenderer()])  # the default tracebacks are slow
+def _restore_logging() -> Iterator[None]:
+    configuration = structlog.get_config()
     yield
-    structlog.reset_defaults()
+    structlog.configure(**configuration)
 
 
 @pytest.fixture

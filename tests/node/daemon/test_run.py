@@ -84,14 +84,23 @@ def test_pending_requests_are_answered_at_shutdown() -> None:
     assert "Traceback" not in log
 
 
+@pytest.fixture(autouse=True, scope="module")
+def _collect_frozen_garbage() -> Iterator[None]:
+    """These tests freeze the garbage of earlier ones, too. All else stays frozen, as ``conftest.py`` wants."""
+    yield
+    gc.unfreeze()
+    gc.collect()
+    gc.freeze()
+
+
 @pytest.fixture(autouse=True)
 def _restore_settings() -> Iterator[None]:
     callbacks, turn_s, threshold = list(gc.callbacks), sys.getswitchinterval(), gc.get_threshold()
+    gc.set_threshold(700, 10)  # as in a new interpreter
     yield
     gc.set_threshold(*threshold)
     sys.setswitchinterval(turn_s)
     gc.callbacks[:] = callbacks
-    gc.unfreeze()
 
 
 def test_objects_are_frozen_after_long_collection() -> None:

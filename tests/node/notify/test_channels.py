@@ -73,7 +73,7 @@ class WebhookServer:
 
 @contextmanager
 def serving(server: socketserver.BaseServer) -> Iterator[None]:
-    thread = threading.Thread(target=server.serve_forever, args=(0.02,))
+    thread = threading.Thread(target=server.serve_forever, args=(0.003,))
     thread.start()
     try:
         yield

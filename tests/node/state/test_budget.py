@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from itertools import product
 
 import pytest
-from hypothesis import HealthCheck, example, given, settings
+from hypothesis import example, given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
@@ -47,7 +47,6 @@ ADDITIONS = HttpRequest("POST", "/external-dns/records", {"create": [ONE_MORE] *
 UPDATE = Update("tenant.test", "add", (Records("www.tenant.test", "MX", mail_servers(1, 999)),) * 100)
 
 
-@settings(max_examples=60, deadline=None, suppress_health_check=list(HealthCheck))
 @given(st.lists(tenant_requests.requests(size=200), min_size=2, max_size=4))
 @example([FULL_RRSET, ADDITIONS, UPDATE])
 def test_no_entry_of_a_tenant_exceeds_the_budget(requests: list[TenantRequest]) -> None:

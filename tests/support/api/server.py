@@ -2,7 +2,9 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from types import SimpleNamespace
 from typing import Any
+from unittest.mock import patch
 
 import httpx
 
@@ -28,13 +30,21 @@ def serve(
         try:
             async with (
                 asyncio.timeout(limit_s),
-                httpx.AsyncClient(base_url=f"http://{server.addresses[0]}") as client,
+                # Without ``verify=False`` it would load the system's certificates, although it uses no TLS.
+                httpx.AsyncClient(base_url=f"http://{server.addresses[0]}", verify=False) as client,
             ):
                 return await work(server, client)
         finally:
-            await server.stop()
+            await stop_without_pauses(server)
 
     return asyncio.run(go())
+
+
+async def stop_without_pauses(server: ApiServer) -> None:
+    """Stop a server whose clients are done. It would pause twice for 0.1 s, for requests that are on their way."""
+    uvicorn_asyncio = SimpleNamespace(**vars(asyncio) | {"sleep": lambda delay_s: asyncio.sleep(delay_s / 50)})
+    with patch("node.api.server._LAST_REQUESTS_S", 0), patch("uvicorn.server.asyncio", uvicorn_asyncio):
+        await server.stop()
 
 
 async def until(is_so: Callable[[], bool]) -> None:

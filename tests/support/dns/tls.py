@@ -19,7 +19,7 @@ def server_context(folder: Path, authority: trustme.CA, name: str) -> ssl.SSLCon
 
 
 def client_context(authority: trustme.CA) -> ssl.SSLContext:
-    context = ssl.create_default_context()
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     authority.configure_trust(context)
     return context
 

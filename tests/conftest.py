@@ -38,6 +38,13 @@ def pytest_configure(config: pytest.Config) -> None:
         build(only_if_changed=True)
 
 
+@pytest.hookimpl(wrapper=True, optionalhook=True)
+def pytest_xdist_auto_num_workers(config: pytest.Config):
+    """Start more processes than there are cores for the fast tests: they wait for timers a third of their time."""
+    cores = yield
+    return cores + 2 if config.option.markexpr == "not live" else cores
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_collection():
     """Hide modules and test items from the garbage collector: each full collection would visit them for 0.3 s."""

@@ -1,6 +1,6 @@
 """Apply changes of push targets and reports about pushes."""
 
-from typing import Any
+from typing import Any, Literal
 
 import msgspec
 
@@ -39,7 +39,10 @@ class PushProgress(msgspec.Struct, frozen=True):
     """Seconds without progress."""
 
 
-def describe_delivery(delivery: Delivery, desired_index: int) -> tuple[str, str]:
+DeliveryWord = Literal["idle", "synced", "partial", "behind", "failing", "paused", "held"]
+
+
+def describe_delivery(delivery: Delivery, desired_index: int) -> tuple[DeliveryWord, str]:
     """Return a target's state in one word, with details."""
     latest = max((attempt for _, attempt in delivery.attempts), key=lambda attempt: attempt.at_ms, default=None)
     detail = latest.detail if latest is not None else ""
@@ -62,7 +65,7 @@ def _apply(draft: Draft, edit: Edit[Target]) -> None:
     name, state = edit.key, draft.state
     store(draft, edit)
     if edit.after is None and name in state.push_tokens:
-        draft.update(push_tokens=state.push_tokens.delete(name))
+        draft.put_row("push_tokens", name, None)
     if edit.after is None and name in state.deliveries:
         draft.update(deliveries=state.deliveries.delete(name))
 

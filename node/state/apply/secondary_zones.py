@@ -71,8 +71,7 @@ def followed_members(state: State, catalog: Name) -> list[Name]:
 
 
 def _store(draft: Draft, secondary: SecondaryState) -> None:
-    draft.update(secondary_zones=draft.state.secondary_zones.set(secondary.spec.name, secondary))
-    draft.changed_secondaries.add(secondary.spec.name)
+    draft.put_row("secondary_zones", secondary.spec.name, secondary)
 
 
 def _with_source(draft: Draft, row: SecondaryState, source: SecondaryZone) -> SecondaryState:
@@ -81,11 +80,6 @@ def _with_source(draft: Draft, row: SecondaryState, source: SecondaryZone) -> Se
     return replace(
         row, spec=source, index=draft.index, at_ms=entry.at_ms, actor=entry.actor, requested=draft.index
     )
-
-
-def _forget(draft: Draft, name: Name) -> None:
-    draft.update(secondary_zones=draft.state.secondary_zones.delete(name))
-    draft.changed_secondaries.add(name)
 
 
 # --- operators ------------------------------------------------------------------------------------
@@ -118,8 +112,8 @@ def _apply(draft: Draft, edit: Edit[SecondaryZone]) -> Refused | None:
     return None
 
 
-def _restore(rows: dict[Name, SecondaryState], content: State, index: int) -> dict[Name, SecondaryState]:
-    """Return the zones of a backup, to be refreshed at once."""
+def restored_zones(rows: dict[Name, SecondaryState], content: State, index: int) -> dict[Name, SecondaryState]:
+    """Return the zones of a backup, to be refreshed at once. Raises ``ValueError``."""
     if any(row.catalog is not None and row.catalog not in content.zones for row in rows.values()):
         raise ValueError("the catalog of a secondary zone is missing")
     return {name: replace(row, requested=index, forced=row.forced and index) for name, row in rows.items()}
@@ -128,7 +122,7 @@ def _restore(rows: dict[Name, SecondaryState], content: State, index: int) -> di
 def _can_undo(change: Change[SecondaryZone], before: State, after: State) -> bool:
     """Leave out the members of catalogs, and zones that were or became the cluster's own: undo would lose their records."""
     name = change.key
-    if _catalog_of(before, name) is not None or _catalog_of(after, name) is not None:
+    if catalog_of(before, name) is not None or catalog_of(after, name) is not None:
         return False
     if change.before is None:
         return name not in before.zones
@@ -136,7 +130,8 @@ def _can_undo(change: Change[SecondaryZone], before: State, after: State) -> boo
     return not any(zone in after.zones and zone not in after.secondary_zones for zone in (name, *members))
 
 
-def _catalog_of(state: State, zone: Name) -> Name | None:
+def catalog_of(state: State, zone: Name) -> Name | None:
+    """Return the catalog that added a secondary zone, or None."""
     row = state.secondary_zones.get(zone)
     return None if row is None else row.catalog
 
@@ -151,16 +146,13 @@ SECONDARY_ZONE = Kind(
     describe=lambda source: f"from {' '.join(source.primaries)}",
     problem=source_problem,
     apply=_apply,
-    restore=_restore,
     read_scope="read",
     write_scope="cluster:admin",
     view=lambda rows, readable: Map({zone: rows[zone] for zone in readable if zone in rows}),
     is_zone=True,
     shown_as="zone",
     in_file=True,
-    implicit=lambda state: state.secondary_zones,  # plans report them with all other zones
     can_undo=_can_undo,
-    undo_obstacle=lambda change, state: "a catalog lists it now" if _catalog_of(state, change.key) else None,
 )
 
 
@@ -220,7 +212,7 @@ def delete_zone(draft: Draft, command: DeleteZone) -> Result:
     if secondary.spec.is_catalog:
         for name in followed_members(draft.state, command.zone):
             _store(draft, replace(draft.state.secondary_zones[name], catalog=None, label=b""))
-    _forget(draft, command.zone)
+    draft.put_row("secondary_zones", command.zone, None)
     return _member_refusal(draft, secondary) or zones.delete_zone(draft, command)
 
 
@@ -240,7 +232,7 @@ def promote_zone(draft: Draft, command: PromoteZone) -> Result:
                 "conflict", f"{plain(name)} was never transferred", f"qdns zone show {plain(name)}"
             )
     for name in names:
-        _forget(draft, name)
+        draft.put_row("secondary_zones", name, None)
         draft.put_zone(draft.state.zones[name], ())
         _add_event(draft, "zone.promoted", name, f"serial {draft.state.zones[name].serial}")
     return delete_zone(draft, DeleteZone(command.zone)) if secondary.spec.is_catalog else draft.accepted()
@@ -517,7 +509,7 @@ def follow_catalog(draft: Draft, command: FollowCatalog) -> Result:
             secondary = _with_source(draft, secondary, source)
             _store(draft, replace(secondary, catalog=command.zone, label=label))
         elif not label and old is not None and old.catalog == command.zone:
-            _forget(draft, name)
+            draft.put_row("secondary_zones", name, None)
             result = zones.delete_zone(draft, DeleteZone(name))
             if isinstance(result, Refused):
                 return result

@@ -14,6 +14,7 @@ from node.api.cluster_tables import TsigKey
 from node.api.http.routes import ROUTES
 from node.api.v1.classes import RRSET_PATH
 from node.health.flap_damping import FlapLimit
+from node.probe.history import Cell
 from node.push.delivery import Replacement
 from node.state.apply.catalogs import CATALOG
 from node.state.apply.classes import CLASS
@@ -100,7 +101,7 @@ def _full() -> Api:
             ),
             ReceiverStatus("new", "mail", "a@example.org", None),
         ],
-        prober__history__cells=lambda *_: [(5, 4, 2, 7), None],
+        prober__history__cells=lambda *_: [Cell(5, 4, 2, 7), None],
         dns__monitor__survey=_survey,
         pusher__diff=_push_diff,
         cluster__change_nodes=_changed,

@@ -1,6 +1,7 @@
 """Rules for imports that the contracts in pyproject.toml cannot express."""
 
 import ast
+from collections.abc import Iterator
 from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
 
@@ -16,10 +17,18 @@ def module_name(path: Path) -> str:
     return ".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__")
 
 
+def iter_statements(parent: ast.AST) -> Iterator[ast.AST]:
+    """Yield all statements, also nested ones. ``ast.walk`` would spend most of its time in expressions."""
+    for child in ast.iter_child_nodes(parent):
+        if not isinstance(child, ast.expr):
+            yield child
+            yield from iter_statements(child)
+
+
 def imported_modules(source: str, modules: set[str]) -> set[str]:
     """Return those of the modules that the source imports, also in functions and under ``TYPE_CHECKING``."""
     names = set()
-    for statement in ast.walk(ast.parse(source)):
+    for statement in iter_statements(ast.parse(source)):
         if isinstance(statement, ast.Import):
             names.update(alias.name for alias in statement.names)
         elif isinstance(statement, ast.ImportFrom):

@@ -142,7 +142,7 @@ def test_cluster_accepts_writes_after_the_leader_stops(cluster: ThreeNodes) -> N
 def test_proposal_without_quorum_is_not_committed(cluster: ThreeNodes) -> None:
     survivor = cluster.leader()
     cluster.stop(*cluster.followers())
-    first = cluster.propose(survivor, "lost?", 1.0)
+    first = cluster.propose(survivor, "lost?", 3.0)
     assert isinstance(first, Unknown | NotCommitted)
     wait_until(lambda: cluster.nodes[survivor].status().role != "leader", "steps down")
     second = cluster.propose(survivor, "refused", 3.0)

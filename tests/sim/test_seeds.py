@@ -3,6 +3,7 @@
 import os
 import subprocess
 import sys
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -10,12 +11,13 @@ import pytest
 from tests.sim.run import run_seed
 
 SEEDS = 20
+report_of_seed = cache(run_seed)
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))
 def test_cluster_is_correct_under_random_faults(seed: int) -> None:
     try:
-        report = run_seed(seed)
+        report = report_of_seed(seed)
     except Exception as error:
         raise AssertionError(f"PYTHONHASHSEED=0 python scripts/sim.py --seed {seed}") from error
     assert report.messages > 0
@@ -39,4 +41,4 @@ def test_seed_is_reproducible() -> None:
 
 
 def test_random_faults_shorten_synced_journals() -> None:
-    assert any(run_seed(seed).lost_entries for seed in range(SEEDS))
+    assert any(report_of_seed(seed).lost_entries for seed in range(SEEDS))

@@ -131,6 +131,7 @@ def _handler(fake: Fake) -> type[http.server.BaseHTTPRequestHandler]:
     class Handler(http.server.BaseHTTPRequestHandler):
         protocol_version = "HTTP/1.1"
         wbufsize = -1
+        disable_nagle_algorithm = True  # else a long response waits 40 ms for a delayed ACK
 
         def _serve(self) -> None:
             parts = urlsplit(self.path)

@@ -234,16 +234,20 @@ def list_rrsets(context: ApiContext, request: Request) -> Reply:
     type_ = read_type(query["type"]) if query.get("type") else None
     name = CLASSES.find_key(context, state, query["class_name"]) if query.get("class_name") else None
     pattern = Glob(read_name_pattern(request).removesuffix(".") or "*")
-    found = (
-        each
-        for each in classes.iter_class_rrsets(state)
-        if zone in (None, each.zone) and type_ in (None, each.rrset.type) and name in (None, each.class_name)
-        if pattern.matches(plain(each.rrset.name))
-    )
-    count = sum(map(len, state.class_rrsets.values()))
-    return compute_if_large(
-        count, lambda: json_response(list_page(request, rrset_rows(state, found), "key"), state.index)
-    )
+
+    def is_wanted(class_rrset: ClassRRset) -> bool:
+        return (
+            zone in (None, class_rrset.zone)
+            and type_ in (None, class_rrset.rrset.type)
+            and name in (None, class_rrset.class_name)
+            and pattern.matches(plain(class_rrset.rrset.name))
+        )
+
+    def respond() -> Response:
+        rows = rrset_rows(state, filter(is_wanted, classes.iter_class_rrsets(state)))
+        return json_response(list_page(request, rows, "key"), state.index)
+
+    return compute_if_large(sum(map(len, state.class_rrsets.values())), respond)
 
 
 def _read_key(state: State, request: Request) -> ClassRRsetKey:
@@ -252,15 +256,16 @@ def _read_key(state: State, request: Request) -> ClassRRsetKey:
 
 
 def _rrset_row(key: ClassRRsetKey, state: State) -> ClassRRsetRow | None:
-    known = classes.find_class_rrset(state, key)
-    return None if known is None else rrset_rows(state, [known])[0]
+    stored = classes.find_class_rrset(state, key)
+    return None if stored is None else rrset_rows(state, [stored])[0]
 
 
 @Route("GET", RRSET_PATH, "read", returns=ClassRRsetRow)
 def get_rrset(context: ApiContext, request: Request) -> Response:
     """Show an RRset of a client class."""
     state = context.state()
-    row = _rrset_row(key := _read_key(state, request), state)
+    key = _read_key(state, request)
+    row = _rrset_row(key, state)
     if row is None:
         raise Problem("not_found", f"there is no {classes.describe_key(key)}")
     return live_object_response(row, row.index, state.index)
@@ -270,41 +275,42 @@ def get_rrset(context: ApiContext, request: Request) -> Response:
 def put_rrset(context: ApiContext, request: Request) -> Proposal:
     """Replace an RRset of a client class."""
     key, body = _read_key(context.state(), request), read_model(RRsetBody, request)
-    rrset = make_rrset(
-        key[1], key[2], _ttl(context.state(), key, body), read_rdatas(key[2], body.rdatas, key[0], "/rdatas")
-    )
-    return _propose(
-        context,
-        request,
-        key,
-        PutRRset(msgspec.structs.replace(rrset, comment=body.comment, disabled=body.disabled)),
-    )
+    zone, name, type_, _ = key
+    ttl = _ttl(context.state(), key, body)
+    rrset = make_rrset(name, type_, ttl, read_rdatas(type_, body.rdatas, zone, "/rdatas"))
+    rrset = msgspec.structs.replace(rrset, comment=body.comment, disabled=body.disabled)
+    return _propose(context, request, key, PutRRset(rrset))
 
 
 @Route("PATCH", RRSET_PATH, "records:write", RRsetPatch, returns=RRsetWritten)
 def patch_rrset(context: ApiContext, request: Request) -> Proposal:
     """Add and remove single records of a client class."""
     key, body = _read_key(context.state(), request), read_model(RRsetPatch, request)
-    return _propose(context, request, key, *read_patch(body, *key[:3], _ttl(context.state(), key, body)))
+    zone, name, type_, _ = key
+    changes = read_patch(body, zone, name, type_, _ttl(context.state(), key, body))
+    return _propose(context, request, key, *changes)
 
 
 @Route("DELETE", RRSET_PATH, "records:write")
 def delete_rrset(context: ApiContext, request: Request) -> Proposal:
     """Delete an RRset of a client class."""
     key = _read_key(context.state(), request)
-    return _propose(context, request, key, DeleteRRset(key[1], key[2]))
+    _, name, type_, _ = key
+    return _propose(context, request, key, DeleteRRset(name, type_))
 
 
 def _ttl(state: State, key: ClassRRsetKey, body: RRsetBody | RRsetPatch) -> int:
     """Return the TTL of the body, else the present one, else that for other clients. Raises ``Problem``."""
     if body.lease_s is not None:
         raise Problem("invalid", "records of a class cannot have a lease")
-    known = classes.find_class_rrset(state, key)
-    present = known.rrset if known else state.zones[key[0]].get(key[1], key[2])
-    return body.ttl if body.ttl is not None else present.ttl if present else default_ttl(state, key[0])
+    if body.ttl is not None:
+        return body.ttl
+    zone, name, type_, _ = key
+    class_rrset = classes.find_class_rrset(state, key)
+    present = class_rrset.rrset if class_rrset else state.zones[zone].get(name, type_)
+    return present.ttl if present else default_ttl(state, zone)
 
 
 def _propose(context: ApiContext, request: Request, key: ClassRRsetKey, *changes: Change) -> Proposal:
-    return with_rdatas(
-        propose_write(context, request, ChangeClassRRset(key, changes), partial(_rrset_row, key)), changes
-    )
+    proposal = propose_write(context, request, ChangeClassRRset(key, changes), partial(_rrset_row, key))
+    return with_rdatas(proposal, changes)

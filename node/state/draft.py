@@ -95,8 +95,6 @@ class Draft:
         """Zones that only the cluster writes, while it does so."""
         self.changed_zones: dict[Name, set[Name] | None] = {}
         """For each zone the names at which its RRsets may differ; None for any."""
-        self.changed_secondaries: set[Name] = set()
-        self.changed_class_names: set[Name] = set()
         self.grown_zones: set[Name] = set()
         """Zones whose ``State.usage`` grew; known after the command."""
         self._events: list[Event] = []
@@ -104,6 +102,8 @@ class Draft:
         self._digests: list[tuple[Name, int]] = []
         self._services: dict[Name, None] = {}
         self._leases: dict[LeaseKey, None] = {}
+        self._touched: dict[str, dict[Any, None]] = {"services": self._services}
+        """The keys that were written, by table. A dict keeps their order, which a set would not."""
         self._later: dict[Name, dict[tuple[Name, int], Replacement]] = {}
         self._names_left = CHANGED_NAMES_MAX if entry.command.has_signing_limit else inf
         self._refusal: Refused | None = None
@@ -119,9 +119,24 @@ class Draft:
         """The leases that were granted, renewed or ended so far."""
         return self._leases.keys()
 
+    @property
+    def has_touched_rows(self) -> bool:
+        """Whether any table has ``touched_keys``."""
+        return any(self._touched.values())
+
     def update(self, **fields: Any) -> None:
-        """Replace fields of the State."""
+        """Replace fields of the State. The audit log misses rows that change this way: use ``put_row`` for them."""
         self.state = msgspec.structs.replace(self.state, **fields)
+
+    def put_row(self, table: str, key: Any, row: Any) -> None:
+        """Set a row in a map of the State, or with None delete a row that exists."""
+        rows = getattr(self.state, table)
+        self.update(**{table: rows.delete(key) if row is None else rows.set(key, row)})
+        self._touched.setdefault(table, {})[key] = None
+
+    def touched_keys(self, table: str) -> Collection[Any]:
+        """Return the keys that ``put_row`` or ``mark_service`` got so far. Their rows may be as they were."""
+        return self._touched.get(table, ())
 
     def add_event(self, kind: str, subject: str, text: str, **data: str) -> None:
         """Add an event; it is dropped if the command is refused. Data without a text is left out."""
@@ -302,9 +317,7 @@ class Draft:
 
     def put_class_rrsets(self, name: Name, rrsets: Iterable[ClassRRset]) -> None:
         """Set the RRsets that client classes have at a name."""
-        by_name, kept = self.state.class_rrsets, tuple(sorted(rrsets, key=lambda row: row.key))
-        self.changed_class_names.add(name)
-        self.update(class_rrsets=by_name.set(name, kept) if kept else by_name.delete(name))
+        self.put_row("class_rrsets", name, tuple(sorted(rrsets, key=lambda row: row.key)) or None)
 
     def put_lease(self, key: LeaseKey, lease: Lease | None) -> None:
         """Set a lease, or end it."""
@@ -325,7 +338,7 @@ class Draft:
         later, self._later = self._later, {}
         for name, replacements in later.items():
             zone = self.state.zones.get(name)
-            if zone is not None:
+            if zone is not None:  # a service may be in a zone that only a push target has
                 self.change_zone(zone, list(replacements.values()))
 
     def change_zone(
@@ -380,6 +393,7 @@ class Draft:
                 replacements = [change for change in replacements if not _is_new_signature(change)]
             return with_changes(zone, replacements, self.index, serial=serial, expired=expired)
         own = [self._with_own_records(change) for change in replacements if change.type not in GENERATED_TYPES]
+        # The limit is for the whole entry: after 300 names in one zone of a batch, 200 are left for all others.
         signer.names_left = self._names_left
         try:
             after = signer.with_changes(zone, own, self.index, serial=serial, expired=expired, renewed=renewed)
@@ -430,11 +444,12 @@ class Draft:
     def finish(self, result: Result) -> Applied:
         """Return the new State with its events, or the old one if the command was refused.
 
-        The audit entry is still missing: see ``node.state.changes.audit.with_audit_entry``.
+        The audit entry is still missing: see ``node.state.changes.audit.finish_with_audit``.
         """
         if self._refusal is not None and not isinstance(result, Refused):
             result = self._refusal
         if isinstance(result, Refused):
+            # The entry is in the log all the same, so the index moves on.
             return Applied(with_index(self.base, self.index), result, Changed())
         if len(self._events) > REPEATED_EVENTS_MAX:
             self._events = _without_repetitions(self._events)
@@ -483,6 +498,7 @@ class Draft:
         events = self.state.events.mutate()
         older, number = self.state.older_events, self.state.events_next
         for event in self._events:
+            # The events are a window: event N pushes out event N - EVENTS_MAX.
             events[number] = event
             oldest = events.pop(number - EVENTS_MAX, None)
             if oldest is not None and oldest.kind not in _RECORD_EVENTS:

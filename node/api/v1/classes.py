@@ -4,34 +4,31 @@ import base64
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
-from typing import Annotated, Self, TypedDict
+from typing import Annotated, Self
 
 import msgspec
-from msgspec import Meta
+from msgspec import Meta, Struct
 from starlette.responses import Response
 
 from node.api.context import ApiContext
+from node.api.http.field_types import Index
 from node.api.http.http_types import Parameter, Proposal, Reply, Request, compute_if_large, json_response
 from node.api.http.names import default_ttl, named_zone, read_rdatas, read_type
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.http.query_params import list_page, read_name_pattern
 from node.api.http.request_body import Body, read_model
 from node.api.http.routes import Route, name_parameter
-from node.api.v1 import schemas
 from node.api.v1.kinds import Status, add_routes
 from node.api.v1.models import RRsetBody, RRsetPatch
 from node.api.v1.responses import live_object_response, propose_write
-from node.api.v1.rows import Row, rrset_row
-from node.api.v1.rrsets import read_patch, read_path, with_rdatas
+from node.api.v1.rrsets import RRsetWritten, read_patch, read_path, with_rdatas
 from node.state.apply import classes
 from node.state.apply.classes import CLASS
-from node.state.model import command_types
 from node.state.model.class_types import (
     ChangeClassRRset,
     ClassMap,
     ClassRRset,
     ClassRRsetKey,
-    ClientClass,
     DeleteClassMap,
     PutClassMap,
 )
@@ -40,8 +37,8 @@ from node.state.state import State
 from node.util.addresses import read_plain
 from node.util.text import Glob
 from node.zone import class_map
-from node.zone.name import plain
-from node.zone.rrset import make_rrset
+from node.zone.name import plain, to_text
+from node.zone.rrset import make_rrset, rdata_to_text, type_to_text
 
 RRSET_PATH = "/v1/zones/{zone}/rrsets/{name}/{type}/for/{class}"
 
@@ -62,17 +59,17 @@ class ClassMapBody(Body):
     source: Annotated[str, Meta(description="for people")] = ""
 
 
-class ClassMapRow(TypedDict):
+class ClassMapRow(Struct):
     """A map of networks to classes."""
 
     name: str
     classes: list[str]
     ranges: int
     source: str
-    index: schemas.Index
+    index: Index
 
 
-class ClientRow(TypedDict):
+class ClientRow(Struct):
     """The class of an address."""
 
     address: str
@@ -82,7 +79,7 @@ class ClientRow(TypedDict):
     text: str
 
 
-class ClassRRsetRow(TypedDict):
+class ClassRRsetRow(Struct):
     """The records of one name and type for one class."""
 
     key: str
@@ -94,7 +91,7 @@ class ClassRRsetRow(TypedDict):
     rdatas: list[str]
     comment: str
     problem: Annotated[str, Meta(description="why it is not in answers; empty if it is")]
-    index: schemas.Index
+    index: Index
 
 
 class ClassStatus(Status):
@@ -104,13 +101,10 @@ class ClassStatus(Status):
     rrsets: int
 
     @classmethod
-    def of(
-        cls, _context: ApiContext, state: State, rows: Sequence[command_types.Row[ClientClass]]
-    ) -> Iterator[Self]:
+    def of(cls, _context: ApiContext, state: State, keys: Sequence[str]) -> Iterator[Self]:
         """Yield the maps and the number of RRsets of each class."""
         counts = Counter(rrset.class_name for rrset in classes.iter_class_rrsets(state))
-        for row in rows:
-            name = row.spec.name
+        for name in keys:
             maps = sorted(loaded.name for loaded in state.class_maps.values() if name in loaded.classes)
             yield cls(maps, counts[name])
 
@@ -118,8 +112,8 @@ class ClassStatus(Status):
 CLASSES = add_routes(CLASS, status=ClassStatus)
 
 
-def _named(rows: Iterable[Row], name: str) -> Row | None:
-    return next((each for each in rows if each["name"] == name), None)
+def _map_row(name: str, state: State) -> ClassMapRow | None:
+    return next((row for row in map_rows(state) if row.name == name), None)
 
 
 def read_client(text: str) -> str:
@@ -140,25 +134,25 @@ def client_row(state: State, text: str) -> ClientRow:
     """Show the class of an address. Raises ``Problem``."""
     address = read_client(text)
     match = classes.match_client(state, address)
-    return {
-        "address": address,
-        "class_name": match.known.spec.name if match.known else None,
-        "network": match.network,
-        "map": match.map or None,
-        "text": f"{address} is in {match.describe()}",
-    }
+    return ClientRow(
+        address=address,
+        class_name=match.known.spec.name if match.known else None,
+        network=match.network,
+        map=match.map or None,
+        text=f"{address} is in {match.describe()}",
+    )
 
 
 # --- maps -----------------------------------------------------------------------------------------
 
 
-def map_rows(state: State) -> list[Row]:
+def map_rows(state: State) -> list[ClassMapRow]:
     """Show all maps."""
-    return [
-        {"name": name, "classes": each.classes, "source": each.source, "index": each.index}
-        | {"ranges": class_map.count_ranges(class_map.decompress_layer(each.data))}
-        for name, each in sorted(state.class_maps.items())
-    ]
+    rows = []
+    for name, stored in sorted(state.class_maps.items()):
+        ranges = class_map.count_ranges(class_map.decompress_layer(stored.data))
+        rows.append(ClassMapRow(name, list(stored.classes), ranges, stored.source, stored.index))
+    return rows
 
 
 @Route("GET", "/v1/class-maps", "read", returns=list[ClassMapRow])
@@ -187,36 +181,37 @@ def put_map(context: ApiContext, request: Request) -> Proposal:
     if not class_map.is_sorted(layer) or class_map.renumber(layer, range(1, len(body.classes) + 1)) != layer:
         raise invalid_body([("/data", "its addresses do not ascend, or one of its classes has no name")])
     command = PutClassMap(ClassMap(name, tuple(body.classes), data, body.source))
-    return propose_write(context, request, command, lambda state: _named(map_rows(state), name))
+    return propose_write(context, request, command, partial(_map_row, name))
 
 
 @Route("DELETE", "/v1/class-maps/{map}", "cluster:admin")
 def delete_map(context: ApiContext, request: Request) -> Proposal:
     """Delete a map; its classes stay."""
     name = request.values["map"]
-    return propose_write(context, request, DeleteClassMap(name), lambda state: _named(map_rows(state), name))
+    return propose_write(context, request, DeleteClassMap(name), partial(_map_row, name))
 
 
 # --- records --------------------------------------------------------------------------------------
 
 
-def rrset_rows(state: State, rrsets: Iterable[ClassRRset]) -> list[Row]:
+def rrset_rows(state: State, rrsets: Iterable[ClassRRset]) -> list[ClassRRsetRow]:
     """Show RRsets of classes, sorted by name."""
     rows = [
-        {
-            key: value
-            for key, value in rrset_row(state, each.rrset, each.index).items()
-            if key in ClassRRsetRow.__annotations__
-        }
-        | {
-            "key": f"{classes.describe_key(each.key)} in {plain(each.zone)}",
-            "class_name": each.class_name,
-            "zone": plain(each.zone),
-            "problem": classes.unserved_reason(state, each) or "",
-        }
-        for each in rrsets
+        ClassRRsetRow(
+            key=f"{classes.describe_key(stored.key)} in {plain(stored.zone)}",
+            class_name=stored.class_name,
+            zone=plain(stored.zone),
+            name=to_text(stored.rrset.name),
+            type=type_to_text(stored.rrset.type),
+            ttl=stored.rrset.ttl,
+            rdatas=[rdata_to_text(stored.rrset.type, rdata) for rdata in stored.rrset.rdatas],
+            comment=stored.rrset.comment,
+            problem=classes.unserved_reason(state, stored) or "",
+            index=stored.index,
+        )
+        for stored in rrsets
     ]
-    return sorted(rows, key=lambda row: str(row["key"]))
+    return sorted(rows, key=lambda row: row.key)
 
 
 @Route(
@@ -237,18 +232,22 @@ def list_rrsets(context: ApiContext, request: Request) -> Reply:
     state, query = context.state(), request.query
     zone = named_zone(state, query["zone"]).name if query.get("zone") else None
     type_ = read_type(query["type"]) if query.get("type") else None
-    name = CLASSES.find_key(state, query["class_name"]) if query.get("class_name") else None
+    name = CLASSES.find_key(context, state, query["class_name"]) if query.get("class_name") else None
     pattern = Glob(read_name_pattern(request).removesuffix(".") or "*")
-    found = (
-        each
-        for each in classes.iter_class_rrsets(state)
-        if zone in (None, each.zone) and type_ in (None, each.rrset.type) and name in (None, each.class_name)
-        if pattern.matches(plain(each.rrset.name))
-    )
-    count = sum(map(len, state.class_rrsets.values()))
-    return compute_if_large(
-        count, lambda: json_response(list_page(request, rrset_rows(state, found), "key"), state.index)
-    )
+
+    def is_wanted(class_rrset: ClassRRset) -> bool:
+        return (
+            zone in (None, class_rrset.zone)
+            and type_ in (None, class_rrset.rrset.type)
+            and name in (None, class_rrset.class_name)
+            and pattern.matches(plain(class_rrset.rrset.name))
+        )
+
+    def respond() -> Response:
+        rows = rrset_rows(state, filter(is_wanted, classes.iter_class_rrsets(state)))
+        return json_response(list_page(request, rows, "key"), state.index)
+
+    return compute_if_large(sum(map(len, state.class_rrsets.values())), respond)
 
 
 def _read_key(state: State, request: Request) -> ClassRRsetKey:
@@ -256,60 +255,62 @@ def _read_key(state: State, request: Request) -> ClassRRsetKey:
     return zone.name, name, type_, request.values["class"]
 
 
-def _rrset_row(key: ClassRRsetKey, state: State) -> Row | None:
-    known = classes.find_class_rrset(state, key)
-    return None if known is None else rrset_rows(state, [known])[0]
+def _rrset_row(key: ClassRRsetKey, state: State) -> ClassRRsetRow | None:
+    stored = classes.find_class_rrset(state, key)
+    return None if stored is None else rrset_rows(state, [stored])[0]
 
 
 @Route("GET", RRSET_PATH, "read", returns=ClassRRsetRow)
 def get_rrset(context: ApiContext, request: Request) -> Response:
     """Show an RRset of a client class."""
     state = context.state()
-    row = _rrset_row(key := _read_key(state, request), state)
+    key = _read_key(state, request)
+    row = _rrset_row(key, state)
     if row is None:
         raise Problem("not_found", f"there is no {classes.describe_key(key)}")
-    return live_object_response(row, row["index"], state.index)
+    return live_object_response(row, row.index, state.index)
 
 
-@Route("PUT", RRSET_PATH, "records:write", RRsetBody, returns=schemas.RRsetWritten)
+@Route("PUT", RRSET_PATH, "records:write", RRsetBody, returns=RRsetWritten)
 def put_rrset(context: ApiContext, request: Request) -> Proposal:
     """Replace an RRset of a client class."""
     key, body = _read_key(context.state(), request), read_model(RRsetBody, request)
-    rrset = make_rrset(
-        key[1], key[2], _ttl(context.state(), key, body), read_rdatas(key[2], body.rdatas, key[0], "/rdatas")
-    )
-    return _propose(
-        context,
-        request,
-        key,
-        PutRRset(msgspec.structs.replace(rrset, comment=body.comment, disabled=body.disabled)),
-    )
+    zone, name, type_, _ = key
+    ttl = _ttl(context.state(), key, body)
+    rrset = make_rrset(name, type_, ttl, read_rdatas(type_, body.rdatas, zone, "/rdatas"))
+    rrset = msgspec.structs.replace(rrset, comment=body.comment, disabled=body.disabled)
+    return _propose(context, request, key, PutRRset(rrset))
 
 
-@Route("PATCH", RRSET_PATH, "records:write", RRsetPatch, returns=schemas.RRsetWritten)
+@Route("PATCH", RRSET_PATH, "records:write", RRsetPatch, returns=RRsetWritten)
 def patch_rrset(context: ApiContext, request: Request) -> Proposal:
     """Add and remove single records of a client class."""
     key, body = _read_key(context.state(), request), read_model(RRsetPatch, request)
-    return _propose(context, request, key, *read_patch(body, *key[:3], _ttl(context.state(), key, body)))
+    zone, name, type_, _ = key
+    changes = read_patch(body, zone, name, type_, _ttl(context.state(), key, body))
+    return _propose(context, request, key, *changes)
 
 
 @Route("DELETE", RRSET_PATH, "records:write")
 def delete_rrset(context: ApiContext, request: Request) -> Proposal:
     """Delete an RRset of a client class."""
     key = _read_key(context.state(), request)
-    return _propose(context, request, key, DeleteRRset(key[1], key[2]))
+    _, name, type_, _ = key
+    return _propose(context, request, key, DeleteRRset(name, type_))
 
 
 def _ttl(state: State, key: ClassRRsetKey, body: RRsetBody | RRsetPatch) -> int:
     """Return the TTL of the body, else the present one, else that for other clients. Raises ``Problem``."""
     if body.lease_s is not None:
         raise Problem("invalid", "records of a class cannot have a lease")
-    known = classes.find_class_rrset(state, key)
-    present = known.rrset if known else state.zones[key[0]].get(key[1], key[2])
-    return body.ttl if body.ttl is not None else present.ttl if present else default_ttl(state, key[0])
+    if body.ttl is not None:
+        return body.ttl
+    zone, name, type_, _ = key
+    class_rrset = classes.find_class_rrset(state, key)
+    present = class_rrset.rrset if class_rrset else state.zones[zone].get(name, type_)
+    return present.ttl if present else default_ttl(state, zone)
 
 
 def _propose(context: ApiContext, request: Request, key: ClassRRsetKey, *changes: Change) -> Proposal:
-    return with_rdatas(
-        propose_write(context, request, ChangeClassRRset(key, changes), partial(_rrset_row, key)), changes
-    )
+    proposal = propose_write(context, request, ChangeClassRRset(key, changes), partial(_rrset_row, key))
+    return with_rdatas(proposal, changes)

@@ -6,11 +6,12 @@ every invalid entry with its line. Ignored or changed records are warnings.
 
 import codecs
 import io
+import posixpath
 import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
-from enum import StrEnum
+from enum import Enum, StrEnum, auto
 from typing import TextIO
 
 import dns.exception
@@ -90,14 +91,22 @@ class ZoneFilePosition(msgspec.Struct, frozen=True, gc=False):
         return f"{self.file}, line {self.line}" if self.file else f"line {self.line}"
 
 
+class Dialect(Enum):
+    """The server that a zone file is written for. They differ in missing TTLs, and after an $INCLUDE."""
+
+    BIND = auto()
+    KNOT = auto()
+    NSD = auto()
+
+
 class ProblemKind(StrEnum):
     """The reasons why an entry is not stored as it is written. The values are headings for lists of entries."""
 
     INVALID = "the record cannot be stored"
     WINS = "lookups at a WINS server are not available"
-    LOWERED_TTL = "an RRset gets the lowest of its TTLs, but BIND uses another one"
+    LOWERED_TTL = "an RRset gets the lowest of its TTLs, but the old server uses another one"
     ENCODED_NAME = "a name that is not ASCII is stored in its IDNA form"
-    MIXED_TTLS = "an RRset gets the first and lowest of its TTLs, as in BIND"
+    MIXED_TTLS = "an RRset gets the lowest of its TTLs, which resolvers used before, too"
     LARGE_TTL = "a TTL above the limit becomes 0, as in BIND"
     OUTSIDE = "records outside the zone are ignored, as in BIND"
     TSIG = "the signature of a transfer is ignored"
@@ -201,16 +210,19 @@ def parse(
     pause: Pause = lambda: None,
     before_generate: Callable[[int], None] = lambda _records: None,
     problems_max: int = PROBLEMS_MAX,
+    dialect: Dialect = Dialect.BIND,
 ) -> ZoneFileContents:
     """Parse a file of the zone ``origin``: records, $ORIGIN, $TTL, $GENERATE, $INCLUDE. Raises ``BadZoneFile``.
 
     ``default_ttl`` (seconds) is for texts without $TTL and SOA; if it ``holds``, it replaces a $TTL. ``include`` returns
     the text of a file in $INCLUDE or raises ``OSError``; without it $INCLUDE is refused. ``pause`` is called every
     thousand lines, so that other threads can run. ``before_generate`` gets the number of records of each $GENERATE
-    before they are made, and may raise. ``problems_max`` limits the errors, and the warnings of each kind.
+    before they are made, and may raise. ``problems_max`` limits the errors, and the warnings of each kind. In other
+    dialects than BIND's, ``default_ttl`` always holds.
     """
     parser = _ZoneFileParser(origin, default_ttl, include, pause, before_generate, problems_max)
-    parser.has_ttl_directive = holds
+    parser.dialect = dialect
+    parser.has_ttl_directive = holds or dialect is not Dialect.BIND
     parser.read(text, file, depth=0)
     contents = parser.contents()
     if parser.problems:
@@ -255,6 +267,7 @@ class _ZoneFileParser:
     ) -> None:
         self.before_generate = before_generate
         self.problems_max = problems_max
+        self.dialect = Dialect.BIND
         self.warning_counts: Counter[ProblemKind] = Counter()
         self.zone = origin
         self.include = include
@@ -401,6 +414,8 @@ class _ZoneFileParser:
         """Return a TTL; one beyond the limit is 0 (RFC 2181 section 8)."""
         if ttl <= TTL_MAX:
             return ttl
+        if self.dialect is not Dialect.BIND:
+            raise _BadEntry(f"the ttl {ttl} is more than {TTL_MAX} (RFC 2181 section 8)")
         self._add_warning(
             ProblemKind.LARGE_TTL, f"the ttl {ttl} is more than {TTL_MAX} and becomes 0 (RFC 2181 section 8)"
         )
@@ -458,6 +473,10 @@ class _ZoneFileParser:
         group.add(rdata)
 
     def _ttl_problem(self, group: _RecordGroup, ttl: int) -> ProblemKind:
+        if self.dialect is Dialect.NSD:  # it sends each record with its own TTL
+            return ProblemKind.MIXED_TTLS
+        if self.dialect is Dialect.KNOT:  # it keeps the last TTL
+            return ProblemKind.MIXED_TTLS if ttl < group.ttl else ProblemKind.LOWERED_TTL
         # BIND keeps the first TTL among consecutive records of an owner. If the owner returns later, the later TTL wins.
         start = self.block_start
         is_consecutive = group.place.file == start.file and group.place.line >= start.line
@@ -521,8 +540,10 @@ class _ZoneFileParser:
             raise _BadEntry("$INCLUDE is not allowed here")
         if depth >= INCLUDE_DEPTH_MAX:
             raise _BadEntry(f"$INCLUDE goes deeper than {INCLUDE_DEPTH_MAX} files")
-        before = (self.origin, self.owner, self.place)
+        origin, owner, place, default_ttl = self.origin, self.owner, self.place, self.default_ttl
         file = words[0].strip('"')
+        if self.dialect is Dialect.KNOT and depth:  # the path is relative to the including file
+            file = posixpath.join(posixpath.dirname(place.file), file)
         try:
             text = self.include(file)
         except (OSError, UnicodeError) as error:
@@ -530,8 +551,12 @@ class _ZoneFileParser:
         if words[1:]:
             self._set_origin(RecordReader(words[1]).get_name(self.origin))
         self.read(text, file, depth + 1)
-        origin, self.owner, self.place = before
+        self.place = place
         self._set_origin(origin)
+        if self.dialect is not Dialect.NSD:
+            self.owner = owner
+        if self.dialect is Dialect.KNOT:
+            self.default_ttl = default_ttl
 
     def _add_problem(self, text: str, place: ZoneFilePosition | None = None) -> None:
         self.problems.append(ZoneFileProblem(place or self.place, text))

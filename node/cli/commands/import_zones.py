@@ -101,7 +101,7 @@ def import_(
 ) -> int:
     """Import the zones of another DNS server.
 
-    SOURCE is a folder with zone files, one zone file, named.conf, knot.conf, the URL of PowerDNS's API, its SQLite database or an SQL
+    SOURCE is a folder with zone files, one zone file, named.conf, knot.conf, nsd.conf, the URL of PowerDNS's API, its SQLite database or an SQL
     dump, an export of Cloudflare or Route 53, a backup of Technitium, a file of octoDNS or tinydns, or the address of a
     server that allows zone transfers. Without --zone, such a server is asked for the zones that the cluster has.
 
@@ -191,7 +191,15 @@ def _convert(zone: "SourceZone", apex: "Name", nameservers: tuple[str, ...], pre
     name = plain(apex)
     contents: ZoneFileContents | None
     try:
-        contents = parse(zone.text, apex, 5, file=zone.place, include=zone.include, problems_max=PROBLEMS_MAX)
+        contents = parse(
+            zone.text,
+            apex,
+            zone.default_ttl,
+            dialect=zone.dialect,
+            file=zone.place,
+            include=zone.include,
+            problems_max=PROBLEMS_MAX,
+        )
         problems = contents.warnings
     except BadZoneFile as bad:
         contents = bad.others

@@ -6,7 +6,7 @@ from functools import partial
 from pathlib import Path
 
 from node.cli.errors import Failure, os_reason, usage
-from node.cli.sources import knot, powerdns, providers
+from node.cli.sources import knot, nsd, powerdns, providers
 from node.cli.sources.archive import read_archive
 from node.cli.sources.named_conf import read_named_conf
 from node.cli.sources.source import Found, Skipped, SourceOptions, read_zone_files
@@ -18,7 +18,7 @@ from node.zone.zone_file import open_text
 HEAD_BYTES = 64 * 1024
 _YAML = (".yaml", ".yml")
 Reader = Callable[[Path, SourceOptions], Found]
-_CONFIGURATIONS = ("named.conf", "knot.conf")
+_CONFIGURATIONS = ("named.conf", "knot.conf", "nsd.conf")
 """Files that name the zone files of a folder."""
 _SIGNATURES: tuple[tuple[bytes, Reader], ...] = (
     (powerdns.SQLITE_HEAD, powerdns.read_sqlite),
@@ -29,12 +29,16 @@ _PATTERNS: tuple[tuple[str, Reader], ...] = (
     (r"^(CREATE TABLE|INSERT INTO|COPY) |\A--.*\bdump\b", powerdns.read_dump),
     (r"^;; Exported: ", providers.read_cloudflare),
     (r"\A(;.*\n|\s)*\[\S+\.\] ", knot.read_zone_read),
-    (r"^[ \t]*- domain: |^include: ", knot.read_knot_conf),
     (
-        r'^[ \t]*((zone|view)[ \t]+"?[\w.-]+"?([ \t]+\w+)?|options)\s*\{|^[ \t]*include[ \t]+"[^"]+"[ \t]*;',
+        r"^[ \t]*(zonefile|zonesdir|zonelistfile|include-pattern|ip-address):\s|^include:.*nsd",
+        nsd.read_nsd_conf,
+    ),
+    (r"^[ \t]*- +domain: |^include: ", knot.read_knot_conf),
+    (
+        r'(?i)^[ \t]*((zone|view)\s*"?[\w./-]+"?(\s+\w+)?|options)\s*\{|^[ \t]*include[ \t]+"[^"]+"[ \t]*;',
         read_named_conf,
     ),
-    (r"\A(#.*\n|\s)*[.&=+@'^CZ:%36-][^\s:;]*:[^\s;]*\n", read_tinydns),
+    (r"\A(#.*\n|\s)*[.&=+@'^CZ:%36-][^\s:;]*:", read_tinydns),
 )
 """A pattern for the start of a file, and the reader of that format. The first match wins."""
 

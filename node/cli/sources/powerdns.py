@@ -1,198 +1,361 @@
-"""Zones of PowerDNS: its API, its SQLite database, and dumps of MySQL, MariaDB and PostgreSQL."""
+"""Zones of PowerDNS: its API, its SQLite database, and dumps of SQLite, MySQL, MariaDB and PostgreSQL."""
 
+import codecs
 import contextlib
-import itertools
 import json
 import re
 import sqlite3
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
 from node.cli.errors import ExitCode, Failure, os_reason, usage
-from node.cli.sources import source
-from node.cli.sources.providers import quote_text
-from node.cli.sources.source import Found, Skipped, SourceOptions, SourceZone
+from node.cli.sources import source, sql_dump
+from node.cli.sources.source import Found, Loss, Skipped, SourceOptions, SourceZone, ZoneBuilder, file_line
+from node.cli.sources.stored_records import StoredRecord, add_records, iter_wildcard_copies
 from node.cli.zone_files import FILE_BYTES_MAX
 from node.util.http_client import ConnectionPool, HttpError, Limits, fetch
-from node.zone.zone_file_entries import DISABLED
+from node.zone import name as names
+from node.zone.name import Name
+from node.zone.rrset import (
+    BESIDE_CNAME,
+    CNAME,
+    DNAME,
+    NS,
+    SOA,
+    make_rrset,
+    rdata_from_text,
+    rdata_to_text,
+    rrset_problem,
+    type_from_text,
+)
+from node.zone.zone_file import ProblemKind
 
 Row = Mapping[str, Any]
 SQLITE_HEAD = b"SQLite format 3\0"
+_TABLES = ("domains", "records", "comments", "cryptokeys", "domainmetadata")
 _LIMITS = Limits(deadline_s=600.0, body_bytes=FILE_BYTES_MAX)
+_DEFAULT_TTL_S = 3_600
 _SOA_DEFAULTS = ("1", "10800", "3600", "604800", "3600")
-"""The serial and the four times with which PowerDNS completes a short SOA record."""
+"""The serial and the four times with which older versions of PowerDNS complete a short SOA record."""
+_SKIPPED_KINDS = {
+    "SLAVE": source.SECONDARY,
+    "SECONDARY": source.SECONDARY,
+    "CONSUMER": source.SECONDARY,
+    "PRODUCER": source.CATALOG,
+}
+_COMPUTED_TYPES = {
+    "ALIAS": "ALIAS records are not available: use a service or plain addresses",
+    "LUA": "LUA records are not available: use a service or plain records",
+}
+_METADATA_NOTES = {
+    "ALLOW-AXFR-FROM": "ALLOW-AXFR-FROM is not taken over: set [dns] allow_transfer",
+    "TSIG-ALLOW-AXFR": "TSIG-ALLOW-AXFR is not taken over: set [dns] allow_transfer",
+    "ALSO-NOTIFY": "ALSO-NOTIFY is not taken over: set [dns] also_notify",
+    "ALLOW-DNSUPDATE-FROM": "ALLOW-DNSUPDATE-FROM is not taken over: give TSIG keys a grant",
+    "TSIG-ALLOW-DNSUPDATE": "TSIG-ALLOW-DNSUPDATE is not taken over: give TSIG keys a grant",
+}
+_METADATA_LOSSES = {
+    "SOA-EDIT": "PowerDNS serves another serial than the database has: import from its API",
+    "LUA-AXFR-SCRIPT": "a Lua script changes the zone's transfers",
+}
 
 
 @dataclass(slots=True)
-class _Tables:
-    """The tables of a database."""
+class _Entry:
+    """A record as PowerDNS has it; without a type it is an empty non-terminal."""
+
+    name: str
+    type: str
+    content: str
+    ttl: str
+    place: str
+    is_disabled: bool = False
+    is_authoritative: bool = True
+    comment: str = ""
+
+    def __str__(self) -> str:
+        return ascii(f"{self.name} {self.type} {self.content}")[1:-1].replace("\\\\", "\\")
+
+
+def _build_zone(zone: ZoneBuilder, entries: list[_Entry], *, has_empty_names: bool) -> SourceZone | Skipped:
+    """Return a zone; ``has_empty_names`` says whether the entries include those of empty non-terminals."""
+    try:
+        apex = _name(zone.name)
+    except ValueError as error:
+        return Skipped(zone.name, f"it is not a name: {error}")
+    soas = [entry for entry in entries if entry.type == "SOA" and source.plain_name(entry.name) == zone.name]
+    if not soas:
+        return Skipped(zone.name, "it has no SOA record, so PowerDNS does not serve it")
+    if all(entry.is_disabled for entry in soas):
+        return Skipped(zone.name, "its SOA record is disabled, so PowerDNS does not serve it", is_error=False)
+    enabled: list[StoredRecord] = []
+    disabled: list[StoredRecord] = []
+    hidden: list[StoredRecord] = []
+    empty_names: dict[Name, str] = {}
+    for entry in entries:
+        try:
+            if entry.type:
+                record = _record(entry, zone)
+                (disabled if entry.is_disabled else enabled).append(record)
+                if not entry.is_authoritative and not entry.is_disabled:
+                    hidden.append(record)
+            elif not entry.is_disabled:
+                empty_names[_name(entry.name)] = entry.place
+        except ValueError as error:
+            if entry.is_disabled:
+                zone.notes.append("disabled records that cannot be stored are left out")
+            elif entry.type in _COMPUTED_TYPES:
+                zone.losses.append(Loss(_COMPUTED_TYPES[entry.type], entry.place, str(entry)))
+            else:
+                zone.losses.append(Loss(str(ProblemKind.INVALID), entry.place, f"{entry}: {error}"))
+    if any(not names.is_within(record.name, apex) for record in enabled):
+        zone.notes.append("records outside the zone are ignored, as in PowerDNS")
+        enabled = [record for record in enabled if names.is_within(record.name, apex)]
+    if any(record.type == DNAME for record in enabled):
+        zone.notes.append("DNAME records are followed, which PowerDNS does only with dname-processing")
+    _check_hidden(zone, apex, hidden, enabled)
+    owners = {record.name for record in enabled}
+    existing = {above for owner in owners for above in names.iter_ancestors(owner)}
+    if not has_empty_names and next(iter_wildcard_copies(apex, enabled, owners), None):
+        zone.notes.append("wildcards cover more names if the zone is not rectified: run pdnsutil rectify-zone")
+    served = add_records(zone, apex, enabled, owners | empty_names.keys() if has_empty_names else existing)
+    _check_empty_names(zone, empty_names, {record.name for record in served}, existing)
+    _add_disabled(zone, apex, disabled, served)
+    zone.notes = list(dict.fromkeys(zone.notes))
+    return zone.build()
+
+
+def _check_hidden(
+    zone: ZoneBuilder, apex: Name, hidden: list[StoredRecord], enabled: list[StoredRecord]
+) -> None:
+    """Report records with ``auth`` 0 outside delegations. PowerDNS hides them if its backend has DNSSEC turned on."""
+    cuts = {record.name for record in enabled if record.type == NS and record.name != apex}
+    for record in hidden:
+        if names.is_within(record.name, apex) and cuts.isdisjoint(names.iter_ancestors(record.name)):
+            kind = "PowerDNS may hide a record whose column auth is 0: run pdnsutil rectify-zone"
+            zone.losses.append(Loss(kind, record.place, str(record)))
+
+
+def _check_empty_names(
+    zone: ZoneBuilder, empty_names: dict[Name, str], owners: set[Name], existing: set[Name]
+) -> None:
+    """Report rows of empty non-terminals that have no names below them any more, and that block a wildcard."""
+    for name, place in empty_names.items():
+        if name in existing:
+            continue
+        encloser = next(
+            above for above in names.iter_ancestors(name) if above in existing or above == names.ROOT
+        )
+        if names.wildcard_of(encloser) in owners:
+            kind = "a row without a type hides a wildcard: run pdnsutil rectify-zone"
+            zone.losses.append(Loss(kind, place, names.to_text(name)))
+
+
+def _add_disabled(
+    zone: ZoneBuilder, apex: Name, disabled: list[StoredRecord], served: list[StoredRecord]
+) -> None:
+    """Add the disabled records that conflict with no others. Only a whole RRset can be disabled here."""
+    types_at: dict[Name, set[int]] = defaultdict(set)
+    for record in served:
+        types_at[record.name].add(record.type)
+    ttls: dict[tuple[Name, int], int] = {}
+    for record in disabled:
+        types = types_at[record.name]
+        is_further = (record.name, record.type) in ttls and record.type not in (CNAME, DNAME)
+        all_types = types | {record.type}
+        has_cname_conflict = CNAME in all_types and not all_types <= {CNAME, *BESIDE_CNAME}
+        is_taken = record.type == SOA or (record.type in types and not is_further)
+        if is_taken or has_cname_conflict or not names.is_within(record.name, apex):
+            zone.notes.append("disabled records that conflict with others are left out")
+            continue
+        types.add(record.type)
+        ttl = ttls.setdefault((record.name, record.type), record.ttl)
+        replace(record, ttl=ttl).add_to(zone, is_disabled=True)
+
+
+def _record(entry: _Entry, zone: ZoneBuilder) -> StoredRecord:
+    """Convert an entry. Raises ``ValueError``."""
+    type_ = type_from_text(entry.type)
+    content = entry.content
+    if type_ == SOA and 0 < len(words := content.split()) < 2 + len(_SOA_DEFAULTS):
+        zone.notes.append("a short SOA record is completed with the default values")
+        content = " ".join([*words, *(f"hostmaster.{entry.name}", *_SOA_DEFAULTS)[len(words) - 1 :]])
+    elif entry.type == "TXT" and not content.startswith('"'):
+        content = f'"{content}"'  # as PowerDNS does: escapes and further quotes keep their meaning
+    data = _zone_file_data(content, is_text=entry.type in ("TXT", "SPF"))
+    rdata = rdata_from_text(type_, data, names.ROOT)
+    if not entry.ttl:
+        zone.notes.append(f"records without a TTL get {_DEFAULT_TTL_S}: change them if you set default-ttl")
+    ttl = int(entry.ttl or _DEFAULT_TTL_S)
+    if problem := rrset_problem(make_rrset(names.ROOT, type_, ttl, [rdata])):
+        raise ValueError(problem)
+    return StoredRecord(_name(entry.name), type_, ttl, rdata_to_text(type_, rdata), entry.place, entry.comment)
+
+
+_QUOTED = r'"(?:[^"\\]|\\.)*+"'
+_TEXTS = re.compile(rf"(?:\s*{_QUOTED})+\s*[A-Za-z0-9]*\s*", re.DOTALL | re.ASCII)
+_PIECE = re.compile(rf'(?P<quoted>{_QUOTED})|(?P<blank>\s+)|(?:[^\s"\\]|\\.)+', re.DOTALL | re.ASCII)
+_SPECIAL = re.compile(r"\\[!-~]|\\?([^!-~]|[;()@$])", re.DOTALL)
+
+
+def _zone_file_data(content: str, *, is_text: bool) -> str:
+    """Return the content of a record for a zone file. Raises ``ValueError``.
+
+    PowerDNS has no comments, parentheses or ``@``, and it takes all bytes as they are.
+    """
+    if is_text and not _TEXTS.fullmatch(content):
+        raise ValueError("PowerDNS cannot read its quotes")
+    return _PIECE.sub(lambda piece: " " if piece["blank"] else _escape(piece[0]), content)
+
+
+def _escape(text: str) -> str:
+    def replace_special(match: re.Match[str]) -> str:
+        if match[1] is None:
+            return match[0]
+        return "".join(f"\\{byte:03d}" for byte in match[1].encode(errors="surrogateescape"))
+
+    return _SPECIAL.sub(replace_special, text)
+
+
+def _name(text: str) -> Name:
+    return names.from_text(_escape(text) or ".")
+
+
+@dataclass(slots=True)
+class _Database:
+    """The rows of a database."""
 
     domains: list[Row] = field(default_factory=list)
-    records: dict[str, list[Row]] = field(default_factory=lambda: defaultdict(list))
-    """The records by domain ID."""
-    comments: dict[tuple[str, str, str], str] = field(default_factory=dict)
-    """The comments by domain ID, name and type."""
-    signed: set[str] = field(default_factory=set)
-    """The IDs of the domains that have keys."""
+    rows: dict[tuple[str, str], list[tuple[Row, str]]] = field(default_factory=lambda: defaultdict(list))
+    """By table and domain ID: the rows with their positions."""
+    _last_id: int = 0
 
-    def add(self, table: str, row: Row) -> None:
-        domain = str(row.get("domain_id"))
+    def add(self, table: str, row: Row, place: str) -> None:
         if table == "domains":
-            self.domains.append(row)
-        elif table == "records":
-            self.records[domain].append(row)
-        elif table == "comments":
-            self.comments[(domain, str(row["name"]).lower(), str(row["type"]))] = str(row["comment"])
-        elif table == "cryptokeys":
-            self.signed.add(domain)
+            self._last_id = int(row.get("id") or self._last_id + 1)
+            self.domains.append({**row, "id": self._last_id})
+        else:
+            where = place if row.get("id") is None else f"{place}, id {row['id']}"
+            self.rows[table, str(row.get("domain_id"))].append((row, where))
 
     def zones(self, options: SourceOptions) -> Found:
         """Yield the zones. Raises ``Failure`` if this is not a database of PowerDNS."""
         if not self.domains:
             raise usage("the database has no table domains with zones of PowerDNS")
         for domain in self.domains:
-            id_, name = str(domain["id"]), source.plain_name(str(domain["name"]))
-            if options.wants(name):
-                lines = (self._line(id_, row) for row in self.records.pop(id_, ()) if row.get("type"))
-                yield _zone(name, str(domain.get("type")), lines, is_signed=id_ in self.signed)
+            name, kind = source.plain_name(str(domain["name"])), str(domain.get("type")).upper()
+            if not options.wants(name):
+                continue
+            if kind in _SKIPPED_KINDS:
+                yield Skipped(name, _SKIPPED_KINDS[kind], is_error=False)
+            else:
+                yield self._zone(str(domain["id"]), ZoneBuilder(name))
 
-    def _line(self, domain: str, row: Row) -> str:
-        """Return a record; priorities have their own column, and empty names have no type."""
-        type_, content = str(row["type"]).upper(), str(row["content"])
-        if type_ in ("MX", "SRV"):
-            content = f"{row.get('prio') or 0} {content}"
-        comment = self.comments.get((domain, str(row["name"]).lower(), str(row["type"])), "")
-        is_disabled = str(row.get("disabled") or "0").lower() not in ("0", "f", "false")
-        return _line(str(row["name"]), row.get("ttl"), type_, content, comment, is_disabled=is_disabled)
+    def _zone(self, domain: str, zone: ZoneBuilder) -> SourceZone | Skipped:
+        if self.rows["cryptokeys", domain]:
+            zone.notes.append(source.SIGNED)
+        for row, place in self.rows["domainmetadata", domain]:
+            kind, value = _text(row, "kind").upper(), _text(row, "content")
+            if kind in _METADATA_NOTES:
+                zone.notes.append(_METADATA_NOTES[kind])
+            elif kind in _METADATA_LOSSES and value.upper() not in ("", "NONE"):
+                zone.losses.append(Loss(_METADATA_LOSSES[kind], place, f"{kind} {value}"))
+        comments: dict[tuple[str, str], list[str]] = defaultdict(list)
+        for row, _ in self.rows["comments", domain]:
+            comment = _text(row, "comment").encode(errors="surrogateescape").decode(errors="replace")
+            comments[_text(row, "name").lower(), _text(row, "type").upper()].append(comment)
+        entries = []
+        for row, place in self.rows.pop(("records", domain), ()):
+            entry = _entry(row, place)
+            entry.comment = " ".join(comments.get((entry.name.lower(), entry.type), ()))
+            if not entry.is_disabled and not _can_be_found(row):
+                zone.notes.append(
+                    "records are disabled if PowerDNS cannot find their names, as with a final dot"
+                )
+                entry.is_disabled = True
+            entries.append(entry)
+        return _build_zone(zone, entries, has_empty_names=True)
 
 
-def _line(name: str, ttl: object, type_: str, content: str, comment: str, *, is_disabled: bool) -> str:
-    if type_ == "SOA":
-        words = content.split()
-        if len(words) == 1:
-            words.append(f"hostmaster.{name}")
-        content = " ".join((*words, *_SOA_DEFAULTS[len(words) - 2 :]))
-    elif type_ in ("TXT", "SPF") and not content.startswith('"'):
-        content = quote_text(content)
-    note = f" ; {' '.join(comment.split())}" if comment else ""
-    prefix = DISABLED if is_disabled else ""
-    owner = name.rstrip(".") or "."
-    return f"{prefix}{owner} {ttl or 3600} IN {type_} {content}{note}\n"
+def _text(row: Row, column: str) -> str:
+    value = row.get(column)
+    if isinstance(value, bytes):
+        return value.decode(errors="surrogateescape")
+    return "" if value is None else str(value)
 
 
-def _zone(name: str, kind: str, lines: Iterable[str], *, is_signed: bool) -> SourceZone | Skipped:
-    if kind.upper() in ("SLAVE", "SECONDARY", "CONSUMER"):
-        return Skipped(name, source.SECONDARY, is_error=False)
-    text = "".join(("$ORIGIN .\n", *lines))  # names in the database have no final dot
-    return SourceZone(name, text, notes=(source.SIGNED,) if is_signed else ())
+def _entry(row: Row, place: str) -> _Entry:
+    type_, content = _text(row, "type").upper(), _text(row, "content")
+    if type_ in ("MX", "SRV"):
+        content = f"{_text(row, 'prio')} {content}"
+    # PowerDNS selects the rows with "disabled = 0", which leaves out those with NULL, too.
+    is_disabled = "disabled" in row and _text(row, "disabled") not in ("0", "f")
+    is_authoritative = _text(row, "auth") not in ("0", "f")
+    return _Entry(_text(row, "name"), type_, content, _text(row, "ttl"), place, is_disabled, is_authoritative)
+
+
+def _can_be_found(row: Row) -> bool:
+    """Return whether PowerDNS finds a row. It asks for names in lower case, with escapes, without a final dot."""
+    name = _text(row, "name")
+    is_written_as_asked = name == "." or re.fullmatch(r"[!-~]*[!-\-/-~]", name) is not None
+    return is_written_as_asked and bool(row.get("is_found", True))
 
 
 def read_sqlite(path: Path, options: SourceOptions) -> Found:
     """Read the database of the gsqlite3 backend. Raises ``Failure``."""
-    tables = _Tables()
     try:
-        with contextlib.closing(sqlite3.connect(f"{path.resolve().as_uri()}?mode=ro", uri=True)) as database:
-            database.row_factory = sqlite3.Row
-            database.text_factory = lambda data: data.decode(errors="replace")
-            table_names = {
-                row[0] for row in database.execute("SELECT name FROM sqlite_master WHERE type = 'table'")
-            }
-            for table in ("domains", "records", "comments", "cryptokeys"):
-                if table not in table_names:
-                    continue
-                for row in database.execute(f"SELECT * FROM {table}"):  # noqa: S608
-                    tables.add(table, dict(row))
-    except (sqlite3.Error, LookupError) as error:
+        with contextlib.closing(sqlite3.connect(f"{path.resolve().as_uri()}?mode=ro", uri=True)) as connection:
+            database = _read_tables(connection, path, {})
+    except sqlite3.Error as error:
         raise usage(f"{path} is not a database of PowerDNS: {error}") from None
-    yield from tables.zones(options)
+    yield from database.zones(options)
 
 
-_TABLE = r"(?:[\w`\"]+\.)?[`\"]?(?P<table>domains|records|comments|cryptokeys)[`\"]?"
-_CREATE = re.compile(
-    rf"^CREATE TABLE (?:IF NOT EXISTS )?{_TABLE} \(\n(?P<columns>.*?)^\)",
-    re.MULTILINE | re.DOTALL | re.IGNORECASE,
-)
-_ROWS = re.compile(
-    rf"^(?:COPY {_TABLE} \((?P<copied>[^)]*)\) FROM stdin;\n|INSERT INTO {_TABLE.replace('table', 'into')}\s*(?:\((?P<given>[^)]*)\)\s*)?VALUES\s*)",
-    re.MULTILINE | re.IGNORECASE,
-)
-# The groups are a quoted text, or else a bare word such as NULL, and then the "," or ")" after it.
-_VALUE = re.compile(r"\s*(?:_binary\s*)?(?:'((?:[^'\\]|\\.|'')*)'|([^,()']+?))\s*([,)])", re.DOTALL)
-_STANDARD_VALUE = re.compile(r"\s*(?:'((?:[^']|'')*)'|([^,()']+?))\s*([,)])")
-"""Only MySQL has escapes with a backslash. It puts names in backquotes."""
-_ESCAPE = re.compile(r"\\(.)|''", re.DOTALL)
-_ESCAPED = {"n": "\n", "t": "\t", "r": "\r", "0": "\0"}
+def _read_tables(connection: sqlite3.Connection, path: Path, lines: dict[tuple[str, int], int]) -> _Database:
+    """Read a database of SQLite; ``lines`` are those of its dump. Raises ``sqlite3.Error``."""
+    connection.row_factory = sqlite3.Row
+    connection.text_factory = lambda data: data.decode(errors="surrogateescape")
+    connection.execute("BEGIN")  # all tables are of the same moment, even if PowerDNS writes
+    present = {
+        row[0] for row in connection.execute("SELECT lower(name) FROM sqlite_master WHERE type = 'table'")
+    }
+    database = _Database()
+    for table in _TABLES:
+        if table not in present:
+            continue
+        # The column's collation decides whether a name in upper case is found.
+        more = ", name = lower(name) AS is_found" if table == "records" else ""
+        for row in connection.execute(f"SELECT rowid AS row_id, *{more} FROM {table}"):  # noqa: S608
+            line = lines.get((table, row["row_id"]))
+            place = f"{path}, table {table}" if line is None else file_line(path, line)
+            database.add(table, {column.lower(): value for column, value in dict(row).items()}, place)
+    return database
 
 
 def read_dump(path: Path, options: SourceOptions) -> Found:
     """Read an SQL dump. Raises ``OSError`` and ``Failure``."""
-    text = source.read_text(path)
-    columns = {match["table"].lower(): _column_names(match["columns"]) for match in _CREATE.finditer(text)}
-    tables, position = _Tables(), 0
-    while match := _ROWS.search(text, position):
-        table = (match["table"] or match["into"]).lower()
-        given = match["copied"] or match["given"]
-        names = [name.strip(' `"') for name in given.split(",")] if given else columns.get(table, [])
-        if match["copied"]:
-            rows, position = _read_copied(text, match.end())
+    content = source.read_bytes(path)
+    is_utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    text = content.decode("utf-16") if is_utf16 else content.decode("utf-8-sig", "surrogateescape")
+    if text.partition("\n")[0].endswith("\r"):
+        text = text.replace("\r\n", "\n")
+    database = _Database()
+    try:
+        if sql_dump.is_of_sqlite(text):
+            with contextlib.closing(sqlite3.connect(":memory:", isolation_level=None)) as connection:
+                database = _read_tables(connection, path, sql_dump.load_sqlite_dump(text, connection))
         else:
-            rows, position = _read_tuples(text, match.end(), is_mysql="`" in match[0])
-        for row in rows:
-            if len(row) != len(names):
-                raise usage(f"{path}: a row of {table} has {len(row)} values for {len(names)} columns")
-            tables.add(table, dict(zip(names, row, strict=True)))
-    yield from tables.zones(options)
-
-
-def _column_names(text: str) -> list[str]:
-    """Return the columns of a CREATE TABLE; keys and constraints are written in upper case."""
-    words = (line.split()[0] for line in text.splitlines() if line.strip())
-    return [word.strip('`"') for word in words if not word.isupper()]
-
-
-_SqlRows = Iterable[list[str | None]]
-
-
-def _read_copied(text: str, start: int) -> tuple[_SqlRows, int]:
-    """Read the tab-separated rows of PostgreSQL's COPY, and return where they end."""
-    # The search includes the line break before the first row, because the table may be empty.
-    end_mark = text.find("\n\\.\n", start - 1)
-    end = len(text) if end_mark < 0 else end_mark + 1
-    return (_split_copied(line) for line in text[start:end].split("\n") if line), end
-
-
-def _split_copied(line: str) -> list[str | None]:
-    return [None if cell == "\\N" else _unescape(cell) for cell in line.split("\t")]
-
-
-def _read_tuples(text: str, position: int, *, is_mysql: bool) -> tuple[_SqlRows, int]:
-    """Read ``(1,'a',NULL),(...);`` and return where it ends."""
-    rows: list[list[str | None]] = []
-    pattern = _VALUE if is_mysql else _STANDARD_VALUE
-    while match := re.compile(r"[\s,]*\(").match(text, position):
-        position = match.end()
-        row: list[str | None] = []
-        while value := pattern.match(text, position):
-            position = value.end()
-            quoted, bare, delimiter = value.groups()
-            if quoted is None:
-                row.append(None if bare.upper() == "NULL" else bare)
-            elif is_mysql:
-                row.append(_unescape(quoted))
-            else:
-                row.append(quoted.replace("''", "'"))
-            if delimiter == ")":
-                break
-        rows.append(row)
-    return rows, position
-
-
-def _unescape(text: str) -> str:
-    return _ESCAPE.sub(lambda match: _ESCAPED.get(match[1], match[1]) if match[1] else "'", text)
+            for table, row, line in sql_dump.iter_rows(text, _TABLES):
+                database.add(table, row, file_line(path, line))
+    except sql_dump.BadDump as error:
+        raise usage(f"{file_line(path, error.line)}: {error}") from None
+    except sqlite3.Error as error:
+        raise usage(f"{path} is not a dump of PowerDNS: {error}") from None
+    yield from database.zones(options)
 
 
 def read_api(url: str, options: SourceOptions) -> Found:
@@ -209,32 +372,64 @@ def read_api(url: str, options: SourceOptions) -> Found:
         raise usage(f"cannot read {options.key}: {reason}") from None
     with contextlib.closing(ConnectionPool()) as pool:
         for row in _get(base, key, pool):
-            name = source.plain_name(str(row["name"]))
-            if options.wants(name):
-                zone = _get(f"{base}/{quote(str(row['id']), safe='')}", key, pool)
-                lines = itertools.chain.from_iterable(map(_rrset_lines, zone["rrsets"]))
-                yield _zone(name, str(row["kind"]), lines, is_signed=bool(row.get("dnssec")))
+            name, kind = source.plain_name(str(row["name"])), str(row["kind"]).upper()
+            if not options.wants(name):
+                continue
+            if kind in _SKIPPED_KINDS:
+                yield Skipped(name, _SKIPPED_KINDS[kind], is_error=False)
+                continue
+            zone_url = f"{base}/{quote(str(row['id']), safe='')}"
+            try:
+                document = _get(zone_url, key, pool)
+                if any(map(_is_partly_disabled, document["rrsets"])):
+                    _correct_ttls(document["rrsets"], _get(f"{zone_url}/export", key, pool)["zone"])
+            except Failure as failure:
+                if failure.code == ExitCode.UNREACHABLE:
+                    raise
+                # One invalid record is enough for PowerDNS to fail.
+                yield Skipped(name, f"{failure.message}: run pdnsutil check-zone, or import the database")
+                continue
+            zone = ZoneBuilder(name, notes=[source.SIGNED] if document.get("dnssec") else [])
+            yield _build_zone(zone, list(_iter_api_entries(document, zone_url)), has_empty_names=False)
 
 
 def _get(url: str, key: str, pool: ConnectionPool) -> Any:
     """Return the JSON at a URL. Raises ``Failure``."""
     try:
-        response = fetch("GET", url, _LIMITS, headers={"X-API-Key": key}, pool=pool)
+        response = fetch(
+            "GET", url, _LIMITS, headers={"X-API-Key": key, "Accept": "application/json"}, pool=pool
+        )
         if response.ok:
-            return json.loads(response.content)
+            return json.loads(response.content.decode(errors="surrogateescape"))
     except (HttpError, ValueError) as error:
         raise Failure(f"cannot read {url}: {error}", ExitCode.UNREACHABLE) from None
     raise Failure(f"{url} answered {response.status_code}", ExitCode.NOT_FOUND, hint="check the API key")
 
 
-def _rrset_lines(rrset: Row) -> Iterator[str]:
-    comment = " ".join(str(entry["content"]) for entry in rrset.get("comments") or ())
-    for record in rrset["records"]:
-        yield _line(
-            str(rrset["name"]),
-            rrset["ttl"],
-            str(rrset["type"]),
-            str(record["content"]),
-            comment,
-            is_disabled=bool(record.get("disabled")),
-        )
+def _is_partly_disabled(rrset: Row) -> bool:
+    return len({bool(record.get("disabled")) for record in rrset["records"]}) > 1
+
+
+def _correct_ttls(rrsets: list[dict[str, Any]], export: str) -> None:
+    """Give RRsets the lowest TTL of their enabled records. The API counts disabled ones, too; the export lacks them."""
+    ttls: dict[tuple[str, str], list[int]] = defaultdict(list)
+    for line in export.split("\n"):
+        fields = [word for word in line.split("\t") if word != "IN"]
+        if len(fields) > 2 and fields[1].isdigit():
+            ttls[fields[0].lower(), fields[2]].append(int(fields[1]))
+    for rrset in rrsets:
+        rrset["ttl"] = min(ttls[rrset["name"].lower(), rrset["type"]], default=rrset["ttl"])
+
+
+def _iter_api_entries(zone: Row, url: str) -> Iterator[_Entry]:
+    for rrset in zone["rrsets"]:
+        comment = " ".join(str(entry["content"]) for entry in rrset.get("comments") or ())
+        for record in rrset["records"]:
+            content = str(record["content"])
+            if rrset["type"] == "SOA" and zone.get("edited_serial"):  # the serial after SOA-EDIT
+                primary, mailbox, _, *times = content.split()
+                content = " ".join([primary, mailbox, str(zone["edited_serial"]), *times])
+            is_disabled = bool(record.get("disabled"))
+            yield _Entry(
+                rrset["name"], rrset["type"], content, str(rrset["ttl"]), url, is_disabled, comment=comment
+            )

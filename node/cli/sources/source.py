@@ -5,18 +5,25 @@ Each record or setting that the cluster would answer differently is a ``Loss``, 
 """
 
 import codecs
+import glob
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from node.cli.errors import Failure, os_reason
 from node.cli.zone_files import FILE_BYTES_MAX, zone_of
-from node.zone.zone_file import Include, ProblemKind, ZoneFilePosition, open_text
+from node.zone.zone_file import Dialect, Include, ProblemKind, ZoneFilePosition, open_text
 
 SIGNED = "signed there: move the key, too, before you switch"
 """Note of a signed zone; left out if the cluster signs the zone."""
 SECONDARY = "secondary zone: import it from its primary, or: qdns zone follow"
 """The reason why a secondary zone is skipped."""
+CATALOG = "catalog zone: create one with qdns catalog create"
+"""The reason why a catalog zone is skipped."""
+RESTRICTED = "only some clients may query the zone, but everybody may query the cluster"
+"""The kind of loss if a private zone would become public."""
+UNREAD_SETTINGS = "settings may be in a file that cannot be read: copy it, too"
+"""The kind of loss if an included file may restrict or change a zone."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +59,9 @@ class SourceZone:
     """What ``text`` lacks or has only in part. The command adds the lines of ``text`` that cannot be stored."""
     line_places: tuple[str, ...] = ()
     """If a reader wrote ``text``: the position in the source of each of its lines."""
+    dialect: Dialect = Dialect.BIND
+    default_ttl: int = 5
+    """Seconds for records without a TTL, unless the dialect takes one from the file."""
 
 
 @dataclass(slots=True)
@@ -182,3 +192,10 @@ def includes(*folders: Path, root: Path | None = None) -> Include:
 def under(root: Path | None, name: str) -> Path:
     """Return the path of a file of the other server, below ``root`` if the files are copies."""
     return Path(name) if root is None else root / name.lstrip("/")
+
+
+def find_included(pattern: Path) -> list[Path]:
+    """Return the files that a pattern in a configuration includes. A plain path is returned even if it is missing."""
+    if not any(character in str(pattern) for character in "*?[") or pattern.exists():
+        return [pattern]
+    return sorted(Path(path) for path in glob.glob(str(pattern)))  # noqa: PTH207 - it leaves out hidden files

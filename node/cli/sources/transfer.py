@@ -11,7 +11,7 @@ import dns.rrset
 import dns.tsig
 import dns.xfr
 
-from node.cli.errors import os_reason, usage
+from node.cli.errors import Failure, os_reason, usage
 from node.cli.sources.named_conf import parse
 from node.cli.sources.source import Found, Skipped, SourceOptions, SourceZone, read_text
 from node.util.addresses import parse_endpoint
@@ -36,11 +36,10 @@ def read_key(path: Path | None) -> dns.tsig.Key | None:
 def parse_key(text: str, path: Path) -> dns.tsig.Key:
     """Return the first key clause in the text of a file. Raises ``Failure``."""
     try:
-        statements = parse(text)
-        name, block = next((str(words[1]), words[2]) for words in statements if words[0] == "key")
-        values = {str(words[0]): str(words[1]) for words in block}
-        return dns.tsig.Key(name, values["secret"], values.get("algorithm", "hmac-sha256"))
-    except (LookupError, StopIteration, TypeError, ValueError, dns.exception.DNSException):
+        key = next(statement for statement in parse(text, path) if statement.keyword == "key")
+        values = {statement.keyword: statement.words[1] for statement in key.block}
+        return dns.tsig.Key(key.value, values["secret"], values.get("algorithm", "hmac-sha256"))
+    except (Failure, LookupError, StopIteration, TypeError, ValueError, dns.exception.DNSException):
         hint = f"tsig-keygen NAME > {path}"
         raise usage(
             f'{path} is not a TSIG key: key "NAME" {{ algorithm hmac-sha256; secret "..."; }};', hint

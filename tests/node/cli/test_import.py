@@ -71,7 +71,7 @@ def test_named_conf(run_commands: RunCommands, cluster: FakeCluster) -> None:
         "- skipped: secondary zone: import it from its primary, or: qdns zone follow: example.edu",
         "is binary: transfer the zone, or convert it with named-compilezone -f raw: example.info",
         "# allow-transfer is not taken over: set [dns] allow_transfer: example.com",
-        "# the newest updates may be only in its journal: run rndc sync -clean, then import again: example.net",
+        "! loss: the newest updates are only in the journal: run rndc sync -clean, and copy the files again",
         "    example.net: old/var/named/net, line 7: 192.0.2.300 is not an IPv4 address",
         "2 zones: 2 new, 5 skipped; 8 records",
     ):

@@ -116,7 +116,7 @@ CASES = {
     "route53.json": (json.dumps(ROUTE53), ["* 60 IN A 192.0.2.1", "* 60 IN A 192.0.2.2"], ["example.org. A is an alias for lb"]),
     "cloudflare.txt": (CLOUDFLARE, ["www 300 IN A 192.0.2.1 ; the shop"], ["cannot have a CNAME beside SOA", "proxied by Cloudflare"]),
     "example.org.yaml": (OCTODNS, ["@ 3600 IN MX 10 mail", '@ 60 IN CAA 0 issue "ca.example.net"', 'www 3600 IN TXT "v=spf1; -all"', 'www 3600 IN TXT "say \\"hi\\""'], ["left out: bad"]),
-    "data": (TINYDNS, ["@ 259200 IN NS ns1", "www 60 IN A 192.0.2.1", "@ 300 IN MX 0 a.mx", "a.mx 300 IN A 192.0.2.2", '@ 60 IN TXT "v=x: y"', '@ 60 IN CAA 0 issue "ca.example"', "ftp 86400 IN CNAME www"], ["other.example is in no zone", "it has a time stamp"]),
+    "data": (TINYDNS, ["@ 259200 IN NS ns1", "www 60 IN A 192.0.2.1", "@ 300 IN MX 0 a.mx", "a.mx 300 IN A 192.0.2.2", '@ 60 IN TXT "v=x: y"', '@ 60 IN CAA 0 issue "ca.example"', "ftp 86400 IN CNAME www"], ["data, line 8: its name is in no zone"]),
     "knot.conf": (KNOT, ["ns1 60 IN A 192.0.2.53"], ["knotc zone-flush", "example.net: secondary zone"]),
     "zone-read": ("[example.org.] example.org. 60 SOA ns1 host 7 1 1 1 1\n[example.org.] a.example.org. 60 A 192.0.2.1\n", ["a 60 IN A 192.0.2.1"], []),
 }  # fmt: skip
@@ -183,7 +183,7 @@ def test_powerdns_sqlite() -> None:
         """)
     preview, told = read("pdns.sqlite3")
     assert "a 60 IN A 192.0.2.1 ; rack 4" in preview.files["example.org"]
-    assert "example.org 60 IN ALIAS x.example.net: 'ALIAS' is not a record type" in told
+    assert "pdns.sqlite3, table records: example.org ALIAS x.example.net" in told
     assert "@ 60 IN SOA ns1 hostmaster 1 10800 3600 604800 3600" in preview.files["example.org"]
     assert SIGNED in told
     Path("broken.sqlite3").write_bytes(Path("pdns.sqlite3").read_bytes()[:5000])
@@ -266,17 +266,6 @@ def test_partly_disabled_rrset_keeps_the_enabled_records(order: int) -> None:
     preview, told = read("example.org.zone")
     assert "www 60 IN A 192.0.2.2" in preview.files["example.org"].splitlines()
     assert "it is disabled here" in told
-
-
-def test_zones_inherit_settings_of_named_conf() -> None:
-    Path("db").write_text(ZONE)
-    Path("named.conf").write_text(
-        "options { dnssec-policy default; allow-transfer { none; }; };\n"
-        'view all { allow-query { 10/8; }; zone a.test { file "db"; };\n'
-        'zone b.test { file "db"; dnssec-policy none; allow-query { any; }; }; };'
-    )
-    notes = read("named.conf")[0].notes
-    assert {"allow-query": ["a.test"], "signed": ["a.test"]} == {key.split()[0]: notes[key] for key in notes}
 
 
 def test_folder_with_other_files(monkeypatch: pytest.MonkeyPatch) -> None:

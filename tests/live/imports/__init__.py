@@ -1,0 +1,1 @@
+"""Imported zones are compared with the servers that had them, query by query."""

@@ -1,7 +1,6 @@
 """Reads zone files, and sends them to a node."""
 
 import functools
-import re
 import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -23,7 +22,6 @@ FILE_BYTES_MAX = 256 * 1024 * 1024
 FACTS_MAX = 50
 DIFF_SHOWN_MAX = 60
 ZONE_FILE_TYPE = "text/dns"
-_SOA = re.compile(r"^[^;\n]*\sSOA\s+\S+\s+\S+\s+[(0-9]", re.MULTILINE | re.IGNORECASE)
 _PREFIXES = ("db.", "named.", "pri.", "zone.", "master.")
 _SUFFIXES = (".zone", ".db", ".txt", ".dns", ".hosts", ".signed", ".bind", ".axfr", ".bak", ".old", ".orig")
 """Common prefixes and suffixes of zone file names."""
@@ -50,29 +48,26 @@ def read_text(path: Path) -> str:
 
 def zone_files(folder: Path) -> list[Path]:
     """Return the files of a folder that have an SOA record. Raises ``Failure``."""
+    from node.zone.zone_file_outline import outline
+
     try:
         paths = sorted(path for path in folder.iterdir() if path.is_file() and not path.name.startswith("."))
     except OSError as error:
         raise usage(f"cannot read {folder}: {os_reason(error)}") from None
-    return [path for path in paths if has_soa(path)]
-
-
-def has_soa(path: Path) -> bool:
-    """Return whether a file has an SOA record. Raises ``Failure``."""
-    return _SOA.search(read_text(path)) is not None
+    return [path for path in paths if outline(read_text(path)).has_soa]
 
 
 def zone_of(path: Path, text: str, given: str | None) -> str:
     """Return the zone of a file: the given one, the owner of its SOA, or from the file name. Raises ``Failure``."""
-    from node.zone.zone_file import find_soa_owner
+    from node.zone.zone_file_outline import outline
 
-    name = given or find_soa_owner(text) or _zone_of_file_name(path.name)
+    name = given or outline(text).zone or zone_of_file_name(path.name)
     if name is None:
         raise usage(f"{path} does not name its zone", "add --zone NAME")
     return name.rstrip(".") or "."
 
 
-def _zone_of_file_name(name: str) -> str | None:
+def zone_of_file_name(name: str) -> str | None:
     """Return the zone in a file name, None if there is none."""
     # A name can have several of them: db.example.org.signed is the file of example.org.
     before = ""

@@ -46,6 +46,19 @@ def without_comments(entry: str) -> str:
     return text.replace("\n", " ").strip()
 
 
+def comment_of(entry: str) -> str:
+    """Return the comment of an entry that has one line."""
+    if "\n" in entry:
+        return ""
+    comments = (match[0] for match in _NO_STRUCTURE.finditer(entry) if match[0][0] == ";")
+    return next(comments, ";")[1:].strip()
+
+
+def without_strings(data: str) -> str:
+    """Return the data of a record without escapes and quoted strings; of a comment, only the semicolon stays."""
+    return _NO_STRUCTURE.sub(lambda match: ";" if match[0][0] == ";" else "_", data)
+
+
 def _lines(text: str | TextIO) -> Iterator[str]:
     """Yield the lines without copying the whole text."""
     if not isinstance(text, str):

@@ -32,6 +32,9 @@ ZONES_SHOWN_MAX = 20
 """With more zones than this, the table leaves out the unchanged ones."""
 NAMES_SHOWN_MAX = 3
 RECORD_CHARACTERS_MAX = 100
+_OUTSIDE_GUESSED_ZONE = "records are outside the zone that the file is named for: confirm the zone with --zone"
+_NO_NAMESERVERS = "the source has no name servers, which a new zone needs: set them with --ns"
+_FULL_NAME = re.compile(r"(?<= )\S+\.(?=[ :,]|$)")
 _EXAMPLE = """\
 qdns import /etc/bind/named.conf --dry-run
 qdns import ./zones --ns ns1.example.net --ns ns2.example.net
@@ -76,7 +79,7 @@ class _Preview:
     "--root",
     type=click.Path(path_type=Path, file_okay=False, exists=True),
     metavar="FOLDER",
-    help="Folder that stands for / in the paths of named.conf.",
+    help="Folder that stands for / in named.conf, or in which octoDNS runs.",
 )
 @click.option(
     "--key", type=click.Path(path_type=Path), metavar="FILE", help="TSIG key, or API key of PowerDNS."
@@ -102,7 +105,7 @@ def import_(
     """Import the zones of another DNS server.
 
     SOURCE is a folder with zone files, one zone file, named.conf, knot.conf, the URL of PowerDNS's API, its SQLite database or an SQL
-    dump, an export of Cloudflare or Route 53, a backup of Technitium, a file of octoDNS or tinydns, or the address of a
+    dump, an export of Cloudflare or Route 53, a backup of Technitium, a zone or configuration of octoDNS, a file of tinydns, or the address of a
     server that allows zone transfers. Without --zone, such a server is asked for the zones that the cluster has.
 
     Shows the changes of each zone and asks for confirmation. Then all zones take effect at once. Zones that are not in the
@@ -157,6 +160,7 @@ def _read(zones: "Iterable[SourceZone | Skipped]", nameservers: tuple[str, ...])
     from node.zone.name import BadName, from_text, plain
 
     preview, size = _Preview(), 0
+    places: dict[str, str] = {}
     for zone in zones:
         if isinstance(zone, Skipped):
             preview.skipped.append(zone)
@@ -167,13 +171,17 @@ def _read(zones: "Iterable[SourceZone | Skipped]", nameservers: tuple[str, ...])
             preview.skipped.append(Skipped(zone.name, f"it is not a name: {error}"))
             continue
         name = plain(apex)
-        if name in preview.files:
-            preview.skipped.append(Skipped(zone.place or name, f"{name} was read before"))
-            continue
         text = _convert(zone, apex, nameservers, preview)
-        if text is not None:
-            preview.files[name] = text
-            size += len(text)
+        place = zone.place or next(iter(zone.line_places), name)
+        if name not in places:
+            places[name] = place
+            if text is not None:
+                preview.files[name] = text
+                size += len(text)
+        elif text != preview.files.get(name):
+            # One of them may be an old copy, and nothing says which.
+            preview.files.pop(name, None)
+            preview.skipped.append(Skipped(name, f"{places[name]} and {place} differ: import one of them"))
         if size > FILE_BYTES_MAX:
             raise usage(
                 f"the zones have more than {FILE_BYTES_MAX >> 20} MiB", "import some of them: --zone ZONE"
@@ -185,8 +193,8 @@ def _convert(zone: "SourceZone", apex: "Name", nameservers: tuple[str, ...], pre
     """Return the zone file to send, None if the zone cannot be read. Adds its losses and notes to the preview."""
     from node.cli.sources.source import SIGNED, Loss, Skipped
     from node.zone.name import plain
-    from node.zone.rrset import RRSIG
-    from node.zone.zone_file import BadZoneFile, ZoneFileContents, format_zone_file, parse
+    from node.zone.rrset import NS, RRSIG
+    from node.zone.zone_file import BadZoneFile, ProblemKind, ZoneFileContents, format_zone_file, parse
 
     name = plain(apex)
     contents: ZoneFileContents | None
@@ -200,12 +208,14 @@ def _convert(zone: "SourceZone", apex: "Name", nameservers: tuple[str, ...], pre
     lines = zone.text.split("\n") if problems and not zone.place else []
     for problem in problems:
         place = _place_of(problem, zone, lines)
-        if problem.kind.is_loss:
+        if problem.kind is ProblemKind.OUTSIDE and zone.is_name_guessed:
+            losses.append(Loss(_OUTSIDE_GUESSED_ZONE, place, problem.describe()))
+        elif problem.kind.is_loss:
             losses.append(Loss(str(problem.kind), place, problem.describe()))
         else:
             preview.add_note(place, str(problem.kind))
     if losses:
-        preview.losses[name] = losses
+        preview.losses.setdefault(name, []).extend(losses)
     if contents is None:
         preview.skipped.append(Skipped(name, "its errors affect more than single records"))
         return None
@@ -214,6 +224,8 @@ def _convert(zone: "SourceZone", apex: "Name", nameservers: tuple[str, ...], pre
         return None
     if any(rrset.type == RRSIG for rrset in contents.rrsets):
         preview.add_note(name, SIGNED)
+    if not nameservers and (apex, NS) not in contents.places:
+        preview.add_note(name, _NO_NAMESERVERS)
     for note in zone.notes:
         preview.add_note(name, note)
     rrsets = _with_nameservers(contents.rrsets, apex, nameservers) if nameservers else contents.rrsets
@@ -261,10 +273,10 @@ def _compare(session: Session, preview: _Preview) -> None:
     preview.rows = reply["zones"]
     preview.skipped += [Skipped(zone, reason) for zone, reason in reply["refused"].items()]
     for row in preview.rows:
-        # Without the zone's name, the same finding of many zones is one note.
-        apex = re.compile(rf"(?<=[ .]){re.escape(row['zone'])}\.(?=[ :,]|$)")
         for finding in row["findings"]:
-            preview.add_note(row["zone"], apex.sub("ZONE", finding))
+            # Without its names, a finding is a kind: "warning: NAME CNAME: NAME does not exist".
+            subject = next(iter(_FULL_NAME.findall(finding)), row["zone"])
+            preview.add_note(subject.removesuffix(".") or ".", _FULL_NAME.sub("NAME", finding))
     if SIGNED in preview.notes:
         moved = {row["zone"] for row in session.client.items("/v1/dnssec")}
         signed = [zone for zone in preview.notes.pop(SIGNED) if plain_name(zone) not in moved]

@@ -5,10 +5,10 @@ import zipfile
 import zlib
 from pathlib import Path
 
-from node.cli.errors import Failure, usage
-from node.cli.sources import technitium
-from node.cli.sources.source import Found, Skipped, SourceOptions, SourceZone
-from node.cli.zone_files import FILE_BYTES_MAX, zone_of
+from node.cli.errors import usage
+from node.cli.sources import exports, technitium
+from node.cli.sources.source import RAW_FORMATS, Found, Skipped, SourceOptions, SourceZone
+from node.cli.zone_files import FILE_BYTES_MAX
 from node.zone.zone_file import open_text
 
 
@@ -16,14 +16,13 @@ def read_archive(path: Path, options: SourceOptions) -> Found:
     """Read all zone files of an archive. Raises ``Failure``."""
     try:
         with zipfile.ZipFile(path) as archive:
-            files = [file for file in archive.infolist() if file.filename.endswith((".zone", ".db", ".txt"))]
-            # In a backup of Technitium, the apps have files with these suffixes, too.
-            if any(file.filename.startswith("zones/") for file in files):
-                files = [file for file in files if not file.filename.startswith("apps/")]
+            files = [file for file in archive.infolist() if not file.is_dir() and not _is_hidden(file.filename)]
+            if "dns.config" in archive.namelist():  # a backup of Technitium, which also has apps and logs
+                files = [file for file in files if file.filename.startswith("zones/")]
             if sum(file.file_size for file in files) > FILE_BYTES_MAX:
                 raise usage(f"the zones in {path} have more than {FILE_BYTES_MAX >> 20} MiB")
             for file in files:
-                zone = _read_zone(Path(file.filename), archive.read(file))
+                zone = _read_zone(path / file.filename.lstrip("/"), archive.read(file))
                 if options.wants(zone.name) or (isinstance(zone, Skipped) and zone.is_error):
                     yield zone
     except (
@@ -37,11 +36,16 @@ def read_archive(path: Path, options: SourceOptions) -> Found:
         raise usage(f"cannot read {path}: {error}") from None
 
 
+def _is_hidden(name: str) -> bool:
+    return any(part.startswith(".") and part not in (".", "..") for part in name.split("/"))
+
+
 def _read_zone(path: Path, content: bytes) -> SourceZone | Skipped:
-    if content.startswith(technitium.HEAD):
-        return technitium.read_technitium(path.stem, content)
+    if content.startswith(technitium.HEAD[:2]) and b"\0" in content:
+        return technitium.read_technitium(path, content)
+    if exports.is_octodns_zone(path) or content.startswith(RAW_FORMATS):
+        return Skipped(str(path), "it cannot be read inside an archive: unpack it")
     text = open_text(content).read()
-    try:
-        return SourceZone(zone_of(path, text, None), text, str(path))
-    except Failure as failure:
-        return Skipped(str(path), failure.message)
+    if exports.is_export(text, None):
+        return exports.read_export(path, text, None)
+    return exports.skip_other_file(str(path), text)

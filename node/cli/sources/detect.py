@@ -1,22 +1,36 @@
 """Find out what a source is, and read it."""
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from types import ModuleType
 
 from node.cli.errors import Failure, os_reason, usage
-from node.cli.sources import knot, powerdns, providers
+from node.cli.sources import exports, knot, powerdns
 from node.cli.sources.archive import read_archive
 from node.cli.sources.named_conf import read_named_conf
-from node.cli.sources.source import Found, Skipped, SourceOptions, read_zone_files
+from node.cli.sources.source import (
+    Found,
+    Loss,
+    Skipped,
+    SourceOptions,
+    SourceZone,
+    includes,
+    read_text,
+    read_zone_file,
+)
 from node.cli.sources.tinydns import read_tinydns
 from node.cli.sources.transfer import read_address, read_transfers
-from node.cli.zone_files import has_soa
+from node.cli.zone_files import zone_of_file_name
 from node.zone.zone_file import open_text
+from node.zone.zone_file_outline import iter_included_files, outline
 
 HEAD_BYTES = 64 * 1024
-_YAML = (".yaml", ".yml")
+_JOURNAL = "the newest updates may be only in the journal: run rndc sync -clean, then import again"
+_ZONE_READ = re.compile(r"(;.*\n|\s)*\[\S+\.\] ")
+"""The start of the output of ``knotc zone-read``, which has the records of several zones."""
 Reader = Callable[[Path, SourceOptions], Found]
 _CONFIGURATIONS = ("named.conf", "knot.conf")
 """Files that name the zone files of a folder."""
@@ -25,10 +39,7 @@ _SIGNATURES: tuple[tuple[bytes, Reader], ...] = (
     (b"PK\3\4", read_archive),
 )
 _PATTERNS: tuple[tuple[str, Reader], ...] = (
-    (r"\A\s*\{(?s:.*)\"ResourceRecordSets\"", providers.read_route53),
     (r"^(CREATE TABLE|INSERT INTO|COPY) |\A--.*\bdump\b", powerdns.read_dump),
-    (r"^;; Exported: ", providers.read_cloudflare),
-    (r"\A(;.*\n|\s)*\[\S+\.\] ", knot.read_zone_read),
     (r"^[ \t]*- domain: |^include: ", knot.read_knot_conf),
     (
         r'^[ \t]*((zone|view)[ \t]+"?[\w.-]+"?([ \t]+\w+)?|options)\s*\{|^[ \t]*include[ \t]+"[^"]+"[ \t]*;',
@@ -36,7 +47,7 @@ _PATTERNS: tuple[tuple[str, Reader], ...] = (
     ),
     (r"\A(#.*\n|\s)*[.&=+@'^CZ:%36-][^\s:;]*:[^\s;]*\n", read_tinydns),
 )
-"""A pattern for the start of a file, and the reader of that format. The first match wins."""
+"""For files that are no zone files: a pattern for the start, and the reader of that format. The first match wins."""
 
 
 def read_source(source: str, options: SourceOptions) -> Found:
@@ -48,9 +59,11 @@ def read_source(source: str, options: SourceOptions) -> Found:
         if path.is_dir():
             path = next((path / name for name in _CONFIGURATIONS if (path / name).is_file()), path)
         if path.is_dir():
+            path = _find_octodns_configuration(path, options) or path
+        if path.is_dir():
             return _read_folder(path, options)
         if path.is_file():
-            return _read_all(source, lambda: _reader_of(path)(path, options))
+            return _read_all(source, lambda: (_reader_of(path) or _read_single_zone)(path, options))
         if path.exists():
             raise usage(f"{source} is not a regular file", "save its content to a file first")
     except OSError as error:
@@ -75,36 +88,139 @@ def _read_all(source: str, read: Callable[[], Found]) -> Found:
         raise usage(f"{source} is damaged: {type(error).__name__}: {error}") from None
 
 
-def _reader_of(path: Path) -> Reader:
+def _reader_of(path: Path) -> Reader | None:
+    """Return the reader of a file's format, None if it is unknown. Raises ``OSError``."""
+    if path.suffix in exports.YAML_SUFFIXES:
+        return _read_octodns
     with path.open("rb") as opened:
         head = opened.read(HEAD_BYTES)
-    if path.suffix in _YAML:
-        return providers.read_octodns
-    text = open_text(head).read().replace("\r\n", "\n")
     for signature, reader in _SIGNATURES:
         if head.startswith(signature):
             return reader
+    text = open_text(head).read()
+    if _ZONE_READ.match(text):
+        return knot.read_zone_read
+    # Parsers come before patterns, which could also match a comment or a TXT record.
+    if exports.is_export(text, includes(path.resolve().parent)):
+        return _read_single_zone
     for pattern, reader in _PATTERNS:
         if re.search(pattern, text, re.MULTILINE):
             return reader
-    return lambda path, options: read_zone_files([path], options)
+    return None
+
+
+def _read_single_zone(path: Path, options: SourceOptions, *, is_in_folder: bool = False) -> Found:
+    """Read a zone file or an export. For a file alone, a single --zone names the zone. Raises ``OSError``."""
+    given = options.zones[0] if len(options.zones) == 1 and not is_in_folder else None
+    zone = exports.read_export(path, read_zone_file(path), includes(path.resolve().parent), given)
+    journal = path.with_name(f"{path.name}.jnl")
+    if isinstance(zone, SourceZone) and journal.exists():
+        zone = replace(zone, losses=(*zone.losses, Loss(_JOURNAL, str(journal), "BIND's journal")))
+    if isinstance(zone, Skipped) or options.wants(zone.name):
+        yield zone
+
+
+def _import_octodns() -> ModuleType:
+    try:
+        from node.cli.sources import octodns
+    except ImportError as error:
+        message = f"files of octoDNS need the package octodns, version 1.22 or later ({error})"
+        raise usage(f"{message}: install quorumdns with the extra [octodns]") from None
+    return octodns
+
+
+def _read_octodns(path: Path, options: SourceOptions) -> Found:
+    yield from _import_octodns().read_octodns(path, options)
+
+
+def _find_octodns_configuration(folder: Path, options: SourceOptions) -> Path | None:
+    """Return the configuration in a folder or its subfolder ``config``. Raises ``OSError`` and ``Failure``."""
+    paths = []
+    for path in sorted((*folder.glob("*"), *folder.glob("config/*"))):
+        # The search for the word keeps other YAML files from needing octoDNS.
+        is_candidate = (
+            path.suffix in exports.YAML_SUFFIXES and path.is_file() and "octodns.provider" in read_text(path)
+        )
+        if is_candidate and _import_octodns().is_configuration(path, options):
+            paths.append(path)
+    if len(paths) > 1:
+        raise usage(
+            f"{folder} has several configurations of octoDNS", f"name one: {', '.join(map(str, paths))}"
+        )
+    return paths[0] if paths else None
 
 
 def _read_folder(folder: Path, options: SourceOptions) -> Found:
-    """Read the zone files of a folder; other files are listed. Raises ``Failure``."""
+    """Read the zones in the files of a folder. Whatever else may hold zones is an error. Raises ``Failure``."""
     try:
-        paths = sorted(path for path in folder.iterdir() if path.is_file())
+        paths = sorted(path for path in folder.iterdir() if not path.name.startswith("."))
     except OSError as error:
         raise usage(f"cannot read {folder}: {os_reason(error)}") from None
+    included = {file for path in paths for file in _iter_included(path)}
     for path in paths:
         try:
-            yield from _read_all(str(path), partial(_read_file, path, options))
+            yield from _read_all(str(path), partial(_read_entry, path, options, included))
         except Failure as failure:
             yield Skipped(path.name, failure.message)
 
 
+def _iter_included(path: Path) -> Iterator[Path]:
+    """Yield the files that a file names in $INCLUDE."""
+    try:
+        text = read_zone_file(path) if path.is_file() else ""
+        yield from ((path.parent / name).resolve() for name in iter_included_files(text))
+    except (OSError, ValueError):
+        return  # the error is reported when the file is read as a zone
+
+
+def _read_entry(path: Path, options: SourceOptions, included: set[Path]) -> Found:
+    """Read a file of a folder, or say why it is skipped. Raises ``OSError`` and ``Failure``."""
+    if path.is_dir():
+        has_zones = any(_is_zone(file) and file.resolve() not in included for file in _iter_files(path))
+        reason = (
+            "it is a folder with zones: import it by itself" if has_zones else "it is a folder without zones"
+        )
+        yield Skipped(path.name, reason, is_error=has_zones)
+    elif not path.is_file():
+        yield Skipped(path.name, "it is not a regular file, or a broken link")
+    elif path.resolve() in included:
+        yield _skip_included(path)
+    elif path.suffix in exports.YAML_SUFFIXES and not exports.is_octodns_zone(path):
+        yield Skipped(path.name, "it is not named as a zone of octoDNS", is_error=False)
+    else:
+        yield from _read_file(path, options)
+
+
 def _read_file(path: Path, options: SourceOptions) -> Found:
-    """Read a file of a folder. Raises ``OSError`` and ``Failure``."""
-    if path.suffix in _YAML or (not path.name.startswith(".") and has_soa(path)):
-        return _reader_of(path)(path, options)
-    return iter([Skipped(path.name, "it has no SOA record", is_error=False)])
+    reader = _reader_of(path)
+    if reader in (_read_octodns, knot.read_zone_read):
+        yield from reader(path, options)
+    elif reader is _read_single_zone or (reader is None and _is_zone(path)):
+        yield from _read_single_zone(path, options, is_in_folder=True)
+    elif reader in (None, read_named_conf, knot.read_knot_conf):
+        yield exports.skip_other_file(path.name, read_zone_file(path))
+    else:
+        yield Skipped(path.name, "it may have several zones: import it by itself")
+
+
+def _skip_included(path: Path) -> Skipped:
+    # One zone may include the whole file of another one, to have the same records.
+    contents = outline(read_zone_file(path))
+    is_named_as_zone = path.suffix not in (".inc", ".include") and zone_of_file_name(path.name) is not None
+    if contents.has_soa and (contents.zone or is_named_as_zone):
+        return Skipped(path.name, "another file includes it: if it is a zone of its own, import it by itself")
+    return Skipped(path.name, "another file includes it", is_error=False)
+
+
+def _iter_files(folder: Path) -> Iterator[Path]:
+    for path in folder.rglob("*"):
+        if path.is_file() and not any(part.startswith(".") for part in path.relative_to(folder).parts):
+            yield path
+
+
+def _is_zone(path: Path) -> bool:
+    """Return whether a file holds a zone. Raises ``OSError``."""
+    if path.suffix in exports.YAML_SUFFIXES:
+        # A split zone of octoDNS is a folder such as "example.org.", with a file for each name.
+        return exports.is_octodns_zone(path) or "." in path.parent.name
+    return exports.is_export(read_zone_file(path), includes(path.resolve().parent))

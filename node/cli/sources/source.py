@@ -9,8 +9,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from node.cli.errors import Failure, os_reason
-from node.cli.zone_files import FILE_BYTES_MAX, zone_of
+from node.cli.zone_files import FILE_BYTES_MAX
 from node.zone.zone_file import Include, ProblemKind, ZoneFilePosition, open_text
 
 SIGNED = "signed there: move the key, too, before you switch"
@@ -52,6 +51,8 @@ class SourceZone:
     """What ``text`` lacks or has only in part. The command adds the lines of ``text`` that cannot be stored."""
     line_places: tuple[str, ...] = ()
     """If a reader wrote ``text``: the position in the source of each of its lines."""
+    is_name_guessed: bool = False
+    """Whether only the name of the file says which zone it is."""
 
 
 @dataclass(slots=True)
@@ -135,32 +136,16 @@ def read_text(path: Path) -> str:
     return content.decode(encoding, "replace").replace("\r\n", "\n")
 
 
-_RAW_FORMATS = (b"\0\0\0\2", b"\0\0\0\3")
+RAW_FORMATS = (b"\0\0\0\2", b"\0\0\0\3")
 """The first bytes of BIND's raw and map files."""
 
 
 def read_zone_file(path: Path) -> str:
     """Return the text of a zone file. Raises ``OSError``."""
     content = read_bytes(path)
-    if content[:4] in _RAW_FORMATS:
+    if content[:4] in RAW_FORMATS:
         raise OSError(0, "it is binary: transfer the zone, or convert it with named-compilezone -f raw")
     return open_text(content).read()
-
-
-def read_zone_files(paths: list[Path], options: SourceOptions) -> Found:
-    """Read zone files; their names, SOA records or ``options.zones`` name the zones."""
-    given = options.zones[0] if len(paths) == 1 and len(options.zones) == 1 else None
-    for path in paths:
-        try:
-            text = read_zone_file(path)
-            zone = zone_of(path, text, given)
-        except OSError as error:
-            yield Skipped(str(path), os_reason(error))
-        except Failure as failure:
-            yield Skipped(str(path), failure.message)
-        else:
-            if options.wants(zone):
-                yield SourceZone(zone, text, str(path), includes(path.resolve().parent))
 
 
 def includes(*folders: Path, root: Path | None = None) -> Include:

@@ -4,12 +4,14 @@ A file has the zone's settings, history and private keys, then the records. Noth
 Records are in wire format without compression. Other numbers are little-endian, and texts follow one byte with their length.
 """
 
-from collections.abc import Container, Iterator
+from collections.abc import Container
+from pathlib import Path
 
 import dns.exception
 import dns.wire
 
-from node.cli.sources.source import SECONDARY, Skipped, SourceZone
+from node.cli.sources.providers import ALIAS
+from node.cli.sources.source import SECONDARY, Loss, Skipped, SourceZone, ZoneBuilder
 from node.zone.rrset import NS, SOA, rdata_to_text, type_to_text
 from node.zone.zone_file_entries import DISABLED
 
@@ -24,6 +26,9 @@ _OTHER_KINDS = {
     7: "catalog zone",
 }
 _OWN_TYPES = {65280: "ANAME", 65281: "FWD", 65282: "APP", 65357: "ALIAS"}
+_RESTRICTED = "queries are restricted there, but everybody may query here"
+_EXPIRING = "records that expire there would be permanent here"
+_COMPUTED = "apps and forwarders of Technitium are not available"
 _DENY, _ALLOW = 0, 1
 _TIME_BYTES = 8
 _CURVE_KEY_PARTS = {13: 3, 14: 3, 15: 1, 16: 1}
@@ -31,20 +36,23 @@ _CURVE_KEY_PARTS = {13: 3, 14: 3, 15: 1, 16: 1}
 _RSA_KEY_PARTS = 8
 
 
-def read_technitium(name: str, content: bytes) -> SourceZone | Skipped:
-    """Read a file that starts with ``HEAD``; ``name`` stands for the zone if the file is damaged."""
+def read_technitium(path: Path, content: bytes) -> SourceZone | Skipped:
+    """Read a file that starts with ``HEAD``; ``path`` stands for the zone if the file is damaged."""
     try:
-        return _ZoneReader(content).read()
+        return _ZoneReader(path, content).read()
     except (dns.exception.DNSException, ValueError):
-        return Skipped(name, "it is damaged or not of Technitium 13 to 15; export the zone, or transfer it")
+        return Skipped(
+            path.stem, "it is damaged or not of Technitium 13 to 15; export the zone, or transfer it"
+        )
 
 
 class _ZoneReader:
     """Reads one file. All methods raise ``DNSException`` or ``ValueError`` for other formats."""
 
-    def __init__(self, content: bytes) -> None:
+    def __init__(self, path: Path, content: bytes) -> None:
         self._wire = dns.wire.Parser(content, len(HEAD))
-        self._notes: list[str] = []
+        self._place = str(path)
+        self._zone = ZoneBuilder("")
 
     def read(self) -> SourceZone | Skipped:
         self._version((12, 13, 14))
@@ -54,15 +62,15 @@ class _ZoneReader:
             return Skipped(name, "it is disabled", is_error=False)
         if kind in _OTHER_KINDS:
             return Skipped(name, _OTHER_KINDS[kind], is_error=False)
+        self._zone.name = name
         self._read_settings()
         for _ in range(self._number()):
             self._skip_key()
-        lines: list[str] = []
         for _ in range(self._number(4)):
-            lines += self._iter_lines()
+            self._add_record()
         if kind != _PRIMARY or self._wire.remaining():
             raise ValueError("unknown format")
-        return SourceZone(name, "".join(lines), notes=tuple(self._notes))
+        return self._zone.build()
 
     def _read_settings(self) -> None:
         """Note the settings that are not taken over."""
@@ -70,11 +78,13 @@ class _ZoneReader:
         self._skip(2)
         is_public = self._access() == _ALLOW
         if catalog and not has_own_access:
-            self._notes.append(f"the catalog {catalog} decides who may query there, but everybody may here")
+            self._add_loss(_RESTRICTED, f"the catalog {catalog} decides who may query")
         elif not is_public:
-            self._notes.append("queries are restricted there, but everybody may query here")
+            self._add_loss(_RESTRICTED, "Query Access")
         if self._access() != _DENY:
-            self._notes.append("zone transfers are allowed there: see [dns] allow_transfer and also_notify")
+            self._zone.notes.append(
+                "zone transfers are allowed there: see [dns] allow_transfer and also_notify"
+            )
         for _ in range(self._number()):  # TSIG keys for transfers
             self._text()
         for _ in range(self._number(4)):  # history for IXFR
@@ -85,7 +95,7 @@ class _ZoneReader:
         for _ in range(self._number()):  # receivers of NOTIFY
             self._skip_address()
         if self._access() != _DENY:
-            self._notes.append("dynamic updates are allowed there: add a TSIG key with a grant")
+            self._zone.notes.append("dynamic updates are allowed there: add a TSIG key with a grant")
         for _ in range(self._number(4)):  # TSIG keys for updates, with names and types
             self._text()
             for _ in range(self._number()):
@@ -114,26 +124,32 @@ class _ZoneReader:
                 length = int.from_bytes(self._wire.get_bytes(length - 0x80))
             self._skip(length)
 
-    def _iter_lines(self) -> Iterator[str]:
-        """Yield the next record and its glue as lines of a zone file."""
+    def _add_loss(self, kind: str, detail: str) -> None:
+        self._zone.losses.append(Loss(kind, self._place, detail))
+
+    def _add_record(self) -> None:
+        """Add the next record and its glue."""
         type_, record = self._record()
         self._version((9,))
         self._version((2,))
         prefix = DISABLED if self._number() else ""
         comment = " ".join(self._text().split())
         self._skip(_TIME_BYTES)
-        if self._number(4):
-            self._notes.append("records that expire there are permanent here")
-        if type_ in _OWN_TYPES:
-            self._notes.append(f"left out: {record}: use a service or plain records")
-        else:
+        if self._number(4) and not prefix:
+            self._add_loss(_EXPIRING, record)
+        if type_ not in _OWN_TYPES:
             note = f" ; {comment}" if comment else ""
-            yield f"{prefix}{record}{note}\n"
+            self._zone.add(f"{prefix}{record}{note}", self._place)
+        elif prefix:
+            self._zone.notes.append("disabled records of Technitium's own types are left out")
+        else:
+            self._add_loss(ALIAS if _OWN_TYPES[type_] in ("ANAME", "ALIAS") else _COMPUTED, record)
         # Some types have further data with its own version; 0 means that there is none.
         if not self._version((0, 2 if type_ == SOA else 1)):
             return
         if type_ == NS:
-            yield from (f"{prefix}{self._record()[1]}\n" for _ in range(self._number()))
+            for _ in range(self._number()):
+                self._zone.add(f"{prefix}{self._record()[1]}", self._place)
         else:
             self._skip(1 if type_ == SOA else 2)  # scheme of the serial, or automatic hints of SVCB and HTTPS
 

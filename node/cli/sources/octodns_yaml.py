@@ -1,0 +1,101 @@
+"""Loads YAML with the loader of octoDNS, but keeps positions and comments, and confines ``!include`` to a folder."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import yaml
+from octodns.yaml import ContextLoader
+
+from node.cli.errors import os_reason, usage
+from node.cli.sources.source import file_line, read_text
+
+INCLUDES_MAX = 10_000
+"""Limit for one file with all that it includes."""
+
+
+@dataclass(slots=True)
+class YamlFile:
+    """A file and those that it includes.
+
+    Each mapping in ``content`` has two more attributes: its YAML ``node``, and the ``key_nodes`` by key.
+    """
+
+    root: Path
+    """The folder that all files must be in."""
+    content: Any = None
+    includes: int = 0
+    comments: dict[tuple[str, int], str] = field(default_factory=dict)
+    """The comments at the ends of lines, by file and line from 0."""
+
+    def find_comment(self, node: Any, key: Any) -> str:
+        """Return the first comment in the lines of a node, or else in the line of the node ``key``."""
+        start, end = node.start_mark, node.end_mark
+        last = end.line if node.flow_style else end.line - 1  # a block ends where the next one starts
+        lines = [(start.name, line) for line in range(start.line, last + 1)]
+        lines.append((key.start_mark.name, key.start_mark.line))
+        return next((self.comments[line] for line in lines if self.comments.get(line)), "")
+
+
+def place_of(node: Any) -> str:
+    """Return the file and the first line of a YAML node."""
+    return file_line(node.start_mark.name, node.start_mark.line + 1)
+
+
+def load(path: Path, root: Path) -> YamlFile:
+    """Load a file below the folder ``root``. Raises ``Failure``."""
+    file = YamlFile(root)
+    try:
+        file.content = _Loader(path, file).get_single_data()
+    except (yaml.YAMLError, ValueError, RecursionError) as error:
+        raise usage(f"octoDNS cannot load {path}: {' '.join(str(error).split())}") from None
+    return file
+
+
+class _Loader(ContextLoader):  # type: ignore[misc]
+    def __init__(self, path: Path, file: YamlFile) -> None:
+        try:
+            # Otherwise a zone could publish any file of this machine as a TXT record.
+            if not path.resolve().is_relative_to(file.root.resolve()):
+                raise OSError(0, f"it is outside of {file.root}; name another folder with --root")
+            text = read_text(path)
+        except OSError as error:
+            raise usage(f"cannot read {path}: {os_reason(error)}") from None
+        super().__init__(text)
+        self.name = str(path)
+        self._path, self._file, self._lines = path, file, text.splitlines()
+
+    def get_token(self) -> Any:
+        # PyYAML drops comments. What follows the last token of a line is one, whereas a "#" may be part of a value.
+        token = super().get_token()
+        end = token.end_mark
+        if token.start_mark.index < end.index and end.column:
+            self._file.comments[self.name, end.line] = self._lines[end.line][end.column :].strip("# \t")
+        return token
+
+    def construct_mapping(self, node: Any, deep: bool = False) -> Any:
+        mapping = super().construct_mapping(node, deep)
+        mapping.node = node
+        mapping.key_nodes = {self.construct_object(key): key for key, _ in node.value}
+        return mapping
+
+    def construct_include(self, node: Any) -> Any:
+        return self._open_included(node).get_single_data()
+
+    def flatten_include(self, node: Any) -> Iterator[Any]:
+        included = self._open_included(node).get_single_node()
+        if not isinstance(included, yaml.MappingNode):
+            raise usage(f"{place_of(node)}: the included file has no mapping")
+        yield included.value
+
+    def _open_included(self, node: Any) -> "_Loader":
+        self._file.includes += 1
+        if self._file.includes > INCLUDES_MAX:
+            raise usage(f"{place_of(node)}: there are more than {INCLUDES_MAX} includes")
+        return _Loader(self._path.parent / self.construct_scalar(node), self._file)
+
+
+_Loader.add_constructor(_Loader.DEFAULT_MAPPING_TAG, _Loader.construct_mapping)
+_Loader.add_constructor("!include", _Loader.construct_include)
+_Loader.yaml_flatteners = ContextLoader.yaml_flatteners | {"!include": _Loader.flatten_include}

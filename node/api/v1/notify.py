@@ -7,12 +7,12 @@ import msgspec
 from starlette.responses import Response
 
 from node.api.context import ApiContext
+from node.api.http.field_types import Timestamp
 from node.api.http.http_types import Proposal, Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.routes import Route
 from node.api.v1.kinds import Status, add_routes
 from node.api.v1.rows import format_time
-from node.api.v1.schemas import Timestamp
 from node.api.v1.sealed_tables import Source, delete_table, list_tables, put_table, source_of
 from node.config.schema import NotifyTable
 from node.state.apply.notification_progress import ReceiverStatus

@@ -10,6 +10,7 @@ from msgspec import Meta
 
 from node.api.context import ApiContext
 from node.api.context import Token as FileToken
+from node.api.http.field_types import Timestamp
 from node.api.http.http_types import Proposal, Request
 from node.api.http.problem_details import Problem
 from node.api.http.request_body import Body, read_model
@@ -17,7 +18,6 @@ from node.api.http.routes import Route
 from node.api.http.sockets import UNIX
 from node.api.v1.kinds import Status, add_routes
 from node.api.v1.rows import format_day, format_time
-from node.api.v1.schemas import Timestamp
 from node.state.apply.tokens import TOKEN, find_token
 from node.state.model.command_types import ApiToken, RevokeUserTokens
 from node.state.model.token_scopes import SCOPES_MAX, Need, allows

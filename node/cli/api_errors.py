@@ -15,7 +15,7 @@ import requests
 import urllib3
 
 from node.cli.api_address import shown
-from node.cli.errors import ExitCode, Failure, PreconditionFailure
+from node.cli.errors import BusyFailure, ExitCode, Failure, PreconditionFailure
 from node.cli.output import Json
 
 TRIES_MAX = 3
@@ -137,7 +137,7 @@ def _refused(problem: Json) -> Exception:
     facts = [f"{error.get('pointer', '')} {error.get('message', '')}".strip() for error in errors]
     if len(errors) == 1:
         detail = detail.removeprefix(f"{errors[0].get('pointer', '')} ")
-    failure_class = PreconditionFailure if code == "precondition" else Failure
+    failure_class = {"precondition": PreconditionFailure, "busy": BusyFailure}.get(code, Failure)
     return failure_class(
         detail,
         EXIT_CODES.get(code, ExitCode.BUG),

@@ -24,7 +24,7 @@ from urllib3.connectionpool import HTTPConnectionPool
 from node.cli import api_errors
 from node.cli.api_address import UNIX_SCHEME
 from node.cli.api_errors import WRITE_METHODS, RetryLater, value_of
-from node.cli.errors import ExitCode, Failure, PreconditionFailure
+from node.cli.errors import BusyFailure, ExitCode, Failure, PreconditionFailure
 from node.cli.output import Json
 
 T = TypeVar("T")
@@ -116,6 +116,9 @@ PAGE_ITEMS = 1000
 CONNECT_TIMEOUT_S = 2.0
 WAIT_ALL_S = 12.0
 """Additional timeout for writes that wait for all nodes; the node answers after 10 s."""
+BUSY_WAIT_S_MAX = 300
+"""How long an upload is repeated while the node reads other files."""
+BUSY_PAUSE_S_MAX = 8.0
 QUOTA_WAIT_S_MAX = 120
 """Maximum total seconds that a write waits for the quota of its client."""
 UPLOAD_TIMEOUT_S = 1_800.0
@@ -295,7 +298,7 @@ class Client:
         reason: str,
         sent: Callable[[int], object],
     ) -> Json:
-        """PUT a file to the first reachable node; return the result. Raises ``Failure``."""
+        """PUT a file to the first reachable node, and again while it is busy; return the result. Raises ``Failure``."""
         headers = {"Content-Type": content_type, **_reason_header(reason)}
 
         def send(url: str) -> Json:
@@ -309,7 +312,15 @@ class Client:
             raise_invalid_lines(response)
             return dict(value_of("PUT", response))
 
-        return self._first(send)
+        deadline_s, pause_s = time.monotonic() + BUSY_WAIT_S_MAX, 0.25
+        while True:
+            try:
+                return self._first(send)
+            except BusyFailure:
+                if time.monotonic() > deadline_s:
+                    raise
+            time.sleep(pause_s)
+            pause_s = min(2 * pause_s, BUSY_PAUSE_S_MAX)
 
     def download(
         self, path: str, write: Callable[[bytes], object], *, content_type: str = BINARY, **params: object

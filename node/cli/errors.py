@@ -49,6 +49,10 @@ class PreconditionFailure(Failure):
     """An object has changed, or exists although it must not."""
 
 
+class BusyFailure(Failure):
+    """The node has no capacity for the request now."""
+
+
 class ConfigFailure(Failure):
     """The configuration is invalid; ``text`` has all errors."""
 

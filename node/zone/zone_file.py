@@ -110,6 +110,9 @@ class ProblemKind(StrEnum):
         return self in (self.INVALID, self.WINS, self.LOWERED_TTL, self.ENCODED_NAME)
 
 
+DROPPED_HINT = "remove the record, or use: qdns import FILE --accept-loss"
+
+
 @dataclass(frozen=True, slots=True)
 class ZoneFileProblem:
     """An invalid entry with its position; a warning also has the record's name and type."""
@@ -137,6 +140,11 @@ class ZoneFileContents:
     places: dict[RRsetKey, ZoneFilePosition]
     warnings: tuple[ZoneFileProblem, ...] = ()
     """Ignored or changed records."""
+
+    @property
+    def dropped(self) -> list[ZoneFileProblem]:
+        """The warnings about records that the old server used, and that are missing in ``rrsets``."""
+        return [warning for warning in self.warnings if warning.kind is ProblemKind.WINS]
 
 
 class BadZoneFile(ValueError):
@@ -271,9 +279,9 @@ class _ZoneFileParser:
         self.disabled = False
         self.owner = origin
         """Owner of the last record, also for lines that begin with a blank."""
-        self.block_owner = origin
+        self.block_owner = ""
         self.block_start = self.place
-        """The first of the latest consecutive records of one owner."""
+        """The first of the latest consecutive records whose owner is written in the same way."""
         self.default_ttl: int | None = default_ttl
         """TTL of records without one; None if the last explicit TTL is used (RFC 1035 section 5.1)."""
         self.last_ttl = default_ttl
@@ -302,6 +310,9 @@ class _ZoneFileParser:
                 continue
             self.disabled = entry.startswith(DISABLED)
             record = entry[len(DISABLED) :] if self.disabled else entry
+            written_owner = record.split(maxsplit=1)[0] if record[:1].strip() else self.block_owner
+            if written_owner != self.block_owner:
+                self.block_owner, self.block_start = written_owner, self.place
             try:
                 self._read_entry(record, depth)
             except (_BadEntry, dns.exception.DNSException, ValueError) as error:
@@ -427,8 +438,6 @@ class _ZoneFileParser:
         if owner is not None:
             self.owner = owner
         name, ttl = self.owner, self._ttl(stated_ttl, type_, rdata)
-        if name != self.block_owner:
-            self.block_owner, self.block_start = name, self.place
         self.records += 1
         if self.records > RECORDS_MAX:
             raise _BadEntry(f"there are more than {RECORDS_MAX} records")

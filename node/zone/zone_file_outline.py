@@ -15,6 +15,7 @@ _COMMON_TYPES = ("A", "AAAA", "CNAME", "MX", "NS", "PTR", "SRV", "TXT")
 ENTRIES_MAX = 100_000
 """Maximum number of entries in which to search for the SOA."""
 INCLUDES_MAX = 100
+HEADER_CHARACTERS = 1_000
 
 
 @dataclass(slots=True)
@@ -33,6 +34,15 @@ def outline(text: str, include: Callable[[str], str] | None = None) -> ZoneFileO
     reader = _OutlineReader(include)
     reader.read(text, None)
     return reader.outline
+
+
+def find_cloudflare_zone(text: str) -> str | None:
+    """Return the zone in the header of an export of Cloudflare, None for other texts."""
+    fields = {}
+    for line in text[:HEADER_CHARACTERS].splitlines():
+        key, _, value = line.partition(":")
+        fields[key] = value.strip()
+    return fields.get(";; Domain") if ";; Exported" in fields else None
 
 
 def iter_included_files(text: str) -> Iterator[str]:

@@ -3,7 +3,8 @@
 import asyncio
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import chain, islice
@@ -38,7 +39,7 @@ from node.state.model.command_types import Change, DeleteRRset, PutRRset
 from node.state.model.token_scopes import Need, includes_in_zone
 from node.state.shares import client_of
 from node.state.state import Accepted, Refused, State, is_served, is_signed_elsewhere
-from node.zone.check import check_zone, iter_signing_findings
+from node.zone.check import Finding, check_zone, iter_signing_findings
 from node.zone.diff import RRsetDifference, iter_diff_lines, zone_differences
 from node.zone.lease import SUBTREE, LeaseKey
 from node.zone.name import Name, iter_ancestors, plain
@@ -46,7 +47,8 @@ from node.zone.rrset import AAAA, GENERATED_TYPES, RRSIG, SOA, A, RRset, type_to
 from node.zone.serial import is_newer
 from node.zone.signer import SIGNING_TYPES
 from node.zone.zone import Replacement, Zone, free_gradually, with_served_rrsets
-from node.zone.zone_file import BadZoneFile, ZoneFileContents, iter_lines, open_text, parse
+from node.zone.zone_file import DROPPED_HINT, BadZoneFile, ZoneFileContents, iter_lines, open_text, parse
+from node.zone.zone_file_outline import HEADER_CHARACTERS, find_cloudflare_zone
 
 FILE_BYTES_MAX = 256 * 1024 * 1024
 DIFF_LINES_MAX = 1_000
@@ -198,6 +200,9 @@ def plan_file(
 
     Without ``shows_lines`` the findings do not name lines.
     """
+    if find_cloudflare_zone(open_text(file).read(HEADER_CHARACTERS)) is not None:
+        detail = "the file is an export of Cloudflare, whose TTLs and comments have special meanings"
+        raise Problem("invalid", detail, "qdns import FILE")
     try:
         contents = parse(
             open_text(file),
@@ -208,6 +213,10 @@ def plan_file(
         )
     except BadZoneFile as bad:
         raise invalid_body([(str(problem.place), problem.text) for problem in bad.problems]) from None
+    if contents.dropped:
+        raise invalid_body(
+            [(str(record.place), f"{record.text}; {DROPPED_HINT}") for record in contents.dropped]
+        )
     if not contents.rrsets:
         raise Problem("invalid", "there is no record in the file")
     rrsets = contents.rrsets
@@ -263,12 +272,22 @@ def _plan(state: State, apex: Name, rrsets: tuple[RRset, ...], findings: tuple[s
         _require_newer(state, zone, serial, is_signed=is_signed)
         if is_signed_elsewhere(state, zone) and not is_signed:
             findings = (_UNSIGNED, *findings)
+    findings = (*islice(_iter_shadowed(state, rrsets), FINDINGS_SHOWN_MAX), *findings)
     records = sum(len(rrset.rdatas) for rrset in rrsets)
     base_serial = None if zone is None else zone.serial
     is_hashed = apex in state.signing and state.signing[apex].nsec3
     return ImportPlan(
         apex, create, base_serial, serial, differences, records, findings, is_hashed, apex in state.signing
     )
+
+
+def _iter_shadowed(state: State, rrsets: tuple[RRset, ...]) -> Iterator[str]:
+    """Yield a finding for each address RRset of a file whose name belongs to a service."""
+    for rrset in rrsets if state.services else ():
+        if rrset.type in (A, AAAA) and rrset.name in state.services:
+            yield str(
+                Finding("warning", rrset.name, rrset.type, "is left out: a service answers for this name")
+            )
 
 
 def _kept_rrsets(state: State, zone: Zone, given: tuple[RRset, ...]) -> list[RRset]:
@@ -434,10 +453,7 @@ async def put_file(context: ApiContext, request: Request) -> Response:
     Records of services and leased records stay.
     """
     apex, if_serial = read_name(request.values["zone"]), request.query.get("if_serial")
-    wait_s = IMPORT_WAIT_S if len(request.body) <= SMALL_FILE_BYTES else 0.0
-    async with context.imports.acquire(request.identity.name, wait_s) as has_slot:
-        if not has_slot:
-            raise Problem("busy", "other zone files are being read", "try again")
+    async with import_slot(context, request):
         for attempt in range(ATTEMPTS_MAX):
             state = context.state()
             plan = await asyncio.to_thread(
@@ -458,6 +474,16 @@ async def put_file(context: ApiContext, request: Request) -> Response:
                 await release_plan(plan)
                 return response
     raise AssertionError("the last attempt returns")
+
+
+@asynccontextmanager
+async def import_slot(context: ApiContext, request: Request) -> AsyncIterator[None]:
+    """Wait until the node can read the zone files of a request. Raises ``Problem``."""
+    wait_s = IMPORT_WAIT_S if len(request.body) <= SMALL_FILE_BYTES else 0.0
+    async with context.imports.acquire(request.identity.name, wait_s) as has_slot:
+        if not has_slot:
+            raise Problem("busy", "other zone files are being read", "try again")
+        yield
 
 
 def try_import(plan: ImportPlan, request: Request, context: ApiContext) -> ImportPlan:

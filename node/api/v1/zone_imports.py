@@ -66,9 +66,7 @@ async def put_files(context: ApiContext, request: Request) -> Response:
 
     Each line is a JSON object with ``zone``, ``file`` and perhaps ``if_serial``.
     """
-    async with context.imports.acquire(request.identity.name) as has_slot:
-        if not has_slot:
-            raise Problem("busy", "other zone files are being read", "try again")
+    async with zone_files.import_slot(context, request):
         is_dry_run = bool(read_flag(request, "dry_run"))
         plans, refused = await asyncio.to_thread(_plan_all, context.state(), request)
         try:

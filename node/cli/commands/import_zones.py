@@ -124,6 +124,7 @@ def import_(
             row["zone"] or "." for row in session.client.items("/v1/zones") if row["kind"] == "primary"
         )
     preview = _read(read_source(source, SourceOptions(root, view, zone_names, key)), nameservers)
+    _add_missing_zones(preview, zones)
     if not accept_loss:
         preview.refuse_zones_with_losses()
     if preview.files:
@@ -140,6 +141,16 @@ def import_(
             session.out.line(f"imported {pluralize(len(changed), 'zone')}   index {reply['index']}")
     _raise_if_incomplete(preview)
     return ExitCode.DIFFERENT if dry_run and changed else ExitCode.DONE
+
+
+def _add_missing_zones(preview: _Preview, zones: tuple[str, ...]) -> None:
+    """Report the zones of --zone that the source does not have."""
+    from node.cli.sources.source import Skipped, plain_name
+
+    present = {plain_name(name) for name in (*preview.files, *(skipped.name for skipped in preview.skipped))}
+    for zone in zones:
+        if plain_name(zone) not in present:
+            preview.skipped.append(Skipped(zone, "it is not in the source"))
 
 
 def _raise_if_incomplete(preview: _Preview) -> None:
@@ -193,7 +204,7 @@ def _convert(zone: "SourceZone", apex: "Name", nameservers: tuple[str, ...], pre
     """Return the zone file to send, None if the zone cannot be read. Adds its losses and notes to the preview."""
     from node.cli.sources.source import SIGNED, Loss, Skipped
     from node.zone.name import plain
-    from node.zone.rrset import NS, RRSIG
+    from node.zone.rrset import RRSIG
     from node.zone.zone_file import BadZoneFile, ProblemKind, ZoneFileContents, format_zone_file, parse
 
     name = plain(apex)
@@ -205,10 +216,12 @@ def _convert(zone: "SourceZone", apex: "Name", nameservers: tuple[str, ...], pre
         contents = bad.others
         problems = bad.problems if contents is None else (*bad.problems, *contents.warnings)
     losses = list(zone.losses)
+    servers = _nameservers_of(contents.rrsets if contents else (), apex)
     lines = zone.text.split("\n") if problems and not zone.place else []
     for problem in problems:
         place = _place_of(problem, zone, lines)
-        if problem.kind is ProblemKind.OUTSIDE and zone.is_name_guessed:
+        # Records outside the zone suggest a wrong guess. Addresses of name servers do not: many programs export them.
+        if problem.kind is ProblemKind.OUTSIDE and zone.is_name_guessed and problem.name not in servers:
             losses.append(Loss(_OUTSIDE_GUESSED_ZONE, place, problem.describe()))
         elif problem.kind.is_loss:
             losses.append(Loss(str(problem.kind), place, problem.describe()))
@@ -224,12 +237,18 @@ def _convert(zone: "SourceZone", apex: "Name", nameservers: tuple[str, ...], pre
         return None
     if any(rrset.type == RRSIG for rrset in contents.rrsets):
         preview.add_note(name, SIGNED)
-    if not nameservers and (apex, NS) not in contents.places:
+    if not nameservers and not servers:
         preview.add_note(name, _NO_NAMESERVERS)
     for note in zone.notes:
         preview.add_note(name, note)
     rrsets = _with_nameservers(contents.rrsets, apex, nameservers) if nameservers else contents.rrsets
     return format_zone_file(rrsets, apex)
+
+
+def _nameservers_of(rrsets: "Iterable[RRset]", apex: "Name") -> list[bytes]:
+    from node.zone.rrset import NS
+
+    return [name.lower() for rrset in rrsets if (rrset.name, rrset.type) == (apex, NS) for name in rrset.rdatas]
 
 
 def _place_of(problem: "ZoneFileProblem", zone: "SourceZone", lines: list[str]) -> str:

@@ -25,7 +25,15 @@ from node.cli.main import Command, Group
 from node.cli.options import Duration, client_options, complete_zones, reason_option, yes_option
 from node.cli.output import Column, Json, Printer, confirm, report
 from node.cli.session import Session
-from node.cli.zone_files import ZONE_FILE_TYPE, import_text, parse_file, read_text, zone_files, zone_of
+from node.cli.zone_files import (
+    ZONE_FILE_TYPE,
+    bad_lines,
+    import_text,
+    parse_file,
+    read_text,
+    zone_files,
+    zone_of,
+)
 from node.util.text import pluralize
 
 if TYPE_CHECKING:
@@ -138,14 +146,18 @@ def _with_includes(session: Session, path: Path, text: str, zone: str) -> str:
         return text
     from node.zone.name import from_text
     from node.zone.rrset import DEFAULT_TTL
-    from node.zone.zone_file import format_zone_file
+    from node.zone.zone_file import DROPPED_HINT, format_zone_file
 
     existing = session.client.find(_path(zone)) or {}
     origin = from_text(zone)
     contents = parse_file(path, text, origin, int(existing.get("default_ttl") or DEFAULT_TTL))
-    if session.out.is_for_people:
-        for warning in contents.warnings:
+    if contents.dropped:
+        raise bad_lines(path, [f"{record}; {DROPPED_HINT}" for record in contents.dropped])
+    for warning in contents.warnings:
+        if session.out.is_for_people:
             session.out.line(f"# warning: {warning}")
+        else:
+            print(terminal.printable(f"warning: {warning}"), file=sys.stderr)
     return format_zone_file(contents.rrsets, origin)
 
 

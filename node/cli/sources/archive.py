@@ -17,7 +17,7 @@ def read_archive(path: Path, options: SourceOptions) -> Found:
     try:
         with zipfile.ZipFile(path) as archive:
             files = [file for file in archive.infolist() if not file.is_dir() and not _is_hidden(file.filename)]
-            if "dns.config" in archive.namelist():  # a backup of Technitium, which also has apps and logs
+            if any(_is_technitium_zone(archive, file) for file in files):  # its backups also have apps and logs
                 files = [file for file in files if file.filename.startswith("zones/")]
             if sum(file.file_size for file in files) > FILE_BYTES_MAX:
                 raise usage(f"the zones in {path} have more than {FILE_BYTES_MAX >> 20} MiB")
@@ -38,6 +38,11 @@ def read_archive(path: Path, options: SourceOptions) -> Found:
 
 def _is_hidden(name: str) -> bool:
     return any(part.startswith(".") and part not in (".", "..") for part in name.split("/"))
+
+
+def _is_technitium_zone(archive: zipfile.ZipFile, file: zipfile.ZipInfo) -> bool:
+    with archive.open(file) as opened:
+        return file.filename.startswith("zones/") and opened.read(len(technitium.HEAD)) == technitium.HEAD
 
 
 def _read_zone(path: Path, content: bytes) -> SourceZone | Skipped:

@@ -9,9 +9,9 @@ from node.cli.sources import providers
 from node.cli.sources.source import Loss, SourceZone, ZoneBuilder, file_line, plain_name
 from node.cli.zone_files import zone_of
 from node.zone.zone_file_entries import comment_of, iter_entries, without_comments
+from node.zone.zone_file_outline import find_cloudflare_zone
 
 AUTOMATIC_TTL = 300
-_HEADER_CHARACTERS = 1_000
 _TAGS = "cf_tags="
 _PLACEHOLDER = "ME$WITH^YOUR@NAMESERVER."
 """Older exports have a name with this end in place of their name servers."""
@@ -22,24 +22,14 @@ _UNTAGGED = "older exports of Cloudflare do not show proxied records: check that
 
 def is_export(text: str) -> bool:
     """Return whether a text has the header or the tags of an export."""
-    if _header(text).keys() >= {"Domain", "Exported"}:
+    if find_cloudflare_zone(text) is not None:
         return True
     return _TAGS in text and any(_TAGS in comment_of(entry) for _, entry in iter_entries(text))
 
 
-def _header(text: str) -> dict[str, str]:
-    """Return the fields of lines such as ``;; Domain: example.org``."""
-    fields = {}
-    for line in text[:_HEADER_CHARACTERS].splitlines():
-        key, _, value = line.removeprefix(";;").partition(":")
-        if line.startswith(";;") and value.strip():
-            fields[key.strip()] = value.strip()
-    return fields
-
-
 def read_export(path: Path, text: str, given: str | None) -> SourceZone:
     """Read an export; ``given`` names the zone if the header does not. Raises ``Failure``."""
-    zone = ZoneBuilder(plain_name(zone_of(path, text, _header(text).get("Domain") or given)))
+    zone = ZoneBuilder(plain_name(zone_of(path, text, find_cloudflare_zone(text) or given)))
     for line, entry in iter_entries(text):
         _add_entry(zone, entry, file_line(path, line))
     if _TAGS not in text:

@@ -192,7 +192,7 @@ class _ZoneReader:
         """Read the records of a file with the settings of its provider. Raises ``Failure``."""
         if not file.content:
             return
-        if not isinstance(file.content, dict):
+        if not hasattr(file.content, "key_nodes"):
             raise usage(f"the file of {self.zone.name} is not a mapping from names to records")
         for name, records in file.content.items():
             key = file.content.key_nodes[name]

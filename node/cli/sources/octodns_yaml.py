@@ -55,10 +55,10 @@ def load(path: Path, root: Path) -> YamlFile:
 
 class _Loader(ContextLoader):  # type: ignore[misc]
     def __init__(self, path: Path, file: YamlFile) -> None:
+        # Otherwise a zone could publish any file of this machine as a TXT record.
+        if not path.resolve().is_relative_to(file.root.resolve()):
+            raise usage(f"{path} is outside of {file.root}: name another folder with --root")
         try:
-            # Otherwise a zone could publish any file of this machine as a TXT record.
-            if not path.resolve().is_relative_to(file.root.resolve()):
-                raise OSError(0, f"it is outside of {file.root}; name another folder with --root")
             text = read_text(path)
         except OSError as error:
             raise usage(f"cannot read {path}: {os_reason(error)}") from None

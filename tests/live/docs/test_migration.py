@@ -118,6 +118,39 @@ def test_powerdns(tmp_path: Path, shell: Shell) -> None:
         server.stop()
 
 
+ROUTE53 = """{"ResourceRecordSets": [
+{"Name": "example.org.", "Type": "SOA", "TTL": 900, "ResourceRecords": [{"Value": "a.example. b.example. 1 7200 900 1209600 60"}]},
+{"Name": "www.example.org.", "Type": "CNAME", "TTL": 300, "ResourceRecords": [{"Value": "web.example.net"}]}]}
+"""
+CLOUDFLARE = """\
+example.org 3600 IN SOA a.example. b.example. 1 10000 2400 604800 3600
+www.example.org. 1 IN CNAME web.example.net. ; cf_tags=cf-proxied:false
+"""
+OCTODNS = """\
+providers:
+  files: {class: octodns.provider.yaml.YamlProvider, directory: ./zones, default_ttl: 300}
+zones:
+  example.org.: {sources: [files], targets: [route53]}
+"""
+PROVIDER_FILES = {
+    "Route 53": {"route53/example.org.json": ROUTE53},
+    "Cloudflare": {"cloudflare/example.org.txt": CLOUDFLARE},
+    "octoDNS": {
+        "dns/config/production.yaml": OCTODNS,
+        "dns/zones/example.org.yaml": "www: {type: CNAME, value: web.example.net}",
+    },
+}
+
+
+@pytest.mark.parametrize("provider", PROVIDER_FILES)
+def test_providers(tmp_path: Path, shell: Shell, provider: str) -> None:
+    for name, text in PROVIDER_FILES[provider].items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text)
+    assert "imported 1 zone" in shell(titled(PAGE, f"import from {provider}"))
+    assert "www 300 IN CNAME web.example.net.\n" in shell("qdns zone export example.org")
+
+
 @pytest.mark.skipif(Named.missing() or os.geteuid() != 0, reason="needs BIND and root")
 def test_bind(tmp_path: Path, shell: Shell) -> None:
     bind = Bind(tmp_path / "old", "127.0.0.1", free_port(), "")

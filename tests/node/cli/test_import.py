@@ -1,10 +1,15 @@
 """``qdns import`` against a real API."""
 
 import json
+from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 
 import pytest
 
+from node.api.context import ApiContext
+from node.api.http.http_types import Request
+from node.api.http.problem_details import Problem
+from node.api.v1 import zone_files
 from node.zone.name import from_text
 from node.zone.rrset import MX, NS, SOA, A
 from tests.node.api.conftest import FakeCluster
@@ -142,6 +147,48 @@ def test_no_loss_is_hidden(run_commands: RunCommands) -> None:
     assert "line 306: www.many.test. A: the ttl 60 differs" in preview.out
 
 
+def test_zone_that_the_source_lacks(run_commands: RunCommands) -> None:
+    Path("zones").mkdir()
+    Path("zones/example.net.zone").write_text(ZONE)
+    (result,) = run_commands("import zones --zone example.edu --yes")
+    assert (3, True) == (result.code, "it is not in the source: example.edu" in result.out)
+
+
+@pytest.mark.parametrize(
+    ("text", "error"),
+    [
+        (f"{ZONE}@ WINS L2 C900 ( 192.0.2.9 )\n", "6: WINS is left out"),
+        (f"{ZONE}@ WINS L2 C900 ( 192.0.2.9 )\n$INCLUDE empty\n", "line 6: WINS is left out"),
+        (f";; Domain: new.test.\n;; Exported: 2026-01-01\n{ZONE}", "export of Cloudflare"),
+    ],
+)
+def test_zone_import_refuses_losses(
+    run_commands: RunCommands, cluster: FakeCluster, text: str, error: str
+) -> None:
+    Path("new.test.zone").write_text(text)
+    Path("empty").touch()
+    (result,) = run_commands("zone import new.test.zone --yes")
+    assert (True, True, True) == (result.code != 0, error in result.err, "import FILE" in result.err), result
+    assert from_text("new.test") not in cluster.state.zones
+
+
+def test_import_is_repeated_while_the_node_is_busy(
+    run_commands: RunCommands, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    refusals = [Problem("busy", "other zone files are being read")] * 2
+    import_slot = zone_files.import_slot
+
+    def refuse_twice(context: ApiContext, request: Request) -> AbstractAsyncContextManager[None]:
+        if refusals:
+            raise refusals.pop()
+        return import_slot(context, request)
+
+    monkeypatch.setattr(zone_files, "import_slot", refuse_twice)
+    Path("new.test.zone").write_text(ZONE)
+    assert 0 == run_commands("import new.test.zone --yes")[0].code
+    assert ([], True) == (refusals, from_text("new.test") in cluster.state.zones)
+
+
 def test_preview_of_many_zones_shows_what_matters(run_commands: RunCommands) -> None:
     Path("zones").mkdir()
     for number in range(25):
@@ -160,6 +207,7 @@ def test_changed_zone(run_commands: RunCommands, cluster: FakeCluster) -> None:
         "import example.org.zone",
     )
     assert "example.org: + mail 3600 IN A 192.0.2.25" in preview.out
+    assert "a service answers for this name: www.example.org" in preview.out
     assert [12, 12, 2] == [preview.code, document.code, refused.code]
     assert ["example.org"] == [row["zone"] for row in json.loads(document.out)["zones"]]
     assert "nothing was imported: confirmation needs a terminal" in refused.err

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from node.cli import zone_files
 from node.cli.commands.import_zones import _Preview, _read
 from node.cli.errors import Failure
+from node.cli.sources import source as sources
 from node.cli.sources.detect import read_source
 from node.cli.sources.source import SIGNED, Skipped, SourceOptions
 from node.cli.sources.technitium import read_technitium
@@ -114,8 +114,8 @@ CASES = {
     "dump.sql": (PG_DUMP, ["@ 3600 IN MX 10 mail", '; qdns-disabled: t 60 IN TXT "a;b"'], ["example.net: secondary zone"]),
     "mysql.sql": (MYSQL_DUMP, ["@ 3600 IN MX 10 mail", '; qdns-disabled: t 60 IN TXT "a;b"'], []),
     "route53.json": (json.dumps(ROUTE53), ["* 60 IN A 192.0.2.1", "* 60 IN A 192.0.2.2"], ["example.org. A is an alias for lb"]),
-    "cloudflare.txt": (CLOUDFLARE, ["www 300 IN A 192.0.2.1 ; the shop"], ["cannot have a CNAME beside SOA", "proxied by Cloudflare"]),
-    "example.org.yaml": (OCTODNS, ["@ 3600 IN MX 10 mail", '@ 60 IN CAA 0 issue "ca.example.net"', 'www 3600 IN TXT "v=spf1; -all"', 'www 3600 IN TXT "say \\"hi\\""'], ["left out: bad"]),
+    "cloudflare.txt": (CLOUDFLARE, ["www 300 IN A 192.0.2.1 ; the shop"], ["line 9: example.org. CNAME hosting.example. is flattened"]),
+    "example.org.yaml": (OCTODNS, ["@ 3600 IN MX 10 mail", '@ 60 IN CAA 0 issue "ca.example.net"', 'www 3600 IN TXT "v=spf1; -all"', 'www 3600 IN TXT "say \\"hi\\""'], ["line 6: bad.example.org. A"]),
     "data": (TINYDNS, ["@ 259200 IN NS ns1", "www 60 IN A 192.0.2.1", "@ 300 IN MX 0 a.mx", "a.mx 300 IN A 192.0.2.2", '@ 60 IN TXT "v=x: y"', '@ 60 IN CAA 0 issue "ca.example"', "ftp 86400 IN CNAME www"], ["other.example is in no zone", "it has a time stamp"]),
     "knot.conf": (KNOT, ["ns1 60 IN A 192.0.2.53"], ["knotc zone-flush", "example.net: secondary zone"]),
     "zone-read": ("[example.org.] example.org. 60 SOA ns1 host 7 1 1 1 1\n[example.org.] a.example.org. 60 A 192.0.2.1\n", ["a 60 IN A 192.0.2.1"], []),
@@ -207,13 +207,13 @@ def test_octodns_comments_and_missing_fields() -> None:
     preview, told = read("example.org.yaml")
     expected = {'a 3600 IN TXT "a # b"', "a 3600 IN A 192.0.2.1 ; rack 4", 'b 3600 IN CAA 0 issue "ca" ; ours'}
     assert expected <= {*preview.files["example.org"].splitlines()}
-    assert "left out: c" in told
+    assert "line 7: c.example.org. MX" in told
 
 
 def test_one_page_of_route53_is_refused() -> None:
     Path("zone.json").write_text(json.dumps(ROUTE53 | {"IsTruncated": True}))
-    with pytest.raises(Failure, match="only a part"):
-        read("zone.json")
+    preview, told = read("zone.json")
+    assert ({}, True) == (preview.files, "only a part" in told)
 
 
 def test_archive() -> None:
@@ -256,7 +256,7 @@ def test_technitium_backup() -> None:
 def test_cut_technitium_zone_is_not_imported() -> None:
     with zipfile.ZipFile(TECHNITIUM) as archive:
         content = archive.read("zones/2.0.192.in-addr.arpa.zone")
-    assert all(isinstance(read_technitium("zone", content[:end]), Skipped) for end in range(len(content)))
+    assert all(isinstance(read_technitium(Path("zone"), content[:end]), Skipped) for end in range(len(content)))
 
 
 @pytest.mark.parametrize("order", [1, -1])
@@ -285,17 +285,17 @@ def test_folder_with_other_files(monkeypatch: pytest.MonkeyPatch) -> None:
     files = {
         "example.org.yaml": "'': {type: NS, value: ns1.example.net.}\n0: {type: A, value: 192.0.2.1}\n",
         "compose.yml": "services: {web: {image: web}}\n",
-        "date.yaml": "a: 2026-13-45\n",
+        "date.test.yaml": "a: 2026-13-45\n",
     }
     Path("zones").mkdir()
     for name, text in files.items():
         Path("zones", name).write_text(text)
     Path("zones/large.jnl").write_bytes(bytes(1_001))
-    monkeypatch.setattr(zone_files, "FILE_BYTES_MAX", 1_000)
+    monkeypatch.setattr(sources, "FILE_BYTES_MAX", 1_000)
     preview = _read(read_source("zones", SourceOptions()), ("ns1.example.org",))
     assert ["example.org"] == [*preview.files]
     assert "0 3600 IN A 192.0.2.1" in preview.files["example.org"]
-    assert ["compose", "date.yaml", "large.jnl"] == sorted(each.name for each in preview.skipped)
+    assert ["compose.yml", "date.test.yaml", "large.jnl"] == sorted(each.name for each in preview.skipped)
 
 
 def test_damaged_archive() -> None:

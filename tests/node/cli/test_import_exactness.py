@@ -1,0 +1,343 @@
+"""``qdns import`` stores what the program that owns a format reads, or reports a loss."""
+
+import json
+import random
+import shutil
+import subprocess
+import sys
+import zipfile
+from pathlib import Path
+
+import dns.name
+import dns.rdata
+import dns.zone
+import pytest
+import yaml
+from octodns.manager import Manager
+from octodns.zone import Zone
+
+from node.cli import sources
+from node.cli.commands.import_zones import _read
+from node.cli.errors import Failure
+from node.cli.sources import providers
+from node.cli.sources.detect import read_source
+from node.cli.sources.source import SourceOptions
+
+pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
+
+Records = set[tuple[dns.name.Name, int, dns.rdata.Rdata]]
+SOA = "ns1.example.net. host.example.net. 7 3600 600 604800 60"
+HEAD = f"$TTL 300\n@ SOA {SOA}\n@ NS ns1.example.net.\n"
+
+
+def write(files: dict[str, str]) -> None:
+    for name, text in files.items():
+        Path(name).parent.mkdir(parents=True, exist_ok=True)
+        Path(name).write_text(text)
+
+
+def record(owner: str, ttl: int, type_: str, data: str) -> tuple[dns.name.Name, int, dns.rdata.Rdata]:
+    return dns.name.from_text(owner), ttl, dns.rdata.from_text("IN", type_, data, dns.name.root, False)
+
+
+def records_of(text: str, zone: str) -> Records:
+    return set(dns.zone.from_text(text, zone, relativize=False, check_origin=False).iterate_rdatas())
+
+
+class Import:
+    """What the command reads from a source."""
+
+    def __init__(self, source: str) -> None:
+        self.preview = _read(read_source(source, SourceOptions()), ())
+        self.losses = [loss for losses in self.preview.losses.values() for loss in losses]
+        self.errors = {skipped.name: skipped.reason for skipped in self.preview.skipped if skipped.is_error}
+
+    def records(self, zone: str = "example.org") -> Records:
+        return records_of(self.preview.files[zone], zone)
+
+    def exact_records(self, zone: str = "example.org") -> Records:
+        assert ([], {}) == (self.losses, self.errors)
+        return self.records(zone)
+
+
+def generate_zone_file(rng: random.Random) -> str:
+    lines = [
+        rng.choice([HEAD, f"@ SOA ( {SOA} )\n NS ns1.example.net.\n", f"@ 77 IN SOA {SOA}\n NS a.example.\n"])
+    ]
+    for number in range(8):
+        owner = rng.choice(
+            ["", "", "@", "www", "WWW.example.org.", "*.a", r"a\.b", f"h{number}", "other.example."]
+        )
+        ttl = rng.choice(["", "", "IN", "60", "IN 1h", "0 IN"])
+        data = rng.choice(
+            [
+                f"A 192.0.2.{number}",
+                "MX 10 mail",
+                "MX ( 5\n mx.example.net. ) ; note",
+                r'TXT "a;b" c\032d',
+                "SRV 0 0 1 @",
+            ]
+        )
+        lines.append(f"{owner} {ttl} {data}\n")
+        lines.append(rng.choice([""] * 8 + ["$TTL 2h\n", "$ORIGIN sub\n", "$GENERATE 1-2 g$ 9 A 192.0.2.$\n"]))
+    return "".join(lines)
+
+
+@pytest.mark.skipif(shutil.which("named-compilezone") is None, reason="needs BIND")
+def test_zone_files_are_read_as_by_bind() -> None:
+    compared = 0
+    for seed in range(100):
+        text = f"$ORIGIN example.org.\n{generate_zone_file(random.Random(seed))}"
+        write({"zone": text})
+        ours = Import("zone")
+        if ours.losses:
+            continue
+        command = ["named-compilezone", "-q", "-i", "none", "-k", "ignore", "-o", "-", "example.org", "zone"]
+        compiled = subprocess.run(command, capture_output=True, text=True, check=True).stdout
+        assert records_of(compiled, "example.org") == ours.exact_records(), text
+        compared += 1
+    assert compared > 50
+
+
+OCTODNS_CONFIG = """\
+providers:
+  files: {class: octodns.provider.yaml.YamlProvider, directory: ./zones, enforce_order: false, %s}
+zones:
+  '*': {sources: [files], targets: [files]}
+"""
+LOCATION = {
+    "lat_degrees": 50, "lat_minutes": 6, "lat_seconds": 1.5, "lat_direction": "N", "long_degrees": 8, "long_minutes": 41,
+    "long_seconds": 0, "long_direction": "E", "altitude": 100, "size": 10, "precision_horz": 10, "precision_vert": 2,
+}  # fmt: skip
+OCTODNS_VALUES = {
+    "A": ["192.0.2.1", "192.0.2.2"],
+    "CAA": [{"tag": "issue", "value": "ca.example; account=1"}],
+    "HTTPS": [{"svcpriority": 1, "targetname": ".", "svcparams": {"alpn": ["h2", "h3"], "port": 8443}}],
+    "LOC": [LOCATION],
+    "MX": [{"preference": 1, "exchange": "mx.example.net"}, {"priority": 2, "value": "b\u00fccher.example."}],
+    "PTR": ["host.example.net", "Host.example.org."],
+    "SRV": [{"priority": 1, "weight": 2, "port": 3, "target": "sip.example.net"}],
+    "TXT": ["a\\; b", "a; b", 'say "hi"', '"one" "two"', "x" * 300, "back\\slash", "a # (b", "two\nlines"],
+}
+
+
+def octodns_records(config: str, zone: str = "example.org") -> Records:
+    expected = Zone(f"{zone}.", [])
+    Manager(config).providers["files"].populate(expected, lenient=True)
+    rrsets = [entry.to_rrset() for entry in expected.records]
+    return {record(rrset.name, rrset.ttl, rrset._type, data) for rrset in rrsets for data in rrset.rdatas}
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_generated_zones_are_read_as_by_octodns(seed: int) -> None:
+    rng = random.Random(seed)
+    names = {}
+    for name in ("", "www", "*.a", "_sip._tcp", "m\u00fcnchen", 0, 1.5, None, True, "UPPER"):
+        names[name] = []
+        for type_ in rng.sample(sorted(OCTODNS_VALUES), 3):
+            values = rng.sample(OCTODNS_VALUES[type_], min(2, len(OCTODNS_VALUES[type_])))
+            data = rng.choice([{"values": values}, {"value": values[0]}])
+            names[name].append({"type": type_, **data, **rng.choice([{}, {"ttl": 0}, {"ttl": 60}])})
+    settings = ["default_ttl: 600", "escaped_semicolons: false"][seed % 2]
+    # Through JSON, records share no values: octoDNS changes them in place.
+    text = yaml.safe_dump({name: json.loads(json.dumps(data)) for name, data in names.items()}, sort_keys=False)
+    write({"config/main.yaml": OCTODNS_CONFIG % settings, "zones/example.org.yaml": text})
+    expected = octodns_records("config/main.yaml")
+    assert len(expected) >= 30
+    assert expected == Import("config/main.yaml").exact_records() == Import(".").exact_records()
+
+
+def test_octodns_includes_and_split_zones() -> None:
+    write(
+        {
+            "main.yaml": OCTODNS_CONFIG
+            % "split_extension: ., shared_filename: all.yaml, populate_should_replace: true",
+            "zones/example.org.yaml": "<<: !include ../parts/mail.yaml\nwww: !include ../parts/web.yaml\n",
+            "zones/example.org./ftp.yaml": "ftp: {type: CNAME, value: files.example.net}\n",
+            "zones/all.yaml": "www: {type: A, value: 192.0.2.9}\nall: {type: A, value: 192.0.2.8}\n",
+            "parts/mail.yaml": "mail: {type: A, value: 192.0.2.25}\n",
+            "parts/web.yaml": "{type: A, value: 192.0.2.80}\n",
+        }
+    )
+    records = Import("main.yaml").exact_records()
+    assert (octodns_records("main.yaml"), 4) == (records, len(records))
+
+
+@pytest.mark.parametrize(
+    ("text", "kind"),
+    [
+        ("'': {type: ALIAS, value: lb.example.net.}", providers.ALIAS),
+        ("a: {type: Route53Provider/ALIAS, value: {name: www, type: A}}", providers.ALIAS),
+        ("a: {type: A, value: 192.0.2.1, geo: {EU: [192.0.2.2]}}", providers.ROUTING),
+        ("a: {type: A, value: 192.0.2.1, dynamic: {pools: {p: {values: [{value: 192.0.2.2}]}}, rules: [{pool: p}]}}", providers.ROUTING),
+        ("a: {type: A, value: 192.0.2.1, octodns: {cloudflare: {proxied: true}}}", providers.PROXIED),
+        ("a: {type: A, value: 192.0.2.1, octodns: {ignored: true}}", "does not send"),
+        ("a: {type: A, value: 192.0.2.1, octodns: {excluded: [one]}}", "does not send"),
+        ("a: [{type: A, value: 192.0.2.1}, {type: A, value: 192.0.2.2}]", "cannot read"),
+        ("a: {type: CNAME, values: [b.example.]}", "cannot read"),
+        ("a: 192.0.2.1", "cannot read"),
+        ("a: {type: CNAME, value: b;c.example.}", "cannot be stored"),
+        ('a: {type: CNAME, value: "b.example.\\nevil.example.org. A 192.0.2.6"}', "cannot be stored"),
+    ],
+)  # fmt: skip
+def test_octodns_losses(text: str, kind: str) -> None:
+    write({"example.org.yaml": f"ok: {{type: A, value: 192.0.2.1}}\n{text}\n"})
+    (loss,) = Import("example.org.yaml").losses
+    assert (True, "example.org.yaml, line 2") == (kind in loss.kind, loss.place)
+
+
+@pytest.mark.parametrize("text", ["a: {type: TXT, value: !include ../secret}", "<<: !include ../secret"])
+def test_octodns_includes_stay_in_the_folder(text: str) -> None:
+    write({"zones/example.org.yaml": text, "secret": "password"})
+    with pytest.raises(Failure, match="secret is outside of zones"):
+        Import("zones/example.org.yaml")
+
+
+def test_classes_of_an_octodns_configuration_are_not_loaded(monkeypatch: pytest.MonkeyPatch) -> None:
+    config = """\
+providers:
+  files: {class: octodns.provider.yaml.YamlProvider, directory: .}
+  other: {class: import_trap.Provider}
+processors: {filter: {class: import_trap.Processor}}
+zones:
+  example.org.: {sources: [files], targets: [other], processors: [filter]}
+  example.net.: {sources: [other], targets: [files]}
+"""
+    write({"main.yaml": config, "example.org.yaml": "a: {type: A, value: 192.0.2.1}", "import_trap.py": ""})
+    monkeypatch.syspath_prepend(Path.cwd())
+    result = Import("main.yaml")
+    assert "import_trap" not in sys.modules
+    assert [("main.yaml, line 6", "filter")] == [(loss.place, loss.detail) for loss in result.losses]
+    assert "is not a YamlProvider" in result.errors["example.net"]
+
+
+def test_missing_octodns(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr(sources, "octodns", raising=False)
+    monkeypatch.setitem(sys.modules, "node.cli.sources.octodns", None)
+    write({"zones/example.org.yaml": "{}", "zones/example.net.zone": HEAD})
+    result = Import("zones")
+    assert "need the package octodns" in result.errors["example.org.yaml"]
+    assert ["example.net"] == [*result.preview.files]
+
+
+def record_set(name: str, type_: str, value: str, **policy: object) -> dict[str, object]:
+    return {"Name": name, "Type": type_, "TTL": 60, "ResourceRecords": [{"Value": value}], **policy}
+
+
+def listing(*record_sets: dict[str, object]) -> str:
+    """Return a listing with one record set in each line; the first one is in line 3."""
+    lines = map(json.dumps, (record_set("example.org.", "SOA", SOA), *record_sets))
+    return '{"ResourceRecordSets": [\n' + ",\n".join(lines) + "]}"
+
+
+def test_route53_escapes_of_all_bytes_and_targets_without_a_dot() -> None:
+    record_sets, expected = [], {record("example.org.", 60, "SOA", SOA)}
+    for byte in range(256):
+        for type_, data in {"TXT": '"a%s"', "MX": "10 a%s.example.net", "SRV": "0 0 1 a%s"}.items():
+            record_sets.append(record_set(f"\\{byte:03o}.n{byte}.example.org.", type_, data % f"\\{byte:03o}"))
+            expected.add(record(f"\\{byte:03d}.n{byte}.example.org.", 60, type_, data % f"\\{byte:03d}"))
+    write({"zone.json": listing(*record_sets)})
+    assert expected == Import("zone.json").exact_records()
+
+
+def test_route53_policies_are_losses() -> None:
+    text = listing(
+        record_set("www.example.org.", "A", "192.0.2.1", SetIdentifier="main", Failover="PRIMARY"),
+        record_set("www.example.org.", "A", "192.0.2.2", SetIdentifier="sorry", Failover="SECONDARY"),
+        {"Name": "example.org.", "Type": "A", "AliasTarget": {"DNSName": "lb.example.net."}},
+    )
+    write({"zone.json": text})
+    result = Import("zone.json")
+    assert [providers.ROUTING, providers.ROUTING, providers.ALIAS] == [loss.kind for loss in result.losses]
+    assert [f"zone.json, line {line}" for line in (3, 4, 5)] == [loss.place for loss in result.losses]
+    assert {
+        record("example.org.", 60, "SOA", SOA),
+        record("www.example.org.", 60, "A", "192.0.2.1"),
+    } == result.records()
+
+
+def test_policies_in_comments_of_cli53_are_losses() -> None:
+    write({"example.org.zone": f'{HEAD}www A 192.0.2.1 ; AWS routing="WEIGHTED" weight=0 identifier="a"\n'})
+    assert [providers.ROUTING] == [loss.kind for loss in Import("example.org.zone").losses]
+
+
+CLOUDFLARE_HEADER = ";;\n;; Domain:     example.org\n;; Exported:   2018-01-02 03:04:05\n"
+OLD_CLOUDFLARE = f"""{CLOUDFLARE_HEADER}$ORIGIN .
+@\t3600\tIN\tSOA\tns1.example.net.\thost.example.net.\t(
+\t\t7 ; serial
+\t\t3600 600 604800 60)
+example.org.\t1\tIN\tNS\tREPLACE&ME$WITH^YOUR@NAMESERVER.
+www.example.org.   1   IN   TXT   "a 1 IN ; cf_tags=cf-proxied:true"
+"""
+
+
+@pytest.mark.parametrize("source", ["zones/export.txt", "zones", "zones.zip"])
+def test_older_export_of_cloudflare(source: str) -> None:
+    write({"zones/export.txt": OLD_CLOUDFLARE})
+    with zipfile.ZipFile("zones.zip", "w") as archive:
+        archive.writestr("example.org", OLD_CLOUDFLARE)
+    text = record("www.example.org.", 300, "TXT", '"a 1 IN ; cf_tags=cf-proxied:true"')
+    assert {record("example.org.", 3600, "SOA", SOA), text} == Import(source).exact_records()
+
+
+@pytest.mark.parametrize(
+    ("line", "kind"),
+    [
+        ("a.example.org. 1 IN A 192.0.2.1 ; shop cf_tags=team:web,cf-proxied:true", providers.PROXIED),
+        ("a.example.org. 1 IN CNAME b.example. ; cf_tags=cf-proxied:false,cf-flatten-cname", providers.ALIAS),
+        ("example.org. 1 IN CNAME b.example.", providers.ALIAS),
+        ("a.example.org. 1 IN MX 10 mx.example.net", "not certain"),
+        ("a 1 A 192.0.2.1", "not certain"),
+    ],
+)
+def test_cloudflare_losses(line: str, kind: str) -> None:
+    write({"export.txt": f"{CLOUDFLARE_HEADER}example.org 3600 IN SOA {SOA}\n{line}\n"})
+    (loss,) = Import("export.txt").losses
+    assert (True, "export.txt, line 5") == (kind in loss.kind, loss.place)
+
+
+def test_folder_has_all_its_zones() -> None:
+    files = {
+        "paren.test.zone": f"@ SOA ( {SOA} )\n",
+        "included.test.zone": "$INCLUDE parts/soa\n$INCLUDE hosts.inc\n",
+        "parts/soa": HEAD,
+        "hosts.inc": "www A 192.0.2.1\n",
+        "text.test.zone": f'{HEAD}@ TXT (\n"a"\n) ;\n; zone "a" {{\noptions TXT "{{"\n',
+        "route53.json": listing(),
+        "README": "The SOA record is set by a script.\nUse a text editor.\n",
+        "db.root": ". 3600000 NS A.ROOT-SERVERS.NET.\nA.ROOT-SERVERS.NET. 3600000 A 198.41.0.4\n",
+    }
+    write({f"zones/{name}": text for name, text in files.items()})
+    result = Import("zones")
+    assert ([], {}) == (result.losses, result.errors)
+    assert {"paren.test", "included.test", "text.test", "example.org"} == {*result.preview.files}
+
+
+@pytest.mark.parametrize(
+    ("files", "reason"),
+    [
+        ({"a.test.zone": "www A 192.0.2.1\n"}, "it has records, but no valid SOA"),
+        ({"reverse/a.test.zone": HEAD}, "it is a folder with zones"),
+        ({"a.test.zone": HEAD, "a.test.zone.old": f"{HEAD}www A 192.0.2.1\n"}, "a.test.zone.old differ"),
+        ({"a.test.zone": HEAD, "b.test.zone": "$INCLUDE a.test.zone\n"}, "if it is a zone of its own"),
+        ({"a.test.zone": "\0\0\0\2\0\0\0\1"}, "it is binary"),
+        ({"data": ".a.test:192.0.2.1:a\n"}, "import it by itself"),
+    ],
+)
+def test_folder_skips_no_zone_silently(files: dict[str, str], reason: str) -> None:
+    write({f"zones/{name}": text for name, text in files.items()})
+    result = Import("zones")
+    (error,) = result.errors.values()
+    assert reason in error
+    assert "a.test" not in result.preview.files
+
+
+def test_records_outside_a_zone_with_a_guessed_name() -> None:
+    """The file's name is not the zone's here. The address of a foreign name server is no sign of that."""
+    write({"example.org.internal": f"{HEAD}ns1.example.net. A 192.0.2.53\nwww.example.org. A 192.0.2.1\n"})
+    assert ["example.org.internal, line 5"] == [loss.place for loss in Import("example.org.internal").losses]
+
+
+def test_journal_beside_a_zone_file() -> None:
+    write({"zones/a.test.zone": HEAD, "zones/a.test.zone.jnl": ";BIND LOG V9\n"})
+    assert ["zones/a.test.zone.jnl"] == [loss.place for loss in Import("zones").losses]

@@ -461,7 +461,10 @@ class _ZoneFileParser:
             if type_ != RRSIG:
                 lower = min(group.ttl, ttl)
                 text = f"the ttl {ttl} differs from {group.ttl} at {group.place}: all get {lower} (RFC 2181 section 5.2)"
-                self._add_warning(self._ttl_problem(group, ttl), text, name, type_)
+                kind = self._ttl_problem(group, ttl)
+                self._add_warning(kind, text, name, type_)
+                if kind is ProblemKind.MIXED_TTLS:
+                    self.last_ttl = lower  # as in BIND, records without a TTL inherit the corrected one
             group.ttl = min(group.ttl, ttl)
         group.comment = group.comment or comment
         group.add(rdata)

@@ -85,10 +85,10 @@ def generate_zone_file(rng: random.Random) -> str:
 
 @pytest.mark.skipif(shutil.which("named-compilezone") is None, reason="needs BIND")
 def test_zone_files_are_read_as_by_bind() -> None:
+    inherited_ttl = f"@ 77 SOA {SOA}\n NS a.example.\nwww A 192.0.2.1\n 1h A 192.0.2.2\nftp A 192.0.2.3\n"
     compared = 0
-    for seed in range(100):
-        text = f"$ORIGIN example.org.\n{generate_zone_file(random.Random(seed))}"
-        write({"zone": text})
+    for text in (inherited_ttl, *(generate_zone_file(random.Random(seed)) for seed in range(100))):
+        write({"zone": f"$ORIGIN example.org.\n{text}"})
         ours = Import("zone")
         if ours.losses:
             continue

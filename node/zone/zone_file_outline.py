@@ -5,10 +5,8 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from itertools import dropwhile, islice
 
-import dns.exception
-import dns.name
-
-from node.zone.rrset import RecordReader, type_from_text
+from node.zone.name import ROOT
+from node.zone.rrset import BadRdata, rdata_from_text, type_from_text
 from node.zone.zone_file_entries import iter_entries, without_comments
 
 _COMMON_TYPES = ("A", "AAAA", "CNAME", "MX", "NS", "PTR", "SRV", "TXT")
@@ -111,8 +109,8 @@ def _is_valid(type_: str, data: str) -> bool:
     if type_ == "TXT":  # without quotes, any sentence would be valid
         return data.startswith('"')
     try:
-        RecordReader(data).read_rdata(type_from_text(type_), dns.name.root)
-    except (dns.exception.DNSException, ValueError):
+        rdata_from_text(type_from_text(type_), data, ROOT)
+    except BadRdata:
         return False
     return True
 

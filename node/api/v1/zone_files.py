@@ -39,12 +39,13 @@ from node.state.model.command_types import Change, DeleteRRset, PutRRset
 from node.state.model.token_scopes import Need, includes_in_zone
 from node.state.shares import client_of
 from node.state.state import Accepted, Refused, State, is_served, is_signed_elsewhere
-from node.zone.check import Finding, check_zone, iter_signing_findings
+from node.zone.check import check_zone, iter_signing_findings
 from node.zone.diff import RRsetDifference, iter_diff_lines, zone_differences
 from node.zone.lease import SUBTREE, LeaseKey
 from node.zone.name import Name, iter_ancestors, plain
 from node.zone.rrset import AAAA, GENERATED_TYPES, RRSIG, SOA, A, RRset, type_to_text
 from node.zone.serial import is_newer
+from node.zone.signatures import Finding
 from node.zone.signer import SIGNING_TYPES
 from node.zone.zone import Replacement, Zone, free_gradually, with_served_rrsets
 from node.zone.zone_file import DROPPED_HINT, BadZoneFile, ZoneFileContents, iter_lines, open_text, parse

@@ -119,6 +119,9 @@ class ProblemKind(StrEnum):
         return self in (self.INVALID, self.WINS, self.LOWERED_TTL, self.ENCODED_NAME)
 
 
+DROPPED_HINT = "remove the record, or use: qdns import FILE --accept-loss"
+
+
 @dataclass(frozen=True, slots=True)
 class ZoneFileProblem:
     """An invalid entry with its position; a warning also has the record's name and type."""
@@ -146,6 +149,11 @@ class ZoneFileContents:
     places: dict[RRsetKey, ZoneFilePosition]
     warnings: tuple[ZoneFileProblem, ...] = ()
     """Ignored or changed records."""
+
+    @property
+    def dropped(self) -> list[ZoneFileProblem]:
+        """The warnings about records that the old server used, and that are missing in ``rrsets``."""
+        return [warning for warning in self.warnings if warning.kind is ProblemKind.WINS]
 
 
 class BadZoneFile(ValueError):
@@ -284,9 +292,9 @@ class _ZoneFileParser:
         self.disabled = False
         self.owner = origin
         """Owner of the last record, also for lines that begin with a blank."""
-        self.block_owner = origin
+        self.block_owner = ""
         self.block_start = self.place
-        """The first of the latest consecutive records of one owner."""
+        """The first of the latest consecutive records whose owner is written in the same way."""
         self.default_ttl: int | None = default_ttl
         """TTL of records without one; None if the last explicit TTL is used (RFC 1035 section 5.1)."""
         self.last_ttl = default_ttl
@@ -315,6 +323,9 @@ class _ZoneFileParser:
                 continue
             self.disabled = entry.startswith(DISABLED)
             record = entry[len(DISABLED) :] if self.disabled else entry
+            written_owner = record.split(maxsplit=1)[0] if record[:1].strip() else self.block_owner
+            if written_owner != self.block_owner:
+                self.block_owner, self.block_start = written_owner, self.place
             try:
                 self._read_entry(record, depth)
             except (_BadEntry, dns.exception.DNSException, ValueError) as error:
@@ -442,8 +453,6 @@ class _ZoneFileParser:
         if owner is not None:
             self.owner = owner
         name, ttl = self.owner, self._ttl(stated_ttl, type_, rdata)
-        if name != self.block_owner:
-            self.block_owner, self.block_start = name, self.place
         self.records += 1
         if self.records > RECORDS_MAX:
             raise _BadEntry(f"there are more than {RECORDS_MAX} records")
@@ -467,7 +476,10 @@ class _ZoneFileParser:
             if type_ != RRSIG:
                 lower = min(group.ttl, ttl)
                 text = f"the ttl {ttl} differs from {group.ttl} at {group.place}: all get {lower} (RFC 2181 section 5.2)"
-                self._add_warning(self._ttl_problem(group, ttl), text, name, type_)
+                kind = self._ttl_problem(group, ttl)
+                self._add_warning(kind, text, name, type_)
+                if kind is ProblemKind.MIXED_TTLS:
+                    self.last_ttl = lower  # as in BIND, records without a TTL inherit the corrected one
             group.ttl = min(group.ttl, ttl)
         group.comment = group.comment or comment
         group.add(rdata)
@@ -585,48 +597,3 @@ def _type_of(text: str) -> int:
 def _shorten_entry(entry: str) -> str:
     text = " ".join(without_comments(entry).split())
     return text if len(text) <= 80 else f"{text[:77]}..."
-
-
-ENTRIES_MAX = 100_000
-"""Maximum number of entries in which to search for the SOA. Some tools sort by name, so that it is not the first."""
-
-
-def find_soa_owner(text: str) -> str | None:
-    """Return the owner of the SOA; without one, the $ORIGIN of the first record. None if both are unknown."""
-    origin = owner = first = None
-    for number, (_, entry) in enumerate(iter_entries(text)):
-        if number >= ENTRIES_MAX:
-            break
-        words = without_comments(entry).replace("(", " ").split()
-        has_owner = not entry[0].isspace()
-        if words and words[0].endswith(".]"):  # knotc zone-read writes the zone before each record
-            words.pop(0)
-        if not words or words[0][0] == "$":
-            if words[1:] and words[0].upper() == "$ORIGIN":
-                origin = _complete_name(words[1], origin)
-            continue
-        first = first or origin or "."
-        if has_owner:
-            owner = _complete_name(words.pop(0), origin)
-        if _find_type(words) == "SOA":
-            return owner or origin
-    return None if first == "." else first
-
-
-def _find_type(words: list[str]) -> str:
-    """Return the first word that is neither a TTL nor a class."""
-    for word in map(str.upper, words):
-        if not word[0].isdigit() and word != "IN":
-            return word
-    return ""
-
-
-def _complete_name(name: str, origin: str | None) -> str | None:
-    """Complete a name; without an origin, one with a dot is absolute."""
-    if name == "@":
-        return origin
-    if name.endswith("."):
-        return name
-    if origin is None:
-        return f"{name}." if "." in name else None
-    return f"{name}.{origin.lstrip('.')}"

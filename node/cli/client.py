@@ -117,7 +117,7 @@ CONNECT_TIMEOUT_S = 2.0
 WAIT_ALL_S = 12.0
 """Additional timeout for writes that wait for all nodes; the node answers after 10 s."""
 BUSY_WAIT_S_MAX = 300
-"""How long an upload is repeated while the node reads other files."""
+"""Maximum total seconds between the attempts of an upload while the node reads other files."""
 BUSY_PAUSE_S_MAX = 8.0
 QUOTA_WAIT_S_MAX = 120
 """Maximum total seconds that a write waits for the quota of its client."""
@@ -312,14 +312,15 @@ class Client:
             raise_invalid_lines(response)
             return dict(value_of("PUT", response))
 
-        deadline_s, pause_s = time.monotonic() + BUSY_WAIT_S_MAX, 0.25
+        waited_s, pause_s = 0.0, 0.25
         while True:
             try:
                 return self._first(send)
             except BusyFailure:
-                if time.monotonic() > deadline_s:
+                if waited_s >= BUSY_WAIT_S_MAX:
                     raise
             time.sleep(pause_s)
+            waited_s += pause_s
             pause_s = min(2 * pause_s, BUSY_PAUSE_S_MAX)
 
     def download(

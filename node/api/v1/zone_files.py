@@ -250,6 +250,9 @@ def _findings(
         texts.append(_SIGNED_HERE)
     now_s = int(time.time())
     checked = check_zone(rrsets, apex, _pause, now_s=now_s, signatures_max=SIGNATURES_MAX)
+    if (apex, SOA) not in contents.places:  # unlike for a check of the file, this is no error
+        checked = [finding for finding in checked if (finding.name, finding.type) != (apex, SOA)]
+        texts.append("warning: the source has no SOA record, so the cluster keeps or writes one")
     if is_signed_here:
         checked += iter_signing_findings(rrsets, apex)
     for finding in checked[:FINDINGS_SHOWN_MAX]:

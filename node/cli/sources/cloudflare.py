@@ -6,7 +6,7 @@ They look like zone files, but the TTL 1 means "automatic", comments have settin
 from pathlib import Path
 
 from node.cli.sources import providers
-from node.cli.sources.source import Loss, SourceZone, ZoneBuilder, file_line, plain_name
+from node.cli.sources.source import Loss, SourceZone, SourceZoneBuilder, file_line, plain_name
 from node.cli.zone_files import zone_of
 from node.zone.zone_file_entries import comment_of, iter_entries, without_comments
 from node.zone.zone_file_outline import find_cloudflare_zone
@@ -29,7 +29,7 @@ def is_export(text: str) -> bool:
 
 def read_export(path: Path, text: str, given: str | None) -> SourceZone:
     """Read an export; ``given`` names the zone if the header does not. Raises ``Failure``."""
-    zone = ZoneBuilder(plain_name(zone_of(path, text, find_cloudflare_zone(text) or given)))
+    zone = SourceZoneBuilder(plain_name(zone_of(path, text, find_cloudflare_zone(text) or given)))
     for line, entry in iter_entries(text):
         _add_entry(zone, entry, file_line(path, line))
     if _TAGS not in text:
@@ -37,7 +37,7 @@ def read_export(path: Path, text: str, given: str | None) -> SourceZone:
     return zone.build()
 
 
-def _add_entry(zone: ZoneBuilder, entry: str, place: str) -> None:
+def _add_entry(zone: SourceZoneBuilder, entry: str, place: str) -> None:
     record = without_comments(entry)
     comment, _, tags = comment_of(entry).partition(_TAGS)
     fields = record.split(maxsplit=4)

@@ -9,7 +9,15 @@ import dns.ttl
 
 from node.cli.errors import os_reason, usage
 from node.cli.sources import source
-from node.cli.sources.source import Found, Loss, Skipped, SourceOptions, SourceZone, ZoneBuilder, file_line
+from node.cli.sources.source import (
+    Found,
+    Loss,
+    Skipped,
+    SourceOptions,
+    SourceZone,
+    SourceZoneBuilder,
+    file_line,
+)
 from node.zone.zone_file import Dialect
 
 DEPTH_MAX = 8
@@ -194,13 +202,13 @@ _MARK = re.compile(r"\[([^\]\s]*\.)\]\s")
 
 def read_zone_read(path: Path, options: SourceOptions) -> Found:
     """Read the output of ``knotc zone-read --``, which has the zone before each record. Raises ``OSError``."""
-    zones: dict[str, ZoneBuilder] = {}
+    zones: dict[str, SourceZoneBuilder] = {}
     for number, line in enumerate(source.read_zone_file(path).split("\n"), 1):
         match = _MARK.match(line)
         if match is None and line.strip() and not line.lstrip().startswith(";"):
             yield Skipped(file_line(path, number), f"it is not a record: {line[:100]}")
         elif match is not None and options.wants(match[1]):
             name = source.plain_name(match[1])
-            zones.setdefault(name, ZoneBuilder(name)).add(line[match.end() :], file_line(path, number))
+            zones.setdefault(name, SourceZoneBuilder(name)).add(line[match.end() :], file_line(path, number))
     for zone in zones.values():
         yield zone.build()

@@ -19,7 +19,15 @@ from octodns.zone import Zone
 from node.cli.errors import Failure, usage
 from node.cli.sources import octodns_yaml, providers
 from node.cli.sources.octodns_yaml import YamlFile, place_of
-from node.cli.sources.source import Found, Loss, Skipped, SourceOptions, SourceZone, ZoneBuilder, plain_name
+from node.cli.sources.source import (
+    Found,
+    Loss,
+    Skipped,
+    SourceOptions,
+    SourceZone,
+    SourceZoneBuilder,
+    plain_name,
+)
 
 _PROVIDER = "octodns.provider.yaml.YamlProvider"
 _SPLIT_PROVIDER = "octodns.provider.yaml.SplitYamlProvider"
@@ -186,7 +194,7 @@ class _ZoneReader:
         """``targets`` are the providers that get the zone; None if there is no configuration."""
         self._octodns_zone, self._targets = _new_zone(name), targets
         self._entries: dict[tuple[str, str], _Entry] = {}
-        self.zone: ZoneBuilder = providers.start_zone(plain_name(self._octodns_zone.name), place)
+        self.zone: SourceZoneBuilder = providers.start_zone(plain_name(self._octodns_zone.name), place)
 
     def read_file(self, file: YamlFile, provider: _FileFinder) -> None:
         """Read the records of a file with the settings of its provider. Raises ``Failure``."""

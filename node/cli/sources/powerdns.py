@@ -14,7 +14,15 @@ from urllib.parse import quote
 
 from node.cli.errors import ExitCode, Failure, os_reason, usage
 from node.cli.sources import source, sql_dump
-from node.cli.sources.source import Found, Loss, Skipped, SourceOptions, SourceZone, ZoneBuilder, file_line
+from node.cli.sources.source import (
+    Found,
+    Loss,
+    Skipped,
+    SourceOptions,
+    SourceZone,
+    SourceZoneBuilder,
+    file_line,
+)
 from node.cli.sources.stored_records import StoredRecord, add_records, iter_wildcard_copies
 from node.cli.zone_files import FILE_BYTES_MAX
 from node.util.http_client import ConnectionPool, HttpError, Limits, fetch
@@ -81,7 +89,9 @@ class _Entry:
         return ascii(f"{self.name} {self.type} {self.content}")[1:-1].replace("\\\\", "\\")
 
 
-def _build_zone(zone: ZoneBuilder, entries: list[_Entry], *, has_empty_names: bool) -> SourceZone | Skipped:
+def _build_zone(
+    zone: SourceZoneBuilder, entries: list[_Entry], *, has_empty_names: bool
+) -> SourceZone | Skipped:
     """Return a zone; ``has_empty_names`` says whether the entries include those of empty non-terminals."""
     try:
         apex = _name(zone.name)
@@ -130,7 +140,7 @@ def _build_zone(zone: ZoneBuilder, entries: list[_Entry], *, has_empty_names: bo
 
 
 def _check_hidden(
-    zone: ZoneBuilder, apex: Name, hidden: list[StoredRecord], enabled: list[StoredRecord]
+    zone: SourceZoneBuilder, apex: Name, hidden: list[StoredRecord], enabled: list[StoredRecord]
 ) -> None:
     """Report records with ``auth`` 0 outside delegations. PowerDNS hides them if its backend has DNSSEC turned on."""
     cuts = {record.name for record in enabled if record.type == NS and record.name != apex}
@@ -141,7 +151,7 @@ def _check_hidden(
 
 
 def _check_empty_names(
-    zone: ZoneBuilder, empty_names: dict[Name, str], owners: set[Name], existing: set[Name]
+    zone: SourceZoneBuilder, empty_names: dict[Name, str], owners: set[Name], existing: set[Name]
 ) -> None:
     """Report rows of empty non-terminals that have no names below them any more, and that block a wildcard."""
     for name, place in empty_names.items():
@@ -156,7 +166,7 @@ def _check_empty_names(
 
 
 def _add_disabled(
-    zone: ZoneBuilder, apex: Name, disabled: list[StoredRecord], served: list[StoredRecord]
+    zone: SourceZoneBuilder, apex: Name, disabled: list[StoredRecord], served: list[StoredRecord]
 ) -> None:
     """Add the disabled records that conflict with no others. Only a whole RRset can be disabled here."""
     types_at: dict[Name, set[int]] = defaultdict(set)
@@ -177,7 +187,7 @@ def _add_disabled(
         replace(record, ttl=ttl).add_to(zone, is_disabled=True)
 
 
-def _record(entry: _Entry, zone: ZoneBuilder) -> StoredRecord:
+def _record(entry: _Entry, zone: SourceZoneBuilder) -> StoredRecord:
     """Convert an entry. Raises ``ValueError``."""
     type_ = type_from_text(entry.type)
     content = entry.content
@@ -253,9 +263,9 @@ class _Database:
             if kind in _SKIPPED_KINDS:
                 yield Skipped(name, _SKIPPED_KINDS[kind], is_error=False)
             else:
-                yield self._zone(str(domain["id"]), ZoneBuilder(name))
+                yield self._zone(str(domain["id"]), SourceZoneBuilder(name))
 
-    def _zone(self, domain: str, zone: ZoneBuilder) -> SourceZone | Skipped:
+    def _zone(self, domain: str, zone: SourceZoneBuilder) -> SourceZone | Skipped:
         if self.rows["cryptokeys", domain]:
             zone.notes.append(source.SIGNED)
         for row, place in self.rows["domainmetadata", domain]:
@@ -389,7 +399,7 @@ def read_api(url: str, options: SourceOptions) -> Found:
                 # One invalid record is enough for PowerDNS to fail.
                 yield Skipped(name, f"{failure.message}: run pdnsutil check-zone, or import the database")
                 continue
-            zone = ZoneBuilder(name, notes=[source.SIGNED] if document.get("dnssec") else [])
+            zone = SourceZoneBuilder(name, notes=[source.SIGNED] if document.get("dnssec") else [])
             yield _build_zone(zone, list(_iter_api_entries(document, zone_url)), has_empty_names=False)
 
 

@@ -9,7 +9,7 @@ import msgspec
 
 from node.cli.errors import usage
 from node.cli.sources import providers
-from node.cli.sources.source import Loss, SourceZone, ZoneBuilder, file_line, plain_name
+from node.cli.sources.source import Loss, SourceZone, SourceZoneBuilder, file_line, plain_name
 from node.zone.zone_file_entries import comment_of, iter_entries, without_comments
 
 _HINT = "aws route53 list-resource-record-sets --hosted-zone-id ID > zone.json"
@@ -81,7 +81,9 @@ def _iter_entries(path: Path, text: str) -> Iterator[tuple[str, bytes]]:
         yield file_line(path, line), entry
 
 
-def _add_record_set(zone: ZoneBuilder, record_set: _RecordSet, policy: dict[str, Any], place: str) -> None:
+def _add_record_set(
+    zone: SourceZoneBuilder, record_set: _RecordSet, policy: dict[str, Any], place: str
+) -> None:
     owner = _decimal_escapes(record_set.name)
     subject = f"{record_set.name} {record_set.type}"
     if record_set.alias_target is not None:

@@ -66,7 +66,7 @@ class SourceZone:
 
 
 @dataclass(slots=True)
-class ZoneBuilder:
+class SourceZoneBuilder:
     """Collects a zone from a source that is not a zone file."""
 
     name: str

@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace
 
-from node.cli.sources.source import Loss, ZoneBuilder
+from node.cli.sources.source import Loss, SourceZoneBuilder
 from node.zone import name as names
 from node.zone.name import NAME_BYTES_MAX, Name
 from node.zone.rrset import NS, RRSIG, type_to_text
@@ -34,14 +34,14 @@ class StoredRecord:
     def __str__(self) -> str:
         return f"{names.to_text(self.name)} {self.ttl} IN {type_to_text(self.type)} {self.data}"
 
-    def add_to(self, zone: ZoneBuilder, *, is_disabled: bool = False) -> None:
+    def add_to(self, zone: SourceZoneBuilder, *, is_disabled: bool = False) -> None:
         """Add the record as a line."""
         comment = f" ; {' '.join(self.comment.split())}" if self.comment else ""
         zone.add(f"{DISABLED if is_disabled else ''}{self}{comment}", self.place)
 
 
 def add_records(
-    zone: ZoneBuilder, apex: Name, records: list[StoredRecord], wildcard_stops: Collection[Name] = ()
+    zone: SourceZoneBuilder, apex: Name, records: list[StoredRecord], wildcard_stops: Collection[Name] = ()
 ) -> list[StoredRecord]:
     """Add the records of a zone, and copies of its wildcards. Return all that were added.
 
@@ -71,7 +71,7 @@ def add_records(
     return records
 
 
-def _with_lowest_ttls(zone: ZoneBuilder, records: list[StoredRecord]) -> list[StoredRecord]:
+def _with_lowest_ttls(zone: SourceZoneBuilder, records: list[StoredRecord]) -> list[StoredRecord]:
     ttls: dict[tuple[Name, int], int] = {}
     for record in records:
         key = (record.name, record.type)

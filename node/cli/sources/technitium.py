@@ -11,7 +11,7 @@ import dns.exception
 import dns.wire
 
 from node.cli.sources.providers import ALIAS
-from node.cli.sources.source import SECONDARY, Loss, Skipped, SourceZone, ZoneBuilder
+from node.cli.sources.source import SECONDARY, Loss, Skipped, SourceZone, SourceZoneBuilder
 from node.zone.rrset import NS, SOA, rdata_to_text, type_to_text
 from node.zone.zone_file_entries import DISABLED
 
@@ -52,7 +52,7 @@ class _ZoneReader:
     def __init__(self, path: Path, content: bytes) -> None:
         self._wire = dns.wire.Parser(content, len(HEAD))
         self._place = str(path)
-        self._zone = ZoneBuilder("")
+        self._zone = SourceZoneBuilder("")
 
     def read(self) -> SourceZone | Skipped:
         self._version((12, 13, 14))

@@ -13,7 +13,15 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import NamedTuple
 
-from node.cli.sources.source import Found, Loss, Skipped, SourceOptions, ZoneBuilder, file_line, read_bytes
+from node.cli.sources.source import (
+    Found,
+    Loss,
+    Skipped,
+    SourceOptions,
+    SourceZoneBuilder,
+    file_line,
+    read_bytes,
+)
 from node.cli.sources.stored_records import StoredRecord, add_records
 from node.zone import name as names
 from node.zone.name import BadName, Name
@@ -61,7 +69,9 @@ def read_tinydns(path: Path, options: SourceOptions) -> Found:
     for line in lines:
         for record in line.records:
             types_at[record.name].add(record.type)
-    zones = {name: ZoneBuilder(names.plain(name)) for name, types in types_at.items() if {SOA, NS} <= types}
+    zones = {
+        name: SourceZoneBuilder(names.plain(name)) for name, types in types_at.items() if {SOA, NS} <= types
+    }
     records: dict[Name, list[StoredRecord]] = defaultdict(list)
     for line in lines:
         apexes = {_find_apex(owner, zones) for owner in line.owners}
@@ -91,7 +101,7 @@ def read_tinydns(path: Path, options: SourceOptions) -> Found:
             yield zone.build()
 
 
-def _find_apex(name: Name, zones: dict[Name, ZoneBuilder]) -> Name | None:
+def _find_apex(name: Name, zones: dict[Name, SourceZoneBuilder]) -> Name | None:
     return next((ancestor for ancestor in names.iter_ancestors(name) if ancestor in zones), None)
 
 
@@ -104,7 +114,7 @@ def _skip_line(line: _Line) -> Skipped:
     return Skipped(line.place, "its name is in no zone of the file", is_error=False)
 
 
-def _served_records(zone: ZoneBuilder, apex: Name, records: list[StoredRecord]) -> list[StoredRecord]:
+def _served_records(zone: SourceZoneBuilder, apex: Name, records: list[StoredRecord]) -> list[StoredRecord]:
     """Return the records as tinydns sends them: only the first SOA, and all addresses with the TTL of the last."""
     soa = next(record for record in records if record.type == SOA and record.name == apex)
     address_ttls = {record.name: record.ttl for record in records if record.type == A}

@@ -28,6 +28,7 @@ from node.zone.rrset import (
     A,
     RRset,
     rdata_to_text,
+    served_rrset,
     type_to_text,
 )
 from node.zone.zone import Zone, with_served_rrsets
@@ -54,7 +55,7 @@ def explain(state: State, name: Name, type_: int, client: str = "") -> Explanati
     state = msgspec.structs.replace(state, zones=view.zones_for(zones, number))
     answer = lookup(state.zones, name, type_)
     records, ttls = [], []
-    for rrset in answer.answer:
+    for rrset in map(served_rrset, answer.answer):
         for rdata in rrset.rdatas:
             records.append(
                 f"{to_text(rrset.name)} {type_to_text(rrset.type)} {rdata_to_text(rrset.type, rdata)}"

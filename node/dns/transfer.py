@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 
 from node.dns.message import pack_stream
 from node.dns.query import Query
-from node.zone.rrset import RRSIG, SOA, RRset
+from node.zone.rrset import RRSIG, SOA, RRset, served_rrset
 from node.zone.serial import is_newer
 from node.zone.zone import Delta, Zone
 
@@ -46,7 +46,7 @@ def _zone_records(zone: Zone, soa: RRset) -> Iterator[RRset]:
     for node in zone.nodes.values():
         for rrset in node.rrsets:
             if not rrset.disabled and rrset.type != SOA:
-                yield from _records(rrset)
+                yield from _records(served_rrset(rrset))
     yield soa
 
 
@@ -63,7 +63,7 @@ def _change_records(deltas: tuple[Delta, ...], soa: RRset) -> Iterator[RRset]:
 
 
 def _enabled_rrsets(rrsets: Iterable[RRset]) -> list[RRset]:
-    return [rrset for rrset in rrsets if not rrset.disabled and rrset.type != SOA]
+    return [served_rrset(rrset) for rrset in rrsets if not rrset.disabled and rrset.type != SOA]
 
 
 def _select_soa(rrsets: Iterable[RRset]) -> list[RRset]:

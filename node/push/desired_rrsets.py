@@ -17,7 +17,7 @@ from node.state.apply.push_targets import TARGET
 from node.state.model.command_types import Target
 from node.state.state import Delivery, ServiceState, State, is_catalog
 from node.zone.name import Name, iter_ancestors
-from node.zone.rrset import AAAA, NS, A, RRset
+from node.zone.rrset import AAAA, NS, A, RRset, served_rrset
 from node.zone.signer import SIGNING_TYPES
 from node.zone.zone import Zone
 
@@ -214,6 +214,7 @@ def _changed(zone: Zone, since: int, again: Collection[Name]) -> set[Key]:
 def _desired_rrset(present: RRset | None, key: Key) -> DesiredRRset:
     if present is None:
         return DesiredRRset(*key, 0, ())
+    present = served_rrset(present)
     if present.disabled:
         return DesiredRRset(*key, 0, (), owned=present.rdatas)
     return DesiredRRset(*key, present.ttl, present.rdatas)

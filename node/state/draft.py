@@ -12,6 +12,7 @@ from typing import Any
 
 import msgspec
 
+from node.state.auto_hints import FOLLOWERS_MAX, crowded_target, with_hints
 from node.state.changes.former_values import make_undo
 from node.state.changes.older_events import with_older_event
 from node.state.model.class_types import ClassRRset
@@ -42,7 +43,18 @@ from node.zone.budget import can_afford, charge, scan
 from node.zone.keys import Keyring
 from node.zone.lease import LeaseKey
 from node.zone.name import NAME_BYTES_MAX, Name, from_text, is_within, plain, to_text
-from node.zone.rrset import CDNSKEY, CDS, CNAME, GENERATED_TYPES, NS, NSEC3PARAM, SOA, RRset, make_rrset
+from node.zone.rrset import (
+    CDNSKEY,
+    CDS,
+    CNAME,
+    GENERATED_TYPES,
+    NS,
+    NSEC3PARAM,
+    SOA,
+    RRset,
+    make_rrset,
+    served_rrset,
+)
 from node.zone.signer import SIGNING_TYPES, Signer, TooManyNames
 from node.zone.zone import Delta, Replacement, Zone, with_changes, with_serial
 
@@ -358,9 +370,11 @@ class Draft:
         as a whole (``is_whole``) by a version from its signer. Any other change refuses the entry.
         """
         next_serial = self.next_serial(zone, serial, keep=keep_serial)
+        replacements = with_hints(self.state, zone, replacements)
         after = self.next_version(zone, replacements, next_serial, expired, renewed)
         if after is zone:
             return
+        self.limit_followers(after, replacements)
         if is_signed_elsewhere(self.state, zone) and not is_whole:
             self._refusal = self.refuse_read_only(zone.name)
         self.put_zone(after, {replacement.name for replacement in replacements})
@@ -374,6 +388,20 @@ class Draft:
             return  # thousands of such changes would push out all other events
         text = to_text(zone.name)
         self.add_event("zone.changed", text, f"serial {after.serial}", zone=text, serial=str(after.serial))
+
+    def limit_followers(self, zone: Zone, replacements: list[Replacement]) -> None:
+        """Refuse the entry if these changes gave the zone too many automatic hints for one target."""
+        target = crowded_target(zone, replacements)
+        if target is not None:
+            detail = f"at most {FOLLOWERS_MAX} names can have automatic hints for {to_text(target)}"
+            self._refusal = self.refused("invalid", detail, f"point them at it with: HTTPS 0 {to_text(target)}")
+
+    def refresh_hints(self, zone_name: Name, target: Name) -> None:
+        """Update the automatic hints for a name whose answers may have begun or ceased to vary."""
+        zone = self.state.zones.get(zone_name)
+        if zone is not None:
+            for name, type_ in zone.hint_followers.get(target, ()):
+                self.change_later(zone_name, Replacement(name, type_, zone.get(name, type_)))
 
     def next_version(
         self,
@@ -587,8 +615,8 @@ def _iter_removed(before: Zone, after: Zone | None, touched: Collection[Name] | 
         old, new = before.nodes.get(name), None if after is None else after.nodes.get(name)
         if old is None or old is new:
             continue
-        kept = {} if new is None else {rrset.type: rrset.rdatas for rrset in new.rrsets}
-        for rrset in old.rrsets:
+        kept = {} if new is None else {rrset.type: served_rrset(rrset).rdatas for rrset in new.rrsets}
+        for rrset in map(served_rrset, old.rrsets):
             if rrset.rdatas != kept.get(rrset.type) and (name != before.name or rrset.type != SOA):
                 rdatas = frozenset(kept.get(rrset.type, ()))
                 yield from ((name, rrset.type, rdata) for rdata in rrset.rdatas if rdata not in rdatas)

@@ -14,7 +14,7 @@ from node.zone.name import Name
 from node.zone.name_sequence import NameSequence
 from node.zone.name_tree import NO_NSEC3, NameNode, Nodes, TreeEditor, join_trees, split_trees
 from node.zone.rrset import RRset
-from node.zone.zone import Delta, SharedHistory, Zone, delta_size, with_edits
+from node.zone.zone import Delta, Followers, SharedHistory, Zone, delta_size, with_edits
 
 Row = tuple[int, RRset]
 """The log index of the latest change at the name, and one of its RRsets."""
@@ -32,6 +32,7 @@ class ZonePart(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_f
     rrset_count: int = 0
     record_count: int = 0
     byte_count: int = 0
+    hint_followers: dict[Name, Followers] = {}
 
 
 def iter_parts(zone: Zone, names_max: int) -> Iterator[ZonePart]:
@@ -50,6 +51,9 @@ def iter_parts(zone: Zone, names_max: int) -> Iterator[ZonePart]:
     owners = iter(zone.nsec_owners)
     while names := list(islice(owners, names_max)):
         yield ZonePart(nsec_owners=names)
+    followers = iter(zone.hint_followers.items())
+    while by_target := dict(islice(followers, names_max)):
+        yield ZonePart(hint_followers=by_target)
     yield ZonePart(rrset_count=zone.rrset_count, record_count=zone.record_count, byte_count=zone.byte_count)
 
 
@@ -75,6 +79,7 @@ class ZoneBuilder:
         self._count = self._records = self._bytes = 0
         self._nsec_owners: list[Name] = []
         self._nsec3 = NO_NSEC3
+        self._followers: Map[Name, Followers] = Map()
 
     def add_part(self, part: ZonePart) -> None:
         """Add the next part. Raises ``LookupError`` if it does not fit."""
@@ -88,6 +93,7 @@ class ZoneBuilder:
         self._count += part.rrset_count
         self._records += part.record_count
         self._bytes += part.byte_count
+        self._followers = self._followers.update(part.hint_followers)
         self._nsec3 = self._nsec3.with_changes({node.name: node for node in part.nsec3_nodes})
         # A name with both kinds of records is in the second tree.
         self._nsec_owners += [(self._nsec3.get(name) or self._nodes[name]).name for name in part.nsec_owners]
@@ -115,4 +121,5 @@ class ZoneBuilder:
             digest=self._digest,
             nsec_owners=NameSequence(self._nsec_owners),
             nsec3_owners=self._nsec3,
+            hint_followers=self._followers,
         )

@@ -5,6 +5,7 @@ from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from functools import cached_property
 from itertools import chain
 
+from node.zone.address_hints import SVCB_TYPES, auto_targets
 from node.zone.name import ROOT, Name, is_within, iter_ancestors, iter_labels, parent, to_text
 from node.zone.rrset import (
     AAAA,
@@ -270,6 +271,12 @@ class _ZoneCheck:
                 yield from self._target(servers, target)
 
     def _targets(self, rrset: RRset) -> Iterator[Finding]:
+        for target in auto_targets(rrset.name, rrset.rdatas) if rrset.type in SVCB_TYPES else ():
+            if self.names.get(target, {}).keys().isdisjoint((A, AAAA)):
+                text = (
+                    f"its automatic hints are left out: {to_text(target)} has no A or AAAA records of its own"
+                )
+                yield Finding("warning", rrset.name, rrset.type, text)
         for target in _targets_of(rrset):
             if target != ROOT and self._is_inside(target):
                 yield from self._target(rrset, target)

@@ -6,6 +6,7 @@ result, whatever version of the library they have. Other types are opaque (RFC 3
 
 from collections.abc import Callable
 
+from node.zone.address_hints import is_auto_value
 from node.zone.budget import charge
 from node.zone.name import LABEL_BYTES_MAX, NAME_BYTES_MAX
 
@@ -121,7 +122,7 @@ def _is_svc_value(key: int, value: bytes) -> bool:
     if key == _ALPN:
         return bool(value) and _skip_strings(value, 0) == len(value)
     if key in _SVC_ITEM_BYTES:
-        return bool(value) and len(value) % _SVC_ITEM_BYTES[key] == 0
+        return is_auto_value(key, value) or (bool(value) and len(value) % _SVC_ITEM_BYTES[key] == 0)
     return len(value) == _SVC_VALUE_BYTES.get(key, len(value))
 
 

@@ -4,11 +4,12 @@ Record data is stored as uncompressed wire bytes (RFC 3597). dnspython converts 
 does not use dnspython: all nodes must agree on its result, whatever version of the library they have.
 """
 
+import io
 import itertools
 import re
 from collections import Counter
 from collections.abc import Callable, Collection
-from functools import lru_cache
+from functools import lru_cache, partial
 
 import dns.exception
 import dns.name
@@ -18,6 +19,8 @@ import dns.rdatatype
 import dns.tokenizer
 import msgspec
 
+from node.zone import address_hints
+from node.zone.address_hints import SVCB_TYPES
 from node.zone.budget import charge
 from node.zone.fast_records import plain_address, plain_text
 from node.zone.name import Name
@@ -104,10 +107,12 @@ def charge_comparison(type_: int, rdatas: Collection[bytes]) -> None:
 def lowercase_names(type_: int, rdata: bytes) -> bytes:
     """Return the record data with its names in lower case: equal results are equal records (RFC 4343).
 
-    Only for comparing: records keep the case of their names. Accepts invalid data.
+    Only for comparing: records keep the case of their names. Automatic hints lose their addresses. Accepts invalid data.
     """
     if type_ not in _NAMES_IN_RDATA:
         return rdata
+    if type_ in SVCB_TYPES:
+        rdata = address_hints.written_rdata(rdata)
     if type_ == HIP:  # it may have thousands of names, and ends with them
         start, end = _find_hip_servers(rdata)[0], len(rdata)
     else:
@@ -116,10 +121,22 @@ def lowercase_names(type_: int, rdata: bytes) -> bytes:
     return rdata[:start] + rdata[start:end].lower() + rdata[end:]
 
 
+def served_rrset(rrset: RRset) -> RRset:
+    """Return an RRset as DNS has it, with the addresses of automatic hints; see ``node.zone.address_hints``."""
+    if rrset.type not in SVCB_TYPES:
+        return rrset
+    rdatas = tuple(map(address_hints.served_rdata, rrset.rdatas))
+    return (
+        rrset
+        if rdatas == rrset.rdatas
+        else msgspec.structs.replace(rrset, rdatas=unique_rdatas(rrset.type, rdatas))
+    )
+
+
 def canonical_rdatas(rrset: RRset) -> list[bytes]:
     """Return the records in the form and order that signatures cover (RFC 4034 section 6.2, RFC 6840 section 5.1)."""
     if rrset.type not in _SIGNED_IN_LOWER_CASE:
-        return sorted(rrset.rdatas)
+        return sorted(served_rrset(rrset).rdatas)
     if rrset.type == SOA:  # signed with every change: two names, then five numbers
         return sorted({rdata[:-20].lower() + rdata[-20:] for rdata in rrset.rdatas})
     return sorted({lowercase_names(rrset.type, rdata) for rdata in rrset.rdatas})
@@ -238,7 +255,8 @@ def size_problem(rrset: RRset) -> str | None:
         return f"an RRset can hold at most {RDATAS_MAX} records, not {count}"
     if count > 1 and rrset.type in (CNAME, DNAME, SOA):
         return f"there can be only one {type_to_text(rrset.type)} at a name"
-    records_bytes = count * _RECORD_HEAD_BYTES + sum(map(len, rrset.rdatas))
+    sizes = map(address_hints.largest_size if rrset.type in SVCB_TYPES else len, rrset.rdatas)
+    records_bytes = count * _RECORD_HEAD_BYTES + sum(sizes)
     if rrset.type == RRSIG:  # a response has only the signatures of one type
         bytes_by_type = Counter[bytes]()
         for rdata in rrset.rdatas:
@@ -352,10 +370,17 @@ class RecordReader(dns.tokenizer.Tokenizer):
         if type_ in _NAME_ONLY_TYPES and first.value != "\\#":
             names = [self.get_name(origin).to_wire() or b"" for _ in range(_NAME_ONLY_TYPES[type_])]
             return b"".join(names), self.get_eol_as_token().comment or ""
+        auto_keys: list[int] = []
+        if type_ in SVCB_TYPES:
+            rest, auto_keys = address_hints.hide_auto_in_text(self.file.read())
+            self.file = io.StringIO(rest)
         rdata = dns.rdata.from_text(
             dns.rdataclass.IN, dns.rdatatype.RdataType.make(type_), self, origin, relativize=False
         )
-        return rdata.to_wire() or b"", rdata.rdcomment or ""  # type: ignore[redundant-expr]
+        wire = rdata.to_wire() or b""
+        if auto_keys:
+            wire = address_hints.mark_as_auto(wire, auto_keys)
+        return wire, rdata.rdcomment or ""  # type: ignore[redundant-expr]
 
     def _read_ilnp(self) -> bytes:
         """Parse NID or L64 (RFC 6742). dnspython needs leading zeros, which BIND does not write."""
@@ -430,6 +455,8 @@ def rdata_to_text(type_: int, rdata: bytes, origin: Name | None = None) -> str:
     plain = plain_text(type_, rdata, origin)
     if plain is not None:
         return plain
+    if type_ in SVCB_TYPES and address_hints.auto_keys(rdata):
+        return address_hints.write_with_auto(rdata, partial(rdata_to_text, type_, origin=origin))
     library_origin = None if origin is None else dnspython_name(origin)
     try:
         parsed = dns.rdata.from_wire(

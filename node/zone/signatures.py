@@ -26,6 +26,7 @@ from node.zone.rrset import (
     RRSIG,
     RRset,
     dnspython_name,
+    served_rrset,
     type_to_text,
 )
 from node.zone.signer import hashed_owner, read_parameters
@@ -277,5 +278,5 @@ def _library_rdata(type_: int, rdata: bytes) -> dns.rdata.Rdata:
 
 
 def _library_rdataset(rrset: RRset) -> dns.rdataset.Rdataset:
-    rdatas = [_library_rdata(rrset.type, rdata) for rdata in rrset.rdatas]
+    rdatas = [_library_rdata(rrset.type, rdata) for rdata in served_rrset(rrset).rdatas]
     return dns.rdataset.from_rdata_list(rrset.ttl, rdatas)

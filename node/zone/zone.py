@@ -3,6 +3,7 @@
 ``with_changes`` builds the next version, which shares all unchanged names.
 """
 
+from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from hashlib import blake2b
 from heapq import merge
@@ -14,7 +15,8 @@ import msgspec
 from immutables import Map
 
 from node.zone import serial as serials
-from node.zone.budget import charge
+from node.zone.address_hints import SVCB_TYPES, auto_targets
+from node.zone.budget import charge, scan
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, sort_key
 from node.zone.name_sequence import NameSequence
@@ -146,6 +148,8 @@ class Delta(msgspec.Struct, frozen=True, omit_defaults=True):
 
 NO_HISTORY: SharedHistory[Delta] = SharedHistory()
 NO_NAMES = NameSequence()
+Followers = tuple[tuple[Name, int], ...]
+"""Names and types of RRsets, sorted."""
 
 
 class Zone(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -168,6 +172,8 @@ class Zone(msgspec.Struct, frozen=True, omit_defaults=True):
     """Number of records, also disabled ones, without RRSIG, NSEC and NSEC3."""
     byte_count: int = 0
     """Length of all records without compression, with comments and ``REFERENCE_BYTES``."""
+    hint_followers: "Map[Name, Followers]" = Map()
+    """The RRsets with automatic hints, by the name whose addresses they follow."""
 
     @property
     def is_signed(self) -> bool:
@@ -311,7 +317,30 @@ def with_edits(zone: Zone, editor: TreeEditor) -> Zone:
         nsec3_owners=split_trees(nodes)[1],
         record_count=zone.record_count + records_added - records_removed,
         byte_count=zone.byte_count + bytes_added - bytes_removed,
+        hint_followers=_change_followers(zone.hint_followers, removed, added),
     )
+
+
+def _change_followers(
+    followers: "Map[Name, Followers]", removed: list[RRset], added: list[RRset]
+) -> "Map[Name, Followers]":
+    """Return ``Zone.hint_followers`` after a change."""
+    if SVCB_TYPES.isdisjoint(map(_type_of, removed + added)):
+        return followers
+    # An RRset that is put twice is in both lists, so only the sum tells whether it is there in the end.
+    counts: dict[Name, Counter[tuple[Name, int]]] = {}
+    for rrsets, step in ((removed, -1), (added, 1)):
+        for rrset in rrsets:
+            for target in auto_targets(rrset.name, rrset.rdatas) if rrset.type in SVCB_TYPES else ():
+                if target not in counts:
+                    counts[target] = Counter(scan(followers.get(target, ())))
+                counts[target][rrset.name, rrset.type] += step
+    for target, count in counts.items():
+        if remaining := tuple(sorted(count.elements())):
+            followers = followers.set(target, remaining)
+        elif target in followers:
+            followers = followers.delete(target)
+    return followers
 
 
 def _measure(rrsets: list[RRset]) -> tuple[int, int]:

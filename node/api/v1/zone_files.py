@@ -33,13 +33,14 @@ from node.api.http.routes import FLAG, Route
 from node.api.v1.bulk import try_commands
 from node.state.apply.quotas import find_excess, limits_of, zone_size
 from node.state.apply.signing import find_own_rrset, is_kept, own_rrsets
+from node.state.auto_hints import iter_hint_findings
 from node.state.changes.staging import PART_BYTES, PART_CHANGES, change_bytes, change_weight, stage_changes
 from node.state.model.command import ChangeZone, Command, CommitImport, PutZone, StageImport, ZoneSettings
 from node.state.model.command_types import Change, DeleteRRset, PutRRset
 from node.state.model.token_scopes import Need, includes_in_zone
 from node.state.shares import client_of
 from node.state.state import Accepted, Refused, State, is_served, is_signed_elsewhere
-from node.zone.check import check_zone, iter_signing_findings
+from node.zone.check import FINDINGS_MAX, check_zone, iter_signing_findings
 from node.zone.diff import RRsetDifference, iter_diff_lines, zone_differences
 from node.zone.lease import SUBTREE, LeaseKey
 from node.zone.name import Name, iter_ancestors, plain
@@ -415,6 +416,7 @@ def finding_rows(state: State, zone: Zone) -> list[FindingRow]:
     if not is_served(state, zone.name):
         return []
     findings = check_zone(zone.iter_rrsets(), zone.name, _pause, now_s=int(time.time()))
+    findings += islice(iter_hint_findings(state, zone), FINDINGS_MAX)
     if zone.name in state.signing:
         findings += iter_signing_findings(zone.iter_rrsets(), zone.name)
     return [

@@ -36,6 +36,7 @@ from node.state.state import Refused, Result, ServiceState, State, is_automatic
 from node.util.addresses import read_plain
 from node.util.text import pluralize
 from node.zone import class_map
+from node.zone.address_hints import SVCB_TYPES, auto_keys
 from node.zone.budget import charge, scan
 from node.zone.class_map import CLASSES_MAX, MAPS_MAX
 from node.zone.name import Name, is_canonical, is_within, plain, to_text
@@ -349,12 +350,14 @@ def _rrset_problem(class_rrset: ClassRRset) -> str | None:
         return "records of this type are the same for all clients"
     if class_rrset.rrset.disabled:
         return "records of a class cannot be disabled"
+    if class_rrset.rrset.type in SVCB_TYPES and any(map(auto_keys, class_rrset.rrset.rdatas)):
+        return "records of a class cannot have automatic hints; write the addresses, or leave the hints out"
     return rrset_problem(class_rrset.rrset)
 
 
 @applies(ChangeClassRRset)
 def change_rrset(draft: Draft, command: ChangeClassRRset) -> Result:
-    """Change an RRset of a class. The serial stays: secondaries do not get it."""
+    """Change an RRset of a class. Secondaries do not get it, so the serial changes only with automatic hints."""
     state, (zone, name, type_, class_name) = draft.state, command.key
     if class_name not in state.classes:
         return CLASS.not_found(draft, class_name)
@@ -384,6 +387,7 @@ def change_rrset(draft: Draft, command: ChangeClassRRset) -> Result:
                 "conflict", f"{describe_key(command.key)}: {problem}", f"qdns record get {plain(name)}"
             )
     draft.put_class_rrsets(name, rrsets)
+    draft.refresh_hints(zone, name)
     draft.add_event(
         "class.records_changed", to_text(name), f"{type_to_text(type_)} for {class_name}", zone=to_text(zone)
     )

@@ -9,15 +9,17 @@ import msgspec
 
 from node.state.apply import leases, quotas, zones
 from node.state.apply.signing import PASS_STEPS
+from node.state.auto_hints import with_hints
 from node.state.draft import Draft, services_in
 from node.state.model.command import ChangeZone, CommitImport, ExpireImports, StageImport
 from node.state.model.command_base import applies
 from node.state.model.zone_settings import apex_rrsets
 from node.state.state import Refused, Result, StagedImport, is_signed_elsewhere
 from node.util.text import pluralize
+from node.zone.address_hints import SVCB_TYPES
 from node.zone.budget import charge
 from node.zone.name import Name, to_text
-from node.zone.rrset import AAAA, GENERATED_TYPES, SOA, A, RRset, type_to_text
+from node.zone.rrset import AAAA, GENERATED_TYPES, SOA, A, RRset, is_same, type_to_text
 from node.zone.zone import Delta, Replacement, Zone, new_zone, with_serial
 
 IMPORTS_MAX = 5_000
@@ -48,7 +50,8 @@ def stage(draft: Draft, command: StageImport) -> Result:
     if isinstance(overlay, Refused):
         return overlay
     replacements = [Replacement(name, type_, rrset) for (name, type_), rrset in overlay.items()]
-    zone = draft.next_version(begun.zone, replacements, begun.zone.serial)
+    zone = draft.next_version(begun.zone, with_hints(draft.state, begun.zone, replacements), begun.zone.serial)
+    draft.limit_followers(zone, replacements)
     if zone.rrset_count > IMPORT_RRSETS_MAX:
         return draft.refused("invalid", f"a zone can be imported with at most {IMPORT_RRSETS_MAX} RRsets")
     error = quotas.refuse_large_copy(draft, zone)
@@ -161,10 +164,16 @@ def _rebase(draft: Draft, zone: Zone, staged: StagedImport) -> Zone | Refused:
         return zones.serial_problem(draft, zone, staged.base_serial)
     touched = set()
     for delta in deltas:
+        rewritten = {(old.name, old.type) for old in delta.removed} & {
+            (new.name, new.type) for new in delta.added
+        }
         for rrset in (*delta.removed, *delta.added):
+            place = (rrset.name, rrset.type)
+            if rrset.type in SVCB_TYPES and place in rewritten and is_same(rrset, zone.get(*place)):
+                continue  # only its automatic hints changed
             # The serial and the cluster's signatures follow from other changes, so they are no conflict.
             if rrset.type != SOA and (signing is None or rrset.type not in GENERATED_TYPES):
-                touched.add((rrset.name, rrset.type))
+                touched.add(place)
     if not all(_is_managed(draft, *place) for place in touched):
         return zones.serial_problem(draft, zone, staged.base_serial)
     overlay: dict[tuple[Name, int], RRset | None] = {
@@ -174,7 +183,9 @@ def _rebase(draft: Draft, zone: Zone, staged: StagedImport) -> Zone | Refused:
     if error:
         return error
     replacements = [Replacement(name, type_, rrset) for (name, type_), rrset in overlay.items()]
-    return draft.next_version(staged.zone, replacements, staged.zone.serial)
+    return draft.next_version(
+        staged.zone, with_hints(draft.state, staged.zone, replacements), staged.zone.serial
+    )
 
 
 def _deltas_since(zone: Zone, serial: int) -> tuple[Delta, ...] | None:

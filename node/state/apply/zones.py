@@ -9,11 +9,13 @@ from immutables import Map
 
 from node.state.apply import leases
 from node.state.apply.rrset_edits import RRsetEdit
+from node.state.auto_hints import with_hints
 from node.state.draft import Draft, is_own_delegation, services_in
 from node.state.model.command import ChangeZone, DeleteZone, PutZone, ZoneSettings
 from node.state.model.command_types import AddRdatas, Change, DeleteRRset, Prerequisite, PutRRset
 from node.state.model.zone_settings import apex_rrsets, settings_index
 from node.state.state import Refused, Result, ServiceState, is_read_only, parent_zone
+from node.zone.address_hints import SVCB_TYPES, auto_targets
 from node.zone.budget import charge, scan
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, is_wildcard, is_within, iter_ancestors, plain, to_text
@@ -389,8 +391,11 @@ def _create_zone(draft: Draft, command: PutZone) -> Result:
     error = names_problem(draft, zone, overlay) or shadow_problem(draft, command.zone)
     if error:
         return error
-    contents = [*own, *(rrset for rrset in overlay.values() if rrset is not None)]
-    draft.put_zone(new_zone(command.zone, contents, draft.index, serial))
+    replacements = [Replacement(name, type_, rrset) for (name, type_), rrset in overlay.items()]
+    given = [change.rrset for change in with_hints(draft.state, zone, replacements) if change.rrset is not None]
+    zone = new_zone(command.zone, [*own, *given], draft.index, serial)
+    draft.limit_followers(zone, replacements)
+    draft.put_zone(zone)
     _store_policy(draft, command)
     text = to_text(command.zone)
     draft.add_event("zone.created", text, f"serial {serial}", zone=text, serial=str(serial))
@@ -530,6 +535,16 @@ def _merge_changes(draft: Draft, zone: Zone, changes: Collection[Change]) -> Ove
     return merger.finish()
 
 
+def _hint_problem(zone: Zone, rrset: RRset) -> str | None:
+    for target in auto_targets(rrset.name, rrset.rdatas):
+        if not is_within(target, zone.name):
+            return (
+                f"automatic hints need a target in this zone, not {to_text(target)}; "
+                "name an ALIAS to it instead, or leave the hints out"
+            )
+    return None
+
+
 class _ChangeMerger:
     """Applies the changes of one command in their order. The size of an RRset counts only at the end."""
 
@@ -557,6 +572,8 @@ class _ChangeMerger:
             sentence = "an SOA record is only allowed at the top of its zone"
         if type_ == NS and is_wildcard(name) and name != zone.name:
             sentence = "a wildcard cannot delegate (RFC 4592 section 4.2)"
+        if type_ in SVCB_TYPES and sentence is None:
+            sentence = _hint_problem(zone, rrset)
         if sentence is not None or not is_within(name, zone.name):
             return _outside_refusal(draft, zone, name) or _rrset_refusal(draft, name, type_, sentence)
         if type_ == SOA and not is_newer(serial_of(rrset), zone.serial):

@@ -1,0 +1,104 @@
+"""Keep automatic hints equal to the addresses of their targets; ``node.zone.address_hints`` describes the records."""
+
+import ipaddress
+from collections.abc import Iterator
+
+import msgspec
+
+from node.state.state import State
+from node.zone.address_hints import SVCB_TYPES, auto_targets, effective_target, filled_rdata, iter_literal_hints
+from node.zone.budget import charge, scan
+from node.zone.name import Name, to_text
+from node.zone.rrset import AAAA, CNAME, A, RRset, charge_comparison
+from node.zone.signatures import Finding
+from node.zone.zone import Replacement, Zone
+
+FOLLOWERS_MAX = 100
+"""Maximum number of RRsets with automatic hints for one target. A failover rewrites and signs them all."""
+
+_Changes = dict[tuple[Name, int], RRset | None]
+
+
+def with_hints(state: State, zone: Zone, replacements: list[Replacement]) -> list[Replacement]:
+    """Return the changes of a zone with their automatic hints filled in, and with those that must follow them."""
+    if not zone.hint_followers and SVCB_TYPES.isdisjoint([change.type for change in replacements]):
+        return replacements
+    changes: _Changes = {(change.name, change.type): change.rrset for change in replacements}
+    for name, type_ in list(changes):
+        if type_ in (A, AAAA):
+            for follower in scan(zone.hint_followers.get(name, ()), 2):
+                changes.setdefault(follower, zone.get(*follower))
+    return [
+        Replacement(
+            name, type_, _filled(state, zone, changes, rrset) if rrset and type_ in SVCB_TYPES else rrset
+        )
+        for (name, type_), rrset in changes.items()
+    ]
+
+
+def _filled(state: State, zone: Zone, changes: _Changes, rrset: RRset) -> RRset:
+    charge_comparison(rrset.type, rrset.rdatas)
+    if not auto_targets(rrset.name, rrset.rdatas):
+        return rrset
+    rdatas = []
+    for rdata in rrset.rdatas:
+        charge(20 + len(rdata) // 4)
+        target = effective_target(rrset.name, rdata)
+        addresses: dict[int, tuple[bytes, ...]] = {A: (), AAAA: ()}
+        if not answers_vary(state, zone.name, target):
+            for type_ in (A, AAAA):
+                records = changes.get((target, type_), zone.get(target, type_))
+                if records is not None and not records.disabled:
+                    addresses[type_] = records.rdatas
+        rdatas.append(filled_rdata(rdata, addresses))
+    return msgspec.structs.replace(rrset, rdatas=tuple(sorted(rdatas)))
+
+
+def answers_vary(state: State, zone: Name, name: Name) -> bool:
+    """Return whether clients get different addresses for a name. A hint would send them all to the same ones."""
+    for row in scan(state.class_rrsets.get(name, ())):
+        if row.zone == zone and row.rrset.type in (A, AAAA, CNAME):
+            return True
+    service_state = state.services.get(name)
+    if service_state is None or service_state.service.zone != zone:
+        return False
+    return service_state.service.selection != "all"
+
+
+def crowded_target(zone: Zone, replacements: list[Replacement]) -> Name | None:
+    """Return a target of these changes that more than ``FOLLOWERS_MAX`` RRsets of the zone follow, or None."""
+    for change in replacements if zone.hint_followers else ():
+        if change.rrset is not None and change.type in SVCB_TYPES:
+            for target in auto_targets(change.name, change.rrset.rdatas):
+                if len(zone.hint_followers.get(target, ())) > FOLLOWERS_MAX:
+                    return target
+    return None
+
+
+def iter_hint_findings(state: State, zone: Zone) -> Iterator[Finding]:
+    """Yield a warning for hints that would outlive a failover, and for automatic ones that are left out."""
+    for node in zone.nodes.values():
+        for rrset in node.plain:
+            if rrset.type in SVCB_TYPES and not rrset.disabled:
+                for text in dict.fromkeys(_iter_hint_warnings(state, zone, rrset)):
+                    yield Finding("warning", rrset.name, rrset.type, text)
+
+
+def _iter_hint_warnings(state: State, zone: Zone, rrset: RRset) -> Iterator[str]:
+    for target in auto_targets(rrset.name, rrset.rdatas):
+        if answers_vary(state, zone.name, target):
+            yield f"its automatic hints are left out: the addresses of {to_text(target)} differ by client or weight"
+    for rdata in rrset.rdatas:
+        target = effective_target(rrset.name, rdata)
+        service_state = state.services.get(target)
+        if service_state is None:
+            continue
+        keys = (*(key for key, _ in service_state.endpoints), *service_state.service.fallback)
+        addresses = {address for key in keys for address in addresses_of(service_state, key)}
+        for key, packed in iter_literal_hints(rdata):
+            address = str(ipaddress.ip_address(packed))
+            if address in addresses:
+                yield (
+                    f"the hint {address} is an endpoint of the service {to_text(target)}, "
+                    f"and clients would use it while it is down; write ipv{key}hint=auto"
+                )

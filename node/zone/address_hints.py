@@ -1,0 +1,156 @@
+"""``ipv4hint=auto`` and ``ipv6hint=auto`` in SVCB and HTTPS records (RFC 9460 section 7.3).
+
+The stored value of an automatic hint is the byte ``MARK``, followed by the addresses that it has now. No valid record has
+a value of that length. So one rdata holds both of its forms:
+
+    stored     ipv4hint = 00 c0 00 02 01
+    written    ipv4hint = 00                 ``written_rdata``: compared, and shown as ``auto``
+    served     ipv4hint = c0 00 02 01        ``served_rdata``: answered, signed, transferred and pushed
+
+All functions accept invalid data.
+"""
+
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+
+from node.zone.name import ROOT, Name
+
+SVCB_TYPES = frozenset({64, 65})
+"""SVCB and HTTPS."""
+MARK = b"\x00"
+HINTS_MAX = 16
+"""Maximum number of addresses in an automatic hint."""
+
+_MANDATORY = 0
+ADDRESS_TYPES = {4: 1, 6: 28}
+"""The record type of the addresses, A or AAAA, by the key of a hint."""
+_ADDRESS_BYTES = {4: 4, 6: 16}
+_PLACEHOLDERS = {4: "0.0.0.0", 6: "::"}  # noqa: S104
+"""What dnspython reads and writes in place of ``auto``."""
+_AUTO_TEXT = re.compile(r'(?<![^\s(])ipv([46])hint=(?:auto|"auto")(?![^\s);])|"(?:\\.|[^"\\])*"|\\.|;.*')
+"""An automatic hint, or text that cannot contain one: a string, an escaped character, a comment."""
+
+Params = dict[int, bytes]
+"""Values by key, in the order of the record."""
+
+
+def _split(rdata: bytes) -> tuple[bytes, Params]:
+    """Return the priority with the target, and the parameters."""
+    position = 2
+    while position < len(rdata) and rdata[position]:
+        position += 1 + rdata[position]
+    position += 1
+    head, params = rdata[:position], {}
+    while position + 4 <= len(rdata):
+        end = position + 4 + int.from_bytes(rdata[position + 2 : position + 4])
+        params[int.from_bytes(rdata[position : position + 2])] = rdata[position + 4 : end]
+        position = end
+    return head, params
+
+
+def _join(head: bytes, params: Params) -> bytes:
+    return head + b"".join(key.to_bytes(2) + len(value).to_bytes(2) + value for key, value in params.items())
+
+
+def is_auto_value(key: int, value: bytes) -> bool:
+    """Return whether a parameter is an automatic hint."""
+    return key in _ADDRESS_BYTES and len(value) % _ADDRESS_BYTES[key] == 1 and value.startswith(MARK)
+
+
+def auto_keys(rdata: bytes) -> list[int]:
+    """Return the keys of a record's automatic hints: 4, 6, both or none."""
+    return [key for key, value in _split(rdata)[1].items() if is_auto_value(key, value)]
+
+
+def _with_auto_values(rdata: bytes, new_value: Callable[[int], bytes]) -> bytes:
+    keys = auto_keys(rdata)
+    if not keys:
+        return rdata
+    head, params = _split(rdata)
+    return _join(head, params | {key: new_value(key) for key in keys})
+
+
+def written_rdata(rdata: bytes) -> bytes:
+    """Return a record without the addresses of its automatic hints."""
+    return _with_auto_values(rdata, lambda _: MARK)
+
+
+def filled_rdata(rdata: bytes, addresses: Mapping[int, Sequence[bytes]]) -> bytes:
+    """Return a record whose automatic hints have these addresses, which are given by record type."""
+    return _with_auto_values(rdata, lambda key: MARK + b"".join(addresses[ADDRESS_TYPES[key]][:HINTS_MAX]))
+
+
+def largest_size(rdata: bytes) -> int:
+    """Return the size in bytes that a record has when its automatic hints are full."""
+    return len(written_rdata(rdata)) + sum(HINTS_MAX * _ADDRESS_BYTES[key] for key in auto_keys(rdata))
+
+
+def served_rdata(rdata: bytes) -> bytes:
+    """Return a record as DNS has it. A hint without addresses is left out, and so is its entry in ``mandatory``."""
+    keys = auto_keys(rdata)
+    if not keys:
+        return rdata
+    head, params = _split(rdata)
+    for key in keys:
+        params[key] = params[key].removeprefix(MARK)
+        if not params[key]:
+            del params[key]
+            # Clients reject a record that lacks a mandatory key, or has an empty list (RFC 9460 section 8).
+            listed = _items(params.get(_MANDATORY, b""), 2)
+            if remaining := b"".join(item for item in listed if item != key.to_bytes(2)):
+                params[_MANDATORY] = remaining
+            else:
+                params.pop(_MANDATORY, None)
+    return _join(head, params)
+
+
+def _items(value: bytes, size: int) -> Iterator[bytes]:
+    return (value[start : start + size] for start in range(0, len(value), size))
+
+
+def iter_literal_hints(rdata: bytes) -> Iterator[tuple[int, bytes]]:
+    """Yield the key and each address of the hints that are not automatic."""
+    for key, value in _split(rdata)[1].items():
+        if key in _ADDRESS_BYTES and not is_auto_value(key, value):
+            yield from ((key, address) for address in _items(value, _ADDRESS_BYTES[key]))
+
+
+def effective_target(owner: Name, rdata: bytes) -> Name:
+    """Return the name whose addresses a record hints at: "." means the owner (RFC 9460 section 2.5.2)."""
+    target = Name(_split(rdata)[0][2:].lower())
+    return owner if target == ROOT else target
+
+
+def auto_targets(owner: Name, rdatas: Sequence[bytes]) -> list[Name]:
+    """Return the targets of the records with automatic hints, sorted."""
+    return sorted({effective_target(owner, rdata) for rdata in rdatas if auto_keys(rdata)})
+
+
+# --- text: dnspython does not know "auto", so it gets a placeholder ---------------------------------
+
+
+def hide_auto_in_text(text: str) -> tuple[str, list[int]]:
+    """Return the text of a record with placeholders for ``auto``, and their keys."""
+    keys = []
+
+    def replace(match: re.Match[str]) -> str:
+        if match[1] is None:
+            return match[0]
+        keys.append(int(match[1]))
+        return f"ipv{match[1]}hint={_PLACEHOLDERS[keys[-1]]}"
+
+    return _AUTO_TEXT.sub(replace, text), keys
+
+
+def mark_as_auto(rdata: bytes, keys: Sequence[int]) -> bytes:
+    """Return a record with automatic hints at these keys."""
+    head, params = _split(rdata)
+    return _join(head, params | dict.fromkeys(keys, MARK))
+
+
+def write_with_auto(rdata: bytes, write: Callable[[bytes], str]) -> str:
+    """Return a record as text; ``write`` does that for records without automatic hints."""
+    text = write(_with_auto_values(rdata, lambda key: bytes(_ADDRESS_BYTES[key])))
+    for key in auto_keys(rdata):
+        text = text.replace(f' ipv{key}hint="{_PLACEHOLDERS[key]}"', f" ipv{key}hint=auto")
+    return text

@@ -20,7 +20,7 @@ from node.zone.field_types import NO_NAME, DomainName, RecordType
 from node.zone.name import BadName, Name, from_text, plain, to_text
 from node.zone.rrset import BadRdata, type_from_text, type_to_text
 
-PORTLESS_KINDS = ("icmp", "exec", "composite", "push")
+PORTLESS_KINDS = ("icmp", "exec", "composite", "push", "none")
 _TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 """A method or a header's name (RFC 9110 section 5.6.2)."""
 _HOST = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9._*-]+)(:[0-9]{1,5})?|[0-9A-Fa-f:.]+")
@@ -32,7 +32,9 @@ TEXT_CHARACTERS_MAX = 64 * 1024
 STATUS_RANGES_MAX = 64
 PARTS_MAX = 8
 """Maximum number of parts of a composite check."""
-CheckKind = Literal["http", "https", "tcp", "tls", "dns", "udp", "icmp", "grpc", "exec", "composite", "push"]
+CheckKind = Literal[
+    "http", "https", "tcp", "tls", "dns", "udp", "icmp", "grpc", "exec", "composite", "push", "none"
+]
 CHECK_KINDS: tuple[CheckKind, ...] = get_args(CheckKind)
 _DAY_MS = 86_400_000
 _URL_CHARACTERS = "".join(map(chr, range(33, 127)))
@@ -184,7 +186,7 @@ class Check(Spec, frozen=True):
 
     kind: CheckKind
     port: int
-    """0 where the kind has none: icmp, exec, composite, push."""
+    """0 where the kind has none: icmp, exec, composite, push, none."""
     path: str = "/"
     method: Annotated[str, Require(_require_method), Typed("METHOD"), Key("HTTP method", public=True)] = "GET"
     host: Annotated[
@@ -237,7 +239,7 @@ class Check(Spec, frozen=True):
     @staticmethod
     def short_form(text: str) -> dict[str, Any]:
         """Return the table for a URL, or for ``{}:PORT``."""
-        return {"url": text} if "://" in text else {"tcp": text}
+        return {"url": text} if "://" in text or text == "none" else {"tcp": text}
 
     @classmethod
     def from_keys(cls, values: dict[str, Any]) -> "Check":
@@ -307,6 +309,8 @@ class Part(Spec, frozen=True):
             yield "", problem
 
 
+NO_CHECK = Check("none", 0)
+"""Nobody probes, and the endpoints count as up."""
 _PLAIN = Check("tcp", 0)
 """A check whose options have their defaults."""
 _IN_URL = ("grpc_service", "query_name", "query_type")
@@ -355,6 +359,8 @@ def _pop_target(values: dict[str, Any]) -> Check:
 
 def read_check(text: str, kind: str = "tcp") -> Check:
     """Parse the one-line form; ``kind`` is the scheme of a text without one. Raises ``BadCheck``."""
+    if text == "none":
+        return NO_CHECK
     if _has_user_info(text):
         raise BadCheck(
             "a check's URL cannot hold a user or password; name them with the check's option credentials",
@@ -393,6 +399,8 @@ def write_check(check: Check) -> str:
     if check.kind == "composite":
         needed = check.min_passing or sum(not part.observe_only for part in check.parts)
         return f"{needed} of: {', '.join(write_check(part.check) for part in check.parts)}"
+    if check.kind == "none":
+        return "none"
     if check.kind == "exec":
         return f"exec://{check.command}"
     if check.kind == "push":
@@ -534,6 +542,7 @@ OPTIONS: Mapping[str, tuple[str, ...]] = {
     "exec": ("command",),
     "composite": ("parts", "min_passing"),
     "push": ("lease_s",),
+    "none": (),
 }
 """The fields of ``Check`` that each kind reads, beside ``port``."""
 assert set(OPTIONS) == set(CHECK_KINDS)
@@ -677,6 +686,8 @@ def _parts_problem(check: Check) -> str | None:
         return f"a composite check has 1 to {PARTS_MAX} parts"
     if any(part.check.kind == "composite" for part in check.parts):
         return "a composite check cannot be part of another"
+    if any(part.check.kind == "none" for part in check.parts):
+        return "none cannot be a part of a check"
     if any(part.check.kind == "push" for part in check.parts):
         return "heartbeats cannot be part of a composite check"
     if any(part.must_pass and part.observe_only for part in check.parts):

@@ -5,19 +5,20 @@ validates a service when a command is applied; all other code relies on that.
 """
 
 import ipaddress
+import re
 from collections.abc import Iterator, Mapping
 from typing import Annotated, Any, ClassVar, Literal, Self
 
 import msgspec
 
-from node.health.check import Check
+from node.health.check import NO_CHECK, Check
 from node.health.flap_damping import Failback, FailbackText, FlapLimitOrOff, is_valid_failback
 from node.health.verdict import Rule, read_rule, rule_problem, write_rule
 from node.util.field_types import WORD, Duration, Label, Percent, Seconds, Word
 from node.util.fields import Key, Spec, Typed, find_problem, to_data
 from node.util.validation import Listed, Text
 from node.zone.field_types import NO_NAME, DomainName
-from node.zone.name import is_wildcard, is_within
+from node.zone.name import Name, from_text, is_wildcard, is_within, plain
 
 OverrideKind = Literal["drain", "up", "down"]
 
@@ -56,6 +57,7 @@ TTL_MAX = 604_800
 _DAY_MS = 86_400_000
 SelectionMode = Literal["all", "weighted", "weighted-one", "sticky", "site", "nearest"]
 Mode = Literal["active-active", "active-standby"]
+Answer = Literal["addresses", "cname"]
 WhenDown = Literal["auto", "nodata", "all", "last_good", "fallback"]
 
 # Headings in the form of a service.
@@ -79,15 +81,34 @@ def canonical_address(text: str) -> str:
     return str(address)
 
 
-Address = Annotated[str, Text(canonical_address, str), Typed("ADDRESS")]
+_HOST_NAME = re.compile(r"([a-z0-9_-]+\.)+[a-z][a-z0-9-]*")
+
+
+def is_host_name(text: str) -> bool:
+    """Return whether an endpoint is a host name, not an IP address. No top-level domain starts with a digit."""
+    return ":" not in text and text.rpartition(".")[2][:1].isalpha()
+
+
+def canonical_endpoint(text: str) -> str:
+    """Return the canonical text of an IP address or a host name: lower case, no final dot. Raises ``ValueError``."""
+    if "." not in text or not is_host_name(text.removesuffix(".")):
+        return canonical_address(text)
+    host = plain(from_text(text))
+    if not _HOST_NAME.fullmatch(host):
+        raise ValueError(f"{text} is not an IP address or a host name such as lb.example.net")
+    return host
+
+
+Address = Annotated[str, Text(canonical_endpoint, str), Typed("ADDRESS")]
+"""An IP address or a host name."""
 Simulated = object()
 """In ``Annotated``: ``qdns service simulate`` can test other values of this key against past votes."""
 
 
 class Endpoint(Spec, frozen=True):
-    """An address that can be published for a service. A text is short for ``address``."""
+    """An address or host name that can be published for a service. A text is short for ``address``."""
 
-    address: Annotated[Address, Key("IPv4 or IPv6 address", is_id=True, public=True)]
+    address: Annotated[Address, Key("IPv4 address, IPv6 address or host name", is_id=True, public=True)]
     name: Annotated[Label, Key("name for display", public=True)] = ""
     priority: Annotated[
         int,
@@ -134,7 +155,7 @@ class Endpoint(Spec, frozen=True):
 
     @property
     def target(self) -> str:
-        """The address that is probed."""
+        """The address or host name that is probed."""
         return self.probe_address or self.address
 
     @staticmethod
@@ -147,6 +168,8 @@ class Endpoint(Spec, frozen=True):
         problem = _address_problem(self.address) or _address_problem(self.target)
         if problem:
             yield "", problem
+        if is_host_name(self.probe_address):
+            yield "probe_address", "must be an IP address"
         if not all(map(WORD.fullmatch, self.tags)):
             yield "", "a tag is 1 to 63 letters, digits, dots and hyphens"
 
@@ -274,7 +297,7 @@ class Service(ServiceDefaults, frozen=True):
     check: Annotated[
         Check,
         Key(
-            "health check as a URL, as `{}:PORT` for TCP, or as a table; `{}` stands for the endpoint's address",
+            "health check as a URL, as `{}:PORT` for TCP, as a table, or `none`; `{}` stands for the endpoint's address",
             name="healthcheck",
             option=None,
         ),
@@ -304,7 +327,7 @@ class Service(ServiceDefaults, frozen=True):
         int,
         Simulated,
         Key(
-            "maximum number of addresses in an answer; `0`: no limit",
+            "maximum number of endpoints in an answer; `0`: no limit",
             ge=0,
             le=ENDPOINTS_MAX,
             group=_ANSWERS,
@@ -347,7 +370,7 @@ class Service(ServiceDefaults, frozen=True):
         Listed,
         Typed("ADDRESS"),
         Key(
-            "addresses to publish if all endpoints are down",
+            "addresses or host names to publish if all endpoints are down",
             max_length=FALLBACKS_MAX,
             group=_OUTAGES,
             public=True,
@@ -367,6 +390,14 @@ class Service(ServiceDefaults, frozen=True):
     separate_families: Annotated[
         bool, Simulated, Key("separate fail-open decisions for IPv4 and IPv6", group=_OUTAGES, public=True)
     ] = False
+    answer: Annotated[
+        Answer,
+        Key(
+            "`cname` publishes one host name as a CNAME, not its addresses; see [host names](host-names.md)",
+            group=_ANSWERS,
+            public=True,
+        ),
+    ] = "addresses"
 
     @classmethod
     def from_keys(cls, values: dict[str, Any]) -> Self:
@@ -404,6 +435,26 @@ class Service(ServiceDefaults, frozen=True):
                 )
 
 
+def host_names(service: Service) -> tuple[str, ...]:
+    """Return the endpoints and fallbacks that are host names, each once."""
+    keys = (*(endpoint.address for endpoint in service.endpoints), *service.fallback)
+    return tuple(dict.fromkeys(filter(is_host_name, keys)))
+
+
+def make_alias(fqdn: Name, zone: Name, target: str, ttl: int) -> Service:
+    """Return the service that is an ALIAS record. ``target`` is a canonical host name, ``ttl`` is in seconds."""
+    return Service(fqdn, zone, NO_CHECK, (Endpoint(target),), ttl=ttl)
+
+
+def alias_target(service: Service) -> str | None:
+    """Return the target if the service is an ALIAS record, else None."""
+    if service.check.kind != "none" or len(service.endpoints) != 1:
+        return None
+    target = service.endpoints[0].address
+    is_alias = is_host_name(target) and service == make_alias(service.fqdn, service.zone, target, service.ttl)
+    return target if is_alias else None
+
+
 def find_endpoint(service: Service, address: str) -> Endpoint | None:
     """Return the endpoint with this canonical address, or None."""
     return next((endpoint for endpoint in service.endpoints if endpoint.address == address), None)
@@ -436,7 +487,7 @@ def service_problem(service: Service) -> str | None:
 
 def _address_problem(text: str) -> str | None:
     try:
-        canonical = canonical_address(text)
+        canonical = canonical_endpoint(text)
     except ValueError as error:
         return str(error)
     return None if canonical == text else f"the address {text} must be written {canonical}"

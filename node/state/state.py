@@ -12,7 +12,8 @@ import msgspec
 from immutables import Map
 
 from node.health.flap_damping import Hold
-from node.health.service import Maintenance, Override, Service, ServiceDefaults
+from node.health.hosts import LEVELS_MAX, HostState
+from node.health.service import Maintenance, Override, Service, ServiceDefaults, alias_target, is_host_name
 from node.health.verdict import HealthVerdict
 from node.state.model.class_types import ClassMap, ClassRRset, ClassState
 from node.state.model.command import Member
@@ -85,6 +86,7 @@ class ServiceState(msgspec.Struct, frozen=True, omit_defaults=True):
     endpoints: tuple[tuple[str, EndpointState], ...]
     """By canonical address, in the order of ``service.endpoints``."""
     published: tuple[str, ...]
+    """The selected endpoints or fallbacks. They may be host names; see ``published_addresses``."""
     fail_open: bool
     index: int
     """Log index at which the service's definition last changed."""
@@ -104,6 +106,8 @@ class ServiceState(msgspec.Struct, frozen=True, omit_defaults=True):
     """Addresses of the endpoints whose probes a limited client defined or changed: the egress policy applies."""
     has_limited_check: bool = False
     """Whether a limited client wrote the check. Then all endpoints are limited, also those that administrators add."""
+    hosts: dict[str, HostState] = {}
+    """The endpoints and fallbacks that are host names, in the order of ``host_names``. Never changed in place."""
 
     @property
     def ttl(self) -> int:
@@ -625,6 +629,45 @@ class Applied(msgspec.Struct, frozen=True, omit_defaults=True):
     changed: Changed
     steps: int = 0
     """The work that it took; see ``node.zone.budget``."""
+
+
+def addresses_of(service_state: ServiceState, key: str) -> tuple[str, ...]:
+    """Return the IP addresses of an endpoint or fallback: those of a host name, else the address itself."""
+    if not is_host_name(key):
+        return (key,)
+    host = service_state.hosts.get(key)
+    return () if host is None else host.addresses
+
+
+def published_addresses(service_state: ServiceState) -> tuple[str, ...]:
+    """Return the IP addresses of the published endpoints, each once. With ``answer = "cname"`` they are no records."""
+    if not service_state.hosts:
+        return service_state.published
+    addresses = (address for key in service_state.published for address in addresses_of(service_state, key))
+    return tuple(dict.fromkeys(addresses))
+
+
+def lookup_name(service_state: ServiceState, key: str) -> str | None:
+    """Return the name that voters look up for an endpoint or fallback; None for an address, or if our zones answer."""
+    host = service_state.hosts.get(key)
+    return None if host is None else host.lookup or None
+
+
+def answering_service(state: State, service_state: ServiceState) -> ServiceState:
+    """Return the service whose answers an ALIAS gets, through any chain; for all others the argument.
+
+    Whenever that service changes, the ALIAS is in ``Changed.services``, too.
+    """
+    for _ in range(LEVELS_MAX):
+        target = alias_target(service_state.service)
+        host = None if target is None else service_state.hosts.get(target)
+        if host is None or host.service is None or host.unresolved_ms:
+            break
+        inner = state.whole.services.get(host.service)
+        if inner is None or inner.service.answer == "cname":
+            break
+        service_state = inner
+    return service_state
 
 
 def is_signed_elsewhere(state: State, zone: Zone) -> bool:

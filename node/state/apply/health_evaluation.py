@@ -22,7 +22,7 @@ from node.health.selection import Selection, address_rrsets, select
 from node.health.service import Endpoint, Service
 from node.health.verdict import Rule, evaluate_votes, write_rule
 from node.state.draft import Draft
-from node.state.state import EndpointState, ServiceState, State
+from node.state.state import EndpointState, ServiceState, State, published_addresses
 from node.zone.budget import charge
 from node.zone.name import Name, plain, to_text
 from node.zone.rrset import AAAA, A
@@ -355,7 +355,9 @@ def write_rrsets(draft: Draft, service_state: ServiceState) -> None:
     charge(15 + 5 * len(service_state.published))
     rrsets = {
         rrset.type: rrset
-        for rrset in address_rrsets(service_state.service, service_state.published, service_state.ttl)
+        for rrset in address_rrsets(
+            service_state.service, published_addresses(service_state), service_state.ttl
+        )
     }
     for type_ in MANAGED:
         draft.change_later(

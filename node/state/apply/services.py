@@ -19,6 +19,7 @@ from node.state.model.command import (
     HealthVote,
     PutEndpoint,
     PutService,
+    ReportAddresses,
     SetServiceDefaults,
 )
 from node.state.model.command_base import applies
@@ -220,6 +221,12 @@ def clear_votes(draft: Draft, command: ClearVotes) -> Result:
     text = f"{reason}; its votes on {pluralize(cleared, 'service')} no longer count"
     draft.add_event("node.votes_cleared", command.node, text, node=command.node)
     return draft.accepted()
+
+
+@applies(ReportAddresses)
+def report_addresses(draft: Draft, command: ReportAddresses) -> Result:
+    """Refuse the reports: no service has host names."""
+    return draft.refused("not-found", f"no service has the host names that {command.node} looked up")
 
 
 def publish_zone(draft: Draft, zone: Name) -> None:

@@ -192,6 +192,10 @@ class ExpireLeases(BaseCommand, frozen=True):
         return [grant.key.zone for grant in self.grants]
 
 
+FirstAddresses: TypeAlias = tuple[tuple[str, tuple[str, ...]], ...]
+"""Host names that the proposer looked up, each with its canonical addresses; see ``node.state.host_targets``."""
+
+
 class PutService(BaseCommand, frozen=True):
     """Create or replace a service; votes on remaining addresses are kept.
 
@@ -208,6 +212,8 @@ class PutService(BaseCommand, frozen=True):
     """The author is not an administrator; see ``ServiceState.limited``."""
     limited: tuple[str, ...] = ()
     """Addresses of endpoints that are limited if the command adds or redefines them. Undo sets them."""
+    first_addresses: FirstAddresses = ()
+    """New host names have these addresses until the voters agree."""
 
     def own_zones(self) -> Iterable[Name]:
         """Return the zone in which the service will be."""
@@ -252,6 +258,7 @@ class PutEndpoint(ServiceCommand, frozen=True):
     if_index: int | None = None
     is_limited: bool = False
     """As in ``PutService``."""
+    first_addresses: FirstAddresses = ()
 
     def from_limited_client(self) -> Self:
         """Return the command with ``is_limited``."""
@@ -294,6 +301,35 @@ class CastVotes(BaseCommand, frozen=True):
     def own_services(self) -> Iterable[Name]:
         """Return the services of the votes."""
         return [vote.fqdn for vote in self.votes]
+
+
+class AddressReport(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What one node found for one name of one service. A single timeout or SERVFAIL is not reported."""
+
+    fqdn: Name
+    host: str
+    """The name that was looked up; see ``node.state.state.lookup_name``."""
+    addresses: tuple[str, ...] | None
+    """As ``limit_addresses`` returns them; empty for NXDOMAIN or no address.
+
+    None withdraws the node's report. It sends that when its look-ups have failed for minutes, so that its old result
+    does not hold back those of the others.
+    """
+    problem: str = ""
+    """Why there is no address, such as a loop of CNAMEs."""
+
+
+class ReportAddresses(BaseCommand, frozen=True):
+    """Results of the look-ups of ``node`` that differ from its ``HostState.reports``. ``ClearVotes`` removes these."""
+
+    is_automatic = True
+
+    node: str
+    reports: tuple[AddressReport, ...]
+
+    def own_services(self) -> Iterable[Name]:
+        """Return the services of the reports."""
+        return [report.fqdn for report in self.reports]
 
 
 class ClearVotes(BaseCommand, frozen=True):

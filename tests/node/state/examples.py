@@ -32,6 +32,7 @@ from node.state.model.class_types import (
 )
 from node.state.model.command import (
     FORMAT,
+    AddressReport,
     BatchCommand,
     CastVotes,
     ChangeZone,
@@ -51,6 +52,7 @@ from node.state.model.command import (
     PutService,
     PutZone,
     RecordRefusal,
+    ReportAddresses,
     RequestId,
     RestorePieces,
     Seed,
@@ -233,6 +235,7 @@ COMMANDS: tuple[Command, ...] = (
     AddTokenSession(b"\x01" * 32, b"\x02" * 32, 5),
     EndTokenSession(b"\x01" * 32),
     SetServiceDefaults(ServiceDefaults(ttl=30, interval_ms=10_000)),
+    ReportAddresses("ns1", (AddressReport(WWW, "lb.cloud.example", (), "a loop"),)),
 )
 ENTRIES = tuple(
     Entry(command, 1_700_000_000_000 + number, "actor", "reason", RequestId("client", number, b"\x01" * 8, 4))

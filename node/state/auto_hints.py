@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 import msgspec
 
-from node.state.state import State
+from node.state.state import State, addresses_of, answering_service
 from node.zone.address_hints import SVCB_TYPES, auto_targets, effective_target, filled_rdata, iter_literal_hints
 from node.zone.budget import charge, scan
 from node.zone.name import Name, to_text
@@ -62,7 +62,7 @@ def answers_vary(state: State, zone: Name, name: Name) -> bool:
     service_state = state.services.get(name)
     if service_state is None or service_state.service.zone != zone:
         return False
-    return service_state.service.selection != "all"
+    return answering_service(state, service_state).service.selection != "all"
 
 
 def crowded_target(zone: Zone, replacements: list[Replacement]) -> Name | None:

@@ -133,6 +133,13 @@ def served_rrset(rrset: RRset) -> RRset:
     )
 
 
+def written_rrset(rrset: RRset) -> RRset:
+    """Return an RRset as its author wrote it, without the addresses of automatic hints."""
+    if rrset.type not in SVCB_TYPES:
+        return rrset
+    return msgspec.structs.replace(rrset, rdatas=tuple(sorted(map(address_hints.written_rdata, rrset.rdatas))))
+
+
 def canonical_rdatas(rrset: RRset) -> list[bytes]:
     """Return the records in the form and order that signatures cover (RFC 4034 section 6.2, RFC 6840 section 5.1)."""
     if rrset.type not in _SIGNED_IN_LOWER_CASE:

@@ -47,7 +47,7 @@ from node.state.model.command_types import (
 from node.state.state import AuditEntry, State
 from node.util.text import pluralize
 from node.zone.name import Name, plain, sort_key
-from node.zone.rrset import AAAA, GENERATED_TYPES, SOA, A, RRset, make_rrset, type_to_text
+from node.zone.rrset import AAAA, GENERATED_TYPES, SOA, A, RRset, make_rrset, type_to_text, written_rrset
 from node.zone.serial import add
 from node.zone.zone import Zone, serial_of, soa_with_serial
 
@@ -370,7 +370,9 @@ def _has_later_records(builder: _ChangeBuilder, zone: Zone, index: int, pairs: l
         if node.index <= index:
             continue
         types = {A, AAAA, SOA, *GENERATED_TYPES} if name in builder.state.services else ()
-        if not types or any(rrset.type not in types and rrset not in first for rrset in node.plain):
+        if not types or any(
+            rrset.type not in types and written_rrset(rrset) not in first for rrset in node.plain
+        ):
             return True
     return any(row.zone == zone.name and row.index > index for row in iter_class_rrsets(builder.state))
 
@@ -395,6 +397,7 @@ def _undo_records(builder: _ChangeBuilder, zone: Zone, changes: list[Pair]) -> N
         name, type_ = _key((before, after))
         is_managed = type_ in (A, AAAA) and name in builder.state.services
         present = None if is_managed else zone.get(name, type_)
+        present = present and written_rrset(present)
         undone = _undone_rrset(before, after, present)
         if undone != present:
             pairs.append((present, undone))

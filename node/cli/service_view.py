@@ -68,11 +68,12 @@ def failover_line(reply: Json, fqdn: str, *, is_auto: bool) -> str:
 
 OVERRIDES = {"drain": "◌ drained", "up": "⚑ forced up", "down": "⚑ forced down"}
 SELECTIONS = {
-    "weighted": "all, ordered by weight",
-    "weighted-one": "one, drawn by weight",
-    "sticky": "one, always the same for a client network",
-    "site": "those at the node's site, or all if there are none",
-    "nearest": "those at the first healthy site of the client's class, or all",
+    "weighted": "one endpoint, drawn by weight",
+    "sticky": "one endpoint, always the same for a client network",
+}
+PREFERENCES = {
+    "site": "endpoints at the node's site, if there are any",
+    "nearest": "endpoints at the first healthy site of the client's class",
 }
 KEPT = "kept = no majority for a change: the last verdict stays"
 
@@ -122,6 +123,8 @@ def settings(service: Json) -> list[str]:
     if limit:
         times = f"{pluralize(limit['changes'], 'change')} within {limit['per']}"
         lines.append(f"flapping  {times}: on hold until stable for {limit['hold']}")
+    if definition["prefer"] != "none":
+        lines.append(f"prefers  {PREFERENCES[definition['prefer']]}")
     if definition["selection"] != "all":
         lines.append(f"answers  {SELECTIONS[definition['selection']]}")
     if definition["when_down"] != "auto":

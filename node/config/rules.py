@@ -132,7 +132,7 @@ def check_classes(draft: Draft, services: Sequence[tuple[Service, KeyPath]]) -> 
     has_secondaries |= any(
         entry.network is None or not entry.network.is_loopback for entry in dns.allow_transfer
     )
-    paths = [(*path, "selection") for service, path in services if service.selection == "nearest"]
+    paths = [(*path, "prefer") for service, path in services if service.prefer == "nearest"]
     paths += [path for path, _ in draft.tables("classes")]
     if paths and (has_secondaries or draft.root.push or draft.root.catalogs):
         message = "secondaries and push targets give everybody the answers for clients without a class"

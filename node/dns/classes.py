@@ -287,7 +287,7 @@ class ClassViews:
         own_sites = tuple(member.site for member in members if member.name == self._node)
         services = {}
         for fqdn, service_state in state.services.items():
-            if service_state.service.selection not in ("site", "nearest"):
+            if service_state.service.prefer == "none":
                 continue
             key = service_state.service.zone, fqdn
             if previous.get(fqdn) is service_state:
@@ -302,7 +302,7 @@ def _sites(service_state: ServiceState, own_sites: tuple[str, ...]) -> Sites:
         site: frozenset(ipaddress.ip_address(address).packed for address in addresses)
         for site, addresses in healthy_sites(service_state).items()
     }
-    return Sites(rdatas, own_sites if service_state.service.selection == "site" else None)
+    return Sites(rdatas, own_sites if service_state.service.prefer == "site" else None)
 
 
 @lru_cache(maxsize=2)

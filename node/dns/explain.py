@@ -122,7 +122,7 @@ def _class_lines(
     service_state = state.services.get(last)
     if (
         service_state
-        and service_state.service.selection == "nearest"
+        and service_state.service.prefer == "nearest"
         and number in view.orders
         and not is_replaced
     ):

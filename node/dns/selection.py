@@ -35,11 +35,7 @@ class SelectionRule:
 def selection_rules(state: State) -> dict[Name, SelectionRule]:
     """Return the selection rules by service name. Selections by site are prepared: see ``node.dns.classes``."""
     services = (service_state.service for service_state in state.services.values())
-    return {
-        service.fqdn: _make_rule(service)
-        for service in services
-        if service.selection not in ("all", "site", "nearest")
-    }
+    return {service.fqdn: _make_rule(service) for service in services if service.selection != "all"}
 
 
 def _make_rule(service: Service) -> SelectionRule:
@@ -59,8 +55,6 @@ def select_rdatas(choice: SelectionRule, rrset: RRset, client: str, turn: int) -
         return rdatas
     match choice.selection:
         case "weighted":
-            return _draw_by_weight(choice, rdatas, turn)
-        case "weighted-one":
             return _draw_by_weight(choice, rdatas, turn)[:1]
         case "sticky":
             return (_choose_by_client(choice, rdatas, client),)

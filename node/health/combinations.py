@@ -15,7 +15,6 @@ from node.util.fields import keys_of
 from node.zone.name import ROOT
 from node.zone.rrset import rdata_from_input
 
-_WEIGHTED = ("weighted", "weighted-one", "sticky")
 _PROBE_KEYS = ("interval", "timeout", "recheck", "rise", "fall")
 
 
@@ -89,11 +88,11 @@ def find_idle_settings(service: Service, voters: int) -> Iterator[Conflict]:
     """
     yield from _vote_conflicts(service, voters)
     yield from _standby_conflicts(service)
-    if service.selection not in ("site", "nearest") or not service.endpoints:
+    if service.prefer == "none" or not service.endpoints:
         return
     if not any(endpoint.site for endpoint in service.endpoints):
-        message = f"selection {service.selection} has no effect: no endpoint has a site"
-        yield Conflict("selection", f"{message}; set one with qdns endpoint add --site")
+        message = f"prefer {service.prefer} has no effect: no endpoint has a site"
+        yield Conflict("prefer", f"{message}; set one with qdns endpoint add --site")
 
 
 def endpoint_conflicts(service: Service, endpoint: Endpoint) -> Iterator[Conflict]:
@@ -101,9 +100,9 @@ def endpoint_conflicts(service: Service, endpoint: Endpoint) -> Iterator[Conflic
     if endpoint.priority != 1 and not _uses_priorities(service):
         message = f"the priority of {endpoint.address} has no effect"
         yield Conflict("endpoints", f"{message}; set mode to active-standby, or set max_answers")
-    if endpoint.weight != 1 and service.selection not in _WEIGHTED and not service.max_answers:
+    if endpoint.weight != 1 and service.selection == "all" and not service.max_answers:
         message = f"the weight of {endpoint.address} has no effect with selection {service.selection}"
-        yield Conflict("endpoints", f"{message}; set selection to weighted, weighted-one or sticky")
+        yield Conflict("endpoints", f"{message}; set selection to weighted or sticky")
 
 
 def _uses_priorities(service: Service) -> bool:
@@ -152,14 +151,19 @@ def _answer_conflicts(service: Service) -> Iterator[Conflict]:
         yield Conflict("ttl_min", f"ttl_min has no effect unless it is below the ttl of {service.ttl} s")
     if any(0 < service.max_answers < len(family.fallback) for family in split_families(service)):
         yield Conflict("fallback", "there are more fallback addresses than max_answers allows; remove some")
-    if service.selection == "all":
-        return
-    message = f"selection {service.selection} has no effect: only one address is published"
+    if service.prefer != "none":
+        yield from _single_endpoint_conflicts(service, "prefer", service.prefer)
+    if service.selection != "all":
+        yield from _single_endpoint_conflicts(service, "selection", service.selection)
+
+
+def _single_endpoint_conflicts(service: Service, key: str, value: str) -> Iterator[Conflict]:
+    message = f"{key} {value} has no effect: only one address is published"
     priorities = {endpoint.priority for endpoint in service.endpoints}
     if service.max_answers == 1:
-        yield Conflict("selection", f"{message}; remove max_answers")
+        yield Conflict(key, f"{message}; remove max_answers")
     elif service.mode == "active-standby" and 1 < len(service.endpoints) == len(priorities):
-        yield Conflict("selection", f"{message}; give several endpoints the same priority")
+        yield Conflict(key, f"{message}; give several endpoints the same priority")
 
 
 def _check_conflicts(check: Check) -> Iterator[str]:

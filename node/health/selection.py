@@ -58,6 +58,7 @@ def select(
     - If less than ``fail_open_percent`` of the others are up, or fewer than ``min_up``, all of them are kept.
     - If all are down, a ``when_down`` other than ``auto`` decides. ``last`` has the addresses that were published before.
     - Endpoints on hold are left out while enough others are up.
+    - With a ``selection`` by weight, endpoints of weight 0 are standbys for the others of their priority.
 
     With ``separate_families``, these rules apply to IPv4 and to IPv6 separately.
     """
@@ -140,6 +141,7 @@ def _select(
         # The best priority comes from the ready endpoints, so that fail-open does not prefer a dead one to its standby.
         best = min((endpoint.priority for endpoint in ready or chosen), default=0)
         chosen = tuple(endpoint for endpoint in chosen if endpoint.priority == best)
+    chosen = _apply_zero_weights(service, chosen, ready)
     published = tuple(endpoint.address for endpoint in _limit_answers(service, chosen, down))
     # With a healthy standby in DNS, for example, fail-open keeps nothing and must not be reported.
     fail_open = fail_open and not down.isdisjoint(published)
@@ -163,6 +165,18 @@ def _remove_unready(
     up = tuple(endpoint for endpoint in eligible if endpoint.address not in down)
     rested = tuple(endpoint for endpoint in up if endpoint.address not in waiting)
     return rested if len(rested) >= max(1, service.min_up) else up
+
+
+def _apply_zero_weights(
+    service: Service, chosen: tuple[Endpoint, ...], ready: tuple[Endpoint, ...] = ()
+) -> tuple[Endpoint, ...]:
+    """Keep the endpoints with a positive weight, or those with weight 0 if only such are ready."""
+    if service.selection == "all":
+        return chosen
+    ready_addresses = {endpoint.address for endpoint in ready}
+    deciding = [endpoint for endpoint in chosen if endpoint.address in ready_addresses] or chosen
+    has_weight = any(endpoint.weight for endpoint in deciding)
+    return tuple(endpoint for endpoint in chosen if bool(endpoint.weight) == has_weight)
 
 
 def _is_fail_open(service: Service, eligible: int, down: int) -> bool:
@@ -196,6 +210,7 @@ def _all_down_addresses(
         return ()
     if service.when_down == "last_good":
         eligible = tuple(endpoint for endpoint in eligible if endpoint.address in last) or eligible
+    eligible = _apply_zero_weights(service, eligible)
     return tuple(endpoint.address for endpoint in _limit_answers(service, eligible))
 
 

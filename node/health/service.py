@@ -17,7 +17,7 @@ from node.util.field_types import WORD, Duration, Label, Percent, Seconds, Word
 from node.util.fields import Key, Spec, Typed, find_problem, to_data
 from node.util.validation import Listed, Text
 from node.zone.field_types import NO_NAME, DomainName
-from node.zone.name import is_wildcard, is_within
+from node.zone.name import is_within
 
 OverrideKind = Literal["drain", "up", "down"]
 
@@ -54,7 +54,8 @@ FALLBACKS_MAX = 16
 TAGS_MAX = 16
 TTL_MAX = 604_800
 _DAY_MS = 86_400_000
-SelectionMode = Literal["all", "weighted", "weighted-one", "sticky", "site", "nearest"]
+SitePreference = Literal["none", "site", "nearest"]
+SelectionMode = Literal["all", "weighted", "sticky"]
 Mode = Literal["active-active", "active-standby"]
 WhenDown = Literal["auto", "nodata", "all", "last_good", "fallback"]
 
@@ -101,7 +102,7 @@ class Endpoint(Spec, frozen=True):
     weight: Annotated[
         int,
         Key(
-            "weight for `selection`; endpoints with more weight come first if `max_answers` omits some",
+            "share of the answers with `selection`; `0`: only if no other is up. Endpoints with more weight come first if `max_answers` omits some",
             ge=0,
             le=2**20 - 1,
             public=True,
@@ -119,7 +120,7 @@ class Endpoint(Spec, frozen=True):
         Typed("ADDRESS"),
         Key("address to probe instead of `address`", public=True),
     ] = ""
-    site: Annotated[Label, Typed("SITE"), Key('location for `selection = "site"`', public=True)] = ""
+    site: Annotated[Label, Typed("SITE"), Key("location for `prefer`", public=True)] = ""
     tags: Annotated[
         tuple[Word, ...],
         Listed,
@@ -292,10 +293,18 @@ class Service(ServiceDefaults, frozen=True):
             public=True,
         ),
     ] = "active-active"
+    prefer: Annotated[
+        SitePreference,
+        Key(
+            "site whose endpoints are answered: `site` is that of the node, `nearest` that of the client's class",
+            group=_ANSWERS,
+            public=True,
+        ),
+    ] = "none"
     selection: Annotated[
         SelectionMode,
         Key(
-            "published addresses that one answer contains; see [health checks](health.md#selection-of-addresses)",
+            "endpoints in one answer: `all`, or one by weight; see [health checks](health.md#selection-of-addresses)",
             group=_ANSWERS,
             public=True,
         ),
@@ -385,8 +394,6 @@ class Service(ServiceDefaults, frozen=True):
     def problems(self) -> Iterator[tuple[str, str]]:
         """Check the keys that depend on each other."""
         yield from super().problems()
-        if self.selection != "all" and is_wildcard(self.fqdn):
-            yield "", "a wildcard is answered with all addresses"
         if self.ttl_min > self.ttl:
             yield "", "ttl_min must be between 0 and the ttl"
         if self.when_down == "fallback" and not self.fallback:

@@ -21,11 +21,12 @@ _LATEST_MS = 253_402_300_799_000
 """The end of the year 9999, the last time that has a text."""
 _NAMES_MAX = 100
 _SELECTIONS = {
-    "weighted": "all published addresses, in an order drawn by weight",
-    "weighted-one": "one published address, drawn by weight",
-    "sticky": "one published address, the same for all clients of a network",
-    "site": "the addresses at the answering node's site, or else all published ones",
-    "nearest": "the addresses at the first healthy site of the client's class, or else all published ones",
+    "weighted": "one endpoint, drawn by weight",
+    "sticky": "one endpoint, the same for all clients of a network",
+}
+_PREFERENCES = {
+    "site": "the answering node's site",
+    "nearest": "the first healthy site of the client's class",
 }
 
 
@@ -354,6 +355,9 @@ def delivery_lines(state: State, service_state: ServiceState) -> Iterator[Line]:
             yield Line(0, f"push target {name} has it (index {plan} since {format_time(delivery.at_ms)})")
         else:
             yield Line(0, f"push target {name} does not have it yet (it has index {plan} of {index})")
+    if service_state.service.prefer != "none":
+        site = _PREFERENCES[service_state.service.prefer]
+        yield Line(0, f"answers come from the endpoints at {site}, or else from all published ones")
     if service_state.service.selection != "all":
         yield Line(0, f"an answer holds {_SELECTIONS[service_state.service.selection]}")
     if service_state.service.ttl_min:

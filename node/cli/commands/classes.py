@@ -35,8 +35,8 @@ _SET = "qdns class set office 10.0.0.0/8 2001:db8::/32\nqdns class set eu --site
 
 _ABOUT = """Give groups of clients their own answers.
 
-A class has networks. It gets its own records (qdns record set --for CLASS), and the nearest site of services with the
-selection nearest."""
+A class has networks. It gets its own records (qdns record set --for CLASS), and the nearest site of services with
+--prefer nearest."""
 
 # The other commands differ from the usual ones: show also takes an address, set also creates, and delete does not ask.
 class_ = command_group(CLASS, COLUMNS, about=_ABOUT, example="office", verbs=("list",))

@@ -33,7 +33,7 @@ class ClientClass(Spec, frozen=True):
         tuple[Label, ...],
         Listed,
         Typed("SITE"),
-        Key("sites of endpoints for the selection `nearest`, the nearest first", public=True),
+        Key('sites of endpoints for `prefer = "nearest"`, the nearest first', public=True),
     ] = ()
 
 

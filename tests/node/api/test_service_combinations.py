@@ -37,9 +37,11 @@ COMBINATIONS: list[tuple[dict[str, Any], list[str] | str]] = [
     (second(priority=2), "priority of 192.0.2.2 has no effect"),
     (second(priority=2) | {"max_answers": 1}, [A]),
     (second(weight=0), "weight of 192.0.2.2 has no effect"),
-    (second(weight=5) | {"selection": "site"}, "weight of 192.0.2.2 has no effect"),
-    (second(weight=5) | {"selection": "weighted-one"}, [A, B]),
+    (second(weight=5) | {"prefer": "site"}, "weight of 192.0.2.2 has no effect"),
+    (second(weight=5) | {"selection": "weighted"}, [A, B]),
+    (second(weight=0) | {"selection": "weighted"}, [A]),
     (second(weight=5) | {"max_answers": 1}, [B]),
+    ({"prefer": "nearest", "max_answers": 1}, "prefer nearest has no effect"),
     ({"selection": "sticky", "max_answers": 1}, "only one address is published"),
     ({"fallback": [FALLBACK]}, [A, B]),
     ({"fallback": [FALLBACK], "when_down": "nodata"}, "fallback has no effect with when_down = nodata"),
@@ -158,7 +160,7 @@ def test_status_names_settings_without_effect(api: Api) -> None:
         problems = api.get("/v1/status").json()["problems"]
         return [problem["text"] for problem in problems if problem["code"] == "setting_without_effect"]
 
-    api.put(PATH, json=BASE | {"selection": "site"})
+    api.put(PATH, json=BASE | {"prefer": "site"})
     assert ["no endpoint has a site" in text for text in warnings()] == [True]
     api.put(f"{PATH}/endpoints/{A}", json={"site": "fra"})
     assert [] == warnings()

@@ -149,7 +149,7 @@ def test_push_target_that_is_behind() -> None:
 def test_setting_without_effect_in_a_service_that_is_up(cluster: FakeCluster) -> None:
     ((fqdn, known),) = cluster.state.services.items()
     endpoints = tuple(structs.replace(endpoint, site="") for endpoint in known.service.endpoints)
-    service = structs.replace(known.service, selection="site", endpoints=endpoints)
+    service = structs.replace(known.service, prefer="site", endpoints=endpoints)
     services = cluster.state.services.set(fqdn, structs.replace(known, service=service))
     cluster.state = structs.replace(cluster.state, services=services)
     watched = Watched(cluster)

@@ -183,7 +183,7 @@ SERVICES = st.builds(
     st.booleans(),
     st.sampled_from([0, 1]),
     st.sampled_from([Check("tcp", 80), Check("push", 0)]),
-    st.sampled_from(["all", "weighted-one", "sticky", "site"]),
+    st.sampled_from(["all", "weighted", "sticky"]),
 )
 TIMES = st.integers(0, 60).map(lambda seconds: 1_700_000_000_000 + seconds * 1000)
 ACTIONS = st.one_of(votes(ADDRESSES), interventions(ADDRESSES, TIMES))

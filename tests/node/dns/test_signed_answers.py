@@ -112,7 +112,7 @@ class World:
         self.resolvers = [Resolver() for _ in range(3)]
         self.cache: deque[tuple[int, dns.message.Message, str, str]] = deque(maxlen=30)
         self.node = Node(keyring=KEYRING)
-        selections = self.random.sample(("weighted-one", "sticky", "site", "weighted"), len(SERVICES))
+        selections = self.random.sample(("weighted", "sticky", "all", "weighted"), len(SERVICES))
         for label, selection in zip(SERVICES, selections, strict=True):
             endpoints = tuple(Endpoint(f"192.0.2.{number}", weight=number) for number in (1, 2, 3))
             fqdn = from_text(label, ZONE)

@@ -14,7 +14,7 @@ from node.dns.respond import respond
 from node.dns.worker.native import StreamReader
 from node.dns.worker.policy import Policy
 from node.health.check import Check
-from node.health.service import Endpoint, SelectionMode, Service
+from node.health.service import Endpoint, Service, SitePreference
 from node.state.model.command import CastVotes, ChangeZone, Command, HealthVote, PutService
 from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
@@ -29,9 +29,9 @@ OFFICE, EU, US, OTHER = "10.1.2.3", "198.51.100.7", "203.0.113.9", "192.0.2.99"
 FRA, NYC, SIN = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 
 
-def by_site(selection: SelectionMode) -> PutService:
+def by_site(prefer: SitePreference) -> PutService:
     endpoints = Endpoint(FRA, site="fra"), Endpoint(NYC, site="nyc"), Endpoint(SIN, site="sin")
-    return PutService(Service(WWW, ZONE, Check("tcp", 80), endpoints, selection=selection))
+    return PutService(Service(WWW, ZONE, Check("tcp", 80), endpoints, prefer=prefer))
 
 
 def put(label: str, type_: str, text: str) -> ChangeZone:

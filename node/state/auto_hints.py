@@ -62,7 +62,8 @@ def answers_vary(state: State, zone: Name, name: Name) -> bool:
     service_state = state.services.get(name)
     if service_state is None or service_state.service.zone != zone:
         return False
-    return answering_service(state, service_state).service.selection != "all"
+    service = answering_service(state, service_state).service
+    return service.selection != "all" or service.prefer != "none"
 
 
 def crowded_target(zone: Zone, replacements: list[Replacement]) -> Name | None:

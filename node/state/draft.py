@@ -51,6 +51,7 @@ from node.zone.rrset import (
     NS,
     NSEC3PARAM,
     SOA,
+    A,
     RRset,
     make_rrset,
     served_rrset,
@@ -117,6 +118,7 @@ class Draft:
         self._touched: dict[str, dict[Any, None]] = {"services": self._services}
         """The keys that were written, by table. A dict keeps their order, which a set would not."""
         self._later: dict[Name, dict[tuple[Name, int], Replacement]] = {}
+        self._hint_targets: dict[tuple[Name, Name], None] = {}
         self._names_left = CHANGED_NAMES_MAX if entry.command.has_signing_limit else inf
         self._refusal: Refused | None = None
         """A refusal that arose deep inside a change. ``finish`` returns it even if the command reports success."""
@@ -179,6 +181,9 @@ class Draft:
     def mark_service(self, fqdn: Name) -> None:
         """Record that a service changed."""
         self._services[fqdn] = None
+        service_state = self.state.services.get(fqdn)
+        if service_state is not None:
+            self.refresh_hints(service_state.service.zone, fqdn)
 
     def put_zone(self, zone: Zone, touched: Collection[Name] | None = None) -> None:
         """Put a zone version in which only RRsets at the names ``touched`` may differ, None for any.
@@ -347,6 +352,13 @@ class Draft:
 
     def make_later_changes(self) -> None:
         """Make the changes that ``change_later`` collected. This runs at the end of each command."""
+        targets, self._hint_targets = self._hint_targets, {}
+        for zone_name, target in targets:
+            zone = self.state.zones.get(zone_name)
+            if zone is not None:
+                # Any change of the target's A records fills in the hints again, also one that changes nothing.
+                changes = self._later.setdefault(zone_name, {})
+                changes.setdefault((target, A), Replacement(target, A, zone.get(target, A)))
         later, self._later = self._later, {}
         for name, replacements in later.items():
             zone = self.state.zones.get(name)
@@ -399,9 +411,8 @@ class Draft:
     def refresh_hints(self, zone_name: Name, target: Name) -> None:
         """Update the automatic hints for a name whose answers may have begun or ceased to vary."""
         zone = self.state.zones.get(zone_name)
-        if zone is not None:
-            for name, type_ in zone.hint_followers.get(target, ()):
-                self.change_later(zone_name, Replacement(name, type_, zone.get(name, type_)))
+        if zone is not None and target in zone.hint_followers:
+            self._hint_targets[zone_name, target] = None
 
     def next_version(
         self,

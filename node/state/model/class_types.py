@@ -1,5 +1,6 @@
 """Client classes, their maps and their records, as commands and the State hold them."""
 
+from collections.abc import Iterable
 from typing import Annotated
 
 import msgspec
@@ -107,3 +108,7 @@ class ChangeClassRRset(BaseCommand, frozen=True):
     key: ClassRRsetKey
     changes: tuple[Change, ...]
     if_index: int | None = None
+
+    def own_zones(self) -> Iterable[Name]:
+        """Return the zone: its automatic hints may change."""
+        return (self.key[0],)

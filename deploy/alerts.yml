@@ -122,6 +122,14 @@ groups:
           summary: "{{ $labels.service }} publishes addresses that are down (fail-open)"
           description: "Too many of its endpoints are down. Run: qdns service show {{ $labels.service }}"
 
+      - alert: QuorumdnsHostUnresolved
+        expr: max by (service, host) (qdns_host_unresolved) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.host }}, a target of {{ $labels.service }}, does not resolve"
+          description: "Its last addresses stay for an hour. Run: qdns explain {{ $labels.service }}"
+
       - alert: QuorumdnsFlapping
         expr: sum(increase(qdns_endpoint_transitions_total[10m])) by (instance) > 20
         labels: {severity: warning}

@@ -97,10 +97,14 @@ def show(service: Json, nodes: Sequence[Json], events: Sequence[Json], out: Prin
     """Print a service with its endpoints, votes and recent events."""
     out.heading("   ".join(_head(service)))
     definition = service["definition"]
-    out.line(
-        f"check  {service['check_text']}   every {definition['interval']}   timeout {definition['timeout']}   "
-        f"rise {definition['rise']}   fall {definition['fall']}"
-    )
+    if service["checked"]:
+        out.line(
+            f"check  {service['check_text']}   every {definition['interval']}   timeout {definition['timeout']}   "
+            f"rise {definition['rise']}   fall {definition['fall']}"
+        )
+    else:
+        out.line("check  none")
+        nodes = ()
     for line in map(out.commands, settings(service)):
         out.line(line)
     out.line()
@@ -109,10 +113,28 @@ def show(service: Json, nodes: Sequence[Json], events: Sequence[Json], out: Prin
         out.line(KEPT)
     for line in (*override_lines(service), *withdrawn_votes(service)):
         out.line(line)
+    if service["hosts"]:
+        out.line()
+        out.heading("Host names")
+        for line in host_lines(service):
+            out.line(line)
     if events:
         out.line()
         out.heading("Events")
         out.table(events, event_columns())
+
+
+def host_lines(service: Json) -> list[str]:
+    """Return the addresses of each host name, and what each node found."""
+    lines = []
+    for host in service["hosts"]:
+        since = f" (since {clock(host['unresolved_at'])})" if host["unresolved_at"] else ""
+        lines.append(f"{host['name']}  {' '.join(host['addresses']) or 'no address'}")
+        lines.append(f"  {host['text']}{since}")
+        for lookup in host["lookups"]:
+            unlike = "  (unlike the majority)" if lookup["outvoted"] else ""
+            lines.append(f"  {lookup['node']}  {lookup['text']}{unlike}")
+    return lines
 
 
 def settings(service: Json) -> list[str]:
@@ -180,7 +202,7 @@ def verdict(endpoint: Json, nodes: Sequence[Json]) -> str:
         return f"{OVERRIDES[override['kind']]}{_until(override)}"
     text = f"{status_view.VERDICTS.get(word, '◐')} {word}"
     if endpoint.get("hold"):
-        text += f" ({waiting(endpoint['wait'])})"
+        text += f" ({waiting(endpoint['hold'])})"
     since_s = age_s(endpoint.get("since_at"))
     if word == "down" and since_s is not None:
         text += f" {short_span(since_s)}"
@@ -234,7 +256,7 @@ def _author_and_reason(row: Json) -> str:
 
 def _is_kept(endpoint: Json, nodes: Sequence[Json]) -> bool:
     """Check whether the present votes have no majority for the verdict."""
-    if endpoint["verdict"] == "undecided":
+    if endpoint["verdict"] == "undecided" or not nodes:
         return False
     voters = endpoint.get("probe_from") or [node["name"] for node in nodes]
     is_up = endpoint["verdict"] == "up"

@@ -119,8 +119,19 @@ def node_columns(own: str) -> tuple[Column, ...]:
 def verdict_summary(service: Json) -> str:
     """Count the endpoints of a service by state: ``● 2 up  ✕ 1 down  ◌ 1 standby``."""
     counts = Counter(_endpoint_state(service, endpoint) for endpoint in service["endpoints"])
-    order = ("up", "down", "undecided", "standby", "flapping", "waiting", "drained", "forced up", "forced down")
-    symbols = VERDICTS | {"forced up": "⚑", "forced down": "⚑"}
+    order = (
+        "up",
+        "down",
+        "undecided",
+        "unresolved",
+        "standby",
+        "flapping",
+        "waiting",
+        "drained",
+        "forced up",
+        "forced down",
+    )
+    symbols = VERDICTS | {"unresolved": "✕", "forced up": "⚑", "forced down": "⚑"}
     return "  ".join(f"{symbols.get(word, '◌')} {counts[word]} {word}" for word in order if counts[word])
 
 
@@ -130,6 +141,8 @@ def _endpoint_state(service: Json, endpoint: Json) -> str:
         return {"drain": "drained", "up": "forced up", "down": "forced down"}[override["kind"]]
     if endpoint.get("reason") in ("flapping", "waiting"):
         return str(endpoint["reason"])
+    if any(host["name"] == endpoint["address"] and host["state"] == "unresolved" for host in service["hosts"]):
+        return "unresolved"
     is_held_back = service.get("mode") == "active-standby" and not endpoint["published"]
     return "standby" if endpoint["verdict"] == "up" and is_held_back else str(endpoint["verdict"])
 

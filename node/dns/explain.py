@@ -1,6 +1,6 @@
 """Explains in sentences why a query gets its response."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 
 import msgspec
@@ -8,12 +8,20 @@ import msgspec
 from node.dns.classes import ClassView, ClassViews
 from node.dns.lookup import STEPS_MAX, Kind, lookup, zone_for
 from node.dns.tree_walk import NameLocation, NameStatus, enabled_rrset, locate
+from node.health.service import alias_target
 from node.state.apply.classes import match_client, unserved_reason
 from node.state.apply.health_evaluation import format_some, names_without_records
 from node.state.apply.leases import describe_lease
 from node.state.changes.history import state_at
-from node.state.service_explanation import Explanation, Line, delivery_lines, explain_service
-from node.state.state import State, is_loaded, is_served
+from node.state.service_explanation import (
+    EndpointExplanation,
+    Explanation,
+    Line,
+    delivery_lines,
+    explain_service,
+    fallback_lines,
+)
+from node.state.state import ServiceState, State, is_loaded, is_served
 from node.util.text import pluralize
 from node.zone.name import NAME_BYTES_MAX, Name, is_within, to_text
 from node.zone.name_tree import NameNode
@@ -63,15 +71,16 @@ def explain(state: State, name: Name, type_: int, client: str = "") -> Explanati
             ttls.append(rrset.ttl)
     last = _walk(state, name, type_, lines)
     lines.extend(_class_lines(common, view, number, name, type_, answer.answer, last))
-    service_state = state.services.get(last) if type_ in (A, AAAA, ANY) else None
-    endpoints = []
-    if service_state is not None:
-        endpoints = [
+    endpoints: list[EndpointExplanation] = []
+    for service_state in _deciding_services(
+        state, (name, *(rrset.name for rrset in answer.answer)), last, type_
+    ):
+        endpoints += (
             endpoint
             for endpoint in explain_service(state, service_state)
-            if type_ == ANY or (":" in endpoint.address) == (type_ == AAAA)
-        ]
-        lines.extend(_service_lines(state, service_state.service.zone, last))
+            if _has_family(service_state, endpoint.address, type_)
+        )
+        lines.extend(_service_lines(state, service_state))
         lines.extend(delivery_lines(state, service_state))
     amount = pluralize(len(records), "record") if records else "no records"
     head = Line(
@@ -286,8 +295,32 @@ def _count(rrset: RRset) -> str:
     return pluralize(len(rrset.rdatas), "record")
 
 
-def _service_lines(state: State, zone: Name, name: Name) -> Iterator[Line]:
-    yield Line(1, f"the addresses of {to_text(name)} follow the health of a service")
+def _deciding_services(state: State, owners: Iterable[Name], last: Name, type_: int) -> list[ServiceState]:
+    """Return the services that choose a CNAME at these names, and the one that chooses the addresses of the last name."""
+    services = []
+    for name in dict.fromkeys((*owners, last)):
+        service_state = state.services.get(name)
+        has_addresses = name == last and type_ in (A, AAAA, ANY)
+        if service_state is not None and (has_addresses or service_state.service.answer == "cname"):
+            services.append(service_state)
+    return services
+
+
+def _has_family(service_state: ServiceState, key: str, type_: int) -> bool:
+    """Return whether an endpoint matters for a query. A host name always does: it may get either family."""
+    return type_ == ANY or key in service_state.hosts or (":" in key) == (type_ == AAAA)
+
+
+def _service_lines(state: State, service_state: ServiceState) -> Iterator[Line]:
+    service = service_state.service
+    zone, name = service.zone, service.fqdn
+    if alias_target(service) is not None:
+        yield Line(1, f"the addresses of {to_text(name)} follow an ALIAS record")
+    elif service.answer == "cname":
+        yield Line(1, f"the CNAME of {to_text(name)} follows the health of a service")
+    else:
+        yield Line(1, f"the addresses of {to_text(name)} follow the health of a service")
+    yield from fallback_lines(state, service_state)
     if zone not in state.zones or not is_within(name, zone):
         yield Line(2, f"its zone {to_text(zone)} is not answered here, the service is only pushed")
 

@@ -35,7 +35,15 @@ It is kept twice as long, or nodes would pass it back and forth.
 SHARED_MAX = 200
 TEXT_CHARACTERS_MAX = 400
 _HAVE_EVENTS = frozenset(
-    {"service_down", "endpoint_down", "fail_open", "push_held", "zone_expired", "refresh_failed"}
+    {
+        "service_down",
+        "endpoint_down",
+        "host_unresolved",
+        "fail_open",
+        "push_held",
+        "zone_expired",
+        "refresh_failed",
+    }
 )
 """The log has events for the beginning and the end of these problems, which receivers get at once."""
 _EVENT_NAMES = {"no_quorum": ("quorum.lost", "quorum.restored"), "node_unreachable": ("node.down", "node.up")}

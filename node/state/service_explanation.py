@@ -6,13 +6,23 @@ from datetime import UTC, datetime
 import msgspec
 
 from node.health.selection import Reason, family_service
-from node.health.service import Endpoint, Maintenance, Override, Service
+from node.health.service import Endpoint, Maintenance, Override, Service, alias_target
 from node.health.verdict import evaluate_votes
 from node.state.apply.health_evaluation import ISOLATED, current_selection
 from node.state.apply.overrides import OVERRIDE_TEXTS
+from node.state.host_explanation import describe_host, describe_report, is_outvoted
 from node.state.model.command import Member
 from node.state.model.command_types import RecordFailure
-from node.state.state import Delivery, EndpointState, Event, MissingVote, ServiceState, State, iter_events_after
+from node.state.state import (
+    Delivery,
+    EndpointState,
+    Event,
+    MissingVote,
+    ServiceState,
+    State,
+    addresses_of,
+    iter_events_after,
+)
 from node.util.text import pluralize
 from node.zone.name import ROOT, sort_key, to_text
 from node.zone.rrset import AAAA, A, RRset, rdata_from_text, type_to_text
@@ -65,6 +75,11 @@ class Explanation(msgspec.Struct, frozen=True):
 
 def explain_service(state: State, service_state: ServiceState) -> tuple[EndpointExplanation, ...]:
     """Explain every endpoint of a service, in the service's order."""
+    target = alias_target(service_state.service)
+    if target is not None:
+        alias_lines = (Line(0, f"it is an ALIAS of {target}"), *_host_lines(state, service_state, target))
+        has_addresses = bool(addresses_of(service_state, target))
+        return (EndpointExplanation(target, has_addresses, "up" if has_addresses else "down", alias_lines),)
     reasons = dict(current_selection(service_state).reasons)
     states = dict(service_state.endpoints)
     votes = sum(len(endpoint_state.votes) for _, endpoint_state in service_state.endpoints)
@@ -78,6 +93,7 @@ def explain_service(state: State, service_state: ServiceState) -> tuple[Endpoint
         why = "maintenance keeps DNS as it was" if _is_maintained(service_state) else _HEADLINES[reason]
         lines = (
             Line(0, f"{endpoint.address} is {'' if published else 'not '}published: {why}"),
+            *_host_lines(state, service_state, endpoint.address),
             *_operator_lines(service_state, endpoint.address),
             *_verdict_lines(state, service_state.service, endpoint, states[endpoint.address], cleared),
             *_hold_lines(service_state.service, states[endpoint.address]),
@@ -107,14 +123,11 @@ def explain_address(state: State, address: str, rrsets: Iterable[RRset]) -> Expl
     endpoints = []
     for fqdn in sorted(state.services, key=sort_key):
         service_state = state.services[fqdn]
-        if any(endpoint.address == address for endpoint in service_state.service.endpoints):
-            (endpoint,) = (
-                explanation
-                for explanation in explain_service(state, service_state)
-                if explanation.address == address
-            )
-            first = Line(0, f"{to_text(fqdn)}: {endpoint.lines[0].text}")
-            endpoints.append(msgspec.structs.replace(endpoint, lines=(first, *endpoint.lines[1:])))
+        keys = {key for key, _ in service_state.endpoints if address in addresses_of(service_state, key)}
+        for endpoint in explain_service(state, service_state) if keys else ():
+            if endpoint.address in keys:
+                first = Line(0, f"{to_text(fqdn)}: {endpoint.lines[0].text}")
+                endpoints.append(msgspec.structs.replace(endpoint, lines=(first, *endpoint.lines[1:])))
     if not endpoints:
         lines.append(Line(0, "it is an endpoint of no service"))
     records = tuple(f"{name} {type_to_text(type_)} {address}" for name in names_with_address[:_NAMES_MAX])
@@ -149,6 +162,32 @@ _HEADLINES: Mapping[Reason, str] = {
     "forced up": "it is forced up",
     "forced down": "it is forced down",
 }
+
+
+def _host_lines(state: State, service_state: ServiceState, name: str) -> Iterator[Line]:
+    """Explain the addresses of an endpoint or fallback if it is a host name."""
+    host = service_state.hosts.get(name)
+    if host is None:
+        return
+    since = f" (since {format_time(host.unresolved_ms)})" if host.unresolved_ms else ""
+    yield Line(1, f"{name} has {' '.join(host.addresses) or 'no address'}: {describe_host(name, host)}{since}")
+    reports = dict(host.reports)
+    for member in state.members if reports else ():
+        report = reports.get(member.name)
+        if report is None:
+            yield Line(2, f"{member.name} has no result")
+        else:
+            unlike = ", unlike the majority" if is_outvoted(host, report) else ""
+            yield Line(
+                2, f"{member.name} finds {describe_report(report)} since {format_time(report.at_ms)}{unlike}"
+            )
+
+
+def fallback_lines(state: State, service_state: ServiceState) -> Iterator[Line]:
+    """Explain the addresses of the fallbacks that are host names."""
+    for name in service_state.service.fallback:
+        for line in _host_lines(state, service_state, name):
+            yield Line(1, f"the fallback {line.text}") if line.depth == 1 else line
 
 
 def _operator_lines(service_state: ServiceState, address: str) -> Iterator[Line]:
@@ -199,6 +238,9 @@ def _verdict_lines(
     endpoint_state: EndpointState,
     cleared: Mapping[str, Event],
 ) -> Iterator[Line]:
+    if service.check.kind == "none":
+        yield Line(1, f"verdict {endpoint_state.verdict}: the service has no health check")
+        return
     voters, votes = _voters(state, endpoint), dict(endpoint_state.votes)
     missing_votes = dict(endpoint_state.withdrawn_votes)
     ups = {name: vote.up for name, vote in endpoint_state.votes}
@@ -310,6 +352,10 @@ def _change_lines(
         yield Line(1, "the votes decide again when that ends")
     elif reason in ("flapping", "waiting"):
         yield Line(1, "it is published earlier if no better endpoint is left")
+    elif service.check.kind == "none":
+        host = service_state.hosts.get(address)
+        if host is not None and host.service is not None:
+            yield Line(1, "it is a service, and is down while all of its own endpoints are")
     elif service.check.kind == "push":
         yield Line(1, _report_text(service, endpoint.verdict))
     elif reason in ("down", "kept") or endpoint.verdict == "down":

@@ -8,10 +8,11 @@ from collections.abc import Callable
 from typing import Any, TypeVar
 
 from immutables import Map
+from msgspec.structs import replace
 
 from node.state.all_kinds import KINDS
 from node.state.changes.audit_log import find_entry
-from node.state.state import AuditEntry, AuditLog, Event, State, ZoneView
+from node.state.state import AuditEntry, AuditLog, Event, ServiceState, State, ZoneView
 from node.zone.name import Name, to_text
 
 T = TypeVar("T")
@@ -29,7 +30,7 @@ def update_view(view: ZoneView, state: State) -> ZoneView:
     if state.services is not old.services:
         services = Map(
             {
-                fqdn: service_state
+                fqdn: _hide_lookups(service_state)
                 for fqdn, service_state in state.services.items()
                 if service_state.service.zone in zones
             }
@@ -73,6 +74,22 @@ def update_view(view: ZoneView, state: State) -> ZoneView:
         events_next=events_next,
         **objects,
     )
+
+
+def _hide_lookups(service_state: ServiceState) -> ServiceState:
+    """Keep only the agreed addresses of host names that an administrator chose.
+
+    Their look-ups have no limits, so the details may name other clients' zones and what internal resolvers say.
+    """
+    if all(host.is_limited for host in service_state.hosts.values()):
+        return service_state
+    hosts = {
+        name: host
+        if host.is_limited
+        else replace(host, reports=(), problem="", lookup=host.lookup and name, names=())
+        for name, host in service_state.hosts.items()
+    }
+    return replace(service_state, hosts=hosts)
 
 
 def readable_audit(state: State) -> AuditLog:

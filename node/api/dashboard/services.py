@@ -116,9 +116,11 @@ def _with_details(context: ApiContext, rows: list[ServiceSummary], status: Clust
     timelines = verdict_timelines(state, context.cluster.now_ms(), [read_name(row["fqdn"]) for row in services])
     for service in services:
         fqdn, zone = read_name(service["fqdn"]), read_name(service["zone"])
+        hosts = {host["name"]: host for host in service["hosts"]}
         for endpoint in service["endpoints"]:
             endpoint["by_node"] = {vote["node"]: vote for vote in endpoint["votes"]}
-            endpoint["held"] = _has_no_majority(endpoint, len(state.members))
+            endpoint["host"] = hosts.get(endpoint["address"])
+            endpoint["held"] = service["checked"] and _has_no_majority(endpoint, len(state.members))
             # The Raft thread may have added the endpoint after the timelines were made.
             endpoint["cells"] = timelines.get((fqdn, endpoint["address"]), ["undecided"] * TIMELINE_MINUTES)
         service["pushes"] = [
@@ -130,8 +132,11 @@ def _with_details(context: ApiContext, rows: list[ServiceSummary], status: Clust
 
 
 def _is_healthy(service: ServiceSummary) -> bool:
-    return not service.fail_open and all(
-        endpoint.verdict == "up" and not endpoint.override for endpoint in service.endpoints
+    is_resolved = all(host.state == "resolved" for host in service.hosts)
+    return (
+        is_resolved
+        and not service.fail_open
+        and all(endpoint.verdict == "up" and not endpoint.override for endpoint in service.endpoints)
     )
 
 

@@ -19,6 +19,7 @@ from node.api.monitoring.delivery_problems import (
     find_receiver_problems,
     find_transfer_problems,
 )
+from node.api.monitoring.host_problems import find_host_problems
 from node.api.monitoring.node_problems import (
     find_clock_problems,
     find_config_problems,
@@ -123,6 +124,7 @@ def _find_zone_problems(context: ApiContext, state: State, now_ms: int) -> Itera
         yield problem_row(fault.code, fault.severity, fault.text, "qdns zone show", fault.subject)
     for stored in unsettled_services(state):
         yield from find_service_problems(state, service_row(stored), stored, now_ms)
+    yield from find_host_problems(state, now_ms)
 
 
 def _summarize(replica_problems: list[StatusProblem]) -> Iterator[StatusProblem]:

@@ -9,13 +9,15 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from heapq import nsmallest
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, get_args
 
 from node.api.context import ApiContext
+from node.api.monitoring.host_problems import iter_hosts
 from node.api.v1.push import TARGETS
 from node.api.v1.rows import Row
 from node.api.v1.service_rows import ServiceSummary, service_row
 from node.metrics.counters import Histogram
+from node.state.host_explanation import HostStatus, host_status, is_outvoted
 from node.state.state import State
 from node.zone.name import Name, plain, sort_key
 
@@ -283,6 +285,7 @@ def _state_metrics(context: ApiContext) -> Iterator[Metric]:
         "zone",
     )
     yield from _service_metrics(services)
+    yield from _host_metrics(state)
     yield from _push_metrics(state, pushes[:TARGETS_MAX])
 
 
@@ -322,6 +325,26 @@ def _service_metrics(services: Sequence[ServiceSummary]) -> Iterator[Metric]:
     yield _gauge("endpoint_vote_up", "A node's health vote: 1 up, 0 down.", up, *labels, "node")
     text = "Duration of the probe behind a node's health vote."
     yield _gauge("endpoint_probe_seconds", text, times, *labels, "node")
+
+
+def _host_metrics(state: State) -> Iterator[Metric]:
+    counts = dict.fromkeys(get_args(HostStatus), 0)
+    outvoted = dict.fromkeys((member.name for member in state.members), 0)
+    unresolved = []
+    for fqdn, name, host, _ in iter_hosts(state):
+        counts[host_status(host)] += 1
+        if host.unresolved_ms:
+            unresolved.append((fqdn, name))
+        for node, report in host.reports:
+            outvoted[node] = outvoted.get(node, 0) + is_outvoted(host, report)
+    text = "Host names of services and ALIAS records, by whether they resolve."
+    yield _gauge("host_names", text, [((status,), count) for status, count in counts.items()], "status")
+    text = "1 for a host name of a service or ALIAS that does not resolve."
+    yield _gauge(
+        "host_unresolved", text, [(key, 1) for key in nsmallest(ENDPOINTS_MAX, unresolved)], "service", "host"
+    )
+    text = "Host names for which a node finds other addresses than the majority."
+    yield _gauge("host_names_outvoted", text, [((node,), count) for node, count in outvoted.items()], "node")
 
 
 def _push_metrics(state: State, rows: Sequence[Row]) -> Iterator[Metric]:

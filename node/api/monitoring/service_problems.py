@@ -69,7 +69,8 @@ def find_service_problems(
         for endpoint in down:
             against = sum(not vote.up for vote in endpoint.votes)
             voters = len(endpoint.probe_from) or len(state.members)
-            text = f"{fqdn} {endpoint.address} is withdrawn: {against} of {voters} nodes voted down"
+            why = f"{against} of {voters} nodes voted down" if against else "it is down"
+            text = f"{fqdn} {endpoint.address} is withdrawn: {why}"
             yield problem_row(
                 "endpoint_down", "warning", text, "qdns service show", fqdn, since_at=endpoint.since_at
             )

@@ -19,7 +19,7 @@ from node.api.v1.responses import write_response
 from node.api.v1.rows import Row
 from node.api.v1.service_rows import MaintenanceRow, OverrideRow, maintenance_row, override_row
 from node.api.v1.services import find_service, read_address
-from node.health.service import Endpoint, OverrideKind, Service, canonical_address
+from node.health.service import Endpoint, OverrideKind, Service, canonical_endpoint
 from node.state.apply.overrides import ENDPOINTS_MAX
 from node.state.changes.history import HistoryUnavailable, state_at
 from node.state.model.command import Command
@@ -134,7 +134,7 @@ def matches_endpoint(endpoint: Endpoint, pattern: str) -> bool:
     if "/" in pattern:
         return _is_in_network(endpoint.address, pattern)
     try:
-        pattern = canonical_address(pattern.removeprefix("[").removesuffix("]"))
+        pattern = canonical_endpoint(pattern.removeprefix("[").removesuffix("]"))
     except ValueError:
         pattern = pattern.lower()
     return fnmatchcase(endpoint.address, pattern) or fnmatchcase(endpoint.name.lower(), pattern)

@@ -22,7 +22,7 @@ from node.api.http.routes import LIMIT, Route
 from node.state.apply.classes import iter_class_rrsets
 from node.state.apply.health_evaluation import current_selection
 from node.state.apply.signing import own_rrsets
-from node.state.state import ServiceState, State
+from node.state.state import ServiceState, State, addresses_of
 from node.util.addresses import Network
 from node.util.text import PATTERN_CHARACTERS_MAX
 from node.zone.name import BadName, Name, from_text, iter_labels, plain, sort_key, to_text
@@ -201,9 +201,15 @@ def search(state: State, query: SearchQuery) -> Iterator[SearchMatch]:
 def _service_rows(stored: ServiceState, query: SearchQuery) -> Iterator[SearchMatch]:
     service = stored.service
     for endpoint in service.endpoints:
-        type_ = AAAA if ":" in endpoint.address else A
-        text = " ".join((plain(service.fqdn), endpoint.address, endpoint.name, *endpoint.tags))
-        is_in_network = query.network is None or _overlaps(_read_network(endpoint.address), query.network)
+        addresses = addresses_of(stored, endpoint.address)
+        types = (
+            [CNAME] if service.answer == "cname" else [AAAA if ":" in address else A for address in addresses]
+        )
+        type_ = query.type if query.type is not None and query.type in types else min(types, default=A)
+        text = " ".join((plain(service.fqdn), endpoint.address, endpoint.name, *endpoint.tags, *addresses))
+        is_in_network = query.network is None or any(
+            _overlaps(_read_network(address), query.network) for address in addresses
+        )
         if is_in_network and query.type in (None, type_) and query.matches(text):
             place = "in DNS" if endpoint.address in stored.published else "not in DNS"
             reason = dict(current_selection(stored).reasons).get(endpoint.address, "")

@@ -11,10 +11,12 @@ from node.api.http.json_encoding import as_dict
 from node.api.v1.rows import format_time
 from node.health.check import describe_check, write_check
 from node.health.flap_damping import Hold
+from node.health.hosts import HostState
 from node.health.service import Endpoint, Maintenance, Mode, Override, OverrideKind, Service
 from node.health.verdict import HealthVerdict
 from node.state.apply.health_evaluation import current_selection
-from node.state.state import ServiceState
+from node.state.host_explanation import HostStatus, describe_host, describe_report, host_status, is_outvoted
+from node.state.state import ServiceState, addresses_of
 from node.util.fields import hide_secrets, to_data
 from node.zone.name import plain
 
@@ -85,6 +87,27 @@ class EndpointRow(Endpoint, frozen=True, kw_only=True, omit_defaults=False):
 SPEC_IN_ROW[EndpointRow] = Endpoint
 
 
+class LookupRow(Struct):
+    """What one node found for a host name."""
+
+    node: str
+    addresses: list[str]
+    text: Annotated[str, doc("the addresses, or why there are none")]
+    outvoted: Annotated[bool, doc("whether a majority found something else")]
+    at: Annotated[Timestamp, doc("when the result last changed")]
+
+
+class HostRow(Struct):
+    """An endpoint or fallback that is a host name."""
+
+    name: str
+    state: HostStatus
+    addresses: Annotated[list[str], doc("those that count; an unresolved name keeps its last ones for an hour")]
+    text: Annotated[str, doc("where they come from, or why there are none")]
+    unresolved_at: Timestamp
+    lookups: list[LookupRow]
+
+
 class ServiceSummary(Struct):
     """A service in the status."""
 
@@ -95,9 +118,11 @@ class ServiceSummary(Struct):
     ttl_now: int
     mode: Mode
     fail_open: bool
-    published: Annotated[list[str], doc("the addresses that are in DNS")]
+    published: Annotated[list[str], doc("the endpoints or fallbacks that are in DNS: addresses and host names")]
     changed_at: Timestamp
+    checked: Annotated[bool, doc("false with the health check `none`: the nodes do not vote")]
     endpoints: list[EndpointRow]
+    hosts: list[HostRow]
     maintenance: MaintenanceRow | None
 
 
@@ -115,15 +140,45 @@ def service_row(stored: ServiceState) -> ServiceSummary:
     return ServiceSummary(
         fqdn=plain(service.fqdn),
         zone=plain(service.zone),
-        types=sorted({"AAAA" if ":" in endpoint.address else "A" for endpoint in service.endpoints}),
+        types=_record_types(stored),
         ttl=service.ttl,
         ttl_now=stored.ttl,
         mode=service.mode,
         fail_open=stored.fail_open,
         published=list(stored.published),
         changed_at=format_time(max((health.at_ms for _, health in stored.endpoints), default=0)),
+        checked=service.check.kind != "none",
         endpoints=list(_iter_endpoint_rows(stored)),
+        hosts=[_host_row(name, host) for name, host in stored.hosts.items()],
         maintenance=maintenance_row(stored.maintenance),
+    )
+
+
+def _record_types(stored: ServiceState) -> list[str]:
+    if stored.service.answer == "cname":
+        return ["CNAME"]
+    addresses = (address for key, _ in stored.endpoints for address in addresses_of(stored, key))
+    return sorted({"AAAA" if ":" in address else "A" for address in addresses})
+
+
+def _host_row(name: str, host: HostState) -> HostRow:
+    lookups = [
+        LookupRow(
+            node,
+            list(report.addresses),
+            describe_report(report),
+            is_outvoted(host, report),
+            format_time(report.at_ms),
+        )
+        for node, report in host.reports
+    ]
+    return HostRow(
+        name,
+        host_status(host),
+        list(host.addresses),
+        describe_host(name, host),
+        format_time(host.unresolved_ms),
+        lookups,
     )
 
 

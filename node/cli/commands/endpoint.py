@@ -1,7 +1,6 @@
 """The command ``qdns endpoint``."""
 
 import shlex
-from ipaddress import ip_address
 
 import click
 
@@ -57,6 +56,8 @@ def add_endpoint(
 ) -> None:
     """Add or change an endpoint.
 
+    ADDRESS is an IP address or a host name.
+
     It is published until enough nodes vote down. An existing endpoint keeps the settings that you do not give. In
     active-standby mode, a new one without --priority is the last standby.
     """
@@ -69,8 +70,10 @@ def add_endpoint(
 
 def _present_settings(session: Session, fqdn: str, address: str) -> Json:
     """Return the settings of an existing endpoint, as the API replaces all of them."""
+    from node.health.service import canonical_endpoint
+
     try:
-        canonical = str(ip_address(address.strip("[]")))
+        canonical = canonical_endpoint(address.strip("[]"))
     except ValueError:
         return {}  # the API explains the error
     service = session.client.find(f"/v1/services/{segment(fqdn)}")

@@ -247,7 +247,7 @@ def _create_options() -> list[click.Option]:
         ["--check"],
         required=True,
         metavar="URL",
-        help="Health check: http://{}:80/path, https, tcp://{}:5432, tls, udp, dns://{}:53/NAME?type=A, icmp://{}, grpc, exec://NAME or push://60s.",
+        help="Health check: http://{}:80/path, https, tcp://{}:5432, tls, udp, dns://{}:53/NAME?type=A, icmp://{}, grpc, exec://NAME, push://60s or none.",
     )
     return [check, *check_options(), *make_options(options(Service))]
 
@@ -269,6 +269,8 @@ def create_service(
     **options: Any,
 ) -> None:
     """Create a service with its endpoints.
+
+    An ADDRESS is an IP address, a host name, or the name of another service.
 
     Endpoints are published until enough nodes vote down. With --replace the existing records of the name become a service
     in one step; without ADDRESS its present addresses become the endpoints, and without --ttl its TTL stays.

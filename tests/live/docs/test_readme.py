@@ -48,6 +48,8 @@ def test_quick_start(shell: Shell) -> None:
     shell(recover)
     wait_until(lambda: addresses == answer(), "the web server is back")
 
-    shell(own)
+    *create, query_apex = own.splitlines()
+    shell("\n".join(create))
+    assert addresses[1:] == sorted(shell(query_apex).split())
     assert "192.0.2.7\n" == shell("dig +short mail.example.com @127.0.0.1 -p 9000")
     assert addresses[1:] == sorted(shell("dig +short www.example.com @127.0.0.1 -p 9000").split())

@@ -1,0 +1,45 @@
+"""Say in words where the addresses of a host name come from. All commands and pages show these texts."""
+
+from typing import Literal
+
+from node.health.hosts import KEEP_MS, HostReport, HostState
+
+HostStatus = Literal["resolved", "pending", "unresolved"]
+
+_NO_ADDRESS = "NXDOMAIN or no address"
+
+
+def host_status(host: HostState) -> HostStatus:
+    """Return whether a name has addresses now; ``pending`` until enough nodes have looked it up."""
+    if host.unresolved_ms:
+        return "unresolved"
+    return "resolved" if host.addresses or not host.lookup else "pending"
+
+
+def describe_host(name: str, host: HostState) -> str:
+    """Return where the addresses of a host name come from, or why it has none."""
+    status = host_status(host)
+    if status == "unresolved":
+        kept = f"; its last addresses stay for up to {KEEP_MS // 60_000} minutes" if host.addresses else ""
+        return f"does not resolve: {host.problem or _NO_ADDRESS}{kept}"
+    if status == "pending":
+        return "too few nodes have looked it up"
+    if not host.lookup:
+        return "from this cluster's zones" if host.service is None else "from a service of this cluster"
+    source = {
+        "majority": "found by a majority of the nodes",
+        "differing": "the nodes find different addresses, so those of the first one count",
+    }.get(host.basis, "not yet confirmed by a majority of the nodes")
+    return source if host.lookup == name else f"{source} (a CNAME leads to {host.lookup})"
+
+
+def describe_report(report: HostReport) -> str:
+    """Return what one node found."""
+    return " ".join(report.addresses) or report.problem or _NO_ADDRESS
+
+
+def is_outvoted(host: HostState, report: HostReport) -> bool:
+    """Return whether a majority of the nodes found something else than this one."""
+    if host.unresolved_ms:
+        return bool(report.addresses)
+    return host.basis == "majority" and report.addresses != host.addresses

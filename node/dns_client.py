@@ -116,6 +116,10 @@ class Response:
         return bool(self._header.question_count)
 
     @property
+    def record_count(self) -> int:
+        return self.answer_count + self._header.authority_count + self._header.additional_count
+
+    @property
     def is_authoritative(self) -> bool:
         return bool(self.flags & _AUTHORITATIVE)
 

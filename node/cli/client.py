@@ -7,6 +7,7 @@ It does not use ``node.util.http_client``: it streams events and backups without
 whether a failed write was sent.
 """
 
+import json
 import socket
 import sys
 import time
@@ -154,8 +155,12 @@ class Client:
         environ: Mapping[str, str],
         ca: str | None = None,
         unconfirmed: dict[str, str] | None = None,
+        warnings: list[str] | None = None,
     ) -> None:
-        """With ``unconfirmed``, writes wait for all nodes; it receives those that do not confirm in time."""
+        """With ``unconfirmed``, writes wait for all nodes; it receives those that do not confirm in time.
+
+        ``warnings`` receives those of accepted writes.
+        """
         self.urls = urls
         self._token = token
         self._timeout_s = timeout_s
@@ -164,11 +169,12 @@ class Client:
         self._timeout = (min(CONNECT_TIMEOUT_S, timeout_s), timeout_s + (WAIT_ALL_S if is_waiting else 0))
         self._write_params = {"wait": "all"} if is_waiting else {}
         self._unconfirmed = unconfirmed
+        self._warnings = [] if warnings is None else warnings
         self._session = requests.Session()
         # No proxy and no ~/.netrc for our own nodes.
         self._session.trust_env = False
         self._session.mount(UNIX_SCHEME, UnixAdapter())
-        self._session.hooks["response"].append(self._note_unconfirmed)
+        self._session.hooks["response"] += [self._note_unconfirmed, self._note_warnings]
         self._ca = ca
         # --ca has priority over the variables for all servers.
         self._session.verify = ca or environ.get("REQUESTS_CA_BUNDLE") or environ.get("SSL_CERT_FILE") or True
@@ -179,6 +185,10 @@ class Client:
     def _note_unconfirmed(self, response: requests.Response, **_options: object) -> None:
         if self._unconfirmed is not None and response.status_code == requests.codes.accepted:
             self._unconfirmed.update(response.json()["unconfirmed"])
+
+    def _note_warnings(self, response: requests.Response, **_options: object) -> None:
+        if "Qdns-Warning" in response.headers:
+            self._warnings += json.loads(response.headers["Qdns-Warning"])
 
     def at(self, url: str) -> "Client":
         """Return a client for a single node."""

@@ -240,6 +240,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
         code = getattr(error, "code", None)
         return code if isinstance(code, int) else ExitCode.INTERRUPTED
     code = result if isinstance(result, int) else ExitCode.DONE
+    for warning in session.warnings:
+        _print_error(f"warning: {warning}", session)
     return code or _unconfirmed(session)
 
 

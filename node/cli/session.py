@@ -54,6 +54,8 @@ class Session:
     environ: Mapping[str, str] = field(default_factory=lambda: os.environ)
     unconfirmed: dict[str, str] = field(default_factory=dict)
     """Nodes that have not confirmed a write, and why."""
+    warnings: list[str] = field(default_factory=list)
+    """Warnings of the nodes about accepted writes."""
 
     @cached_property
     def out(self) -> Printer:
@@ -97,7 +99,13 @@ class Session:
         timeout = self.timeout_s if timeout_s is None else timeout_s
         unconfirmed = self.unconfirmed if settings.wait == "all" else None
         return Client(
-            urls, token=token, timeout_s=timeout, environ=self.environ, ca=ca, unconfirmed=unconfirmed
+            urls,
+            token=token,
+            timeout_s=timeout,
+            environ=self.environ,
+            ca=ca,
+            unconfirmed=unconfirmed,
+            warnings=self.warnings,
         )
 
     def show_list(self, path: str, columns: Sequence[Column], name: str) -> None:

@@ -509,6 +509,15 @@ class ChecksTable(Table):
         Meta(max_length=16),
         Key("`ADDRESS:PORT` of servers that show whether this node has a network connection"),
     ] = field(default_factory=list)
+    resolvers: Annotated[
+        list[ServerAddress],
+        Listed,
+        Meta(max_length=3),
+        Key(
+            "`ADDRESS[:PORT]` of the resolvers for [host names](host-names.md); default: those of `/etc/resolv.conf`"
+        ),
+        RELOAD,
+    ] = field(default_factory=list)
     exec: Annotated[dict[Word, ExecTable], Key("programs for `exec` checks, by name")] = field(
         default_factory=dict
     )

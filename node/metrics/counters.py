@@ -42,6 +42,10 @@ class ProbeSummary:
     """Endpoints without a vote because this node cannot check them."""
     why_stale: str = ""
     """At most three reasons why endpoints are stale."""
+    host_names: int = 0
+    """Different names that this node looks up."""
+    host_names_failing: int = 0
+    """Those of them whose last two lookups failed."""
 
 
 class Histogram:

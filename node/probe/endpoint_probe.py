@@ -8,7 +8,7 @@ from itertools import count
 from typing import NamedTuple
 
 from node.health.check import Check
-from node.health.service import Service
+from node.health.service import Service, is_host_name
 from node.health.verdict import ProbeStreak
 from node.probe.result import ProbeResult
 from node.probe.tls import RESUMED_S_MAX
@@ -60,10 +60,16 @@ class EndpointProbe:
     fqdn: Name
     address: str
     target: str
-    """The address to probe; usually the endpoint's own."""
+    """The address or host name to probe; usually the endpoint's own."""
     config: ProbeConfig
     is_remote: bool = True
     """Whether it is reached by the network; local addresses do not prove that the uplink works."""
+    addresses: tuple[str, ...] = ()
+    """The IP addresses of ``target``. Those of a host name are set before each probe."""
+    lookup_problem: str = ""
+    """Why the addresses of a host name may be outdated."""
+    passed_address: str = ""
+    """The address of a host name that passed the last probe."""
     limited_zone: Name | None = None
     """The zone whose share pays for it, if a limited client defined it."""
     due_s: float = 0.0
@@ -87,6 +93,11 @@ class EndpointProbe:
     """Failed probes that could have resumed a TLS session."""
     is_replicated: bool = False
     """Whether the State has this node's current vote."""
+
+    @property
+    def needs_addresses(self) -> bool:
+        """Whether it goes to the addresses of a host name."""
+        return is_host_name(self.target) and self.config.check.kind != "push"
 
     @property
     def is_answering(self) -> bool:

@@ -57,7 +57,7 @@ class IsolationDetector:
         """Return whether there are enough endpoints (rule 1)."""
         if self._applies is None:
             services = {probe.fqdn for probe in self._endpoints}
-            addresses = {probe.target for probe in self._endpoints}
+            addresses = {probe.addresses for probe in self._endpoints}
             self._applies = bool(self._references) or (len(services) > 1 and len(addresses) > 1)
         return self._applies
 

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 
 from node.health.check import Check
-from node.health.service import Service
+from node.health.service import Service, is_host_name
 from node.probe.endpoint_probe import EndpointProbe, ProbeConfig, config_of
 from node.probe.isolation import IsolationDetector
 from node.state.state import EndpointState, ServiceState, State
@@ -66,6 +66,14 @@ class ProbedEndpoints:
         """Return whether it is a reference target, on which nodes do not vote."""
         return probe.fqdn == ROOT
 
+    def set_addresses(self, probe: EndpointProbe, addresses: tuple[str, ...]) -> None:
+        """Set the IP addresses of a probe. They decide whether its results say something about the network."""
+        if addresses != probe.addresses:
+            self._isolation.forget(probe)
+            probe.addresses = addresses
+            probe.is_remote = not all(map(self._is_local, addresses))
+            self._isolation.watch(probe)
+
     def refresh(self, state: State, fqdns: Iterable[Name] | None = None) -> Changes:
         """Update the probes of these services, or of all, from the State."""
         changes = Changes()
@@ -107,7 +115,7 @@ class ProbedEndpoints:
         old = self._probes.get(service.fqdn, {})
         new: dict[str, EndpointProbe] = {}
         for endpoint in service.endpoints:
-            if endpoint.probe_from and self._node not in endpoint.probe_from:
+            if service.check.kind == "none" or (endpoint.probe_from and self._node not in endpoint.probe_from):
                 continue
             probe = old.get(endpoint.address)
             target = endpoint.target
@@ -117,9 +125,9 @@ class ProbedEndpoints:
                     probe.config = config
                     changes.reconfigured.append(probe)
             else:
-                is_remote = config.check.kind != "push" and not self._is_local(target)
-                probe = EndpointProbe(service.fqdn, endpoint.address, target, config, is_remote)
-                self._isolation.watch(probe)
+                probe = EndpointProbe(service.fqdn, endpoint.address, target, config, is_remote=False)
+                if config.check.kind != "push" and not is_host_name(target):
+                    self.set_addresses(probe, (target,))
                 changes.new.append(probe)
             probe.limited_zone = service.zone if endpoint.address in limited else None
             new[endpoint.address] = probe

@@ -12,19 +12,24 @@ import structlog
 
 from node.config.schema import ChecksTable
 from node.health.check import Check
+from node.health.service import is_host_name
 from node.health.verdict import ProbeStreak, update_streak, wants_recheck
 from node.metrics.counters import ProbeSummary
 from node.probe import checks
+from node.probe.address_reporter import AddressReporter
 from node.probe.checks import ProbeResources
 from node.probe.credential_sources import credential_sources
 from node.probe.endpoint_probe import EndpointProbe, Schedule
 from node.probe.heartbeats import Heartbeats
 from node.probe.history import BEHIND_PERCENT, History, Meter
+from node.probe.host_lookups import HostLookups
+from node.probe.host_probe import probe_host, with_host
 from node.probe.isolation import IsolationDetector
 from node.probe.permissions import CheckPermissions
 from node.probe.probed_endpoints import ProbedEndpoints
+from node.probe.resolver import Resolver
 from node.probe.result import ProbeResult
-from node.probe.shares import PERCENT, Share, Shares, current_share
+from node.probe.shares import PERCENT, Share, Shares, connection_count, current_share
 from node.probe.voter import Voter, is_up_for_others, why_stale
 from node.state.model.command import Command
 from node.state.state import State
@@ -69,7 +74,7 @@ _STALE_CHECK_S = 1.0
 
 
 class Prober:
-    """Probes this node's endpoints and votes on them."""
+    """Probes this node's endpoints and votes on them, and reports the addresses of their host names."""
 
     def __init__(
         self,
@@ -83,6 +88,7 @@ class Prober:
         limits: ProberLimits = _USUAL_LIMITS,
         environ: Mapping[str, str] = os.environ,
         run: Run = checks.run,
+        resolver: Resolver | None = None,
         clock_s: Callable[[], float] = time.monotonic,
         wall_s: Callable[[], float] = time.time,
         random: Callable[[], float] = random_share,
@@ -110,6 +116,17 @@ class Prober:
         self._probed = ProbedEndpoints(node, self._isolation, tuple(table.references), is_local)
         self._voter = Voter(
             node, state, propose, self._isolation, limits.batch_s, self._probe_responsive, random
+        )
+        self.lookups = HostLookups(
+            node,
+            state,
+            Resolver(table.resolvers) if resolver is None else resolver,
+            self.permissions.egress,
+            clock_s,
+            lambda fqdns: self._reporter.compare(fqdns),  # noqa: PLW0108 - the reporter needs the lookups first
+        )
+        self._reporter: AddressReporter = AddressReporter(
+            node, state, propose, self.lookups.result, limits.batch_s
         )
         self._schedule = Schedule()
         self._on_probe = on_probe
@@ -144,6 +161,7 @@ class Prober:
         self._tasks = [
             start_task(self._schedule_probes(), "schedules probes"),
             start_task(self._voter.run(), "sends health votes"),
+            start_task(self._reporter.run(), "reports the addresses of host names"),
         ]
 
     async def stop(self) -> None:
@@ -152,6 +170,7 @@ class Prober:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
         self._tasks.clear()
+        await self.lookups.stop()
         await self._resources.close()
 
     def services_changed(self, fqdns: Iterable[Name] | None = None) -> None:
@@ -185,6 +204,8 @@ class Prober:
             self._isolation.is_isolated,
             len(stale),
             "; ".join(list(dict.fromkeys(map(why_stale, stale)))[:_REASONS_MAX]),
+            len(self.lookups),
+            self.lookups.failing_count,
         )
 
     def record_heartbeat(self, fqdn: Name, address: str) -> bool:
@@ -226,6 +247,7 @@ class Prober:
         if now_s >= self._stale_checked_s + _STALE_CHECK_S:
             self._withdraw_stale_votes(now_s)
             self._shares.review()
+            self.lookups.review()
         if self._meter.turn(now_s, time.thread_time()):
             self._log_lateness()
         self._start_due(now_s)
@@ -241,6 +263,8 @@ class Prober:
             probe = self._schedule.pop_due(now_s)
             if probe is None:
                 break
+            if probe.needs_addresses:
+                self._update_addresses(probe)
             if probe.limited_zone is None:
                 self._meter.start(now_s - probe.due_s)
                 self._start_probe(probe, None)
@@ -254,10 +278,26 @@ class Prober:
             if len(self._running) >= self._limits.probes_max:
                 break
 
+    def _update_addresses(self, probe: EndpointProbe) -> None:
+        """Give a probe the addresses that this node found for its host name, or else those of the State.
+
+        The State has those of our own names, and those that stay published after a name has stopped resolving.
+        """
+        service = self._state().services.get(probe.fqdn)
+        host = None if service is None else service.hosts.get(probe.target)
+        if host is None:  # the endpoint is about to be removed
+            return
+        result = self.lookups.result(probe.fqdn, host)
+        self._probed.set_addresses(probe, result.addresses or host.addresses)
+        probe.lookup_problem = ""
+        if result.error or (host.lookup and result.addresses is None and not host.addresses):
+            probe.lookup_problem = f"this node has no current result of a lookup of {probe.target}"
+
     def _refresh(self, now_s: float) -> None:
         """Update the probed endpoints from the State, and compare changed votes."""
         changed_services, self._changed_services = self._changed_services, {}
         self._refreshed_s = now_s
+        self.lookups.refresh(changed_services)
         changes = self._probed.refresh(self._state(), changed_services)
         for probe in changes.removed:
             self._schedule.remove(probe)
@@ -322,8 +362,8 @@ class Prober:
     def _start_probe(self, probe: EndpointProbe, share: Share | None) -> None:
         probe.task = asyncio.get_running_loop().create_task(self._run_probe(probe, share))
         if share is not None:
-            check = probe.config.check
-            probe.task.add_done_callback(lambda _: self._shares.release(share, check))
+            count = connection_count(probe)
+            probe.task.add_done_callback(lambda _: self._shares.release(share, count))
         self._running.add(probe.task)
         probe.task.add_done_callback(self._probe_ended)
 
@@ -353,10 +393,13 @@ class Prober:
         current_share.set(share)
         started_s = self._clock_s()
         config, resume = probe.config, probe.may_resume(started_s)
+        check = with_host(config.check, probe.address) if is_host_name(probe.address) else config.check
+
+        def run_at(address: str) -> Awaitable[ProbeResult]:
+            return self._run(check, probe.fqdn, address, config.timeout_s, self._resources, resume)
+
         try:
-            result = await self._run(
-                config.check, probe.fqdn, probe.target, config.timeout_s, self._resources, resume
-            )
+            result = await (probe_host(probe, run_at) if probe.needs_addresses else run_at(probe.target))
         except Exception:
             logger.exception("probe.failed", fqdn=to_text(probe.fqdn), address=probe.address)
             result = ProbeResult(False, 0, "internal error in the probe", tried=False)

@@ -163,15 +163,14 @@ class Shares:
             return None
         del share.waiting[probe]
         self._turns[zone] = self._turns.pop(zone)  # the zone goes to the end of the line
-        parts = _parts(probe.config.check)
-        share.connections += len(parts)
-        self._free_connections -= len(parts)
-        share.charge(sum(map(_start_cost_s, parts)))
+        count = connection_count(probe)
+        share.connections += count
+        self._free_connections -= count
+        share.charge(sum(map(_start_cost_s, _parts(probe.config.check))) * max(1, len(probe.addresses)))
         return probe
 
-    def release(self, share: Share, check: Check) -> None:
-        """Give back the connections of a probe."""
-        count = len(_parts(check))
+    def release(self, share: Share, count: int) -> None:
+        """Give back the ``connection_count`` that a probe had at its start."""
         share.connections -= count
         self._free_connections += count
 
@@ -192,6 +191,11 @@ class Shares:
                 "use longer intervals or shorter timeouts, or raise [egress] probe_share"
             )
             faults.begin(Fault("probes_limited", "warning", text, held_zones[0]), for_s=_PROBLEM_S)
+
+
+def connection_count(probe: EndpointProbe) -> int:
+    """Return how many connections a probe may open at once."""
+    return len(_parts(probe.config.check)) * max(1, len(probe.addresses))
 
 
 def _start_cost_s(check: Check) -> float:

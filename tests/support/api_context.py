@@ -1,5 +1,6 @@
 """The context of an API whose components are stubs."""
 
+import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import reduce
 from types import SimpleNamespace
@@ -9,6 +10,10 @@ from node.api.context import ApiContext, FileSettings, Token
 from node.api.http.watchers import Watchers
 from node.api.peers import PeerDirectory, Peers
 from node.metrics.counters import NodeCounters, ProbeSummary
+from node.probe.host_lookups import HostLookups
+from node.state.state import State
+from node.util.egress import EgressPolicy
+from tests.support.probe.resolvers import StubResolver
 
 
 def make_context(
@@ -76,6 +81,7 @@ def _stub_components() -> dict[str, Any]:
             summary=ProbeSummary,
             history=SimpleNamespace(cells=lambda _fqdn, _address, count, _minutes: [None] * count),
             permissions=SimpleNamespace(refusal=lambda *_, **__: None),
+            lookups=HostLookups("", State, StubResolver(), EgressPolicy(), time.monotonic, list),
             record_heartbeat=lambda _fqdn, _address: False,
         ),
         "pusher": SimpleNamespace(progress=tuple, diff=returning(()), refresh=lambda _name: False),

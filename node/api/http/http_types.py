@@ -170,6 +170,8 @@ class Request:
     """The password or token that was entered again in a form."""
     is_confirmed: bool = False
     """Whether the client has confirmed the request with the right password or token."""
+    warnings: list[str] = field(default_factory=list)
+    """Warnings about the commands that were accepted; the response has them in ``Qdns-Warning``."""
     is_tls: bool = False
     """Whether it came over TLS."""
     wait_disconnected: Callable[[], Awaitable[object]] = wait_forever

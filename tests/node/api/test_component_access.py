@@ -38,6 +38,8 @@ ALLOWED = {
 """What any module may use. Add a member only if it cannot show a zone that the handler has not named."""
 ALLOWED_IN = {
     "cluster.propose": {"dispatch.py", "auth/authentication.py", "auth/token_sessions.py"},
+    "prober.lookups.run": {"first_addresses.py"},
+    "prober.lookups.derive_result": {"first_addresses.py"},
     "cluster.change_nodes": {"v1/nodes.py"},
     "dns.names": {"v1/nodes.py"},
     "dns.monitor.warnings": {"monitoring/cluster_status.py"},

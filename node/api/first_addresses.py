@@ -1,0 +1,145 @@
+"""Looks up the new host names of a write before it is proposed, so that its names are answered from the start.
+
+The dispatcher does this for every command, after it has checked the client's rights. Handlers need not know of it.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from node.api.context import ApiContext
+from node.api.http.http_types import Identity
+from node.api.http.problem_details import Problem
+from node.health.service import Service, host_names
+from node.probe.host_lookups import HostLookup, HostResult
+from node.state.host_targets import names_to_look_up
+from node.state.model.command import BatchCommand, Command, PutEndpoint, PutService
+from node.state.model.token_scopes import whole_zones
+from node.state.state import State
+from node.zone.name import Name, from_text, iter_ancestors, plain
+from node.zone.rrset import AAAA, CNAME, A
+
+TIMEOUT_S = 1.8
+"""Seconds for one name."""
+DEADLINE_S = 2.0
+"""Seconds for all names of a command. They are part of the time that a write waits for its commit."""
+
+
+class _NewNames(NamedTuple):
+    """A step that names hosts for the first time."""
+
+    position: int
+    step: PutService | PutEndpoint
+    service: Service
+    """For ``PutEndpoint``, the service with only that endpoint."""
+    names: tuple[str, ...]
+
+
+async def add_first_addresses(
+    context: ApiContext, identity: Identity, command: Command
+) -> tuple[Command, list[str]]:
+    """Return the command with the addresses of its new host names, and a warning for each name without any.
+
+    Raises ``Problem`` for a loop, and if a name that has addresses now would lose them.
+    """
+    steps = list(command.steps) if isinstance(command, BatchCommand) else [command]
+    state, own_zones = context.state().whole, whole_zones(identity.scopes)
+    changes = list(_iter_new_names(state, steps, own_zones))
+    if not changes:
+        return command, []
+    loop = asyncio.get_running_loop()
+    deadline_s = loop.time() + DEADLINE_S
+    is_admin = identity.has_scope("cluster:admin")
+    lookups = await _look_up_all(context, changes)
+    # The zones of the same write will answer for their names, which no resolver knows yet.
+    new_zones = {zone for step in steps for zone in step.own_zones() if zone not in state.zones}
+    warnings, refusals = [], []
+    for position, step, service, names in changes:
+        is_limited = not is_admin or step.is_limited or (isinstance(step, PutService) and bool(step.limited))
+        results = {
+            name: context.prober.lookups.derive_result(lookups[name], service.fqdn, is_limited=is_limited)
+            for name in names
+        }
+        first = tuple((name, result.addresses) for name, result in results.items() if result.addresses)
+        steps[position] = replace(step, first_addresses=first)
+        failures = {
+            name: _describe_failure(name, result, lookups[name], is_limited=is_limited)
+            for name, result in results.items()
+            if (lookups[name].error or not result.addresses)
+            and new_zones.isdisjoint(iter_ancestors(from_text(name)))
+        }
+        texts = [f"{plain(service.fqdn)}: {text}" for text in failures.values()]
+        warnings += texts
+        if loop_name := next((name for name, result in results.items() if result.loop), None):
+            detail = f"{plain(service.fqdn)} cannot point at {loop_name}: {results[loop_name].loop}"
+            refusals.append(Problem("conflict", detail, "point at a name that has addresses of its own"))
+        elif failures and isinstance(step, PutService) and _leaves_gap(state, service, results, own_zones):
+            hint = "correct the name, or try again when it resolves"
+            refusals.append(Problem("conflict", f"{texts[0]}, so the present addresses would be lost", hint))
+    if not is_admin and (warnings or refusals):
+        # An internal name is answered sooner than one that does not exist. The client must not see that.
+        await asyncio.sleep(deadline_s - loop.time())
+    if refusals:
+        raise refusals[0]
+    return replace(command, steps=tuple(steps)) if isinstance(command, BatchCommand) else steps[0], warnings
+
+
+def _iter_new_names(
+    state: State, steps: list[Command], own_zones: tuple[Name, ...] | None
+) -> Iterator[_NewNames]:
+    written: dict[Name, Service] = {}
+    for position, step in enumerate(steps):
+        if isinstance(step, PutService):
+            service = written[step.service.fqdn] = step.service
+        elif isinstance(step, PutEndpoint) and (step.fqdn in written or step.fqdn in state.services):
+            present = written.get(step.fqdn) or state.services[step.fqdn].service
+            service = replace(present, endpoints=(step.endpoint,), fallback=())
+        else:
+            continue
+        if host_names(service) and (names := names_to_look_up(state, service, own_zones)):
+            yield _NewNames(position, step, service, names)
+
+
+async def _look_up_all(context: ApiContext, changes: list[_NewNames]) -> dict[str, HostLookup]:
+    """Look up each name once. Those that do not get their turn within the deadline have an error."""
+    lookups = {
+        name: HostLookup(from_text(name), change.service.zone, error="the lookup took too long")
+        for change in changes
+        for name in change.names
+    }
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(DEADLINE_S):
+            await asyncio.gather(
+                *(context.prober.lookups.run(lookup, TIMEOUT_S) for lookup in lookups.values())
+            )
+    return lookups
+
+
+def _describe_failure(name: str, result: HostResult, lookup: HostLookup, *, is_limited: bool) -> str:
+    if is_limited:
+        if result.addresses:
+            return f"not all addresses of {name} could be looked up"
+        return f"no address was found for {name} that this client may use"
+    return f"{name} could not be looked up ({lookup.error})" if lookup.error else f"{name} has no address"
+
+
+def _leaves_gap(
+    state: State, service: Service, results: Mapping[str, HostResult], own_zones: tuple[Name, ...] | None
+) -> bool:
+    """Return whether the name has records now, and after failed lookups would have none, or lose a family."""
+    zone = state.zones.get(service.zone)
+    if zone is None or service.answer == "cname":
+        return False
+    addresses: list[str] = []
+    for endpoint in service.endpoints:
+        names = names_to_look_up(state, replace(service, endpoints=(endpoint,), fallback=()), own_zones)
+        if not names:  # an IP address, a name of our own, or one that the service already has
+            return False
+        addresses += results[names[0]].addresses or ()
+    present = {type_ for type_ in (A, AAAA, CNAME) if zone.get(service.fqdn, type_) is not None}
+    if not addresses:
+        return bool(present)
+    return not present - {CNAME} <= {AAAA if ":" in address else A for address in addresses}

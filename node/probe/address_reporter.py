@@ -1,0 +1,97 @@
+"""Proposes the results of this node's lookups that differ from its reports in the State.
+
+Nothing is remembered about what was sent. So a report that a new leader or a restart has lost is simply sent again.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+
+import structlog
+
+from node.health.hosts import HostState
+from node.probe.host_lookups import HostResult
+from node.state.model.command import AddressReport, Command, ReportAddresses
+from node.state.state import State
+from node.zone.name import Name
+from raft.proposal import Committed, Outcome
+
+REPORTS_MAX = 250
+"""Number of reports at which a log entry is full. Each can cost as much as a vote."""
+PAUSE_S = 1.0
+"""Minimum seconds between two proposals."""
+WITHDRAW_AFTER_S = 180.0
+"""Seconds of failing lookups after which this node's old result no longer counts against those of the others."""
+_COMPARED_MAX = 250
+"""Number of services that are compared before other tasks get a turn."""
+
+logger = structlog.get_logger()
+
+
+class AddressReporter:
+    """Proposes one ``ReportAddresses`` at a time."""
+
+    def __init__(
+        self,
+        node: str,
+        state: Callable[[], State],
+        propose: Callable[[Command], Awaitable[Outcome]],
+        result_of: Callable[[Name, HostState], HostResult],
+        batch_s: float,
+    ) -> None:
+        self._node = node
+        self._state = state
+        self._propose = propose
+        self._result_of = result_of
+        self._batch_s = batch_s
+        self._pending: dict[Name, None] = {}
+        self._wake = asyncio.Event()
+
+    def compare(self, fqdns: Iterable[Name]) -> None:
+        """Compare the results for these services with the State soon, and propose those that differ."""
+        self._pending.update(dict.fromkeys(fqdns))
+        self._wake.set()
+
+    async def run(self) -> None:
+        """Propose reports until cancelled."""
+        while True:
+            if not self._pending:
+                self._wake.clear()
+                await self._wake.wait()
+                await asyncio.sleep(self._batch_s)
+            try:
+                has_proposed = await self._propose_next()
+            except Exception:
+                logger.exception("report.failed")
+                has_proposed = True
+            await asyncio.sleep(PAUSE_S if has_proposed else 0)
+
+    async def _propose_next(self) -> bool:
+        """Propose the next reports; return False if the State is up to date."""
+        reports: list[AddressReport] = []
+        for number, fqdn in enumerate(list(self._pending), start=1):
+            del self._pending[fqdn]
+            reports += self._iter_new_reports(fqdn)
+            if len(reports) >= REPORTS_MAX:
+                break
+            if number % _COMPARED_MAX == 0:
+                await asyncio.sleep(0)
+        if not reports:
+            return False
+        outcome = await self._propose(ReportAddresses(self._node, tuple(reports)))
+        if not isinstance(outcome, Committed):
+            logger.info("report.outcome_unknown", outcome=str(outcome))
+            self.compare(report.fqdn for report in reports)
+        return True
+
+    def _iter_new_reports(self, fqdn: Name) -> Iterator[AddressReport]:
+        stored = self._state().services.get(fqdn)
+        if stored is None:
+            return
+        for name, host in {host.lookup: host for host in stored.hosts.values() if host.lookup}.items():
+            result, report = self._result_of(fqdn, host), dict(host.reports).get(self._node)
+            if result.failing_s >= WITHDRAW_AFTER_S and report is not None:
+                yield AddressReport(fqdn, name, None)
+            elif result.error or result.addresses is None:
+                continue
+            elif report is None or (report.addresses, report.problem) != (result.addresses, result.loop):
+                yield AddressReport(fqdn, name, result.addresses, result.loop)

@@ -1,0 +1,270 @@
+"""Looks up the host names of all services, each name once and again after its TTL. Only voters do.
+
+What a name gives one service is derived from the answers when it is needed: a limited client's service gets only the
+addresses that it may reach, and a name that leads back to the service gives it none.
+"""
+
+import asyncio
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from typing import Literal, NamedTuple
+from weakref import WeakValueDictionary
+
+import structlog
+
+from node.health.hosts import HostState, limit_addresses
+from node.probe.resolver import Answer, Resolver
+from node.probe.rotation import RotationFilter
+from node.state.state import State
+from node.util.egress import EgressPolicy
+from node.util.faults import Fault, faults
+from node.zone.name import Name, from_text, plain
+from node.zone.rrset import AAAA, A
+
+INTERVAL_S_MIN, INTERVAL_S_MAX = 10.0, 300.0
+TIMEOUT_S = 4.0
+LOOKUPS_MAX = 64
+"""Maximum number of names of each ``_Queue`` that are looked up at once. One zone gets half of that."""
+_CONTRADICTION_S = 2 * INTERVAL_S_MAX
+"""Seconds for which NXDOMAIN for one family is ignored while the other has addresses."""
+
+_Queue = Literal["new", "working", "failing"]
+"""Names wait only for others with the same past, so those that hang do not delay those that work."""
+
+logger = structlog.get_logger()
+
+
+class HostResult(NamedTuple):
+    """What a host name gives one service."""
+
+    addresses: tuple[str, ...] | None
+    """As ``limit_addresses`` returns them; empty if the name has none, None if this node does not know."""
+    loop: str = ""
+    """How CNAME records form a loop, if that is why there is no address."""
+    error: str = ""
+    """Why the last lookup gave no result. ``addresses`` are then from an earlier one."""
+    failing_s: float = 0.0
+    """Seconds for which there has been an ``error``."""
+
+
+@dataclass(slots=True)
+class HostLookup:
+    """A name that is looked up, and its answers so far."""
+
+    name: Name
+    zone: Name
+    """The zone whose share of the lookups it uses: that of its first service."""
+    services: set[Name] = field(default_factory=set)
+    families: dict[int, RotationFilter] = field(default_factory=dict)
+    """By record type. A family is missing until it has had a result."""
+    cnames: tuple[Name, ...] = ()
+    is_loop: bool = False
+    error: str = ""
+    """Why the last lookup failed in one family or both."""
+    failures: int = 0
+    """Number of lookups in a row with an ``error``."""
+    failing_since_s: float | None = None
+    """Since when they have also found no address."""
+
+    @property
+    def queue(self) -> _Queue:
+        if self.failures:
+            return "failing"
+        return "working" if self.families else "new"
+
+    def update(self, ipv4: Answer, ipv6: Answer, now_s: float) -> None:
+        """Process a lookup. A family that fails keeps its addresses."""
+        for type_, answer, other in ((A, ipv4, ipv6), (AAAA, ipv6, ipv4)):
+            if answer.error:
+                continue
+            # A resolver caches each type on its own. If a name is deleted and its A records expire first, the AAAA
+            # records alone must not become the last addresses, which are kept for an hour.
+            is_contradicted = answer.is_nxdomain and bool(other.addresses) and type_ in self.families
+            if not is_contradicted or now_s - self.families[type_].updated_s > _CONTRADICTION_S:
+                self.families.setdefault(type_, RotationFilter()).update(answer.addresses, now_s)
+        if not (ipv4.error and ipv6.error):
+            self.cnames = (*ipv4.cnames, *ipv6.cnames)
+            self.is_loop = ipv4.is_loop or ipv6.is_loop
+        self.error = ipv4.error or (ipv6.error and f"AAAA: {ipv6.error}")
+        self.failures = self.failures + 1 if self.error else 0
+        if not self.error or ipv4.addresses or ipv6.addresses:
+            self.failing_since_s = None
+        elif self.failing_since_s is None:
+            self.failing_since_s = now_s
+
+
+class HostLookups:
+    """The names that this node looks up. Use it in one event loop."""
+
+    def __init__(
+        self,
+        node: str,
+        state: Callable[[], State],
+        resolver: Resolver,
+        egress: EgressPolicy,
+        clock_s: Callable[[], float],
+        on_result: Callable[[Iterable[Name]], None],
+    ) -> None:
+        """``on_result`` gets the services of a name after each of its lookups."""
+        self.resolver = resolver
+        self._node = node
+        self._state = state
+        self._egress = egress
+        self._clock_s = clock_s
+        self._on_result = on_result
+        self._is_voter = False
+        self._hosts: dict[str, HostLookup] = {}
+        self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._names: dict[Name, set[str]] = {}
+        """The keys of ``_hosts`` that each service uses."""
+        self._failing: dict[str, None] = {}
+        """Names whose last two lookups failed; a single failure is no problem of the node."""
+        self._slots: WeakValueDictionary[tuple[_Queue, Name | None], asyncio.Semaphore] = WeakValueDictionary()
+
+    def __len__(self) -> int:
+        return len(self._hosts)
+
+    @property
+    def failing_count(self) -> int:
+        return len(self._failing)
+
+    async def stop(self) -> None:
+        for task in self._tasks.values():
+            task.cancel()
+        await asyncio.gather(*self._tasks.values(), return_exceptions=True)
+        faults.end("lookup_failed")
+
+    def refresh(self, fqdns: Iterable[Name] | None = None) -> None:
+        """Start and end the lookups for these services, or for all."""
+        state = self._state()
+        was_voter, self._is_voter = self._is_voter, any(member.name == self._node for member in state.members)
+        if fqdns is None or was_voter != self._is_voter:
+            fqdns = (*self._names, *state.services)
+        for fqdn in fqdns:
+            stored = state.services.get(fqdn)
+            before = self._names.pop(fqdn, set())
+            names = set()
+            if stored is not None and stored.hosts and self._is_voter:
+                names = self._names[fqdn] = {host.lookup for host in stored.hosts.values() if host.lookup}
+                for name in names - before:
+                    self._add(name, fqdn, stored.service.zone)
+                self._on_result((fqdn,))
+            for name in before - names:
+                self._remove(name, fqdn)
+
+    def review(self) -> None:
+        """Follow a change of this node's role, and report failing lookups. Call it about once a second."""
+        self.refresh(())
+        first = next(iter(self._failing), None)
+        if first is None:
+            faults.end("lookup_failed")
+            return
+        more = f" and {len(self._failing) - 1} more" if len(self._failing) > 1 else ""
+        text = f"it cannot look up {first}{more} ({self._hosts[first].error}); check the name and [checks] resolvers"
+        faults.begin(Fault("lookup_failed", "warning", text))
+
+    def result(self, fqdn: Name, stored: HostState) -> HostResult:
+        """Return what this node has found for a host name of a service."""
+        host = self._hosts.get(stored.lookup)
+        if host is None:
+            return HostResult(None)
+        # After a restart, a family that fails at once has the addresses that this node or the cluster had before.
+        own_report = dict(stored.reports).get(self._node)
+        former = stored.addresses if own_report is None else own_report.addresses
+        return self.derive_result(host, fqdn, former, is_limited=stored.is_limited)
+
+    # --- schedule ----------------------------------------------------------------------------------
+
+    def _add(self, name: str, fqdn: Name, zone: Name) -> None:
+        if name not in self._hosts:
+            self._hosts[name] = HostLookup(from_text(name), zone)
+            self._tasks[name] = asyncio.create_task(self._follow(name, self._hosts[name]))
+        self._hosts[name].services.add(fqdn)
+
+    def _remove(self, name: str, fqdn: Name) -> None:
+        self._hosts[name].services.remove(fqdn)
+        if not self._hosts[name].services:
+            del self._hosts[name]
+            self._failing.pop(name, None)
+            self._tasks.pop(name).cancel()
+
+    async def _follow(self, name: str, host: HostLookup) -> None:
+        while True:
+            try:
+                next_s = await self.run(host, TIMEOUT_S)
+            except Exception:
+                logger.exception("lookup.internal_error", host=name)
+                next_s = self._clock_s() + INTERVAL_S_MAX
+            if not host.failures:
+                self._failing.pop(name, None)
+            elif host.failures == 2:
+                self._failing[name] = None
+                logger.warning("lookup.failed", host=name, detail=host.error)
+            self._on_result(host.services)
+            await asyncio.sleep(next_s - self._clock_s())
+
+    async def run(self, host: HostLookup, timeout_s: float) -> float:
+        """Wait for a free slot, and look up both families within ``timeout_s``. Return the time of the next lookup."""
+        async with self._slot(host.queue, host.zone), self._slot(host.queue, None):
+            started_s = self._clock_s()
+            ipv4, ipv6 = await asyncio.gather(
+                self.resolver.look_up(host.name, A, timeout_s),
+                self.resolver.look_up(host.name, AAAA, timeout_s),
+            )
+        host.update(ipv4, ipv6, self._clock_s())
+        # A family without records has no say: its negative TTL may be missing, and must not cause more queries.
+        ttls_s = [answer.ttl_s for answer in (ipv4, ipv6) if answer.addresses or answer.error]
+        ttl_s = min(ttls_s or (ipv4.ttl_s, ipv6.ttl_s))
+        # Resolvers round down, and still answer from their cache in the last second.
+        return started_s + min(max(ttl_s + 1, INTERVAL_S_MIN), INTERVAL_S_MAX)
+
+    def _slot(self, queue: _Queue, zone: Name | None) -> asyncio.Semaphore:
+        """Return the limit of a queue for one zone, or for all together."""
+        count = LOOKUPS_MAX if zone is None else LOOKUPS_MAX // 2
+        return self._slots.setdefault((queue, zone), asyncio.Semaphore(count))
+
+    # --- results -----------------------------------------------------------------------------------
+
+    def derive_result(
+        self, host: HostLookup, fqdn: Name, former: tuple[str, ...] = (), *, is_limited: bool
+    ) -> HostResult:
+        """Return what a name gives a service. ``former`` has the addresses for a family that has had no result."""
+        addresses: list[str] = []
+        for type_, is_ipv6 in ((A, False), (AAAA, True)):
+            if type_ in host.families:
+                addresses += host.families[type_].addresses
+            else:
+                addresses += (address for address in former if (":" in address) == is_ipv6)
+        is_conclusive = len(host.families) == 2 or (bool(host.families) and bool(addresses))
+        if is_limited:  # a name with forbidden addresses must look like one that does not exist
+            addresses = [address for address in addresses if self._egress.refusal(address, 0) is None]
+        if self._leads_back(host, fqdn):
+            result = HostResult((), f"its CNAME records lead back to {plain(fqdn)}")
+        elif host.is_loop and not is_limited:
+            result = HostResult((), "its CNAME records form a loop or too long a chain")
+        else:
+            result = HostResult(limit_addresses(addresses) if is_conclusive else None)
+        if host.failing_since_s is None:
+            return result
+        return result._replace(error=host.error, failing_s=self._clock_s() - host.failing_since_s)
+
+    def _leads_back(self, host: HostLookup, fqdn: Name) -> bool:
+        """Return whether a name gets its addresses from the service itself, perhaps through other services.
+
+        A resolver sees no loop there, as the service answers with addresses. These would confirm themselves forever.
+        """
+        services = self._state().services
+        waiting, visited = [host.name, *host.cnames], set()
+        while waiting:
+            name = waiting.pop()
+            if name == fqdn:
+                return True
+            if name in visited or name not in services:
+                continue
+            visited.add(name)
+            for inner in services[name].hosts.values():
+                if inner.service is not None:
+                    waiting.append(inner.service)
+                elif inner.lookup in self._hosts:
+                    waiting += (self._hosts[inner.lookup].name, *self._hosts[inner.lookup].cnames)
+        return False

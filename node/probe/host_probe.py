@@ -1,0 +1,81 @@
+"""Probes an endpoint that is a host name: it passes if one of its addresses does."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from functools import lru_cache
+
+import msgspec
+
+from node.health.check import Check, has_option
+from node.probe.endpoint_probe import EndpointProbe
+from node.probe.result import ProbeResult
+from node.util.text import pluralize
+
+HEAD_START_S = 0.25
+"""Seconds for which only the address that passed last is probed, like the delay of RFC 8305 section 5."""
+
+
+@lru_cache(maxsize=16_384)
+def with_host(check: Check, host: str) -> Check:
+    """Return the check with an endpoint's name for the Host header and TLS, where it names no host itself.
+
+    ``https://{}/`` then means what it says. Route 53 does the same, and a CDN serves no other name on its certificate.
+    """
+    if check.parts:
+        parts = (msgspec.structs.replace(part, check=with_host(part.check, host)) for part in check.parts)
+        return msgspec.structs.replace(check, parts=tuple(parts))
+    if check.host or not has_option(check.kind, "host"):
+        return check
+    return msgspec.structs.replace(check, host=host)
+
+
+async def probe_host(probe: EndpointProbe, run: Callable[[str], Awaitable[ProbeResult]]) -> ProbeResult:
+    """Return the first result of ``probe.addresses`` that is up, else one that sums up the failures.
+
+    A node whose lookup has failed may have outdated addresses, so only a success counts for it.
+    """
+    if not probe.addresses:
+        result = ProbeResult(False, 0, f"{probe.target} has no address")
+    else:
+        results = await _run_until_up(probe, run)
+        passed = next((address for address in results if results[address].up), "")
+        probe.passed_address = passed
+        if passed:
+            return replace(results[passed], evidence=f"{passed}: {results[passed].evidence}")
+        result = _sum_up(results)
+    return replace(result, evidence=probe.lookup_problem, tried=False) if probe.lookup_problem else result
+
+
+async def _run_until_up(
+    probe: EndpointProbe, run: Callable[[str], Awaitable[ProbeResult]]
+) -> dict[str, ProbeResult]:
+    """Return the results so far by address. A healthy name costs one connection, however many addresses it has."""
+    if len(probe.addresses) == 1:
+        return {probe.addresses[0]: await run(probe.addresses[0])}
+    tasks: dict[str, asyncio.Future[ProbeResult]] = {}
+    try:
+        if probe.passed_address in probe.addresses:
+            first = tasks[probe.passed_address] = asyncio.ensure_future(run(probe.passed_address))
+            await asyncio.wait((first,), timeout=HEAD_START_S)
+            if first.done() and first.result().up:
+                return {probe.passed_address: first.result()}
+        for address in probe.addresses:
+            if address not in tasks:
+                tasks[address] = asyncio.ensure_future(run(address))
+        for next_result in asyncio.as_completed(tasks.values()):
+            if (await next_result).up:
+                break
+        return {address: task.result() for address, task in tasks.items() if task.done()}
+    finally:
+        for task in tasks.values():
+            task.cancel()
+
+
+def _sum_up(results: dict[str, ProbeResult]) -> ProbeResult:
+    """Return the failure that says most. Addresses that this node cannot probe, as without IPv6, do not count."""
+    address = max(results, key=lambda address: (results[address].tried, results[address].answered))
+    evidence = f"{address}: {results[address].evidence}"
+    if len(results) > 1:
+        evidence += f"; no success at {pluralize(len(results) - 1, 'other address', 'other addresses')}"
+    return replace(results[address], evidence=evidence)

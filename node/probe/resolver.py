@@ -1,0 +1,168 @@
+"""Looks up the IP addresses of host names at recursive resolvers, as a stub resolver (RFC 1034 section 5.3.1).
+
+Names are absolute: search domains and ``/etc/hosts`` do not apply, as they would not for the clients of a zone.
+"""
+
+import asyncio
+import os
+import time
+from collections.abc import Sequence
+from ipaddress import ip_address
+from typing import NamedTuple
+
+import dns.exception
+
+from node.dns_client import NOERROR, NXDOMAIN, BadResponse, Record, Response, ServerAddress, ask, rcode_to_text
+from node.util.addresses import host_of, join, port_of
+from node.zone.name import Name, from_text, is_within
+from node.zone.rrset import AAAA, CNAME, NS, SOA, A
+
+CNAMES_MAX = 16
+"""Maximum number of CNAME records in a chain."""
+RECORDS_MAX = 256
+"""Maximum number of records in a response. Its author may be hostile, and reading 4,000 would block the event loop."""
+_ATTEMPTS_MIN, _ATTEMPTS_MAX = 2, 3
+_REREAD_S = 10.0
+"""Seconds after which ``resolv.conf`` is read again: DHCP clients and VPNs rewrite it."""
+_IN = 1
+_LOCALHOST = from_text("localhost")
+_LOOPBACK = {A: "127.0.0.1", AAAA: "::1"}
+_ADDRESS_BYTES = {A: 4, AAAA: 16}
+_IPV4_MAPPED = bytes(10) + b"\xff\xff"
+_NO_TTL = 2**31
+
+
+class Answer(NamedTuple):
+    """The result of a lookup of one address family."""
+
+    addresses: tuple[str, ...] = ()
+    """Sorted; empty if the name has none, or with an ``error``."""
+    ttl_s: int = 0
+    """The lowest TTL of the records that lead to the result; without addresses, the negative TTL (RFC 2308)."""
+    cnames: tuple[Name, ...] = ()
+    """The targets of the CNAME records that were followed."""
+    is_nxdomain: bool = False
+    is_loop: bool = False
+    """Whether the CNAME records form a loop, or are more than ``CNAMES_MAX``."""
+    error: str = ""
+    """Why there is no result, such as a timeout or SERVFAIL."""
+
+
+class _NoResult(Exception):
+    """A resolver gave no usable response; the message says why."""
+
+
+class Resolver:
+    """Asks the configured resolvers, or those of the system. Use it in one event loop."""
+
+    def __init__(self, servers: Sequence[str] = ()) -> None:
+        self._configured: list[ServerAddress] = []
+        self._system: list[ServerAddress] = []
+        self._reread_at_s = 0.0
+        self._reading = asyncio.Lock()
+        self._last_good: ServerAddress | None = None
+        self.set_servers(servers)
+
+    def set_servers(self, servers: Sequence[str]) -> None:
+        """Use these ``ip:port`` from now on; without any, the resolvers of the system."""
+        self._configured = [(host_of(server), port_of(server)) for server in servers]
+        self._reread_at_s = 0.0
+        self._last_good = None
+
+    async def look_up(self, name: Name, type_: int, timeout_s: float) -> Answer:
+        """Return the records of type A or AAAA within ``timeout_s``. Never raises for a fault of a resolver."""
+        if is_within(name, _LOCALHOST):  # resolvers are not asked for these names (RFC 6761 section 6.3)
+            return Answer((_LOOPBACK[type_],), _NO_TTL)
+        errors = []
+        servers = await self._servers()
+        if not servers:
+            return Answer(error="the system has no resolver")
+        # A single server is asked twice, since a datagram may be lost.
+        attempts = min(max(len(servers), _ATTEMPTS_MIN), _ATTEMPTS_MAX)
+        for server in (servers * attempts)[:attempts]:
+            try:
+                async with asyncio.timeout(timeout_s / attempts):
+                    answer = await _follow_chain(server, name, type_, timeout_s)
+            except TimeoutError:
+                reason = "no response"
+            except OSError as error:
+                reason = os.strerror(error.errno).lower() if error.errno else str(error)
+            except (BadResponse, _NoResult) as error:
+                reason = str(error)
+            else:
+                self._last_good = server
+                return answer
+            errors.append(f"{join(*server)}: {reason}")
+        return Answer(error="; ".join(dict.fromkeys(errors)))
+
+    async def _servers(self) -> list[ServerAddress]:
+        """Return the resolvers, first the one that answered last: a dead one must not delay every lookup."""
+        if not self._configured:
+            async with self._reading:
+                if time.monotonic() >= self._reread_at_s:
+                    self._system = await asyncio.to_thread(read_system_resolvers)
+                    self._reread_at_s = time.monotonic() + _REREAD_S
+        return sorted(self._configured or self._system, key=lambda server: server != self._last_good)
+
+
+def read_system_resolvers(path: str = "/etc/resolv.conf") -> list[ServerAddress]:
+    """Return the name servers of a ``resolv.conf``; none if it cannot be read."""
+    from dns.resolver import Resolver as SystemResolver  # noqa: PLC0415 - few nodes need its memory
+
+    try:
+        return [(str(server), 53) for server in SystemResolver(path).nameservers]
+    except (dns.exception.DNSException, OSError, ValueError):
+        return []
+
+
+async def _follow_chain(server: ServerAddress, name: Name, type_: int, timeout_s: float) -> Answer:
+    """Ask one server, and again for the end of a chain that it left unfinished.
+
+    Only records of the names in the chain count (RFC 5452 section 6). A chain that comes back to one of its names, or is
+    too long, has no addresses. Raises ``OSError``, ``TimeoutError``, ``BadResponse`` or ``_NoResult``.
+    """
+    chain, ttl_s = [name], _NO_TTL
+    while True:
+        asked = chain[-1]
+        response = await ask(server, asked, type_, timeout_s, edns=True)
+        if response.record_count > RECORDS_MAX:
+            raise _NoResult(f"the response has more than {RECORDS_MAX} records")
+        sections = response.read_sections()
+        if sections.rcode not in (NOERROR, NXDOMAIN):
+            raise _NoResult(rcode_to_text(sections.rcode))
+        if not response.has_question or response.is_truncated:
+            raise _NoResult("the response is incomplete")
+        records = [record for record in sections.answer if record.class_ == _IN]
+        cnames = {record.name: record for record in records if record.type == CNAME}
+        while cname := cnames.get(chain[-1]):
+            target, ttl_s = Name(cname.rdata.lower()), min(ttl_s, cname.ttl)
+            if target in chain or len(chain) > CNAMES_MAX:
+                return Answer((), ttl_s, (*chain[1:], target), is_loop=True)
+            chain.append(target)
+        matching = [record for record in records if (record.name, record.type) == (chain[-1], type_)]
+        if matching:
+            ttl_s = min(ttl_s, *(record.ttl for record in matching))
+            return Answer(_read_addresses(matching), ttl_s, tuple(chain[1:]))
+        soa = next((record for record in sections.authority if record.type == SOA), None)
+        is_nxdomain = sections.rcode == NXDOMAIN
+        if soa is None and not is_nxdomain and chain[-1] != asked:
+            continue
+        if soa is None and not is_nxdomain and _is_referral(response, sections.authority):
+            raise _NoResult("the server does not resolve names")
+        negative_ttl_s = 0 if soa is None else min(soa.ttl, int.from_bytes(soa.rdata[-4:]))
+        return Answer((), min(ttl_s, negative_ttl_s), tuple(chain[1:]), is_nxdomain)
+
+
+def _is_referral(response: Response, authority: list[Record]) -> bool:
+    """Return whether a response without answer and SOA record says nothing about the name (RFC 2308 section 2.2.1)."""
+    if response.is_authoritative:
+        return False
+    return not response.offers_recursion or any(record.type == NS for record in authority)
+
+
+def _read_addresses(records: list[Record]) -> tuple[str, ...]:
+    """Return the sorted addresses, without IPv4 addresses in IPv6 form. Raises ``BadResponse``."""
+    if any(len(record.rdata) != _ADDRESS_BYTES[record.type] for record in records):
+        raise BadResponse("an address of the response has the wrong length")
+    rdatas = sorted({record.rdata for record in records if not record.rdata.startswith(_IPV4_MAPPED)})
+    return tuple(str(ip_address(rdata)) for rdata in rdatas)

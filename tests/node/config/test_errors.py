@@ -213,7 +213,7 @@ error: unknown key "fdqn" in services[0]
   |
 2 | fdqn = "x"
   | ^^^^
-  = help: did you mean "fqdn"? one of: fqdn, zone, healthcheck, endpoints, mode, prefer, selection, max_answers, ttl_min, min_voters, when_down, fallback, min_up, separate_families, interval, timeout, recheck, rise, fall, fail_open, rule, flap_limit, failback, ttl"""
+  = help: did you mean "fqdn"?"""
     assert expected == caught.value.render().split("\n\n")[1]
 
 

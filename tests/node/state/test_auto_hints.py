@@ -1,0 +1,191 @@
+"""HTTPS and SVCB records with ``ipv4hint=auto`` and ``ipv6hint=auto``."""
+
+import dns.message
+import dns.rdata
+import pytest
+
+from node.dns.query import parse
+from node.dns.transfer import axfr, ixfr
+from node.push.desired_rrsets import desired_rrsets
+from node.state import snapshot
+from node.state.apply.push_targets import TARGET
+from node.state.auto_hints import FOLLOWERS_MAX, iter_hint_findings
+from node.state.changes.audit_log import find_entry
+from node.state.changes.undo import plan_undo
+from node.state.model.command import ChangeZone, CommitImport, DeleteService, PutService, PutZone, StageImport
+from node.state.model.command_types import DeleteRRset, PutRRset, RemoveRdatas, Target
+from node.state.state import Accepted, Refused
+from node.zone.check import check_zone
+from node.zone.name import from_text
+from node.zone.rrset import SOA, BadRdata, rdata_from_input, rdata_to_text, served_rrset
+from tests.node.state.conftest import SETTINGS, WWW, ZONE, Cluster, rrset, service
+from tests.support.dns.classes import OTHER, Server, put, question
+from tests.support.state.classes import SIGN, for_class
+from tests.support.state.signing import findings
+
+HTTPS = 65
+AUTO = '1 . alpn="h2" ipv4hint=auto ipv6hint=auto'
+ALL = '1 . alpn="h2" ipv4hint="192.0.2.1,192.0.2.2,192.0.2.3"'
+WITHOUT_SECOND = '1 . alpn="h2" ipv4hint="192.0.2.1,192.0.2.3"'
+NO_HINTS = '1 . alpn="h2"'
+
+
+def answered(server: Server, label: str = "www") -> str:
+    """Return the HTTPS records on which the table and the main process agree; a signed zone is validated."""
+    response = server.ask(question(label, HTTPS, dnssec=True), OTHER)
+    if ZONE in server.cluster.state.signing:
+        server.validate(response)
+    return " | ".join(sorted(map(str, response.answer[0])))
+
+
+def wire_text(rdata: bytes) -> str:
+    return dns.rdata.from_wire("IN", "HTTPS", rdata, 0, len(rdata)).to_text()
+
+
+@pytest.mark.parametrize(
+    ("typed", "shown"),
+    [
+        ("1 . ipv6hint=auto alpn=h2 ipv4hint=auto", AUTO),
+        ('1 . ipv4hint="auto" ipv6hint=::', '1 . ipv4hint=auto ipv6hint="::"'),
+        ('1 . ( key999="a ipv4hint=auto b"\n ipv6hint=auto)', '1 . ipv6hint=auto key999="a ipv4hint=auto b"'),
+        ("1 . port=1 ; ipv4hint=auto", '1 . port="1"'),
+    ],
+)
+def test_text(typed: str, shown: str) -> None:
+    rdata = rdata_from_input(HTTPS, typed, ZONE)
+    assert shown == rdata_to_text(HTTPS, rdata)
+    assert rdata == rdata_from_input(HTTPS, shown, None)
+
+
+@pytest.mark.parametrize(
+    "text", ["0 www ipv4hint=auto", "1 . ipv4hint=auto,192.0.2.1", r"\# 8 0001000004000100"]
+)
+def test_bad_text(text: str) -> None:
+    with pytest.raises(BadRdata):
+        rdata_from_input(HTTPS, text, ZONE)
+
+
+@pytest.mark.parametrize("is_signed", [False, True])
+def test_hints_follow_a_service_in_the_same_version(is_signed: bool) -> None:
+    server = Server(put("www", "HTTPS", AUTO), put("@", "HTTPS", AUTO.replace(".", "WWW")), *[SIGN] * is_signed)
+    assert ALL == answered(server)
+    serial = server.cluster.state.zones[ZONE].serial
+    server.vote("192.0.2.2", up=False)
+    assert WITHOUT_SECOND == answered(server)
+    assert WITHOUT_SECOND.replace(" . ", " WWW.example.org. ") == answered(server, "@")
+    zone = server.cluster.state.zones[ZONE]
+    assert serial + 1 == zone.serial
+    assert [] == findings(zone)
+    server.do(put("www", "HTTPS", AUTO))
+    assert zone is server.cluster.state.zones[ZONE]
+    server.do(DeleteService(WWW))
+    assert NO_HINTS == answered(server)
+
+
+def test_hints_follow_plain_records_and_leave_mandatory() -> None:
+    server = Server(put("a", "HTTPS", "1 . mandatory=ipv4hint,ipv6hint ipv4hint=auto ipv6hint=auto"), SIGN)
+    assert "1 ." == answered(server, "a")
+    server.do(put("a", "AAAA", "2001:db8::1"))
+    assert '1 . mandatory="ipv6hint" ipv6hint="2001:db8::1"' == answered(server, "a")
+
+
+def test_records_that_become_equal_are_answered_once() -> None:
+    server = Server(ChangeZone(ZONE, (PutRRset(rrset("a", "HTTPS", AUTO, NO_HINTS)),)), SIGN)
+    assert NO_HINTS == answered(server, "a")
+
+
+def test_no_hints_while_answers_vary() -> None:
+    server = Server(put("www", "HTTPS", AUTO), put("mail", "HTTPS", AUTO))
+    assert NO_HINTS == answered(server, "mail")
+    server.do(for_class("office", "mail", "A"))
+    assert f'{NO_HINTS} ipv4hint="192.0.2.25"' == answered(server, "mail")
+    server.do(PutService(service("192.0.2.1", "192.0.2.2", "192.0.2.3", selection="sticky")))
+    assert NO_HINTS == answered(server)
+    state = server.cluster.state
+    (finding,) = iter_hint_findings(state, state.zones[ZONE])
+    assert "differ by client or weight" in finding.text
+
+
+def test_transfers_and_pushes_have_addresses() -> None:
+    target = Target("far", "rfc2136", "192.0.2.53:53", records="all")
+    server = Server(put("www", "HTTPS", AUTO), TARGET.put(target))
+    serial = server.cluster.state.zones[ZONE].serial
+    server.vote("192.0.2.2", up=False)
+    state = server.cluster.state
+    zone, query = state.zones[ZONE], parse(question("@", 252))
+    soa = zone.get(ZONE, SOA)
+    assert query is not None
+    assert soa is not None
+    for messages, expected in (
+        (axfr(query, zone, soa), [WITHOUT_SECOND]),
+        (ixfr(query, zone, soa, serial), [WITHOUT_SECOND]),
+    ):
+        answer = dns.message.from_wire(next(messages), xfr=True, one_rr_per_rrset=True).answer
+        assert expected == [str(records[0]) for records in answer if records.rdtype == HTTPS][-1:]
+    (pushed,) = (desired for desired in desired_rrsets(state, target)[0].rrsets if desired.type == HTTPS)
+    assert [WITHOUT_SECOND] == list(map(wire_text, pushed.rdatas))
+    assert [ALL] == list(map(wire_text, pushed.owned))
+
+
+def test_remove_and_undo_after_a_failover() -> None:
+    server = Server(put("www", "HTTPS", AUTO))
+    cluster = server.cluster
+    entry = find_entry(cluster.state.audit, cluster.state.index)
+    assert entry is not None
+    server.vote("192.0.2.2", up=False)
+    (difference,) = plan_undo(cluster.state, entry, lambda: None).differences
+    assert "removed" == difference.change
+    server.do(ChangeZone(ZONE, (RemoveRdatas(rrset("www", "HTTPS", AUTO)),)))
+    zone = cluster.state.zones[ZONE]
+    assert (None, {}) == (zone.get(WWW, HTTPS), dict(zone.hint_followers))
+
+
+def test_hints_follow_after_a_restart() -> None:
+    server = Server(put("www", "HTTPS", AUTO))
+    server.cluster.state = snapshot.load(snapshot.dump(server.cluster.state))
+    server.vote("192.0.2.2", up=False)
+    assert WITHOUT_SECOND == answered(server)
+
+
+def test_failover_during_an_import() -> None:
+    server = Server(put("www", "HTTPS", AUTO))
+    server.do(StageImport("i", ZONE, 0, (PutRRset(rrset("new", "HTTPS", AUTO.replace(".", "www"))),)))
+    server.vote("192.0.2.2", up=False)
+    server.do(CommitImport("i", ZONE, 1))
+    assert WITHOUT_SECOND == answered(server)
+    assert WITHOUT_SECOND.replace(" . ", " www.example.org. ") == answered(server, "new")
+
+
+def test_new_zone_has_hints(cluster: Cluster) -> None:
+    apex = from_text("example.net")
+    rrsets = (rrset("example.net.", "HTTPS", AUTO), rrset("example.net.", "A", "192.0.2.9"))
+    cluster.do(PutZone(apex, SETTINGS, rrsets))
+    stored = cluster.state.zones[apex].get(apex, HTTPS)
+    assert stored is not None
+    assert f'{NO_HINTS} ipv4hint="192.0.2.9"' == wire_text(served_rrset(stored).rdatas[0])
+
+
+def test_refusals() -> None:
+    cluster = Server().cluster
+    many = [PutRRset(rrset(f"n{number}", "HTTPS", "1 www ipv4hint=auto")) for number in range(FOLLOWERS_MAX)]
+    assert isinstance(cluster.do(ChangeZone(ZONE, tuple(many))).result, Accepted)
+    for command, reason in (
+        (put("a", "HTTPS", "1 cdn.example.net. ipv4hint=auto"), "need a target in this zone"),
+        (for_class("office", "mail", "HTTPS", AUTO), "records of a class cannot have automatic hints"),
+        (put("www", "HTTPS", AUTO), "at most 100 names"),
+    ):
+        result = cluster.do(command).result
+        assert isinstance(result, Refused)
+        assert reason in result.detail
+    cluster.do(ChangeZone(ZONE, (DeleteRRset(from_text("n0", ZONE), HTTPS),)))
+    assert isinstance(cluster.do(put("www", "HTTPS", AUTO)).result, Accepted)
+
+
+def test_zone_check(cluster: Cluster) -> None:
+    cluster.do(put("www", "HTTPS", "1 . ipv4hint=192.0.2.2,192.0.2.99"))
+    cluster.do(put("bare", "HTTPS", AUTO))
+    zone = cluster.state.zones[ZONE]
+    (literal,) = iter_hint_findings(cluster.state, zone)
+    assert "the hint 192.0.2.2 is an endpoint of the service www.example.org." in literal.text
+    (idle,) = (finding for finding in check_zone(zone.iter_rrsets(), ZONE) if finding.type == HTTPS)
+    assert "bare.example.org. has no A or AAAA records" in idle.text

@@ -47,23 +47,23 @@ def _make_rule(service: Service) -> SelectionRule:
     return SelectionRule(service.zone, service.selection, weights)
 
 
-def has_selection(choices: Mapping[Name, SelectionRule], rrsets: Iterable[RRset]) -> bool:
+def has_selection(rules: Mapping[Name, SelectionRule], rrsets: Iterable[RRset]) -> bool:
     """Say whether a selection rule applies to one of these RRsets."""
-    return bool(choices) and any(rrset.type in (A, AAAA) and rrset.name in choices for rrset in rrsets)
+    return bool(rules) and any(rrset.type in (A, AAAA) and rrset.name in rules for rrset in rrsets)
 
 
-def select_rdatas(choice: SelectionRule, rrset: RRset, client: str, turn: int) -> tuple[bytes, ...]:
+def select_rdatas(rule: SelectionRule, rrset: RRset, client: str, turn: int) -> tuple[bytes, ...]:
     """Return the selected rdatas in order; ``turn`` counts responses, ``client`` is an IP address."""
     rdatas = rrset.rdatas
     if len(rdatas) < 2:
         return rdatas
-    match choice.selection:
+    match rule.selection:
         case "weighted":
-            return _draw_by_weight(choice, rdatas, turn)
+            return _draw_by_weight(rule, rdatas, turn)
         case "weighted-one":
-            return _draw_by_weight(choice, rdatas, turn)[:1]
+            return _draw_by_weight(rule, rdatas, turn)[:1]
         case "sticky":
-            return (_choose_by_client(choice, rdatas, client),)
+            return (_choose_by_client(rule, rdatas, client),)
         case _:
             return _rotate(rdatas, turn)
 
@@ -73,9 +73,9 @@ def _rotate(rdatas: tuple[bytes, ...], turn: int) -> tuple[bytes, ...]:
     return rdatas[start:] + rdatas[:start]
 
 
-def _draw_by_weight(choice: SelectionRule, rdatas: tuple[bytes, ...], turn: int) -> tuple[bytes, ...]:
+def _draw_by_weight(rule: SelectionRule, rdatas: tuple[bytes, ...], turn: int) -> tuple[bytes, ...]:
     """Order the rdatas by weighted draws. The first draw is evenly spread over consecutive turns."""
-    remaining = [(rdata, choice.weights.get(rdata, 1)) for rdata in rdatas]
+    remaining = [(rdata, rule.weights.get(rdata, 1)) for rdata in rdatas]
     drawn: list[bytes] = []
     point = turn * _GOLDEN % _WHOLE
     while remaining:
@@ -93,12 +93,12 @@ def _draw_by_weight(choice: SelectionRule, rdatas: tuple[bytes, ...], turn: int)
     return tuple(drawn)
 
 
-def _choose_by_client(choice: SelectionRule, rdatas: tuple[bytes, ...], client: str) -> bytes:
+def _choose_by_client(rule: SelectionRule, rdatas: tuple[bytes, ...], client: str) -> bytes:
     """Choose by weighted rendezvous hashing, so that a change moves as few clients as possible."""
     network = _network(client)
 
     def score(rdata: bytes) -> float:
-        weight = choice.weights.get(rdata, 1)
+        weight = rule.weights.get(rdata, 1)
         digest = hashlib.blake2b(network + b"\0" + rdata, digest_size=8).digest()
         share = ((int.from_bytes(digest, "big") >> 12) + 0.5) / 2**52  # strictly between 0 and 1
         # With this score, an address wins for a part of all networks that is proportional to its weight. One

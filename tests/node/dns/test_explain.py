@@ -227,7 +227,7 @@ def from_history(result: Explanation) -> list[Any]:
 
 def sent(state: State, name: Name, type_: int) -> set[str]:
     """Return the rdatas of a response, which may be a selection of the published ones."""
-    view = View(state.zones, True, "n1", choices=selection_rules(state))
+    view = View(state.zones, True, "n1", selection_rules=selection_rules(state))
     question = struct.pack("!6H", 1, 0, 1, 0, 0, 0) + name + struct.pack("!HH", type_, 1)
     outcome = respond(question, Client("192.0.2.99", "tcp"), view, state.index)
     assert isinstance(outcome, Send)

@@ -136,7 +136,7 @@ class World:
         """Let DNS answer with the newest State; secondaries may be an hour behind."""
         state, zones = self.node.state, self.node.served.zones
         view = View(
-            zones, True, "ns1", RespondSettings(), choices=selection_rules(state), signer=signers(state)
+            zones, True, "ns1", RespondSettings(), selection_rules=selection_rules(state), signer=signers(state)
         )
         self.views.append((self.now_s, view))
         while len(self.views) > 1 and self.views[1][0] <= self.now_s - HOUR_S:

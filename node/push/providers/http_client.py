@@ -188,7 +188,7 @@ class HttpApi:
                 "retryable", "rate", f"{where} says that there were too many requests{waiting}", wait_s
             )
         if status == 409:
-            return PushError("permanent", "conflict-there", f"{where} says it is otherwise{_quote(text)}")
+            return PushError("permanent", "conflict-there", f"{where} reports a conflict (409){_quote(text)}")
         if 400 <= status < 500 or status == 501:
             return PushError("permanent", "rejected", f"{where} rejected a request ({status}){_quote(text)}")
         return PushError("retryable", "server-failure", f"{where} failed ({status}){_quote(text)}", wait_s)
@@ -233,14 +233,14 @@ def retry_after_s(headers: Mapping[str, str]) -> float:
     """Return the delay that the response asks for, in seconds; 0 without one."""
     value = headers.get("Retry-After", "").strip()
     wait_s = 0.0
-    if value.isdigit():
+    if value.isdecimal():
         wait_s = float(value)
     elif value:
         try:
             wait_s = email.utils.parsedate_to_datetime(value).timestamp() - time.time()
-        except ValueError:
+        except (ValueError, OverflowError):
             wait_s = 0.0
-    elif headers.get("RateLimit-Remaining") == "0" and headers.get("RateLimit-Reset", "").isdigit():
+    elif headers.get("RateLimit-Remaining") == "0" and headers.get("RateLimit-Reset", "").isdecimal():
         wait_s = float(headers["RateLimit-Reset"]) - time.time()
     return min(max(wait_s, 0.0), RETRY_AFTER_MAX_S)
 

@@ -321,6 +321,9 @@ def test_total_timeout_of_request(monkeypatch: pytest.MonkeyPatch) -> None:
         ({"Retry-After": "7"}, 7, 7),
         ({"Retry-After": "99999"}, 3600, 3600),
         ({"Retry-After": "soon"}, 0, 0),
+        ({"Retry-After": "²"}, 0, 0),
+        ({"Retry-After": f"Mon, 01 Jan {10**20} 00:00:00 GMT"}, 0, 0),
+        ({"RateLimit-Remaining": "0", "RateLimit-Reset": "²"}, 0, 0),
     ],
 )
 def test_retry_after_seconds(headers: dict[str, str], min_s: float, max_s: float) -> None:

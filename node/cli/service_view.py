@@ -89,7 +89,7 @@ def parts(status: Json) -> dict[str, str]:
 
 def is_about(event: Json, fqdn: str) -> bool:
     """Check whether an event is about a service."""
-    return str(event.get("data", {}).get("service", "")).rstrip(".") == fqdn.rstrip(".")
+    return str(event.get("data", {}).get("service", "")).rstrip(".") == fqdn.rstrip(".").lower()
 
 
 def show(service: Json, nodes: Sequence[Json], events: Sequence[Json], out: Printer) -> None:

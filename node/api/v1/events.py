@@ -36,9 +36,9 @@ from node.state.changes.entry_details import RecordChange, ServiceChange, entry_
 from node.state.changes.history import HistoryUnavailable, state_at
 from node.state.changes.older_events import iter_kept_events
 from node.state.service_explanation import Explanation, explain_address
-from node.state.state import State, event_matches, has_gap, iter_events_after
+from node.state.state import Event, State, event_matches, has_gap, iter_events_after
 from node.util.text import Glob
-from node.zone.name import Name
+from node.zone.name import Name, to_text
 from node.zone.rrset import RRset
 
 
@@ -153,6 +153,9 @@ class EventPage(Struct):
             {"type": "string", "maxLength": 1000, "examples": ["verdict.*"]},
             "separated by commas, with * and ?",
         ),
+        Parameter(
+            "service", {"type": "string", "examples": ["www.example.org"]}, "events of this service only"
+        ),
         LIMIT,
         Parameter(
             "after",
@@ -170,25 +173,24 @@ def list_events(context: ApiContext, request: Request) -> Reply:
         index, number = _read_cursor(last) if last else (state.index, None)
         return EventStream(index, number, lambda: may_still_read(context, request), context.state)
     limit, patterns = read_limit(request), read_patterns(request.query.get("kind", ""))
+    service = to_text(read_name(request.query["service"])) if "service" in request.query else None
+
+    def is_wanted(event: Event) -> bool:
+        return event_matches(event, patterns) and (service is None or event.data.get("service") == service)
+
     return compute_if_large(
         (len(state.events) + len(state.whole.older_events)) * (_PATTERNS_PER_ROW + len(patterns)),
-        lambda: _page(state, request.query.get("after"), patterns, limit),
+        lambda: _page(state, request.query.get("after"), is_wanted, limit),
     )
 
 
-def _page(state: State, after: str | None, patterns: list[Glob], limit: int) -> Response:
+def _page(state: State, after: str | None, is_wanted: Callable[[Event], bool], limit: int) -> Response:
     if after is None:
-        matching = (
-            event for event in until_cancelled(iter_kept_events(state)) if event_matches(event, patterns)
-        )
+        matching = filter(is_wanted, until_cancelled(iter_kept_events(state)))
         newest = [event_row(event) for event in islice(matching, limit)]
         return json_response(EventPage(items=newest[::-1], next=None), state.index)
     index, number = _read_cursor(after)
-    following = (
-        event
-        for event in until_cancelled(iter_events_after(state, index, number))
-        if event_matches(event, patterns)
-    )
+    following = filter(is_wanted, until_cancelled(iter_events_after(state, index, number)))
     events = list(islice(following, limit + 1))
     page = events[:limit]
     cursor = f"{page[-1].index}.{page[-1].number}" if len(events) > limit else None

@@ -95,7 +95,9 @@ def list_events(
 ) -> None:
     """List recent events."""
     matches = _filter(since, service)
-    answer = session.client.request("GET", "/v1/events", params=_params(limit=LIMIT_MAX, kind=kind))
+    # --follow continues after the last event of this response, so it needs those of other services, too.
+    params = _params(limit=LIMIT_MAX, kind=kind, service=None if follow else service)
+    answer = session.client.request("GET", "/v1/events", params=params)
     events = answer.value["items"]
     matching = [row for row in events if matches(row)]
     _write(session, matching[max(0, len(matching) - limit) :], line_by_line=follow)

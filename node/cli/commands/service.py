@@ -234,7 +234,7 @@ def show_service(session: Session, fqdn: str) -> None:
 
 def _events(client: "Client", fqdn: str) -> list[Json]:
     """Return the last events of a service, oldest first."""
-    events = client.get("/v1/events", limit=1000)["items"]
+    events = client.get("/v1/events", service=fqdn, limit=1000)["items"]
     return [event for event in events if service_view.is_about(event, fqdn)][-EVENTS_SHOWN:]
 
 

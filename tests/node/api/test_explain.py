@@ -73,3 +73,13 @@ def test_address(api: Api) -> None:
     assert ["www.example.org. AAAA 2001:db8::12"] == here["records"]
     assert "of no service" in api.get("/v1/explain?name=192.0.2.99").json()["lines"][1]["text"]
     assert "not published" in api.get("/query?name=192.0.2.10").text
+
+
+def test_events_of_one_service(api: Api) -> None:
+    """The filter comes before the limit, so newer events about other things do not hide them."""
+    api.cluster.vote("192.0.2.10", False, "ns1", "ns2")
+    assert "zone.changed" == api.get("/v1/events?limit=1").json()["items"][0]["kind"]
+    (newest,) = api.get("/v1/events?limit=1&service=WWW.example.org").json()["items"]
+    assert "service.records_changed" == newest["kind"]
+    assert [] == api.get("/v1/events?after=0&service=other.example.org").json()["items"]
+    assert 422 == api.get("/v1/events?service=a..b").status_code

@@ -63,7 +63,7 @@ class _ServiceKind(BaseKind[Service]):
             was, now = old.get(address), new.get(address)
             if was != now:
                 yield make_difference("endpoint", f"{name}/{address}", was, now, describe_changes(was, now))
-        if not text and list(old) != list(new) and set(old) == set(new):
+        if list(old) != list(new) and set(old) == set(new):
             yield make_difference(self.label, name, before, after, "order of endpoints")
 
 

@@ -120,6 +120,10 @@ def test_no_differences_with_complete_file(tmp_path: Path) -> None:
             ["~ service www.example.org order of endpoints"],
         ),
         (
+            file_with(services=(service("www", "192.0.2.11", "192.0.2.10", ttl=10),)),
+            ["~ service www.example.org ttl 5 -> 10", "~ service www.example.org order of endpoints"],
+        ),
+        (
             file_with(services=(msgspec.structs.replace(service(), check=Check("http", 80, method="HEAD")),)),
             ["~ service www.example.org options of check"],
         ),

@@ -18,7 +18,7 @@ from node.cli.session import Session
 
 CommandModules = Mapping[str, tuple[str, str]]
 """Command name -> (``module:attribute``, one line of help)."""
-_REMOVALS = ("remove", "delete", "rm")
+_REMOVALS = ("remove", "delete", "rm", "revoke")
 """A group that has a command with one of these names accepts the others, too."""
 
 
@@ -77,7 +77,7 @@ class Group(Command, click.Group):
         return command
 
     def _canonical_name(self, word: str) -> str:
-        """Return the name of a command; ``remove``, ``delete`` and ``rm`` mean the same."""
+        """Return the name of a command; the words in ``_REMOVALS`` mean the same."""
         if word in self.commands or word not in _REMOVALS:
             return word
         return next((name for name in _REMOVALS if name in self.commands), word)

@@ -104,7 +104,7 @@ def bad_lines(path: Path, lines: list[str]) -> Failure:
     more = len(lines) - FACTS_MAX
     shown = lines[:FACTS_MAX] + ([f"and {more} more"] if more > 0 else [])
     count = pluralize(len(lines), "line")
-    return Failure(f"{path} has errors: {count}", ExitCode.CONFIG, facts=shown)
+    return Failure(f"{path} has errors in {count}", ExitCode.CONFIG, facts=shown)
 
 
 def _read_include(base: Path, name: str) -> str:

@@ -18,9 +18,9 @@ _NOBODY = f"$argon2id$v=19$m=19456,t=2,p=1${'A' * 22}${'A' * 43}"
 def password_problem(password: str) -> str | None:
     """Return why this cannot be a password, or None."""
     if len(password.strip()) < CHARACTERS_MIN:
-        return f"a password has at least {CHARACTERS_MIN} characters"
+        return f"a password must have at least {CHARACTERS_MIN} characters"
     if len(_encode(password)) > BYTES_MAX:
-        return f"a password has at most {BYTES_MAX} bytes"
+        return f"a password can have at most {BYTES_MAX} bytes"
     return None
 
 

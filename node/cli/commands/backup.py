@@ -310,7 +310,8 @@ def _write(
     out.line(f"backup   {header.cluster}   index {grouped(header.index)}   {backup_time(header)}, {file}")
     for difference in shown:
         values = " -> ".join(_cut(text) for text in (difference.before, difference.after) if text)
-        out.line(f"{_SIGNS[difference.change]} {difference.name}  {values}".rstrip())
+        label = "" if difference.kind == "rrset" else f"{difference.kind} "  # the name of an RRset has its type
+        out.line(f"{_SIGNS[difference.change]} {label}{difference.name}  {values}".rstrip())
     rest = counts.total() - len(shown)
     if rest:
         out.line(f"  and {grouped(rest)} more: --lines {counts.total()}")

@@ -95,10 +95,12 @@ def set_class(
 
 @class_.command("delete", example="qdns class delete office")
 @click.argument("name", shell_complete=complete_classes)
+@yes_option
 @reason_option
 @client_options
-def delete_class(session: Session, name: str, reason: str) -> None:
+def delete_class(session: Session, name: str, yes: bool, reason: str) -> None:
     """Delete a class without records or maps."""
+    confirm("delete class", name, yes=yes)
     reply = session.client.write("DELETE", object_path(CLASS, name), reason=reason)
     report(session.out, "deleted", f"class {name}", reply, can_undo=True)
 

@@ -55,7 +55,7 @@ def compare(
     yield from _compare_tables("service", _services(before), _services(after), _service_text)
     if before.service_defaults != after.service_defaults:
         old, new = before.service_defaults, after.service_defaults
-        yield _difference("service", "defaults of services", old, new, lambda _defaults: "")
+        yield _difference("service", "defaults", old, new, lambda _defaults: "")
     yield from _compare_tables("rrset", _class_rrsets(before), _class_rrsets(after), _rrset_text)
     yield from _compare_tables(
         "class-map", _class_maps(before), _class_maps(after), lambda loaded: loaded.source

@@ -76,3 +76,10 @@ def test_command_aliases(qdns: Qdns, serve: Serve) -> None:
         node.requests.clear()
         qdns("record", word, "www.example.com", "A")
         assert ["DELETE"] == [request.method for request in node.requests]
+
+
+@pytest.mark.parametrize(("group", "path"), [("token", "/v1/tokens/ci"), ("class", "/v1/classes/ci")])
+def test_delete_works_alike_in_all_groups(qdns: Qdns, serve: Serve, group: str, path: str) -> None:
+    node = serve({f"DELETE {path}": {"index": 7}})
+    assert 0 == qdns(group, "delete", "ci", "--yes").code
+    assert [("DELETE", path)] == [(request.method, request.target) for request in node.writes]

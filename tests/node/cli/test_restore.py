@@ -65,9 +65,9 @@ def test_dry_run_reports_a_class_a_token_and_a_user(qdns: Qdns, serve: Serve, tm
     result = qdns("restore", "prod.qdns", "--dry-run")
     assert 12 == result.code
     assert [
-        "- office  1 own network",
-        "- boss  admin",
-        "- alice  read",
+        "- class office  1 own network",
+        "- token boss  admin",
+        "- user alice  read",
         "classes: 1 removed; tokens: 1 removed; users: 1 removed",
     ] == result.out.splitlines()[2:]
 

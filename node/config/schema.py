@@ -51,7 +51,8 @@ from node.util.validation import Fault, Faults, Listed, Parse, Path, Readers, Re
 from node.zone.catalog import Catalog
 from node.zone.field_types import DomainName, KeyName, ServerAddress
 
-EVENTS_MAX = 64
+PATTERNS_MAX = 64
+"""Maximum length of a list of patterns for events or services."""
 
 
 def _event(text: str) -> None:
@@ -112,7 +113,7 @@ class NotifyTable(Spec, frozen=True):
         Key(
             "event names, with the wildcards `*` and `?`; default: all",
             min_length=1,
-            max_length=EVENTS_MAX,
+            max_length=PATTERNS_MAX,
             option="--event",
             public=True,
         ),
@@ -121,7 +122,7 @@ class NotifyTable(Spec, frozen=True):
         tuple[ServicePattern, ...],
         Listed,
         Typed("PATTERN"),
-        Key("names of services; default: all", max_length=EVENTS_MAX, option="--service", public=True),
+        Key("names of services; default: all", max_length=PATTERNS_MAX, option="--service", public=True),
     ] = ()
     severity: Annotated[Severity, Key("lowest severity to send", public=True)] = "warning"
     url: Annotated[
@@ -463,7 +464,7 @@ class CredentialsTable(Table):
     services: Annotated[
         list[ServicePattern],
         Listed,
-        Meta(min_length=1, max_length=EVENTS_MAX),
+        Meta(min_length=1, max_length=PATTERNS_MAX),
         Key("patterns of the services whose checks may use them"),
     ]
     user: Annotated[

@@ -71,7 +71,8 @@ class Withdrawals:
             for at_s, index in records_of_zone.withdrawn.values()
             if index > since_index and now_s - at_s < WINDOW_S
         )
-        # The share is of what was published before: 6 withdrawn and 4 remaining records are 60 %.
+        # The share is of the withdrawn and the present records: 6 withdrawn and 4 remaining ones are 60 %.
+        # New records count, too, so replacing every address is only 50 %.
         total = withdrawn + sum(len(records) for records in records_of_zone.published.values())
         if total < RECORDS_MIN or withdrawn * 100 <= total * percent_max:
             return None

@@ -6,11 +6,12 @@ every invalid entry with its line. Ignored or changed records are warnings.
 
 import codecs
 import io
+import posixpath
 import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
-from enum import StrEnum
+from enum import Enum, StrEnum, auto
 from typing import TextIO
 
 import dns.exception
@@ -90,14 +91,22 @@ class ZoneFilePosition(msgspec.Struct, frozen=True, gc=False):
         return f"{self.file}, line {self.line}" if self.file else f"line {self.line}"
 
 
+class Dialect(Enum):
+    """The server that a zone file is written for. They differ in missing TTLs, and after an $INCLUDE."""
+
+    BIND = auto()
+    KNOT = auto()
+    NSD = auto()
+
+
 class ProblemKind(StrEnum):
     """The reasons why an entry is not stored as it is written. The values are headings for lists of entries."""
 
     INVALID = "the record cannot be stored"
     WINS = "lookups at a WINS server are not available"
-    LOWERED_TTL = "an RRset gets the lowest of its TTLs, but BIND uses another one"
+    LOWERED_TTL = "an RRset gets the lowest of its TTLs, but the old server uses another one"
     ENCODED_NAME = "a name that is not ASCII is stored in its IDNA form"
-    MIXED_TTLS = "an RRset gets the first and lowest of its TTLs, as in BIND"
+    MIXED_TTLS = "an RRset gets the lowest of its TTLs, which resolvers used before, too"
     LARGE_TTL = "a TTL above the limit becomes 0, as in BIND"
     OUTSIDE = "records outside the zone are ignored, as in BIND"
     TSIG = "the signature of a transfer is ignored"
@@ -108,6 +117,9 @@ class ProblemKind(StrEnum):
     def is_loss(self) -> bool:
         """Whether the server that had the file answers differently."""
         return self in (self.INVALID, self.WINS, self.LOWERED_TTL, self.ENCODED_NAME)
+
+
+DROPPED_HINT = "remove the record, or use: qdns import FILE --accept-loss"
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,6 +149,11 @@ class ZoneFileContents:
     places: dict[RRsetKey, ZoneFilePosition]
     warnings: tuple[ZoneFileProblem, ...] = ()
     """Ignored or changed records."""
+
+    @property
+    def dropped(self) -> list[ZoneFileProblem]:
+        """The warnings about records that the old server used, and that are missing in ``rrsets``."""
+        return [warning for warning in self.warnings if warning.kind is ProblemKind.WINS]
 
 
 class BadZoneFile(ValueError):
@@ -201,16 +218,19 @@ def parse(
     pause: Pause = lambda: None,
     before_generate: Callable[[int], None] = lambda _records: None,
     problems_max: int = PROBLEMS_MAX,
+    dialect: Dialect = Dialect.BIND,
 ) -> ZoneFileContents:
     """Parse a file of the zone ``origin``: records, $ORIGIN, $TTL, $GENERATE, $INCLUDE. Raises ``BadZoneFile``.
 
     ``default_ttl`` (seconds) is for texts without $TTL and SOA; if it ``holds``, it replaces a $TTL. ``include`` returns
     the text of a file in $INCLUDE or raises ``OSError``; without it $INCLUDE is refused. ``pause`` is called every
     thousand lines, so that other threads can run. ``before_generate`` gets the number of records of each $GENERATE
-    before they are made, and may raise. ``problems_max`` limits the errors, and the warnings of each kind.
+    before they are made, and may raise. ``problems_max`` limits the errors, and the warnings of each kind. In other
+    dialects than BIND's, ``default_ttl`` always holds.
     """
     parser = _ZoneFileParser(origin, default_ttl, include, pause, before_generate, problems_max)
-    parser.has_ttl_directive = holds
+    parser.dialect = dialect
+    parser.has_ttl_directive = holds or dialect is not Dialect.BIND
     parser.read(text, file, depth=0)
     contents = parser.contents()
     if parser.problems:
@@ -255,6 +275,7 @@ class _ZoneFileParser:
     ) -> None:
         self.before_generate = before_generate
         self.problems_max = problems_max
+        self.dialect = Dialect.BIND
         self.warning_counts: Counter[ProblemKind] = Counter()
         self.zone = origin
         self.include = include
@@ -271,9 +292,9 @@ class _ZoneFileParser:
         self.disabled = False
         self.owner = origin
         """Owner of the last record, also for lines that begin with a blank."""
-        self.block_owner = origin
+        self.block_owner = ""
         self.block_start = self.place
-        """The first of the latest consecutive records of one owner."""
+        """The first of the latest consecutive records whose owner is written in the same way."""
         self.default_ttl: int | None = default_ttl
         """TTL of records without one; None if the last explicit TTL is used (RFC 1035 section 5.1)."""
         self.last_ttl = default_ttl
@@ -302,6 +323,9 @@ class _ZoneFileParser:
                 continue
             self.disabled = entry.startswith(DISABLED)
             record = entry[len(DISABLED) :] if self.disabled else entry
+            written_owner = record.split(maxsplit=1)[0] if record[:1].strip() else self.block_owner
+            if written_owner != self.block_owner:
+                self.block_owner, self.block_start = written_owner, self.place
             try:
                 self._read_entry(record, depth)
             except (_BadEntry, dns.exception.DNSException, ValueError) as error:
@@ -401,6 +425,8 @@ class _ZoneFileParser:
         """Return a TTL; one beyond the limit is 0 (RFC 2181 section 8)."""
         if ttl <= TTL_MAX:
             return ttl
+        if self.dialect is not Dialect.BIND:
+            raise _BadEntry(f"the ttl {ttl} is more than {TTL_MAX} (RFC 2181 section 8)")
         self._add_warning(
             ProblemKind.LARGE_TTL, f"the ttl {ttl} is more than {TTL_MAX} and becomes 0 (RFC 2181 section 8)"
         )
@@ -427,8 +453,6 @@ class _ZoneFileParser:
         if owner is not None:
             self.owner = owner
         name, ttl = self.owner, self._ttl(stated_ttl, type_, rdata)
-        if name != self.block_owner:
-            self.block_owner, self.block_start = name, self.place
         self.records += 1
         if self.records > RECORDS_MAX:
             raise _BadEntry(f"there are more than {RECORDS_MAX} records")
@@ -452,12 +476,19 @@ class _ZoneFileParser:
             if type_ != RRSIG:
                 lower = min(group.ttl, ttl)
                 text = f"the ttl {ttl} differs from {group.ttl} at {group.place}: all get {lower} (RFC 2181 section 5.2)"
-                self._add_warning(self._ttl_problem(group, ttl), text, name, type_)
+                kind = self._ttl_problem(group, ttl)
+                self._add_warning(kind, text, name, type_)
+                if kind is ProblemKind.MIXED_TTLS:
+                    self.last_ttl = lower  # as in BIND, records without a TTL inherit the corrected one
             group.ttl = min(group.ttl, ttl)
         group.comment = group.comment or comment
         group.add(rdata)
 
     def _ttl_problem(self, group: _RecordGroup, ttl: int) -> ProblemKind:
+        if self.dialect is Dialect.NSD:  # it sends each record with its own TTL
+            return ProblemKind.MIXED_TTLS
+        if self.dialect is Dialect.KNOT:  # it keeps the last TTL
+            return ProblemKind.MIXED_TTLS if ttl < group.ttl else ProblemKind.LOWERED_TTL
         # BIND keeps the first TTL among consecutive records of an owner. If the owner returns later, the later TTL wins.
         start = self.block_start
         is_consecutive = group.place.file == start.file and group.place.line >= start.line
@@ -521,8 +552,10 @@ class _ZoneFileParser:
             raise _BadEntry("$INCLUDE is not allowed here")
         if depth >= INCLUDE_DEPTH_MAX:
             raise _BadEntry(f"$INCLUDE goes deeper than {INCLUDE_DEPTH_MAX} files")
-        before = (self.origin, self.owner, self.place)
+        origin, owner, place, default_ttl = self.origin, self.owner, self.place, self.default_ttl
         file = words[0].strip('"')
+        if self.dialect is Dialect.KNOT and depth:  # the path is relative to the including file
+            file = posixpath.join(posixpath.dirname(place.file), file)
         try:
             text = self.include(file)
         except (OSError, UnicodeError) as error:
@@ -530,8 +563,12 @@ class _ZoneFileParser:
         if words[1:]:
             self._set_origin(RecordReader(words[1]).get_name(self.origin))
         self.read(text, file, depth + 1)
-        origin, self.owner, self.place = before
+        self.place = place
         self._set_origin(origin)
+        if self.dialect is not Dialect.NSD:
+            self.owner = owner
+        if self.dialect is Dialect.KNOT:
+            self.default_ttl = default_ttl
 
     def _add_problem(self, text: str, place: ZoneFilePosition | None = None) -> None:
         self.problems.append(ZoneFileProblem(place or self.place, text))
@@ -560,48 +597,3 @@ def _type_of(text: str) -> int:
 def _shorten_entry(entry: str) -> str:
     text = " ".join(without_comments(entry).split())
     return text if len(text) <= 80 else f"{text[:77]}..."
-
-
-ENTRIES_MAX = 100_000
-"""Maximum number of entries in which to search for the SOA. Some tools sort by name, so that it is not the first."""
-
-
-def find_soa_owner(text: str) -> str | None:
-    """Return the owner of the SOA; without one, the $ORIGIN of the first record. None if both are unknown."""
-    origin = owner = first = None
-    for number, (_, entry) in enumerate(iter_entries(text)):
-        if number >= ENTRIES_MAX:
-            break
-        words = without_comments(entry).replace("(", " ").split()
-        has_owner = not entry[0].isspace()
-        if words and words[0].endswith(".]"):  # knotc zone-read writes the zone before each record
-            words.pop(0)
-        if not words or words[0][0] == "$":
-            if words[1:] and words[0].upper() == "$ORIGIN":
-                origin = _complete_name(words[1], origin)
-            continue
-        first = first or origin or "."
-        if has_owner:
-            owner = _complete_name(words.pop(0), origin)
-        if _find_type(words) == "SOA":
-            return owner or origin
-    return None if first == "." else first
-
-
-def _find_type(words: list[str]) -> str:
-    """Return the first word that is neither a TTL nor a class."""
-    for word in map(str.upper, words):
-        if not word[0].isdigit() and word != "IN":
-            return word
-    return ""
-
-
-def _complete_name(name: str, origin: str | None) -> str | None:
-    """Complete a name; without an origin, one with a dot is absolute."""
-    if name == "@":
-        return origin
-    if name.endswith("."):
-        return name
-    if origin is None:
-        return f"{name}." if "." in name else None
-    return f"{name}.{origin.lstrip('.')}"

@@ -5,18 +5,24 @@ Each record or setting that the cluster would answer differently is a ``Loss``, 
 """
 
 import codecs
+import glob
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from node.cli.errors import Failure, os_reason
-from node.cli.zone_files import FILE_BYTES_MAX, zone_of
-from node.zone.zone_file import Include, ProblemKind, ZoneFilePosition, open_text
+from node.cli.zone_files import FILE_BYTES_MAX
+from node.zone.zone_file import Dialect, Include, ProblemKind, ZoneFilePosition, open_text
 
 SIGNED = "signed there: move the key, too, before you switch"
 """Note of a signed zone; left out if the cluster signs the zone."""
 SECONDARY = "secondary zone: import it from its primary, or: qdns zone follow"
 """The reason why a secondary zone is skipped."""
+CATALOG = "catalog zone: create one with qdns catalog create"
+"""The reason why a catalog zone is skipped."""
+RESTRICTED = "only some clients may query the zone, but everybody may query the cluster"
+"""The kind of loss if a private zone would become public."""
+UNREAD_SETTINGS = "settings may be in a file that cannot be read: copy it, too"
+"""The kind of loss if an included file may restrict or change a zone."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,10 +58,15 @@ class SourceZone:
     """What ``text`` lacks or has only in part. The command adds the lines of ``text`` that cannot be stored."""
     line_places: tuple[str, ...] = ()
     """If a reader wrote ``text``: the position in the source of each of its lines."""
+    is_name_guessed: bool = False
+    """Whether only the name of the file says which zone it is."""
+    dialect: Dialect = Dialect.BIND
+    default_ttl: int = 5
+    """Seconds for records without a TTL, unless the dialect takes one from the file."""
 
 
 @dataclass(slots=True)
-class ZoneBuilder:
+class SourceZoneBuilder:
     """Collects a zone from a source that is not a zone file."""
 
     name: str
@@ -135,32 +146,16 @@ def read_text(path: Path) -> str:
     return content.decode(encoding, "replace").replace("\r\n", "\n")
 
 
-_RAW_FORMATS = (b"\0\0\0\2", b"\0\0\0\3")
+RAW_FORMATS = (b"\0\0\0\2", b"\0\0\0\3")
 """The first bytes of BIND's raw and map files."""
 
 
 def read_zone_file(path: Path) -> str:
     """Return the text of a zone file. Raises ``OSError``."""
     content = read_bytes(path)
-    if content[:4] in _RAW_FORMATS:
+    if content[:4] in RAW_FORMATS:
         raise OSError(0, "it is binary: transfer the zone, or convert it with named-compilezone -f raw")
     return open_text(content).read()
-
-
-def read_zone_files(paths: list[Path], options: SourceOptions) -> Found:
-    """Read zone files; their names, SOA records or ``options.zones`` name the zones."""
-    given = options.zones[0] if len(paths) == 1 and len(options.zones) == 1 else None
-    for path in paths:
-        try:
-            text = read_zone_file(path)
-            zone = zone_of(path, text, given)
-        except OSError as error:
-            yield Skipped(str(path), os_reason(error))
-        except Failure as failure:
-            yield Skipped(str(path), failure.message)
-        else:
-            if options.wants(zone):
-                yield SourceZone(zone, text, str(path), includes(path.resolve().parent))
 
 
 def includes(*folders: Path, root: Path | None = None) -> Include:
@@ -182,3 +177,10 @@ def includes(*folders: Path, root: Path | None = None) -> Include:
 def under(root: Path | None, name: str) -> Path:
     """Return the path of a file of the other server, below ``root`` if the files are copies."""
     return Path(name) if root is None else root / name.lstrip("/")
+
+
+def find_included(pattern: Path) -> list[Path]:
+    """Return the files that a pattern in a configuration includes. A plain path is returned even if it is missing."""
+    if not any(character in str(pattern) for character in "*?[") or pattern.exists():
+        return [pattern]
+    return sorted(Path(path) for path in glob.glob(str(pattern)))  # noqa: PTH207 - it leaves out hidden files

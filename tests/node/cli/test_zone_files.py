@@ -348,3 +348,20 @@ def test_root_zone(run_commands: RunCommands) -> None:
     assert "192.0.2.1" in results[4].out
     assert "hello" in results[4].out
     assert "resolvers may cache negative responses for" in results[5].out
+
+
+def test_automatic_hints_survive_export_and_import(run_commands: RunCommands) -> None:
+    Path("example.org.zone").write_text(f"{TEXT}www HTTPS 1 . ipv4hint=auto\n")
+    _, _, listed, explained, exported = run_commands(
+        "zone import example.org.zone --yes",
+        "dnssec sign example.org",
+        "record list example.org",
+        "explain www.example.org HTTPS",
+        "zone export example.org",
+    )
+    assert "1 . ipv4hint=auto" in listed.out
+    assert 'ipv4hint="192.0.2.' in explained.out
+    assert "1 . ipv4hint=auto" in exported.out
+    Path("example.org.zone").write_text(exported.out)
+    (again,) = run_commands("zone import example.org.zone --yes")
+    assert "unchanged" in again.out, again

@@ -90,14 +90,14 @@ def parts(status: Json) -> dict[str, str]:
 
 def is_about(event: Json, fqdn: str) -> bool:
     """Check whether an event is about a service."""
-    return str(event.get("data", {}).get("service", "")).rstrip(".") == fqdn.rstrip(".")
+    return str(event.get("data", {}).get("service", "")).rstrip(".") == fqdn.rstrip(".").lower()
 
 
 def show(service: Json, nodes: Sequence[Json], events: Sequence[Json], out: Printer) -> None:
     """Print a service with its endpoints, votes and recent events."""
     out.heading("   ".join(_head(service)))
     definition = service["definition"]
-    if service["checked"]:
+    if service.get("checked", True):
         out.line(
             f"check  {service['check_text']}   every {definition['interval']}   timeout {definition['timeout']}   "
             f"rise {definition['rise']}   fall {definition['fall']}"
@@ -113,7 +113,7 @@ def show(service: Json, nodes: Sequence[Json], events: Sequence[Json], out: Prin
         out.line(KEPT)
     for line in (*override_lines(service), *withdrawn_votes(service)):
         out.line(line)
-    if service["hosts"]:
+    if service.get("hosts"):
         out.line()
         out.heading("Host names")
         for line in host_lines(service):
@@ -127,7 +127,7 @@ def show(service: Json, nodes: Sequence[Json], events: Sequence[Json], out: Prin
 def host_lines(service: Json) -> list[str]:
     """Return the addresses of each host name, and what each node found."""
     lines = []
-    for host in service["hosts"]:
+    for host in service.get("hosts", ()):
         since = f" (since {clock(host['unresolved_at'])})" if host["unresolved_at"] else ""
         lines.append(f"{host['name']}  {' '.join(host['addresses']) or 'no address'}")
         lines.append(f"  {host['text']}{since}")

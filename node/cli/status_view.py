@@ -141,7 +141,10 @@ def _endpoint_state(service: Json, endpoint: Json) -> str:
         return {"drain": "drained", "up": "forced up", "down": "forced down"}[override["kind"]]
     if endpoint.get("reason") in ("flapping", "waiting"):
         return str(endpoint["reason"])
-    if any(host["name"] == endpoint["address"] and host["state"] == "unresolved" for host in service["hosts"]):
+    if any(
+        host["name"] == endpoint["address"] and host["state"] == "unresolved"
+        for host in service.get("hosts", ())
+    ):
         return "unresolved"
     is_held_back = service.get("mode") == "active-standby" and not endpoint["published"]
     return "standby" if endpoint["verdict"] == "up" and is_held_back else str(endpoint["verdict"])

@@ -1,0 +1,147 @@
+"""Host names in commands, problems, metrics and pages."""
+
+import json
+
+import pytest
+
+from node.api.monitoring.host_problems import PENDING_MS_MAX, SPREAD_MS_MAX, find_host_problems
+from node.api.v1.service_rows import service_row
+from node.state.model.command import AddressReport, ReportAddresses
+from node.state.state import Accepted, ZoneView, entry_time_ms
+from node.state.zone_view import update_view
+from node.zone.name import from_text
+from tests.node.api.conftest import Api, FakeCluster
+from tests.node.cli.conftest import RunCommands
+from tests.support.api.forms import hidden, send
+from tests.support.api.pages import text
+
+NAME, LB = "api.example.org", "lb.cloud.example"
+FQDN = from_text(NAME)
+
+
+def report(cluster: FakeCluster, host: str = LB, **addresses: str) -> None:
+    for node, words in addresses.items():
+        command = ReportAddresses(node, (AddressReport(FQDN, host, tuple(words.split())),))
+        assert isinstance(cluster.do(command).result, Accepted)
+
+
+def problems(cluster: FakeCluster, after_ms: int = 0) -> list[tuple[str, str, str]]:
+    state = cluster.state
+    now_ms = entry_time_ms(state, state.services[FQDN].index) + after_ms
+    return [(row.code, row.severity, row.subject) for row in find_host_problems(state, now_ms)]
+
+
+@pytest.fixture(name="created")
+def _created(run_commands: RunCommands) -> None:
+    (created,) = run_commands(f"service create {NAME} LB.cloud.example. 192.0.2.10 --check none")
+    assert 0 == created.code, created
+
+
+@pytest.mark.usefixtures("created")
+def test_addresses_and_lookups_are_shown(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    report(cluster, ns1="203.0.113.66", ns2="192.0.2.7 2001:db8::7", ns3="192.0.2.7 2001:db8::7")
+    shown, listed, explained, by_address, found, as_json = run_commands(
+        f"service show {NAME}",
+        "service list",
+        f"explain {NAME}/{LB} AAAA",
+        "explain 192.0.2.7",
+        "search 192.0.2.7",
+        f"service show {NAME} --json",
+    )
+    assert f"{LB}  192.0.2.7 2001:db8::7\n  found by a majority of the nodes\n" in shown.out
+    assert "ns1  203.0.113.66  (unlike the majority)" in shown.out
+    assert "check  none" in shown.out
+    assert "(kept)" not in shown.out
+    assert "A AAAA" in next(line for line in listed.out.splitlines() if NAME in line)
+    assert "ns1 finds 203.0.113.66" in explained.out
+    assert "the service has no health check" in explained.out
+    assert f"{NAME}.: {LB} is published" in by_address.out
+    assert LB in found.out
+    assert [True, False, False] == [row["outvoted"] for row in json.loads(as_json.out)["hosts"][0]["lookups"]]
+    api = Api(cluster)
+    assert "203.0.113.66 ▲ unlike the majority" in text(api.get(f"/services/{NAME}").text)
+    assert 'qdns_host_names_outvoted{node="ns1"} 1' in api.get("/metrics").text
+    assert [("resolver_disagrees", "note", "ns1")] == problems(cluster, 2 * SPREAD_MS_MAX)
+
+
+@pytest.mark.usefixtures("created")
+def test_unresolved_name(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    report(cluster, ns1="192.0.2.7", ns2="192.0.2.7")
+    report(cluster, ns1="", ns2="")
+    assert [("host_unresolved", "warning", NAME)] == problems(cluster)
+    status, shown = run_commands("status", f"service show {NAME}")
+    assert f"{NAME}: {LB} does not resolve" in status.out
+    assert "1 unresolved" in status.out
+    assert "its last addresses stay for up to 60 minutes" in shown.out
+    api = Api(cluster)
+    assert f'qdns_host_unresolved{{host="{LB}",service="{NAME}"}} 1' in api.get("/metrics").text
+    assert "✕ unresolved" in text(api.get("/services").text)
+
+
+@pytest.mark.usefixtures("created")
+def test_name_that_nobody_looked_up(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    assert [] == problems(cluster)
+    assert [("host_pending", "warning", NAME)] == problems(cluster, PENDING_MS_MAX)
+    run_commands(f"endpoint remove {NAME} 192.0.2.10", f"endpoint add {NAME} other.cloud.example")
+    assert 1 == problems(cluster, PENDING_MS_MAX).count(("no_address", "critical", NAME))
+
+
+@pytest.mark.usefixtures("created")
+def test_resolver_that_denies_a_name(cluster: FakeCluster) -> None:
+    report(cluster, ns1="192.0.2.7", ns2="192.0.2.7", ns3="")
+    assert [("resolver_disagrees", "note", "ns3")] == problems(cluster)
+    assert [("resolver_disagrees", "warning", "ns3")] == problems(cluster, 2 * SPREAD_MS_MAX)
+
+
+@pytest.mark.usefixtures("created")
+def test_client_of_one_zone_sees_no_lookups_of_an_administrator(cluster: FakeCluster) -> None:
+    report(cluster, ns1="10.0.0.1", ns2="192.0.2.7", ns3="192.0.2.7")
+    view = update_view(ZoneView(readable=frozenset({from_text("example.org")})), cluster.state)
+    (host,) = service_row(view.services[FQDN]).hosts
+    assert (["192.0.2.7"], []) == (host.addresses, host.lookups)
+    assert [] == list(find_host_problems(view, 0))
+
+
+def test_endpoint_commands_take_host_names(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    *done, bad_service, bad_endpoint = run_commands(
+        f"service create {NAME} 192.0.2.10 --check tcp://{{}}:443",
+        f"endpoint add {NAME} LB.cloud.example. --name cloud",
+        f"endpoint add {NAME} LB.cloud.example. --site fra",
+        f"endpoint drain {NAME}/LB.cloud.example.",
+        "service create bad.example.org 192.0.2.300 --check none",
+        f"endpoint add {NAME} 192.0.2.300",
+    )
+    assert [0, 0, 0, 0] == [result.code for result in done], done
+    stored = cluster.state.services[FQDN]
+    assert ("cloud", "fra") == (stored.service.endpoints[1].name, stored.service.endpoints[1].site)
+    assert [LB] == list(dict(stored.overrides))
+    for refused in (bad_service, bad_endpoint):
+        assert refused.code
+        assert "192.0.2.300" in refused.err
+
+
+def test_cname_answer(run_commands: RunCommands) -> None:
+    _, shown, explained = run_commands(
+        f"service create {NAME} a.cdn.example b.cdn.example --answer cname --mode active-standby --check tcp://{{}}:443",
+        f"service show {NAME}",
+        f"explain {NAME}",
+    )
+    assert "CNAME" in shown.out.splitlines()[0]
+    assert f"the CNAME of {NAME}. follows the health of a service" in explained.out
+    assert "b.cdn.example is not published" in explained.out
+
+
+def test_alias_is_explained(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    run_commands(f"record set {NAME} ALIAS {LB}")
+    report(cluster, ns1="192.0.2.7", ns2="192.0.2.7")
+    (explained,) = run_commands(f"explain {NAME}")
+    assert f"it is an ALIAS of {LB}" in explained.out
+    assert "ns3 has no result" in explained.out
+    assert "verdict" not in explained.out
+
+
+def test_form_creates_a_service_without_a_check(cluster: FakeCluster) -> None:
+    api = Api(cluster)
+    preview = send(api, "/new-service", fqdn=NAME, endpoints=f"{LB} 192.0.2.10", healthcheck="none")
+    assert 303 == api.call("POST", "/new-service", data=hidden(preview)).status_code
+    assert [LB] == list(cluster.state.services[FQDN].hosts)

@@ -145,6 +145,14 @@ groups:
           summary: "{{ $labels.instance }} answers more than 1% of queries with SERVFAIL"
           description: "It is still starting, or there is a bug. Check its log and /readyz."
 
+      - alert: QuorumdnsShedding
+        expr: rate(qdns_dns_shed_total[5m]) > 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} sheds DNS messages that only its main process can answer"
+          description: "This is a flood, or the answer table is not in use. Run qdns status."
+
       - alert: QuorumdnsConfigDrift
         expr: count(count by (hash) (qdns_config_info)) > 1
         for: 15m

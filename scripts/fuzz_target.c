@@ -137,7 +137,10 @@ static void answer_socket(struct reader *r, const uint8_t *address, int width)
     replies->msg_hdr = (struct msghdr){.msg_name = &ipv6, .msg_iov = &vector, .msg_control = control};
     if (width == 4) replies->msg_hdr.msg_name = &ipv4;
     *received = *replies;
-    struct batch batch = {.received = received, .replies = replies, .forgets_interface = width == 4};
+    static struct backlog backlog;
+    memset(&backlog, address[15] & 1 ? 0x7F : 0, sizeof backlog); /* full or empty */
+    backlog.generation = 1;
+    struct batch batch = {.received = received, .replies = replies, .backlog = &backlog, .forgets_interface = width == 4};
     native_serve(r, &batch, 1);
 }
 

@@ -126,6 +126,7 @@ MANY = (
         ),
         {"STEP": ("5", "0")},
     ),
+    ("QuorumdnsShedding", (('qdns_dns_shed_total{instance="ns1"}', "0+STEPx120"),), {"STEP": ("100", "0")}),
     (
         "QuorumdnsBackupStale",
         (('qdns_backup_last_success_timestamp_seconds{instance="ns1"}', "WHENx120"),),

@@ -29,6 +29,7 @@ from node.dns.server.notify import Notifier, Zones
 from node.dns.server.refresher import Refresher
 from node.dns.server.secondary_monitor import SecondaryMonitor
 from node.dns.server.settings import DnsComponentSettings
+from node.dns.server.shedding_report import SheddingReport
 from node.dns.server.tcp_supervisor import TcpSupervisor
 from node.dns.server.tcp_worker import READER
 from node.dns.sockets import ListenFailed
@@ -189,7 +190,7 @@ class DnsComponent:
             folder = self._data_dir / WORKERS_DIRECTORY
         supervisor = SupervisorSettings(folder, count, self._orphan_life_s)
         self.udp_workers = UdpWorkers(
-            supervisor, self.view, self.server.answer_datagram, settings.policy, self._zones
+            supervisor, self.view, self.server.answer_datagram, settings.policy, self._zones, self.server.share
         )
         self.udp_workers.expire_at(self.freshness.expires_at_s())
         await self.udp_workers.start(self.server.addresses, given)
@@ -220,6 +221,7 @@ class DnsComponent:
             self.server.counters,
             lines,
             0 if udp_workers is None else sum(slot.link is not None for slot in udp_workers.slots),
+            self.server.share.shed,
         )
 
     def worker_problem(self) -> str:
@@ -294,17 +296,22 @@ class DnsComponent:
         return None if self._forwarder is None else await self._forwarder.ask(packet, is_stream=is_stream)
 
     async def _follow_cluster(self) -> None:
-        """Watch the quorum and leadership.
+        """Watch the quorum, leadership and shedding.
 
         A new leader sends NOTIFY for all zones: the previous one may have stopped before it could.
         """
         was_leader = False
+        shedding = SheddingReport(self._shed_count())  # adopted workers have counted before
         while True:
             try:
+                shedding.update(self._shed_count(), time.monotonic())
                 was_leader = self._check_cluster(was_leader=was_leader)
             except Exception:
                 logger.exception("dns.failed")
             await next_period(_POLL_S)
+
+    def _shed_count(self) -> int:
+        return self.server.share.shed + (0 if self.udp_workers is None else self.udp_workers.shed_count())
 
     def _check_cluster(self, *, was_leader: bool) -> bool:
         """Return whether this node is the leader."""

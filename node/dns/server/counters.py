@@ -68,12 +68,15 @@ def _type_text(type_: int) -> str:
     return "other" if text.startswith("TYPE") else text
 
 
-_DROPS = ("short", "answer", "oversized", "unsent", "shed", "limited")
+_DROPS = ("short", "answer", "oversized", "unsent", "limited")
 
 
-def dns_metrics(counters: Counters, lines: Mapping[str, Sequence[int]], processes: int) -> dict[str, Any]:
+def dns_metrics(
+    counters: Counters, lines: Mapping[str, Sequence[int]], processes: int, shed: int = 0
+) -> dict[str, Any]:
     """Add the counters of this process and those of responses from the answer table, by transport.
 
+    ``shed`` is the number of datagrams that this process has shed.
     ``batches_us`` has pairs of an upper bound in microseconds and the number of UDP responses sent within it.
     """
     queries: Counter[str] = Counter()
@@ -98,6 +101,7 @@ def dns_metrics(counters: Counters, lines: Mapping[str, Sequence[int]], processe
         "rcodes": dict(sorted(rcodes.items())),
         "dropped": dict(sorted(dropped.items())),
         "rate_limited_truncated": counters.cut + events["cut"],
+        "shed": shed + events["shed"],
         "internal_errors": counters.failures,
         "worker_forwarded": events["handed_up"],
         "worker_refused": events["away"],

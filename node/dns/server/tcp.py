@@ -7,8 +7,11 @@ import ssl
 from collections import Counter, OrderedDict
 from collections.abc import Awaitable, Callable, Coroutine, Generator
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING
 
+from node.dns.time_share import TimeShare
+from node.dns.worker.backlog import stream_flow
 from node.util.addresses import read_plain
 from node.util.timers import next_period
 from node.util.tls import TlsProtocol
@@ -47,7 +50,14 @@ class StreamSettings:
 class StreamListeners:
     """All listening TCP sockets and their connections."""
 
-    def __init__(self, settings: StreamSettings, answer: Answer, on_change: Callable[[int], None]) -> None:
+    def __init__(
+        self,
+        settings: StreamSettings,
+        answer: Answer,
+        on_change: Callable[[int], None],
+        share: TimeShare | None = None,
+    ) -> None:
+        self.share = share or TimeShare()
         self.settings = settings
         self.answer = answer
         self.answer_prepared: AnswerPrepared | None = None
@@ -120,6 +130,8 @@ class StreamConnection(asyncio.Protocol):
         self.pending = bytearray()
         self.is_answering = False
         """The next turn of ``_answer_some`` is scheduled."""
+        self.is_queued = False
+        """A message waits for its share of the time; reading stops until then."""
         self.is_unread = False
         """The client has too many responses left to read."""
         self.has_ended = False
@@ -169,7 +181,7 @@ class StreamConnection(asyncio.Protocol):
     def eof_received(self) -> bool:
         """Answer all messages received so far, then close."""
         self.has_ended = True
-        return self.is_answering or bool(self.later)
+        return self.is_answering or self.is_queued or bool(self.later)
 
     def pause_writing(self) -> None:
         """Stop reading while the client does not read."""
@@ -201,7 +213,7 @@ class StreamConnection(asyncio.Protocol):
             self._answer_some()
 
     def _must_wait(self) -> bool:
-        return self.is_unread or len(self.later) >= _LATER_MAX
+        return self.is_unread or self.is_queued or len(self.later) >= _LATER_MAX
 
     def _answer_some(self) -> None:
         """Answer some messages; the rest waits for the next turn, and reading stops until then."""
@@ -219,7 +231,7 @@ class StreamConnection(asyncio.Protocol):
                 self._close_when_done()
                 self._set_reading()
                 return
-            self._answer(frame)
+            self._accept(frame)
         self.is_answering = True
         self._set_reading()
         self.loop.call_soon(self._answer_some)
@@ -251,6 +263,18 @@ class StreamConnection(asyncio.Protocol):
     def note_use(self) -> None:
         self.used_at = self.loop.time()
         self.listeners.used(self)
+
+    def _accept(self, frame: bytes) -> None:
+        """Let a message that the table does not answer wait for its turn."""
+        self.note_use()
+        self.is_queued = True
+        self.listeners.share.submit(stream_flow(frame, self.network), partial(self._take_turn, frame))
+
+    def _take_turn(self, frame: bytes) -> None:
+        self.is_queued = False
+        if self.transport is not None and not self.transport.is_closing():
+            self._answer(frame)
+            self.proceed()
 
     def _answer(self, frame: bytes) -> None:
         self.note_use()
@@ -302,7 +326,9 @@ class StreamConnection(asyncio.Protocol):
     def _set_reading(self) -> None:
         if self.transport is None or self.transport.is_closing():
             return
-        if self.is_answering or self._must_wait():
+        # With nothing else to read, a queued message saves the two system calls to stop and to start reading.
+        is_only_queued = self.is_queued and not (self.pending or self.is_unread)
+        if self.is_answering or (self._must_wait() and not is_only_queued):
             self.transport.pause_reading()
         else:
             self.transport.resume_reading()

@@ -19,7 +19,7 @@ import structlog
 
 from node.dns.server.dns_server import DnsServer
 from node.dns.server.tcp import StreamConnection, StreamListeners
-from node.dns.server.tcp_worker import READER, TRANSPORTS
+from node.dns.server.tcp_worker import READER, RELAY_S, TRANSPORTS
 from node.dns.table.heap import Heap
 from node.dns.table.shared_memory import create_memory
 from node.dns.worker import ipc, stats
@@ -53,7 +53,7 @@ class TcpSupervisor:
         self._sockets = {bound: over for (over, _), bound in server.listening.items() if over in TRANSPORTS}
         # The worker has the limits and timeouts. This one counts only while relays of closed connections wait here.
         limits = replace(server.settings.stream, connections_max=2 * server.settings.stream.connections_max)
-        self._relayed = StreamListeners(limits, server.streams.answer, lambda _: None)
+        self._relayed = StreamListeners(limits, server.streams.answer, lambda _: None, server.share)
         self._counters_fd = create_memory("counters", stats.BYTES)
         lines = stats.Stats(mmap.mmap(self._counters_fd, stats.BYTES))
         self.counters = {over: lines.line(number) for number, over in enumerate(TRANSPORTS)}
@@ -190,6 +190,9 @@ class TcpSupervisor:
             relay.setsockopt(socket.SOL_SOCKET, option, _SHORTEST_TIMEOUT)
         connection = StreamConnection(self._relayed, client["over"])
         connection.address = client["address"]
+        if connection.address:
+            connection.packed_address = read_plain(connection.address).packed
+        self._server.share.budget.charge(RELAY_S)
         await asyncio.get_running_loop().connect_accepted_socket(lambda: connection, relay)
 
     async def _ping(self, process: "subprocess.Popen[bytes]") -> None:

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 from node.dns.server.tcp import StreamConnection, StreamListeners, StreamSettings
 from node.dns.table import layout
 from node.dns.table.shared_memory import MappedTable
+from node.dns.time_share import SHARE, TimeShare
 from node.dns.worker import expiry, ipc, sandbox, stats
 from node.dns.worker.native import StreamReader
 from node.dns.worker.policy import from_row
@@ -29,6 +30,10 @@ READER = layout.READERS_MAX - 1
 """The TCP worker's number among the readers of the table."""
 TRANSPORTS = ("tcp", "tls")
 """The transports, in the order of their lines of counters."""
+RELAY_S = 0.0003
+"""About the time that the main process needs to accept and to close a relay."""
+_RELAY_SHARE = 0.75 * SHARE
+"""New relays must leave the main process time for messages."""
 
 
 class _Relay(asyncio.Protocol):
@@ -93,6 +98,13 @@ class _Client(StreamConnection):
     def _must_wait(self) -> bool:
         return super()._must_wait() or (self._relay is not None and self._relay.is_full)
 
+    def _accept(self, frame: bytes) -> None:
+        """Only a new relay waits for its turn here. Messages wait in the main process."""
+        if self._to_main is None:
+            super()._accept(frame)
+        else:
+            self._answer(frame)
+
     def _answer(self, frame: bytes) -> None:
         self.note_use()
         if self._must_fail():
@@ -104,6 +116,7 @@ class _Client(StreamConnection):
         if self._to_main is not None:
             self._to_main.write(data)
             return
+        self.listeners.share.add_cost(RELAY_S)
         try:
             ours, theirs = socket.socketpair()
             with theirs:
@@ -224,7 +237,9 @@ class _TcpWorker:
     async def _listen(self, fields: dict[str, Any], counters: int, *sockets: int) -> None:
         lines = stats.Stats(mmap.mmap(counters, stats.BYTES))
         self._reader.counters = {over: lines.line(number) for number, over in enumerate(TRANSPORTS)}
-        listeners = StreamListeners(StreamSettings(**fields["settings"]), lambda *_: None, lambda _: None)
+        listeners = StreamListeners(
+            StreamSettings(**fields["settings"]), lambda *_: None, lambda _: None, TimeShare(_RELAY_SHARE)
+        )
         self._reader.set_idle_timeout(listeners.settings.idle_s)
         listeners.answer_prepared = self._answer_prepared
         listeners.new_connection = lambda over: _Client(listeners, over, self._link, self._must_fail)

@@ -9,8 +9,9 @@ import mmap
 import socket
 import struct
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
+from node.dns.worker.backlog import NO_TICKET, Backlog, datagram_flow
 from node.dns.worker.native import BATCH, PACKET_BYTES_MAX, BatchHeader, NativeReader
 
 _NAME_BYTES, _CONTROL_BYTES = 32, 64
@@ -33,6 +34,12 @@ class Sender:
     """The socket address in the kernel's format."""
     control: bytes
     """Ancillary data with our own address, or empty."""
+    ticket: int = NO_TICKET
+    """The place of the client's query in the worker's ``Backlog``."""
+
+    @property
+    def packed_address(self) -> bytes:
+        return self.name[4:8] if int.from_bytes(self.name[:2], "little") == socket.AF_INET else self.name[8:24]
 
     def address(self) -> "tuple[str, int] | tuple[str, int, int, int]":
         """Return the address in the format of the socket module."""
@@ -64,7 +71,11 @@ def send_one(bound: socket.socket, packet: bytes, sender: Sender) -> bool:
 class SocketBatch:
     """Serves the socket with this number in batches; ``forward`` gets the queries for the main process."""
 
-    def __init__(self, number: int, bound: socket.socket, forward: ForwardPacket) -> None:
+    def __init__(
+        self, number: int, bound: socket.socket, forward: ForwardPacket, backlog: Backlog | None = None
+    ) -> None:
+        """The caller releases the tickets of forwarded queries in ``backlog``, which its sockets may share."""
+        self.backlog = backlog or Backlog()
         self._recvmmsg = ctypes.PyDLL(None).recvmmsg
         self._recvmmsg.argtypes = [ctypes.c_int, ctypes.c_void_p, ctypes.c_uint, ctypes.c_int, ctypes.c_void_p]
         self.number = number
@@ -74,7 +85,13 @@ class SocketBatch:
         self._has_control = _has_pktinfo(bound)
         self._zeroes_interface = self._has_control and bound.family == socket.AF_INET
         self._lay_out(bound.family)
-        self._header = BatchHeader(self._received_at, self._replies_at, self._fd, self._zeroes_interface)
+        self._header = BatchHeader(
+            self._received_at,
+            self._replies_at,
+            ctypes.addressof(self.backlog),
+            self._fd,
+            self._zeroes_interface,
+        )
 
     def take_names(self) -> Iterator[bytes]:
         """Yield the wire names of queries that are still in the buffers, each once."""
@@ -89,22 +106,28 @@ class SocketBatch:
         count = reader.serve(self._header)
         if self._header.left_count:
             for number in self._header.left[: self._header.left_count]:
-                self._forward(self.number, self._packet(number), self._sender(number))
+                sender = self._sender(number, self._header.tickets[number])
+                self._forward(self.number, self._packet(number), sender)
         return count
 
     def forward_batch(self) -> int:
-        """Forward one batch of waiting datagrams without a look at the table; return how many were read."""
+        """Forward one batch of waiting datagrams without a look at the table; return how many were read.
+
+        Those without a place in the backlog have no ticket.
+        """
         # The kernel has overwritten the lengths in the headers with those of the last datagrams.
         self._head[: len(self._initial_headers)] = self._initial_headers
         count: int = self._recvmmsg(self._fd, self._received_at, BATCH, socket.MSG_DONTWAIT, None)
         for number in range(count):
-            self._forward(self.number, self._packet(number), self._sender(number))
+            packet, sender = self._packet(number), self._sender(number, NO_TICKET)
+            ticket = self.backlog.admit(datagram_flow(packet, sender.packed_address, lambda _: 0))
+            self._forward(self.number, packet, replace(sender, ticket=ticket))
         return max(count, 0)
 
     def _packet(self, number: int) -> bytes:
         return self._buffers[number][: self._words[_HEADER_WORDS * number + _LENGTH_WORD]]
 
-    def _sender(self, number: int) -> Sender:
+    def _sender(self, number: int, ticket: int) -> Sender:
         word = _HEADER_WORDS * number
         length = self._words[word + 1] & 0xFFFF_FFFF
         start = self._names_start + _NAME_BYTES * number
@@ -113,7 +136,7 @@ class SocketBatch:
         size = int.from_bytes(self._head[control : control + 8], "little") if self._has_control else 0
         if self._zeroes_interface:
             self._forget_interface(number)
-        return Sender(name, bytes(self._head[control : control + size]))
+        return Sender(name, bytes(self._head[control : control + size]), ticket)
 
     def _forget_interface(self, number: int) -> None:
         """Let the kernel route the response instead of using the interface of the query."""

@@ -18,7 +18,7 @@ from zlib import crc32
 from node.dns.table import layout
 from node.dns.worker.batch import Sender
 
-FORMAT = 7
+FORMAT = 8
 """Version of these messages; increase it with every change."""
 SOCKET_NAME = "workers.sock"
 MESSAGE_BYTES_MAX = 65_535 + 256
@@ -45,7 +45,7 @@ SETUP = b"C"
 TABLE = b"T"
 POLICY = b"L"
 ANSWER = b"A"
-"""The worker is to send this response to a QUESTION."""
+"""The worker is to send this response to a QUESTION, unless it is empty, and to release the ticket."""
 STOP = b"S"
 PING = b"I"
 CERTIFICATE = b"K"
@@ -55,8 +55,8 @@ TEXT_BYTES_MAX = 4000
 NAMES_MAX = 200
 """Maximum number of names in a PONG."""
 
-_ENVELOPE = struct.Struct("<BBB")
-"""Number of the socket, sizes of the sender's address and of the ancillary data."""
+_ENVELOPE = struct.Struct("<BBBI")
+"""Number of the socket, sizes of the sender's address and of the ancillary data, and the ticket."""
 
 
 @cache
@@ -69,7 +69,7 @@ def version() -> str:
 
 def pack_packet(kind: bytes, number: int, sender: Sender, packet: bytes) -> bytes:
     """Return a message with a packet and its sender."""
-    head = _ENVELOPE.pack(number, len(sender.name), len(sender.control))
+    head = _ENVELOPE.pack(number, len(sender.name), len(sender.control), sender.ticket)
     return b"".join((kind, head, sender.name, sender.control, packet))
 
 
@@ -77,11 +77,11 @@ def unpack_packet(message: bytes) -> tuple[int, Sender, bytes]:
     """Return the socket's number, the sender and the packet. Raises ``ValueError``."""
     if len(message) <= _ENVELOPE.size:
         raise ValueError("the message is cut off")
-    number, name_bytes, control_bytes = _ENVELOPE.unpack_from(message, 1)
+    number, name_bytes, control_bytes, ticket = _ENVELOPE.unpack_from(message, 1)
     name_start = 1 + _ENVELOPE.size
     control_start = name_start + name_bytes
     packet_start = control_start + control_bytes
-    sender = Sender(message[name_start:control_start], message[control_start:packet_start])
+    sender = Sender(message[name_start:control_start], message[control_start:packet_start], ticket)
     return number, sender, message[packet_start:]
 
 

@@ -24,7 +24,7 @@ enum { TABLE_FORMAT = 8, WORD_SLOTS = 2, WORD_ZONES = 3, WORD_NOTICES = 6, WORD_
 enum { WORD_CONSTANTS = 4, WORD_HASH_MODULUS = 10, WORD_HASH_MULTIPLIER = 11 };
 enum { HAS_SIGNED = 1, SOA_SIGNED = 2, HAS_SIGNATURES = 4, SIGNATURE_AFTER_SERIAL = 32 };
 enum { COUNT_SHORT = 128, COUNT_ANSWER, COUNT_OVERSIZED, COUNT_UNSENT };
-enum { COUNT_BATCHES = 135, COUNT_LIMITED, COUNT_CUT, COUNT_NATIVE, TIMES, TIME_BUCKETS = 24 };
+enum { COUNT_SHED = 133, COUNT_BATCHES = 135, COUNT_LIMITED, COUNT_CUT, COUNT_NATIVE, TIMES, TIME_BUCKETS = 24 };
 enum { BATCH = 64, PACKET_BYTES_MAX = 4096, OPT_FLAGS_BYTE = 7 };
 enum { TYPE_OPT = 41, TYPE_DS = 43, TYPE_RRSIG = 46, TYPE_NSEC = 47, TYPE_NSEC3 = 50, TYPE_ANY = 255, TYPES = 258, TURNS = 4096 };
 enum { FORWARD = -1, DROP = 0 };
@@ -59,8 +59,10 @@ struct network {
 struct batch {
     struct mmsghdr *received;
     const struct mmsghdr *replies;
+    struct backlog *backlog;
     int32_t fd, forgets_interface, left_count;
     uint8_t left[BATCH]; /* numbers of the messages that the main process must answer */
+    uint32_t tickets[BATCH]; /* by the number of the message */
 };
 
 /* The table, the policy and the counters, set by native.py. */
@@ -138,12 +140,9 @@ static bool ends_with(const struct question *q, const uint8_t *suffix, int bytes
     return false;
 }
 
-/* Parse a query with one question and at most an OPT record; return false for all others. */
-static bool read_question(const struct reader *r, const uint8_t *packet, int bytes, struct question *q)
+/* Parse the name and the type of the first question; return false if they are malformed. */
+static inline bool read_name_and_type(const uint8_t *packet, int bytes, struct question *q)
 {
-    static const uint8_t plain[8] = {0, 1}, with_opt[8] = {0, 1, 0, 0, 0, 0, 0, 1};
-    q->has_opt = !memcmp(packet + 4, with_opt, 8);
-    if (!q->has_opt && memcmp(packet + 4, plain, 8)) return false;
     const uint8_t *name = packet + HEADER_BYTES;
     int at = 0;
     for (q->labels = 0;; q->labels++) { /* the root does not count */
@@ -154,9 +153,18 @@ static bool read_question(const struct reader *r, const uint8_t *packet, int byt
     }
     q->bytes = at + 1;
     q->end = HEADER_BYTES + q->bytes + 4;
-    if (packet[q->end - 2] || packet[q->end - 1] != 1) return false;
     for (int i = 0; i < q->bytes; i++) q->name[i] = name[i] >= 'A' && name[i] <= 'Z' ? name[i] | 32 : name[i];
     q->type = (uint16_t)(packet[q->end - 4] << 8 | packet[q->end - 3]);
+    return true;
+}
+
+/* Parse a query with one question and at most an OPT record; return false for all others. */
+static bool read_question(const struct reader *r, const uint8_t *packet, int bytes, struct question *q)
+{
+    static const uint8_t plain[8] = {0, 1}, with_opt[8] = {0, 1, 0, 0, 0, 0, 0, 1};
+    q->has_opt = !memcmp(packet + 4, with_opt, 8);
+    if (!q->has_opt && memcmp(packet + 4, plain, 8)) return false;
+    if (!read_name_and_type(packet, bytes, q) || packet[q->end - 2] || packet[q->end - 1] != 1) return false;
     q->wants_dnssec = false;
     q->limit_bytes = 512;
     q->options = (struct options){0};
@@ -546,6 +554,23 @@ uint32_t native_refresh(struct reader *r);
 /* Return whether the list of zones or the constants changed since `native_refresh`. */
 static bool is_outdated(const struct reader *r) { return word_of(r, WORD_NOTICES) != r->noticed; }
 
+/* Give a datagram a ticket for the main process and return FORWARD, or shed it: return DROP or the size of a response. */
+static int forward_or_shed(struct reader *r, struct backlog *backlog, uint8_t *packet, int bytes, const uint8_t *address,
+                           int address_bytes, uint64_t second, uint32_t *ticket)
+{
+    struct question q;
+    bool has_question = !packet[4] && packet[5] == 1 && read_name_and_type(packet, bytes, &q);
+    const struct zone *zone = has_question && r->constants ? zone_of(r, &q, 0) : NULL;
+    *ticket = admit(backlog, packet, bytes, has_question ? &q : NULL, zone ? zone->number : 0, address, address_bytes);
+    if (*ticket) return FORWARD;
+    count(r, COUNT_SHED, 1);
+    if (!has_question || packet[2] & 0x78) return DROP;
+    static const struct answer without_source; /* all truncated responses to a network share one rate limit */
+    uint64_t *account = find_account(r, address, address_bytes, &without_source);
+    if (account && charge(r, account, second, is_exhausted(r, account, second)) == VERDICT_DROP) return DROP;
+    return write_shed_response(packet, bytes, &q);
+}
+
 /* Answer a batch of waiting datagrams; return how many were read. */
 static int serve(struct reader *r, struct batch *batch)
 {
@@ -567,8 +592,11 @@ static int serve(struct reader *r, struct batch *batch)
         const struct sockaddr_in *ipv4 = reply->msg_name;
         const struct sockaddr_in6 *ipv6 = reply->msg_name;
         const uint8_t *address = ipv4->sin_family == AF_INET ? (const uint8_t *)&ipv4->sin_addr : ipv6->sin6_addr.s6_addr;
-        int bytes = respond(r, reply->msg_iov->iov_base, (int)received[i].msg_len, address,
-                            ipv4->sin_family == AF_INET ? 4 : 16, began / 1000000, reply->msg_iov->iov_base);
+        uint8_t *packet = reply->msg_iov->iov_base;
+        int size = (int)received[i].msg_len, width = ipv4->sin_family == AF_INET ? 4 : 16;
+        int bytes = respond(r, packet, size, address, width, began / 1000000, packet);
+        if (bytes == FORWARD)
+            bytes = forward_or_shed(r, batch->backlog, packet, size, address, width, began / 1000000000, batch->tickets + i);
         if (bytes == FORWARD) batch->left[batch->left_count++] = (uint8_t)i;
         if (bytes <= 0) continue;
         if (batch->forgets_interface) ((struct in_pktinfo *)CMSG_DATA((struct cmsghdr *)reply->msg_control))->ipi_ifindex = 0;

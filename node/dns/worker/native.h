@@ -84,7 +84,18 @@ struct proofs {
 
 enum denied { NODATA, NXDOMAIN, EXPANSION };
 
+enum kind { KIND_QUERY, KIND_SIGNED_QUERY, KIND_TRANSFER, KIND_NOTIFY, KIND_UPDATE, KIND_OTHER, KINDS };
+enum { ZONE_GROUPS = 64, ADDRESS_GROUPS = 16 };
+
+/* The numbers of datagrams that wait for the main process; backlog.py frees their places. */
+struct backlog {
+    uint16_t generation, by_kind[KINDS], by_flow[KINDS * ZONE_GROUPS * ADDRESS_GROUPS];
+};
+
 #pragma GCC visibility push(hidden)
+uint32_t admit(struct backlog *backlog, const uint8_t *packet, int bytes, const struct question *q, uint32_t zone,
+               const uint8_t *address, int address_bytes);
+int write_shed_response(uint8_t *packet, int bytes, const struct question *q);
 bool prove(const uint8_t *table, uint64_t root, const struct question *q, const struct zone *zone, int encloser,
            enum denied denied, struct proofs *proofs);
 int write_records(const struct packed_records *packed, const struct zone *zone, int first_at, int owner_at,

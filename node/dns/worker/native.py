@@ -97,10 +97,12 @@ class BatchHeader(ctypes.Structure):
     _fields_ = (
         ("received", ctypes.c_void_p),
         ("replies", ctypes.c_void_p),
+        ("backlog", ctypes.c_void_p),
         ("fd", ctypes.c_int32),
         ("forgets_interface", ctypes.c_int32),
         ("left_count", ctypes.c_int32),
         ("left", ctypes.c_uint8 * BATCH),
+        ("tickets", ctypes.c_uint32 * BATCH),
     )
 
 

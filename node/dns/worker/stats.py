@@ -44,7 +44,7 @@ EVENTS = (
     "native",
 )
 """Dropped packets (short, answer, oversized); responses that the kernel rejected; packets forwarded to the main
-process; packets dropped because its queue was full; packets refused because it was not connected; batches;
+process; packets shed because too many waited for it; packets refused because it was not connected; batches;
 responses dropped or truncated by the rate limit; responses of the compiled reader."""
 SHORT, ANSWER, OVERSIZED, UNSENT, FORWARDED, SHED, UNCONNECTED = range(_ANSWERS, _ANSWERS + 7)
 BATCHES, LIMITED, CUT, NATIVE = range(_ANSWERS + 7, _ANSWERS + len(EVENTS))
@@ -74,6 +74,10 @@ class Stats:
     def sums(self) -> list[int]:
         words = self.words.tolist()
         return [sum(words[place::LINE_WORDS]) for place in range(LINE_WORDS)]
+
+    def total(self, place: int) -> int:
+        """Return one of the ``sums``."""
+        return sum(self.words[place::LINE_WORDS])
 
     def close(self) -> None:
         self.words.release()

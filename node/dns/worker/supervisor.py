@@ -30,6 +30,7 @@ import structlog
 
 from node.dns.rate_limit import Limiter
 from node.dns.sockets import ListenAddress, read_address, shared_datagram, wait_until_unused
+from node.dns.time_share import TimeShare
 from node.dns.worker import ipc, process
 from node.dns.worker.native import BATCH
 from node.dns.worker.policy import Policy
@@ -79,10 +80,13 @@ class SupervisorSettings:
 class Supervisor:
     """Runs the UDP workers; ``answer`` handles the queries that they forward."""
 
-    def __init__(self, settings: SupervisorSettings, node: str, answer: Answer, policy: Policy) -> None:
+    def __init__(
+        self, settings: SupervisorSettings, node: str, answer: Answer, policy: Policy, share: TimeShare
+    ) -> None:
         self.settings = settings
         self.node = node
-        self._replies = Replies(answer)
+        self._replies = Replies(answer, share)
+        self._share = share
         self.slots: list[WorkerSlot] = []
         self.resources = WorkerResources(policy, settings.udp_workers)
         self.on_gone: Callable[[int], None] = lambda _: None
@@ -440,6 +444,11 @@ class Supervisor:
     # --- messages --------------------------------------------------------------------------------
 
     def _read(self, slot: WorkerSlot, link: socket.socket) -> None:
+        began_s = self._share.clock_s()
+        self._read_batch(slot, link)
+        self._share.budget.charge(self._share.clock_s() - began_s)
+
+    def _read_batch(self, slot: WorkerSlot, link: socket.socket) -> None:
         for _ in range(BATCH):
             received = ipc.receive(link)
             if received is None:

@@ -23,6 +23,7 @@ from typing import Any
 from node.dns.rate_limit import ACCOUNTS_BYTES, Limiter
 from node.dns.table.shared_memory import BadTable, MappedTable
 from node.dns.worker import expiry, ipc, sandbox, stats
+from node.dns.worker.backlog import NO_TICKET, Backlog
 from node.dns.worker.batch import Sender, SocketBatch, send_one
 from node.dns.worker.native import BATCH, BATCHES, NativeReader, checksum, rejection_reason
 from node.dns.worker.policy import Policy, from_row
@@ -35,6 +36,8 @@ _ROUNDS = 4
 """Maximum number of calls of ``serve`` for one socket before the others are served."""
 _QUEUE_BYTES = 512 * 1024
 _PRIORITY = -10
+_PINGS_PER_CLEARING = 10
+"""A ticket is lost if the main process cannot send its reply, so the backlog is cleared from time to time."""
 
 
 class UdpWorker:
@@ -62,6 +65,8 @@ class UdpWorker:
         """Counters, table, epochs and sockets, for the next main process."""
         self._sockets: dict[int, tuple[socket.socket, SocketBatch]] = {}
         self._table: MappedTable | None = None
+        self._backlog = Backlog()
+        self._pings = 0
         self._policy = Policy()
         self._accounts: mmap.mmap | None = None
         self._limiter: Limiter | None = None
@@ -170,6 +175,7 @@ class UdpWorker:
                 self._poll.unregister(self._link.fileno())
                 self._link.close()
                 self._link = None
+                self._backlog.clear()
                 self._alone_since = time.monotonic()
                 return
             self._heard_at = time.monotonic()
@@ -179,8 +185,9 @@ class UdpWorker:
         match message[:1]:
             case ipc.ANSWER:
                 number, sender, packet = ipc.unpack_packet(message)
+                self._backlog.release(sender.ticket)
                 bound = self._bound(number)
-                if bound is not None and not send_one(bound, packet, sender):
+                if packet and bound is not None and not send_one(bound, packet, sender):
                     self._line[stats.UNSENT] += 1
             case ipc.SETUP:
                 self._set_up(fds, ipc.read_fields(message))
@@ -194,6 +201,9 @@ class UdpWorker:
                 names = chain.from_iterable(batch.take_names() for _, batch in self._sockets.values())
                 self._send(ipc.PONG + b"".join(islice(names, ipc.NAMES_MAX)))
                 self._load_reader()
+                self._pings += 1
+                if self._pings % _PINGS_PER_CLEARING == 0:
+                    self._backlog.clear()
 
     def _bound(self, number: int) -> socket.socket | None:
         return next((bound for bound, batch in self._sockets.values() if batch.number == number), None)
@@ -209,7 +219,7 @@ class UdpWorker:
         self._load_reader()
         for number, fd in enumerate(sockets):
             bound = socket.socket(fileno=os.dup(fd))
-            self._sockets[bound.fileno()] = bound, SocketBatch(number, bound, self._forward)
+            self._sockets[bound.fileno()] = bound, SocketBatch(number, bound, self._forward, self._backlog)
             self._poll.register(bound.fileno(), select.POLLIN)
         missing = sandbox.enter(self._directory.path, needs_open=self._reader is None)
         self._send(ipc.SANDBOX + json.dumps(missing).encode())
@@ -261,20 +271,25 @@ class UdpWorker:
         self._fds[1:3] = table, epochs
 
     def _forward(self, number: int, packet: bytes, sender: Sender) -> None:
-        """Forward a packet to the main process; drop it if the queue is full."""
+        """Forward a packet to the main process; drop it if it has no ticket or the queue is full."""
         if self._link is None or (
             self._has_expired() and time.monotonic() - self._heard_at > expiry.MAIN_SILENT_S
         ):
             self._line[stats.UNCONNECTED] += 1
+            self._backlog.release(sender.ticket)
             bound = self._bound(number)
             if bound is not None and expiry.is_query(packet):
                 send_one(bound, expiry.servfail(packet), sender)
+            return
+        if sender.ticket == NO_TICKET:
+            self._line[stats.SHED] += 1
             return
         try:
             self._link.send(ipc.pack_packet(ipc.QUESTION, number, sender, packet), socket.MSG_DONTWAIT)
             self._line[stats.FORWARDED] += 1
         except OSError:
             self._line[stats.SHED] += 1
+            self._backlog.release(sender.ticket)
 
 
 def main(arguments: list[str]) -> int:

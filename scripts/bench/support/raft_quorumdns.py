@@ -25,6 +25,7 @@ secret = "file:{folder}/cluster-secret"
 [raft]
 data_dir = "{folder}/{{node}}"
 [dns]
+{dns_keys}
 listen = ["{{address}}:{dns_port}"]
 tls_listen = ["{{address}}:{tls_port}"]
 tls = {{ cert = "{folder}/cert.pem", key = "file:{folder}/key.pem" }}
@@ -132,10 +133,13 @@ class OursHttp(Cluster):
 
     name = "ours"
 
-    def __init__(self, folder: Path, size: int = NODES, cores: set[int] | None = None) -> None:
+    def __init__(
+        self, folder: Path, size: int = NODES, cores: set[int] | None = None, dns_keys: str = ""
+    ) -> None:
         super().__init__(folder, size)
+        self._dns_keys = dns_keys
         self._cores = cores or os.sched_getaffinity(0)
-        self._log, self._api, self.port, self.tls_port = free_ports(4)
+        self._log, self.api_port, self.port, self.tls_port = free_ports(4)
         self._number = 0
 
     async def start(self) -> None:
@@ -146,7 +150,13 @@ class OursHttp(Cluster):
             (self._folder / name).chmod(0o600)
         write_certificate(self._folder)
         nodes = "".join(map(self._node_table, range(self._size)))
-        text = CONFIG.format(folder=self._folder, nodes=nodes, dns_port=self.port, tls_port=self.tls_port)
+        text = CONFIG.format(
+            folder=self._folder,
+            nodes=nodes,
+            dns_port=self.port,
+            tls_port=self.tls_port,
+            dns_keys=self._dns_keys,
+        )
         (self._folder / "cluster.toml").write_text(text)
         await self._start_all()
         for number in range(self._size):
@@ -154,18 +164,16 @@ class OursHttp(Cluster):
 
     def _node_table(self, number: int) -> str:
         host = address_of(number)
-        return (
-            f'[[nodes]]\nname = "n{number}"\nraft = "{host}:{self._log}"\napi = "http://{host}:{self._api}"\n'
-        )
+        return f'[[nodes]]\nname = "n{number}"\nraft = "{host}:{self._log}"\napi = "http://{host}:{self.api_port}"\n'
 
     async def import_zone(self, file: bytes) -> None:
         """Replace the zone by a zone file."""
-        with contextlib.closing(http_client.HttpConnection(address_of(0), self._api)) as client:
+        with contextlib.closing(http_client.HttpConnection(address_of(0), self.api_port)) as client:
             await client.request("PUT", "/v1/zones/bench.example/file", file, "text/dns")
 
     async def add_zones(self, numbers: range) -> None:
         """Create empty zones, one after the other."""
-        with contextlib.closing(http_client.HttpConnection(address_of(0), self._api)) as client:
+        with contextlib.closing(http_client.HttpConnection(address_of(0), self.api_port)) as client:
             for number in numbers:
                 await client.request("PUT", f"/v1/zones/z{number}.example", b'{"nameservers": ["localhost."]}')
 
@@ -183,7 +191,7 @@ class OursHttp(Cluster):
             body = {"ttl": 300, "rdatas": [str(ipaddress.IPv4Address(self._number))]}
             await client.request("PUT", path, json.dumps(body).encode())
 
-        return await self._loaded(lambda: http_loop(address, self._api, connections, seconds, put))
+        return await self._loaded(lambda: http_loop(address, self.api_port, connections, seconds, put))
 
     async def leader(self) -> int:
         """Return the number of the leader."""
@@ -230,7 +238,7 @@ class OursHttp(Cluster):
         return await self._get(number, "/v1/status?scope=local")
 
     async def _get(self, number: int, path: str) -> dict[str, Any] | None:
-        client = http_client.HttpConnection(address_of(number), self._api)
+        client = http_client.HttpConnection(address_of(number), self.api_port)
         try:
             document: dict[str, Any] = json.loads(await client.request("GET", path, b""))
             return document

@@ -1,0 +1,146 @@
+"""While the main process has no time, datagrams are shed and connections wait. The tests decide when it has."""
+
+import asyncio
+import socket
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import dns.message
+import pytest
+from structlog.testing import capture_logs
+
+from node.dns.server.dns_server import DnsServer, DnsSettings
+from node.dns.server.shedding_report import REPORT_S, SheddingReport
+from node.dns.sockets import read_address
+from node.dns.time_share import TURN_S
+from node.dns.worker.backlog import PLACES, WAIT_S_MAX, shed_response
+from node.dns.worker.supervisor import SupervisorSettings
+from node.dns.worker.udp_workers import UdpWorkers
+from node.util.faults import faults
+from tests.node.dns.zones import view, zones
+from tests.support.dns.workers import ask
+
+ZONES = zones({"one.": "old DNAME two.\n", "two.": "www A 192.0.2.1\n"})
+FLOOD = dns.message.make_query("www.old.one.", "A").to_wire()
+OTHER_ZONE = dns.message.make_query("www.two.", "NSEC").to_wire()
+
+
+class Node:
+    """A server with a simulated clock that answers only while ``has_time``."""
+
+    def __init__(self, *, has_workers: bool = False) -> None:
+        self.has_time, self.now_s = True, 0.0
+        self.server = DnsServer(DnsSettings(("127.0.0.1:0",), datagrams=not has_workers), lambda: view(ZONES))
+        self.share = self.server.share
+        self.share.clock_s = self._tick
+        self.share.budget.wait_s = lambda: 0.0 if self.has_time else TURN_S  # type: ignore[method-assign]
+        self.workers: UdpWorkers | None = None
+
+    def _tick(self) -> float:
+        self.now_s += 1e-6
+        return self.now_s
+
+    def shed_count(self) -> int:
+        return self.share.shed + (self.workers.shed_count() if self.workers else 0)
+
+
+async def until(condition: Callable[[], object]) -> None:
+    while not condition():  # noqa: ASYNC110 - no event tells
+        await asyncio.sleep(0.001)
+
+
+@asynccontextmanager
+async def running(node: Node, folder: Path) -> AsyncIterator[socket.socket]:
+    """Yield a client's UDP socket."""
+    server = node.server
+    await server.start()
+    if not server.settings.datagrams:
+        settings = SupervisorSettings(folder, 1, orphan_life_s=30)
+        node.workers = UdpWorkers(settings, server.view, server.answer_datagram, share=node.share)
+        await node.workers.start(server.addresses)
+    try:
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client:
+            client.setblocking(False)
+            client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 2**20)
+            client.connect(("127.0.0.1", read_address(server.addresses[0]).port))
+            async with asyncio.timeout(60):
+                await until(lambda: node.workers is None or node.workers.is_shown)
+                yield client
+    finally:
+        if node.workers:
+            await node.workers.stop()
+        await server.stop()
+
+
+@pytest.mark.usefixtures("reader")
+@pytest.mark.parametrize("has_workers", [False, True])
+def test_flood_is_shed_and_other_zone_goes_first(tmp_path: Path, has_workers: bool) -> None:
+    async def run() -> None:
+        node, loop = Node(has_workers=has_workers), asyncio.get_running_loop()
+        async with running(node, tmp_path) as client:
+            for _ in range(PLACES):  # each response frees its place
+                answer = await ask(client, FLOOD, 30)
+                assert answer != shed_response(FLOOD)
+            node.has_time, sent = False, 0
+            while not node.shed_count():
+                client.send(FLOOD)
+                sent += 1
+                await until(lambda: node.share.waiting + node.shed_count() == sent)  # noqa: B023
+            assert sent > PLACES // 2
+            assert shed_response(FLOOD) == await loop.sock_recv(client, 4096)
+            client.send(OTHER_ZONE)
+            await until(lambda: node.share.waiting == sent)
+            node.has_time = True
+            responses = [await loop.sock_recv(client, 4096) for _ in range(sent)]
+            assert sent - 1 == responses.count(answer)
+            assert [answer, answer] != responses[:2]
+
+    asyncio.run(run())
+
+
+@pytest.mark.usefixtures("reader")
+@pytest.mark.parametrize("has_workers", [False, True])
+def test_datagram_is_shed_after_a_long_wait(tmp_path: Path, has_workers: bool) -> None:
+    async def run() -> None:
+        node = Node(has_workers=has_workers)
+        async with running(node, tmp_path) as client:
+            node.has_time = False
+            asking = asyncio.create_task(ask(client, FLOOD, 30))
+            await until(lambda: node.share.waiting)
+            node.has_time, node.now_s = True, WAIT_S_MAX + 1
+            assert (shed_response(FLOOD), 1) == (await asking, node.shed_count())
+
+    asyncio.run(run())
+
+
+def test_connection_waits_and_loses_nothing(tmp_path: Path) -> None:
+    async def run() -> None:
+        node = Node()
+        async with running(node, tmp_path) as client:
+            answer = await ask(client, FLOOD, 30)
+            node.has_time = False
+            reader, writer = await asyncio.open_connection(*client.getpeername())
+            writer.write((len(FLOOD).to_bytes(2) + FLOOD) * 500)
+            writer.write_eof()
+            await until(lambda: node.share.waiting)
+            (connection,) = node.server.streams.connections
+            assert connection.transport is not None
+            assert (1, False) == (node.share.waiting, connection.transport.is_reading())
+            node.has_time = True
+            assert (len(answer).to_bytes(2) + answer) * 500 == await reader.read()
+            writer.close()
+
+    asyncio.run(run())
+
+
+def test_shedding_is_a_problem_and_is_logged_once_a_minute(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(faults, "_faults", {})
+    report = SheddingReport(5)
+    with capture_logs() as lines:
+        report.update(5, 0)
+        assert [] == faults.present()
+        for total, now_s in ((6, 1), (8, 2), (9, 3), (9, 1 + REPORT_S), (9, 9 * REPORT_S)):
+            report.update(total, now_s)
+    assert ["queries_shed"] == [fault.code for fault in faults.present()]
+    assert [1, 3] == [line["messages"] for line in lines]

@@ -24,7 +24,7 @@ from scripts.build_native import FOLDER, ROOT, SANITIZED, SOURCES
 from tests.node.dns.signed_zones import Elsewhere
 from tests.node.dns.tables import AnswerTable, packet
 from tests.node.dns.zones import view, zones
-from tests.support.dns.classes import FRA, Server, by_site, put
+from tests.support.dns.classes import FRA, Server, by_site, by_weight, put
 from tests.support.state.classes import SIGN, for_class
 
 WORK = ROOT / "build" / "fuzz"
@@ -76,7 +76,7 @@ _IPV6, _FIRST_STREAM = 1, 2
 
 
 def _make_tables() -> Iterator[AnswerTable]:
-    """Yield tables of example.org: unsigned, with NSEC, with NSEC3, and with client classes."""
+    """Yield tables of example.org: unsigned, with NSEC, with NSEC3, with weights, and with client classes."""
     many = "".join(f"h{number} A 192.0.2.4\n" for number in range(layout.LEAF_ENTRIES_MAX))
     yield AnswerTable(zones({"example.org.": _ZONE, "child.example.org.": _ZONE, ".": "out A 192.0.2.99\n"}))
     for signer, text in (
@@ -87,6 +87,13 @@ def _make_tables() -> Iterator[AnswerTable]:
     ):
         yield AnswerTable({apex: signer.sign(zone) for apex, zone in zones({"example.org.": text}).items()})
     classes = (by_site("nearest"), put("alias", "CNAME", "mail"))
+    weights = (
+        by_weight("www", "sticky", "nearest"),
+        by_weight("*.wild", "weighted"),
+        put("alias", "CNAME", "www"),
+    )
+    yield Server(*weights).table
+    yield Server(*weights, SIGN).table
     yield Server(*classes, for_class("eu", "*.wild", "A", FRA)).table
     yield Server(*classes, SIGN).table
 

@@ -1,12 +1,12 @@
 """The zones as each client class sees them, and the queries whose answers differ by class.
 
-The zone of a class is not stored: its few other names are made when they are looked up. Class 0 has all other clients.
+This includes the keys ``prefer`` and ``selection`` of services. The zone of a class is not stored: its few other names
+are made when they are looked up. Class 0 has all other clients.
 """
 
-import ipaddress
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
-from functools import lru_cache
+from functools import lru_cache, partial
 from itertools import chain
 from typing import TypeVar
 
@@ -14,10 +14,12 @@ import msgspec
 from immutables import Map
 
 from node.dns.lookup import STEPS_MAX, zone_for
-from node.dns.tree_walk import NameStatus, VaryingNode, enabled_rrset, locate, signatures
-from node.state.apply.classes import compile_stack, healthy_sites, zone_conflict
+from node.dns.selection import SERVICE_TYPES, SelectionRule, has_rule, make_rule
+from node.dns.slots import Choice
+from node.dns.tree_walk import NameStatus, VaryingNode, as_owner, enabled_rrset, locate, signatures
+from node.state.apply.classes import compile_stack, zone_conflict
 from node.state.model.class_types import ClassRRset, ClassState
-from node.state.state import ServiceState, State
+from node.state.state import ServiceState, State, answering_service
 from node.zone.class_map import make_stack
 from node.zone.keys import Keyring, ZoneKey
 from node.zone.name import NAME_BYTES_MAX, Name, iter_ancestors, parent
@@ -39,14 +41,6 @@ def _changed_keys(old: Mapping[K, object], new: Mapping[K, object]) -> set[K]:
     return {key for key in {*old, *new} if old.get(key) != new.get(key)}
 
 
-@dataclass(frozen=True, slots=True)
-class Sites:
-    """The healthy addresses of a service by site, and the sites that this node prefers; None if the class decides."""
-
-    rdatas: Mapping[str, frozenset[bytes]]
-    order: tuple[str, ...] | None
-
-
 @dataclass(frozen=True, slots=True, eq=False)
 class ClassView:
     """All that answers need to know about classes. Classes are numbers here."""
@@ -59,7 +53,7 @@ class ClassView:
     rrsets: Mapping[Name, tuple[ClassRRset, ...]] = field(default_factory=dict)
     below: Mapping[Key, set[int]] = field(default_factory=dict)
     """The classes that have records at or below a name."""
-    services: Mapping[Key, Sites] = field(default_factory=dict)
+    services: Mapping[Key, SelectionRule] = field(default_factory=dict)
     keys: Mapping[Name, tuple[ZoneKey, ...]] = field(default_factory=dict)
     """The keys of the zones in ``below`` and ``services`` that the cluster signs."""
     keyring: Keyring | None = None
@@ -96,9 +90,11 @@ class ClassView:
 
     def own_types(self, zone: Name, name: Name) -> dict[int, set[int]]:
         """Return the classes that have other records at a name, by type."""
-        sites = self.services.get((zone, name))
-        is_nearest = sites is not None and sites.order is None and self.orders
-        classes_by_type = {type_: set(self.orders) for type_ in (A, AAAA) if is_nearest}
+        rule = self.services.get((zone, name))
+        classes_by_type = {}
+        if rule is not None and rule.sites is None and self.orders:
+            types = (CNAME,) if CNAME in rule.configured else (A, AAAA)
+            classes_by_type = {type_: set(self.orders) for type_ in types}
         for class_rrset in self.rrsets.get(name, ()):
             if class_rrset.zone == zone:
                 classes_by_type.setdefault(class_rrset.rrset.type, set()).add(
@@ -138,7 +134,7 @@ class ClassView:
             own = {} if is_dname else self.own_types(zone.name, place.owner)
             if alias or type_ == ANY or type_ in own or CNAME in own:
                 classes.update(*own.values())
-            if alias is None:
+            if alias is None or (not is_dname and (zone.name, place.owner) in self.services):
                 break
             kept_labels = name[: -len(place.owner)] if is_dname else b""
             name, type_ = Name(kept_labels + alias.rdatas[0].lower()), ANY
@@ -148,12 +144,7 @@ class ClassView:
 
     def nearest_site(self, zone: Name, rrset: RRset, number: int) -> str | None:
         """Return the first site of a class that has a healthy one of a service's addresses, or None."""
-        sites = self.services[zone, rrset.name]
-        order = self.orders.get(number, ()) if sites.order is None else sites.order
-        for site in order:
-            if not sites.rdatas.get(site, frozenset()).isdisjoint(rrset.rdatas):
-                return site
-        return None
+        return self.services[zone, rrset.name].first_site(rrset.type, self.orders.get(number, ()))
 
 
 @dataclass(frozen=True, slots=True)
@@ -193,26 +184,50 @@ class _ClassNodes:
         view, zone = self._view, self._zone
         node = zone.node(name) or NO_NODE
         is_varying = bool(view.own_types(zone.name, name) if node.is_visible else view.creating(zone, name))
-        own = {rrset.type: rrset for rrset in self._iter_own(node, name)}
+        own = {rrset.type: rrset for rrset in self._iter_class_rrsets(name)}
+        choices: dict[int, Choice] = {}
+        is_selected_alias = False
+        rule = view.services.get((zone.name, name))
+        # A signature covers a whole RRset, and only its signer can sign a part (RFC 4035 section 2.2).
+        if rule is not None and (zone.name in view.keys or node.get(RRSIG) is None):
+            is_selected_alias = node.get(CNAME) is not None
+            is_varying |= rule.selection != "all" or is_selected_alias
+            self._apply_rule(rule, node, own, choices)
         if not is_varying and not own:
             return zone.node(name)
         rrsets = {rrset.type: rrset for rrset in node.rrsets} | own
         if own and RRSIG in rrsets and zone.name in view.keys:
-            rrsets[RRSIG] = self._sign(node, rrsets[RRSIG], own)
+            # An RRSIG starts with the type that it covers (RFC 4034 section 3.1).
+            rdatas = [rdata for rdata in rrsets[RRSIG].rdatas if int.from_bytes(rdata[:2]) not in own]
+            for rrset in own.values():
+                rdatas += self._sign(node, rrset)
+            rrsets[RRSIG] = make_rrset(name, RRSIG, rrsets[RRSIG].ttl, rdatas)
         exists = int(node.is_visible or self._number in view.creating(zone, name))
         by_type = tuple(rrsets[type_] for type_ in sorted(rrsets))
         fields = by_type, node.children, node.index, exists
-        return VaryingNode(*fields, common=node) if is_varying else NameNode(*fields)
+        if not is_varying:
+            return NameNode(*fields)
+        return VaryingNode(*fields, common=node, choices=choices, is_selected_alias=is_selected_alias)
 
-    def _iter_own(self, node: NameNode, name: Name) -> Iterator[RRset]:
-        """Yield the addresses of the nearest site, then the records of the class, which replace them."""
-        view, apex = self._view, self._zone.name
-        sites = view.services.get((apex, name))
+    def _apply_rule(
+        self, rule: SelectionRule, node: NameNode, own: dict[int, RRset], choices: dict[int, Choice]
+    ) -> None:
+        """Add the records of the preferred site to ``own``, and their variants to ``choices``.
+
+        Records of the class, which ``own`` has already, come first.
+        """
         for rrset in node.plain:
-            if sites and rrset.type in (A, AAAA) and (site := view.nearest_site(apex, rrset, self._number)):
-                yield make_rrset(
-                    name, rrset.type, rrset.ttl, list(sites.rdatas[site].intersection(rrset.rdatas))
-                )
+            if rrset.type not in SERVICE_TYPES or rrset.type in own or rrset.disabled:
+                continue
+            site = self._view.nearest_site(self._zone.name, rrset, self._number)
+            if site is not None:
+                own[rrset.type] = rule.narrow(rrset, site)
+            if choice := rule.make_choice(rrset, site, partial(self._sign, node)):
+                choices[rrset.type] = choice
+
+    def _iter_class_rrsets(self, name: Name) -> Iterator[RRset]:
+        view, apex = self._view, self._zone.name
+        node = self._zone.node(name) or NO_NODE
         for class_rrset in view.rrsets.get(name, ()):
             is_own = class_rrset.zone == apex and view.numbers[class_rrset.class_name] == self._number
             if is_own and not zone_conflict(self._zone, class_rrset.rrset, has_keys=apex in view.keys):
@@ -222,21 +237,19 @@ class _ClassNodes:
                     class_rrset.rrset, ttl=min(class_rrset.rrset.ttl, (common or class_rrset.rrset).ttl)
                 )
 
-    def _sign(self, node: NameNode, signed: RRset, own: Mapping[int, RRset]) -> RRset:
-        """Sign RRsets with the keys and times of those that they replace: so they are renewed with them."""
+    def _sign(self, node: NameNode, rrset: RRset) -> tuple[bytes, ...]:
+        """Sign an RRset with the keys and times of the one that it replaces: so it is renewed with that one."""
         apex, keyring = self._zone.name, self._view.keyring
+        models = [model for signed in signatures(node, rrset) for model in signed.rdatas]
         if keyring is None:
-            return signed
+            return tuple(models)
         keys = self._view.keys[apex]
-        # An RRSIG starts with the type that it covers, and has the key tag at offset 16 (RFC 4034 section 3.1).
-        rdatas = [rdata for rdata in signed.rdatas if int.from_bytes(rdata[:2]) not in own]
-        for rrset in own.values():
-            for models in signatures(node, rrset):
-                for model in models.rdatas:
-                    tag = int.from_bytes(model[16:18])
-                    key = next((zone_key for zone_key in keys if zone_key.tag == tag), keys[0])
-                    rdatas.append(sign_like(model, rrset, apex, key, keyring.signer(apex, key, is_cached=True)))
-        return make_rrset(signed.name, RRSIG, signed.ttl, rdatas)
+        rdatas = []
+        for model in models:
+            tag = int.from_bytes(model[16:18])  # RFC 4034 section 3.1
+            key = next((zone_key for zone_key in keys if zone_key.tag == tag), keys[0])
+            rdatas.append(sign_like(model, rrset, apex, key, keyring.signer(apex, key, is_cached=True)))
+        return tuple(sorted(rdatas))
 
 
 NO_CLASSES = ClassView()
@@ -249,6 +262,10 @@ class ClassViews:
         self._node = node
         self._state = State()
         self._view = ClassView(keyring=keyring)
+        self._rules: dict[Name, tuple[ServiceState, SelectionRule]] = {}
+        """The rule of each service that has one, and the state that it was made from."""
+        self._aliases: dict[Key, Name] = {}
+        """The service that answers for each ALIAS to a service."""
 
     def of(self, state: State) -> ClassView:
         """Return the view for a state. Only the parts whose tables in the state have changed are made again."""
@@ -264,15 +281,15 @@ class ClassViews:
                     if class_state.spec.sites
                 },
             )
-        if before.class_rrsets is not state.class_rrsets:
-            view = replace(
-                view, rrsets=state.class_rrsets, below=_classes_below(state.classes, state.class_rrsets)
-            )
+        aliases = self._aliases
         has_same_nodes = before.members is state.members and before.learners is state.learners
         if before.services is not state.services or not has_same_nodes:
-            services = self._services(state, before.services if has_same_nodes else {})
+            services = self._find_rules(state, has_same_nodes=has_same_nodes)
             if services != view.services:
                 view = replace(view, services=services)
+        if before.class_rrsets is not state.class_rrsets or (state.class_rrsets and aliases != self._aliases):
+            rrsets = _with_aliases(state.class_rrsets, self._aliases)
+            view = replace(view, rrsets=rrsets, below=_classes_below(state.classes, rrsets))
         if before.signing is not state.signing or view is not self._view:
             zones = {zone for zone, _ in (*view.below, *view.services)}
             keys = {zone: state.signing[zone].keys for zone in zones if zone in state.signing}
@@ -281,28 +298,50 @@ class ClassViews:
         self._state, self._view = state, view
         return view
 
-    def _services(self, state: State, previous: Mapping[Name, ServiceState]) -> dict[Key, Sites]:
-        """Return the sites of the services that select by site; reuse those that are the same in ``previous``."""
+    def _find_rules(self, state: State, *, has_same_nodes: bool) -> dict[Key, SelectionRule]:
+        """Return the rule for each name that has one, and note the ALIAS records that lead to services."""
         members = (*state.members, *(learner.member for learner in state.learners))
         own_sites = tuple(member.site for member in members if member.name == self._node)
+        previous = self._rules if has_same_nodes else {}
+        self._rules, self._aliases = {}, {}
         services = {}
         for fqdn, service_state in state.services.items():
-            if service_state.service.prefer == "none":
+            answering = service_state
+            if any(host.service for host in service_state.hosts.values()):
+                answering = answering_service(state, service_state)
+            key, source = (service_state.service.zone, fqdn), answering.service.fqdn
+            if answering is not service_state:
+                self._aliases[key] = source
+            if not has_rule(answering):
                 continue
-            key = service_state.service.zone, fqdn
-            if previous.get(fqdn) is service_state:
-                services[key] = self._view.services[key]
-            else:
-                services[key] = _sites(service_state, own_sites)
+            if source not in self._rules:
+                made_from, rule = previous.get(source, (None, None))
+                if rule is None or made_from is not answering:
+                    fresh = make_rule(answering, own_sites)
+                    # Most votes change no rule. The same object makes later comparisons quick.
+                    rule = rule if rule is not None and rule == fresh else fresh
+                self._rules[source] = answering, rule
+            services[key] = self._rules[source][1]
         return services
 
 
-def _sites(service_state: ServiceState, own_sites: tuple[str, ...]) -> Sites:
-    rdatas = {
-        site: frozenset(ipaddress.ip_address(address).packed for address in addresses)
-        for site, addresses in healthy_sites(service_state).items()
-    }
-    return Sites(rdatas, own_sites if service_state.service.prefer == "site" else None)
+def _with_aliases(
+    rrsets: "Map[Name, tuple[ClassRRset, ...]]", aliases: Mapping[Key, Name]
+) -> "Map[Name, tuple[ClassRRset, ...]]":
+    """Give each ALIAS the addresses that classes have at its service, unless a class has its own at the ALIAS."""
+    extended = rrsets
+    for (zone, name), target in aliases.items():
+        own = rrsets.get(name, ())
+        own_types = {(class_rrset.class_name, class_rrset.rrset.type) for class_rrset in own}
+        inherited = [
+            msgspec.structs.replace(class_rrset, zone=zone, rrset=as_owner(class_rrset.rrset, name))
+            for class_rrset in rrsets.get(target, ())
+            if class_rrset.rrset.type in (A, AAAA)
+            and (class_rrset.class_name, class_rrset.rrset.type) not in own_types
+        ]
+        if inherited:
+            extended = extended.set(name, (*own, *inherited))
+    return extended
 
 
 @lru_cache(maxsize=2)

@@ -7,6 +7,7 @@ import msgspec
 
 from node.dns.classes import ClassView, ClassViews
 from node.dns.lookup import STEPS_MAX, Kind, lookup, zone_for
+from node.dns.slots import SLOTS, Choice, slot_of_client
 from node.dns.tree_walk import NameLocation, NameStatus, enabled_rrset, locate
 from node.state.apply.classes import match_client, unserved_reason
 from node.state.apply.health_evaluation import format_some, names_without_records
@@ -14,6 +15,7 @@ from node.state.apply.leases import describe_lease
 from node.state.changes.history import state_at
 from node.state.service_explanation import Explanation, Line, delivery_lines, explain_service
 from node.state.state import State, is_loaded, is_served
+from node.util.addresses import read_plain
 from node.util.text import pluralize
 from node.zone.name import NAME_BYTES_MAX, Name, is_within, to_text
 from node.zone.name_tree import NameNode
@@ -46,7 +48,7 @@ def explain(state: State, name: Name, type_: int, client: str = "") -> Explanati
     for apex, names in names_without_records(state).items():
         zones = zones.set(apex, with_served_rrsets(zones[apex], (), names))
     state = msgspec.structs.replace(state, zones=zones)
-    view = ClassViews().of(state) if state.classes else ClassView()
+    view = ClassViews().of(state)
     match = match_client(state, client) if client else None
     number = match.known.number if match and match.known else 0
     lines = [Line(1, f"{client} is in {match.describe()}")] if match else []
@@ -63,6 +65,8 @@ def explain(state: State, name: Name, type_: int, client: str = "") -> Explanati
             ttls.append(rrset.ttl)
     last = _walk(state, name, type_, lines)
     lines.extend(_class_lines(common, view, number, name, type_, answer.answer, last))
+    if answer.choice is not None:
+        lines.extend(_share_lines(answer.choice, client))
     service_state = state.services.get(last) if type_ in (A, AAAA, ANY) else None
     endpoints = []
     if service_state is not None:
@@ -121,19 +125,30 @@ def _class_lines(
                 text = f"the class {own.class_name} has its own {to_text(owner)} {type_to_text(own.rrset.type)}"
                 yield Line(2, f"{text}, which is not answered: {reason}" if reason else text)
     service_state = state.services.get(last)
-    if (
-        service_state
-        and service_state.service.prefer == "nearest"
-        and number in view.orders
-        and not is_replaced
-    ):
+    rule = view.services.get((service_state.service.zone, last)) if service_state else None
+    if service_state and rule and rule.sites is None and number in view.orders and not is_replaced:
         for rrset in answer:
-            if rrset.type in (A, AAAA) and rrset.name == last:
+            if rrset.type in (A, AAAA, CNAME) and rrset.name == last:
                 site = view.nearest_site(service_state.service.zone, rrset, number)
                 result = (
                     f"{site} is the first with a healthy endpoint" if site else "none has a healthy endpoint"
                 )
                 yield Line(2, f"its sites are {', '.join(view.orders[number])}: {result}")
+
+
+def _share_lines(choice: Choice, client: str) -> Iterator[Line]:
+    """Yield each endpoint's share of the answers, and the endpoint of a client that always gets the same."""
+    slots = choice.slots
+    if choice.is_sticky:
+        yield Line(1, "a response has one endpoint; these are their shares of the client networks")
+    else:
+        yield Line(1, "a response has one endpoint; these are their shares of the responses")
+    for number, (endpoint, weight) in enumerate(choice.answered):
+        yield Line(2, f"{endpoint}: {slots.count(number) / SLOTS:.1%} (weight {weight})")
+    if choice.is_sticky and client:
+        slot, prefix_bits = slot_of_client(read_plain(client).packed)
+        endpoint, _ = choice.answered[slots[slot]]
+        yield Line(1, f"{client} and the rest of its /{prefix_bits} get {endpoint}")
 
 
 def explain_at(state: State, name: Name, type_: int, index: int) -> Explanation:

@@ -1,15 +1,17 @@
 """Finds the answer, authority and additional sections of a response (RFC 1034 section 4.3.2)."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
 
 import msgspec
 
+from node.dns.slots import Choice
 from node.dns.tree_walk import (
     TARGET_LABELS_MAX,
     NameLocation,
     NameStatus,
+    VaryingNode,
     addresses_for,
     as_owner,
     count_labels,
@@ -27,6 +29,8 @@ from node.zone.zone import Zone
 
 STEPS_MAX = 16
 """Maximum number of CNAMEs and DNAMEs that are followed for one question."""
+FOLLOWED_VARIANTS_MAX = 16
+"""Maximum number of variants of an alias's target. The answer table has each of them again for each alias."""
 
 
 class Kind(Enum):
@@ -64,6 +68,19 @@ class Answer:
     additional: tuple[RRset, ...] = ()
     source: Name = ROOT
     """The name, wildcard, delegation or denying zone that the answer comes from."""
+    choice: Choice | None = None
+    """The variants of the last RRset in ``answer``. A response must have one of them in its place."""
+
+    def with_variant(self, number: int) -> "Answer":
+        """Return the answer with one variant of ``choice``, signed if its RRset is."""
+        assert self.choice is not None
+        is_signed = self.answer[-1].type == RRSIG
+        variant = msgspec.structs.replace(self.choice.rrset, rdatas=self.choice.variants[number])
+        owner = self.answer[-1].name
+        rrsets = [*self.answer[: -1 - is_signed], as_owner(variant, owner)]
+        if is_signed:
+            rrsets.append(RRset(owner, RRSIG, variant.ttl, self.choice.sign(variant)))
+        return replace(self, answer=tuple(rrsets), choice=None)
 
 
 def lookup(zones: Mapping[Name, Zone], name: Name, type_: int, *, dnssec: bool = False) -> Answer:
@@ -110,6 +127,7 @@ class _Walk:
         """Proofs that names do not exist for which wildcards answer. That for the queried name is the last one."""
         self.glue: tuple[RRset, ...] = ()
         self.additional: list[RRset] = []
+        self.choice: Choice | None = None
 
     def step(self, name: Name) -> Name | None:
         """Look up one name; return the next name to look up, or None at the end."""
@@ -152,6 +170,7 @@ class _Walk:
             self.glue,
             tuple(additional.values()),
             self.source,
+            self.choice,
         )
 
     def _answer_from_node(self, zone: Zone, soa: RRset, location: NameLocation, name: Name) -> Name | None:
@@ -163,6 +182,8 @@ class _Walk:
                 self._add_denial(Kind.NODATA, zone, soa, location, name)
                 return None
             self._add_answer(zone, location, alias, name)
+            if isinstance(location.node, VaryingNode) and location.node.is_selected_alias:
+                return None  # the resolver follows it, so that no answer needs two choices
             return Name(alias.rdatas[0].lower())
         if self.type == RRSIG:
             self.kind = Kind.ANSWER
@@ -176,6 +197,10 @@ class _Walk:
 
     def _add_answer(self, zone: Zone, location: NameLocation, rrset: RRset, owner: Name) -> None:
         self.kind = Kind.ANSWER
+        choice = location.node.choices.get(rrset.type) if isinstance(location.node, VaryingNode) else None
+        if choice is not None and self.answers and len(choice.variants) > FOLLOWED_VARIANTS_MAX:
+            return  # the resolver asks for the target of the last alias itself
+        self.choice = choice
         self.answers += self._signed(location.node, rrset, owner)
         self._prove_expansion(zone, location, owner)
 

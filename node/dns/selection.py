@@ -1,114 +1,109 @@
-"""Selects the addresses of a service for one response.
+"""The endpoints that a service may answer with, for the keys ``prefer`` and ``selection``.
 
-Zones, transfers and pushes have all published addresses. A selected answer depends on the client or on the
-turn, so it cannot be prepared: UDP workers forward these queries to the main process.
+Zones, transfers and pushes have all published addresses. ``node.dns.classes`` applies these rules to the zones.
 """
 
-import hashlib
-import ipaddress
-import math
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
-from node.health.service import SelectionMode, Service
-from node.state.state import State
-from node.zone.name import Name
-from node.zone.rrset import AAAA, A, RRset
+from node.dns.slots import Choice, SignRRset
+from node.health.hosts import pack_address
+from node.health.service import SelectionMode
+from node.state.apply.classes import healthy_sites
+from node.state.state import ServiceState, addresses_of
+from node.zone.name import from_text
+from node.zone.rrset import AAAA, CNAME, A, RRset, make_rrset
 
-_GOLDEN = 0x9E3779B97F4A7C15
-"""2 ** 64 divided by the golden ratio: its multiples modulo 2 ** 64 are evenly spread."""
-_WHOLE = 2**64
-_IPV4_PREFIX, _IPV6_PREFIX = 24, 56
-"""Networks that count as one client, as in the rate limit."""
+SERVICE_TYPES = (A, AAAA, CNAME)
+
+
+class Candidate(NamedTuple):
+    """An endpoint or fallback with its sorted records of one type."""
+
+    address: str
+    weight: int
+    site: str
+    rdatas: tuple[bytes, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class SelectionRule:
-    """How to select the addresses of one service."""
+    """How one service chooses its answers. The mappings are by type."""
 
-    zone: Name
     selection: SelectionMode
-    weights: Mapping[bytes, int]
-    """The weights by rdata; the default, for example of a fallback address, is 1."""
+    sites: tuple[str, ...] | None
+    """The sites that this node prefers; None if the client's class decides."""
+    configured: Mapping[int, list[Candidate]]
+    published: Mapping[int, list[Candidate]]
+    healthy: Mapping[tuple[int, str], list[Candidate]]
+    """By type and site: the published endpoints without those that stay although they are down."""
+
+    def first_site(self, type_: int, class_sites: Sequence[str]) -> str | None:
+        """Return the first preferred site that has a healthy endpoint with records of this type, or None."""
+        sites = class_sites if self.sites is None else self.sites
+        return next((site for site in sites if (type_, site) in self.healthy), None)
+
+    def narrow(self, rrset: RRset, site: str) -> RRset:
+        """Return the service's RRset with the healthy endpoints of one site."""
+        candidates = self.healthy[rrset.type, site]
+        if rrset.type == CNAME:
+            candidates = candidates[:1]
+        rdatas = {rdata for candidate in candidates for rdata in candidate.rdatas}
+        return make_rrset(rrset.name, rrset.type, rrset.ttl, list(rdatas))
+
+    def make_choice(self, rrset: RRset, site: str | None, sign: SignRRset) -> Choice | None:
+        """Return the variants of the service's RRset at a site or at all sites; None if there are less than two."""
+        type_ = rrset.type
+        answered = self.published.get(type_, []) if site is None else self.healthy[type_, site]
+        if self.selection == "all" or len(answered) < 2:
+            return None
+        configured = [candidate for candidate in self.configured[type_] if site in (None, candidate.site)]
+        return Choice(
+            rrset,
+            tuple(candidate.rdatas for candidate in answered),
+            tuple((candidate.address, candidate.weight) for candidate in answered),
+            tuple((candidate.address, candidate.weight) for candidate in configured),
+            self.selection == "sticky",
+            sign,
+        )
 
 
-def selection_rules(state: State) -> dict[Name, SelectionRule]:
-    """Return the selection rules by service name. Selections by site are prepared: see ``node.dns.classes``."""
-    services = (service_state.service for service_state in state.services.values())
-    return {service.fqdn: _make_rule(service) for service in services if service.selection != "all"}
+def has_rule(service_state: ServiceState) -> bool:
+    """Say whether the service's answers may differ from its records in the zone."""
+    return service_state.service.prefer != "none" or service_state.service.selection != "all"
 
 
-def _make_rule(service: Service) -> SelectionRule:
-    weights = {ipaddress.ip_address(endpoint.address).packed: endpoint.weight for endpoint in service.endpoints}
-    return SelectionRule(service.zone, service.selection, weights)
+def make_rule(service_state: ServiceState, own_sites: tuple[str, ...]) -> SelectionRule:
+    """Return the rule of a service for a node at these sites."""
+    service = service_state.service
+    published_addresses = set(service_state.published)
+    healthy_addresses: set[str] = set()
+    if service.prefer != "none":
+        healthy_addresses.update(*healthy_sites(service_state).values())
+    settings = {endpoint.address: (endpoint.weight, endpoint.site) for endpoint in service.endpoints}
+    # Fallbacks are published instead of the endpoints, and have equal weights.
+    if published_addresses - settings.keys():
+        settings |= {address: (1, "") for address in service_state.published if address not in settings}
+    configured: dict[int, list[Candidate]] = {}
+    published: dict[int, list[Candidate]] = {}
+    healthy: dict[tuple[int, str], list[Candidate]] = {}
+    for address, (weight, site) in settings.items():
+        for type_, rdatas in _records_of(service_state, address).items():
+            candidate = Candidate(address, weight, site, tuple(sorted(rdatas)))
+            configured.setdefault(type_, []).append(candidate)
+            if address in published_addresses:
+                published.setdefault(type_, []).append(candidate)
+            if address in healthy_addresses:
+                healthy.setdefault((type_, site), []).append(candidate)
+    sites = {"none": (), "site": own_sites, "nearest": None}[service.prefer]
+    return SelectionRule(service.selection, sites, configured, published, healthy)
 
 
-def has_selection(choices: Mapping[Name, SelectionRule], rrsets: Iterable[RRset]) -> bool:
-    """Say whether a selection rule applies to one of these RRsets."""
-    return bool(choices) and any(rrset.type in (A, AAAA) and rrset.name in choices for rrset in rrsets)
-
-
-def select_rdatas(choice: SelectionRule, rrset: RRset, client: str, turn: int) -> tuple[bytes, ...]:
-    """Return the selected rdatas in order; ``turn`` counts responses, ``client`` is an IP address."""
-    rdatas = rrset.rdatas
-    if len(rdatas) < 2:
-        return rdatas
-    match choice.selection:
-        case "weighted":
-            return _draw_by_weight(choice, rdatas, turn)[:1]
-        case "sticky":
-            return (_choose_by_client(choice, rdatas, client),)
-        case _:
-            return _rotate(rdatas, turn)
-
-
-def _rotate(rdatas: tuple[bytes, ...], turn: int) -> tuple[bytes, ...]:
-    start = turn % len(rdatas)
-    return rdatas[start:] + rdatas[:start]
-
-
-def _draw_by_weight(choice: SelectionRule, rdatas: tuple[bytes, ...], turn: int) -> tuple[bytes, ...]:
-    """Order the rdatas by weighted draws. The first draw is evenly spread over consecutive turns."""
-    remaining = [(rdata, choice.weights.get(rdata, 1)) for rdata in rdatas]
-    drawn: list[bytes] = []
-    point = turn * _GOLDEN % _WHOLE
-    while remaining:
-        total = sum(weight for _, weight in remaining)
-        if not total:
-            return (*drawn, *_rotate(tuple(rdata for rdata, _ in remaining), turn))
-        # Lay the weights end to end, and take the address at which the point falls.
-        rest = point * total // _WHOLE
-        number = 0
-        while rest >= remaining[number][1]:
-            rest -= remaining[number][1]
-            number += 1
-        drawn.append(remaining.pop(number)[0])
-        point = int.from_bytes(hashlib.blake2b(point.to_bytes(8, "big"), digest_size=8).digest(), "big")
-    return tuple(drawn)
-
-
-def _choose_by_client(choice: SelectionRule, rdatas: tuple[bytes, ...], client: str) -> bytes:
-    """Choose by weighted rendezvous hashing, so that a change moves as few clients as possible."""
-    network = _network(client)
-
-    def score(rdata: bytes) -> float:
-        weight = choice.weights.get(rdata, 1)
-        digest = hashlib.blake2b(network + b"\0" + rdata, digest_size=8).digest()
-        share = ((int.from_bytes(digest, "big") >> 12) + 0.5) / 2**52  # strictly between 0 and 1
-        # With this score, an address wins for a part of all networks that is proportional to its weight. One
-        # with weight 0 gets a negative score, so it wins only if all have weight 0.
-        return weight / -math.log(share) if weight else share - 1
-
-    return max(rdatas, key=lambda rdata: (score(rdata), rdata))
-
-
-def _network(client: str) -> bytes:
-    """Return the bytes that all addresses of a client's network share; any text is accepted."""
-    try:
-        address = ipaddress.ip_address(client)
-    except ValueError:
-        return client.encode()
-    if isinstance(address, ipaddress.IPv6Address) and address.ipv4_mapped is not None:
-        address = address.ipv4_mapped
-    prefix = _IPV4_PREFIX if address.version == 4 else _IPV6_PREFIX
-    return ipaddress.ip_network((address, prefix), strict=False).network_address.packed
+def _records_of(service_state: ServiceState, endpoint: str) -> dict[int, list[bytes]]:
+    if service_state.service.answer == "cname":
+        return {CNAME: [from_text(endpoint)]}
+    records: dict[int, list[bytes]] = {}
+    for address in addresses_of(service_state, endpoint):
+        records.setdefault(AAAA if ":" in address else A, []).append(pack_address(address))
+    return records

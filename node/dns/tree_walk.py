@@ -7,13 +7,14 @@ zone has used up its time (``node.dns.server.time_limit``).
 """
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from enum import Enum
 from itertools import islice
 
 import msgspec
 
+from node.dns.slots import Choice
 from node.zone.budget import charge
 from node.zone.name import (
     LABEL_BYTES_MAX,
@@ -55,10 +56,14 @@ class NameLocation:
 
 
 class VaryingNode(NameNode, frozen=True, gc=False):
-    """A name whose records differ by client class."""
+    """A name whose records differ by client class, or from one response to the next."""
 
     common: NameNode | None = None
     """The node as the zone itself has it, or None."""
+    choices: Mapping[int, Choice] = {}
+    """By type: the variants of which a response has one."""
+    is_selected_alias: bool = False
+    """A service selects the target of its CNAME."""
 
 
 def enabled_rrset(node: NameNode | None, type_: int) -> RRset | None:
@@ -167,8 +172,10 @@ def addresses_for(zone: Zone, rrset: RRset, *, dnssec: bool) -> list[RRset]:
             if location.status is NameStatus.CUT:
                 additional += _glue(zone, target)
             continue
-        if _differs_by_class(zone, target, location):
-            continue  # resolvers keep additional records for all their clients (RFC 7871 section 7.3.1)
+        # Resolvers keep additional records for all their clients (RFC 7871 section 7.3.1), and would not ask for an
+        # answer by class or weight.
+        if _is_varying(zone, target, location):
+            continue
         for type_ in (A, AAAA, *((rrset.type,) if rrset.type in (SVCB, HTTPS) else ())):
             addresses = enabled_rrset(location.node, type_)
             if addresses is not None:
@@ -179,8 +186,8 @@ def addresses_for(zone: Zone, rrset: RRset, *, dnssec: bool) -> list[RRset]:
     return additional
 
 
-def _differs_by_class(zone: Zone, name: Name, location: NameLocation) -> bool:
-    """Say whether the records for a name differ by client class."""
+def _is_varying(zone: Zone, name: Name, location: NameLocation) -> bool:
+    """Say whether the records for a name differ by client class or by weight."""
     # A wildcard does not stand for the name in a class that has the next closer name.
     return isinstance(location.node, VaryingNode) or (
         location.status is NameStatus.WILDCARD

@@ -21,7 +21,6 @@ from node.config.schema import DnsTable
 from node.dns.classes import ClassViews
 from node.dns.cookie import RollingSecrets
 from node.dns.query_types import RespondSettings, View
-from node.dns.selection import SelectionRule, selection_rules
 from node.dns.server.counters import dns_metrics
 from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.server.forwarder import Forwarder, ForwardSettings
@@ -36,14 +35,13 @@ from node.dns.table import layout
 from node.dns.worker import stats
 from node.dns.worker.supervisor import SupervisorSettings
 from node.dns.worker.udp_workers import UdpWorkers, why_no_workers
-from node.state.state import Changed, State
+from node.state.state import Changed
 from node.util.certificate_expiry import watch_expiry
 from node.util.egress import EgressPolicy
 from node.util.faults import Fault, faults
 from node.util.tasks import start_task
 from node.util.timers import next_period
 from node.util.tls import BadCertificate, Certificate, client_context
-from node.zone.name import Name
 
 logger = structlog.get_logger()
 
@@ -82,7 +80,6 @@ class DnsComponent:
         contact_file = None if data_dir is None else data_dir / leader_contact.FILE_NAME
         self.freshness = Freshness(cluster, lambda: self.settings.serve_stale_for_s, contact_file)
         self._cookies = _Cookies(settings)
-        self._rules = _SelectionRules()
         self._classes = ClassViews(settings.node.name, cluster.keyring)
         self._forwarder = _make_forwarder(settings.table)
         self._notifier = Notifier(settings.notify, lambda: cluster.state, self._is_leader, egress)
@@ -122,8 +119,6 @@ class DnsComponent:
             settings,
             state.zones,
             self.freshness.is_expired(),
-            self._rules.of(state),
-            self._cluster.signer,
             state=state,
             classes=self._classes.of(state),
         )
@@ -352,19 +347,3 @@ class _Cookies:
             if current is not self._settings.cookie_secrets:
                 self._settings = replace(self._settings, cookie_secrets=current)
         return self._settings
-
-
-class _SelectionRules:
-    """Selection rules of services; the same object while they do not change."""
-
-    def __init__(self) -> None:
-        self._state = State()
-        self._rules: dict[Name, SelectionRule] = {}
-
-    def of(self, state: State) -> dict[Name, SelectionRule]:
-        before, self._state = self._state, state
-        if before.services is not state.services:
-            rules = selection_rules(state)
-            if rules != self._rules:
-                self._rules = rules
-        return self._rules

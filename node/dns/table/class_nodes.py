@@ -35,6 +35,7 @@ def render_classes(
         if CNAME not in classes_by_type:
             types = [*sorted(classes_by_type), ANY]
     variants: dict[int, RenderedNode | None] = {}
+    renderer.known_slots.clear()
     for class_number in (0, *sorted(classes)):
         class_zones, class_zone = view.zones_for(zones, class_number), view.zone_for(zone, class_number)
         variants[class_number] = renderer.node(class_zones, number, class_zone, name)

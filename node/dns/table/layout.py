@@ -35,7 +35,7 @@ the question. Referrals have such templates, too. ``respond`` answers whatever i
 import struct
 
 MAGIC = int.from_bytes(b"qdnstabl", "little")
-FORMAT = 8
+FORMAT = 9
 """Increase it with every change of this file: a worker with another format is replaced, not adopted."""
 
 # --- header words (indexes into the buffer seen as 64-bit words) ----------------------------------
@@ -122,6 +122,14 @@ ANSWER_HAS_SIGNATURES = 4
 """Clients that want DNSSEC records also get signatures: the packed records between the zero and the body."""
 ANSWER_SOA_SIGNED = 2
 """After the SOA comes its RRSIG, whose rdata readers replace with the current one."""
+ANSWER_HAS_SLOTS, ANSWER_STICKY = 64, 128
+"""The answer has a variant for each endpoint, and whether the client's network chooses one; see ``node.dns.slots``."""
+SLOTS_OFFSET = struct.Struct("<I")
+"""All that follows the head of an answer with slots: the distance from its start to the slots, at the end of the node.
+
+There are 1,024 slots, each a byte with the number of a variant. Then follow the offset of each variant from the
+slots (32 bits), and the variants, which are ordinary answers.
+"""
 
 TYPE_DEFAULT = 0
 """Type of the entry for all types without an entry of their own."""

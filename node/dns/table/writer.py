@@ -17,7 +17,6 @@ A zone that cannot be written fails alone: the main process answers for it, and 
 
 import itertools
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from types import MappingProxyType
 from typing import Protocol
 
 import structlog
@@ -30,7 +29,6 @@ from node.dns.table.class_nodes import render_classes, unprepared_class_name
 from node.dns.table.dependencies import NodeChange
 from node.dns.table.heap import Heap, Slots, TableFull
 from node.dns.table.render import (
-    Choices,
     RenderedNode,
     Renderer,
     names_with_lookups,
@@ -104,12 +102,11 @@ class TableWriter:
         """Names whose blocks are marked as leased."""
         self.heap = Heap()
         self.slots = Slots(self.heap)
-        self._choices: Choices = {}
         self.classes = NO_CLASSES
         self.heap.publish(layout.WORD_CLASSES, self.heap.put(NO_CLASSES.stack))
         self._class_names: dict[int, set[Name]] = {}
         """Names with variants by zone number; the zone itself may not have them."""
-        self._renderer = Renderer(payload_bytes, lambda zone: self._cells.get(zone, 0), lambda: self._choices)
+        self._renderer = Renderer(payload_bytes, lambda zone: self._cells.get(zone, 0))
         self._constants = self._renderer.constants(refusal)
         self._source: Zones = {}
         """The newest zones, which answers are rendered from."""
@@ -157,18 +154,15 @@ class TableWriter:
         zones: Zones,
         changed: Changed | None,
         pause: Pause = lambda: None,
-        choices: Choices = MappingProxyType({}),
         classes: ClassView = NO_CLASSES,
     ) -> None:
         """Write the zones; ``changed`` lists the changes, None compares everything.
 
-        ``respond`` answers for names in ``choices`` and for names that lead to them. ``pause`` may publish
-        newer changes if ``can_write_between`` allows it.
+        ``pause`` may publish newer changes if ``can_write_between`` allows it.
         """
         self._source = zones
         stale: Stale = dict.fromkeys(self.postponed)
         self.postponed.clear()
-        self._apply_choices(choices, stale)
         self._apply_classes(classes, stale)
         rebuilt: list[Name] = []
         vanished: list[Name] = []
@@ -404,15 +398,6 @@ class TableWriter:
         for name in self._leases.names_of(key):
             if (key.zone, name) not in self._marked:
                 self._collect((key.zone, name), stale)
-
-    def _apply_choices(self, choices: Choices, stale: Stale) -> None:
-        """Collect the names whose selection rule was added or removed."""
-        before, self._choices = self._choices, choices
-        if before is choices:
-            return
-        for name in sorted(before.keys() ^ choices.keys()):
-            rule = choices.get(name) or before[name]
-            self._collect((rule.zone, name), stale)
 
     def _apply_classes(self, classes: ClassView, stale: Stale) -> None:
         """Publish the classes of addresses, and collect the names that changed for a class."""

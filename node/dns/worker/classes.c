@@ -1,16 +1,9 @@
-/* Client classes. zone/class_map.py and table/layout.py describe them. */
+/* Client classes and the slots of weighted answers. zone/class_map.py, dns/slots.py and table/layout.py describe them. */
 #include <string.h>
 
 #include "native.h"
 
 typedef uint128_t address_t;
-
-static uint32_t read32(const uint8_t *at)
-{
-    uint32_t value;
-    memcpy(&value, at, 4);
-    return value;
-}
 
 static address_t read_address(const uint8_t *at, int width)
 {
@@ -95,4 +88,26 @@ uint32_t find_variant(const uint8_t *stack, const uint8_t *head, const struct qu
     client->matters = true;
     const uint8_t *own = memchr(classes, client->number, head[1]);
     return read32(offsets + (own ? 4 * (own - classes) : 0));
+}
+
+enum { SLOT_BITS = 10, SLOTS = 1 << SLOT_BITS, COUNTER_BITS = 14 };
+
+/* Return evenly spread numbers of this many bits; `_spread` of dns/slots.py. */
+static uint32_t spread(uint64_t number, int bits) { return (uint32_t)(number * 0x9E3779B97F4A7C15u >> (64 - bits)); }
+
+/* Return the record of the variant for this response; see `slot_of_turn` and `slot_of_client` in dns/slots.py. */
+const uint8_t *choose_variant(const uint8_t *slots, bool is_sticky, const struct question *q, struct client *client)
+{
+    /* The place of the slots selects a counter, so each name, type and class has its own, except by chance. */
+    static uint32_t turns[1 << COUNTER_BITS];
+    uint32_t slot;
+    if (is_sticky) {
+        int prefix_bits = q->width == 4 ? 24 : 56;
+        slot = spread((uint64_t)(read_address(q->address, q->width) >> (8 * q->width - prefix_bits)), SLOT_BITS);
+        client->sticky_scope = (uint8_t)prefix_bits;
+    } else {
+        uint32_t turn = turns[spread((uintptr_t)slots, COUNTER_BITS)]++;
+        slot = (turn + spread(turn >> SLOT_BITS, SLOT_BITS)) % SLOTS;
+    }
+    return slots + read32(slots + SLOTS + 4 * slots[slot]);
 }

@@ -20,9 +20,10 @@
 
 #include "native.h"
 
-enum { TABLE_FORMAT = 8, WORD_SLOTS = 2, WORD_ZONES = 3, WORD_NOTICES = 6, WORD_LEASES = 7, WORD_CLASSES = 8 };
+enum { TABLE_FORMAT = 9, WORD_SLOTS = 2, WORD_ZONES = 3, WORD_NOTICES = 6, WORD_LEASES = 7, WORD_CLASSES = 8 };
 enum { WORD_CONSTANTS = 4, WORD_HASH_MODULUS = 10, WORD_HASH_MULTIPLIER = 11 };
 enum { HAS_SIGNED = 1, SOA_SIGNED = 2, HAS_SIGNATURES = 4, SIGNATURE_AFTER_SERIAL = 32 };
+enum { HAS_SLOTS = 64, STICKY = 128 };
 enum { COUNT_SHORT = 128, COUNT_ANSWER, COUNT_OVERSIZED, COUNT_UNSENT };
 enum { COUNT_BATCHES = 135, COUNT_LIMITED, COUNT_CUT, COUNT_NATIVE, TIMES, TIME_BUCKETS = 24 };
 enum { BATCH = 64, PACKET_BYTES_MAX = 4096, OPT_FLAGS_BYTE = 7 };
@@ -224,9 +225,13 @@ static const uint8_t *body_of(const struct record *record)
     return (const uint8_t *)record + record->bytes - record->body_bytes;
 }
 
-/* Use a record; for a client that wants signatures add them, or use the record inside it. */
+/* Use a record, or one of its variants; for a client that wants signatures add them, or use the record inside it. */
 static void use(const struct question *q, const struct record *record, struct answer *answer)
 {
+    if (record->options & HAS_SLOTS) {
+        const uint8_t *slots = (const uint8_t *)record + read32((const uint8_t *)(record + 1));
+        record = (const struct record *)choose_variant(slots, record->options & STICKY, q, &answer->client);
+    }
     const uint8_t *at = avoided_labels(record);
     if (q->wants_dnssec && record->options & (HAS_SIGNED | HAS_SIGNATURES)) {
         while (*at) at += 1 + *at;

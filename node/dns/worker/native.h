@@ -60,6 +60,7 @@ struct question {
 /* The class of the client, and the prefix length for which it holds; known once it `matters` for the answer. */
 struct client {
     int scope;
+    uint8_t sticky_scope; /* the prefix length that chose a sticky endpoint, else 0 */
     uint8_t number;
     bool matters;
 };
@@ -92,6 +93,7 @@ int write_records(const struct packed_records *packed, const struct zone *zone, 
 int write_proofs(const struct proofs *proofs, const struct zone *zone, uint8_t *message, int length);
 uint32_t find_variant(const uint8_t *stack, const uint8_t *head, const struct question *q, uint16_t type,
                       struct client *client);
+const uint8_t *choose_variant(const uint8_t *slots, bool is_sticky, const struct question *q, struct client *client);
 bool read_options(const struct option_policy *policy, const uint8_t *at, int bytes, struct question *q);
 int options_bytes_max(const struct options *options);
 int write_opt(const struct options *options, const struct client *client, const uint8_t *opt, int opt_bytes,
@@ -99,6 +101,8 @@ int write_opt(const struct options *options, const struct client *client, const 
 #pragma GCC visibility pop
 
 static inline uint16_t read16(const uint8_t *at) { return (uint16_t)(at[0] | at[1] << 8); }
+
+static inline uint32_t read32(const uint8_t *at) { return read16(at) | (uint32_t)read16(at + 2) << 16; }
 
 static inline void write16(uint8_t *at, uint32_t value) { at[0] = (uint8_t)(value >> 8), at[1] = (uint8_t)value; }
 

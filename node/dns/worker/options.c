@@ -142,7 +142,8 @@ int write_opt(const struct options *options, const struct client *client, const 
               uint8_t *message, int length)
 {
     int start = length + OPT_BYTES;
-    if (options->scope && client->matters) *options->scope = (uint8_t)client->scope;
+    int scope = client->matters ? client->scope : 0;
+    if (options->scope) *options->scope = (uint8_t)(scope > client->sticky_scope ? scope : client->sticky_scope);
     memcpy(message + length, opt, OPT_BYTES);
     memcpy(message + start, options->data, (size_t)options->bytes);
     memcpy(message + start + options->bytes, opt + OPT_BYTES, (size_t)opt_bytes - OPT_BYTES);

@@ -9,11 +9,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from node.dns.classes import ClassViews
 from node.dns.explain import explain, explain_at
 from node.dns.lookup import lookup
 from node.dns.query_types import Client, Send, View
 from node.dns.respond import respond
-from node.dns.selection import selection_rules
 from node.health.check import Check
 from node.health.flap_damping import Failback, FlapLimit
 from node.health.service import Endpoint, Service
@@ -227,7 +227,7 @@ def from_history(result: Explanation) -> list[Any]:
 
 def sent(state: State, name: Name, type_: int) -> set[str]:
     """Return the rdatas of a response, which may be a selection of the published ones."""
-    view = View(state.zones, True, "n1", choices=selection_rules(state))
+    view = View(state.zones, True, "n1", classes=ClassViews("n1").of(state))
     question = struct.pack("!6H", 1, 0, 1, 0, 0, 0) + name + struct.pack("!HH", type_, 1)
     outcome = respond(question, Client("192.0.2.99", "tcp"), view, state.index)
     assert isinstance(outcome, Send)

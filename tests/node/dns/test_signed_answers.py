@@ -4,7 +4,6 @@ import asyncio
 import os
 import random
 from collections import deque
-from collections.abc import Callable
 from dataclasses import dataclass, field
 
 import dns.dnssec
@@ -15,9 +14,9 @@ import dns.rrset
 import msgspec
 import pytest
 
+from node.dns.classes import ClassViews
 from node.dns.query_types import RespondSettings, Send, View
 from node.dns.respond import respond
-from node.dns.selection import selection_rules
 from node.health.check import Check
 from node.health.service import Endpoint, Service
 from node.state.apply import signing
@@ -34,12 +33,11 @@ from node.state.model.command_types import (
     SignZone,
     UnsignZone,
 )
-from node.state.state import Accepted, State, ZoneSigning
+from node.state.state import Accepted, ZoneSigning
 from node.zone.keys import Keyring
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
 from node.zone.rrset import CDS, A
-from node.zone.signer import Signer
 from tests.node.dns.validator import Bogus, validate
 from tests.node.dns.zones import TCP, exchange, query
 from tests.node.state.conftest import ZONE, rrset
@@ -135,9 +133,7 @@ class World:
     def show(self) -> None:
         """Let DNS answer with the newest State; secondaries may be an hour behind."""
         state, zones = self.node.state, self.node.served.zones
-        view = View(
-            zones, True, "ns1", RespondSettings(), choices=selection_rules(state), signer=signers(state)
-        )
+        view = View(zones, True, "ns1", RespondSettings(), classes=ClassViews("ns1", KEYRING).of(state))
         self.views.append((self.now_s, view))
         while len(self.views) > 1 and self.views[1][0] <= self.now_s - HOUR_S:
             self.views.popleft()
@@ -291,11 +287,6 @@ class World:
         anchor = dns.rrset.from_rdata_list(ORIGIN, keys.ttl, trusted)
         dns.dnssec.validate(keys, signatures, {ORIGIN: anchor}, now=self.now_s)
         return keys
-
-
-def signers(state: State) -> Callable[[Name], Signer | None]:
-    """Return the signers of a State."""
-    return {zone: signing.signer(zone, KEYRING) for zone, signing in state.signing.items()}.get
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))

@@ -11,10 +11,11 @@ from msgspec.structs import replace
 from node.dns.classes import ClassViews
 from node.dns.query_types import Client, RespondSettings, Send, View
 from node.dns.respond import respond
+from node.dns.slots import SLOTS
 from node.dns.worker.native import StreamReader
 from node.dns.worker.policy import Policy
 from node.health.check import Check
-from node.health.service import Endpoint, Service, SitePreference
+from node.health.service import Endpoint, SelectionMode, Service, SitePreference
 from node.state.model.command import CastVotes, ChangeZone, Command, HealthVote, PutService
 from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
@@ -32,6 +33,20 @@ FRA, NYC, SIN = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 def by_site(prefer: SitePreference) -> PutService:
     endpoints = Endpoint(FRA, site="fra"), Endpoint(NYC, site="nyc"), Endpoint(SIN, site="sin")
     return PutService(Service(WWW, ZONE, Check("tcp", 80), endpoints, prefer=prefer))
+
+
+def by_weight(label: str, selection: SelectionMode, prefer: SitePreference = "none") -> PutService:
+    """Return a service with two IPv4 endpoints at fra, two at nyc, and two IPv6 endpoints without a site."""
+    endpoints = (
+        Endpoint(FRA, weight=3, site="fra"),
+        Endpoint("192.0.2.11", weight=1, site="fra"),
+        Endpoint(NYC, weight=2, site="nyc"),
+        Endpoint("192.0.2.12", weight=2, site="nyc"),
+        Endpoint("2001:db8::a", weight=1),
+        Endpoint("2001:db8::b", weight=4),
+    )
+    fqdn = from_text(label, ZONE)
+    return PutService(Service(fqdn, ZONE, Check("tcp", 80), endpoints, prefer=prefer, selection=selection))
 
 
 def put(label: str, type_: str, text: str) -> ChangeZone:
@@ -88,9 +103,9 @@ class Server:
         answers = [self.table.answer(query, address), self.stream.answer_stream(framed, address, "tcp")[1][2:]]
         self.forwarded += not all(answers)
         for answer in filter(None, answers):
-            assert answer == expected or answer in [
-                self.respond(query, client, turn).packet for turn in (1, 2)
-            ], (query, client)
+            # Each has its own counter for rotation and weights, so any turn may match.
+            others = (self.respond(query, client, turn).packet for turn in range(1, 2 * SLOTS))
+            assert answer == expected or answer in others, (query, client)
         return expected
 
     def data(self, label: str, client: str) -> str:

@@ -23,13 +23,17 @@ def describe_host(name: str, host: HostState) -> str:
         kept = f"; its last addresses stay for up to {KEEP_MS // 60_000} minutes" if host.addresses else ""
         return f"does not resolve: {host.problem or _NO_ADDRESS}{kept}"
     if status == "pending":
-        return "too few nodes have looked it up"
+        return "awaits the look-ups of a majority of the nodes"
     if not host.lookup:
         return "from this cluster's zones" if host.service is None else "from a service of this cluster"
-    source = {
-        "majority": "found by a majority of the nodes",
-        "differing": "the nodes find different addresses, so those of the first one count",
-    }.get(host.basis, "not yet confirmed by a majority of the nodes")
+    if host.basis == "differing":
+        source = "the nodes differ, so the addresses that most have count, or else those of the first node"
+    elif host.basis != "majority":
+        source = "not yet confirmed by a majority of the nodes"
+    elif host.reports and not _has_support(host):
+        source = "found by a majority earlier; the nodes differ now"
+    else:
+        source = "found by a majority of the nodes"
     return source if host.lookup == name else f"{source} (a CNAME leads to {host.lookup})"
 
 
@@ -40,6 +44,13 @@ def describe_report(report: HostReport) -> str:
 
 def is_outvoted(host: HostState, report: HostReport) -> bool:
     """Return whether a majority of the nodes found something else than this one."""
-    if host.unresolved_ms:
-        return bool(report.addresses)
-    return host.basis == "majority" and report.addresses != host.addresses
+    return host.basis == "majority" and report.addresses != _agreed(host) and _has_support(host)
+
+
+def _agreed(host: HostState) -> tuple[str, ...]:
+    return () if host.unresolved_ms else host.addresses
+
+
+def _has_support(host: HostState) -> bool:
+    """Return whether most of the present reports still confirm what the nodes agreed on."""
+    return 2 * sum(report.addresses == _agreed(host) for _, report in host.reports) > len(host.reports)

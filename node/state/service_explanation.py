@@ -95,7 +95,7 @@ def explain_service(state: State, service_state: ServiceState) -> tuple[Endpoint
             Line(0, f"{endpoint.address} is {'' if published else 'not '}published: {why}"),
             *_host_lines(state, service_state, endpoint.address),
             *_operator_lines(service_state, endpoint.address),
-            *_verdict_lines(state, service_state.service, endpoint, states[endpoint.address], cleared),
+            *_verdict_lines(state, service_state, endpoint, states[endpoint.address], cleared),
             *_hold_lines(service_state.service, states[endpoint.address]),
             *_selection_lines(service_state, endpoint, reason),
             *_change_lines(service_state, endpoint.address, reason, states[endpoint.address]),
@@ -233,11 +233,16 @@ def _reasons(state: State, service_state: ServiceState) -> dict[str, Event]:
 
 def _verdict_lines(
     state: State,
-    service: Service,
+    service_state: ServiceState,
     endpoint: Endpoint,
     endpoint_state: EndpointState,
     cleared: Mapping[str, Event],
 ) -> Iterator[Line]:
+    service, host = service_state.service, service_state.hosts.get(endpoint.address)
+    if host is not None and (host.is_down or (host.unresolved_ms and not host.addresses)):
+        why = "all endpoints of that service are down" if host.is_down else "it has no address"
+        yield Line(1, f"verdict {endpoint_state.verdict}, whatever the nodes vote: {why}")
+        return
     if service.check.kind == "none":
         yield Line(1, f"verdict {endpoint_state.verdict}: the service has no health check")
         return

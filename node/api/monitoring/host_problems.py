@@ -6,6 +6,7 @@ from typing import NamedTuple
 from node.api.monitoring.problem_rows import StatusProblem, problem_row
 from node.api.v1.rows import format_time
 from node.health.hosts import HostState
+from node.health.service import alias_target
 from node.state.host_explanation import describe_host, describe_report, host_status, is_outvoted
 from node.state.state import ServiceState, State, entry_time_ms, published_addresses
 from node.util.times import is_in_future
@@ -57,14 +58,15 @@ def _address_problems(state: State, use: HostUse, now_ms: int) -> Iterator[Statu
     if stored.maintenance is not None and stored.maintenance.active:
         return
     since_at = format_time(since_ms)
-    text = f"{fqdn}: {name}{'' if host.unresolved_ms else ':'} {describe_host(name, host)}"
+    text = f"{fqdn}: {name} {describe_host(name, host)}"
     code = "host_unresolved" if host.unresolved_ms else "host_pending"
     yield problem_row(code, "warning", text, "qdns explain", fqdn, since_at=since_at)
     if stored.service.answer == "cname":  # kept addresses do not help: clients look the name up themselves
         is_empty = bool(host.unresolved_ms) and stored.published == (name,)
     else:
         is_empty = next(iter(stored.published), name) == name and not published_addresses(stored)
-    if is_empty and not stored.is_down:
+    has_own_problem = stored.is_down and alias_target(stored.service) is None  # service_down
+    if is_empty and not has_own_problem:
         text = f"{fqdn} has no address for its clients, because {name} has none"
         yield problem_row("no_address", "critical", text, "qdns explain", fqdn, since_at=since_at)
 

@@ -21,7 +21,6 @@ from node.config.schema import DnsTable
 from node.dns.classes import ClassViews
 from node.dns.cookie import RollingSecrets
 from node.dns.query_types import RespondSettings, View
-from node.dns.selection import SelectionRule, selection_rules
 from node.dns.server.counters import dns_metrics
 from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.server.forwarder import Forwarder, ForwardSettings
@@ -29,6 +28,7 @@ from node.dns.server.notify import Notifier, Zones
 from node.dns.server.refresher import Refresher
 from node.dns.server.secondary_monitor import SecondaryMonitor
 from node.dns.server.settings import DnsComponentSettings
+from node.dns.server.shedding_report import SheddingReport
 from node.dns.server.tcp_supervisor import TcpSupervisor
 from node.dns.server.tcp_worker import READER
 from node.dns.sockets import ListenFailed
@@ -36,14 +36,13 @@ from node.dns.table import layout
 from node.dns.worker import stats
 from node.dns.worker.supervisor import SupervisorSettings
 from node.dns.worker.udp_workers import UdpWorkers, why_no_workers
-from node.state.state import Changed, State
+from node.state.state import Changed
 from node.util.certificate_expiry import watch_expiry
 from node.util.egress import EgressPolicy
 from node.util.faults import Fault, faults
 from node.util.tasks import start_task
 from node.util.timers import next_period
 from node.util.tls import BadCertificate, Certificate, client_context
-from node.zone.name import Name
 
 logger = structlog.get_logger()
 
@@ -82,7 +81,6 @@ class DnsComponent:
         contact_file = None if data_dir is None else data_dir / leader_contact.FILE_NAME
         self.freshness = Freshness(cluster, lambda: self.settings.serve_stale_for_s, contact_file)
         self._cookies = _Cookies(settings)
-        self._rules = _SelectionRules()
         self._classes = ClassViews(settings.node.name, cluster.keyring)
         self._forwarder = _make_forwarder(settings.table)
         self._notifier = Notifier(settings.notify, lambda: cluster.state, self._is_leader, egress)
@@ -122,8 +120,6 @@ class DnsComponent:
             settings,
             state.zones,
             self.freshness.is_expired(),
-            self._rules.of(state),
-            self._cluster.signer,
             state=state,
             classes=self._classes.of(state),
         )
@@ -189,7 +185,7 @@ class DnsComponent:
             folder = self._data_dir / WORKERS_DIRECTORY
         supervisor = SupervisorSettings(folder, count, self._orphan_life_s)
         self.udp_workers = UdpWorkers(
-            supervisor, self.view, self.server.answer_datagram, settings.policy, self._zones
+            supervisor, self.view, self.server.answer_datagram, settings.policy, self._zones, self.server.share
         )
         self.udp_workers.expire_at(self.freshness.expires_at_s())
         await self.udp_workers.start(self.server.addresses, given)
@@ -220,6 +216,7 @@ class DnsComponent:
             self.server.counters,
             lines,
             0 if udp_workers is None else sum(slot.link is not None for slot in udp_workers.slots),
+            self.server.share.shed,
         )
 
     def worker_problem(self) -> str:
@@ -294,17 +291,22 @@ class DnsComponent:
         return None if self._forwarder is None else await self._forwarder.ask(packet, is_stream=is_stream)
 
     async def _follow_cluster(self) -> None:
-        """Watch the quorum and leadership.
+        """Watch the quorum, leadership and shedding.
 
         A new leader sends NOTIFY for all zones: the previous one may have stopped before it could.
         """
         was_leader = False
+        shedding = SheddingReport(self._shed_count())  # adopted workers have counted before
         while True:
             try:
+                shedding.update(self._shed_count(), time.monotonic())
                 was_leader = self._check_cluster(was_leader=was_leader)
             except Exception:
                 logger.exception("dns.failed")
             await next_period(_POLL_S)
+
+    def _shed_count(self) -> int:
+        return self.server.share.shed + (0 if self.udp_workers is None else self.udp_workers.shed_count())
 
     def _check_cluster(self, *, was_leader: bool) -> bool:
         """Return whether this node is the leader."""
@@ -352,19 +354,3 @@ class _Cookies:
             if current is not self._settings.cookie_secrets:
                 self._settings = replace(self._settings, cookie_secrets=current)
         return self._settings
-
-
-class _SelectionRules:
-    """Selection rules of services; the same object while they do not change."""
-
-    def __init__(self) -> None:
-        self._state = State()
-        self._rules: dict[Name, SelectionRule] = {}
-
-    def of(self, state: State) -> dict[Name, SelectionRule]:
-        before, self._state = self._state, state
-        if before.services is not state.services:
-            rules = selection_rules(state)
-            if rules != self._rules:
-                self._rules = rules
-        return self._rules

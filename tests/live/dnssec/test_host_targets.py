@@ -249,6 +249,7 @@ def fail_and_vanish(world: World) -> None:
     events = world.get("events?kind=endpoint.unresolved")["items"]
     assert [f"{ZONE} {LB}"] == [event["subject"].replace(". ", " ") for event in events]
     world.wait_for(f"geo.{ZONE}", "A", "198.51.100.1")
+    world.wait_for_problem("resolver_disagrees", "ns1", is_present=False)
     world.point("lb", "192.0.2.4")
     world.wait_for(ZONE, "A", "192.0.2.4")
     world.wait_for_problem("host_unresolved", ZONE, is_present=False)

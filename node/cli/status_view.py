@@ -119,7 +119,18 @@ def node_columns(own: str) -> tuple[Column, ...]:
 def verdict_summary(service: Json) -> str:
     """Count the endpoints of a service by state: ``● 2 up  ✕ 1 down  ◌ 1 standby``."""
     counts = Counter(_endpoint_state(service, endpoint) for endpoint in service["endpoints"])
-    order = ("up", "down", "undecided", "standby", "flapping", "waiting", "drained", "forced up", "forced down")
+    order = (
+        "up",
+        "down",
+        "undecided",
+        "standby",
+        "flapping",
+        "waiting",
+        "drained",
+        "forced up",
+        "forced down",
+        "unresolved",
+    )
     symbols = VERDICTS | {"forced up": "⚑", "forced down": "⚑"}
     return "  ".join(f"{symbols.get(word, '◌')} {counts[word]} {word}" for word in order if counts[word])
 

@@ -101,7 +101,7 @@ class LeaderTasks:
     def _has_schedule(self, now_ms: int, *, is_agreed: bool) -> bool:
         """Nothing is due at a time that no majority confirms: a drain that ended too early cannot be taken back."""
         state = self._cluster.state
-        if state.evaluate_from is not None:
+        if state.evaluate_from is not None or state.stale_services:
             return True
         return is_agreed and (bool(due_services(state, now_ms)) or has_future_tokens(state, now_ms))
 
@@ -166,13 +166,15 @@ def _refusal(outcome: Outcome) -> str | None:
 
 
 def silent_voters(state: State, status: RaftStatus, lease_s: float) -> tuple[str, ...]:
-    """Return the nodes that have votes in the State but no contact with the leader for ``lease_s``."""
+    """Return the nodes that have votes or reports in the State but no contact with the leader for ``lease_s``."""
     last_contact_s = {peer.name: peer.last_contact_s for peer in status.peers}
     voters = set()
     for service_state in state.services.values():
         for _, endpoint in service_state.endpoints:
             for name, _ in endpoint.votes:
                 voters.add(name)
+        for host in service_state.hosts.values():
+            voters.update(name for name, _ in host.reports)
     voters.discard(status.node)
     return tuple(name for name in sorted(voters) if _is_silent(last_contact_s, name, lease_s))
 

@@ -23,7 +23,7 @@ import structlog
 from node.cluster.cluster import Cluster
 from node.state.apply.leases import names_below
 from node.state.model.command import ExpireLeases, LeasePeriod
-from node.state.state import Changed, State
+from node.state.state import Changed, State, record_values
 from node.util.timers import next_period
 from node.zone.lease import SUBTREE, LeaseKey, without_record
 from node.zone.name import Name, iter_ancestors
@@ -263,7 +263,9 @@ class LeaseAwareZones:
         for fqdn in fqdns:
             service_state = state.services.get(fqdn)
             before = self._empty.pop(fqdn, None)
-            after = None if service_state is None or service_state.published else service_state.service.zone
+            after = (
+                None if service_state is None or record_values(service_state) else service_state.service.zone
+            )
             if after is not None:
                 self._empty[fqdn] = after
             if before != after:

@@ -10,7 +10,7 @@ import msgspec
 
 from node.health.check import Check
 from node.health.selection import split_families
-from node.health.service import Endpoint, HealthSettings, Service
+from node.health.service import Endpoint, HealthSettings, Service, alias_target
 from node.util.fields import keys_of
 from node.zone.name import ROOT
 from node.zone.rrset import rdata_from_input
@@ -100,13 +100,18 @@ def endpoint_conflicts(service: Service, endpoint: Endpoint) -> Iterator[Conflic
     if endpoint.priority != 1 and not _uses_priorities(service):
         message = f"the priority of {endpoint.address} has no effect"
         yield Conflict("endpoints", f"{message}; set mode to active-standby, or set max_answers")
-    if endpoint.weight != 1 and service.selection == "all" and not service.max_answers:
+    if (
+        endpoint.weight != 1
+        and service.selection == "all"
+        and not service.max_answers
+        and service.answer != "cname"
+    ):
         message = f"the weight of {endpoint.address} has no effect with selection {service.selection}"
         yield Conflict("endpoints", f"{message}; set selection to weighted or sticky")
 
 
 def _uses_priorities(service: Service) -> bool:
-    return service.mode == "active-standby" or service.max_answers > 0
+    return service.mode == "active-standby" or service.max_answers > 0 or service.answer == "cname"
 
 
 def _lacks_standby(service: Service) -> bool:
@@ -130,6 +135,9 @@ def _probe_conflicts(service: Service, defaults: HealthSettings) -> Iterator[Con
     if service.check.kind == "push":
         for key in given:
             yield Conflict(key, f"{key} has no effect on heartbeats; the time in push://60s decides")
+    elif service.check.kind == "none":
+        for key in () if alias_target(service) else given:
+            yield Conflict(key, f"{key} has no effect without a check; remove it")
     elif "recheck" in given and service.recheck_ms > service.interval_ms:
         yield Conflict("recheck", "recheck has no effect if it is longer than the interval; shorten it")
 

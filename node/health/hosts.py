@@ -1,10 +1,12 @@
 """Host names as endpoints: what the State knows of them, and how the voters agree on their addresses."""
 
 import ipaddress
-from collections.abc import Iterable
+from collections import Counter
+from collections.abc import Collection, Iterable, Sequence
 from typing import Literal
 
 import msgspec
+from msgspec.structs import replace
 
 from node.zone.name import Name
 
@@ -14,6 +16,11 @@ LEVELS_MAX = 4
 """Services and ALIAS records that a chain has at most."""
 KEEP_MS = 3_600_000
 """Time for which a name that no longer resolves keeps its addresses."""
+SILENT_WAIT_MS = 30_000
+"""Time for which voters that differ wait for those without a report."""
+CHANGE_WAIT_MS = 360_000
+"""Time for which voters may differ while a target changes. Each looks it up at least every five minutes."""
+NO_ADDRESS = "it does not exist or has no address"
 
 Basis = Literal["first", "majority", "differing", "own"]
 
@@ -39,7 +46,7 @@ class HostState(msgspec.Struct, frozen=True, omit_defaults=True):
     reports: tuple[tuple[str, HostReport], ...] = ()
     """Results for ``lookup``, by node name."""
     disputed_ms: int = 0
-    """Since when enough voters have reported but do not agree, in milliseconds since 1970 UTC; else 0."""
+    """Since when ``agree`` waits for voters that differ, in milliseconds since 1970 UTC; else 0."""
     unresolved_ms: int = 0
     """Since when the name has no address, in milliseconds since 1970 UTC; else 0. ``addresses`` stay for ``KEEP_MS``."""
     problem: str = ""
@@ -51,11 +58,84 @@ class HostState(msgspec.Struct, frozen=True, omit_defaults=True):
     is_down: bool = False
     """Whether all endpoints of ``service`` are down."""
     names: tuple[Name, ...] = ()
-    """The host name and the targets of its CNAMEs in our zones: changes of their records are followed."""
+    """The names that were read in our zones: the host name and the targets of its CNAMEs."""
     is_limited: bool = False
     """A limited client named it. Voters drop addresses that the egress policy forbids."""
     zones: tuple[Name, ...] | None = None
     """The zones that may be read for it; None for all. Names in other zones are looked up like foreign ones."""
+
+    @property
+    def is_gone(self) -> bool:
+        """Whether the name is unresolved and has no addresses left."""
+        return bool(self.unresolved_ms) and not self.addresses
+
+
+def resolved(host: HostState, addresses: tuple[str, ...], basis: Basis) -> HostState:
+    """Return the host name with these addresses."""
+    return replace(host, addresses=addresses, basis=basis, disputed_ms=0, unresolved_ms=0, problem="")
+
+
+def unresolved(host: HostState, problem: str, basis: Basis, at_ms: int) -> HostState:
+    """Return the host name as unresolved. It keeps its addresses until ``expiry_ms``."""
+    since_ms = host.unresolved_ms or max(1, at_ms)
+    return replace(host, basis=basis, disputed_ms=0, unresolved_ms=since_ms, problem=problem)
+
+
+def agree(host: HostState, voters: Collection[str], at_ms: int, *, is_wait_over: bool = False) -> HostState:
+    """Return the host name with the addresses that follow from the reports of these voters.
+
+    The result of a majority counts. Voters that differ may have a CDN as target, but one of them may also lie while
+    the target changes: ns1 invents an address, ns2 has the new one, and ns3 still has the old one. So they wait before
+    ``_combine`` decides. After that the target is known to differ, and its changes count at once.
+    """
+    host = replace(host, reports=tuple(row for row in host.reports if row[0] in voters))
+    reports = [report for _, report in host.reports]
+    majority = len(voters) // 2 + 1
+    if len(reports) < majority:
+        return replace(host, disputed_ms=0)
+    ((addresses, count),) = Counter(report.addresses for report in reports).most_common(1)
+    if count >= majority and addresses:
+        return resolved(host, addresses, "majority")
+    if count >= majority:
+        problem = next((report.problem for report in reports if report.problem), NO_ADDRESS)
+        return unresolved(host, problem, "majority", at_ms)
+    if host.basis != "differing":
+        has_silent_voter = len(reports) < len(voters)
+        if has_silent_voter and _is_confirmed(host):
+            return replace(host, disputed_ms=0)  # the addresses are good for as long as a voter finds them
+        may_be_changing = host.basis == "majority" and _is_confirmed(host)
+        if (has_silent_voter or may_be_changing) and not is_wait_over:
+            return replace(host, disputed_ms=host.disputed_ms or max(1, at_ms))
+    return resolved(host, _combine([report.addresses for report in reports], majority), "differing")
+
+
+def _is_confirmed(host: HostState) -> bool:
+    return bool(host.addresses) and any(report.addresses == host.addresses for _, report in host.reports)
+
+
+def _combine(results: Sequence[tuple[str, ...]], majority: int) -> tuple[str, ...]:
+    """Return for each family the addresses that a majority has, or else those of the first voter that has any."""
+    combined: list[str] = []
+    for is_ipv6 in (False, True):
+        families = [[address for address in result if (":" in address) == is_ipv6] for result in results]
+        if families.count([]) >= majority:
+            continue
+        counts = Counter(address for family in families for address in family)
+        common = [address for address, count in counts.items() if count >= majority]
+        combined += common or next(filter(None, families), [])
+    return limit_addresses(combined) or next(filter(None, results))
+
+
+def wait_end_ms(host: HostState) -> int | None:
+    """Return until when ``agree`` waits for voters that differ; None if it does not."""
+    if not host.disputed_ms:
+        return None
+    return host.disputed_ms + (CHANGE_WAIT_MS if _is_confirmed(host) else SILENT_WAIT_MS)
+
+
+def expiry_ms(host: HostState) -> int | None:
+    """Return when an unresolved name loses its addresses; None for never."""
+    return host.unresolved_ms + KEEP_MS if host.unresolved_ms and host.addresses else None
 
 
 def limit_addresses(addresses: Iterable[str]) -> tuple[str, ...]:

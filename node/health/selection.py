@@ -3,7 +3,6 @@
 The result depends on the verdicts alone, not on the order in which endpoints failed.
 """
 
-import ipaddress
 from collections.abc import Collection, Mapping
 from types import MappingProxyType
 from typing import Final, Literal
@@ -11,9 +10,11 @@ from typing import Final, Literal
 import msgspec
 
 from node.health.flap_damping import Hold
-from node.health.service import Endpoint, Override, Service
+from node.health.hosts import pack_address
+from node.health.service import Endpoint, Override, Service, is_host_name
 from node.health.verdict import HealthVerdict
-from node.zone.rrset import AAAA, A, RRset, make_rrset
+from node.zone.name import from_text
+from node.zone.rrset import AAAA, CNAME, A, RRset, make_rrset
 
 Reason = Literal[
     "up",
@@ -26,6 +27,7 @@ Reason = Literal[
     "drained",
     "forced up",
     "forced down",
+    "unresolved",
 ]
 
 _WITHDRAWN: Final[dict[str, Reason]] = {"drain": "drained", "down": "forced down"}
@@ -50,6 +52,7 @@ def select(
     overrides: Mapping[str, Override] = MappingProxyType({}),
     last: Collection[str] = (),
     holds: Mapping[str, Hold] = MappingProxyType({}),
+    empty: Collection[str] = (),
 ) -> Selection:
     """Choose the endpoints to publish from verdicts and overrides, both by address.
 
@@ -58,12 +61,14 @@ def select(
     - If less than ``fail_open_percent`` of the others are up, or fewer than ``min_up``, all of them are kept.
     - If all are down, a ``when_down`` other than ``auto`` decides. ``last`` has the addresses that were published before.
     - Endpoints on hold are left out while enough others are up.
+    - The host names in ``empty`` have no address, so they are never published. They count only if they are down.
+    - ``answer = "cname"`` publishes the best endpoint alone.
     - With a ``selection`` by weight, endpoints of weight 0 are standbys for the others of their priority.
 
     With ``separate_families``, these rules apply to IPv4 and to IPv6 separately.
     """
     families = split_families(service)
-    selections = [_select(part, verdicts, overrides, last, holds) for part in families]
+    selections = [_select(part, verdicts, overrides, last, holds, empty) for part in families]
     if any(selection.down < selection.counted for selection in selections):
         # A family without endpoints is not down: its fallback waits until the other family needs one too.
         selections = [selection for selection, part in zip(selections, families, strict=True) if part.endpoints]
@@ -120,11 +125,15 @@ def _select(
     overrides: Mapping[str, Override],
     last: Collection[str],
     holds: Mapping[str, Hold],
+    empty: Collection[str],
 ) -> Selection:
     withdrawn = {
         address: _WITHDRAWN[override.kind] for address, override in overrides.items() if override.kind != "up"
     }
     forced_up = {address for address, override in overrides.items() if override.kind == "up"}
+    empty_down = sum(verdicts.get(host) == "down" for host in empty if host not in withdrawn)
+    for host in empty:
+        withdrawn.setdefault(host, "unresolved")
     eligible = tuple(endpoint for endpoint in service.endpoints if endpoint.address not in withdrawn)
     down = frozenset(
         endpoint.address
@@ -155,7 +164,7 @@ def _select(
         )
         for endpoint in service.endpoints
     )
-    return Selection(published, fail_open, reasons, len(eligible), len(down))
+    return Selection(published, fail_open, reasons, len(eligible) + empty_down, len(down) + empty_down)
 
 
 def _remove_unready(
@@ -191,12 +200,13 @@ def _limit_answers(
     service: Service, chosen: tuple[Endpoint, ...], down: Collection[str] = ()
 ) -> tuple[Endpoint, ...]:
     """Keep the best endpoints by health, then priority, then weight, in the service's order."""
-    if not service.max_answers or len(chosen) <= service.max_answers:
+    limit = 1 if service.answer == "cname" else service.max_answers
+    if not limit or len(chosen) <= limit:
         return chosen
     ranked = sorted(
         chosen, key=lambda endpoint: (endpoint.address in down, endpoint.priority, -endpoint.weight)
     )
-    best = ranked[: service.max_answers]
+    best = ranked[:limit]
     return tuple(endpoint for endpoint in chosen if endpoint in best)
 
 
@@ -233,9 +243,20 @@ def _reason(
 
 
 def address_rrsets(service: Service, published: tuple[str, ...], ttl: int) -> tuple[RRset, ...]:
-    """Return the A and AAAA RRsets of the published addresses."""
-    families: dict[int, list[bytes]] = {A: [], AAAA: []}
-    for text in published:
-        address = ipaddress.ip_address(text)
-        families[A if address.version == 4 else AAAA].append(address.packed)
-    return tuple(make_rrset(service.fqdn, type_, ttl, rdatas) for type_, rdatas in families.items() if rdatas)
+    """Return the A and AAAA RRsets of IP addresses, or the CNAME of a host name."""
+    by_type: dict[int, list[bytes]] = {A: [], AAAA: [], CNAME: []}
+    for type_, rdata in map(record_of, published):
+        by_type[type_].append(rdata)
+    return tuple(make_rrset(service.fqdn, type_, ttl, rdatas) for type_, rdatas in by_type.items() if rdatas)
+
+
+def record_of(value: str) -> tuple[int, bytes]:
+    """Return type and data of the record for an IP address or a host name."""
+    if is_host_name(value):
+        return CNAME, from_text(value)
+    return AAAA if ":" in value else A, pack_address(value)
+
+
+def managed_types(service: Service) -> tuple[int, ...]:
+    """Return the types of the records that a service writes at its name."""
+    return (CNAME,) if service.answer == "cname" else (A, AAAA)

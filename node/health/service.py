@@ -434,12 +434,30 @@ class Service(ServiceDefaults, frozen=True):
         for address in self.fallback:
             if problem := _address_problem(address):
                 yield "", problem
+        for problem in self._host_name_problems():
+            yield "", problem
         for endpoint in self.endpoints:
+            if self.check.kind == "none" and (endpoint.probe_from or endpoint.probe_address):
+                yield "", f"endpoint {endpoint.address} has no check: remove probe_from and probe_address"
             if self.check.kind == "push" and (endpoint.probe_from or endpoint.probe_address):
                 yield (
                     "",
                     f"endpoint {endpoint.address} reports by itself: it has no probe_from and no probe_address",
                 )
+
+    def _host_name_problems(self) -> Iterator[str]:
+        hosts = host_names(self)
+        if hosts and self.separate_families:
+            yield f"separate_families needs IP addresses: {hosts[0]} has one verdict for IPv4 and IPv6"
+        if self.answer != "cname":
+            return
+        if self.fqdn == self.zone:
+            yield "the apex of a zone cannot have a CNAME; remove answer = cname to publish the addresses"
+        for key in (*(endpoint.address for endpoint in self.endpoints), *self.fallback):
+            if not is_host_name(key):
+                yield f"answer = cname needs host names, and {key} is an IP address"
+        if self.selection != "all" or self.prefer != "none" or self.max_answers or len(self.fallback) > 1:
+            yield "answer = cname publishes one name: remove selection, prefer, max_answers and all fallbacks but one"
 
 
 def host_names(service: Service) -> tuple[str, ...]:

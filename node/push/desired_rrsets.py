@@ -7,17 +7,17 @@ Other writers may have records at the same name. A desired RRset lists the rdata
 ours, which may be removed. Others are kept, unless the target's ownership is ``name``.
 """
 
-import ipaddress
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterator
 
 import msgspec
 
 from node.health import selection
+from node.state.apply.health_evaluation import owned_values
 from node.state.apply.push_targets import TARGET
 from node.state.model.command_types import Target
-from node.state.state import Delivery, ServiceState, State, is_catalog
+from node.state.state import Delivery, ServiceState, State, is_catalog, record_values
 from node.zone.name import Name, iter_ancestors
-from node.zone.rrset import AAAA, NS, A, RRset, served_rrset
+from node.zone.rrset import NS, RRset, served_rrset
 from node.zone.signer import SIGNING_TYPES
 from node.zone.zone import Zone
 
@@ -25,8 +25,6 @@ Key = tuple[Name, int]
 
 RRSETS_MAX = 100_000
 """Maximum number of RRsets in a zone that is pushed; larger zones need zone transfers."""
-
-_FAMILIES = (A, AAAA)
 
 
 class DesiredRRset(msgspec.Struct, frozen=True):
@@ -133,28 +131,18 @@ def _services(state: State, target: Target) -> Iterator[ServiceState]:
 
 
 def _service_rrsets(service_state: ServiceState, target: Target) -> Iterator[DesiredRRset]:
-    addresses = (
-        *service_state.retired,
-        *(address for address, _ in service_state.endpoints),
-        *service_state.service.fallback,
-    )
+    service = service_state.service
     rrsets = {
         rrset.type: rrset.rdatas
-        for rrset in selection.address_rrsets(service_state.service, service_state.published, service_state.ttl)
+        for rrset in selection.address_rrsets(service, record_values(service_state), service_state.ttl)
     }
-    families = _families(addresses)
-    for type_ in _FAMILIES:
-        rdatas = rrsets.get(type_, ())
-        if rdatas or families[type_] or target.ownership == "name":
-            yield DesiredRRset(service_state.service.fqdn, type_, service_state.ttl, rdatas, families[type_])
-
-
-def _families(addresses: Iterable[str]) -> dict[int, tuple[bytes, ...]]:
-    by_type: dict[int, set[bytes]] = {A: set(), AAAA: set()}
-    for text in addresses:
-        address = ipaddress.ip_address(text)
-        by_type[A if address.version == 4 else AAAA].add(address.packed)
-    return {type_: tuple(sorted(rdatas)) for type_, rdatas in by_type.items()}
+    owned: dict[int, list[bytes]] = {}
+    if target.ownership == "name":
+        owned = {type_: [] for type_ in selection.managed_types(service)}
+    for type_, rdata in sorted(map(selection.record_of, owned_values(service_state))):
+        owned.setdefault(type_, []).append(rdata)
+    for type_, rdatas in owned.items():
+        yield DesiredRRset(service.fqdn, type_, service_state.ttl, rrsets.get(type_, ()), tuple(rdatas))
 
 
 # --- whole zones ----------------------------------------------------------------------------------

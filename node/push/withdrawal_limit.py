@@ -113,11 +113,8 @@ class Withdrawals:
 
 
 def _published_records(service_state: ServiceState) -> frozenset[Record]:
-    service = service_state.service
-    records: set[Record] = set()
-    for rrset in selection.address_rrsets(service, service_state.published, service_state.ttl):
-        records.update((service.fqdn, rrset.type, rdata) for rdata in rrset.rdatas)
-    return frozenset(records)
+    """Return one record for each published endpoint: a host name that gets other addresses is not withdrawn."""
+    return frozenset((service_state.service.fqdn, *selection.record_of(key)) for key in service_state.published)
 
 
 def _forget(withdrawn: dict[Record, tuple[float, int]], now_s: float) -> None:

@@ -5,6 +5,7 @@ Each entry has its own ``Draft``, which is dropped if the command is refused. So
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
+from contextlib import contextmanager
 from itertools import islice
 from math import inf
 from operator import itemgetter
@@ -110,6 +111,12 @@ class Draft:
         """For each zone the names at which its RRsets may differ; None for any."""
         self.grown_zones: set[Name] = set()
         """Zones whose ``State.usage`` grew; known after the command."""
+        self.defined_services: dict[Name, None] = {}
+        """Services that this entry created or changed, if any service has host names."""
+        self.stale_services: set[Name] = set()
+        """Services whose host names ``follow_changes`` must evaluate again."""
+        self.followed_zones: set[str] = set()
+        """Zones that changed only because their services follow a host name; known after ``following``."""
         self._events: list[Event] = []
         self._names: dict[tuple[Name, Name], None] = {}
         self._digests: list[tuple[Name, int]] = []
@@ -177,6 +184,20 @@ class Draft:
         fqdn = from_text(text)
         service_state = self.state.services.get(fqdn) or self.base.services.get(fqdn)
         return "" if service_state is None else to_text(service_state.service.zone)
+
+    @contextmanager
+    def following(self) -> Iterator[None]:
+        """Make changes that follow from the command. Those in other zones are the cluster's, not the author's."""
+        self._names_left = inf  # the caller has its own limit, and must not refuse the entry
+        first, asked_zones = len(self._events), list(self.changed_zones)
+        yield
+        if len(self._events) == first:
+            return
+        asked = {event.zone for event in self._events[:first]}.union(map(to_text, asked_zones))
+        for event in self._events[first:]:
+            if event.zone not in asked:
+                self.followed_zones.add(event.zone)
+                self._events[event.number] = msgspec.structs.replace(event, actor="", reason="")
 
     def mark_service(self, fqdn: Name) -> None:
         """Record that a service changed."""

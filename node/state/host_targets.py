@@ -1,15 +1,236 @@
-"""Find what a host name stands for in the cluster's own zones."""
+"""Find what a host name stands for in the cluster's own zones, and which changes can affect that.
 
+Only what every DNS client gets is read: no disabled records, no records of client classes, and no catalogs.
+"""
+
+from collections.abc import Collection, Iterator
+from ipaddress import ip_address
+from typing import NamedTuple
+
+from immutables import Map
+from msgspec.structs import replace
+
+from node.health.hosts import FAMILY_ADDRESSES_MAX, NO_ADDRESS, HostState, limit_addresses
 from node.health.service import Service, host_names
-from node.state.state import State
-from node.zone.name import Name, from_text, iter_ancestors
+from node.state.state import ServiceState, State, Watch, is_served
+from node.zone.budget import charge
+from node.zone.name import (
+    NAME_BYTES_MAX,
+    Name,
+    from_text,
+    is_wildcard,
+    is_within,
+    iter_ancestors,
+    parent,
+    plain,
+)
+from node.zone.name_tree import NO_NODE
+from node.zone.rrset import AAAA, CNAME, DNAME, NS, A
+from node.zone.zone import Zone
+
+CNAMES_MAX = 8
+CNAME_LOOP = f"its CNAMEs form a loop or a chain of more than {CNAMES_MAX}"
+_IPV4_MAPPED = bytes(10) + b"\xff\xff"
+"""The start of IPv6 addresses that stand for IPv4 addresses. Versions of Python write them differently."""
+
+
+class HostTarget(NamedTuple):
+    """Where a host name leads. Exactly one field besides ``names`` is set."""
+
+    names: tuple[Name, ...] = ()
+    """The names that were read in our zones."""
+    addresses: tuple[str, ...] = ()
+    service: Name | None = None
+    lookup: str = ""
+    """A name that other servers answer."""
+    problem: str = ""
+
+
+def readable_zones(service: Service, host: str, own_zones: tuple[Name, ...] | None) -> tuple[Name, ...] | None:
+    """Return ``HostState.zones`` for a new host name; ``own_zones`` is that of the ``Entry``.
+
+    A client does not read the zones of other tenants from the State. It would learn addresses that its look-ups must
+    not reveal, and each of their writes would have to follow up its services.
+    """
+    if own_zones is None:
+        return None
+    above_host = (name for name in iter_ancestors(from_text(host)) if name in own_zones)
+    return tuple(sorted({service.zone, *above_host}))
+
+
+def find_target(state: State, host: str, zones: Collection[Name] | None) -> HostTarget:
+    """Follow a host name through these zones, or all, as a resolver would (RFC 1034 section 4.3.2)."""
+    name = from_text(host)
+    names: list[Name] = []
+    while len(names) <= CNAMES_MAX and name not in names:
+        charge(20 + len(name))
+        service_state = state.services.get(name)
+        if service_state is not None and (zones is None or service_state.service.zone in zones):
+            return HostTarget((*names, name), service=name)
+        apex = next((above for above in iter_ancestors(name) if above in state.zones), None)
+        if apex is None or (zones is not None and apex not in zones):
+            return HostTarget(tuple(names), lookup=plain(name))
+        names.append(name)
+        answer = _read_zone(state, state.zones[apex], name)
+        if isinstance(answer, HostTarget):
+            return answer._replace(names=tuple(names))
+        name = answer
+    return HostTarget(tuple(names), problem=CNAME_LOOP)
+
+
+def _read_zone(state: State, zone: Zone, name: Name) -> HostTarget | Name:
+    """Return the zone's answer for a name, or the name to which a CNAME or DNAME leads."""
+    if not is_served(state, zone.name):
+        return HostTarget(problem="its zone is not served")
+    path = [above for above in iter_ancestors(name) if len(above) >= len(zone.name)]
+    for above in reversed(path):
+        if above != zone.name and _rdatas(zone, above, NS):
+            return HostTarget(lookup=plain(name))
+        if above != name and (targets := _rdatas(zone, above, DNAME)):
+            renamed = Name(name[: -len(above)] + targets[0].lower())
+            return renamed if len(renamed) <= NAME_BYTES_MAX else HostTarget(problem=NO_ADDRESS)
+    # A wildcard answers only below the closest name that exists (RFC 4592 section 3.3.1).
+    encloser = next(
+        (above for above in path if _is_visible(zone, above) or _has_service(state, zone, above)), name
+    )
+    owner = name if encloser == name else Name(b"\x01*" + encloser)
+    if _has_service(state, zone, owner):
+        return HostTarget(service=owner)
+    if targets := _rdatas(zone, owner, CNAME):
+        return Name(targets[0].lower())
+    # Records are sorted, so the first ones are those that ``limit_addresses`` keeps.
+    rdatas = (
+        *_rdatas(zone, owner, A)[:FAMILY_ADDRESSES_MAX],
+        *_rdatas(zone, owner, AAAA)[:FAMILY_ADDRESSES_MAX],
+    )
+    charge(10 * len(rdatas))
+    addresses = limit_addresses(
+        str(ip_address(rdata)) for rdata in rdatas if not rdata.startswith(_IPV4_MAPPED)
+    )
+    return HostTarget(addresses=addresses) if addresses else HostTarget(problem=NO_ADDRESS)
+
+
+def _rdatas(zone: Zone, name: Name, type_: int) -> tuple[bytes, ...]:
+    rrset = zone.get(name, type_)
+    return () if rrset is None or rrset.disabled else rrset.rdatas
+
+
+def _is_visible(zone: Zone, name: Name) -> bool:
+    return (zone.node(name) or NO_NODE).is_visible
+
+
+def _has_service(state: State, zone: Zone, name: Name) -> bool:
+    service_state = state.services.get(name)
+    return service_state is not None and service_state.service.zone == zone.name
 
 
 def names_to_look_up(state: State, service: Service, own_zones: tuple[Name, ...] | None) -> tuple[str, ...]:
     """Return the names for ``PutService.first_addresses``; ``own_zones`` is that of the ``Entry``."""
     old = state.whole.services.get(service.fqdn)
-    zones = state.whole.zones if own_zones is None else own_zones
     new_hosts = (host for host in host_names(service) if old is None or host not in old.hosts)
-    return tuple(
-        host for host in new_hosts if not any(above in zones for above in iter_ancestors(from_text(host)))
+    targets = (find_target(state.whole, host, readable_zones(service, host, own_zones)) for host in new_hosts)
+    return tuple(dict.fromkeys(target.lookup for target in targets if target.lookup))
+
+
+# --- watches --------------------------------------------------------------------------------------
+
+
+def watches_of(service_state: ServiceState | None) -> set[Watch]:
+    """Return the changes that can affect the host names of a service."""
+    watches: set[Watch] = set()
+    for host in () if service_state is None else service_state.hosts.values():
+        charge(5 + len(host.lookup) + sum(map(len, host.names)))
+        for watch in _iter_watches(host):
+            if host.zones is None or any(is_within(watch[0], zone) for zone in host.zones):
+                watches.add(watch)
+    return watches
+
+
+def _iter_watches(host: HostState) -> Iterator[Watch]:
+    for name in host.names:
+        yield name, "name"
+        yield from ((above, "below") for above in iter_ancestors(name))
+    if host.service is not None:
+        yield host.service, "name"
+    if host.lookup:
+        name = from_text(host.lookup)
+        yield name, "name"
+        yield from ((above, "zone") for above in iter_ancestors(name))
+
+
+def with_watches(state: State, fqdn: Name, before: set[Watch], after: set[Watch]) -> State:
+    """Return the State in which a service has the watches ``after``, and no longer ``before``."""
+    if before == after:
+        return state
+    charge(3 * len(before ^ after))
+    watchers = state.watchers.mutate()
+    for watch in before - after:
+        fqdns = watchers.pop(watch, Map())
+        others = fqdns.delete(fqdn) if fqdn in fqdns else fqdns
+        if others:
+            watchers[watch] = others
+    for watch in after - before:
+        watchers[watch] = watchers.get(watch, Map()).set(fqdn, None)
+    return replace(state, watchers=watchers.finish())
+
+
+def with_watchers(state: State) -> State:
+    """Return a State from a snapshot or backup with its ``watchers``."""
+    for fqdn, service_state in state.services.items():
+        if service_state.hosts:
+            state = with_watches(state, fqdn, set(), watches_of(service_state))
+    return state
+
+
+def zone_changes(before: State, after: State, apex: Name, names: Collection[Name] | None) -> Iterator[Watch]:
+    """Yield what changed in a zone in which only ``names`` may differ, None for any."""
+    old, new = before.zones.get(apex), after.zones.get(apex)
+    if old is None or new is None:
+        yield apex, "zone"
+    if (apex, "below") not in after.watchers:
+        return  # no host name is in this zone
+    if old is None or new is None or names is None or is_served(before, apex) != is_served(after, apex):
+        yield apex, "below"
+        return
+    charge(3 * len(names))
+    for name in names:
+        if old.node(name) is new.node(name):
+            continue
+        if _differ(old, new, name, (DNAME,) if name == apex else (DNAME, NS)):
+            yield name, "below"
+        if not _has_service(after, new, name) and _differ(old, new, name, (A, AAAA, CNAME)):
+            yield name, "name"
+            if is_wildcard(name):
+                yield parent(name), "below"
+        # A name that comes or goes decides where wildcards apply. It can take the empty names above it along.
+        for above in iter_ancestors(name):
+            if _is_visible(old, above) == _is_visible(new, above):
+                break
+            if not _has_service(after, new, above):
+                yield above, "below"
+
+
+def _differ(old: Zone, new: Zone, name: Name, types: tuple[int, ...]) -> bool:
+    return any(_rdatas(old, name, type_) != _rdatas(new, name, type_) for type_ in types)
+
+
+def service_changes(fqdn: Name, old: ServiceState | None, new: ServiceState | None) -> Iterator[Watch]:
+    """Yield what changed between two versions of a service. Most votes change nothing."""
+    if old is None or new is None or old.service.zone != new.service.zone:
+        yield fqdn, "name"
+        yield parent(fqdn) if is_wildcard(fqdn) else fqdn, "below"
+    elif _answer_inputs(old) != _answer_inputs(new):
+        yield fqdn, "name"
+
+
+def _answer_inputs(service_state: ServiceState) -> tuple[object, ...]:
+    """Return all that the answers of a service depend on, also those by class and weight."""
+    return (
+        service_state.service,
+        service_state.published,
+        service_state.is_down,
+        service_state.overrides,
+        service_state.maintenance,
+        [endpoint.verdict for _, endpoint in service_state.endpoints],
+        [(host.addresses, host.service, host.levels, host.problem) for host in service_state.hosts.values()],
     )

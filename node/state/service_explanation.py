@@ -148,6 +148,7 @@ _HEADLINES: Mapping[Reason, str] = {
     "drained": "it is drained",
     "forced up": "it is forced up",
     "forced down": "it is forced down",
+    "unresolved": "it has no address",
 }
 
 

@@ -91,7 +91,7 @@ class ServiceState(msgspec.Struct, frozen=True, omit_defaults=True):
     index: int
     """Log index at which the service's definition last changed."""
     retired: tuple[str, ...] = ()
-    """The latest addresses that are no longer endpoints: push targets may still have them."""
+    """The latest addresses and CNAME targets that the service no longer has: push targets may still have them."""
     overrides: tuple[tuple[str, Override], ...] = ()
     """Operators' overrides by address."""
     maintenance: Maintenance | None = None
@@ -494,6 +494,11 @@ class RestoreProgress(msgspec.Struct, frozen=True, omit_defaults=True):
     """The zone of the next RRsets."""
 
 
+Watch = tuple[Name, Literal["name", "below", "zone"]]
+"""A change that can affect a host name: of the records or service at a name, of all names at and below it, or of
+whether it is a zone."""
+
+
 class State(msgspec.Struct, frozen=True, omit_defaults=True):
     """Everything the log has decided up to ``index``."""
 
@@ -526,6 +531,10 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
     quotas: "Map[tuple[QuotaKind, str], Row[Quota]]" = Map()
     usage: "Map[tuple[Name, str], int]" = Map()
     """What zones use of each limit of their quota besides their own records; never 0. Snapshots do not have it."""
+    watchers: "Map[Watch, Map[Name, None]]" = Map()
+    """The services whose host names a change can affect. Snapshots do not have it."""
+    stale_services: "Map[Name, None]" = Map()
+    """Services that have yet to follow a change, as its entry had no time left. ``ApplySchedule`` goes on."""
     node_requests: ResultCache = ResultCache()
     """Results of the nodes' own requests."""
     client_requests: ResultCache = ResultCache()
@@ -647,6 +656,21 @@ def published_addresses(service_state: ServiceState) -> tuple[str, ...]:
     return tuple(dict.fromkeys(addresses))
 
 
+def record_values(service_state: ServiceState) -> tuple[str, ...]:
+    """Return what the service has in DNS: IP addresses, or the target of its CNAME."""
+    if service_state.service.answer == "cname":
+        return service_state.published[:1]
+    return published_addresses(service_state)
+
+
+def possible_values(service_state: ServiceState) -> tuple[str, ...]:
+    """Return the ``record_values`` of all fallbacks and endpoints, published or not."""
+    keys = (*service_state.service.fallback, *(address for address, _ in service_state.endpoints))
+    if service_state.service.answer == "cname" or not service_state.hosts:
+        return keys
+    return tuple(address for key in keys for address in addresses_of(service_state, key))
+
+
 def lookup_name(service_state: ServiceState, key: str) -> str | None:
     """Return the name that voters look up for an endpoint or fallback; None for an address, or if our zones answer."""
     host = service_state.hosts.get(key)
@@ -656,7 +680,7 @@ def lookup_name(service_state: ServiceState, key: str) -> str | None:
 def answering_service(state: State, service_state: ServiceState) -> ServiceState:
     """Return the service whose answers an ALIAS gets, through any chain; for all others the argument.
 
-    Whenever that service changes, the ALIAS is in ``Changed.services``, too.
+    Whenever the answers of that service may change, the ALIAS is in ``Changed.services``, too.
     """
     for _ in range(LEVELS_MAX):
         target = alias_target(service_state.service)

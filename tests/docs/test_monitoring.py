@@ -53,6 +53,7 @@ def test_every_event_is_listed_with_its_severity() -> None:
     assert rows == {name: event_severity(event(name)) for name in rows}
     ends = {
         "endpoint.up",
+        "endpoint.resolved",
         "service.up",
         "service.fail_open_ended",
         "push.released",

@@ -18,17 +18,17 @@ import msgspec
 from node.health import flap_damping
 from node.health.check import Check, describe_check
 from node.health.flap_damping import Hold
-from node.health.selection import Selection, address_rrsets, select
-from node.health.service import Endpoint, Service
-from node.health.verdict import Rule, evaluate_votes, write_rule
+from node.health.selection import Selection, address_rrsets, managed_types, record_of, select
+from node.health.service import Endpoint, Service, alias_target
+from node.health.verdict import HealthVerdict, Rule, evaluate_votes, write_rule
 from node.state.draft import Draft
-from node.state.state import EndpointState, ServiceState, State, published_addresses
-from node.zone.budget import charge
+from node.state.state import EndpointState, ServiceState, State, possible_values, record_values
+from node.zone.budget import charge, scan
 from node.zone.name import Name, plain, to_text
-from node.zone.rrset import AAAA, A
 from node.zone.zone import Replacement
 
 _ENDPOINTS_SHOWN_MAX = 4
+RETIRED_MAX = 64
 
 
 def describe_changes(before: Any, after: Any) -> str:
@@ -98,9 +98,10 @@ def current_selection(service_state: ServiceState) -> Selection:
     """Return the selection that follows from the service's present state."""
     verdicts = {address: state.verdict for address, state in service_state.endpoints}
     holds = {address: state.hold for address, state in service_state.endpoints if state.hold is not None}
-    return select(
-        service_state.service, verdicts, dict(service_state.overrides), service_state.published, holds
-    )
+    service, empty = service_state.service, []
+    if service.answer == "addresses":
+        empty = [key for key, host in service_state.hosts.items() if key in verdicts and not host.addresses]
+    return select(service, verdicts, dict(service_state.overrides), service_state.published, holds, empty)
 
 
 def endpoint_event(
@@ -120,7 +121,7 @@ def report_published(draft: Draft, before: ServiceState, after: ServiceState) ->
         _format_moved(withdrawn, "out", reasons, "no endpoint any more"),
         _format_moved(published, "in", reasons, "fallback"),
         f"ttl {before.ttl} -> {after.ttl}" if before.ttl != after.ttl else "",
-        _format_count(after.published),
+        _format_records(after),
     ]
     fqdn = to_text(after.service.fqdn)
     draft.add_event(
@@ -139,13 +140,34 @@ def _format_moved(addresses: list[str], where: str, reasons: Mapping[str, str], 
     return format_some([f"{address} {where} ({reasons.get(address, other)})" for address in addresses])
 
 
-def _format_count(published: Collection[str]) -> str:
-    count = len(published)
-    return "1 address is in DNS" if count == 1 else f"{count or 'no'} addresses are in DNS"
+def _format_records(service_state: ServiceState) -> str:
+    values = record_values(service_state)
+    if service_state.service.answer == "cname":
+        return f"the CNAME points to {values[0]}" if values else "no CNAME is in DNS"
+    count = "1 address is in DNS" if len(values) == 1 else f"{len(values) or 'no'} addresses are in DNS"
+    return f"{count}: {format_some(list(values))}" if values and service_state.hosts else count
 
 
-MANAGED = (A, AAAA)
-"""Types that a service manages at its name."""
+def with_retired(draft: Draft, before: ServiceState, after: ServiceState) -> ServiceState:
+    """Return ``after`` with the values that it no longer has, so that pushes can remove them from the targets."""
+    present = set(possible_values(after))
+    retired = tuple(value for value in scan(owned_values(before)) if value not in present)
+    # A CDN can retire dozens of addresses at once, while a push target is behind.
+    if before.hosts:
+        remember_removed(draft, before.service, retired[:-RETIRED_MAX])
+    return msgspec.structs.replace(after, retired=retired[-RETIRED_MAX:])
+
+
+def owned_values(service_state: ServiceState) -> tuple[str, ...]:
+    """Return all present and former addresses or CNAME targets of a service, the latest ones last."""
+    return tuple(dict.fromkeys((*service_state.retired, *possible_values(service_state))))
+
+
+def remember_removed(draft: Draft, service: Service, values: tuple[str, ...]) -> None:
+    """Let push targets remove the records of these addresses or CNAME targets."""
+    if values:
+        records = [(service.fqdn, *record_of(value)) for value in scan(values, 10)]
+        draft.remember_removed(draft.index, service.zone, records)
 
 
 def store_service(draft: Draft, service_state: ServiceState) -> None:
@@ -161,9 +183,14 @@ def endpoint_voters(draft: Draft, endpoint: Endpoint) -> tuple[str, ...]:
     return tuple(name for name in names if name in endpoint.probe_from) if endpoint.probe_from else names
 
 
-def evaluate_service(draft: Draft, fqdn: Name) -> None:
-    """Update the verdicts of all endpoints, then the published records."""
+def evaluate_service(draft: Draft, fqdn: Name, former_values: tuple[str, ...] | None = None) -> None:
+    """Update the verdicts of all endpoints, then the published records.
+
+    ``former_values`` are the ``record_values`` from before a change of the host names.
+    """
     service_state = draft.state.services[fqdn]
+    if former_values is None:
+        former_values = record_values(service_state)
     charge(40 + len(service_state.endpoints) * (10 + len(draft.state.members)))
     sites = {member.name: member.site for member in draft.state.members}
     endpoints = tuple(
@@ -188,7 +215,8 @@ def evaluate_service(draft: Draft, fqdn: Name) -> None:
         after = msgspec.structs.replace(
             after,
             published=selection.published,
-            fail_open=selection.fail_open,
+            # An ALIAS only repeats what its target publishes.
+            fail_open=selection.fail_open and alias_target(after.service) is None,
             is_unsettled=_is_unsettled(after),
             # The service is down if at least one endpoint counts and all that count are down.
             is_down=0 < selection.down == selection.counted,
@@ -197,6 +225,7 @@ def evaluate_service(draft: Draft, fqdn: Name) -> None:
         _report_service(draft, service_state, after)
     # The TTL follows ``is_unsettled``, so the RRsets can change while the addresses stay.
     is_republished = (after.published, after.ttl) != (service_state.published, service_state.ttl)
+    is_republished = is_republished or set(record_values(after)) != set(former_values)
     if is_republished:
         after = msgspec.structs.replace(after, published_index=draft.index)
         report_published(draft, service_state, after)
@@ -231,9 +260,17 @@ def _update_verdict(
     if endpoint.probe_from:
         sites = {name: site for name, site in sites.items() if name in endpoint.probe_from}
     votes = {name: vote.up for name, vote in state.votes}
-    verdict = evaluate_votes(service.rule, votes, sites, state.verdict, is_push=service.check.kind == "push")
+    verdict, why = _verdict_without_votes(service_state, endpoint.address)
+    if verdict is None:
+        is_push = service.check.kind == "push"
+        verdict = evaluate_votes(service.rule, votes, sites, state.verdict, is_push=is_push)
     if verdict == state.verdict:
         return state
+    after = msgspec.structs.replace(state, verdict=verdict, index=draft.index, at_ms=draft.entry.at_ms)
+    if service.check.kind == "none" and (
+        alias_target(service) or (state.verdict, verdict) == ("undecided", "up")
+    ):
+        return after  # nothing was checked, so there is nothing to report
     agreeing = [vote for name, vote in state.votes if name in sites and vote.up == (verdict == "up")]
     # The event names the failure that most nodes saw.
     causes = Counter(vote.evidence for vote in agreeing if vote.evidence and not vote.up).most_common(1)
@@ -242,17 +279,28 @@ def _update_verdict(
     draft.add_event(
         "verdict.changed",
         f"{fqdn} {endpoint.address}",
-        f"{state.verdict} -> {verdict} ({len(agreeing)} of {len(sites)} nodes{cause})",
+        f"{state.verdict} -> {verdict} ({why or f'{len(agreeing)} of {len(sites)} nodes{cause}'})",
         service=fqdn,
         endpoint=endpoint.address,
         before=state.verdict,
         after=verdict,
         rule=write_rule(service.rule),
     )
-    after = msgspec.structs.replace(state, verdict=verdict, index=draft.index, at_ms=draft.entry.at_ms)
     if state.verdict == "undecided":
         return after  # leaving "undecided" is neither a flap nor a recovery
     return _update_hold(draft, service_state, endpoint.address, after)
+
+
+def _verdict_without_votes(service_state: ServiceState, address: str) -> tuple[HealthVerdict | None, str]:
+    """Return the verdict and its reason; None if the votes decide."""
+    host = service_state.hosts.get(address)
+    if host is not None and host.is_down:
+        return "down", "all its endpoints are down"
+    if host is not None and host.is_gone:
+        return "down", host.problem
+    if service_state.service.check.kind == "none":
+        return "up", "it has no check"
+    return None, ""
 
 
 # --- holds ----------------------------------------------------------------------------------------
@@ -352,14 +400,10 @@ def _report_service(draft: Draft, before: ServiceState, after: ServiceState) -> 
 
 def write_rrsets(draft: Draft, service_state: ServiceState) -> None:
     """Update the service's RRsets in our zone at the end of the command; a zone that is not ours is only pushed to."""
-    charge(15 + 5 * len(service_state.published))
-    rrsets = {
-        rrset.type: rrset
-        for rrset in address_rrsets(
-            service_state.service, published_addresses(service_state), service_state.ttl
-        )
-    }
-    for type_ in MANAGED:
+    values = record_values(service_state)
+    charge(15 + 5 * len(values))
+    rrsets = {rrset.type: rrset for rrset in address_rrsets(service_state.service, values, service_state.ttl)}
+    for type_ in managed_types(service_state.service):
         draft.change_later(
             service_state.service.zone, Replacement(service_state.service.fqdn, type_, rrsets.get(type_))
         )
@@ -372,7 +416,7 @@ def names_without_records(state: State) -> dict[Name, set[Name]]:
     """
     names: dict[Name, set[Name]] = {}
     for fqdn, service_state in state.services.items():
-        if not service_state.published and service_state.service.zone in state.zones:
+        if not record_values(service_state) and service_state.service.zone in state.zones:
             names.setdefault(service_state.service.zone, set()).add(fqdn)
     return names
 

@@ -17,6 +17,7 @@ from node.health.flap_damping import Hold
 from node.health.selection import would_be_empty
 from node.health.service import Maintenance, Override, OverrideKind
 from node.state.apply.health_evaluation import endpoint_event, evaluate_service, store_service, without_holds
+from node.state.apply.hosts import began_in_future, iter_due_times, refresh_hosts
 from node.state.apply.services import update_voters
 from node.state.apply.tokens import correct_future_tokens
 from node.state.draft import Draft
@@ -181,6 +182,8 @@ def apply_schedule(draft: Draft, command: ApplySchedule) -> Result:
     if draft.state.evaluate_from is not None:
         update_voters(draft, draft.state.evaluate_from)
         return draft.accepted()
+    if draft.state.stale_services:
+        draft.stale_services.update(heapq.nsmallest(SCHEDULED_MAX, draft.state.stale_services))
     correct_future_tokens(draft, command.now_ms)
     for fqdn in due_services(draft.state, command.now_ms):
         _correct_future_times(draft, fqdn, command.now_ms)
@@ -194,6 +197,7 @@ def apply_schedule(draft: Draft, command: ApplySchedule) -> Result:
             _put_overrides(draft, fqdn, ended, allow_empty=True)
         _update_maintenance(draft, draft.state.services[fqdn], command.now_ms)
         _update_holds(draft, fqdn, command.now_ms)
+        refresh_hosts(draft, fqdn, command.now_ms)
         if not can_afford(_SCHEDULE_RESERVE_STEPS):
             break  # the others are still due
     return draft.accepted()
@@ -263,6 +267,7 @@ def next_due_ms(service_state: ServiceState) -> int | None:
     holds = (state.hold for _, state in service_state.endpoints if state.hold is not None)
     # A hold without an end yet gives 0, so it is due at once, and the leader sets its end.
     times += [hold.until_ms for hold in holds if _duration_ms(service_state, hold)]
+    times += iter_due_times(service_state)
     return min(times, default=None)
 
 
@@ -276,6 +281,8 @@ def _is_due(service_state: ServiceState, now_ms: int) -> bool:
     due_ms = next_due_ms(service_state)
     if due_ms is None and service_state.maintenance is None:
         return False  # the usual case: nothing depends on the time
+    if any(began_in_future(host, now_ms) for host in service_state.hosts.values()):
+        return True
     return (due_ms is not None and due_ms <= now_ms) or _has_future_times(service_state, now_ms)
 
 

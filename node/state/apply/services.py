@@ -2,12 +2,12 @@
 
 import heapq
 from collections.abc import Collection
-from ipaddress import ip_address
 
 import msgspec
 
+from node.health.selection import managed_types
 from node.health.service import Endpoint, Service, find_endpoint, redefined_endpoints, service_problem
-from node.state.apply import health_evaluation
+from node.state.apply import health_evaluation, hosts
 from node.state.apply.leases import describe_lease, subtree_above
 from node.state.apply.zones import check_index, closest_zone, find_hiding_rrset
 from node.state.draft import Draft, services_in
@@ -19,7 +19,6 @@ from node.state.model.command import (
     HealthVote,
     PutEndpoint,
     PutService,
-    ReportAddresses,
     SetServiceDefaults,
 )
 from node.state.model.command_base import applies
@@ -32,19 +31,19 @@ from node.state.state import (
     ServiceState,
     Vote,
     is_read_only,
+    record_values,
 )
 from node.util.fields import find_problem
 from node.util.text import pluralize
 from node.zone.budget import charge, scan
 from node.zone.name import Name, is_within, to_text
-from node.zone.rrset import AAAA, CNAME, A, type_to_text
+from node.zone.rrset import AAAA, BESIDE_CNAME, CNAME, A, type_to_text
 from node.zone.zone import Zone
 
 VOTES_MAX = 10_000
 EVALUATED_MAX = 250
 """Services that one entry evaluates after a change of the members: no heartbeats are sent while it is applied."""
 EVIDENCE_CHARACTERS_MAX = 200
-RETIRED_MAX = 64
 _SERVICE_STEPS = 100
 _ENDPOINT_STEPS = 30
 CHANGES_CHARACTERS_MAX = 400
@@ -61,16 +60,22 @@ def put_service(draft: Draft, command: PutService) -> Result:
     error = check_index(draft, command.if_index, old.index if old else 0) or _service_problem(draft, service)
     if error:
         return error
+    for host, first_addresses in command.first_addresses:
+        if problem := hosts.addresses_problem(first_addresses):
+            return draft.refused("invalid", f"{host[:255]}: {problem}")
     if old is not None and old.service == service:
         return draft.accepted()
+    if old is not None and old.service.answer != service.answer:
+        health_evaluation.remove_rrsets(draft, old)
     if old is not None and old.service.zone != service.zone:
         health_evaluation.remove_rrsets(draft, old)
-        _remember_removed(draft, old.service, _all_addresses(old))
+        health_evaluation.remember_removed(draft, old.service, health_evaluation.owned_values(old))
     states = dict(old.endpoints) if old else {}
     kept = []
     for endpoint in service.endpoints:
         state = states.get(endpoint.address, EndpointState())
-        state = _keep_votes_of(state, health_evaluation.endpoint_voters(draft, endpoint))
+        voters = () if service.check.kind == "none" else health_evaluation.endpoint_voters(draft, endpoint)
+        state = _keep_votes_of(state, voters)
         kept.append((endpoint.address, health_evaluation.redefine_endpoint(state, service, old)))
     endpoints = tuple(kept)
     if old is None:
@@ -79,29 +84,32 @@ def put_service(draft: Draft, command: PutService) -> Result:
         )
     else:
         addresses = {address for address, _ in endpoints}
-        # Former addresses are remembered as ours, so that pushes can remove them from the targets.
-        former = (
-            address for address in _all_addresses(old) if address not in addresses.union(service.fallback)
-        )
         after = msgspec.structs.replace(
             old,
             service=service,
             endpoints=endpoints,
             index=draft.index,
-            retired=tuple(former)[-RETIRED_MAX:],
             overrides=tuple((address, override) for address, override in old.overrides if address in addresses),
         )
     after = msgspec.structs.replace(
-        after, limited=_limited_addresses(old, command), has_limited_check=_has_limited_check(old, command)
+        after,
+        limited=_limited_addresses(old, command),
+        has_limited_check=_has_limited_check(old, command),
+        hosts=hosts.define_hosts(draft, old, command),
     )
+    if old is not None:
+        after = health_evaluation.with_retired(draft, old, after)
     health_evaluation.store_service(draft, after)
+    hosts.update_watches(draft, service.fqdn, old)
+    if draft.state.watchers or after.hosts:
+        draft.defined_services[service.fqdn] = None
     text = to_text(service.fqdn)
     if old is None:
         draft.add_event("service.created", text, pluralize(len(endpoints), "endpoint"), service=text)
     else:
         changes = health_evaluation.describe_service_changes(old.service, service)[:CHANGES_CHARACTERS_MAX]
         draft.add_event("service.changed", text, changes, service=text)
-    health_evaluation.evaluate_service(draft, service.fqdn)
+    health_evaluation.evaluate_service(draft, service.fqdn, None if old is None else record_values(old))
     health_evaluation.write_rrsets(draft, draft.state.services[service.fqdn])  # the zone may be another one
     return draft.accepted()
 
@@ -129,18 +137,20 @@ def delete_service(draft: Draft, command: DeleteService) -> Result:
     if error:
         return error
     text = to_text(command.fqdn)
-    if command.keep_records and not old.published:
+    values = record_values(old)
+    if command.keep_records and not values:
         hint = "qdns service delete, without --keep-records"
         return draft.refused("conflict", f"{text} has no address in DNS that could stay", hint)
     draft.update(services=draft.state.services.delete(command.fqdn))
     draft.mark_service(command.fqdn)
+    hosts.update_watches(draft, command.fqdn, old)
     if command.keep_records:
-        kept = " ".join(old.published)
+        kept = " ".join(values)
         draft.add_event("service.deleted", text, f"its addresses stay as records: {kept}", service=text)
         # The records get the ordinary TTL, not ``ttl_min``: nothing would raise it again.
         health_evaluation.write_rrsets(draft, msgspec.structs.replace(old, is_unsettled=False))
-        gone = tuple(address for address in _all_addresses(old) if address not in old.published)
-        _remember_removed(draft, old.service, gone)
+        gone = tuple(address for address in health_evaluation.owned_values(old) if address not in values)
+        health_evaluation.remember_removed(draft, old.service, gone)
         return draft.accepted()
     draft.add_event("service.deleted", text, "the service and its records", service=text)
     nothing = msgspec.structs.replace(old.service, endpoints=())
@@ -148,7 +158,7 @@ def delete_service(draft: Draft, command: DeleteService) -> Result:
         draft, old, msgspec.structs.replace(old, service=nothing, endpoints=(), published=())
     )
     health_evaluation.remove_rrsets(draft, old)
-    _remember_removed(draft, old.service, _all_addresses(old))
+    health_evaluation.remember_removed(draft, old.service, health_evaluation.owned_values(old))
     return draft.accepted()
 
 
@@ -167,7 +177,10 @@ def put_endpoint(draft: Draft, command: PutEndpoint) -> Result:
             for endpoint in others
         )
     service = msgspec.structs.replace(old.service, endpoints=endpoints)
-    return put_service(draft, PutService(service, command.if_index, command.is_limited))
+    return put_service(
+        draft,
+        PutService(service, command.if_index, command.is_limited, first_addresses=command.first_addresses),
+    )
 
 
 @applies(DeleteEndpoint)
@@ -200,7 +213,7 @@ def cast_votes(draft: Draft, command: CastVotes | WithdrawVotes) -> Result:
 
 @applies(ClearVotes)
 def clear_votes(draft: Draft, command: ClearVotes) -> Result:
-    """Clear all votes of a node. Verdicts stay until a majority decides otherwise."""
+    """Clear all votes and reports of a node. Verdicts and addresses stay until a majority decides otherwise."""
     cleared = 0
     services = draft.state.services.mutate()
     for fqdn in sorted(draft.state.services):
@@ -208,8 +221,13 @@ def clear_votes(draft: Draft, command: ClearVotes) -> Result:
         endpoints = tuple(
             (address, _without_votes_of(state, command.node)) for address, state in service_state.endpoints
         )
-        if endpoints != service_state.endpoints:
-            services[fqdn] = msgspec.structs.replace(service_state, endpoints=endpoints)
+        host_states = {
+            key: hosts.without_report(host, command.node) for key, host in service_state.hosts.items()
+        }
+        if host_states != service_state.hosts:
+            draft.stale_services.add(fqdn)
+        if (endpoints, host_states) != (service_state.endpoints, service_state.hosts):
+            services[fqdn] = msgspec.structs.replace(service_state, endpoints=endpoints, hosts=host_states)
             draft.mark_service(fqdn)
             cleared += 1
     if not cleared:
@@ -221,12 +239,6 @@ def clear_votes(draft: Draft, command: ClearVotes) -> Result:
     text = f"{reason}; its votes on {pluralize(cleared, 'service')} no longer count"
     draft.add_event("node.votes_cleared", command.node, text, node=command.node)
     return draft.accepted()
-
-
-@applies(ReportAddresses)
-def report_addresses(draft: Draft, command: ReportAddresses) -> Result:
-    """Refuse the reports: no service has host names."""
-    return draft.refused("not-found", f"no service has the host names that {command.node} looked up")
 
 
 def publish_zone(draft: Draft, zone: Name) -> None:
@@ -254,6 +266,7 @@ def update_voters(draft: Draft, begin: Name) -> None:
         if endpoints != service_state.endpoints:
             health_evaluation.store_service(draft, msgspec.structs.replace(service_state, endpoints=endpoints))
         health_evaluation.evaluate_service(draft, fqdn)
+        hosts.refresh_hosts(draft, fqdn)
 
 
 # --- definitions ----------------------------------------------------------------------------------
@@ -311,12 +324,24 @@ def _service_problem(draft: Draft, service: Service) -> Refused | None:
     if lease is not None:
         what = f"{text} lies under a lease on {describe_lease(lease)}"
         return draft.refused("conflict", what, "choose a name that no other client deletes")
-    if service.fqdn in draft.state.services:
-        return None
-    for type_ in (*health_evaluation.MANAGED, CNAME):
-        if zone.get(service.fqdn, type_) is not None:
+    return _records_problem(draft, zone, service)
+
+
+def _records_problem(draft: Draft, zone: Zone, service: Service) -> Refused | None:
+    """Refuse a service at a name whose records cannot be beside its own."""
+    text, old = to_text(service.fqdn), draft.state.services.get(service.fqdn)
+    node = zone.node(service.fqdn)
+    types = set() if node is None else {rrset.type for rrset in scan(node.plain)}
+    if old is not None:
+        types -= set(managed_types(old.service))
+    for type_ in (A, AAAA, CNAME):
+        if old is None and type_ in types:
             what = f"{text} already has a record of type {type_to_text(type_)}"
             return draft.refused("conflict", what, "let the service replace it: qdns service create --replace")
+    if service.answer == "cname" and not types <= BESIDE_CNAME:
+        others = ", ".join(map(type_to_text, sorted(types - BESIDE_CNAME)))
+        hint = "remove these records, or remove answer = cname to publish addresses"
+        return draft.refused("conflict", f"{text} cannot have a CNAME beside {others}", hint)
     return None
 
 
@@ -336,18 +361,6 @@ def _probe_from_problem(draft: Draft, service: Service) -> str | None:
             if name not in names:
                 return f"endpoint {endpoint.address}: {name} in probe_from is not a node of the cluster"
     return None
-
-
-def _all_addresses(service_state: ServiceState) -> tuple[str, ...]:
-    """Return all present and former addresses of endpoints and fallbacks, the latest ones last."""
-    endpoints = (address for address, _ in service_state.endpoints)
-    return tuple(dict.fromkeys((*service_state.retired, *service_state.service.fallback, *endpoints)))
-
-
-def _remember_removed(draft: Draft, service: Service, addresses: tuple[str, ...]) -> None:
-    packed = [ip_address(address).packed for address in scan(addresses, 10)]
-    records = ((service.fqdn, A if len(rdata) == 4 else AAAA, rdata) for rdata in packed)
-    draft.remember_removed(draft.index, service.zone, records)
 
 
 def _service_not_found(draft: Draft, fqdn: Name) -> Refused:
@@ -370,7 +383,7 @@ def _votes_problem(draft: Draft, node: str, epoch: int, count: int) -> Refused |
 def _record_votes(draft: Draft, node: str, fqdn: Name, votes: list[HealthVote | WithdrawnVote]) -> bool:
     """Store a node's votes on one service, or why it has none; return whether anything changed."""
     service_state = draft.state.services.get(fqdn)
-    if service_state is None:
+    if service_state is None or service_state.service.check.kind == "none":
         return False
     definitions = {endpoint.address: endpoint for endpoint in service_state.service.endpoints}
     endpoints = dict(service_state.endpoints)

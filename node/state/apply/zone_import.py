@@ -7,6 +7,7 @@ change makes the commit fail.
 
 import msgspec
 
+from node.health.selection import managed_types
 from node.state.apply import leases, quotas, zones
 from node.state.apply.signing import PASS_STEPS
 from node.state.auto_hints import with_hints
@@ -19,7 +20,7 @@ from node.util.text import pluralize
 from node.zone.address_hints import SVCB_TYPES
 from node.zone.budget import charge
 from node.zone.name import Name, to_text
-from node.zone.rrset import AAAA, GENERATED_TYPES, SOA, A, RRset, is_same, type_to_text
+from node.zone.rrset import GENERATED_TYPES, SOA, RRset, is_same, type_to_text
 from node.zone.zone import Delta, Replacement, Zone, new_zone, with_serial
 
 IMPORTS_MAX = 5_000
@@ -30,7 +31,6 @@ ALL_RRSETS_MAX = 20_000_000
 ZONE_IMPORTS_MAX = 2
 """Maximum imports of one zone. A further one replaces the oldest, so one zone cannot use up the limits of all."""
 ID_CHARACTERS_MAX = 64
-_MANAGED = (A, AAAA)
 
 
 @applies(StageImport)
@@ -197,7 +197,7 @@ def _deltas_since(zone: Zone, serial: int) -> tuple[Delta, ...] | None:
 
 def _is_managed(draft: Draft, name: Name, type_: int) -> bool:
     """Return whether health checks write the RRset."""
-    return type_ in _MANAGED and name in draft.state.services
+    return name in draft.state.services and type_ in managed_types(draft.state.services[name].service)
 
 
 @applies(ExpireImports)

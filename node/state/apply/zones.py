@@ -165,6 +165,10 @@ def _managed_problem(draft: Draft, zone: Zone, name: Name, changes: dict[int, RR
                 f"{text} {type_to_text(type_)} belongs to the service {text}",
                 f"qdns endpoint add {text} ADDRESS",
             )
+        # This also holds while the service publishes nothing, or its CNAME could not come back.
+        if service_state.service.answer == "cname" and rrset is not None and type_ not in BESIDE_CNAME:
+            what = f"{to_text(name)} cannot have {type_to_text(type_)} beside the CNAME of its service"
+            return draft.refused("conflict", what, "let the service publish addresses: --answer addresses")
     return None
 
 

@@ -12,6 +12,7 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
+from node.health.selection import managed_types
 from node.state.all_kinds import KINDS
 from node.state.changes.audit_log import with_entry
 from node.state.changes.service_kinds import DEFAULTS, MAINTENANCE, OVERRIDE, SERVICE
@@ -35,7 +36,7 @@ from node.state.state import (
 from node.zone.budget import can_afford, try_charge
 from node.zone.name import Name, from_text, is_within, plain, sort_key, to_text
 from node.zone.name_tree import NO_NODE
-from node.zone.rrset import AAAA, DS, SOA, A, RRset, written_rrset
+from node.zone.rrset import DS, SOA, RRset, written_rrset
 from node.zone.signer import SIGNING_TYPES
 from node.zone.zone import Zone, serial_of, soa_with_serial
 
@@ -162,11 +163,12 @@ def _make_entry(draft: Draft, changed: Changed) -> AuditEntry:
     if len(encoded) > 2 * ENTRY_BYTES_MAX:  # thousands of services
         encoded = _encode(AuditedChanges(missing=TOO_LARGE))
     asked, zones = changed.events, set(map(to_text, changed.zones))
-    if after.catalogs:
-        # Catalogs follow their members. If the entry named them, the owner of a member could not see or undo it.
-        catalogs = {to_text(zone) for zone in changed.zones if zone in after.catalogs}
-        asked = tuple(event for event in asked if event.zone not in catalogs) or asked
-        zones -= catalogs
+    if after.catalogs or draft.followed_zones:
+        # Catalogs follow their members, and services their host names. If the entry named their zones, its author
+        # could not see or undo it.
+        followers = draft.followed_zones | {to_text(zone) for zone in changed.zones if zone in after.catalogs}
+        asked = tuple(event for event in asked if event.zone not in followers) or asked
+        zones -= followers
     events = tuple(map(_summary_of, asked[:EVENTS_MAX]))
     zones.update(map(_zone_of, asked))
     # An event without a zone makes this an entry about the whole cluster, which names no zones.
@@ -362,5 +364,5 @@ def _own_rrsets(state: State, zone: Zone | None, name: Name) -> dict[int, RRset]
     if zone is None or node is None:
         return {}
     is_service = name in state.services and state.services[name].service.zone == zone.name
-    hidden = SIGNING_TYPES | {A, AAAA} if is_service else SIGNING_TYPES
+    hidden = SIGNING_TYPES.union(managed_types(state.services[name].service)) if is_service else SIGNING_TYPES
     return {rrset.type: written_rrset(rrset) for rrset in node.plain if rrset.type not in hidden}

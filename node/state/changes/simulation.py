@@ -10,6 +10,7 @@ from typing import NamedTuple
 import msgspec
 from immutables import Map
 
+from node.health.hosts import HostState
 from node.health.service import Service
 from node.state.apply.health_evaluation import current_selection, evaluate_service
 from node.state.apply.overrides import OVERRIDE_TEXTS, next_due_ms
@@ -264,7 +265,10 @@ def _first_state(state: State, service: Service, events: Sequence[Event]) -> Sta
         (address, msgspec.structs.replace(states.get(address, EndpointState()), hold=None, changes=()))
         for address in (endpoint.address for endpoint in service.endpoints)
     )
-    services = Map({service.fqdn: ServiceState(service, endpoints, (), fail_open=False, index=0)})
+    # Only votes are replayed, so host names have their present addresses throughout.
+    present = state.services[service.fqdn].hosts if service.fqdn in state.services else {}
+    hosts = {key: HostState(host.addresses, lookup=key) for key, host in present.items()}
+    services = Map({service.fqdn: ServiceState(service, endpoints, (), fail_open=False, index=0, hosts=hosts)})
     draft = Draft(
         State(seeded=True, members=state.members, services=services), 1, Entry(ApplySchedule(0), 0), NO_KEYRING
     )

@@ -1,0 +1,385 @@
+"""Apply what host names stand for: the reports of voters, and changes of our own zones and services.
+
+At the end of each entry, ``follow_changes`` updates the services whose host names it affected. They may belong to
+others, so this never refuses the entry and takes a limited number of steps. The rest waits in ``State.stale_services``.
+"""
+
+import heapq
+from collections.abc import Iterable, Iterator, Mapping
+
+from msgspec.structs import replace
+
+from node.health.hosts import (
+    FAMILY_ADDRESSES_MAX,
+    KEEP_MS,
+    LEVELS_MAX,
+    HostReport,
+    HostState,
+    agree,
+    expiry_ms,
+    limit_addresses,
+    resolved,
+    unresolved,
+    wait_end_ms,
+)
+from node.health.service import alias_target, canonical_address, host_names
+from node.state.apply.health_evaluation import (
+    endpoint_event,
+    evaluate_service,
+    format_some,
+    store_service,
+    with_retired,
+)
+from node.state.draft import Draft
+from node.state.host_targets import (
+    CNAME_LOOP,
+    find_target,
+    readable_zones,
+    service_changes,
+    watches_of,
+    with_watchers,
+    with_watches,
+    zone_changes,
+)
+from node.state.model.command import AddressReport, PutService, ReportAddresses
+from node.state.model.command_base import applies
+from node.state.state import Refused, Result, ServiceState, State, Watch, published_addresses, record_values
+from node.util.times import is_in_future
+from node.zone.budget import LIMITED_STEPS_MAX, Budget, can_afford, charge, scan, try_charge
+from node.zone.name import Name, plain
+
+REPORTS_MAX = 10_000
+PROBLEM_CHARACTERS_MAX = 200
+FOLLOW_STEPS_MAX = LIMITED_STEPS_MAX // 2
+"""Steps after which an entry leaves the remaining services to ``ApplySchedule``."""
+_WRITE_STEPS = 100
+_SIGNED_WRITE_STEPS = 800
+"""Estimated steps to write the records of one service. They are written together, after the evaluations."""
+TOO_DEEP = f"it leads into a loop, or through more than {LEVELS_MAX} levels of services and ALIAS records"
+
+
+# --- definitions ----------------------------------------------------------------------------------
+
+
+def define_hosts(draft: Draft, old: ServiceState | None, command: PutService) -> dict[str, HostState]:
+    """Return ``ServiceState.hosts`` for a new definition. Remaining host names keep their state."""
+    service, hosts = command.service, {}
+    first_addresses = dict(scan(command.first_addresses))
+    for key in host_names(service):
+        if old is not None and key in old.hosts:
+            hosts[key] = old.hosts[key]
+            continue
+        # Undo brings back what a limited client defined, whoever asks for it.
+        is_restored = key in command.limited or (bool(command.limited) and key in service.fallback)
+        zones = readable_zones(service, key, () if is_restored else draft.entry.own_zones)
+        host = _read_host(draft, key, HostState(is_limited=command.is_limited or is_restored, zones=zones))
+        if host.lookup:
+            # An ALIAS with a new target keeps its answer until the target is known.
+            former = published_addresses(old) if old is not None and alias_target(service) else ()
+            host = replace(host, addresses=limit_addresses(first_addresses.get(host.lookup) or former))
+        hosts[key] = host
+    return hosts
+
+
+def addresses_problem(addresses: tuple[str, ...]) -> str | None:
+    """Return why these cannot be the addresses of a host name, or None."""
+    if len(addresses) > 2 * FAMILY_ADDRESSES_MAX:
+        return f"a host name has at most {FAMILY_ADDRESSES_MAX} addresses in each of IPv4 and IPv6"
+    for address in scan(addresses, 10):
+        try:
+            if canonical_address(address) != address:
+                return f"{address[:60]} is not an address in its canonical form"
+        except ValueError:
+            return f"{address[:60]} is not an IPv4 or IPv6 address"
+    return None
+
+
+def update_watches(draft: Draft, fqdn: Name, old: ServiceState | None) -> None:
+    """Update ``State.watchers`` for a service that was ``old``."""
+    new = draft.state.services.get(fqdn)
+    draft.state = with_watches(draft.state, fqdn, watches_of(old), watches_of(new))
+
+
+def refuse_loops(draft: Draft) -> Refused | None:
+    """Refuse an entry whose new host names lead into a loop or too long a chain."""
+    for fqdn in draft.defined_services:
+        old, new = draft.base.services.get(fqdn), draft.state.services.get(fqdn)
+        for key, host in () if new is None else new.hosts.items():
+            problem = None if old is not None and key in old.hosts else _chain_problem(draft, fqdn, key, host)
+            if problem is not None:
+                detail = f"{plain(fqdn)} cannot point to {key}: {problem}"
+                return draft.refused("invalid", detail, "point to a name at the end of the chain")
+    return None
+
+
+def _chain_problem(draft: Draft, fqdn: Name, key: str, host: HostState) -> str | None:
+    """Read the chain from the zones: the services on it have not followed this entry yet."""
+    state = draft.state
+    target = find_target(state, key, host.zones)
+    if target.problem == CNAME_LOOP:
+        return CNAME_LOOP
+    level = [] if target.service is None else [target.service]
+    for _ in range(LEVELS_MAX):
+        if fqdn in level:
+            return f"that is a loop, as it leads back to {plain(fqdn)}"
+        if not level:
+            return None
+        hosts = (row for name in level for row in state.services[name].hosts.items())
+        targets = (find_target(state, inner_key, inner.zones) for inner_key, inner in hosts)
+        level = sorted({target.service for target in targets if target.service is not None})
+    return f"that makes more than {LEVELS_MAX} levels of services and ALIAS records"
+
+
+def _refuse_longer_chains(draft: Draft) -> Refused | None:
+    """Refuse a definition that makes a chain too long for a service above it, if that is the author's, too."""
+    if not draft.defined_services:
+        return None
+    own_zones = draft.entry.own_zones
+    for fqdn, key, old, new in _iter_changed_hosts(draft):
+        is_own = own_zones is None or draft.state.services[fqdn].service.zone in own_zones
+        if is_own and new.problem == TOO_DEEP != old.problem:
+            detail = f"{plain(fqdn)} points to {key}, and then {TOO_DEEP}"
+            return draft.refused("invalid", detail, "point to a name at the end of the chain")
+    return None
+
+
+# --- one service ----------------------------------------------------------------------------------
+
+
+def refresh_hosts(draft: Draft, fqdn: Name, now_ms: int = 0) -> None:
+    """Update the host names of a service from our zones and the reports, and then its records.
+
+    Only the leader's schedule has ``now_ms``, a time that a majority confirms. Without it, nothing expires.
+    """
+    service_state = draft.state.services[fqdn]
+    hosts = {key: _read_host(draft, key, host) for key, host in service_state.hosts.items()}
+    if now_ms:
+        hosts = {key: _at_time(draft, host, now_ms) for key, host in hosts.items()}
+    if hosts != service_state.hosts:
+        _put_hosts(draft, service_state, hosts)
+        update_watches(draft, fqdn, service_state)
+
+
+def _put_hosts(draft: Draft, before: ServiceState, hosts: dict[str, HostState]) -> None:
+    store_service(draft, with_retired(draft, before, replace(before, hosts=hosts)))
+    evaluate_service(draft, before.service.fqdn, record_values(before))
+
+
+def _read_host(draft: Draft, key: str, host: HostState) -> HostState:
+    """Return the host name with what our zones, or else the voters, say about it now."""
+    target, at_ms = find_target(draft.state, key, host.zones), draft.entry.at_ms
+    host = replace(host, names=target.names, service=target.service, levels=0, is_down=False)
+    if target.lookup != host.lookup:
+        host = replace(host, lookup=target.lookup, reports=(), disputed_ms=0, basis="first")
+    if target.lookup:
+        return _agree(draft, host)
+    if target.problem:
+        return unresolved(host, target.problem, "own", at_ms)
+    if target.service is None:
+        return resolved(host, target.addresses, "own")
+    inner = draft.state.services[target.service]
+    # In a loop, each service is one level above the next. So all of them count up to the limit and stop there.
+    levels = 1 + max((inner_host.levels for inner_host in scan(inner.hosts).values()), default=0)
+    if levels >= LEVELS_MAX:
+        return unresolved(replace(host, levels=LEVELS_MAX), TOO_DEEP, "own", at_ms)
+    addresses = limit_addresses(scan(published_addresses(inner), 5))
+    return resolved(replace(host, levels=levels, is_down=inner.is_down), addresses, "own")
+
+
+def _agree(draft: Draft, host: HostState, *, is_wait_over: bool = False) -> HostState:
+    charge(10 + sum(5 + 3 * len(report.addresses) for _, report in host.reports))
+    voters = [member.name for member in draft.state.members]
+    return agree(host, voters, draft.entry.at_ms, is_wait_over=is_wait_over)
+
+
+def _at_time(draft: Draft, host: HostState, now_ms: int) -> HostState:
+    if began_in_future(host, now_ms):
+        return replace(
+            host, disputed_ms=min(host.disputed_ms, now_ms), unresolved_ms=min(host.unresolved_ms, now_ms)
+        )
+    end_ms = wait_end_ms(host)
+    if end_ms is not None and end_ms <= now_ms:
+        host = _agree(draft, host, is_wait_over=True)
+    end_ms = expiry_ms(host)
+    return replace(host, addresses=()) if end_ms is not None and end_ms <= now_ms else host
+
+
+def began_in_future(host: HostState, now_ms: int) -> bool:
+    """Return whether a wait of the host name began by a clock that was ahead."""
+    return is_in_future(max(host.disputed_ms, host.unresolved_ms), now_ms)
+
+
+def iter_due_times(service_state: ServiceState) -> Iterator[int]:
+    """Yield the times at which the host names of a service need ``refresh_hosts``."""
+    for host in service_state.hosts.values():
+        yield from filter(None, (wait_end_ms(host), expiry_ms(host)))
+
+
+# --- reports --------------------------------------------------------------------------------------
+
+
+@applies(ReportAddresses)
+def report_addresses(draft: Draft, command: ReportAddresses) -> Result:
+    """Store a voter's results. Those for a name that is no longer looked up are ignored."""
+    if not any(member.name == command.node for member in draft.state.members):
+        return draft.refused("forbidden", f"{command.node} is not a node of the cluster")
+    if len(command.reports) > REPORTS_MAX:
+        return draft.refused("invalid", f"one entry can hold at most {REPORTS_MAX} reports")
+    by_service: dict[Name, dict[str, AddressReport]] = {}
+    for report in command.reports:
+        problem = addresses_problem(report.addresses or ())
+        if problem is not None:
+            return draft.refused("invalid", f"{report.host[:255]}: {problem}")
+        by_service.setdefault(report.fqdn, {})[report.host] = report
+    for fqdn, reports in by_service.items():
+        service_state = draft.state.services.get(fqdn)
+        if service_state is None:
+            continue
+        hosts = {
+            key: _with_report(draft, host, command.node, reports) for key, host in service_state.hosts.items()
+        }
+        if hosts != service_state.hosts:
+            store_service(draft, replace(service_state, hosts=hosts))
+            draft.stale_services.add(fqdn)
+    return draft.accepted()
+
+
+def _with_report(draft: Draft, host: HostState, node: str, reports: Mapping[str, AddressReport]) -> HostState:
+    report = reports.get(host.lookup) if host.lookup else None
+    if report is None:
+        return host
+    if report.addresses is None:
+        return without_report(host, node)
+    addresses = limit_addresses(report.addresses)
+    problem = "" if addresses else report.problem[:PROBLEM_CHARACTERS_MAX]
+    by_node = dict(host.reports)
+    if node in by_node and (by_node[node].addresses, by_node[node].problem) == (addresses, problem):
+        return host
+    by_node[node] = HostReport(addresses, draft.entry.at_ms, problem)
+    return replace(host, reports=tuple(sorted(by_node.items())))
+
+
+def without_report(host: HostState, node: str) -> HostState:
+    """Return the host name without the report of a node."""
+    return replace(host, reports=tuple(row for row in host.reports if row[0] != node))
+
+
+# --- following ------------------------------------------------------------------------------------
+
+
+def follow_changes(draft: Draft) -> Refused | None:
+    """Update the services whose host names the entry affected, and add the events about host names.
+
+    Call it once, after all checks of the command's own effects.
+    """
+    if draft.base.restored != draft.state.restored:
+        draft.state = with_watchers(draft.state)
+    if not draft.state.watchers and not draft.stale_services and not draft.defined_services:
+        return None
+    with Budget(FOLLOW_STEPS_MAX, is_enforced=False) as budget, draft.following():
+        # Defined services are read again: a later step of a batch may have taken back what they saw.
+        stale = {*draft.stale_services, *draft.defined_services}
+        stale |= _find_watchers(draft.state, _iter_changes(draft, draft.base))
+        while stale and can_afford(0):
+            stale = _refresh_services(draft, stale)
+            before = draft.state
+            draft.make_later_changes()
+            # A name that gets its first record, or loses its last, can change where a wildcard applies.
+            stale |= _find_watchers(draft.state, _iter_zone_changes(draft, before))
+        waiting = draft.state.stale_services
+        if any(fqdn not in waiting for fqdn in scan(stale)):
+            draft.update(stale_services=waiting.update(dict.fromkeys(stale)))
+        for fqdn, key, old, new in list(_iter_changed_hosts(draft)):
+            _report_host(draft, draft.state.services[fqdn], key, old, new)
+    try_charge(budget.steps)
+    return _refuse_longer_chains(draft)
+
+
+def _iter_changes(draft: Draft, before: State) -> Iterator[Watch]:
+    yield from _iter_zone_changes(draft, before)
+    for fqdn in draft.changed_services:
+        yield from service_changes(fqdn, before.services.get(fqdn), draft.state.services.get(fqdn))
+
+
+def _iter_zone_changes(draft: Draft, before: State) -> Iterator[Watch]:
+    # A secondary zone can expire, and a zone can become a catalog, while its records stay.
+    zones = dict.fromkeys((*draft.touched_keys("secondary_zones"), *draft.catalogs), ())
+    for apex, names in (zones | draft.changed_zones).items():
+        if before.zones is not draft.state.zones or before is draft.base:
+            yield from zone_changes(before, draft.state, apex, names)
+
+
+def _find_watchers(state: State, changes: Iterable[Watch]) -> set[Name]:
+    fqdns: set[Name] = set()
+    for watch in set(changes):
+        fqdns.update(state.watchers.get(watch, ()))
+    charge(len(fqdns))
+    return fqdns
+
+
+def _refresh_services(draft: Draft, fqdns: set[Name]) -> set[Name]:
+    """Refresh services and those that they affect, inner ones first. Return those that the budget leaves over."""
+    waiting = set(fqdns)
+    queue = sorted(_queue_item(draft.state, fqdn) for fqdn in waiting)
+    write_steps = 0
+    while queue and can_afford(write_steps):
+        _, fqdn = heapq.heappop(queue)
+        waiting.remove(fqdn)
+        if fqdn in draft.state.stale_services:
+            draft.update(stale_services=draft.state.stale_services.delete(fqdn))
+        old = draft.state.services.get(fqdn)
+        if old is None:
+            continue
+        refresh_hosts(draft, fqdn)
+        new = draft.state.services[fqdn]
+        if new.published_index == draft.index:
+            write_steps += _SIGNED_WRITE_STEPS if new.service.zone in draft.state.signing else _WRITE_STEPS
+        changes = list(service_changes(fqdn, old, new))
+        if _shares_answers(new):
+            draft.mark_service(fqdn)
+            changes.append((fqdn, "name"))
+        for watcher in _find_watchers(draft.state, changes) - waiting:
+            waiting.add(watcher)
+            heapq.heappush(queue, _queue_item(draft.state, watcher))
+    charge(write_steps if waiting else 0)  # so that the caller stops, too
+    return waiting
+
+
+def _queue_item(state: State, fqdn: Name) -> tuple[int, Name]:
+    hosts = state.services[fqdn].hosts if fqdn in state.services else {}
+    return max((host.levels for host in hosts.values()), default=0), fqdn
+
+
+def _shares_answers(service_state: ServiceState) -> bool:
+    """Return whether this is an ALIAS to a service: its answers by class and weight can change while its records stay."""
+    target = alias_target(service_state.service)
+    host = None if target is None else service_state.hosts[target]
+    return host is not None and host.service is not None and not host.unresolved_ms
+
+
+def _iter_changed_hosts(draft: Draft) -> Iterator[tuple[Name, str, HostState, HostState]]:
+    """Yield service, host name, and its state before and after the entry."""
+    for fqdn in draft.changed_services:
+        old, new = draft.base.services.get(fqdn), draft.state.services.get(fqdn)
+        if new is None or (old is not None and old.hosts is new.hosts):
+            continue
+        for key, host in new.hosts.items():
+            yield fqdn, key, _NEW_HOST if old is None else old.hosts.get(key, _NEW_HOST), host
+
+
+_NEW_HOST = HostState()
+
+
+def _report_host(draft: Draft, service_state: ServiceState, key: str, old: HostState, new: HostState) -> None:
+    service = service_state.service
+    addresses = format_some(list(new.addresses)) or "no address"
+    if new.unresolved_ms and not old.unresolved_ms:
+        kept = f"; its last addresses stay for {KEEP_MS // 60_000} minutes" if new.addresses else ""
+        endpoint_event(draft, "endpoint.unresolved", service, key, f"{new.problem}{kept}")
+    elif old.unresolved_ms and not new.unresolved_ms:
+        endpoint_event(draft, "endpoint.resolved", service, key, f"it resolves again: {addresses}")
+    elif (
+        old is not _NEW_HOST and old.addresses != new.addresses and service_state.published_index != draft.index
+    ):
+        # A change of the records has its own event.
+        endpoint_event(draft, "endpoint.addresses_changed", service, key, addresses)

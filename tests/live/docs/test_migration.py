@@ -110,9 +110,13 @@ def test_powerdns(tmp_path: Path, shell: Shell) -> None:
         script = titled(PAGE, "import from PowerDNS").replace("192.0.2.53:8081", f"127.0.0.1:{server.api}")
         wait_until(lambda: is_open(server.api), "the API listens")
         assert "imported 2 zones" in shell(script)
-        compare = titled(PAGE, "compare").replace("192.0.2.53", f"127.0.0.1:{server.port}")
+        compare = titled(PAGE, "compare with PowerDNS").replace("192.0.2.53", f"127.0.0.1:{server.port}")
         assert "2 zones, 14 questions: no differences" in shell(compare)
         assert "2 zones: 2 unchanged" in shell("qdns import pdns/db --yes")
+        script = titled(PAGE, "import from a dump of PowerDNS").replace(
+            "/var/lib/powerdns/pdns.sqlite3", "pdns/db"
+        )
+        assert "2 zones: 2 unchanged" in shell(script)
         assert "2 zones: 2 unchanged" in shell(f"qdns import 127.0.0.1:{server.port} --yes")
     finally:
         server.stop()
@@ -159,7 +163,8 @@ def test_bind(tmp_path: Path, shell: Shell) -> None:
         shell(titled(PAGE, "on the BIND machine").replace("-C /", f"-C {bind.folder}"))
         output = shell(titled(PAGE, "import"))
         assert "imported 5 zones" in output
-        compare = titled(PAGE, "compare").replace("192.0.2.53", f"127.0.0.1:{bind.port}")
+        compare = titled(PAGE, "compare with BIND").replace("192.0.2.53", f"127.0.0.1:{bind.port}")
+        assert titled(PAGE, "compare") == titled(PAGE, "compare with BIND")
         assert "not transferred" in shell(compare)
         assert "35 records" in shell(f"qdns import 127.0.0.1:{bind.port} --key old/etc/bind/key --yes")
         compare = f"{compare.strip()} --key old/etc/bind/key"

@@ -44,7 +44,7 @@ _PATTERNS: tuple[tuple[str, Reader], ...] = (
         r"^[ \t]*(zonefile|zonesdir|zonelistfile|include-pattern|ip-address):\s|^include:.*\bnsd\b",
         nsd.read_nsd_conf,
     ),
-    (r"^[ \t]*- +domain: |^include: ", knot.read_knot_conf),
+    (r"^[ \t]*- +domain: |^include: |^server:", knot.read_knot_conf),
     (
         r'(?i)^[ \t]*((zone|view)\s*"?[\w./-]+"?(\s+\w+)?|options)\s*\{|^[ \t]*include[ \t]+"[^"]+"[ \t]*;',
         read_named_conf,

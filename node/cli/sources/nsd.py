@@ -80,6 +80,10 @@ class _Server:
                 expanded.append(setting)
                 continue
             pattern = self.patterns.get(_value([setting], setting.key))
+            if pattern is None and self.skipped:
+                raise usage(
+                    f"{setting.place}: {setting}: it may be in {self.skipped[0].name}, which is missing"
+                )
             if pattern is None:
                 raise usage(
                     f"{setting.place}: {setting}: no such pattern is defined above", "run nsd-checkconf"

@@ -344,12 +344,17 @@ def read_dump(path: Path, options: SourceOptions) -> Found:
     if text.partition("\n")[0].endswith("\r"):
         text = text.replace("\r\n", "\n")
     database = _Database()
+    kind = sql_dump.find_database(text)
     try:
-        if sql_dump.is_of_sqlite(text):
+        if kind == "sqlite":
             with contextlib.closing(sqlite3.connect(":memory:", isolation_level=None)) as connection:
                 database = _read_tables(connection, path, sql_dump.load_sqlite_dump(text, connection))
         else:
             for table, row, line in sql_dump.iter_rows(text, _TABLES):
+                name = _text(row, "name")
+                if kind == "mysql":  # it compares texts without their case and their final spaces
+                    row["name"] = name.rstrip(" ")
+                row["is_found"] = kind != "postgresql" or name == name.lower()
                 database.add(table, row, file_line(path, line))
     except sql_dump.BadDump as error:
         raise usage(f"{file_line(path, error.line)}: {error}") from None

@@ -5,7 +5,7 @@ import re
 import sqlite3
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 DATABASE_PAGES_MAX = 500_000
 """Limit of the database that a dump of SQLite makes: 2 GB."""
@@ -30,9 +30,14 @@ class DumpedRow(NamedTuple):
     line: int
 
 
-def is_of_sqlite(text: str) -> bool:
-    """Return whether SQLite's ``.dump`` or DB Browser for SQLite wrote the text."""
-    return text.lstrip().upper().startswith(("PRAGMA ", "BEGIN TRANSACTION;", "/* WARNING: SCRIPT REQUIRES"))
+def find_database(text: str) -> Literal["sqlite", "postgresql", "mysql"] | None:
+    """Return the kind of database that a dump is from, None for standard SQL without a sign of one."""
+    head = text[:1_000].lstrip().upper()
+    if head.startswith(("PRAGMA ", "BEGIN TRANSACTION;", "/* WARNING: SCRIPT REQUIRES")):
+        return "sqlite"
+    if "-- POSTGRESQL DATABASE" in head:
+        return "postgresql"
+    return "mysql" if _MYSQL_SIGNS.search(text) else None
 
 
 _SQLITE_ALLOWED = (
@@ -183,7 +188,7 @@ def iter_rows(text: str, tables: Collection[str]) -> Iterator[DumpedRow]:
     for first_line, last_line in _LAST_LINES.items():
         if f"\n{first_line}" in text[:1_000] and last_line not in text[-1_000:]:
             raise BadDump(text.count("\n") + 1, f"the dump is not complete: {last_line!r} is missing")
-    is_mysql = _MYSQL_SIGNS.search(text) is not None
+    is_mysql = find_database(text) == "mysql"
     scanner = _Scanner(f"{text}\n", _MYSQL_TOKEN if is_mysql else _STANDARD_TOKEN)
     columns: dict[str, list[str]] = {}
     filled: set[str] = set()

@@ -62,6 +62,8 @@ def read_tinydns(path: Path, options: SourceOptions) -> Found:
         for record in line.records:
             types_at[record.name].add(record.type)
     zones = {name: ZoneBuilder(names.plain(name)) for name, types in types_at.items() if {SOA, NS} <= types}
+    if not zones:
+        yield Skipped(str(path), "it has no zone with SOA and NS records: import the whole file data")
     records: dict[Name, list[StoredRecord]] = defaultdict(list)
     for line in lines:
         apexes = {_find_apex(owner, zones) for owner in line.owners}

@@ -18,7 +18,6 @@ import dns.flags
 import dns.message
 import dns.query
 import dns.rcode
-import dns.rdatatype
 import pytest
 
 from node.cli.main import main
@@ -81,7 +80,8 @@ def ask(address: Address, question: Question, timeout_s: float = 30) -> Answer:
     records = []
     for rrset in rrsets:
         for rdata in rrset:
-            text = str(rdata).lower() if rrset.rdtype == dns.rdatatype.PTR else str(rdata)
+            has_names = rrset.rdtype.name in ("CNAME", "MX", "NS", "PTR", "SOA", "SRV")
+            text = str(rdata).lower() if has_names else str(rdata)
             records.append(f"{rrset.name} {rrset.ttl} {rrset.rdtype.name} {text}")
     return Answer(rcode, frozenset(records))
 

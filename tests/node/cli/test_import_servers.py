@@ -79,15 +79,15 @@ def test_hint_names_the_public_view() -> None:
         ("knot.conf", "zone:\n  - domain: a.test\n    template: gone\n", "there is no template: gone"),
         ("knot.conf", "zone:\n  - domain: a.test\n    zonefile-load: none\n", "knotc zone-read"),
         ("nsd.conf", "zone:\n  name: a.test\n  zonefile: gone\n", "cannot read"),
-        ("data", "Za.test:ns.a.test:host.a.test\n", "without NS records"),
-        ("data", "+a.example:192.0.2.1:::in\n", "one location"),
+        ("data", ".b.test::a\nZa.test:ns.a.test:host.a.test\n", "without NS records"),
+        ("data", "+a.example:192.0.2.1\n", "it has no zone"),
+        ("data", ".b.test::a\n+a.example:192.0.2.1:::in\n", "one location"),
     ],
 )
 def test_zones_that_cannot_be_read(name: str, text: str, reason: str) -> None:
     Path("_default.nzd").touch()
-    (skipped,) = read(name, text)
-    assert isinstance(skipped, Skipped)
-    assert (True, True) == (skipped.is_error, reason in skipped.reason), skipped
+    (error,) = [zone.reason for zone in read(name, text) if isinstance(zone, Skipped) and zone.is_error]
+    assert reason in error
 
 
 def test_updates_in_the_journal_of_knot() -> None:
@@ -133,6 +133,14 @@ def test_values_in_dumps(dump: str, data: str) -> None:
     assert ((), [f"t.a.test. 60 IN TXT {data}"]) == (zone.losses, zone.text.splitlines()[1:])
     number = int(zone.line_places[1].removeprefix("dump.sql, line "))
     assert "t.a.test" in dump.split("\n")[number - 1].lower()
+
+
+def test_names_are_found_as_by_the_database() -> None:
+    row = INSERT.format("'a'")
+    mysql = read_zone("dump.sql", MYSQL + row.replace("a.test", "a.test "))
+    postgresql = read_zone("dump.sql", f"-- PostgreSQL database dump\n{ROWS}{row}")
+    assert 't.a.test. 60 IN TXT "a"' == mysql.text.splitlines()[1]
+    assert '; qdns-disabled: t.a.test. 60 IN TXT "a"' == postgresql.text.splitlines()[1]
 
 
 @pytest.mark.parametrize(

@@ -124,8 +124,9 @@ def delete_class(session: Session, name: str, reason: str) -> None:
 def load_map(session: Session, name: str, file: Path, by: str, groups: tuple[str, ...], reason: str) -> None:
     """Load networks of classes from a file.
 
-    FILE is an MMDB database, a geofeed (RFC 8805), or CSV with lines NETWORK,VALUE or FIRST,LAST,VALUE. It is compiled
-    here: nodes do not need it. This replaces the map of the same name, and creates missing classes.
+    FILE is an MMDB database, a geofeed (RFC 8805), a CSV file of GeoLite2, IP2Location or IPinfo, or CSV with lines
+    NETWORK,VALUE or FIRST,LAST,VALUE. It is compiled here: nodes do not need it. This replaces the map of the same name,
+    and creates missing classes.
     """
     from node.cli.class_sources import compile_map
 

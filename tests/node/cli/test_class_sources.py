@@ -1,5 +1,6 @@
 """Maps from MMDB, CSV and geofeed files."""
 
+import gzip
 import ipaddress
 from pathlib import Path
 
@@ -95,3 +96,61 @@ def test_bad_input(tmp_path: Path, line: str, groups: str, message: str) -> None
     (tmp_path / "file").write_text(FEED + line)
     with pytest.raises(ValueError, match=message):
         classes(tmp_path / "file", "country", *groups.split())
+
+
+IPINFO = """\
+network,country,country_code,continent,continent_code,asn,as_name,as_domain
+192.0.2.0/26,"Korea, South",KR,Asia,AS,AS64496,"A #1, Inc.",a.example
+192.0.2.64/26,"Korea, South",KR,Asia,AS,,,
+192.0.2.200,,,,,AS64497,B,b.example
+2001:db8::/32,Germany,DE,Europe,EU,AS64496,A,a.example
+"""
+OLD_IPINFO = (
+    "start_ip,end_ip,country,country_name,continent,continent_name\n192.0.2.0,192.0.2.9,NA,Namibia,AF,Africa\n"
+)
+IP2LOCATION = '"0","3221225983","-","-"\n"3221225984","3221226111","US","United States of America"\n'
+_MAPPED, _IPV6 = int(ipaddress.ip_address("::ffff:192.0.2.0")), int(ipaddress.ip_address("2001:db8::"))
+IP2LOCATION_IPV6 = f'"0","{_MAPPED - 1}","-","-"\n"{_MAPPED}","{_MAPPED + 9}","US","USA"\n"{_IPV6}","{_IPV6 + 9}","DE","Germany"\n'
+
+
+@pytest.mark.parametrize(
+    ("text", "by", "expected"),
+    [
+        (IPINFO, "country", "kr - de"),
+        (IPINFO, "continent", "as - eu"),
+        (IPINFO, "asn", "as64496 as64497 as64496"),
+        (OLD_IPINFO, "country", "na - -"),
+        (OLD_IPINFO, "continent", "af - -"),
+        (IP2LOCATION, "country", "us - -"),
+        (IP2LOCATION_IPV6, "country", "us - de"),
+        ('"3221225984","3221226239","192.0.2.0/24","64496","A"\n', "asn", "as64496 as64496 -"),
+    ],
+)
+def test_csv_of_databases(tmp_path: Path, text: str, by: str, expected: str) -> None:
+    (tmp_path / "file.csv").write_text(text)
+    (tmp_path / "file.csv.gz").write_bytes(gzip.compress(text.encode()))
+    assert expected == classes(tmp_path / "file.csv", by) == classes(tmp_path / "file.csv.gz", by)
+
+
+def test_cut_gzip_file(tmp_path: Path) -> None:
+    (tmp_path / "file.csv.gz").write_bytes(gzip.compress(IPINFO.encode())[:-9])
+    with pytest.raises(ValueError, match="not a whole gzip file"):
+        classes(tmp_path / "file.csv.gz", "country")
+
+
+def test_csv_of_geolite2(tmp_path: Path) -> None:
+    heading = "network,geoname_id,registered_country_geoname_id,represented_country_geoname_id,is_anycast\n"
+    blocks = tmp_path / "GeoLite2-Country-Blocks-IPv4.csv"
+    blocks.write_text(f"{heading}192.0.2.0/25,1,2,,\n192.0.2.128/25,3,2,,\n10.0.0.0/8,,2,,\n")
+    (tmp_path / "GeoLite2-Country-Blocks-IPv6.csv").write_text(f"{heading}2001:db8::/32,2,2,,\n")
+    with pytest.raises(ValueError, match=r"GeoLite2-Country-Locations-en\.csv"):
+        classes(blocks, "country")
+    locations = "geoname_id,locale_code,continent_code,continent_name,country_iso_code,country_name\n"
+    locations += '1,en,EU,Europe,DE,Germany\n2,en,NA,"North America",US,"United States"\n'
+    (tmp_path / "GeoLite2-Country-Locations-en.csv").write_text(locations)
+    with pytest.raises(ValueError, match=r"IPv4\.csv, line 3: 3 is not in the file of locations"):
+        classes(blocks, "country")
+    (tmp_path / "GeoLite2-Country-Locations-en.csv").write_text(f"{locations}3,en,EU,Europe,,\n")
+    assert ("de - us", "eu eu na") == (classes(blocks, "country"), classes(blocks, "continent"))
+    with pytest.raises(ValueError, match="keep the names"):
+        classes(blocks.rename(tmp_path / "blocks.csv"), "country")

@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from node.cli.sources.source import Loss, SourceZoneBuilder
 from node.zone import name as names
 from node.zone.name import NAME_BYTES_MAX, Name
-from node.zone.rrset import NS, RRSIG, type_to_text
+from node.zone.rrset import DS, NS, RRSIG, type_to_text
 from node.zone.zone_file_entries import DISABLED
 
 COPIES_MAX = 1_000_000
@@ -48,15 +48,13 @@ def add_records(
     ``wildcard_stops`` are the names at which the old server ends its search for a wildcard.
     """
     cuts = {record.name for record in records if record.type == NS and record.name != apex}
+    valid = []
     for record in records:
-        if record.type != NS or record.name == apex:
-            continue
-        if names.is_wildcard(record.name):
-            zone.losses.append(Loss("a wildcard cannot have NS records", record.place, str(record)))
-        elif not cuts.isdisjoint(names.iter_ancestors(names.parent(record.name))):
-            zone.losses.append(Loss("a delegation below another one has no effect", record.place, str(record)))
-    records = [record for record in records if record.type != NS or not names.is_wildcard(record.name)]
-    records = _with_lowest_ttls(zone, records)
+        if problem := _delegation_problem(record, apex, cuts):
+            zone.losses.append(Loss(problem, record.place, str(record)))
+        else:
+            valid.append(record)
+    records = _with_lowest_ttls(zone, valid)
     copies: list[StoredRecord] = []
     for copy in iter_wildcard_copies(apex, records, wildcard_stops):
         if len(copies) == COPIES_MAX:
@@ -69,6 +67,19 @@ def add_records(
     for record in records:
         record.add_to(zone)
     return records
+
+
+def _delegation_problem(record: StoredRecord, apex: Name, cuts: set[Name]) -> str | None:
+    """Return why a zone cannot have an NS or DS record. ``cuts`` are the names with NS records below the apex."""
+    if record.type == DS and record.name not in cuts:
+        return "a DS record belongs in the parent zone, beside the NS records"
+    if record.type not in (NS, DS) or record.name == apex:
+        return None
+    if names.is_wildcard(record.name):
+        return "a wildcard cannot be a delegation"
+    if not cuts.isdisjoint(names.iter_ancestors(names.parent(record.name))):
+        return "a delegation below another one has no effect"
+    return None
 
 
 def _with_lowest_ttls(zone: SourceZoneBuilder, records: list[StoredRecord]) -> list[StoredRecord]:

@@ -25,7 +25,7 @@ from node.cli.sources.source import (
 from node.cli.sources.stored_records import StoredRecord, add_records
 from node.zone import name as names
 from node.zone.name import BadName, Name
-from node.zone.rrset import AAAA, CNAME, DNAME, MX, NS, PTR, SOA, TXT, A, rdata_to_text
+from node.zone.rrset import AAAA, CNAME, DNAME, DS, MX, NS, PTR, SOA, TXT, A, rdata_to_text
 
 _DAY_S = 86_400
 _SOA_TTL_S = 2_560
@@ -85,7 +85,9 @@ def read_tinydns(path: Path, options: SourceOptions) -> Found:
         if not any(apexes) and (not line.owners or options.wants(names.plain(line.owners[0]))):
             yield _skip_line(line)
         for name, type_, ttl, rdata in line.records:
-            if zone_name := _find_apex(name, zones):
+            # A DS record belongs to the zone above its name (RFC 4035 section 2.4).
+            zone_above = _find_apex(names.parent(name), zones) if type_ == DS else None
+            if zone_name := zone_above or _find_apex(name, zones):
                 record_text = rdata_to_text(type_, rdata)
                 records[zone_name].append(StoredRecord(name, type_, ttl, record_text, line.place))
     for apex, zone in zones.items():

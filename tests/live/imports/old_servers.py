@@ -8,7 +8,7 @@ import os
 import random
 import shutil
 import subprocess
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -50,7 +50,7 @@ def running(
     def has_loaded(zone: str) -> bool:
         assert process.poll() is None, (folder / "log").read_text(errors="replace")[-3000:]
         with contextlib.suppress(OSError, dns.exception.Timeout):
-            return ask(address, (zone, "SOA"), timeout_s=0.2).rcode != "SERVFAIL"
+            return bool(ask(address, (zone, "SOA"), timeout_s=1).records)
         return False
 
     try:
@@ -84,6 +84,11 @@ def ask(address: Address, question: Question, timeout_s: float = 30) -> Answer:
             text = str(rdata).lower() if has_names else str(rdata)
             records.append(f"{rrset.name} {rrset.ttl} {rrset.rdtype.name} {text}")
     return Answer(rcode, frozenset(records))
+
+
+def wait_for_refusal(address: Address, zones: Collection[str], rcode: str = "REFUSED") -> None:
+    """A server fails for a private zone until it has loaded it, and then refuses it."""
+    wait_until(lambda: {rcode} == {ask(address, (zone, "SOA")).rcode for zone in zones}, f"{zones} are private")
 
 
 @dataclass(frozen=True, slots=True)

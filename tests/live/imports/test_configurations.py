@@ -13,6 +13,7 @@ from tests.live.imports.old_servers import (
     questions_for,
     run_import,
     running,
+    wait_for_refusal,
     write_files,
 )
 from tests.support.ports import free_port
@@ -79,7 +80,7 @@ def test_named_conf(node: Process, tmp_path: Path) -> None:
         assert (3, public, private) == (done.code, done.zones, done.losses.keys())
         assert in_zone("bind", "secondary policy") == done.skipped
         assert done.losses["hidden.bind"].startswith(f"{tmp_path}/zones/private.conf, line 1: allow-query")
-        assert {"REFUSED"} == {ask(old, (zone, "SOA")).rcode for zone in private}
+        wait_for_refusal(old, private)
         assert [] == find_differences(old, node, questions_for(public, LABELS, TYPES))
 
 
@@ -113,7 +114,7 @@ def test_views(node: Process, tmp_path: Path) -> None:
             assert "both.view" in done.losses
         done = run_import(node, tmp_path / "named.conf", "--view", "world")
         assert (public, {"private.view"}) == (done.zones, done.losses.keys())
-        assert "REFUSED" == ask(old, ("private.view", "SOA")).rcode
+        wait_for_refusal(old, ["private.view"])
         assert [] == find_differences(old, node, questions_for(public, LABELS, TYPES))
 
 
@@ -209,7 +210,7 @@ def test_knot_conf(node: Process, tmp_path: Path) -> None:
         done = run_import(node, tmp_path / "knot.conf")
         assert (public, in_zone("knot", "private synthetic ttls")) == (done.zones, done.losses.keys()), done
         assert {"secondary.knot"} == done.skipped
-        assert "NOTAUTH" == ask(old, ("private.knot", "SOA")).rcode
+        wait_for_refusal(old, ["private.knot"], "NOTAUTH")
         assert "www.ttls.knot. 9 A 192.0.2.1" in ask(old, ("www.ttls.knot", "A")).records
         assert [] == find_differences(old, node, questions_for(public, LABELS, TYPES))
 
@@ -271,5 +272,5 @@ def test_nsd_conf(node: Process, tmp_path: Path) -> None:
     with running("nsd -d -c nsd.conf", tmp_path, old, public):
         done = run_import(node, tmp_path / "nsd.conf")
         assert (public, private, {"secondary.nsd"}) == (done.zones, done.losses.keys(), done.skipped), done
-        assert {"REFUSED"} == {ask(old, (zone, "SOA")).rcode for zone in private}
+        wait_for_refusal(old, private)
         assert [] == find_differences(old, node, questions_for(public, LABELS, TYPES))

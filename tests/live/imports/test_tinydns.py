@@ -38,6 +38,7 @@ Zsoa.test:ns.soa.test.:first\.last.soa.test::1x::3:4:0
 .zero.test::ns.example.net:0
 .2.0.192.in-addr.arpa::a.ns.hand.test
 .child.hand.test:192.0.2.3:a
+:child.hand.test:43:\000\001\015\002{"x" * 32}
 &sub.hand.test:192.0.2.4:a:60
 =www.hand.test:192.0.2.5
 =WWW.Hand.Test.:192.0.2.6:60
@@ -76,6 +77,7 @@ LOSSES = {
     "empty": "'www.{}:",
     "dname": r":www.{}:39:\003net\000",
     "short": r":www.{}:28:\001",
+    "ds": r":{}:43:\000\001\015\002" + "x" * 32,
     "wildcard": "&*.{}::ns.example.net",
     "nested": "&a.b.{0}::ns.example.net\n&b.{0}::ns.example.org",
 }
@@ -96,6 +98,7 @@ def test_all_kinds_of_lines(node: Process, tmp_path: Path) -> None:
         done = run_import(node, tmp_path / "data")
         assert (0, 5) == (done.code, len(done.zones)), done
         questions = questions_for(["hand.test"], LABELS, "SOA NS A AAAA MX TXT PTR SRV CAA")
+        questions.append(("child.hand.test", "DS"))
         questions += questions_for(done.zones, "@ 5 6", "SOA NS PTR")
         assert [] == find_differences(old, node, questions)
 

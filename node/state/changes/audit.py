@@ -35,7 +35,7 @@ from node.state.state import (
 from node.zone.budget import can_afford, try_charge
 from node.zone.name import Name, from_text, is_within, plain, sort_key, to_text
 from node.zone.name_tree import NO_NODE
-from node.zone.rrset import AAAA, DS, SOA, A, RRset
+from node.zone.rrset import AAAA, DS, SOA, A, RRset, written_rrset
 from node.zone.signer import SIGNING_TYPES
 from node.zone.zone import Zone, serial_of, soa_with_serial
 
@@ -363,4 +363,4 @@ def _own_rrsets(state: State, zone: Zone | None, name: Name) -> dict[int, RRset]
         return {}
     is_service = name in state.services and state.services[name].service.zone == zone.name
     hidden = SIGNING_TYPES | {A, AAAA} if is_service else SIGNING_TYPES
-    return {rrset.type: rrset for rrset in node.plain if rrset.type not in hidden}
+    return {rrset.type: written_rrset(rrset) for rrset in node.plain if rrset.type not in hidden}

@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from node.health.check import Check, Part
-from node.health.service import Endpoint, Service, ServiceDefaults
+from node.health.service import Endpoint, Service, ServiceDefaults, make_alias
 from node.state import snapshot
 from node.state.all_kinds import KINDS
 from node.state.apply.catalogs import CATALOG
@@ -285,6 +285,12 @@ HISTORY: tuple[Command, ...] = (
     SECONDARY_ZONE.put(SecondaryZone(from_text("example.net"), ("192.0.2.53:53",))),
     QUOTA.put(Quota("client", "ci", (("writes_per_s", 10),))),
     SetServiceDefaults(ServiceDefaults(fall=5)),
+    PutService(
+        make_alias(ZONE, ZONE, "lb.cloud.example", 60), first_addresses=(("lb.cloud.example", ("192.0.2.8",)),)
+    ),
+    ReportAddresses("ns2", (AddressReport(ZONE, "lb.cloud.example", ("192.0.2.9",)),)),
+    PutService(make_alias(from_text("shop", ZONE), ZONE, "lb.example.org", 60)),
+    ChangeZone(ZONE, (PutRRset(rrset("lb", "A", "192.0.2.8")),)),
 )
 """A log that leads to a State with something of everything."""
 

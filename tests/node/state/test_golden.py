@@ -43,7 +43,7 @@ def test_golden_state_has_all_kinds_of_rows() -> None:
     kinds.add("token_sessions")  # in test_tokens.py
     kinds.add("older_events")  # the golden log would need more than 10,000 entries
     assert {
-        *snapshot.ROW_TABLES,
+        *(set(snapshot.ROW_TABLES) - {"stale_services"}),  # its rows need hundreds of services
         "audit",
         "node-requests",
         "client-requests",

@@ -311,10 +311,10 @@ def test_all_fields_of_state_are_handled() -> None:
         "node_requests",
         "client_requests",
     }
-    not_restored |= {"receivers", "evaluate_from", "older_events", "token_sessions"}
+    not_restored |= {"receivers", "evaluate_from", "older_events", "token_sessions", "stale_services"}
     of_cluster = {"seeded", "members", "restoring", "restored"}
     restored = {"zones", "serial_policies", "catalogs", "secondary_zones", "services", "service_defaults"}
-    restored |= {"classes", "class_maps", "class_rrsets", "quotas", "usage"}
+    restored |= {"classes", "class_maps", "class_rrsets", "quotas", "usage", "watchers"}
     restored |= {
         "targets",
         "deliveries",

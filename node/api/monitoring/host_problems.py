@@ -64,7 +64,8 @@ def _address_problems(state: State, use: HostUse, now_ms: int) -> Iterator[Statu
     if stored.service.answer == "cname":  # kept addresses do not help: clients look the name up themselves
         is_empty = bool(host.unresolved_ms) and stored.published == (name,)
     else:
-        is_empty = next(iter(stored.published), name) == name and not published_addresses(stored)
+        failing = (key for key, other in stored.hosts.items() if host_status(other) != "resolved")
+        is_empty = name == next(failing) and not published_addresses(stored)  # once for each service
     has_own_problem = stored.is_down and alias_target(stored.service) is None  # service_down
     if is_empty and not has_own_problem:
         text = f"{fqdn} has no address for its clients, because {name} has none"

@@ -22,7 +22,7 @@ FQDN = from_text(NAME)
 def report(cluster: FakeCluster, host: str = LB, **addresses: str) -> None:
     for node, words in addresses.items():
         command = ReportAddresses(node, (AddressReport(FQDN, host, tuple(words.split())),))
-        assert isinstance(cluster.do(command).result, Accepted)
+        assert isinstance(cluster.do(command), Accepted)
 
 
 def problems(cluster: FakeCluster, after_ms: int = 0) -> list[tuple[str, str, str]]:

@@ -6,6 +6,7 @@ import pytest
 
 from node.dns.query import parse
 from node.dns.transfer import axfr, ixfr
+from node.health.service import make_alias
 from node.push.desired_rrsets import desired_rrsets
 from node.state import snapshot
 from node.state.apply.push_targets import TARGET
@@ -189,3 +190,12 @@ def test_zone_check(cluster: Cluster) -> None:
     assert "the hint 192.0.2.2 is an endpoint of the service www.example.org." in literal.text
     (idle,) = (finding for finding in check_zone(zone.iter_rrsets(), ZONE) if finding.type == HTTPS)
     assert "bare.example.org. has no A or AAAA records" in idle.text
+
+
+def test_hints_of_an_alias_follow_the_service_behind_it() -> None:
+    alias = make_alias(from_text("a", ZONE), ZONE, "www.example.org", 60)
+    server = Server(PutService(alias), put("a", "HTTPS", AUTO), SIGN)
+    server.vote("192.0.2.2", up=False)
+    assert WITHOUT_SECOND == answered(server, "a")
+    server.do(PutService(service("192.0.2.1", "192.0.2.2", "192.0.2.3", selection="weighted")))
+    assert NO_HINTS == answered(server, "a")

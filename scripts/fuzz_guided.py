@@ -49,6 +49,7 @@ child NS ns.example.net.
 a.b.c.insecure NS ns.example.net.
 *.wild A 192.0.2.7
 *.wild MX 1 mx.wild
+*.wild HTTPS 1 .
 *.to CNAME www
 a.b.empty A 192.0.2.8
 dname DNAME example.net.
@@ -62,9 +63,10 @@ _LABELS = (
     "x.c.insecure", "b.c.insecure", "x.to", "b.empty", "x.dname", "z\\000\\001", "z\\000", f"x.{_LONG}",
     "big", "huge", "no", "a." * 100 + "no",
 )  # fmt: skip
-_TYPES = (1, 2, 6, 15, 16, 28, 43, 48, 255)
+_TYPES = (1, 2, 6, 15, 16, 28, 43, 48, 65, 255)
 _ADDRESSES = ("10.1.2.3", "198.51.100.7", "203.0.113.9", "2001:db8::9", "::ffff:192.0.2.1")
 _OPTIONS = (
+    (3, b""),
     (8, b"\0\1\x18\0\xc6\x33\x64"),
     (8, b"\0\2\x20\0\x20\x01\x0d\xb8"),
     (8, b"\0\1\x10\0\xc0\xa8"),

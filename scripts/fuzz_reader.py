@@ -40,6 +40,7 @@ _ZONES = {
     ".": "out A 192.0.2.99\n",
     "example.": "www A 192.0.2.1\nwww A 192.0.2.2\nwww AAAA 2001:db8::1\nal CNAME www\nmx MX 1 www\nsub NS ns.sub\n"
     "ns.sub A 192.0.2.9\n*.wild A 192.0.2.7\n*.wild TXT hello\n*.alias CNAME www\nent.a.b A 192.0.2.8\n"
+    "*.wild SRV 1 1 1 www\n*.wild HTTPS 1 .\n"
     "dn DNAME other.\nbig TXT " + " ".join(f'"{"x" * 200}{number}"' for number in range(6)) + "\n",
     "in.example.": "www A 192.0.2.3\n",
 }
@@ -98,7 +99,7 @@ def fuzz_readers(
         "www.in",
     )
     for name in names:
-        for type_ in (1, 28, 16, 43, 255):
+        for type_ in (1, 28, 16, 33, 43, 65, 255):
             seeds = [
                 *seeds,
                 packet(from_text(f"{name}.example."), type_, edns=chance.choice((None, 512, 1232))),
@@ -110,6 +111,7 @@ def fuzz_readers(
         (10, bytes(8)),
         (10, bytes(8) + b"\1" + bytes(15)),
         (8, b"\0\1\x17\0\xc0\0\2"),
+        (3, b""),
         (11, b""),
         (12, bytes(9)),
     )
@@ -141,7 +143,7 @@ class _Both:
         signed = {apex: _SIGNED_ZONES[to_text(apex)].sign(zone) for apex, zone in signed.items()}
         self.twin = AnswerTable(zones(_ZONES) | signed)
         limits = LimiterSettings(responses_per_s=10**9)
-        self.policy = Policy(limits, (bytes(16),), client_subnet=True)
+        self.policy = Policy(limits, (bytes(16),), client_subnet=True, nsid=view({}).node)
         self.settings = RespondSettings(
             msgspec.structs.replace(default_dns_table(), client_subnet=True),
             cookie_secrets=self.policy.cookie_secrets,

@@ -163,6 +163,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t bytes)
     bool is_stream = entry_point >= OVER_TCP;
     r->options = (struct option_policy){.secrets = secrets, .now_s = NOW_S, .idle_tenths = 100};
     r->options.secret_count = policy & COOKIES ? 2 : 0;
+    r->options.nsid = policy & SUBNET ? (const uint8_t *)"\0\3\0\3ns1" : NULL;
     r->options.uses_subnet = (policy & SUBNET) != 0;
     r->options.requires_cookies = (policy & REQUIRED_COOKIES) != 0;
     r->options.transport = UDP;

@@ -58,6 +58,7 @@ class DnsComponentSettings:
             respond.require_cookies,
             tuple(respond.forward_for),
             self.table.client_subnet,
+            self.table.nsid,
         )
 
 

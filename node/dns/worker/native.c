@@ -28,6 +28,7 @@ enum { COUNT_SHORT = 128, COUNT_ANSWER, COUNT_OVERSIZED, COUNT_UNSENT };
 enum { COUNT_SHED = 133, COUNT_BATCHES = 135, COUNT_LIMITED, COUNT_CUT, COUNT_NATIVE, TIMES, TIME_BUCKETS = 24 };
 enum { BATCH = 64, PACKET_BYTES_MAX = 4096, OPT_FLAGS_BYTE = 7 };
 enum { TYPE_OPT = 41, TYPE_DS = 43, TYPE_RRSIG = 46, TYPE_NSEC = 47, TYPE_NSEC3 = 50, TYPE_ANY = 255, TYPES = 258, TURNS = 4096 };
+enum { TYPE_SVCB = 64, TYPE_HTTPS = 65 };
 enum { FORWARD = -1, DROP = 0 };
 enum verdict { VERDICT_SEND, VERDICT_CUT, VERDICT_DROP };
 
@@ -348,11 +349,13 @@ static bool search(const struct reader *r, const struct question *q, const struc
                    struct answer *answer)
 {
     const struct node *found = NULL, *stop = NULL;
-    bool is_cut = false;
+    bool is_cut = false, is_in_other_class = false;
     int encloser = -1, label = 0;
     for (; q->bytes - q->starts[label] > zone->apex_bytes; label++) {
         const struct node *node = find(r, zone, q->name + q->starts[label], q->bytes - q->starts[label]);
+        if (!node) continue;
         node = for_client(r, q, node, label ? 0 : q->type, answer);
+        is_in_other_class |= !node;
         if (!node) continue;
         if (encloser < 0) encloser = label, found = node;
         uint8_t flags = node->name[node->name_bytes];
@@ -362,6 +365,8 @@ static bool search(const struct reader *r, const struct question *q, const struc
     if (stop) return is_cut && refer(q, stop, answer);
     if (label == 0) found = for_client(r, q, find(r, zone, q->name, q->bytes), q->type, answer), encloser = 0;
     if (encloser == 0) return found && take(r, q, zone, found, 0, now_ms, answer);
+    /* For the target ".", a wildcard's answer has the addresses of the queried name. Here they must be left out. */
+    if (is_in_other_class && (q->type == TYPE_SVCB || q->type == TYPE_HTTPS)) return false;
     return expand(r, q, zone, encloser < 0 ? label : encloser, now_ms, answer);
 }
 
@@ -435,6 +440,20 @@ static void copy_body(struct reader *r, const struct answer *answer, uint8_t *ou
     for (unsigned i = 0; i < record->turned; i++)
         memcpy(out + record->turn_at + record->stride * i,
                body + record->turn_at + record->stride * ((first + i) % record->turned), record->stride - 12u);
+}
+
+/* Put the proofs before the additional records of the body at `start`; return the new length of the message. */
+static int insert_proofs(const struct answer *answer, uint8_t *message, int start, int length)
+{
+    const struct record *record = answer->record;
+    int additional_bytes = record->body_bytes - record->required_bytes, additional_at = length - additional_bytes;
+    for (int i = 0; i < (additional_bytes ? record->pointers : 0); i++) {
+        uint8_t *pointer = message + start + read16((const uint8_t *)(record + 1) + 2 * i);
+        int word = pointer[0] << 8 | pointer[1];
+        if ((word & 0x3FFF) >= additional_at) write16(pointer, (uint32_t)(word + answer->proofs.bytes));
+    }
+    memmove(message + additional_at + answer->proofs.bytes, message + additional_at, (size_t)additional_bytes);
+    return write_proofs(&answer->proofs, answer->zone, message, additional_at) + additional_bytes;
 }
 
 /* Read the serial, and the signature that belongs to it; return false if it has another size than the record's. */
@@ -518,6 +537,7 @@ static int respond(struct reader *r, const uint8_t *packet, int bytes, const uin
         is_cut = true;
         flags = 0x8200;
         q.options.bytes = 0;
+        q.options.nsid = NULL;
         opt = constants->opts;
         opt_bytes = q.has_opt ? constants->opt_bytes : 0;
     }
@@ -535,7 +555,7 @@ static int respond(struct reader *r, const uint8_t *packet, int bytes, const uin
             counts[1] += answer.signatures->count;
             length = write_records(answer.signatures, answer.zone, HEADER_BYTES, HEADER_BYTES, out, length);
         }
-        length = write_proofs(&answer.proofs, answer.zone, out, length);
+        if (answer.proofs.bytes) length = insert_proofs(&answer, out, q.end, length);
     }
     write16(out + 2, flags);
     for (int i = 0; i < 4; i++) write16(out + 4 + 2 * i, counts[i]);

@@ -29,6 +29,7 @@ enum transport { UDP, TCP, TLS };
 /* How EDNS options are answered, set by native.py. */
 struct option_policy {
     const uint8_t (*secrets)[16]; /* of cookies; the first one makes new ones */
+    const uint8_t *nsid; /* the whole option; NULL: the main process answers */
     uint32_t secret_count, now_s;
     uint16_t idle_tenths; /* the idle timeout of connections */
     uint8_t transport, uses_subnet, requires_cookies;
@@ -37,6 +38,7 @@ struct option_policy {
 /* The EDNS options of a response. */
 struct options {
     uint8_t *scope; /* in `data`, if a client subnet decides about the class */
+    const uint8_t *nsid; /* the option that comes before `data`, if the client wants it */
     int bytes;
     bool is_trusted, is_padded; /* the query has a valid cookie, or padding */
     uint8_t subnet_address[16];

@@ -30,6 +30,7 @@ _STREAM_BYTES = 12 * 1024
 """Maximum size of the responses of one call, which takes about as long as one response of ``respond``."""
 _NAME_BYTES_MAX = 255
 _TYPES = 258
+_NSID = 3
 _ZONE_PLACES = 256
 """Initial size of the hash table of zones."""
 _TRANSPORTS = {"tcp": 1, "tls": 2}
@@ -48,6 +49,7 @@ class _OptionPolicy(ctypes.Structure):
 
     _fields_ = (
         ("secrets", ctypes.c_char_p),
+        ("nsid", ctypes.c_char_p),
         ("secret_count", ctypes.c_uint32),
         ("now_s", ctypes.c_uint32),
         ("idle_tenths", ctypes.c_uint16),
@@ -229,10 +231,12 @@ class NativeReader:
         reader.exempt, reader.exempt_count = _networks(exempt), len(exempt)
 
     def set_policy(self, policy: Policy) -> None:
-        """Set the networks whose responses have RA, and the rules for cookies and client subnets."""
+        """Set the networks whose responses have RA, and the rules for EDNS options."""
         self._reader.forward = _networks(policy.forward_for)
         self._reader.forward_count = len(policy.forward_for)
         self._options.uses_subnet, self._options.requires_cookies = policy.client_subnet, policy.require_cookies
+        nsid = policy.nsid.encode()[:255]
+        self._options.nsid = struct.pack("!HH", _NSID, len(nsid)) + nsid if nsid else None
         self._policy, self._rolling, self._now_s = policy, policy.roll(), -1
 
     def _follow_clock(self) -> None:

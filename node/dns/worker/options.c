@@ -112,7 +112,9 @@ bool read_options(const struct option_policy *policy, const uint8_t *at, int byt
         if (bytes < OPTION_HEAD_BYTES) return false;
         int code = at[0] << 8 | at[1], size = at[2] << 8 | at[3];
         at += OPTION_HEAD_BYTES, bytes -= OPTION_HEAD_BYTES;
-        if (size > bytes || code == NSID || (code == COOKIE && cookie) || (code == CLIENT_SUBNET && subnet)) return false;
+        if (size > bytes || (code == COOKIE && cookie) || (code == CLIENT_SUBNET && subnet)) return false;
+        if (code == NSID && !policy->nsid) return false;
+        if (code == NSID) options->nsid = policy->nsid;
         if (code == COOKIE && policy->secret_count) cookie = at, cookie_bytes = size;
         if (code == CLIENT_SUBNET && policy->uses_subnet) subnet = at, subnet_bytes = size;
         keeps_alive |= code == KEEPALIVE && policy->transport != UDP;
@@ -131,10 +133,15 @@ bool read_options(const struct option_policy *policy, const uint8_t *at, int byt
     return true;
 }
 
+static int nsid_bytes(const struct options *options)
+{
+    return options->nsid ? OPTION_HEAD_BYTES + options->nsid[3] : 0;
+}
+
 /* Return the most bytes that the options add to a response. */
 int options_bytes_max(const struct options *options)
 {
-    return options->bytes + (options->is_padded ? OPTION_HEAD_BYTES + PADDING_BLOCK_BYTES : 0);
+    return nsid_bytes(options) + options->bytes + (options->is_padded ? OPTION_HEAD_BYTES + PADDING_BLOCK_BYTES : 0);
 }
 
 /* End a message with an OPT record: `opt` with these options before its own, and padding (RFC 8467). Return its length. */
@@ -145,8 +152,10 @@ int write_opt(const struct options *options, const struct client *client, const 
     int scope = client->matters ? client->scope : 0;
     if (options->scope) *options->scope = (uint8_t)(scope > client->sticky_scope ? scope : client->sticky_scope);
     memcpy(message + length, opt, OPT_BYTES);
-    memcpy(message + start, options->data, (size_t)options->bytes);
-    memcpy(message + start + options->bytes, opt + OPT_BYTES, (size_t)opt_bytes - OPT_BYTES);
+    if (options->nsid) memcpy(message + start, options->nsid, (size_t)nsid_bytes(options));
+    length += nsid_bytes(options);
+    memcpy(message + length + OPT_BYTES, options->data, (size_t)options->bytes);
+    memcpy(message + length + OPT_BYTES + options->bytes, opt + OPT_BYTES, (size_t)opt_bytes - OPT_BYTES);
     length += opt_bytes + options->bytes;
     if (options->is_padded) {
         int padding = (PADDING_BLOCK_BYTES - (length + OPTION_HEAD_BYTES) % PADDING_BLOCK_BYTES) % PADDING_BLOCK_BYTES;

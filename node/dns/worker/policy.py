@@ -25,6 +25,8 @@ class Policy:
     forward_for: tuple[Network, ...] = ()
     """Clients whose queries outside our zones are forwarded; the main process answers these queries."""
     client_subnet: bool = False
+    nsid: str = ""
+    """The server identifier (RFC 5001); without one, the main process answers queries for it."""
 
     def secrets_at(self, now_s: int, rolling: RollingSecrets | None) -> tuple[bytes, ...]:
         """Return the cookie secrets at a time; ``rolling`` comes from ``roll``."""
@@ -43,6 +45,7 @@ def to_row(policy: Policy) -> dict[str, Any]:
         "cookie_secrets": [secret.hex() for secret in policy.cookie_secrets],
         "cookie_master": None if policy.cookie_master is None else policy.cookie_master.hex(),
         "client_subnet": policy.client_subnet,
+        "nsid": policy.nsid,
         "require_cookies": policy.require_cookies,
         "forward_for": list(map(str, policy.forward_for)),
     }
@@ -59,6 +62,7 @@ def from_row(row: dict[str, Any]) -> Policy:
         bool(row["require_cookies"]),
         _networks(row["forward_for"]),
         bool(row["client_subnet"]),
+        str(row["nsid"]),
     )
 
 

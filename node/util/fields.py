@@ -228,7 +228,7 @@ def write_typed(value: Any) -> str:
     """Return a written value as people type it; a table is its values with slashes between them."""
     if isinstance(value, bool):
         return "on" if value else "off"
-    if isinstance(value, list):
+    if isinstance(value, list | tuple):
         return " ".join(map(write_typed, value))
     if isinstance(value, dict):
         return "/".join(map(write_typed, value.values()))

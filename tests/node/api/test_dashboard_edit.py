@@ -187,6 +187,7 @@ def test_rule_and_flap_limit(api: Api) -> None:
 
 def test_drain_by_tag(api: Api) -> None:
     commit(api, EDIT, action="endpoint", address="192.0.2.10", tags="rack7 old")
+    assert 'value="rack7 old"' in api.get(EDIT).text
     commit(api, "/services", "www.example.org/192.0.2.10", action="drain", endpoints="*/tag:rack7")
     assert ["192.0.2.10"] == list(dict(api.cluster.state.services[WWW].overrides))
 

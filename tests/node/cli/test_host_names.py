@@ -45,7 +45,7 @@ def test_addresses_and_lookups_are_shown(run_commands: RunCommands, cluster: Fak
         "service list",
         f"explain {NAME}/{LB} AAAA",
         "explain 192.0.2.7",
-        "search 192.0.2.7",
+        "find 192.0.2.7",
         f"service show {NAME} --json",
     )
     assert f"{LB}  192.0.2.7 2001:db8::7\n  found by a majority of the nodes\n" in shown.out

@@ -22,18 +22,18 @@ from node.api.http.request_body import Body, read_model
 from node.api.http.routes import Route
 from node.api.powerdns.handlers import no_content
 from node.api.powerdns.rows import Row, record_content
-from node.state.apply.signing import own_rrsets
+from node.state.apply.signing import find_own_rrset, own_rrset, own_rrsets
 from node.state.model.command import ENTRY_BYTES_MAX, BatchCommand, ChangeZone
 from node.state.model.command_types import AddRdatas, Change, PutRRset, RemoveRdatas
 from node.state.model.token_scopes import Need, allows
-from node.state.state import Refused, State, is_read_only
+from node.state.state import Refused, State, is_read_only, is_service
 from node.zone.name import ROOT, Name, plain
-from node.zone.rrset import AAAA, CNAME, RDATAS_MAX, TTL_MAX, A, RRset, make_rrset, type_to_text
+from node.zone.rrset import AAAA, ALIAS, CNAME, RDATAS_MAX, TTL_MAX, A, RRset, make_rrset, type_to_text
 from node.zone.zone import Zone
 
 MEDIA_TYPE = "application/external.dns.webhook+json;version=1"
 _WRITE = "records:write"
-_WITHOUT_FINAL_DOT = frozenset(map(read_type, ("CNAME", "MX", "NS", "PTR")))
+_WITHOUT_FINAL_DOT = frozenset(map(read_type, ("ALIAS", "CNAME", "MX", "NS", "PTR")))
 _TYPES = _WITHOUT_FINAL_DOT | frozenset(map(read_type, ("A", "AAAA", "TXT", "SRV", "NAPTR")))
 logger = structlog.get_logger()
 
@@ -91,7 +91,8 @@ def list_rrsets(context: ApiContext, request: Request) -> Reply:
     def encoded_rows() -> Iterator[bytes]:
         for zone in state.zones.values():
             for rrset in until_cancelled(zone.iter_rrsets()):
-                if _writable_zone(state, request, rrset.name, rrset.type) is zone:
+                is_writable = _writable_zone(state, request, rrset.name, rrset.type) is zone
+                if is_writable and own_rrset(state, zone.name, rrset) is not None:
                     yield encode(_row(rrset))
 
     rrset_count = sum(zone.rrset_count for zone in state.zones.values())
@@ -111,7 +112,7 @@ def adjust_rrsets(context: ApiContext, request: Request) -> Response:
             if zone is not None:
                 # If reading the desired RRset fails, the present one is returned, so external-dns sees nothing
                 # to change.
-                rrset = zone.get(name, type_)
+                rrset = find_own_rrset(state, zone, name, type_)
                 rrset = _read_rrset(state, zone, desired)
         except Problem as problem:
             problems.append(f"{desired.name[:255]}: {problem.detail}")
@@ -146,8 +147,8 @@ def _refuse(refused: Refused, _state: State) -> Problem:
 def _writable_zone(state: State, request: Request, name: Name, type_: int) -> Zone | None:
     """Return the zone of an RRset if the client may change it. Addresses of services follow their health checks."""
     zone = closest_zone(state, name)
-    is_service = name in state.services and type_ in (A, AAAA, CNAME)
-    if zone is None or type_ not in _TYPES or is_service or is_read_only(state, zone):
+    is_managed = is_service(state, name) and type_ in (A, AAAA, CNAME, ALIAS)
+    if zone is None or type_ not in _TYPES or is_managed or is_read_only(state, zone):
         return None
     return zone if allows(request.identity.scopes, Need(_WRITE, zone.name, name, type_)) else None
 
@@ -159,10 +160,12 @@ def _read_rrset(state: State, zone: Zone, given: WebhookRRset) -> RRset:
     if not rdatas or not 0 <= given.ttl <= TTL_MAX:
         raise Problem("invalid", f"a record needs a target and a TTL of at most {TTL_MAX}")
     if type_ == CNAME:  # external-dns deletes its addresses when it adds a CNAME
-        has_others = any(other.type not in (A, AAAA, CNAME) for other in own_rrsets(state, zone, name))
+        has_others = any(other.type not in (A, AAAA, CNAME, ALIAS) for other in own_rrsets(state, zone, name))
         if has_others or len(set(rdatas)) > 1:
             raise Problem("invalid", "a CNAME must be the only record of its name")
-    present = zone.get(name, type_)
+    if type_ == ALIAS and len(set(rdatas)) > 1:
+        raise Problem("invalid", "an ALIAS has only one target")
+    present = find_own_rrset(state, zone, name, type_)
     if present is None:
         return make_rrset(name, type_, given.ttl or default_ttl(state, zone.name), rdatas)
     rrset = make_rrset(name, type_, given.ttl or present.ttl, rdatas)

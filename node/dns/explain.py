@@ -202,7 +202,7 @@ def _describe_location(state: State, zone: Zone, location: NameLocation, name: N
     where = f"in the zone {to_text(zone.name)} (serial {zone.serial})"
     owner, text = to_text(location.owner), to_text(name)
     match location.status:
-        case NameStatus.EXACT if all(rrset.disabled for rrset in location.node.rrsets):
+        case NameStatus.EXACT if not any(rrset.is_served for rrset in location.node.rrsets):
             why = "there are names below it or disabled records"
             if name in state.services:
                 why = "its service publishes nothing"
@@ -250,7 +250,7 @@ def _dname_target(location: NameLocation, name: Name, type_: int) -> Name | None
 def _add_record_lines(location: NameLocation, type_: int, lines: list[Line]) -> Name | None:
     """Add a line on the records of this type at a node; return the target if it is an alias."""
     word = type_to_text(type_)
-    shown = [rrset for rrset in location.node.rrsets if not rrset.disabled]
+    shown = [rrset for rrset in location.node.rrsets if rrset.is_served]
     if type_ == ANY and shown:
         lines.append(Line(2, "one of its RRsets is enough for ANY (RFC 8482)"))
         return None

@@ -260,7 +260,7 @@ def _select_rrset(node: NameNode, type_: int) -> RRset | None:
     """Return the RRset that answers the type; for ANY one RRset is enough (RFC 8482 section 4.1)."""
     if type_ != ANY:
         return enabled_rrset(node, type_)
-    shown = [rrset for rrset in node.rrsets if not rrset.disabled]
+    shown = [rrset for rrset in node.rrsets if rrset.is_served]
     plain = [rrset for rrset in shown if rrset.type not in (RRSIG, NSEC)]
     return next(iter(plain or shown), None)
 

@@ -45,7 +45,7 @@ def _zone_records(zone: Zone, soa: RRset) -> Iterator[RRset]:
     yield soa
     for node in zone.nodes.values():
         for rrset in node.rrsets:
-            if not rrset.disabled and rrset.type != SOA:
+            if rrset.is_served and rrset.type != SOA:
                 yield from _records(rrset)
     yield soa
 
@@ -54,7 +54,7 @@ def _change_records(deltas: tuple[Delta, ...], soa: RRset) -> Iterator[RRset]:
     """Yield each change as the old SOA, removed records, the new SOA, added records (RFC 1995 section 4)."""
     yield soa
     for delta in deltas:
-        removed, added = _enabled_rrsets(delta.removed), _enabled_rrsets(delta.added)
+        removed, added = _served_rrsets(delta.removed), _served_rrsets(delta.added)
         yield from _select_soa(delta.removed)
         yield from _missing_records(removed, added)
         yield from _select_soa(delta.added)
@@ -62,8 +62,8 @@ def _change_records(deltas: tuple[Delta, ...], soa: RRset) -> Iterator[RRset]:
     yield soa
 
 
-def _enabled_rrsets(rrsets: Iterable[RRset]) -> list[RRset]:
-    return [rrset for rrset in rrsets if not rrset.disabled and rrset.type != SOA]
+def _served_rrsets(rrsets: Iterable[RRset]) -> list[RRset]:
+    return [rrset for rrset in rrsets if rrset.is_served and rrset.type != SOA]
 
 
 def _select_soa(rrsets: Iterable[RRset]) -> list[RRset]:

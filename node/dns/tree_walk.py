@@ -62,9 +62,9 @@ class VaryingNode(NameNode, frozen=True, gc=False):
 
 
 def enabled_rrset(node: NameNode | None, type_: int) -> RRset | None:
-    """Return the RRset of this type unless it is disabled."""
+    """Return the RRset of this type if it is served."""
     rrset = None if node is None else node.get(type_)
-    return None if rrset is None or rrset.disabled else rrset
+    return rrset if rrset is not None and rrset.is_served else None
 
 
 def locate(zone: Zone, name: Name, type_: int) -> NameLocation:

@@ -17,7 +17,7 @@ from node.state.apply.push_targets import TARGET
 from node.state.model.command_types import Target
 from node.state.state import Delivery, ServiceState, State, is_catalog
 from node.zone.name import Name, iter_ancestors
-from node.zone.rrset import AAAA, NS, A, RRset
+from node.zone.rrset import AAAA, ALIAS, NS, A, RRset
 from node.zone.signer import SIGNING_TYPES
 from node.zone.zone import Zone
 
@@ -184,7 +184,7 @@ def _zone_rrsets(
     has_history = since > 0 and any(delta.index <= since for delta in zone.history)
     keys = _changed(zone, since, again) if has_history else _keys(zone)
     for key in keys:
-        if zone.name in state.signing and key[1] in SIGNING_TYPES:
+        if key[1] == ALIAS or (zone.name in state.signing and key[1] in SIGNING_TYPES):
             continue
         if not target.leaves_out(zone.name, *key):
             yield key, _desired_rrset(zone.get(*key), key)

@@ -4,7 +4,7 @@ Each entry has its own ``Draft``, which is dropped if the command is refused. So
 """
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import islice
 from math import inf
 from operator import itemgetter
@@ -29,6 +29,8 @@ from node.state.state import (
     Result,
     StagedImport,
     State,
+    describe_owner,
+    is_alias,
     is_automatic,
     is_catalog,
     is_read_only,
@@ -42,7 +44,7 @@ from node.zone.budget import can_afford, charge, scan
 from node.zone.keys import Keyring
 from node.zone.lease import LeaseKey
 from node.zone.name import NAME_BYTES_MAX, Name, from_text, is_within, plain, to_text
-from node.zone.rrset import CDNSKEY, CDS, CNAME, GENERATED_TYPES, NS, NSEC3PARAM, SOA, RRset, make_rrset
+from node.zone.rrset import ALIAS, CDNSKEY, CDS, CNAME, GENERATED_TYPES, NS, NSEC3PARAM, SOA, RRset, make_rrset
 from node.zone.signer import SIGNING_TYPES, Signer, TooManyNames
 from node.zone.zone import Delta, Replacement, Zone, with_changes, with_serial
 
@@ -91,6 +93,8 @@ class Draft:
         """Catalogs that this entry put or deleted, and whether by force."""
         self.changed_delegations: set[Name] = set()
         """Signed zones in which somebody may have removed NS records."""
+        self.changed_aliases: dict[tuple[Name, Name], tuple[RRset | None, RRset | None]] = {}
+        """The enabled ALIAS records before and after the present command, by zone and name, if they differ."""
         self.writable: set[Name] = set()
         """Zones that only the cluster writes, while it does so."""
         self.changed_zones: dict[Name, set[Name] | None] = {}
@@ -123,6 +127,11 @@ class Draft:
     def has_touched_rows(self) -> bool:
         """Whether any table has ``touched_keys``."""
         return any(self._touched.values())
+
+    @property
+    def event_count(self) -> int:
+        """The number of events so far."""
+        return len(self._events)
 
     def update(self, **fields: Any) -> None:
         """Replace fields of the State. The audit log misses rows that change this way: use ``put_row`` for them."""
@@ -159,6 +168,13 @@ class Draft:
             )
         )
 
+    def drop_events(self, first: int, is_dropped: Callable[[Event], bool]) -> None:
+        """Remove some of the events from the number ``first`` on."""
+        kept = [event for event in self._events[first:] if not is_dropped(event)]
+        self._events[first:] = [
+            msgspec.structs.replace(event, number=number) for number, event in enumerate(kept, first)
+        ]
+
     def _zone_of_service(self, text: str) -> str:
         fqdn = from_text(text)
         service_state = self.state.services.get(fqdn) or self.base.services.get(fqdn)
@@ -178,10 +194,15 @@ class Draft:
         is_frozen = is_generated or is_signed_elsewhere(self.state, zone)
         service_name = min(services_in(self, zone.name), default=None) if is_frozen else None
         if service_name is not None:
-            why = f"the service {to_text(service_name)} changes its records"
+            why = f"{describe_owner(self.state, service_name)} changes its records"
             read_only_as = why_read_only(self.state, zone.name)
             detail = f"{to_text(zone.name)} cannot be a zone that is {read_only_as}: {why}"
-            self._refusal = self.refused("conflict", detail, f"qdns service delete {to_text(service_name)}")
+            hint = (
+                "qdns record remove {} ALIAS"
+                if is_alias(self.state, service_name)
+                else "qdns service delete {}"
+            )
+            self._refusal = self.refused("conflict", detail, hint.format(to_text(service_name)))
         if is_generated and zone.name not in self.writable:
             self._refusal = self.refuse_read_only(zone.name)
         before = self.state.zones.get(zone.name)
@@ -191,12 +212,23 @@ class Draft:
         else:
             names.update(touched)
         self.update(zones=self.state.zones.set(zone.name, zone))
+        if not is_generated:
+            self.note_aliases(before or Zone(zone.name, 0), zone, touched)
         if before is None:
             self.created.add(zone.name)
             self._restore_removed_records(zone.name)
             self.delegate(zone)
         else:
             self._follow_change(before, zone, touched)
+
+    def note_aliases(self, before: Zone, after: Zone, touched: Collection[Name] | None = None) -> None:
+        """Add to ``changed_aliases`` what differs between two versions of a zone at the names ``touched``."""
+        if before.aliases is after.aliases:
+            return
+        for name in scan({*before.aliases, *after.aliases} if touched is None else touched):
+            old, new = before.aliases.get(name), after.aliases.get(name)
+            if old != new:
+                self.changed_aliases[after.name, name] = old, new
 
     def _follow_change(self, before: Zone, zone: Zone, touched: Collection[Name] | None) -> None:
         """Update what depends on a zone's records: delegations, signals, and what push targets must remove."""
@@ -262,6 +294,7 @@ class Draft:
         before = self.state.zones[name]
         self.deleted.add(name)
         self.changed_zones[name] = None
+        self.note_aliases(before, Zone(name, 0))
         self.update(zones=self.state.zones.delete(name))
         for owner in sorted(owner for owner in scan(self.state.class_rrsets) if owner.endswith(name)):
             rrsets = self.state.class_rrsets[owner]
@@ -520,7 +553,8 @@ def _name_servers(zone: Zone) -> set[Name]:
 def services_in(draft: Draft, zone: Name) -> list[Name]:
     """Return the names of the services in a zone, in any order. If it had none, only this entry can have added some."""
     services = draft.state.services
-    fqdns = services if (zone, "services") in draft.base.usage else draft.changed_services
+    had_any = (zone, "services") in draft.base.usage or (zone, "aliases") in draft.base.usage
+    fqdns = services if had_any else draft.changed_services
     candidates = filter(None, map(services.get, scan(fqdns)))
     return [candidate.service.fqdn for candidate in candidates if candidate.service.zone == zone]
 
@@ -575,7 +609,7 @@ def _removed_records(
 
 
 def _iter_removed(before: Zone, after: Zone | None, touched: Collection[Name] | None) -> Iterator[_Record]:
-    """Yield the records that the later version lacks, except for the SOA, which no push target gets."""
+    """Yield the records that the later version lacks, except for SOA and ALIAS, which no push target gets."""
     names: Iterable[Name]
     if touched is None:
         charge(_search_steps(before, is_compared=after is not None))
@@ -589,7 +623,8 @@ def _iter_removed(before: Zone, after: Zone | None, touched: Collection[Name] | 
             continue
         kept = {} if new is None else {rrset.type: rrset.rdatas for rrset in new.rrsets}
         for rrset in old.rrsets:
-            if rrset.rdatas != kept.get(rrset.type) and (name != before.name or rrset.type != SOA):
+            is_pushed = rrset.type != ALIAS and (name != before.name or rrset.type != SOA)
+            if is_pushed and rrset.rdatas != kept.get(rrset.type):
                 rdatas = frozenset(kept.get(rrset.type, ()))
                 yield from ((name, rrset.type, rdata) for rdata in rrset.rdatas if rdata not in rdatas)
 

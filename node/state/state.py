@@ -25,7 +25,7 @@ from node.util.times import is_in_future
 from node.zone.catalog import Catalog
 from node.zone.keys import Keyring, ZoneKey
 from node.zone.lease import LeaseKey
-from node.zone.name import Name, iter_ancestors
+from node.zone.name import Name, iter_ancestors, to_text
 from node.zone.rrset import CDNSKEY, CDS, DNSKEY, NS, NSEC3PARAM
 from node.zone.serial import Policy
 from node.zone.signer import Signer
@@ -688,6 +688,28 @@ def zone_above(state: State, name: Name) -> Zone | None:
     return next(
         (state.zones[above] for above in iter_ancestors(name) if above != name and above in state.zones), None
     )
+
+
+def is_alias(state: State, name: Name) -> bool:
+    """Return whether an ALIAS record decides the addresses of a name; see ``node.state.apply.aliases``."""
+    service_state = state.services.get(name)
+    zone = None if service_state is None else state.zones.get(service_state.service.zone)
+    return zone is not None and name in zone.aliases
+
+
+def is_service(state: State, name: Name) -> bool:
+    """Return whether clients know a service of this name: it exists, and is not that of an ALIAS."""
+    return name in state.services and not is_alias(state, name)
+
+
+def listed_services(state: State) -> dict[Name, ServiceState]:
+    """Return the services that clients know, without those of ALIAS records."""
+    return {fqdn: stored for fqdn, stored in state.services.items() if not is_alias(state, fqdn)}
+
+
+def describe_owner(state: State, name: Name) -> str:
+    """Return the service or ALIAS that decides the addresses of a name, for messages."""
+    return f"the {'ALIAS' if is_alias(state, name) else 'service'} {to_text(name)}"
 
 
 def with_index(state: State, index: int) -> State:

@@ -32,6 +32,7 @@ class ZonePart(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_f
     rrset_count: int = 0
     record_count: int = 0
     byte_count: int = 0
+    aliases: list[RRset] = []
 
 
 def iter_parts(zone: Zone, names_max: int) -> Iterator[ZonePart]:
@@ -50,6 +51,9 @@ def iter_parts(zone: Zone, names_max: int) -> Iterator[ZonePart]:
     owners = iter(zone.nsec_owners)
     while names := list(islice(owners, names_max)):
         yield ZonePart(nsec_owners=names)
+    aliases = iter(zone.aliases.values())
+    while rrsets := list(islice(aliases, names_max)):
+        yield ZonePart(aliases=rrsets)
     yield ZonePart(rrset_count=zone.rrset_count, record_count=zone.record_count, byte_count=zone.byte_count)
 
 
@@ -75,6 +79,7 @@ class ZoneBuilder:
         self._count = self._records = self._bytes = 0
         self._nsec_owners: list[Name] = []
         self._nsec3 = NO_NSEC3
+        self._aliases: dict[Name, RRset] = {}
 
     def add_part(self, part: ZonePart) -> None:
         """Add the next part. Raises ``LookupError`` if it does not fit."""
@@ -88,6 +93,7 @@ class ZoneBuilder:
         self._count += part.rrset_count
         self._records += part.record_count
         self._bytes += part.byte_count
+        self._aliases.update((alias.name, alias) for alias in part.aliases)
         self._nsec3 = self._nsec3.with_changes({node.name: node for node in part.nsec3_nodes})
         # A name with both kinds of records is in the second tree.
         self._nsec_owners += [(self._nsec3.get(name) or self._nodes[name]).name for name in part.nsec_owners]
@@ -115,4 +121,5 @@ class ZoneBuilder:
             digest=self._digest,
             nsec_owners=NameSequence(self._nsec_owners),
             nsec3_owners=self._nsec3,
+            aliases=Map(self._aliases),
         )

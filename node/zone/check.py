@@ -8,6 +8,7 @@ from itertools import chain
 from node.zone.name import ROOT, Name, is_within, iter_ancestors, iter_labels, parent, to_text
 from node.zone.rrset import (
     AAAA,
+    ALIAS,
     BESIDE_CNAME,
     CNAME,
     DNAME,
@@ -34,7 +35,7 @@ SIGNATURES_MAX = 10_000
 """Limit of verified signatures unless the caller allows more: 1 to 2 s of work."""
 _DELEGATION_TYPES = frozenset({NS, DS, RRSIG, NSEC, NSEC3})
 """The records of the parent at a delegation (RFC 4035 section 2)."""
-_ADDRESS_TYPES = frozenset({A, AAAA, CNAME})
+_ADDRESS_TYPES = frozenset({A, AAAA, CNAME, ALIAS})
 _WILDCARD = b"\x01*"
 _ALIASES_MAX = 16
 """Maximum number of CNAME records that the search for a loop follows."""
@@ -286,16 +287,17 @@ class _ZoneCheck:
                 yield Finding("error", rrset.name, rrset.type, f"{text} is an alias (RFC 2181 section 10.3)")
             elif not self._has_address(target) and self._cut_above(target) is None:
                 yield Finding(level, rrset.name, rrset.type, f"{text} has no address")
-        elif rrset.type == CNAME:
+        elif rrset.type in (CNAME, ALIAS):
             if self._is_loop(rrset.name):
-                yield Finding("error", rrset.name, CNAME, f"leads by {text} back to itself")
+                yield Finding("error", rrset.name, rrset.type, f"leads by {text} back to itself")
             elif types is None and self._cut_above(target) is None:
-                yield Finding("warning", rrset.name, CNAME, f"{text} does not exist")
+                yield Finding("warning", rrset.name, rrset.type, f"{text} does not exist")
 
     def _is_loop(self, name: Name) -> bool:
         seen = set()
         for _ in range(_ALIASES_MAX):
-            alias = self.names.get(name, {}).get(CNAME)
+            types = self.names.get(name, {})
+            alias = types.get(CNAME) or types.get(ALIAS)
             if alias is None:
                 return False
             seen.add(name)
@@ -329,7 +331,7 @@ class _ZoneCheck:
 
     def _has_address(self, name: Name) -> bool:
         types = self._types_at(name) or {}
-        return A in types or AAAA in types
+        return A in types or AAAA in types or ALIAS in types
 
 
 def _targets_of(rrset: RRset) -> list[Name]:

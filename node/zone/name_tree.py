@@ -76,7 +76,7 @@ class NameNode(msgspec.Struct, frozen=True, array_like=True, gc=False):
         if self.visible_children > 0 or self.packed:
             return True
         for rrset in self.plain:  # noqa: SIM110  # twice as fast as any(), and asked for at every change
-            if not rrset.disabled:
+            if rrset.is_served:
                 return True
         return False
 
@@ -308,7 +308,7 @@ class TreeEditor:
         index = before.index if index is None else index
         if before is NO_NODE and rrset is not None:
             self._touched[name] = NameNode((rrset,), 0, index, 0)
-            if rrset.disabled:
+            if not rrset.is_served:
                 self._count(name, 1, 0)
             elif name != self._apex:
                 self._new_names.append(name)

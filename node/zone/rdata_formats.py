@@ -126,7 +126,8 @@ def _is_svc_value(key: int, value: bytes) -> bool:
 
 
 _TYPES_BY_FORMAT: dict[tuple[_Field, ...], tuple[int, ...]] = {
-    (_skip_name,): (2, 3, 4, 5, 7, 8, 9, 12, 23, 39),  # NS, MD, MF, CNAME, MB, MG, MR, PTR, NSAP-PTR, DNAME
+    # NS, MD, MF, CNAME, MB, MG, MR, PTR, NSAP-PTR, DNAME, ALIAS
+    (_skip_name,): (2, 3, 4, 5, 7, 8, 9, 12, 23, 39, 65401),
     (_skip_name, _skip_name): (14, 17, 58),  # MINFO, RP, TALINK
     (_skip_name, _skip_name, 20): (6,),  # SOA
     (2, _skip_name): (15, 18, 21, 36, 107),  # MX, AFSDB, RT, KX, LP

@@ -25,6 +25,11 @@ from node.zone.rdata_formats import format_problem
 
 A, NS, CNAME, SOA, PTR, MX, TXT, AAAA, SRV, DNAME = 1, 2, 5, 6, 12, 15, 16, 28, 33, 39
 CAA, ANY, HIP = 257, 255, 55
+ALIAS = 65401
+"""The name has the addresses of another name. The number is that of PowerDNS, from the range for private use.
+
+A zone stores this record, but DNS never shows it; see ``node.state.apply.aliases``.
+"""
 _APL = 42
 """The list in an APL record may be empty."""
 _KEY, _OPT, _NID, _L64 = 25, 41, 104, 106
@@ -72,6 +77,11 @@ class RRset(msgspec.Struct, frozen=True, array_like=True, gc=False):
     rdatas: tuple[bytes, ...]
     comment: str = ""
     disabled: bool = False
+
+    @property
+    def is_served(self) -> bool:
+        """Whether responses, transfers, pushes and signatures include it."""
+        return not self.disabled and self.type != ALIAS
 
 
 def make_rrset(name: Name, type_: int, ttl: int, rdatas: "tuple[bytes, ...] | list[bytes]") -> RRset:
@@ -176,7 +186,7 @@ def _find_hip_servers(rdata: bytes) -> tuple[int, int]:
 
 
 _NAMES_IN_RDATA = {
-    **dict.fromkeys((NS, 3, 4, CNAME, 7, 8, 9, PTR, 23, 30, DNAME, 47), (0, 1)),
+    **dict.fromkeys((NS, 3, 4, CNAME, 7, 8, 9, PTR, 23, 30, DNAME, 47, ALIAS), (0, 1)),
     **dict.fromkeys((SOA, 14, 17, 58), (0, 2)),
     **dict.fromkeys((MX, 18, 21, 36, 64, 65, 107), (2, 1)),
     26: (2, 2),
@@ -187,8 +197,8 @@ _NAMES_IN_RDATA = {
 }
 """By type: the number of bytes before the names, and the number of names.
 
-NS, MD, MF, CNAME, MB, MG, MR, PTR, NSAP-PTR, NXT, DNAME, NSEC; SOA, MINFO, RP, TALINK; MX, AFSDB, RT, KX, SVCB, HTTPS,
-LP; PX; SRV; DSYNC; SIG, RRSIG; and those of ``_NAME_FINDERS``.
+NS, MD, MF, CNAME, MB, MG, MR, PTR, NSAP-PTR, NXT, DNAME, NSEC, ALIAS; SOA, MINFO, RP, TALINK; MX, AFSDB, RT, KX, SVCB,
+HTTPS, LP; PX; SRV; DSYNC; SIG, RRSIG; and those of ``_NAME_FINDERS``.
 """
 _SIGNED_IN_LOWER_CASE = frozenset(
     {NS, 3, 4, CNAME, SOA, 7, 8, 9, PTR, 14, MX, 17, 18, 21, 24, 26, 30, 35, 36, SRV, DNAME}
@@ -236,7 +246,7 @@ def size_problem(rrset: RRset) -> str | None:
     count = len(rrset.rdatas)
     if count > RDATAS_MAX:
         return f"an RRset can hold at most {RDATAS_MAX} records, not {count}"
-    if count > 1 and rrset.type in (CNAME, DNAME, SOA):
+    if count > 1 and rrset.type in (CNAME, DNAME, SOA, ALIAS):
         return f"there can be only one {type_to_text(rrset.type)} at a name"
     records_bytes = count * _RECORD_HEAD_BYTES + sum(map(len, rrset.rdatas))
     if rrset.type == RRSIG:  # a response has only the signatures of one type
@@ -288,6 +298,8 @@ _FIXED_SIZES = {A: 4, AAAA: 16}
 
 def type_from_text(text: str) -> int:
     """Parse a type's mnemonic or ``TYPEnnn`` (RFC 3597 section 5). Raises ``BadRdata``."""
+    if text.upper() == "ALIAS":
+        return ALIAS
     try:
         return int(dns.rdatatype.from_text(text))
     except (dns.rdatatype.UnknownRdatatype, ValueError):
@@ -297,10 +309,17 @@ def type_from_text(text: str) -> int:
 @lru_cache(maxsize=1024)
 def type_to_text(type_: int) -> str:
     """Write a type as its mnemonic, or as ``TYPEnnn``."""
+    if type_ == ALIAS:
+        return "ALIAS"
     try:
         return dns.rdatatype.to_text(dns.rdatatype.RdataType.make(type_))
     except ValueError:
         return f"TYPE{type_}"
+
+
+def _syntax_of(type_: int) -> dns.rdatatype.RdataType:
+    """Return the type as which dnspython reads and writes the data. It does not know ALIAS."""
+    return dns.rdatatype.RdataType.make(CNAME if type_ == ALIAS else type_)
 
 
 class RecordReader(dns.tokenizer.Tokenizer):
@@ -352,9 +371,7 @@ class RecordReader(dns.tokenizer.Tokenizer):
         if type_ in _NAME_ONLY_TYPES and first.value != "\\#":
             names = [self.get_name(origin).to_wire() or b"" for _ in range(_NAME_ONLY_TYPES[type_])]
             return b"".join(names), self.get_eol_as_token().comment or ""
-        rdata = dns.rdata.from_text(
-            dns.rdataclass.IN, dns.rdatatype.RdataType.make(type_), self, origin, relativize=False
-        )
+        rdata = dns.rdata.from_text(dns.rdataclass.IN, _syntax_of(type_), self, origin, relativize=False)
         return rdata.to_wire() or b"", rdata.rdcomment or ""  # type: ignore[redundant-expr]
 
     def _read_ilnp(self) -> bytes:
@@ -432,9 +449,7 @@ def rdata_to_text(type_: int, rdata: bytes, origin: Name | None = None) -> str:
         return plain
     library_origin = None if origin is None else dnspython_name(origin)
     try:
-        parsed = dns.rdata.from_wire(
-            dns.rdataclass.IN, dns.rdatatype.RdataType.make(type_), rdata, 0, len(rdata)
-        )
+        parsed = dns.rdata.from_wire(dns.rdataclass.IN, _syntax_of(type_), rdata, 0, len(rdata))
         text = parsed.to_text(origin=library_origin, relativize=library_origin is not None)
     except (dns.exception.DNSException, ValueError):
         return _generic_text(rdata)

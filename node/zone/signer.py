@@ -377,7 +377,7 @@ class Signer:
         """Return the RRsets of a name without generated and hidden ones; of a delegation only NS and DS."""
         rrsets, is_delegated = [], False
         for rrset in nodes.get(name, NO_NODE).plain:
-            if rrset.type not in GENERATED_TYPES and not rrset.disabled:
+            if rrset.type not in GENERATED_TYPES and rrset.is_served:
                 rrsets.append(rrset)
                 is_delegated |= rrset.type == NS and name != self._zone
         if rrsets and self._is_hidden(nodes, name):
@@ -575,7 +575,7 @@ def _is_stale(node: NameNode) -> bool:
     """Return whether the signatures of removed records are left."""
     if node.get(RRSIG) is None or node.get(NSEC3) is not None:
         return False
-    return all(rrset.type in GENERATED_TYPES or rrset.disabled for rrset in node.plain)
+    return all(rrset.type in GENERATED_TYPES or not rrset.is_served for rrset in node.plain)
 
 
 @lru_cache(maxsize=1024)

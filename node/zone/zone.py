@@ -18,8 +18,8 @@ from node.zone.budget import charge
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, sort_key
 from node.zone.name_sequence import NameSequence
-from node.zone.name_tree import NO_NSEC3, NameNode, Nodes, Nsec3Tree, TreeEditor, split_trees
-from node.zone.rrset import CNAME, GENERATED_TYPES, MX, NS, NSEC, RRSIG, SOA, SRV, RRset
+from node.zone.name_tree import NO_NODE, NO_NSEC3, NameNode, Nodes, Nsec3Tree, TreeEditor, split_trees
+from node.zone.rrset import ALIAS, CNAME, GENERATED_TYPES, MX, NS, NSEC, RRSIG, SOA, SRV, RRset
 
 T = TypeVar("T")
 
@@ -168,6 +168,8 @@ class Zone(msgspec.Struct, frozen=True, omit_defaults=True):
     """Number of records, also disabled ones, without RRSIG, NSEC and NSEC3."""
     byte_count: int = 0
     """Length of all records without compression, with comments and ``REFERENCE_BYTES``."""
+    aliases: "Map[Name, RRset]" = Map()
+    """The enabled ALIAS records by name. They are in ``nodes``, too."""
 
     @property
     def is_signed(self) -> bool:
@@ -311,7 +313,19 @@ def with_edits(zone: Zone, editor: TreeEditor) -> Zone:
         nsec3_owners=split_trees(nodes)[1],
         record_count=zone.record_count + records_added - records_removed,
         byte_count=zone.byte_count + bytes_added - bytes_removed,
+        aliases=_change_aliases(zone.aliases, nodes, removed + added),
     )
+
+
+def _change_aliases(aliases: "Map[Name, RRset]", nodes: Nodes, changed: list[RRset]) -> "Map[Name, RRset]":
+    """Return ``Zone.aliases`` after a change; the same object if no ALIAS was added or removed."""
+    for name in [rrset.name for rrset in changed if rrset.type == ALIAS]:
+        alias = nodes.get(name, NO_NODE).get(ALIAS)
+        if alias is not None and not alias.disabled:
+            aliases = aliases.set(name, alias)
+        elif name in aliases:
+            aliases = aliases.delete(name)
+    return aliases
 
 
 def _measure(rrsets: list[RRset]) -> tuple[int, int]:

@@ -23,6 +23,8 @@ import msgspec
 from node.zone.fast_records import PlainReader
 from node.zone.name import Name, from_wire, is_within, relative_text, to_text
 from node.zone.rrset import (
+    AAAA,
+    ALIAS,
     BESIDE_CNAME,
     CNAME,
     NS,
@@ -30,6 +32,7 @@ from node.zone.rrset import (
     SOA,
     STRING_BYTES_MAX,
     TTL_MAX,
+    A,
     BadRdata,
     RecordReader,
     RRset,
@@ -497,6 +500,7 @@ class _ZoneFileParser:
     def contents(self) -> ZoneFileContents:
         """Build the RRsets that are valid."""
         self._check_cnames()
+        self._check_aliases()
         rrsets = []
         for number, ((name, type_), group) in enumerate(self.groups.items()):
             if number % PAUSE_LINES == 0:
@@ -543,6 +547,15 @@ class _ZoneFileParser:
                     f"{to_text(name)} cannot have a CNAME beside {', '.join(others)} (RFC 1034 section 3.6.2)"
                 )
                 self._add_problem(text, self.groups.pop((name, CNAME)).place)
+
+    def _check_aliases(self) -> None:
+        for name in [
+            name for (name, type_), group in self.groups.items() if type_ == ALIAS and not group.disabled
+        ]:
+            others = [type_to_text(type_) for type_ in (A, AAAA) if (name, type_) in self.groups]
+            if others:
+                text = f"{to_text(name)} cannot have an ALIAS beside {', '.join(others)}"
+                self._add_problem(text, self.groups.pop((name, ALIAS)).place)
 
     def _read_included(self, words: list[str], depth: int) -> None:
         """Parse the file of a $INCLUDE, then restore owner and origin (RFC 1035 section 5.1)."""

@@ -13,7 +13,6 @@ from node.state.model.command import (
     BatchCommand,
     ChangeZone,
     Command,
-    CommitImport,
     DeleteZone,
     PutService,
     StageImport,
@@ -100,7 +99,7 @@ def required_scopes(command: Command, state: State) -> Iterable[Need]:
 
 def _affected_zones(command: Command, state: State) -> list[Name | None]:
     """Return the zone of a command, or the zones in which its services are or would be. None stands for all zones."""
-    if isinstance(command, ZoneCommand | StageImport | CommitImport):
+    if isinstance(command, ZoneCommand | StageImport):
         return [command.zone]
     if isinstance(command, PutService):
         zone, present = command.service.zone, state.services.get(command.service.fqdn)

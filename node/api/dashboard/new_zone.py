@@ -19,7 +19,7 @@ from node.api.v1.service_rows import service_row
 from node.api.v1.services import put_service
 from node.api.v1.zones import put_zone
 from node.state.model.command import BatchCommand, Step
-from node.state.state import State
+from node.state.state import State, listed_services
 from node.util.text import split_list
 from node.zone.name import Name, plain, sort_key
 from node.zone.rrset import rdata_to_text, type_to_text
@@ -54,7 +54,7 @@ def post_new_zone(context: ApiContext, request: Request) -> Reply:
         return redirect_after(
             Proposal(BatchCommand(tuple(steps)), write_response), f"/zones/{url_part(plain(apex))}"
         )
-    new_services = [fqdn for fqdn in state.services if fqdn not in context.state().services]
+    new_services = [fqdn for fqdn in listed_services(state) if fqdn not in context.state().services]
     lines = []
     for rrset in state.zones[apex].iter_rrsets():
         if rrset.name in new_services:

@@ -28,7 +28,7 @@ from node.api.v1.service_rows import EndpointRow, ServiceSummary, full_row, serv
 from node.api.v1.services import SPANS, find_service
 from node.health.verdict import quorum
 from node.probe.history import Cell
-from node.state.state import Event, ServiceState, ZoneView
+from node.state.state import Event, ServiceState, ZoneView, listed_services
 from node.util.text import split_list
 from node.zone.name import plain, to_text
 
@@ -172,7 +172,7 @@ def list_services(context: ApiContext, request: Request) -> Reply:
     state = context.state()
 
     def show() -> Response:
-        names, after = page_of_names(state.services, request, read_limit(request, 200))
+        names, after = page_of_names(listed_services(state), request, read_limit(request, 200))
         rows = [service_row(state.services[name]) for name in names]
         return render_page(
             "services.html.j2", context, request, part="services", command="qdns service list",

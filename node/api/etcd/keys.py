@@ -32,6 +32,7 @@ from node.state.apply.leases import LEASE_S_MAX
 from node.state.state import State
 from node.zone.name import ROOT, BadName, Name, from_labels, from_text, iter_labels, to_text
 from node.zone.rrset import (
+    ALIAS,
     SOA,
     SRV,
     BadRdata,
@@ -226,6 +227,8 @@ def read_key(raw: str) -> Key:
         if type_ is None:
             labels.append(_read_label(raw, step))
             continue
+        if type_ == ALIAS:
+            raise EtcdProblem(INVALID_FIELD, f"/{raw}: this API has no ALIAS records; use /v1 or qdns record")
         behind = steps[position + 1 :]
         if len(behind) > 1:
             raise EtcdProblem(INVALID_FIELD, f"/{raw}: behind the type {step} comes one step at most")

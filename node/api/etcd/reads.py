@@ -143,7 +143,7 @@ class KeyTree:
         if node is None:
             return 0, []
         assert zone is not None
-        shown = [rrset for rrset in own_rrsets(self._state, zone, name) if not rrset.disabled]
+        shown = [rrset for rrset in own_rrsets(self._state, zone, name) if rrset.is_served]
         return node.index, [self._rrset_node(zone.name, rrset, node.index) for rrset in shown]
 
     def _children(self, name: Name) -> list[Name]:

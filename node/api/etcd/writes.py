@@ -26,7 +26,7 @@ from node.state.model.command_types import DeleteRRset, LeaseRequest, Prerequisi
 from node.state.state import Accepted, Refused, State
 from node.zone.lease import SUBTREE, LeaseKey
 from node.zone.name import ROOT, Name, from_labels, is_within, iter_labels, to_text
-from node.zone.rrset import NS, SOA, comparable_rdatas, make_rrset
+from node.zone.rrset import ALIAS, NS, SOA, comparable_rdatas, make_rrset
 
 HELIXDNS_TTL = 5
 """The DNS TTL of new RRsets in seconds; HelixDNS gives it to all responses. etcd's ``ttl`` is a lease, not a DNS TTL."""
@@ -311,6 +311,9 @@ def _delete_directory(context: ApiContext, key: Key, form: Form, *, is_empty: bo
         changes.append(DeleteRRset(key.name, key.type))
     else:
         for name in context.order.below(zone, key.name):
+            if zone.get(name, ALIAS) is not None:
+                text = f"{key}: it holds the ALIAS {to_text(name)}; delete that with qdns record remove"
+                raise EtcdProblem(keys.ROOT_READ_ONLY, text)
             kept_types = (SOA, NS) if name == zone.name else ()
             rrsets = own_rrsets(state, zone, name)
             changes += [DeleteRRset(name, rrset.type) for rrset in rrsets if rrset.type not in kept_types]

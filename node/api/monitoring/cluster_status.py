@@ -40,7 +40,7 @@ from node.api.v1.zone_rows import ZoneSummary
 from node.metrics.counters import ProbeSummary
 from node.state.model.command import Member
 from node.state.node_tags import decode
-from node.state.state import State, ZoneView, is_served
+from node.state.state import State, ZoneView, is_served, listed_services
 from node.util.faults import faults
 from node.zone.name import plain
 from node.zone.zone import sort_names
@@ -241,7 +241,9 @@ def build_status(context: ApiContext, answers: Mapping[str, PeerAnswer]) -> Clus
         state_digest=own.state_digest or "",
         format=LogFormats(present=state.format, newest=newest, blocked_by=list(blocked_by)),
         nodes=[readable_row(state, row) for row in nodes],
-        services=[service_row(state.services[fqdn]) for fqdn in until_cancelled(sort_names(state.services))],
+        services=[
+            service_row(state.services[fqdn]) for fqdn in until_cancelled(sort_names(listed_services(state)))
+        ],
         pushes=pushes,
         zones=[
             ZoneSummary(

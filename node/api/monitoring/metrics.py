@@ -16,7 +16,7 @@ from node.api.v1.push import TARGETS
 from node.api.v1.rows import Row
 from node.api.v1.service_rows import ServiceSummary, service_row
 from node.metrics.counters import Histogram
-from node.state.state import State
+from node.state.state import ServiceState, State, listed_services
 from node.zone.name import Name, plain, sort_key
 
 if TYPE_CHECKING:
@@ -250,17 +250,18 @@ def _request_seconds(answers: Mapping[str, Any]) -> Metric:
 def _state_metrics(context: ApiContext) -> Iterator[Metric]:
     """Yield what this node has applied."""
     state = context.state()
-    services, pushes = _first_services(state), TARGETS.show_all(context, state)
+    listed = listed_services(state)
+    services, pushes = _first_services(listed), TARGETS.show_all(context, state)
     shown = sum(len(service.endpoints) for service in services)
-    count = sum(len(stored.endpoints) for stored in state.services.values())
+    count = sum(len(stored.endpoints) for stored in listed.values())
     yield _gauge("zones", "Zones.", len(state.zones))
     yield _gauge("rrsets", "RRsets of all zones.", sum(zone.rrset_count for zone in state.zones.values()))
-    yield _gauge("services", "Services.", len(state.services))
+    yield _gauge("services", "Services.", len(listed))
     yield _gauge("endpoints", "Endpoints of all services.", count)
     yield _gauge("push_targets", "Push targets.", len(state.targets))
     omitted = {
         "zone": max(0, len(state.zones) - ZONES_MAX),
-        "service": len(state.services) - len(services),
+        "service": len(listed) - len(services),
         "endpoint": count - shown,
         "target": max(0, len(pushes) - TARGETS_MAX),
     }
@@ -286,14 +287,14 @@ def _state_metrics(context: ApiContext) -> Iterator[Metric]:
     yield from _push_metrics(state, pushes[:TARGETS_MAX])
 
 
-def _first_services(state: State) -> list[ServiceSummary]:
+def _first_services(services: Mapping[Name, ServiceState]) -> list[ServiceSummary]:
     """Return the first services that together have at most ``ENDPOINTS_MAX`` endpoints."""
     rows, left = [], ENDPOINTS_MAX
-    for fqdn in _first(state.services, ENDPOINTS_MAX):
-        left -= len(state.services[fqdn].endpoints)
+    for fqdn in _first(services, ENDPOINTS_MAX):
+        left -= len(services[fqdn].endpoints)
         if left < 0:
             break
-        rows.append(service_row(state.services[fqdn]))
+        rows.append(service_row(services[fqdn]))
     return rows
 
 

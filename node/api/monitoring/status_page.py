@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from itertools import takewhile
 
-from node.state.state import Event, ServiceState, State, events_since_ms, newest_events
+from node.state.state import Event, ServiceState, State, events_since_ms, is_service, newest_events
 from node.zone.name import Name, to_text
 
 SPAN_MS = 30 * 86_400_000
@@ -46,7 +46,7 @@ def _statuses(state: State, services: Mapping[str, Name], now_ms: int) -> list[P
     events = _events_by_service(state, set(map(to_text, services.values())), since_ms)
     rows = []
     for title, fqdn in services.items():
-        stored = state.services.get(fqdn)
+        stored = state.services[fqdn] if is_service(state, fqdn) else None
         if stored is None or _is_undecided(stored):
             rows.append(PublicStatus(title, "unknown" if stored is None else _word(stored), None, 0))
             continue

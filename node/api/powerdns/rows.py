@@ -20,11 +20,11 @@ from node.api.http.problem_details import Problem
 from node.api.http.request_body import Body
 from node.api.name_order import NameOrder
 from node.health.service import Endpoint, Service, canonical_address
-from node.state.apply.signing import own_rrsets
+from node.state.apply.signing import find_own_rrset, own_rrsets
 from node.state.apply.zones import CHANGES_MAX
 from node.state.model.command import ChangeZone, Command, PutService
 from node.state.model.command_types import AddRdatas, Change, DeleteRRset, PutRRset, RemoveRdatas
-from node.state.state import ServiceState, State
+from node.state.state import ServiceState, State, is_service, listed_services
 from node.zone.name import Name, plain, to_text
 from node.zone.rrset import (
     AAAA,
@@ -114,8 +114,8 @@ def build_command(state: State, zone: Name, given: Sequence[RRsetChange], identi
     changes: list[Change] = []
     services: dict[Name, Service] = {}
     for position, rrset_change in enumerate(given):
-        name, type_ = read_name(rrset_change.name), _read_type(rrset_change)
-        stored = state.services.get(name) if type_ in (A, AAAA) else None
+        name, type_ = read_name(rrset_change.name), read_type(rrset_change.type)
+        stored = state.services[name] if type_ in (A, AAAA) and is_service(state, name) else None
         if stored is None:
             changes.append(_change(state, zone, rrset_change, name, type_, f"/rrsets/{position}"))
             continue
@@ -131,24 +131,18 @@ def build_command(state: State, zone: Name, given: Sequence[RRsetChange], identi
 def read_rrset(state: State, zone: Name, rrset_change: RRsetChange, position: int) -> RRset:
     """Return an RRset of a new zone. Raises ``Problem``."""
     change = _change(
-        state, zone, rrset_change, read_name(rrset_change.name), _read_type(rrset_change), f"/rrsets/{position}"
+        state,
+        zone,
+        rrset_change,
+        read_name(rrset_change.name),
+        read_type(rrset_change.type),
+        f"/rrsets/{position}",
     )
     if isinstance(change, PutRRset):
         return change.rrset
     raise Problem(
         "invalid", f"{rrset_change.name} {rrset_change.type}: a new zone starts with records, not with changes"
     )
-
-
-def _read_type(rrset_change: RRsetChange) -> int:
-    """Read a record type. Raises ``Problem``, also for ALIAS, which only PowerDNS has."""
-    if rrset_change.type.upper() == "ALIAS":
-        raise Problem(
-            "invalid",
-            f"{rrset_change.name}: ALIAS records are not supported",
-            "use a CNAME record, or A and AAAA records",
-        )
-    return read_type(rrset_change.type)
 
 
 def _require_change_type(rrset_change: RRsetChange, where: str) -> None:
@@ -161,7 +155,7 @@ def _require_change_type(rrset_change: RRsetChange, where: str) -> None:
 def _change(state: State, zone: Name, rrset_change: RRsetChange, name: Name, type_: int, where: str) -> Change:
     change_type = rrset_change.changetype.upper()
     records = rrset_change.records or []
-    present = state.zones[zone].get(name, type_) if zone in state.zones else None
+    present = find_own_rrset(state, state.zones[zone], name, type_) if zone in state.zones else None
     # Without the key ``records``, only the comments change. An empty list deletes the RRset.
     if change_type == "REPLACE" and rrset_change.records is None and present is not None:
         return PutRRset(msgspec.structs.replace(present, comment=_comment(rrset_change, present)))
@@ -295,7 +289,7 @@ def zone_row(zone: Zone) -> Row:
 
 def iter_rrset_rows(state: State, order: NameOrder, zone: Zone) -> Iterator[Row]:
     """Show every RRset of a zone in canonical order, those of services with all their endpoints."""
-    services = {name for name, stored in state.services.items() if stored.service.zone == zone.name}
+    services = {name for name, stored in listed_services(state).items() if stored.service.zone == zone.name}
     for name in order.after(zone, None):
         services.discard(name)
         yield from name_rows(state, zone, name)
@@ -306,7 +300,7 @@ def iter_rrset_rows(state: State, order: NameOrder, zone: Zone) -> Iterator[Row]
 
 def name_rows(state: State, zone: Zone, name: Name) -> Iterator[Row]:
     """Show the RRsets of one name."""
-    stored = state.services.get(name)
+    stored = state.services[name] if is_service(state, name) else None
     for rrset in own_rrsets(state, zone, name):
         if stored is None or rrset.type not in (A, AAAA):
             yield _rrset_row(rrset)

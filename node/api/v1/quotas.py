@@ -34,6 +34,7 @@ class ZoneQuotaBody(Body):
     bytes: _Limit | None = None
     services: _Limit | None = None
     endpoints: _Limit | None = None
+    aliases: _Limit | None = None
     leases: _Limit | None = None
     class_records: _Limit | None = None
 

@@ -30,11 +30,11 @@ from node.api.v1.responses import object_response, propose_write, write_response
 from node.state.apply.signing import find_own_rrset, own_rrsets
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import AddRdatas, Change, DeleteRRset, LeaseRequest, PutRRset, RemoveRdatas
-from node.state.state import State
+from node.state.state import State, is_alias, is_service
 from node.util.text import Glob
 from node.zone.lease import LeaseKey
 from node.zone.name import BadName, Name, from_text, plain, to_text
-from node.zone.rrset import AAAA, TXT, A, RRset, make_rrset, rdata_to_text, type_to_text
+from node.zone.rrset import AAAA, ALIAS, CNAME, TXT, A, RRset, make_rrset, rdata_to_text, type_to_text
 from node.zone.zone import Zone
 
 
@@ -105,6 +105,7 @@ class RRsetRow(Struct):
     lease_s: int | None = None
     lease_left_s: float | None = None
     record_leases: list[RecordLease] = []
+    addresses: Annotated[list[str] | UnsetType, doc("for an ALIAS: the addresses in answers now")] = UNSET
 
 
 def rrset_row(state: State, rrset: RRset, index: int) -> RRsetRow:
@@ -116,7 +117,7 @@ def rrset_row(state: State, rrset: RRset, index: int) -> RRsetRow:
         rdatas=[rdata_to_text(rrset.type, rdata) for rdata in rrset.rdatas],
         comment=rrset.comment,
         disabled=rrset.disabled,
-        managed_by=plain(rrset.name) if rrset.type in (A, AAAA) and rrset.name in state.services else None,
+        managed_by=plain(rrset.name) if rrset.type in (A, AAAA) and is_service(state, rrset.name) else None,
         index=index,
     )
 
@@ -222,7 +223,18 @@ class RRsetWritten(Written):
     rdatas: Annotated[list[str] | UnsetType, doc("the records of the request, as they were understood")] = UNSET
 
 
-@Route("PUT", "/v1/zones/{zone}/rrsets/{name}/{type}", "records:write", RRsetBody, returns=RRsetWritten)
+@Route(
+    "PUT",
+    "/v1/zones/{zone}/rrsets/{name}/{type}",
+    "records:write",
+    RRsetBody,
+    returns=RRsetWritten,
+    query=(
+        Parameter(
+            "replace", FLAG, "true: also delete the A, AAAA, CNAME or ALIAS records that exclude this type"
+        ),
+    ),
+)
 def put_rrset(context: ApiContext, request: Request) -> Proposal:
     """Replace an RRset."""
     zone, name, type_ = _write_target(context, request)
@@ -231,8 +243,23 @@ def put_rrset(context: ApiContext, request: Request) -> Proposal:
     rrset = make_rrset(name, type_, ttl, names.read_rdatas(type_, body.rdatas, zone, "/rdatas"))
     rrset = msgspec.structs.replace(rrset, comment=body.comment, disabled=body.disabled)
     lease = () if body.lease_s is None else (LeaseRequest(LeaseKey(zone, name, type_), body.lease_s),)
-    command = ChangeZone(zone, (PutRRset(rrset),), leases=lease)
+    rivals = _delete_rivals(context.state(), zone, rrset) if read_flag(request, "replace") else []
+    command = ChangeZone(zone, (PutRRset(rrset), *rivals), leases=lease)
     return _propose(context, request, command, name, type_)
+
+
+_RIVALS = {A: (CNAME, ALIAS), AAAA: (CNAME, ALIAS), CNAME: (A, AAAA, ALIAS), ALIAS: (A, AAAA, CNAME)}
+"""The ways to give a name addresses, each with the types that it excludes."""
+
+
+def _delete_rivals(state: State, zone: Name, rrset: RRset) -> list[DeleteRRset]:
+    """Return the deletions that make room for an RRset. Raises ``Problem``."""
+    if rrset.type not in _RIVALS:
+        raise Problem(
+            "invalid", f"only A, AAAA, CNAME and ALIAS replace each other, not {type_to_text(rrset.type)}"
+        )
+    present = [type_ for type_ in _RIVALS[rrset.type] if _find_rrset(state, zone, rrset.name, type_)]
+    return [DeleteRRset(rrset.name, type_) for type_ in present]
 
 
 @Route("DELETE", "/v1/zones/{zone}/rrsets/{name}/{type}", "records:write")
@@ -303,6 +330,8 @@ def present_row(context: ApiContext, state: State, zone: Name, name: Name, type_
 
 def _row(context: ApiContext, state: State, zone: Name, rrset: RRset, index: int) -> RRsetRow:
     row = rrset_row(state, rrset, index)
+    if rrset.type == ALIAS and not rrset.disabled:
+        row.addresses = _alias_addresses(state, state.zones[zone], rrset.name)
     if not state.leases:
         return row
     rrset_lease = lease_left_s(context, state, LeaseKey(zone, rrset.name, rrset.type))
@@ -315,6 +344,11 @@ def _row(context: ApiContext, state: State, zone: Name, rrset: RRset, index: int
             text = rdata_to_text(rrset.type, rdata)
             row.record_leases.append(RecordLease(text, lease_s, round(left_s, 1)))
     return row
+
+
+def _alias_addresses(state: State, zone: Zone, name: Name) -> list[str]:
+    rrsets = [zone.get(name, type_) for type_ in (A, AAAA)] if is_alias(state, name) else []
+    return [rdata_to_text(rrset.type, rdata) for rrset in rrsets if rrset is not None for rdata in rrset.rdatas]
 
 
 def _write_target(context: ApiContext, request: Request) -> tuple[Name, Name, int]:

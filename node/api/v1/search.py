@@ -22,7 +22,7 @@ from node.api.http.routes import LIMIT, Route
 from node.state.apply.classes import iter_class_rrsets
 from node.state.apply.health_evaluation import current_selection
 from node.state.apply.signing import own_rrsets
-from node.state.state import ServiceState, State
+from node.state.state import ServiceState, State, listed_services
 from node.util.addresses import Network
 from node.util.text import PATTERN_CHARACTERS_MAX
 from node.zone.name import BadName, Name, from_text, iter_labels, plain, sort_key, to_text
@@ -184,7 +184,7 @@ class SearchMatch(Struct):
 
 def search(state: State, query: SearchQuery) -> Iterator[SearchMatch]:
     """Yield matching endpoints, zones and records, each in the order of their names."""
-    for fqdn in sorted(state.services, key=sort_key):
+    for fqdn in sorted(listed_services(state), key=sort_key):
         yield from _service_rows(state.services[fqdn], query)
     zones = [state.zones[name] for name in sort_names(until_cancelled(state.zones))]
     if query.network is None and query.type is None:

@@ -40,6 +40,8 @@ from node.health.check import describe_check
 from node.health.service import Endpoint, Service, Simulated, canonical_address, find_endpoint, service_problem
 from node.health.verdict import HealthVerdict
 from node.probe.history import Cell
+from node.state.apply.aliases import target_of
+from node.state.apply.signing import find_own_rrset
 from node.state.changes.simulation import Comparison, Withdrawal, simulate
 from node.state.model.command import (
     BatchCommand,
@@ -51,10 +53,10 @@ from node.state.model.command import (
 )
 from node.state.model.command_types import DeleteRRset, Prerequisite
 from node.state.model.token_scopes import Need, allows
-from node.state.state import ServiceState, State
+from node.state.state import ServiceState, State, is_alias, is_service, listed_services
 from node.util.fields import options, to_data
 from node.zone.name import Name, plain
-from node.zone.rrset import AAAA, CNAME, A, RRset
+from node.zone.rrset import AAAA, ALIAS, CNAME, A, RRset
 
 
 @Route(
@@ -78,7 +80,7 @@ def _page(state: State, request: Request) -> Response:
     verdict, published = request.query.get("verdict"), query_params.read_flag(request, "published")
     matching = [
         fqdn
-        for fqdn in query_params.filter_by_name(request, state.services, plain)
+        for fqdn in query_params.filter_by_name(request, listed_services(state), plain)
         if published in (None, bool(state.services[fqdn].published))
         and (
             verdict is None
@@ -109,7 +111,7 @@ def get_service(context: ApiContext, request: Request) -> Response:
         Parameter(
             "replace_records",
             FLAG,
-            "true: the service replaces the A, AAAA and CNAME records of its name. Without endpoints in the body, their addresses become its endpoints",
+            "true: the service replaces the A, AAAA, CNAME and ALIAS records of its name. Without endpoints in the body, their addresses become its endpoints",
         ),
     ),
 )
@@ -118,7 +120,7 @@ def put_service(context: ApiContext, request: Request) -> Proposal:
     fqdn = read_name(request.values["fqdn"])
     state = context.state()
     service = _read_service(state, fqdn, _with_file_keys(read_object(request)))
-    stored = state.services.get(fqdn)
+    stored = state.services[fqdn] if is_service(state, fqdn) else None
     is_replacing = query_params.read_flag(request, "replace_records")
     records = _conflicting_records(state, service) if is_replacing and stored is None else []
     if is_replacing and not service.endpoints:
@@ -182,17 +184,18 @@ def _refuse_conflicts(state: State, service: Service, before: Service | None) ->
 
 
 def _conflicting_records(state: State, service: Service) -> list[RRset]:
-    """Return the A, AAAA and CNAME records of a service's name, which conflict with the service."""
+    """Return the A, AAAA, CNAME and ALIAS records of a service's name, which conflict with the service."""
     zone = state.zones.get(service.zone)
     if zone is None:
         return []
-    rrsets = [zone.get(service.fqdn, type_) for type_ in (A, AAAA, CNAME)]
+    rrsets = [find_own_rrset(state, zone, service.fqdn, type_) for type_ in (A, AAAA, CNAME, ALIAS)]
     return [rrset for rrset in rrsets if rrset is not None]
 
 
 def _addresses_of(rrset: RRset) -> list[str]:
-    is_answered = rrset.type != CNAME and not rrset.disabled
-    return [str(ip_address(rdata)) for rdata in rrset.rdatas] if is_answered else []
+    if rrset.type == CNAME or rrset.disabled:
+        return []
+    return [target_of(rrset)] if rrset.type == ALIAS else [str(ip_address(rdata)) for rdata in rrset.rdatas]
 
 
 @Route(
@@ -265,12 +268,15 @@ def delete_endpoint(context: ApiContext, request: Request) -> Proposal:
 
 
 def _show(fqdn: Name, state: State) -> ServiceRow | None:
-    return full_row(state.services[fqdn]) if fqdn in state.services else None
+    return full_row(state.services[fqdn]) if is_service(state, fqdn) else None
 
 
 def find_service(state: State, text: str) -> ServiceState:
     """Return the service with this name. Raises ``Problem``."""
     fqdn = read_name(text)
+    if is_alias(state, fqdn):
+        detail = f"{plain(fqdn)} is an ALIAS record, not a service"
+        raise Problem("not_found", detail, f"qdns record get {plain(fqdn)} ALIAS")
     stored = state.services.get(fqdn)
     if stored is None:
         raise Problem("not_found", f"there is no service {plain(fqdn)}", "qdns service list")

@@ -10,6 +10,7 @@ from functools import partial
 from itertools import chain, islice
 from uuid import uuid4
 
+import msgspec
 from msgspec import UNSET, Struct, UnsetType
 from starlette.responses import Response
 
@@ -38,12 +39,12 @@ from node.state.model.command import ChangeZone, Command, CommitImport, PutZone,
 from node.state.model.command_types import Change, DeleteRRset, PutRRset
 from node.state.model.token_scopes import Need, includes_in_zone
 from node.state.shares import client_of
-from node.state.state import Accepted, Refused, State, is_served, is_signed_elsewhere
+from node.state.state import Accepted, Refused, State, is_alias, is_served, is_service, is_signed_elsewhere
 from node.zone.check import check_zone, iter_signing_findings
 from node.zone.diff import RRsetDifference, iter_diff_lines, zone_differences
 from node.zone.lease import SUBTREE, LeaseKey
 from node.zone.name import Name, iter_ancestors, plain
-from node.zone.rrset import AAAA, GENERATED_TYPES, RRSIG, SOA, A, RRset, type_to_text
+from node.zone.rrset import AAAA, ALIAS, GENERATED_TYPES, RRSIG, SOA, A, RRset, type_to_text
 from node.zone.serial import is_newer
 from node.zone.signatures import Finding
 from node.zone.signer import SIGNING_TYPES
@@ -163,7 +164,7 @@ class ImportPlan:
 
     def commit(self, import_id: str, parts: int) -> CommitImport:
         """Return the command that applies the staged changes."""
-        return CommitImport(import_id, self.zone, parts, self.serial)
+        return CommitImport(self.zone, import_id, parts, self.serial)
 
 
 class GeneratedRecords:
@@ -269,7 +270,7 @@ def _plan(state: State, apex: Name, rrsets: tuple[RRset, ...], findings: tuple[s
     create = None if zone is not None else new_zone_settings(rrsets, apex)
     is_signed = any(rrset.type == RRSIG and rrset.name == apex for rrset in rrsets)
     is_left_alone = _unmanaged_filter(state, apex, is_signed=is_signed)
-    present = Zone(apex, 0) if zone is None else _with_own_apex(state, zone)
+    present = Zone(apex, 0) if zone is None else _with_own_records(state, zone)
     kept = [] if zone is None or is_signed else _kept_rrsets(state, zone, rrsets)
     differences = zone_differences(present, [*rrsets, *kept], is_left_alone, _pause, is_signed=is_signed)
     if zone is not None and differences:
@@ -288,7 +289,7 @@ def _plan(state: State, apex: Name, rrsets: tuple[RRset, ...], findings: tuple[s
 def _iter_shadowed(state: State, rrsets: tuple[RRset, ...]) -> Iterator[str]:
     """Yield a finding for each address RRset of a file whose name belongs to a service."""
     for rrset in rrsets if state.services else ():
-        if rrset.type in (A, AAAA) and rrset.name in state.services:
+        if rrset.type in (A, AAAA) and is_service(state, rrset.name):
             yield str(
                 Finding("warning", rrset.name, rrset.type, "is left out: a service answers for this name")
             )
@@ -301,11 +302,13 @@ def _kept_rrsets(state: State, zone: Zone, given: tuple[RRset, ...]) -> list[RRs
     return [rrset for rrset in kept if (rrset.name, rrset.type) not in places]
 
 
-def _with_own_apex(state: State, zone: Zone) -> Zone:
-    """Return the zone without the keys that the cluster signs it with."""
+def _with_own_records(state: State, zone: Zone) -> Zone:
+    """Return the zone without the keys that the cluster signs it with, and without the addresses of ALIAS records."""
     signing = state.signing.get(zone.name)
     types = () if signing is None else signing.own_records(zone.name)
     own = [Replacement(zone.name, type_, find_own_rrset(state, zone, zone.name, type_)) for type_ in types]
+    for name in zone.aliases:
+        own += [Replacement(name, type_, None) for type_ in (A, AAAA) if is_alias(state, name)]
     return with_served_rrsets(zone, own) if own else zone
 
 
@@ -329,7 +332,7 @@ def _unmanaged_filter(state: State, apex: Name, *, is_signed: bool) -> Callable[
     is_signed_here = apex in state.signing
 
     def is_left_alone(name: Name, type_: int) -> bool:
-        if (is_signed_here and type_ in GENERATED_TYPES) or (type_ in (A, AAAA) and name in state.services):
+        if (is_signed_here and type_ in GENERATED_TYPES) or (type_ in (A, AAAA) and is_service(state, name)):
             return True
         if not has_leases:
             return False
@@ -359,14 +362,23 @@ ATTEMPTS_MAX = 3
 _PAUSE_S = 0.0005
 
 
-@Route("GET", "/v1/zones/{zone}/file", "read")
+@Route(
+    "GET",
+    "/v1/zones/{zone}/file",
+    "read",
+    query=(
+        Parameter("flatten", FLAG, "true: write the present addresses of an ALIAS, and the ALIAS as a comment"),
+    ),
+)
 def get_file(context: ApiContext, request: Request) -> Download:
     """Show a zone as a zone file."""
     state = context.state()
     zone = named_zone(state, request.values["zone"])
+    is_flat = read_flag(request, "flatten")
 
     def pieces() -> Iterator[bytes]:
-        for line in iter_lines(_iter_ordered(context, state, zone), zone.name):
+        rrsets = _iter_ordered(context, state, zone)
+        for line in iter_lines(_flatten(state, zone, rrsets) if is_flat else rrsets, zone.name):
             yield line.encode()
 
     file_name = f"{plain(zone.name) if len(zone.name) > 1 else 'root'}.zone"
@@ -381,6 +393,17 @@ def _iter_ordered(context: ApiContext, state: State, zone: Zone) -> Iterator[RRs
         for rrset in own_rrsets(state, zone, name):
             if rrset != soa:
                 yield rrset
+
+
+def _flatten(state: State, zone: Zone, rrsets: Iterator[RRset]) -> Iterator[RRset]:
+    """Disable each ALIAS, which makes it a comment, and add its addresses."""
+    for rrset in rrsets:
+        if rrset.type != ALIAS:
+            yield rrset
+            continue
+        yield msgspec.structs.replace(rrset, disabled=True)
+        if is_alias(state, rrset.name):
+            yield from filter(None, (zone.get(rrset.name, type_) for type_ in (A, AAAA)))
 
 
 class FindingRow(Struct):
@@ -417,6 +440,7 @@ def finding_rows(state: State, zone: Zone) -> list[FindingRow]:
     findings = check_zone(zone.iter_rrsets(), zone.name, _pause, now_s=int(time.time()))
     if zone.name in state.signing:
         findings += iter_signing_findings(zone.iter_rrsets(), zone.name)
+    findings += islice(_iter_empty_aliases(state, zone), FINDINGS_SHOWN_MAX)
     return [
         FindingRow(
             level=finding.level,
@@ -426,6 +450,16 @@ def finding_rows(state: State, zone: Zone) -> list[FindingRow]:
         )
         for finding in findings
     ]
+
+
+def _iter_empty_aliases(state: State, zone: Zone) -> Iterator[Finding]:
+    for name in sorted(zone.aliases):
+        if not is_alias(state, name):
+            yield Finding(
+                "warning", name, ALIAS, "has no effect in a secondary zone: let the primary send addresses"
+            )
+        elif zone.get(name, A) is None and zone.get(name, AAAA) is None:
+            yield Finding("warning", name, ALIAS, "its target has no address now")
 
 
 def require_zone_scope(request: Request) -> None:

@@ -26,7 +26,17 @@ from node.cli.zone_files import ZONE_FILE_TYPE
 from node.dns_client import BadResponse, build_query, exchange_udp, rcode_to_text, read_response
 from node.util.text import pluralize
 from node.zone.name import Name, from_text
-from node.zone.rrset import GENERATED_TYPES, NS, SOA, dnspython_name, lowercase_names, rdata_to_text
+from node.zone.rrset import (
+    AAAA,
+    ALIAS,
+    GENERATED_TYPES,
+    NS,
+    SOA,
+    A,
+    dnspython_name,
+    lowercase_names,
+    rdata_to_text,
+)
 from node.zone.serial import is_newer
 from node.zone.zone_file import open_text, parse
 
@@ -188,8 +198,14 @@ def _questions(
         transferred = {(rrset.name, int(rrset.rdtype)) for rrset in iter_transfer(address, zone, key)}
     except (dns.exception.DNSException, OSError, EOFError, ValueError) as error:
         names = {name for name, type_ in ours if type_ not in GENERATED_TYPES}
-        return ours | set(product(names, _COMMON_TYPES)), transfer_error(error)
-    return ours | transferred, ""
+        return _with_alias_addresses(ours) | set(product(names, _COMMON_TYPES)), transfer_error(error)
+    return _with_alias_addresses(ours | transferred), ""
+
+
+def _with_alias_addresses(questions: set[Question]) -> set[Question]:
+    """Ask for A and AAAA in place of an ALIAS, which no server shows."""
+    aliases = {(name, type_) for name, type_ in questions if type_ == ALIAS}
+    return (questions - aliases) | {(name, type_) for name, _ in aliases for type_ in (A, AAAA)}
 
 
 async def _compare(theirs: _Server, ours: _Server, questions: list[Question]) -> list[Json]:

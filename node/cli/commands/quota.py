@@ -92,6 +92,7 @@ def list_quotas(session: Session) -> None:
 @click.option("--bytes", type=Size(), metavar="SIZE", help="Size of a zone, with signatures and comments.")
 @click.option("--services", type=_COUNT, metavar="N", help="Services of a zone.")
 @click.option("--endpoints", type=_COUNT, metavar="N", help="Endpoints of all services of a zone.")
+@click.option("--aliases", type=_COUNT, metavar="N", help="ALIAS records of a zone.")
 @click.option("--leases", type=_COUNT, metavar="N", help="Leases of a zone.")
 @click.option("--class-records", type=_COUNT, metavar="N", help="Records of a zone for client classes.")
 @click.option(

@@ -20,7 +20,7 @@ from node.cli.session import Session
 if TYPE_CHECKING:
     from node.cli.client import Client
 
-_ONE_FIELD = ("A", "AAAA", "CNAME", "DNAME", "NS", "PTR", "TXT", "SPF")
+_ONE_FIELD = ("A", "AAAA", "ALIAS", "CNAME", "DNAME", "NS", "PTR", "TXT", "SPF")
 _SET = "qdns record set www.example.org A 192.0.2.1 192.0.2.2 --ttl 60"
 _FOR = click.option(
     "--for",
@@ -54,6 +54,8 @@ def note(rrset: Json) -> str:
         parts.append(f"not answered: {rrset['problem']}")
     if rrset.get("managed_by"):
         parts.append(f"service {rrset['managed_by']}")
+    if "addresses" in rrset:
+        parts.append(f"now {' '.join(rrset['addresses']) or 'without addresses'}")
     if rrset.get("disabled"):
         parts.append("disabled")
     if rrset.get("lease_s"):
@@ -140,6 +142,7 @@ def get_record(
 @click.option("--ttl", type=Duration(), metavar="TIME", help="TTL (present TTL, or the zone's default).")
 @click.option("--comment", metavar="TEXT", help="Comment, not shown in DNS.")
 @click.option("--disabled", is_flag=True, help="Store the records without publishing them.")
+@click.option("--replace", is_flag=True, help="Delete conflicting A, AAAA, CNAME or ALIAS records.")
 @click.option("--lease", type=Duration(), metavar="TIME", help="Time until the records expire (never).")
 @_ZONE
 @_FOR
@@ -153,6 +156,7 @@ def set_record(
     ttl: float | None,
     comment: str | None,
     disabled: bool,
+    replace: bool,
     lease: float | None,
     zone: str | None,
     class_name: str | None,
@@ -161,7 +165,10 @@ def set_record(
     """Replace all records of a name and type.
 
     With --lease the records expire on all nodes after that time, unless they are set again before.
+    The type ALIAS gives a name the addresses of a host name, also at the top of a zone.
     """
+    if replace and class_name:
+        raise usage("--replace does not work with --for", "remove the other records of the class first")
     before = session.client.find(_path(zone, name, type_, class_name))
     kept_ttl = before["ttl"] if before is not None else None
     chosen_ttl = int(ttl) if ttl is not None else kept_ttl
@@ -173,7 +180,8 @@ def set_record(
         body["lease_s"] = math.ceil(lease)
         if chosen_ttl is not None:  # for the output only: the node limits the TTL to half of the lease
             chosen_ttl = min(chosen_ttl, max(1, math.ceil(lease) // 2))
-    reply = session.client.write("PUT", _path(zone, name, type_, class_name), body, reason=reason)
+    path = _path(zone, name, type_, class_name) + ("?replace=true" if replace else "")
+    reply = session.client.write("PUT", path, body, reason=reason)
     ttl_text = "" if chosen_ttl is None else str(chosen_ttl)
     shown = f"{_dotted(name)} {ttl_text} {type_.upper()} {_stored(reply, class_name)}"
     notes = [_lease_note(lease, before), _text_note(type_, values)]

@@ -164,21 +164,23 @@ def _with_includes(session: Session, path: Path, text: str, zone: str) -> str:
 @click.command("export", cls=Command, example="qdns zone export example.org > example.org.zone")
 @click.argument("zone", shell_complete=complete_zones)
 @click.argument("file", type=click.Path(path_type=Path, allow_dash=True), default="-")
+@click.option("--flatten", is_flag=True, help="Write an ALIAS as its present A and AAAA records.")
 @client_options
-def export_zone(session: Session, zone: str, file: Path) -> None:
+def export_zone(session: Session, zone: str, file: Path, flatten: bool) -> None:
     """Write a zone file.
 
     FILE is replaced in one step. Comments of RRsets are written behind their records, and disabled RRsets as comments; an
-    import reads both back.
+    import reads both back. Use --flatten for servers that do not know ALIAS records.
     """
+    path = f"{_path(zone)}/file" + ("?flatten=true" if flatten else "")
     if is_standard_output(file):
         stream = sys.stdout.buffer
-        session.client.download(f"{_path(zone)}/file", stream.write, content_type=ZONE_FILE_TYPE)
+        session.client.download(path, stream.write, content_type=ZONE_FILE_TYPE)
         stream.flush()
         return
     try:
         with replacing(file) as opened:
-            session.client.download(f"{_path(zone)}/file", opened.write, content_type=ZONE_FILE_TYPE)
+            session.client.download(path, opened.write, content_type=ZONE_FILE_TYPE)
     except OSError as error:
         raise unwritable(error, file) from None
     session.out.line(f"exported  {zone}  to {file}")

@@ -209,7 +209,7 @@ def has_same_traits(before: Zone, after: Zone) -> bool:
 
 def _traits(zone: Zone) -> tuple[object, ...]:
     apex = zone.nodes.get(zone.name, NO_NODE)
-    rrsets = {rrset.type: rrset for rrset in apex.rrsets if not rrset.disabled}
+    rrsets = {rrset.type: rrset for rrset in apex.rrsets if rrset.is_served}
     nsec3_parameters = read_parameters(rrsets.get(NSEC3PARAM))
     is_chained = NSEC in rrsets or nsec3_parameters is not None
     return is_chained, rrsets.keys() & _APEX_TYPES, zone.is_signed, nsec3_parameters

@@ -41,6 +41,7 @@ from node.zone.class_map import CLASSES_MAX, MAPS_MAX
 from node.zone.name import Name, is_canonical, is_within, plain, to_text
 from node.zone.name_tree import NO_NODE
 from node.zone.rrset import (
+    ALIAS,
     CNAME,
     DNAME,
     DS,
@@ -66,7 +67,7 @@ NAME_BYTES_MAX = 256 * 1024
 """Maximum bytes of the records that all classes have at one name."""
 SOURCE_CHARACTERS_MAX = 255
 _WORD = re.compile(r"[a-z][a-z0-9_-]{0,62}")
-_COMMON_TYPES = SIGNING_TYPES | {SOA, NS, DNAME, DS}
+_COMMON_TYPES = SIGNING_TYPES | {SOA, NS, DNAME, DS, ALIAS}
 """The types that make up the structure of a zone, which is the same for all clients."""
 
 
@@ -319,7 +320,7 @@ def zone_conflict(zone: Zone, rrset: RRset, *, has_keys: bool) -> str | None:
     ``has_keys``: the cluster signs the zone. Its NSEC records must be true for all classes.
     """
     node = zone.node(rrset.name) or NO_NODE
-    types = {present.type for present in node.plain if not present.disabled} - GENERATED_TYPES
+    types = {present.type for present in node.plain if present.is_served} - GENERATED_TYPES
     if zone.is_signed and not has_keys:
         return "the zone is signed elsewhere"
     if has_keys and rrset.type not in types:

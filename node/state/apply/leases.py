@@ -16,12 +16,13 @@ from node.state.model.command import ChangeZone, ExpireLeases, LeasePeriod
 from node.state.model.command_base import applies
 from node.state.model.command_types import AddRdatas, LeaseRequest, Prerequisite, PutRRset
 from node.state.shares import fits_share
-from node.state.state import Lease, Refused, Result, is_read_only
+from node.state.state import Lease, Refused, Result, describe_owner, is_read_only
 from node.zone.budget import can_afford, charge, scan
 from node.zone.lease import SUBTREE, LeaseKey, without_record
 from node.zone.name import Name, is_within, to_text
 from node.zone.rrset import (
     AAAA,
+    ALIAS,
     CNAME,
     DNAME,
     DS,
@@ -198,10 +199,14 @@ def _request_problem(draft: Draft, zone_name: Name, request: LeaseRequest) -> Re
     if key.type in UNLEASABLE_TYPES and zone.name in draft.state.signing:
         detail = f"{describe_lease(key)} cannot be leased in a signed zone: all names below would be signed at its end"
         return draft.refused("invalid", detail)
+    if key.type == ALIAS:
+        return draft.refused(
+            "invalid", f"{describe_lease(key)}: an ALIAS cannot be leased", "leave out the lease"
+        )
     service_name = _find_service(draft, key)
     if service_name is not None:
         detail = (
-            f"{describe_lease(key)} holds the service {to_text(service_name)}, whose health decides what stays"
+            f"{describe_lease(key)} holds {describe_owner(draft.state, service_name)}, which decides what stays"
         )
         return draft.refused("conflict", detail)
     if key.type == SUBTREE:

@@ -16,7 +16,7 @@ from node.state.kinds import Edit, Kind, store
 from node.state.model.command import BatchCommand
 from node.state.model.command_types import SignZone
 from node.state.model.quota_types import ALL, DEFAULTS, LIMIT_MAX, Quota, QuotaKind
-from node.state.state import Refused, State
+from node.state.state import Refused, State, is_alias
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, plain
 from node.zone.zone import Zone
@@ -171,6 +171,9 @@ def _iter_amounts(
 ) -> Iterator[Amount]:
     """Yield what these services, leases, records of classes and secondary zones use, if they exist."""
     for service_state in filter(None, map(state.services.get, fqdns)):
+        if is_alias(state, service_state.service.fqdn):
+            yield service_state.service.zone, "aliases", 1
+            continue
         yield service_state.service.zone, "services", 1
         yield service_state.service.zone, "endpoints", len(service_state.endpoints)
     for key in leases:

@@ -40,6 +40,7 @@ from node.state.state import (
     SigningStep,
     State,
     ZoneSigning,
+    is_alias,
     is_automatic,
     is_read_only,
     parent_zone,
@@ -47,7 +48,20 @@ from node.state.state import (
 from node.zone.budget import charge, scan
 from node.zone.keys import BadKey, ZoneKey, key_problem
 from node.zone.name import Name, is_within, to_text
-from node.zone.rrset import CDNSKEY, CDS, DNSKEY, DS, GENERATED_TYPES, NS, NSEC3PARAM, RRSIG, RRset, make_rrset
+from node.zone.rrset import (
+    AAAA,
+    CDNSKEY,
+    CDS,
+    DNSKEY,
+    DS,
+    GENERATED_TYPES,
+    NS,
+    NSEC3PARAM,
+    RRSIG,
+    A,
+    RRset,
+    make_rrset,
+)
 from node.zone.signer import (
     RENEWAL_S,
     SIGNATURES_PER_NAME,
@@ -80,7 +94,13 @@ _ROLL_STEPS = ("publish", "replace-ds", "resign", "retire")
 
 
 def own_rrset(state: State, zone: Name, rrset: RRset) -> RRset | None:
-    """Return an RRset without the records that the cluster made to sign the zone; None if nothing is left."""
+    """Return an RRset without the records that the cluster made for signing or an ALIAS; None if nothing is left."""
+    if (
+        rrset.type in (A, AAAA)
+        and is_alias(state, rrset.name)
+        and state.services[rrset.name].service.zone == zone
+    ):
+        return None
     signing = state.signing.get(zone)
     if signing is None:
         return rrset
@@ -109,7 +129,7 @@ def own_rrsets(state: State, zone: Zone, name: Name) -> tuple[RRset, ...]:
     """Return the RRsets at a name, each as ``own_rrset`` does."""
     node = zone.nodes.get(name)
     rrsets = () if node is None else node.rrsets
-    if zone.name not in state.signing:
+    if zone.name not in state.signing and name not in zone.aliases:
         return rrsets
     own = (own_rrset(state, zone.name, rrset) for rrset in rrsets)
     return tuple(rrset for rrset in own if rrset is not None)

@@ -13,7 +13,7 @@ from node.state.draft import Draft, services_in
 from node.state.model.command import ChangeZone, CommitImport, ExpireImports, StageImport
 from node.state.model.command_base import applies
 from node.state.model.zone_settings import apex_rrsets
-from node.state.state import Refused, Result, StagedImport, is_signed_elsewhere
+from node.state.state import Refused, Result, StagedImport, describe_owner, is_signed_elsewhere
 from node.util.text import pluralize
 from node.zone.budget import charge
 from node.zone.name import Name, to_text
@@ -127,9 +127,9 @@ def _replace(draft: Draft, command: CommitImport, zone: Zone, copy: Zone) -> Res
         return draft.accepted(zone.serial)
     for fqdn in sorted(services_in(draft, zone.name)):
         hidden_by = zones.find_hiding_rrset(copy, fqdn)
-        if hidden_by is not None:
+        if hidden_by is not None and (fqdn in copy.aliases or fqdn not in zone.aliases):
             what = f"{to_text(hidden_by.name)} {type_to_text(hidden_by.type)}"
-            return draft.refused("conflict", f"{what} would hide the service {to_text(fqdn)}")
+            return draft.refused("conflict", f"{what} would hide {describe_owner(draft.state, fqdn)}")
     serial = draft.next_serial(zone, command.serial, keep=is_signed_elsewhere(draft.state, copy))
     # The history starts again here: IXFR from an older serial gets the whole zone.
     mark = Delta(serial, serial, draft.index, (), ())
@@ -168,7 +168,9 @@ def _rebase(draft: Draft, zone: Zone, staged: StagedImport) -> Zone | Refused:
     if not all(_is_managed(draft, *place) for place in touched):
         return zones.serial_problem(draft, zone, staged.base_serial)
     overlay: dict[tuple[Name, int], RRset | None] = {
-        (name, type_): zone.get(name, type_) for name, type_ in sorted(touched)
+        (name, type_): zone.get(name, type_)
+        for name, type_ in sorted(touched)
+        if name in staged.zone.aliases or name not in zone.aliases  # else the import removes the ALIAS
     }
     error = zones.cname_problem(draft, staged.zone, overlay)
     if error:

@@ -13,13 +13,23 @@ from node.state.draft import Draft, is_own_delegation, services_in
 from node.state.model.command import ChangeZone, DeleteZone, PutZone, ZoneSettings
 from node.state.model.command_types import AddRdatas, Change, DeleteRRset, Prerequisite, PutRRset
 from node.state.model.zone_settings import apex_rrsets, settings_index
-from node.state.state import Refused, Result, ServiceState, is_read_only, parent_zone
+from node.state.state import (
+    Refused,
+    Result,
+    ServiceState,
+    describe_owner,
+    is_alias,
+    is_read_only,
+    is_service,
+    parent_zone,
+)
 from node.zone.budget import charge, scan
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, is_wildcard, is_within, iter_ancestors, plain, to_text
 from node.zone.name_tree import NO_NODE, node_steps
 from node.zone.rrset import (
     AAAA,
+    ALIAS,
     ANY,
     BESIDE_CNAME,
     CNAME,
@@ -72,6 +82,7 @@ def names_problem(draft: Draft, zone: Zone, overlay: Overlay) -> Refused | None:
             continue  # one RRset, alone at its name
         charge(4 + 2 * node_steps(node))
         error = _managed_problem(draft, zone, name, changes) or _cname_problem(draft, zone, name, changes)
+        error = error or _alias_problem(draft, zone, name, changes)
         error = error or _types_problem(draft, zone, name, changes)
         if error:
             return error
@@ -124,7 +135,7 @@ def _ds_problem(draft: Draft, zone: Zone, overlay: Overlay) -> Refused | None:
 
 
 def _conflict_candidates(zone: Zone, overlay: Overlay, services: "Map[Name, ServiceState]") -> Changes:
-    """Return the changes at names with a service, a CNAME or many types.
+    """Return the changes at names with a service, a CNAME, an ALIAS or many types.
 
     Most names have none of them, and an entry may have thousands.
     """
@@ -132,7 +143,7 @@ def _conflict_candidates(zone: Zone, overlay: Overlay, services: "Map[Name, Serv
     get = zone.nodes.get
     names = set()
     for name, type_ in overlay:
-        if type_ == CNAME or name in services:
+        if type_ in (CNAME, ALIAS) or name in services or name in zone.aliases:
             names.add(name)
             continue
         node = get(name)
@@ -155,8 +166,10 @@ def _managed_problem(draft: Draft, zone: Zone, name: Name, changes: dict[int, RR
     service_state = draft.state.services.get(name)
     if service_state is None or service_state.service.zone != zone.name:
         return None  # a service of the zone below has no say about glue
+    if is_alias(draft.state, name):
+        return None
     for type_, rrset in changes.items():
-        if type_ in (*_MANAGED, CNAME) and rrset != zone.get(name, type_):
+        if type_ in (*_MANAGED, CNAME, ALIAS) and rrset != zone.get(name, type_):
             text = to_text(name)
             return draft.refused(
                 "conflict",
@@ -164,6 +177,37 @@ def _managed_problem(draft: Draft, zone: Zone, name: Name, changes: dict[int, RR
                 f"qdns endpoint add {text} ADDRESS",
             )
     return None
+
+
+def _alias_problem(draft: Draft, zone: Zone, name: Name, changes: dict[int, RRset | None]) -> Refused | None:
+    """Refuse addresses beside an enabled ALIAS, and changes of those that it has written."""
+    alias = changes.get(ALIAS, zone.get(name, ALIAS))
+    if alias is None or alias.disabled or zone.name in draft.state.secondary_zones:
+        return None
+    text = to_text(name)
+    for type_ in _MANAGED:
+        present = zone.get(name, type_)
+        if changes.get(type_, None if name in zone.aliases else present) is not None:
+            hint = "let the new record replace the other one: qdns record set --replace"
+            return draft.refused("conflict", f"{text} cannot have an ALIAS beside {type_to_text(type_)}", hint)
+        if name in zone.aliases and type_ in changes and present is not None:
+            detail = f"{text} {type_to_text(type_)} belongs to the ALIAS {text}"
+            return draft.refused("conflict", detail, f"qdns record remove {text} ALIAS")
+    return None
+
+
+def _settle_alias_addresses(zone: Zone, overlay: Overlay) -> None:
+    """Delete the addresses of each ALIAS that goes, unless the overlay has others.
+
+    An ALIAS that is written again keeps them. So "delete A, put ALIAS" can be repeated.
+    """
+    for name in [name for name, type_ in overlay if type_ == ALIAS and name in zone.aliases]:
+        alias = overlay[name, ALIAS]
+        for type_ in _MANAGED:
+            if alias is None or alias.disabled:
+                overlay.setdefault((name, type_), None)
+            elif overlay.get((name, type_)) is None:
+                overlay.pop((name, type_), None)
 
 
 def signing_problem(draft: Draft, zone: Name, changes: tuple[Change, ...]) -> Refused | None:
@@ -222,13 +266,19 @@ def _hiding_problem(draft: Draft, zone: Zone, overlay: Overlay) -> Refused | Non
         return None
     fqdns = services_in(draft, zone.name)
     charge(sum(map(len, fqdns)) // 4)
-    hidden = [fqdn for fqdn in fqdns if _find_hider(new, fqdn) is not None]
+    staying = [fqdn for fqdn in fqdns if is_service(draft.state, fqdn) or _keeps_alias(zone, overlay, fqdn)]
+    hidden = [fqdn for fqdn in staying if _find_hider(new, fqdn) is not None]
     if not hidden:
         return None
     hider = _find_hider(new, min(hidden))
     assert hider is not None
     what = f"{to_text(hider.name)} {type_to_text(hider.type)}"
-    return draft.refused("conflict", f"{what} would hide the service {to_text(min(hidden))}")
+    return draft.refused("conflict", f"{what} would hide {describe_owner(draft.state, min(hidden))}")
+
+
+def _keeps_alias(zone: Zone, overlay: Overlay, name: Name) -> bool:
+    alias = overlay.get((name, ALIAS), zone.get(name, ALIAS))
+    return alias is not None and not alias.disabled
 
 
 def _find_hider(new: dict[Name, list[RRset]], name: Name) -> RRset | None:
@@ -291,7 +341,7 @@ def delete_zone(draft: Draft, command: DeleteZone) -> Result:
     error = check_index(draft, command.if_index, settings_index(zone))
     if error:
         return error
-    tenants = sorted(map(to_text, services_in(draft, command.zone)))
+    tenants = sorted(to_text(fqdn) for fqdn in services_in(draft, command.zone) if fqdn not in zone.aliases)
     if tenants:
         return draft.refused("conflict", f"the service {tenants[0]} lives in the zone", "delete it first")
     draft.drop_zone(command.zone)
@@ -361,6 +411,8 @@ def apply_changes(draft: Draft, zone: Zone, command: ChangeZone) -> Overlay | Re
     overlay = error or _merge_changes(draft, zone, command.changes)
     if isinstance(overlay, Refused):
         return overlay
+    if zone.aliases and zone.name not in draft.state.secondary_zones:
+        _settle_alias_addresses(zone, overlay)
     return names_problem(draft, zone, overlay) or overlay
 
 
@@ -407,7 +459,7 @@ def shadow_problem(draft: Draft, name: Name) -> Refused | None:
     if not shadowed:
         return None
     fqdn, zone = min(shadowed)
-    return draft.refused("conflict", f"the service {to_text(fqdn)} lives in {to_text(zone)}")
+    return draft.refused("conflict", f"{describe_owner(draft.state, fqdn)} lives in {to_text(zone)}")
 
 
 def _store_policy(draft: Draft, command: PutZone) -> None:
@@ -583,7 +635,9 @@ class _ChangeMerger:
         edit = self._edits.get(key)
         if edit is None:
             if key not in self._overlay:
-                self._overlay[key] = self._zone.get(*key)
+                # Addresses that replace an ALIAS are not added to those that it has written.
+                is_of_alias = given.type in _MANAGED and given.name in self._zone.aliases
+                self._overlay[key] = None if is_of_alias else self._zone.get(*key)
             if self._overlay[key] is None:
                 self._overlay[key] = given if is_added else None
                 return

@@ -45,7 +45,9 @@ from node.state.model.command_types import (
 from node.state.model.zone_settings import apex_rrsets, settings_of, zone_settings
 from node.state.state import (
     State,
+    is_alias,
     is_signed_elsewhere,
+    listed_services,
 )
 from node.util.text import pluralize
 from node.zone.lease import SUBTREE
@@ -252,7 +254,10 @@ class PlanBuilder:
                 continue
             texts = [_rrset_text(version) for version in (before, after) if version is not None]
             self.add("record", name, before, after, " -> ".join(texts))
-            required.append(_require_unchanged(rrset, before))
+            if rrset.type not in (A, AAAA) or not is_alias(
+                self.state, rrset.name
+            ):  # else the ALIAS is compared
+                required.append(_require_unchanged(rrset, before))
         if changes:
             self.steps.append(ChangeZone(zone, tuple(changes), tuple(required)))
 
@@ -344,8 +349,9 @@ def _plan_zone(builder: PlanBuilder, desired: PutZone) -> None:
     pairs: list[tuple[RRset | None, RRset | None]] = []
     for (name, type_), rrset in given.items():
         builder.pause()
-        # A service that the file replaces by records is deleted first, with its addresses.
-        is_replaced = builder.prune and type_ in (A, AAAA) and name in builder.state.services
+        # A service that the file replaces by records is deleted first, with its addresses. So is an ALIAS.
+        is_pruned = builder.prune and name in builder.state.services
+        is_replaced = type_ in (A, AAAA) and (is_pruned or name in zone.aliases)
         present = None if is_replaced else zone.get(name, type_)
         after = soa_with_serial(rrset, zone.serial) if type_ == SOA else rrset
         # A different comment alone is not a change.
@@ -402,7 +408,7 @@ def _plan_unnamed_zones(builder: PlanBuilder, secondary_zones: Iterable[Name]) -
 def _plan_unnamed_services(builder: PlanBuilder) -> list[Step]:
     """Add the services that the file does not name; return the steps that delete them, which come first."""
     named = {service.fqdn for service in builder.desired.services}
-    services = builder.state.services
+    services = listed_services(builder.state)
     return [
         DeleteService(fqdn, services[fqdn].index)
         for fqdn in sorted(services, key=sort_key)

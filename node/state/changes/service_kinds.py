@@ -14,7 +14,7 @@ from node.state.changes.plan_difference import PlanDifference, make_difference
 from node.state.kinds import BaseKind, Change
 from node.state.model.command import DeleteService, PutService, SetServiceDefaults, Step
 from node.state.model.command_types import ClearOverrides, EndpointKey, SetMaintenance, SetOverrides
-from node.state.state import State
+from node.state.state import State, is_service
 from node.util.text import pluralize
 from node.zone.name import Name, plain
 
@@ -41,11 +41,10 @@ class _DefaultsKind(BaseKind[ServiceDefaults]):
 
 class _ServiceKind(BaseKind[Service]):
     def find(self, state: State, fqdn: Name, /) -> Service | None:
-        service_state = state.services.get(fqdn)
-        return None if service_state is None else service_state.service
+        return state.services[fqdn].service if is_service(state, fqdn) else None
 
     def command(self, change: Change[Service], state: State, /) -> Step:
-        index = self.index_of(state, change.key)
+        index = self.index_of(state, change.key) if is_service(state, change.key) else 0
         return DeleteService(change.key, index) if change.after is None else PutService(change.after, index)
 
     def differences(self, change: Change[Service]) -> Iterator[PlanDifference]:

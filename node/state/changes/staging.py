@@ -160,7 +160,7 @@ def split_steps(
             )
         )
         parts += staged
-        commit = CommitImport(zone_id, step.zone, len(staged), _given_serial(step))
+        commit = CommitImport(step.zone, zone_id, len(staged), _given_serial(step))
         if present is None:
             rest.append(commit)
         else:

@@ -44,10 +44,10 @@ from node.state.model.command_types import (
     Put,
     SetOverrides,
 )
-from node.state.state import AuditEntry, State
+from node.state.state import AuditEntry, State, listed_services
 from node.util.text import pluralize
 from node.zone.name import Name, plain, sort_key
-from node.zone.rrset import AAAA, GENERATED_TYPES, SOA, A, RRset, make_rrset, type_to_text
+from node.zone.rrset import AAAA, ALIAS, GENERATED_TYPES, SOA, A, RRset, make_rrset, type_to_text
 from node.zone.serial import add
 from node.zone.zone import Zone, serial_of, soa_with_serial
 
@@ -173,7 +173,7 @@ def plan_undo(state: State, entry: AuditEntry, pause: Callable[[], None]) -> Pla
     objects = object_changes(changes)
     # Services come first: the addresses at their names are not undone as records, and a zone with a service must stay.
     services = _undo_services(builder, objects, changes)
-    builder.managed = services.keys() & state.services.keys()
+    builder.managed = services.keys() & listed_services(state).keys()
     _undo_zones(builder, changes, entry.index, {service.zone for service in services.values()})
     _undo_plain_objects(builder, [change for change in objects if change.kind.name in KINDS])
     _undo_class_rrsets(builder, changes)
@@ -184,7 +184,17 @@ def plan_undo(state: State, entry: AuditEntry, pause: Callable[[], None]) -> Pla
         if kind == "tsig.changed":
             builder.keep("tsig", name, "former versions of a key are not kept")
     _keep_missing(builder, entry, changes)
+    _mark_limited_aliases(builder, changes)
     return builder.finish()
+
+
+def _mark_limited_aliases(builder: _ChangeBuilder, changes: AuditedChanges) -> None:
+    """Let an ALIAS of a limited client come back limited, also if an administrator undoes."""
+    limited = {fqdn for fqdn, _, _ in changes.limited}
+    zones = {zone for zone, was, _ in changes.records if was and was.type == ALIAS and was.name in limited}
+    for position, step in enumerate(builder.steps):
+        if isinstance(step, PutZone | ChangeZone) and step.zone in zones:
+            builder.steps[position] = step.from_limited_client()
 
 
 def _undo_class_rrsets(builder: _ChangeBuilder, changes: AuditedChanges) -> None:
@@ -309,7 +319,7 @@ def _undo_services(
     builder: _ChangeBuilder, objects: list[Change[Any]], audited: AuditedChanges
 ) -> dict[Name, Service]:
     """Undo the changes of services, their overrides and their maintenance; return all services as they will be."""
-    services = {fqdn: service_state.service for fqdn, service_state in builder.state.services.items()}
+    services = {fqdn: service_state.service for fqdn, service_state in listed_services(builder.state).items()}
     marks = {fqdn: (has_limited_check, limited) for fqdn, has_limited_check, limited in audited.limited}
     # An entry lists services before overrides and maintenance, so those find their service as it will be.
     for change in objects:

@@ -76,7 +76,18 @@ class Seed(BaseCommand, frozen=True):
     service_defaults: ServiceDefaults = ServiceDefaults()
 
 
-class PutZone(ZoneCommand, frozen=True):
+class RecordsCommand(ZoneCommand, frozen=True, kw_only=True):
+    """The base of commands that write records. Its fields are for the services of the ALIAS records among them."""
+
+    is_limited: bool = False
+    """As in ``PutService``."""
+
+    def from_limited_client(self) -> Self:
+        """Return the command with ``is_limited``."""
+        return msgspec.structs.replace(self, is_limited=True)
+
+
+class PutZone(RecordsCommand, frozen=True):
     """Create a zone or change its settings; ``rrsets`` are only for a new zone."""
 
     scope = "records:write"
@@ -101,7 +112,7 @@ class DeleteZone(ZoneCommand, frozen=True):
     if_index: int | None = None
 
 
-class ChangeZone(ZoneCommand, frozen=True):
+class ChangeZone(RecordsCommand, frozen=True):
     """Change RRsets of one zone, all or nothing."""
 
     is_step = True
@@ -146,7 +157,7 @@ class StageImport(BaseCommand, frozen=True):
     create: ZoneSettings | None = None
 
 
-class CommitImport(BaseCommand, frozen=True):
+class CommitImport(RecordsCommand, frozen=True):
     """Replace the zone with its copy when all parts are there."""
 
     scope = "records:write"
@@ -155,14 +166,9 @@ class CommitImport(BaseCommand, frozen=True):
     has_signing_limit = True
 
     id: str
-    zone: Name
     parts: int
     serial: int | None = None
     """The new serial, if it is newer and the zone's policy is ``keep``."""
-
-    def own_zones(self) -> Iterable[Name]:
-        """Return the zone."""
-        return (self.zone,)
 
 
 class ExpireImports(BaseCommand, frozen=True):

@@ -18,6 +18,7 @@ DEFAULTS: Mapping[QuotaKind, Mapping[str, int]] = {
         "bytes": 600_000_000,
         "services": 10_000,
         "endpoints": 20_000,
+        "aliases": 10_000,
         "leases": 5_000,
         "class_records": 5_000,
     },

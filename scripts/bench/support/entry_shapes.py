@@ -122,7 +122,7 @@ def _full_rrsets(count: int) -> list[RRset]:
 
 def _import(rrsets: Iterable[RRset]) -> list[Command]:
     parts = list(stage_changes("import", ZONE, map(PutRRset, rrsets), None, None, is_hashed=False))
-    return [*parts, CommitImport("import", ZONE, len(parts))]
+    return [*parts, CommitImport(ZONE, "import", len(parts))]
 
 
 def _sign(*, nsec3: bool = False) -> SignZone:

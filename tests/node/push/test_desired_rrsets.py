@@ -180,7 +180,7 @@ REMOVAL = DeleteRRset(from_text("static1", ZONE), A)
 
 @pytest.mark.parametrize(
     "removal",
-    [(ChangeZone(ZONE, (REMOVAL,)),), (StageImport("i", ZONE, 0, (REMOVAL,)), CommitImport("i", ZONE, 1))],
+    [(ChangeZone(ZONE, (REMOVAL,)),), (StageImport("i", ZONE, 0, (REMOVAL,)), CommitImport(ZONE, "i", 1))],
     ids=["change", "import"],
 )
 def test_records_removed_during_outage(removal: tuple[Command, ...]) -> None:
@@ -229,7 +229,7 @@ def test_import_into_large_zone_makes_target_partial(monkeypatch: pytest.MonkeyP
     for limit, is_forgotten in ((100, False), (3, True)):
         monkeypatch.setattr("node.state.draft.COMPARED_RRSETS_MAX", limit)
         change = PutRRset(rrset(f"new{limit}", "A", "192.0.2.9"))
-        log.do(StageImport("i", ZONE, 0, (change,)), CommitImport("i", ZONE, 1))
+        log.do(StageImport("i", ZONE, 0, (change,)), CommitImport(ZONE, "i", 1))
         assert is_forgotten == log.state.deliveries.get("far", Delivery()).forgotten
 
 

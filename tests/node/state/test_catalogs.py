@@ -56,7 +56,7 @@ def test_a_catalog_lists_each_selected_zone_once(entries: list[list[Command]]) -
 
 def test_a_zone_that_is_created_again_has_another_label(cluster: Cluster) -> None:
     accept(
-        cluster, CATALOG.put(ALL), StageImport("id", SHOP, 0, (), create=SETTINGS), CommitImport("id", SHOP, 1)
+        cluster, CATALOG.put(ALL), StageImport("id", SHOP, 0, (), create=SETTINGS), CommitImport(SHOP, "id", 1)
     )
     before = members_of(cluster.state, ONE)
     group = cluster.state.zones[ONE].get(from_text(f"group.{before[SHOP].decode()}.zones", ONE), TXT)

@@ -127,7 +127,7 @@ def test_plan_moves_a_network_and_prunes_only_unused_classes() -> None:
 
 def test_staged_change_cannot_end_records_of_a_class() -> None:
     stage = StageImport("plan", ZONE, 0, (PutRRset(rrset("a", "CNAME", "b")),))
-    result = with_classes(for_class("eu", "a", "TXT", "x"), stage).do(CommitImport("plan", ZONE, 1)).result
+    result = with_classes(for_class("eu", "a", "TXT", "x"), stage).do(CommitImport(ZONE, "plan", 1)).result
     assert isinstance(result, Refused)
     assert "CNAME for some" in result.detail
 

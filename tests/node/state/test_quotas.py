@@ -72,7 +72,7 @@ _TXT = PutRRset(rrset("host", "TXT", "a"))
     [
         ("records", ChangeZone(ZONE, (_TXT,))),
         ("records", ChangeZone(ZONE, (PutRRset(RRset(HOST, TXT, 5, (b"\x01a",), disabled=True)),))),
-        ("records", BatchCommand((StageImport("id", ZONE, 0, (_TXT,)), CommitImport("id", ZONE, 1)))),
+        ("records", BatchCommand((StageImport("id", ZONE, 0, (_TXT,)), CommitImport(ZONE, "id", 1)))),
         ("bytes", BatchCommand((ChangeZone(ZONE, (_TXT,)),))),
         ("bytes", SignZone(ZONE, _ZONE_KEY, 1_700_000_000)),
         ("services", PutService(service("192.0.2.1", fqdn=HOST))),
@@ -147,14 +147,14 @@ def test_imports_cannot_pile_up(cluster: Cluster) -> None:
     refuse(cluster, StageImport("id", ZONE, 1, puts("b", 15)))
     accept(cluster, *(StageImport(f"id{number}", ZONE, 0, puts("a", 15)) for number in range(10)))
     assert ZONE_IMPORTS_MAX == len(cluster.state.imports)
-    accept(cluster, CommitImport("id9", ZONE, 1))
+    accept(cluster, CommitImport(ZONE, "id9", 1))
 
 
 def test_import_may_add_before_it_deletes(cluster: Cluster) -> None:
     old = puts("a", 15)
     accept(cluster, quota(records=20), ChangeZone(ZONE, old), StageImport("id", ZONE, 0, puts("b", 15)))
     deletions = tuple(DeleteRRset(change.rrset.name, TXT) for change in old)
-    accept(cluster, StageImport("id", ZONE, 1, deletions), CommitImport("id", ZONE, 2))
+    accept(cluster, StageImport("id", ZONE, 1, deletions), CommitImport(ZONE, "id", 2))
 
 
 @pytest.mark.parametrize("limits", [{"writes_per_s": 5}, {"records": -1}])

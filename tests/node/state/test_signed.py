@@ -38,7 +38,7 @@ def bring(cluster: Cluster, changes: tuple[Change, ...], serial: int, *, is_larg
     if not is_large:
         return cluster.do(ChangeZone(ZONE, changes, serial=serial))
     cluster.do(StageImport("x", ZONE, 0, changes, cluster.state.zones[ZONE].serial))
-    return cluster.do(CommitImport("x", ZONE, 1, serial))
+    return cluster.do(CommitImport(ZONE, "x", 1, serial))
 
 
 @pytest.fixture(name="signed")

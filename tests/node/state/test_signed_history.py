@@ -210,7 +210,7 @@ class History:
         self.do(part)
         if self.random.random() < 0.5:
             self.do(self.random.choice((self.vote, self.change))())
-        return CommitImport(part.id, zone, 1)
+        return CommitImport(zone, part.id, 1)
 
     def wait(self) -> Command:
         """Let the leader work; at times another one takes over."""

@@ -114,7 +114,7 @@ def test_all_ways_to_change_a_zone_keep_it_valid() -> None:
     cluster.do(StageImport("x", ZONE, 0, many(20), cluster.zone.serial))
     cluster.do(PutService(Service(fqdn=WWW, zone=ZONE, check=Check("http", 80), endpoints=endpoints[:1])))
     cluster.do(KeepSignatures(ZONE, TIME_S + 5, cluster.state.signing[ZONE].index))
-    assert isinstance(cluster.do(CommitImport("x", ZONE, 1)).result, Accepted)
+    assert isinstance(cluster.do(CommitImport(ZONE, "x", 1)).result, Accepted)
     assert cluster.zone.get(from_text("n0019", ZONE), A) is not None
     assert findings(cluster.zone) == []
 
@@ -207,7 +207,7 @@ def test_an_import_from_before_a_new_key_is_refused() -> None:
     cluster.do(StageImport("x", ZONE, 0, many(1), cluster.zone.serial))
     cluster.keep(TIME_S + 1)
     assert cluster.step == "retire"
-    result = cluster.do(CommitImport("x", ZONE, 1)).result
+    result = cluster.do(CommitImport(ZONE, "x", 1)).result
     assert isinstance(result, Refused)
     assert "it changed meanwhile" in result.detail
 
@@ -476,7 +476,7 @@ def test_a_signed_zone_keeps_delegating_the_other_zones_of_the_cluster(label: st
     ):
         assert "resolvers would reject" in cluster.do(ChangeZone(ZONE, (change,))).result.detail
     cluster.do(StageImport("i", ZONE, 0, (removal,)))
-    assert "resolvers would reject" in cluster.do(CommitImport("i", ZONE, 1)).result.detail
+    assert "resolvers would reject" in cluster.do(CommitImport(ZONE, "i", 1)).result.detail
     assert isinstance(cluster.do(ChangeZone(ZONE, (PutRRset(rrset("sub", "NS", "ns9")),))).result, Accepted)
     assert isinstance(
         cluster.do(BatchCommand((ChangeZone(ZONE, (removal,)), DeleteZone(child)))).result, Accepted

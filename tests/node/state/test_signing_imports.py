@@ -41,7 +41,7 @@ def test_import_during_a_pass_starts_it_again(step: str) -> None:
     start = SignZone(ZONE, KEY, TIME_S) if step == "signing" else RollKey(ZONE, NEW_KEY, TIME_S, emergency=True)
     accept(cluster, ChangeZone(ZONE, many(SIGNED_NAMES_MAX)), start)
     *parts, last = filter(None, signing_work(cluster.state, ZONE, TIME_S))
-    accept(cluster, StageImport("x", ZONE, 0, (PutRRset(SUB_NS),)), *parts, CommitImport("x", ZONE, 1))
+    accept(cluster, StageImport("x", ZONE, 0, (PutRRset(SUB_NS),)), *parts, CommitImport(ZONE, "x", 1))
     cluster.do(last)
     assert cluster.step == step
     cluster.keep(TIME_S)
@@ -53,7 +53,7 @@ def test_parts_may_end_between_ns_and_ds() -> None:
     cluster = Cluster()
     for pair in ((PutRRset(SUB_DS), PutRRset(SUB_NS)), (DeleteRRset(SUB, NS), DeleteRRset(SUB, DS))):
         parts = stage_changes("x", ZONE, (*many(PART_CHANGES - 1), *pair), None, None, is_hashed=False)
-        accept(cluster, *parts, CommitImport("x", ZONE, 2))
+        accept(cluster, *parts, CommitImport(ZONE, "x", 2))
     assert SUB not in cluster.zone.nodes
 
 
@@ -105,5 +105,5 @@ def test_import_brings_no_removed_signatures_back() -> None:
     accept(cluster, ChangeZone(ZONE, many(SIGNED_NAMES_MAX)), UnsignZone(ZONE, TIME_S, force=True))
     accept(cluster, StageImport("x", ZONE, 0, (PutRRset(SUB_NS),)))
     cluster.keep(TIME_S)
-    cluster.do(CommitImport("x", ZONE, 1))
+    cluster.do(CommitImport(ZONE, "x", 1))
     assert not cluster.zone.nsec_owners

@@ -53,7 +53,7 @@ def test_import_is_visible_after_commit(cluster: Cluster) -> None:
         assert isinstance(result, Accepted)
     cluster.do(stage(3, DeleteRRset(from_text("old.example.org"), A)))
     assert zone is cluster.state.zones[ZONE]
-    applied = cluster.do(CommitImport("i", ZONE, 4))
+    applied = cluster.do(CommitImport(ZONE, "i", 4))
     after = cluster.state.zones[ZONE]
     assert Accepted(cluster.state.index, True, zone.serial + 1) == applied.result
     assert (zone.serial + 1, before.rrset_count + 15) == (after.serial, after.rrset_count)
@@ -73,7 +73,7 @@ def test_import_equals_single_change(cluster: Cluster) -> None:
     replica.do(ChangeZone(ZONE, changes))
     cluster.do(stage(0, changes[0]))
     cluster.do(stage(1, changes[1]))
-    cluster.do(CommitImport("i", ZONE, 2))
+    cluster.do(CommitImport(ZONE, "i", 2))
     one, other = cluster.state.zones[ZONE], replica.state.zones[ZONE]
     assert (one.digest, one.rrset_count, contents(one)) == (other.digest, other.rrset_count, contents(other))
 
@@ -86,9 +86,9 @@ def test_order_of_parts(cluster: Cluster) -> None:
     assert state.imports == cluster.state.imports
     assert "part 2 does not follow" in refusal(cluster.do(stage(2, rrset("b", "A", "192.0.2.1"))).result)[1]
     assert "no import j" in refusal(cluster.do(stage(1, rrset("b", "A", "192.0.2.1"), id_="j")).result)[1]
-    assert "1 of 2 parts" in refusal(cluster.do(CommitImport("i", ZONE, 2)).result)[1]
-    assert "no import j" in refusal(cluster.do(CommitImport("j", ZONE, 1)).result)[1]
-    assert "precondition" == refusal(cluster.do(CommitImport("i", OTHER, 1)).result)[0]
+    assert "1 of 2 parts" in refusal(cluster.do(CommitImport(ZONE, "i", 2)).result)[1]
+    assert "no import j" in refusal(cluster.do(CommitImport(ZONE, "j", 1)).result)[1]
+    assert "precondition" == refusal(cluster.do(CommitImport(OTHER, "i", 1)).result)[0]
 
 
 def test_verdict_during_import_is_kept(cluster: Cluster) -> None:
@@ -99,7 +99,7 @@ def test_verdict_during_import_is_kept(cluster: Cluster) -> None:
         cluster.do(CastVotes(node, (HealthVote(WWW, "192.0.2.1", False),)))
     published = cluster.addresses()
     assert 2 == len(published)
-    assert isinstance(cluster.do(CommitImport("i", ZONE, 1)).result, Accepted)
+    assert isinstance(cluster.do(CommitImport(ZONE, "i", 1)).result, Accepted)
     assert published == cluster.addresses()
     assert cluster.addresses(A, from_text("a.example.org"))
 
@@ -108,14 +108,14 @@ def test_commit_fails_after_concurrent_change(cluster: Cluster) -> None:
     cluster.do(stage(0, rrset("a", "A", "192.0.2.1")))
     cluster.do(ChangeZone(ZONE, (AddRdatas(rrset("b", "A", "192.0.2.1")),)))
     zone = cluster.state.zones[ZONE]
-    assert "it changed meanwhile" in refusal(cluster.do(CommitImport("i", ZONE, 1)).result)[1]
+    assert "it changed meanwhile" in refusal(cluster.do(CommitImport(ZONE, "i", 1)).result)[1]
     assert zone is cluster.state.zones[ZONE]
 
 
 def test_commit_cannot_hide_new_service(cluster: Cluster) -> None:
     cluster.do(stage(0, rrset("sub", "NS", "ns.example.com.")))
     cluster.do(PutService(service("192.0.2.9", fqdn=from_text("api.sub.example.org"))))
-    assert "would hide the service" in refusal(cluster.do(CommitImport("i", ZONE, 1)).result)[1]
+    assert "would hide the service" in refusal(cluster.do(CommitImport(ZONE, "i", 1)).result)[1]
     assert isinstance(cluster.do(DeleteService(from_text("api.sub.example.org"))).result, Accepted)
 
 
@@ -124,7 +124,7 @@ def test_commit_cannot_add_cname_at_new_service(cluster: Cluster) -> None:
     cluster.do(PutService(service("192.0.2.9", fqdn=from_text("x.example.org"))))
     for node in ("ns1", "ns2", "ns3"):
         cluster.do(CastVotes(node, (HealthVote(from_text("x.example.org"), "192.0.2.9", True),)))
-    assert "CNAME beside A" in refusal(cluster.do(CommitImport("i", ZONE, 1)).result)[1]
+    assert "CNAME beside A" in refusal(cluster.do(CommitImport(ZONE, "i", 1)).result)[1]
 
 
 def test_parts_are_validated(cluster: Cluster) -> None:
@@ -141,7 +141,7 @@ def test_import_creates_zone(cluster: Cluster) -> None:
     first = stage(0, rrset("a.example.net.", "A", "192.0.2.1"), zone=OTHER, create=SETTINGS)
     cluster.do(first)
     assert OTHER not in cluster.state.zones
-    assert Accepted(3, True, 2026) == cluster.do(CommitImport("i", OTHER, 1, serial=2026)).result
+    assert Accepted(3, True, 2026) == cluster.do(CommitImport(OTHER, "i", 1, serial=2026)).result
     assert (2026, 3) == (cluster.state.zones[OTHER].serial, cluster.state.zones[OTHER].rrset_count)
     assert SETTINGS == zone_settings(cluster.state.zones[OTHER])
 
@@ -149,7 +149,7 @@ def test_import_creates_zone(cluster: Cluster) -> None:
 def test_commit_fails_after_zone_was_created(cluster: Cluster) -> None:
     cluster.do(stage(0, rrset("a.example.net.", "A", "192.0.2.1"), zone=OTHER, create=SETTINGS))
     cluster.do(PutZone(OTHER, SETTINGS))
-    assert "came or went" in refusal(cluster.do(CommitImport("i", OTHER, 1)).result)[1]
+    assert "came or went" in refusal(cluster.do(CommitImport(OTHER, "i", 1)).result)[1]
     assert "not-found" == refusal(cluster.do(stage(0, id_="k", zone=from_text("example.com"))).result)[0]
     assert "precondition" == refusal(cluster.do(stage(0, id_="k", zone=OTHER, if_serial=77)).result)[0]
 
@@ -158,7 +158,7 @@ def test_import_without_changes(cluster: Cluster) -> None:
     zone = cluster.state.zones[ZONE]
     cluster.do(stage(0, rrset("a", "A", "192.0.2.1")))
     cluster.do(stage(1, DeleteRRset(from_text("a.example.org"), A)))
-    cluster.do(CommitImport("i", ZONE, 2))
+    cluster.do(CommitImport(ZONE, "i", 2))
     assert zone is cluster.state.zones[ZONE]
 
 
@@ -167,7 +167,7 @@ def test_import_ends_leases_of_deleted_records(cluster: Cluster) -> None:
     key = LeaseKey(ZONE, host.name, A)
     cluster.do(ChangeZone(ZONE, (PutRRset(host),), leases=(LeaseRequest(key, 30),)))
     cluster.do(stage(0, DeleteRRset(host.name, A)))
-    assert (key,) == cluster.do(CommitImport("i", ZONE, 1)).changed.leases
+    assert (key,) == cluster.do(CommitImport(ZONE, "i", 1)).changed.leases
     assert 0 == len(cluster.state.leases)
 
 
@@ -193,7 +193,7 @@ def test_import_survives_snapshot(cluster: Cluster) -> None:
     )
     replica = Cluster()
     replica.state = restored
-    for command in (stage(1, rrset("b", "A", "192.0.2.1")), CommitImport("i", ZONE, 2)):
+    for command in (stage(1, rrset("b", "A", "192.0.2.1")), CommitImport(ZONE, "i", 2)):
         assert cluster.do(command).result == replica.do(command).result
     assert snapshot.digest(cluster.state) == snapshot.digest(replica.state)
 

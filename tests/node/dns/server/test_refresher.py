@@ -121,7 +121,7 @@ def test_only_transfers_write_until_the_zone_is_promoted(pair: Pair) -> None:
         replace(write, serial=9),
         ChangeZone(SHOP, (), leases=(LeaseRequest(LeaseKey(SHOP, put("n1").rrset.name, TXT), 5),)),
         PutZone(SHOP, replace(SETTINGS, retry_s=1)),
-        BatchCommand((StageImport("id", SHOP, 0, write.changes), CommitImport("id", SHOP, 1))),
+        BatchCommand((StageImport("id", SHOP, 0, write.changes), CommitImport(SHOP, "id", 1))),
         PutService(replace(service("192.0.2.1", fqdn=SHOP), zone=SHOP)),
         SignZone(SHOP, _ZONE_KEY, 1_700_000_000),
     ):

@@ -1,0 +1,75 @@
+"""Keep a service behind each ALIAS record.
+
+To clients an ALIAS is a record like any other. The zone stores it, so rights, conditions, zone files, plans, the audit
+log and undo work as for all records. DNS never shows it. After each command, ``update_services`` gives every enabled
+ALIAS a service with the target as its only endpoint. That service has the target looked up, and writes the A and AAAA
+records. Clients see neither the service nor these records: see ``is_alias``.
+"""
+
+import msgspec
+
+from node.health.service import is_host_name, make_alias
+from node.state.apply import services
+from node.state.draft import Draft
+from node.state.model.command import Command, PutService, RecordsCommand
+from node.state.state import Accepted, Refused, Result, is_alias
+from node.zone.name import Name, plain, to_text
+from node.zone.rrset import RRset
+
+
+def target_of(alias: RRset) -> str:
+    """Return the target of an ALIAS in lower case, without the final dot."""
+    return plain(Name(alias.rdatas[0].lower()))
+
+
+def refuse_service_command(draft: Draft, command: Command) -> Refused | None:
+    """Refuse a client's command for the service of an ALIAS: only its record decides about it."""
+    if command.is_automatic:
+        return None
+    for fqdn in command.own_services():
+        if is_alias(draft.state, fqdn):
+            hint = f"change it with qdns record set, or replace it: qdns service create {plain(fqdn)} --replace"
+            return draft.refused("conflict", f"{to_text(fqdn)} is an ALIAS record, not a service", hint)
+    return None
+
+
+def update_services(draft: Draft, command: Command, result: Accepted) -> Result:
+    """Create, change and delete the services of the ALIAS records that a command changed; return its final result."""
+    changes, draft.changed_aliases = draft.changed_aliases, {}
+    first_event = draft.event_count
+    # Deletions come first, so that a new ALIAS is not taken for a loop through one that goes.
+    for (_, name), (_, after) in sorted(changes.items()):
+        if after is None:
+            services.forget_service(draft, name)
+    for (zone, _), (before, after) in sorted(changes.items()):
+        refusal = None if after is None else _put_service(draft, command, zone, before, after)
+        if refusal is not None:
+            return refusal
+    # The event of the zone tells what happened.
+    draft.drop_events(first_event, lambda event: not event.kind.startswith("endpoint."))
+    draft.make_later_changes()
+    if result.serial is not None and isinstance(command, RecordsCommand):
+        return draft.accepted(draft.state.zones[command.zone].serial)  # the addresses have moved it again
+    return result
+
+
+def _put_service(
+    draft: Draft, command: Command, zone: Name, before: RRset | None, alias: RRset
+) -> Refused | None:
+    text, target = to_text(alias.name), target_of(alias)
+    if not is_host_name(target):
+        return draft.refused(
+            "invalid", f"{text} ALIAS: {target} is not a host name", "use A or AAAA for an address"
+        )
+    present = draft.state.services.get(alias.name)
+    if present is not None and before is None:
+        hint = f"qdns endpoint add {plain(alias.name)} {target}"
+        return draft.refused("conflict", f"{text} is a service, and cannot have an ALIAS", hint)
+    if present is not None and before is not None and target_of(before) != target:
+        # The author of the new target decides whether it is limited, not the author of the former one.
+        draft.put_row("services", alias.name, msgspec.structs.replace(present, has_limited_check=False))
+    service = make_alias(alias.name, zone, target, alias.ttl)
+    # Another command brings an ALIAS only by promoting a secondary zone, whose records somebody else wrote.
+    is_limited = command.is_limited if isinstance(command, RecordsCommand) else True
+    result = services.put_service(draft, PutService(service, is_limited=is_limited))
+    return result if isinstance(result, Refused) else None

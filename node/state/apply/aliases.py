@@ -8,13 +8,14 @@ records. Clients see neither the service nor these records: see ``is_alias``.
 
 import msgspec
 
-from node.health.service import is_host_name, make_alias
+from node.health.service import canonical_endpoint, is_host_name, make_alias
 from node.state.apply import services
 from node.state.draft import Draft
-from node.state.model.command import Command, PutService, RecordsCommand
+from node.state.model.command import Command, DeleteService, PutService, RecordsCommand
 from node.state.state import Accepted, Refused, Result, is_alias
 from node.zone.name import Name, plain, to_text
-from node.zone.rrset import RRset
+from node.zone.rrset import AAAA, CNAME, A, RRset
+from node.zone.zone import Replacement
 
 
 def target_of(alias: RRset) -> str:
@@ -38,11 +39,12 @@ def update_services(draft: Draft, command: Command, result: Accepted) -> Result:
     changes, draft.changed_aliases = draft.changed_aliases, {}
     first_event = draft.event_count
     # Deletions come first, so that a new ALIAS is not taken for a loop through one that goes.
-    for (_, name), (_, after) in sorted(changes.items()):
+    for zone, name in sorted(changes, key=lambda key: (changes[key][1] is not None, key)):
+        before, after = changes[zone, name]
         if after is None:
-            services.forget_service(draft, name)
-    for (zone, _), (before, after) in sorted(changes.items()):
-        refusal = None if after is None else _put_service(draft, command, zone, before, after)
+            refusal = _delete_service(draft, zone, name)
+        else:
+            refusal = _put_service(draft, command, zone, before, after)
         if refusal is not None:
             return refusal
     # The event of the zone tells what happened.
@@ -53,11 +55,31 @@ def update_services(draft: Draft, command: Command, result: Accepted) -> Result:
     return result
 
 
+def _is_host(target: str) -> bool:
+    try:
+        return is_host_name(canonical_endpoint(target))
+    except ValueError:
+        return False
+
+
+def _delete_service(draft: Draft, apex: Name, name: Name) -> Refused | None:
+    present = draft.state.services.get(name)
+    if present is None or present.service.zone != apex:
+        return None  # the ALIAS was in a secondary zone
+    zone = draft.state.zones.get(apex)
+    result = services.delete_service(draft, DeleteService(name))
+    # The command has removed the addresses of the ALIAS already. What is there now has replaced them, and stays.
+    if zone is not None:
+        for type_ in (A, AAAA, CNAME):
+            draft.change_later(apex, Replacement(name, type_, zone.get(name, type_)))
+    return result if isinstance(result, Refused) else None
+
+
 def _put_service(
     draft: Draft, command: Command, zone: Name, before: RRset | None, alias: RRset
 ) -> Refused | None:
     text, target = to_text(alias.name), target_of(alias)
-    if not is_host_name(target):
+    if not _is_host(target):
         return draft.refused(
             "invalid", f"{text} ALIAS: {target} is not a host name", "use A or AAAA for an address"
         )
@@ -69,7 +91,9 @@ def _put_service(
         # The author of the new target decides whether it is limited, not the author of the former one.
         draft.put_row("services", alias.name, msgspec.structs.replace(present, has_limited_check=False))
     service = make_alias(alias.name, zone, target, alias.ttl)
-    # Another command brings an ALIAS only by promoting a secondary zone, whose records somebody else wrote.
-    is_limited = command.is_limited if isinstance(command, RecordsCommand) else True
-    result = services.put_service(draft, PutService(service, is_limited=is_limited))
+    # Other commands bring an ALIAS only by promoting a secondary zone. Its foreign primary counts as limited.
+    put = PutService(service, is_limited=True)
+    if isinstance(command, RecordsCommand):
+        put = PutService(service, is_limited=command.is_limited, first_addresses=command.first_addresses)
+    result = services.put_service(draft, put)
     return result if isinstance(result, Refused) else None

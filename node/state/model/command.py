@@ -76,11 +76,16 @@ class Seed(BaseCommand, frozen=True):
     service_defaults: ServiceDefaults = ServiceDefaults()
 
 
+FirstAddresses: TypeAlias = tuple[tuple[str, tuple[str, ...]], ...]
+"""Host names that the proposer looked up, each with its canonical addresses; see ``node.state.host_targets``."""
+
+
 class RecordsCommand(ZoneCommand, frozen=True, kw_only=True):
     """The base of commands that write records. Its fields are for the services of the ALIAS records among them."""
 
     is_limited: bool = False
     """As in ``PutService``."""
+    first_addresses: FirstAddresses = ()
 
     def from_limited_client(self) -> Self:
         """Return the command with ``is_limited``."""
@@ -196,10 +201,6 @@ class ExpireLeases(BaseCommand, frozen=True):
     def own_zones(self) -> Iterable[Name]:
         """Return the zones of the leases."""
         return [grant.key.zone for grant in self.grants]
-
-
-FirstAddresses: TypeAlias = tuple[tuple[str, tuple[str, ...]], ...]
-"""Host names that the proposer looked up, each with its canonical addresses; see ``node.state.host_targets``."""
 
 
 class PutService(BaseCommand, frozen=True):

@@ -106,11 +106,13 @@ def test_octodns(folder: Path, shell: Shell) -> None:
     (folder / "octodns.yaml").write_text(titled(PAGE, "octodns.yaml"))
     (folder / "zones").mkdir(exist_ok=True)
     (folder / "zones" / "example.com.yaml").write_text(
-        "'': {ttl: 3600, type: NS, values: [ns1.example.com.]}\nwww: {ttl: 60, type: A, values: [192.0.2.1]}\n"
+        "'':\n- {ttl: 60, type: ALIAS, value: www.example.com.}\n- {ttl: 3600, type: NS, values: [ns1.example.com.]}\n"
+        "www: {ttl: 60, type: A, values: [192.0.2.1]}\n"
     )
     (sync,) = blocks(PAGE, "sh", heading="octoDNS")
     shell(sync)
     assert "192.0.2.1\n" == shell("dig +short www.example.com @127.0.0.1")
+    assert "192.0.2.1\n" == shell("dig +short example.com @127.0.0.1")
     assert "No changes were planned" in shell(f"({sync.strip()}) 2>&1")
 
 

@@ -102,13 +102,10 @@ def test_external_dns(api: Api) -> None:
 
 
 def test_external_dns_targets(api: Api) -> None:
-    """A host name outside of the zone it sends as ALIAS, of which no server of ours could answer: it is told so."""
+    """It sends a host name outside of the zone as ALIAS."""
     alias = {"name": "lb.example.org.", "type": "ALIAS", "changetype": "REPLACE", "ttl": 300}
-    index = api.cluster.state.index
-    error = external_dns(api, alias | {"records": [{"content": "lb.example.net."}]}, status=422)["error"]
-    assert "lb.example.org.: ALIAS records are not supported" in error
-    assert "CNAME" in error
-    assert index == api.cluster.state.index
+    external_dns(api, alias | {"records": [{"content": "lb.example.net."}]})
+    assert ["lb.example.net."] == contents(api, "lb.example.org.", "ALIAS")
 
 
 # --- terraform, provider powerdns ------------------------------------------------------------------

@@ -14,7 +14,7 @@ from node.zone.name import Name
 from node.zone.name_sequence import NameSequence
 from node.zone.name_tree import NO_NSEC3, NameNode, Nodes, TreeEditor, join_trees, split_trees
 from node.zone.rrset import RRset
-from node.zone.zone import Delta, SharedHistory, Zone, delta_size, with_edits
+from node.zone.zone import Delta, Followers, SharedHistory, Zone, delta_size, with_edits
 
 Row = tuple[int, RRset]
 """The log index of the latest change at the name, and one of its RRsets."""
@@ -33,6 +33,7 @@ class ZonePart(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_f
     record_count: int = 0
     byte_count: int = 0
     aliases: list[RRset] = []
+    hint_followers: dict[Name, Followers] = {}
 
 
 def iter_parts(zone: Zone, names_max: int) -> Iterator[ZonePart]:
@@ -54,6 +55,9 @@ def iter_parts(zone: Zone, names_max: int) -> Iterator[ZonePart]:
     aliases = iter(zone.aliases.values())
     while rrsets := list(islice(aliases, names_max)):
         yield ZonePart(aliases=rrsets)
+    followers = iter(zone.hint_followers.items())
+    while by_target := dict(islice(followers, names_max)):
+        yield ZonePart(hint_followers=by_target)
     yield ZonePart(rrset_count=zone.rrset_count, record_count=zone.record_count, byte_count=zone.byte_count)
 
 
@@ -80,6 +84,7 @@ class ZoneBuilder:
         self._nsec_owners: list[Name] = []
         self._nsec3 = NO_NSEC3
         self._aliases: dict[Name, RRset] = {}
+        self._followers: Map[Name, Followers] = Map()
 
     def add_part(self, part: ZonePart) -> None:
         """Add the next part. Raises ``LookupError`` if it does not fit."""
@@ -94,6 +99,7 @@ class ZoneBuilder:
         self._records += part.record_count
         self._bytes += part.byte_count
         self._aliases.update((alias.name, alias) for alias in part.aliases)
+        self._followers = self._followers.update(part.hint_followers)
         self._nsec3 = self._nsec3.with_changes({node.name: node for node in part.nsec3_nodes})
         # A name with both kinds of records is in the second tree.
         self._nsec_owners += [(self._nsec3.get(name) or self._nodes[name]).name for name in part.nsec_owners]
@@ -122,4 +128,5 @@ class ZoneBuilder:
             nsec_owners=NameSequence(self._nsec_owners),
             nsec3_owners=self._nsec3,
             aliases=Map(self._aliases),
+            hint_followers=self._followers,
         )

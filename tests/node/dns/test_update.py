@@ -590,3 +590,18 @@ def test_updates_beyond_the_quota_of_the_key(monkeypatch: pytest.MonkeyPatch) ->
 
     assert [dns.rcode.NOERROR] * 9 + [dns.rcode.REFUSED] * 2 == asyncio.run(run())
     assert 9 == len(log.proposals)
+
+
+@pytest.mark.parametrize(
+    "build",
+    [
+        lambda update: update.delete("shop"),
+        lambda update: update.delete("shop", "A"),
+        lambda update: update.delete("shop", "TYPE65401"),
+        lambda update: update.add("shop", 60, "A", "192.0.2.9"),
+    ],
+)
+def test_an_alias_stays(build: Build) -> None:
+    log = Log(rrset("www.example.", "A", "192.0.2.1"), rrset("shop.example.", "ALIAS", "www.example."))
+    assert dns.rcode.REFUSED == send_update(log, build)[0]
+    assert ["shop.example. A 192.0.2.1", "shop.example. ALIAS www.example."] == records_at(log, "shop.example.")

@@ -1,0 +1,83 @@
+"""ALIAS records in the APIs."""
+
+import pytest
+
+from node.state.model.command import ChangeZone
+from node.state.model.command_types import PutRRset
+from node.state.state import is_alias
+from node.zone.name import from_text
+from tests.node.api.conftest import Api, FakeCluster
+from tests.node.state.conftest import ZONE, rrset
+from tests.support.api.authentication import bearer, with_token
+
+SHOP = from_text("shop.example.org")
+RRSETS = "/v1/zones/example.org/rrsets"
+POWERDNS = "/api/v1/servers/localhost/zones/example.org."
+
+
+@pytest.fixture(autouse=True)
+def _alias(cluster: FakeCluster) -> None:
+    alias = PutRRset(rrset("shop", "ALIAS", "lb.example.net."))
+    cluster.do(ChangeZone(ZONE, (alias,), first_addresses=(("lb.example.net", ("198.51.100.1",)),)))
+
+
+def test_conditions(api: Api) -> None:
+    path, body = f"{RRSETS}/shop.example.org/ALIAS", {"rdatas": ["www.example.org"]}
+    present = api.get(path)
+    assert ["198.51.100.1"] == present.json()["addresses"]
+    assert 404 == api.get(f"{RRSETS}/shop.example.org/A").status_code
+    for status in (200, 412):
+        assert status == api.put(path, json=body, headers={"If-Match": present.headers["ETag"]}).status_code
+
+
+def test_a_token_for_one_name(cluster: FakeCluster) -> None:
+    api = with_token(cluster, "records:write zone=example.org name=app.example.org type=ALIAS")
+
+    def put(name: str) -> int:
+        return api.put(f"{RRSETS}/{name}/ALIAS", json={"rdatas": ["www.example.org"]}, headers=bearer()).status_code
+
+    assert (200, 403) == (put("app.example.org"), put("shop.example.org"))
+    assert cluster.state.services[from_text("app.example.org")].hosts["www.example.org"].is_limited
+
+
+def test_it_is_no_service(api: Api) -> None:
+    assert "qdns_services 1" in api.get("/metrics").text.replace("quorumdns_", "qdns_")
+    for path in ("/metrics", "/v1/services", "/v1/status", "/services"):
+        text = api.get(path).text
+        assert ("www.example.org" in text, "shop.example.org" in text) == (True, False), path
+
+
+def test_dashboard(api: Api) -> None:
+    assert "now 198.51.100.1" in api.get("/zones/example.org").text
+
+
+def test_powerdns(api: Api) -> None:
+    def rows() -> list[tuple[str, str]]:
+        own = [row for row in api.get(POWERDNS).json()["rrsets"] if row["name"] == "shop.example.org."]
+        return [(row["type"], record["content"]) for row in own for record in row["records"]]
+
+    assert [("ALIAS", "lb.example.net.")] == rows()
+    changes = [
+        {"name": "shop.example.org.", "type": "ALIAS", "changetype": "DELETE"},
+        {"name": "shop.example.org.", "type": "A", "ttl": 60, "records": [{"content": "192.0.2.1"}]},
+    ]
+    assert 204 == api.call("PATCH", POWERDNS, json={"rrsets": changes}).status_code
+    assert [("A", "192.0.2.1")] == rows()
+
+
+def test_external_dns(api: Api) -> None:
+    def rows() -> list[dict[str, object]]:
+        return [row for row in api.get("/external-dns/records").json() if row["dnsName"] == "shop.example.org"]
+
+    (alias,) = rows()
+    assert ("ALIAS", ["lb.example.net"]) == (alias["recordType"], alias["targets"])
+    address = alias | {"recordType": "A", "targets": ["192.0.2.1"]}
+    api.call("POST", "/external-dns/records", json={"delete": [alias], "create": [address]})
+    assert [address] == rows()
+
+
+@pytest.mark.parametrize("key", ["?recursive=true", "/ALIAS", "/A"])
+def test_etcd_cannot_delete_it(api: Api, key: str) -> None:
+    assert 400 <= api.call("DELETE", f"/v2/keys/helix/org/example/shop{key}").status_code < 500
+    assert is_alias(api.cluster.state, SHOP)
+    assert ["198.51.100.1"] == api.get(f"{RRSETS}/shop.example.org/ALIAS").json()["addresses"]

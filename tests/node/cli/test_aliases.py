@@ -1,0 +1,71 @@
+"""ALIAS records on the command line."""
+
+from pathlib import Path
+
+from tests.node.cli.conftest import RunCommands
+
+LB = "record set lb.example.org A 198.51.100.1"
+ALIAS = "record set example.org ALIAS lb.example.org --ttl 30"
+
+
+def test_an_alias_is_a_record(run_commands: RunCommands) -> None:
+    *_, written, get, listed, find, audit, services, status, show = run_commands(
+        LB, ALIAS, "record get example.org", "record list --type A", "find lb.example", "audit",
+        "service list", "status", "service show example.org",
+    )  # fmt: skip
+    assert "example.org. 30 ALIAS lb.example.org." in written.out
+    assert "example.org. 30 ALIAS lb.example.org. now 198.51.100.1" in " ".join(get.out.split())
+    assert 1 == listed.out.count("198.51.100.1")
+    assert ("ALIAS" in find.out, "service" in find.out) == (True, False)
+    assert "example.org ALIAS" in audit.out
+    assert "lb.example.org" not in services.out + status.out
+    assert "is an ALIAS record" in show.err
+
+
+def test_replace(run_commands: RunCommands) -> None:
+    results = run_commands(
+        LB,
+        "record set example.org A 192.0.2.1",
+        ALIAS,
+        f"{ALIAS} --replace",
+        "record set example.org AAAA 2001:db8::1 --replace",
+        "record get example.org",
+        "record set example.org TXT text --replace",
+        "class create office 10.0.0.0/8",
+        f"{ALIAS} --for office",
+    )
+    assert [True, True, False, True, True, True, False, True, False] == [result.code == 0 for result in results]
+    assert "--replace" in results[2].err
+    assert ["NS", "SOA", "AAAA"] == [line.split()[2] for line in results[5].out.splitlines()[1:]]
+    assert "the same for all clients" in results[8].err
+
+
+def test_a_service_replaces_an_alias(run_commands: RunCommands) -> None:
+    *_, created, show = run_commands(
+        LB, ALIAS, "service create example.org --replace --check http://{}/", "service show example.org"
+    )
+    assert 0 == created.code, created.err
+    assert "lb.example.org" in show.out
+
+
+def test_zone_files(run_commands: RunCommands) -> None:
+    run_commands(LB, ALIAS, "zone export example.org plain.zone", "zone export example.org flat.zone --flatten")
+    plain, flat = Path("plain.zone").read_text(), Path("flat.zone").read_text()
+    assert ("@ 30 IN ALIAS lb\n" in plain, "@ 30 IN A " in plain) == (True, False)
+    assert "; qdns-disabled: @ 30 IN ALIAS lb\n@ 30 IN A 198.51.100.1\n" in flat
+    Path("number.zone").write_text(plain.replace("ALIAS lb", r"TYPE65401 \# 16 026c62076578616d706c65036f726700"))
+    Path("both.zone").write_text(plain + "@ 30 IN A 192.0.2.1\n")
+    same, both, flattened, static, back, alias, checked = run_commands(
+        "zone import example.org number.zone --dry-run",
+        "zone import example.org both.zone --yes",
+        "zone import example.org flat.zone --yes",
+        "record get example.org A",
+        "zone import example.org plain.zone --yes",
+        "record get example.org ALIAS",
+        "zone check ./plain.zone",
+    )
+    assert (0, False) == (same.code, "ALIAS" in same.out)
+    assert "cannot have an ALIAS beside A" in both.err
+    assert [0, 0, 0] == [flattened.code, static.code, back.code]
+    assert "now 198.51.100.1" in alias.out
+    assert "ALIAS" not in checked.out

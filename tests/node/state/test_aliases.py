@@ -1,0 +1,191 @@
+"""ALIAS records in the State: their services, conflicts, imports, undo, signatures and transfers."""
+
+import dns.message
+import pytest
+from msgspec.structs import replace
+
+from node.dns.query import parse
+from node.dns.transfer import axfr, ixfr
+from node.health.service import Endpoint
+from node.push.desired_rrsets import desired_rrsets
+from node.state import snapshot
+from node.state.apply.push_targets import TARGET
+from node.state.apply.quotas import zone_usage
+from node.state.changes.plan import DesiredState, make_plan
+from node.state.model.command import (
+    BatchCommand,
+    ChangeZone,
+    CommitImport,
+    DeleteService,
+    DeleteZone,
+    PutEndpoint,
+    PutService,
+    PutZone,
+    StageImport,
+)
+from node.state.model.command_types import (
+    AddRdatas,
+    Change,
+    DeleteRRset,
+    EndpointKey,
+    LeaseRequest,
+    PutRRset,
+    SetMaintenance,
+    SetOverrides,
+    Target,
+)
+from node.state.state import is_alias
+from node.zone.lease import LeaseKey
+from node.zone.name import Name, from_text
+from node.zone.rrset import AAAA, ALIAS, CNAME, NSEC, SOA, A, rdata_to_text
+from tests.node.dns.zones import ask, lines, query
+from tests.node.state.conftest import SETTINGS, WWW, ZONE, Cluster, rrset, service
+from tests.support.state import signing
+from tests.support.state.commands import accept, refusal, restored, undo_last
+from tests.support.state.quotas import quota
+
+SHOP = from_text("shop", ZONE)
+FOUND = (("lb.example.net", ("198.51.100.1", "2001:db8::1")), ("cdn.example.net", ("198.51.100.2",)))
+TO_LB = rrset("shop", "ALIAS", "lb.example.net.")
+STATIC = rrset("shop", "A", "192.0.2.80")
+
+
+def change(*changes: Change) -> ChangeZone:
+    return ChangeZone(ZONE, changes, first_addresses=FOUND)
+
+
+def addresses(cluster: Cluster, name: Name = SHOP) -> list[str]:
+    rrsets = filter(None, (cluster.state.zones[ZONE].get(name, type_) for type_ in (A, AAAA)))
+    return [rdata_to_text(present.type, rdata) for present in rrsets for rdata in present.rdatas]
+
+
+@pytest.fixture(name="aliased")
+def _aliased(cluster: Cluster) -> Cluster:
+    accept(cluster, change(PutRRset(TO_LB)))
+    return cluster
+
+
+def test_addresses_come_and_go_with_the_record(cluster: Cluster) -> None:
+    applied = cluster.do(change(PutRRset(TO_LB)))
+    assert ["198.51.100.1", "2001:db8::1"] == addresses(cluster)
+    assert {"zone.changed"} == {event.kind for event in applied.changed.events}
+    assert cluster.state.zones[ZONE].serial == applied.result.serial
+    assert (1, 1) == tuple(zone_usage(cluster.state, ZONE)[limit] for limit in ("services", "aliases"))
+    accept(cluster, change(PutRRset(rrset("shop", "ALIAS", "CDN.example.net.", ttl=30))))
+    assert (["198.51.100.2"], 30) == (addresses(cluster), cluster.state.zones[ZONE].get(SHOP, A).ttl)
+    accept(cluster, change(PutRRset(replace(TO_LB, disabled=True))))
+    assert ([], False) == (addresses(cluster), SHOP in cluster.state.services)
+
+
+def test_swaps_take_one_entry(aliased: Cluster) -> None:
+    accept(aliased, change(AddRdatas(STATIC), DeleteRRset(SHOP, ALIAS)))
+    assert (["192.0.2.80"], False) == (addresses(aliased), SHOP in aliased.state.services)
+    for _ in range(2):
+        accept(aliased, change(DeleteRRset(SHOP, A), PutRRset(TO_LB)))
+        assert ["198.51.100.1", "2001:db8::1"] == addresses(aliased)
+    accept(aliased, change(DeleteRRset(SHOP, ALIAS), PutRRset(rrset("shop", "CNAME", "www"))))
+    assert [CNAME] == [present.type for present in aliased.state.zones[ZONE].nodes[SHOP].rrsets]
+
+
+@pytest.mark.parametrize(
+    ("command", "reason"),
+    [
+        (change(PutRRset(STATIC)), "cannot have an ALIAS beside A"),
+        (change(AddRdatas(rrset("shop", "AAAA", "2001:db8::1"))), "cannot have an ALIAS beside AAAA"),
+        (change(PutRRset(rrset("new", "A", "192.0.2.1")), PutRRset(rrset("new", "ALIAS", "www"))), "beside A"),
+        (change(PutRRset(rrset("shop", "CNAME", "www"))), "cannot have a CNAME beside"),
+        (change(DeleteRRset(SHOP, A)), "belongs to the ALIAS"),
+        (change(AddRdatas(rrset("shop", "ALIAS", "cdn.example.net."))), "only one ALIAS"),
+        (change(PutRRset(rrset("shop", "ALIAS", "192.0.2.1."))), "is not a host name"),
+        (change(PutRRset(rrset("shop", "ALIAS", "shop"))), "loop"),
+        (change(PutRRset(rrset("shop", "NS", "ns.example.net."))), "would hide the ALIAS"),
+        (change(PutRRset(rrset("www", "ALIAS", "lb.example.net."))), "belongs to the service"),
+        (ChangeZone(ZONE, (), leases=(LeaseRequest(LeaseKey(ZONE, SHOP, ALIAS), 60),)), "cannot be leased"),
+        (PutService(service("192.0.2.1", fqdn=SHOP)), "is an ALIAS record"),
+        (DeleteService(SHOP), "is an ALIAS record"),
+        (PutEndpoint(SHOP, Endpoint("192.0.2.1")), "is an ALIAS record"),
+        (SetMaintenance(SHOP, True), "is an ALIAS record"),
+        (SetOverrides((EndpointKey(SHOP, "lb.example.net"),), "down"), "is an ALIAS record"),
+    ],
+)
+def test_refusals(aliased: Cluster, command: ChangeZone, reason: str) -> None:
+    assert reason in refusal(aliased, command)
+
+
+def test_deleting_an_alias_never_deletes_a_service(cluster: Cluster) -> None:
+    accept(cluster, change(DeleteRRset(WWW, ALIAS)))
+    assert WWW in cluster.state.services
+
+
+def test_quota(aliased: Cluster) -> None:
+    accept(aliased, quota(aliases=2, services=0), change(PutRRset(rrset("a", "ALIAS", "www"))))
+    assert "3 aliases" in refusal(aliased, change(PutRRset(rrset("b", "ALIAS", "www"))))
+
+
+def test_undo(cluster: Cluster) -> None:
+    accept(cluster, DeleteService(WWW), change(PutRRset(STATIC)), change(DeleteRRset(SHOP, A), PutRRset(TO_LB)))
+    undo_last(cluster)
+    assert (["192.0.2.80"], False) == (addresses(cluster), is_alias(cluster.state, SHOP))
+    undo_last(cluster)
+    assert is_alias(cluster.state, SHOP)
+    accept(cluster, DeleteZone(ZONE))
+    assert not cluster.state.services
+    undo_last(cluster)
+    assert is_alias(cluster.state, SHOP)
+
+
+def test_the_author_of_the_target_decides_whether_it_is_limited(cluster: Cluster) -> None:
+    def is_limited() -> bool:
+        return next(iter(cluster.state.services[SHOP].hosts.values())).is_limited
+
+    accept(cluster, change(PutRRset(TO_LB)).from_limited_client(), change(PutRRset(replace(TO_LB, ttl=5))))
+    assert is_limited()
+    accept(cluster, change(PutRRset(rrset("shop", "ALIAS", "cdn.example.net."))))
+    assert not is_limited()
+    undo_last(cluster)
+    assert is_limited()
+
+
+def test_plan(aliased: Cluster) -> None:
+    services = (aliased.state.services[WWW].service,)
+    same = DesiredState((PutZone(ZONE, SETTINGS, (TO_LB,)),), services)
+    assert () == make_plan(aliased.state, same, prune=True).differences
+    plan = make_plan(aliased.state, DesiredState((PutZone(ZONE, SETTINGS, (STATIC,)),), services))
+    assert ["shop.example.org A", "shop.example.org ALIAS"] == [row.name for row in plan.differences]
+    accept(aliased, BatchCommand(plan.steps))
+    assert ["192.0.2.80"] == addresses(aliased)
+
+
+def test_import_in_parts(aliased: Cluster) -> None:
+    accept(
+        aliased,
+        StageImport("id", ZONE, 0, (DeleteRRset(SHOP, ALIAS),)),
+        StageImport("id", ZONE, 1, (PutRRset(STATIC), PutRRset(rrset("@", "ALIAS", "lb.example.net.")))),
+        CommitImport(ZONE, "id", 2, first_addresses=FOUND),
+    )
+    assert (["192.0.2.80"], ["198.51.100.1", "2001:db8::1"]) == (addresses(aliased), addresses(aliased, ZONE))
+    assert {WWW, ZONE} == set(aliased.state.services)
+
+
+def test_snapshots_and_backups(aliased: Cluster) -> None:
+    assert is_alias(snapshot.load(snapshot.dump(aliased.state)), SHOP)
+    assert is_alias(restored(aliased.state), SHOP)
+
+
+def test_dns_never_shows_the_record() -> None:
+    cluster = signing.signed()
+    serial = cluster.zone.serial
+    target = Target("far", "rfc2136", "127.0.0.1:5300", (ZONE,), records="all")
+    accept(cluster, TARGET.put(target), change(PutRRset(TO_LB)))
+    zone = cluster.zone
+    assert [] == signing.findings(zone)
+    assert rdata_to_text(NSEC, zone.get(SHOP, NSEC).rdatas[0]).endswith(" A AAAA RRSIG NSEC")
+    assert ["shop.example.org. A 198.51.100.1"] == lines(ask({ZONE: zone}, "shop.example.org. A").answer)
+    assert not ask({ZONE: zone}, "shop.example.org. TYPE65401").answer
+    question, soa = parse(query("example.org. AXFR")), zone.get(ZONE, SOA)
+    for packets in (axfr(question, zone, soa), ixfr(question, zone, soa, serial)):
+        messages = [dns.message.from_wire(packet, xfr=True) for packet in packets]
+        types = {int(records.rdtype) for message in messages for records in message.answer}
+        assert {A, AAAA} == types & {A, AAAA, ALIAS}
+    (plan,) = desired_rrsets(cluster.state, target, 0)
+    assert {A, AAAA} == {desired.key[1] for desired in plan.rrsets if desired.key[0] == SHOP}

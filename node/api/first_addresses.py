@@ -15,8 +15,9 @@ from node.api.http.http_types import Identity
 from node.api.http.problem_details import Problem
 from node.health.service import Service, host_names
 from node.probe.host_lookups import HostLookup, HostResult
+from node.state.apply.aliases import alias_service, iter_written_aliases
 from node.state.host_targets import names_to_look_up
-from node.state.model.command import BatchCommand, Command, PutEndpoint, PutService
+from node.state.model.command import BatchCommand, Command, PutEndpoint, PutService, RecordsCommand
 from node.state.model.token_scopes import whole_zones
 from node.state.state import State
 from node.zone.name import Name, from_text, iter_ancestors, plain
@@ -32,9 +33,9 @@ class _NewNames(NamedTuple):
     """A step that names hosts for the first time."""
 
     position: int
-    step: PutService | PutEndpoint
+    step: PutService | PutEndpoint | RecordsCommand
     service: Service
-    """For ``PutEndpoint``, the service with only that endpoint."""
+    """For ``PutEndpoint``, the service with only that endpoint. For records, the service of one ALIAS."""
     names: tuple[str, ...]
 
 
@@ -57,14 +58,16 @@ async def add_first_addresses(
     # The zones of the same write will answer for their names, which no resolver knows yet.
     new_zones = {zone for step in steps for zone in step.own_zones() if zone not in state.zones}
     warnings, refusals = [], []
+    first: dict[int, dict[str, tuple[str, ...]]] = {}
     for position, step, service, names in changes:
         is_limited = not is_admin or step.is_limited or (isinstance(step, PutService) and bool(step.limited))
         results = {
             name: context.prober.lookups.derive_result(lookups[name], service.fqdn, is_limited=is_limited)
             for name in names
         }
-        first = tuple((name, result.addresses) for name, result in results.items() if result.addresses)
-        steps[position] = replace(step, first_addresses=first)
+        first.setdefault(position, {}).update(
+            (name, result.addresses) for name, result in results.items() if result.addresses
+        )
         failures = {
             name: _describe_failure(name, result, lookups[name], is_limited=is_limited)
             for name, result in results.items()
@@ -76,7 +79,7 @@ async def add_first_addresses(
         if loop_name := next((name for name, result in results.items() if result.loop), None):
             detail = f"{plain(service.fqdn)} cannot point at {loop_name}: {results[loop_name].loop}"
             refusals.append(Problem("conflict", detail, "point at a name that has addresses of its own"))
-        elif failures and isinstance(step, PutService) and _leaves_gap(state, service, results, own_zones):
+        elif failures and not isinstance(step, PutEndpoint) and _leaves_gap(state, service, results, own_zones):
             hint = "correct the name, or try again when it resolves"
             refusals.append(Problem("conflict", f"{texts[0]}, so the present addresses would be lost", hint))
     if not is_admin and (warnings or refusals):
@@ -84,6 +87,8 @@ async def add_first_addresses(
         await asyncio.sleep(deadline_s - loop.time())
     if refusals:
         raise refusals[0]
+    for position, addresses in first.items():
+        steps[position] = replace(steps[position], first_addresses=tuple(addresses.items()))
     return replace(command, steps=tuple(steps)) if isinstance(command, BatchCommand) else steps[0], warnings
 
 
@@ -93,14 +98,19 @@ def _iter_new_names(
     written: dict[Name, Service] = {}
     for position, step in enumerate(steps):
         if isinstance(step, PutService):
-            service = written[step.service.fqdn] = step.service
+            written[step.service.fqdn] = step.service
+            services = [step.service]
         elif isinstance(step, PutEndpoint) and (step.fqdn in written or step.fqdn in state.services):
             present = written.get(step.fqdn) or state.services[step.fqdn].service
-            service = replace(present, endpoints=(step.endpoint,), fallback=())
+            services = [replace(present, endpoints=(step.endpoint,), fallback=())]
+        elif isinstance(step, RecordsCommand):
+            aliases = iter_written_aliases(state, step)
+            services = list(filter(None, (alias_service(step.zone, alias) for alias in aliases)))
         else:
             continue
-        if host_names(service) and (names := names_to_look_up(state, service, own_zones)):
-            yield _NewNames(position, step, service, names)
+        for service in services:
+            if host_names(service) and (names := names_to_look_up(state, service, own_zones)):
+                yield _NewNames(position, step, service, names)
 
 
 async def _look_up_all(context: ApiContext, changes: list[_NewNames]) -> dict[str, HostLookup]:

@@ -6,21 +6,54 @@ ALIAS a service with the target as its only endpoint. That service has the targe
 records. Clients see neither the service nor these records: see ``is_alias``.
 """
 
+from collections.abc import Iterable, Iterator
+
 import msgspec
 
-from node.health.service import canonical_endpoint, is_host_name, make_alias
+from node.health.service import Service, canonical_endpoint, is_host_name, make_alias
 from node.state.apply import services
 from node.state.draft import Draft
-from node.state.model.command import Command, DeleteService, PutService, RecordsCommand
-from node.state.state import Accepted, Refused, Result, is_alias
+from node.state.model.command import (
+    ChangeZone,
+    Command,
+    CommitImport,
+    DeleteService,
+    PutService,
+    PutZone,
+    RecordsCommand,
+)
+from node.state.model.command_types import AddRdatas, PutRRset
+from node.state.state import Accepted, Refused, Result, State, is_alias
 from node.zone.name import Name, plain, to_text
-from node.zone.rrset import AAAA, CNAME, A, RRset
+from node.zone.rrset import AAAA, ALIAS, CNAME, A, RRset
 from node.zone.zone import Replacement
 
 
 def target_of(alias: RRset) -> str:
     """Return the target of an ALIAS in lower case, without the final dot."""
     return plain(Name(alias.rdatas[0].lower()))
+
+
+def alias_service(zone: Name, alias: RRset) -> Service | None:
+    """Return the service for an ALIAS; None if its target is not a host name."""
+    try:
+        target = canonical_endpoint(target_of(alias))
+    except ValueError:
+        return None
+    return make_alias(alias.name, zone, target, alias.ttl) if is_host_name(target) else None
+
+
+def iter_written_aliases(state: State, command: RecordsCommand) -> Iterator[RRset]:
+    """Yield the enabled ALIAS records that a command writes; for an import, all that the zone will have."""
+    rrsets: Iterable[RRset] = ()
+    if isinstance(command, PutZone):
+        rrsets = command.rrsets
+    elif isinstance(command, ChangeZone):
+        rrsets = (change.rrset for change in command.changes if isinstance(change, PutRRset | AddRdatas))
+    elif isinstance(command, CommitImport) and command.id in state.imports:
+        copy = state.imports[command.id].zone
+        rrsets = copy.aliases.values() if copy.name == command.zone else ()
+    return (rrset for rrset in rrsets if rrset.type == ALIAS and rrset.rdatas and not rrset.disabled)
 
 
 def refuse_service_command(draft: Draft, command: Command) -> Refused | None:
@@ -55,13 +88,6 @@ def update_services(draft: Draft, command: Command, result: Accepted) -> Result:
     return result
 
 
-def _is_host(target: str) -> bool:
-    try:
-        return is_host_name(canonical_endpoint(target))
-    except ValueError:
-        return False
-
-
 def _delete_service(draft: Draft, apex: Name, name: Name) -> Refused | None:
     present = draft.state.services.get(name)
     if present is None or present.service.zone != apex:
@@ -79,7 +105,8 @@ def _put_service(
     draft: Draft, command: Command, zone: Name, before: RRset | None, alias: RRset
 ) -> Refused | None:
     text, target = to_text(alias.name), target_of(alias)
-    if not _is_host(target):
+    service = alias_service(zone, alias)
+    if service is None:
         return draft.refused(
             "invalid", f"{text} ALIAS: {target} is not a host name", "use A or AAAA for an address"
         )
@@ -90,7 +117,6 @@ def _put_service(
     if present is not None and before is not None and target_of(before) != target:
         # The author of the new target decides whether it is limited, not the author of the former one.
         draft.put_row("services", alias.name, msgspec.structs.replace(present, has_limited_check=False))
-    service = make_alias(alias.name, zone, target, alias.ttl)
     # Other commands bring an ALIAS only by promoting a secondary zone. Its foreign primary counts as limited.
     put = PutService(service, is_limited=True)
     if isinstance(command, RecordsCommand):

@@ -15,7 +15,7 @@ from node.state.apply.classes import describe_key, iter_class_rrsets
 from node.state.changes.plan_difference import change_word
 from node.state.model.class_types import ClassMap
 from node.state.snapshot import ZoneHead, decode_value, split_piece
-from node.state.state import State
+from node.state.state import State, listed_services
 from node.zone.name import Name, sort_key, to_text
 from node.zone.rrset import AAAA, GENERATED_TYPES, SOA, A, RRset, is_same, rdata_to_text, type_to_text
 from node.zone.zone import soa_with_serial
@@ -89,7 +89,7 @@ def _serial_policies(state: State) -> dict[str, str]:
 
 
 def _services(state: State) -> dict[str, Service]:
-    return {to_text(fqdn): service_state.service for fqdn, service_state in state.services.items()}
+    return {to_text(fqdn): service_state.service for fqdn, service_state in listed_services(state).items()}
 
 
 def _class_rrsets(state: State) -> dict[str, RRset]:

@@ -23,7 +23,7 @@ from node.state.model.command import (
 from node.state.model.command_types import Change, DeleteRRset, PutRRset
 from node.state.state import State
 from node.zone.name import Name, iter_ancestors
-from node.zone.rrset import AAAA, CNAME, DNAME, DS, NS, SOA, A, RRset, comparison_steps
+from node.zone.rrset import AAAA, ALIAS, CNAME, DNAME, DS, NS, SOA, A, RRset, comparison_steps
 from node.zone.signer import signed_names
 from node.zone.zone import serial_of
 
@@ -173,10 +173,11 @@ def split_steps(
 
 
 def _alias_order(change: Change) -> int:
-    """Delete CNAMEs first and add them last, so that no part has one beside other data."""
-    if _target(change).type != CNAME:
+    """Delete CNAME and ALIAS records first and add them last, so that no part has one beside data that it excludes."""
+    target = _target(change)
+    if target.type not in (CNAME, ALIAS):
         return 0
-    return -1 if isinstance(change, DeleteRRset) else 1
+    return -1 if isinstance(target, DeleteRRset) or (target.type == ALIAS and target.disabled) else 1
 
 
 def _waits_for(services: set[Name]) -> Callable[[Change], bool]:
@@ -189,7 +190,7 @@ def _waits_for(services: set[Name]) -> Callable[[Change], bool]:
         target = _target(change)
         if target.type in (NS, DS, DNAME):
             return target.name in above
-        return target.type in (A, AAAA, CNAME) and target.name in services
+        return target.type in (A, AAAA, CNAME, ALIAS) and target.name in services
 
     return must_wait
 

@@ -60,7 +60,9 @@ async def add_first_addresses(
     warnings, refusals = [], []
     first: dict[int, dict[str, tuple[str, ...]]] = {}
     for position, step, service, names in changes:
-        is_limited = not is_admin or step.is_limited or (isinstance(step, PutService) and bool(step.limited))
+        is_limited = (
+            not is_admin or step.is_limited or (not isinstance(step, PutEndpoint) and bool(step.limited))
+        )
         results = {
             name: context.prober.lookups.derive_result(lookups[name], service.fqdn, is_limited=is_limited)
             for name in names

@@ -67,7 +67,7 @@ def check_zone(
     warnings: list[Finding] = []
     findings = _ZoneCheck(names, origin, pause).findings()
     if now_s is not None:
-        signatures = SignatureCheck(names, origin, now_s, signatures_max).findings(pause)
+        signatures = SignatureCheck(_without_aliases(names), origin, now_s, signatures_max).findings(pause)
         findings = chain(signatures, findings)
     for finding in findings:
         (errors if finding.level == "error" else warnings).append(finding)
@@ -75,6 +75,17 @@ def check_zone(
             break
     free_gradually(names, pause)
     return errors + warnings
+
+
+def _without_aliases(names: dict[Name, dict[int, RRset]]) -> dict[Name, dict[int, RRset]]:
+    """Return the RRsets without ALIAS records, which are neither signed nor listed in an NSEC."""
+    owners = [name for name, types in names.items() if ALIAS in types]
+    served = dict(names) if owners else names
+    for name in owners:
+        served[name] = {type_: rrset for type_, rrset in names[name].items() if type_ != ALIAS}
+        if not served[name]:
+            del served[name]
+    return served
 
 
 def iter_signing_findings(rrsets: Iterable[RRset], origin: Name) -> Iterator[Finding]:

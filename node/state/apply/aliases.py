@@ -7,12 +7,14 @@ records. Clients see neither the service nor these records: see ``is_alias``.
 """
 
 from collections.abc import Iterable, Iterator
+from typing import NamedTuple
 
 import msgspec
 
 from node.health.service import Service, canonical_endpoint, is_host_name, make_alias
 from node.state.apply import services
 from node.state.draft import Draft
+from node.state.host_targets import names_to_look_up
 from node.state.model.command import (
     ChangeZone,
     Command,
@@ -24,9 +26,18 @@ from node.state.model.command import (
 )
 from node.state.model.command_types import AddRdatas, PutRRset
 from node.state.state import Accepted, Refused, Result, State, is_alias
+from node.zone.budget import scan
 from node.zone.name import Name, plain, to_text
 from node.zone.rrset import AAAA, ALIAS, CNAME, A, RRset
 from node.zone.zone import Replacement
+
+
+class _Author(NamedTuple):
+    """What a ``RecordsCommand`` says about its ALIAS records."""
+
+    is_limited: bool
+    limited: frozenset[Name]
+    addresses: dict[str, tuple[str, ...]]
 
 
 def target_of(alias: RRset) -> str:
@@ -70,14 +81,14 @@ def refuse_service_command(draft: Draft, command: Command) -> Refused | None:
 def update_services(draft: Draft, command: Command, result: Accepted) -> Result:
     """Create, change and delete the services of the ALIAS records that a command changed; return its final result."""
     changes, draft.changed_aliases = draft.changed_aliases, {}
-    first_event = draft.event_count
-    # Deletions come first, so that a new ALIAS is not taken for a loop through one that goes.
+    first_event, author = draft.event_count, _read_author(command)
+    # Deletions come first, so that no new ALIAS takes its addresses from one that goes.
     for zone, name in sorted(changes, key=lambda key: (changes[key][1] is not None, key)):
         before, after = changes[zone, name]
         if after is None:
             refusal = _delete_service(draft, zone, name)
         else:
-            refusal = _put_service(draft, command, zone, before, after)
+            refusal = _put_service(draft, author, zone, before, after)
         if refusal is not None:
             return refusal
     # The event of the zone tells what happened.
@@ -86,6 +97,13 @@ def update_services(draft: Draft, command: Command, result: Accepted) -> Result:
     if result.serial is not None and isinstance(command, RecordsCommand):
         return draft.accepted(draft.state.zones[command.zone].serial)  # the addresses have moved it again
     return result
+
+
+def _read_author(command: Command) -> _Author:
+    if isinstance(command, RecordsCommand):
+        return _Author(command.is_limited, frozenset(command.limited), dict(scan(command.first_addresses)))
+    # Other commands bring an ALIAS only by promoting a secondary zone. Its foreign primary counts as limited.
+    return _Author(True, frozenset(), {})
 
 
 def _delete_service(draft: Draft, apex: Name, name: Name) -> Refused | None:
@@ -102,7 +120,7 @@ def _delete_service(draft: Draft, apex: Name, name: Name) -> Refused | None:
 
 
 def _put_service(
-    draft: Draft, command: Command, zone: Name, before: RRset | None, alias: RRset
+    draft: Draft, author: _Author, zone: Name, before: RRset | None, alias: RRset
 ) -> Refused | None:
     text, target = to_text(alias.name), target_of(alias)
     service = alias_service(zone, alias)
@@ -117,9 +135,13 @@ def _put_service(
     if present is not None and before is not None and target_of(before) != target:
         # The author of the new target decides whether it is limited, not the author of the former one.
         draft.put_row("services", alias.name, msgspec.structs.replace(present, has_limited_check=False))
-    # Other commands bring an ALIAS only by promoting a secondary zone. Its foreign primary counts as limited.
-    put = PutService(service, is_limited=True)
-    if isinstance(command, RecordsCommand):
-        put = PutService(service, is_limited=command.is_limited, first_addresses=command.first_addresses)
+    # A command can have thousands of ALIAS records, and each service gets only its own addresses.
+    lookups = names_to_look_up(draft.state, service, draft.entry.own_zones)
+    put = PutService(
+        service,
+        is_limited=author.is_limited,
+        limited=(target,) if alias.name in author.limited else (),
+        first_addresses=tuple((name, author.addresses[name]) for name in lookups if name in author.addresses),
+    )
     result = services.put_service(draft, put)
     return result if isinstance(result, Refused) else None

@@ -160,13 +160,13 @@ def split_steps(
             )
         )
         parts += staged
-        commit = CommitImport(step.zone, zone_id, len(staged), _given_serial(step))
+        commit = CommitImport(step.zone, zone_id, len(staged), _given_serial(step), limited=step.limited)
         if present is None:
             rest.append(commit)
         else:
             first.append(commit)  # the copy is of the zone as it is now, so no other step may come before
         if later:
-            rest.append(ChangeZone(step.zone, later))
+            rest.append(ChangeZone(step.zone, later, limited=step.limited))
         if isinstance(step, PutZone) and step.serial_policy is not None:
             rest.append(PutZone(step.zone, step.settings, serial_policy=step.serial_policy))
     return tuple(batch_parts(state, parts)), BatchCommand((*first, *rest))

@@ -191,10 +191,13 @@ def plan_undo(state: State, entry: AuditEntry, pause: Callable[[], None]) -> Pla
 def _mark_limited_aliases(builder: _ChangeBuilder, changes: AuditedChanges) -> None:
     """Let an ALIAS of a limited client come back limited, also if an administrator undoes."""
     limited = {fqdn for fqdn, _, _ in changes.limited}
-    zones = {zone for zone, was, _ in changes.records if was and was.type == ALIAS and was.name in limited}
+    names: dict[Name, list[Name]] = {}
+    for zone, was, _ in changes.records:
+        if was is not None and was.type == ALIAS and was.name in limited:
+            names.setdefault(zone, []).append(was.name)
     for position, step in enumerate(builder.steps):
-        if isinstance(step, PutZone | ChangeZone) and step.zone in zones:
-            builder.steps[position] = step.from_limited_client()
+        if isinstance(step, PutZone | ChangeZone) and step.zone in names:
+            builder.steps[position] = replace(step, limited=tuple(names[step.zone]))
 
 
 def _undo_class_rrsets(builder: _ChangeBuilder, changes: AuditedChanges) -> None:

@@ -85,6 +85,8 @@ class RecordsCommand(ZoneCommand, frozen=True, kw_only=True):
 
     is_limited: bool = False
     """As in ``PutService``."""
+    limited: tuple[Name, ...] = ()
+    """Names whose ALIAS is limited if the command gives it a new target. Undo sets them."""
     first_addresses: FirstAddresses = ()
 
     def from_limited_client(self) -> Self:

@@ -1,14 +1,20 @@
 """ALIAS records in the APIs."""
 
+import time
+
 import pytest
 
+from node.api.v1.zone_files import SINGLE_ENTRY_CHANGES_MAX
+from node.probe.host_lookups import HostLookups
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import PutRRset
-from node.state.state import is_alias
+from node.state.state import State, is_alias
+from node.util.egress import EgressPolicy
 from node.zone.name import from_text
 from tests.node.api.conftest import Api, FakeCluster
 from tests.node.state.conftest import ZONE, rrset
 from tests.support.api.authentication import bearer, with_token
+from tests.support.probe.resolvers import StubResolver
 
 SHOP = from_text("shop.example.org")
 RRSETS = "/v1/zones/example.org/rrsets"
@@ -30,11 +36,27 @@ def test_conditions(api: Api) -> None:
         assert status == api.put(path, json=body, headers={"If-Match": present.headers["ETag"]}).status_code
 
 
+def test_the_target_is_looked_up_before_the_commit(cluster: FakeCluster) -> None:
+    resolver = StubResolver()
+    resolver.put("cdn.example.net", "198.51.100.2")
+    api = Api(cluster, prober__lookups=HostLookups("", State, resolver, EgressPolicy(), time.monotonic, list))
+    path = f"{RRSETS}/shop.example.org/ALIAS"
+    assert "would be lost" in api.put(path, json={"rdatas": ["typo.example.net"]}).json()["detail"]
+    api.put(path, json={"rdatas": ["cdn.example.net"]})
+    assert ["198.51.100.2"] == api.get(path).json()["addresses"]
+    for zone, others in (("small.example", 0), ("large.example", SINGLE_ENTRY_CHANGES_MAX)):
+        lines = ["@ 60 ALIAS cdn.example.net.", *(f"h{number} 60 A 192.0.2.1" for number in range(others))]
+        api.put(f"/v1/zones/{zone}/file", content="\n".join(lines))
+        assert ["198.51.100.2"] == api.get(f"/v1/zones/{zone}/rrsets/@/ALIAS").json()["addresses"]
+
+
 def test_a_token_for_one_name(cluster: FakeCluster) -> None:
     api = with_token(cluster, "records:write zone=example.org name=app.example.org type=ALIAS")
 
     def put(name: str) -> int:
-        return api.put(f"{RRSETS}/{name}/ALIAS", json={"rdatas": ["www.example.org"]}, headers=bearer()).status_code
+        return api.put(
+            f"{RRSETS}/{name}/ALIAS", json={"rdatas": ["www.example.org"]}, headers=bearer()
+        ).status_code
 
     assert (200, 403) == (put("app.example.org"), put("shop.example.org"))
     assert cluster.state.services[from_text("app.example.org")].hosts["www.example.org"].is_limited

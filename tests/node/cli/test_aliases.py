@@ -10,7 +10,7 @@ ALIAS = "record set example.org ALIAS lb.example.org --ttl 30"
 
 def test_an_alias_is_a_record(run_commands: RunCommands) -> None:
     *_, written, get, listed, find, audit, services, status, show = run_commands(
-        LB, ALIAS, "record get example.org", "record list --type A", "find lb.example", "audit",
+        LB, ALIAS, "record get example.org", "record list --type A", "find lb.example", "event audit",
         "service list", "status", "service show example.org",
     )  # fmt: skip
     assert "example.org. 30 ALIAS lb.example.org." in written.out
@@ -31,7 +31,7 @@ def test_replace(run_commands: RunCommands) -> None:
         "record set example.org AAAA 2001:db8::1 --replace",
         "record get example.org",
         "record set example.org TXT text --replace",
-        "class create office 10.0.0.0/8",
+        "class set office 10.0.0.0/8",
         f"{ALIAS} --for office",
     )
     assert [True, True, False, True, True, True, False, True, False] == [result.code == 0 for result in results]
@@ -53,7 +53,9 @@ def test_zone_files(run_commands: RunCommands) -> None:
     plain, flat = Path("plain.zone").read_text(), Path("flat.zone").read_text()
     assert ("@ 30 IN ALIAS lb\n" in plain, "@ 30 IN A " in plain) == (True, False)
     assert "; qdns-disabled: @ 30 IN ALIAS lb\n@ 30 IN A 198.51.100.1\n" in flat
-    Path("number.zone").write_text(plain.replace("ALIAS lb", r"TYPE65401 \# 16 026c62076578616d706c65036f726700"))
+    Path("number.zone").write_text(
+        plain.replace("ALIAS lb", r"TYPE65401 \# 16 026c62076578616d706c65036f726700")
+    )
     Path("both.zone").write_text(plain + "@ 30 IN A 192.0.2.1\n")
     same, both, flattened, static, back, alias, checked = run_commands(
         "zone import example.org number.zone --dry-run",

@@ -35,9 +35,11 @@ from node.state.model.command_types import (
     Target,
 )
 from node.state.state import is_alias
+from node.zone.check import check_zone
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
-from node.zone.rrset import AAAA, ALIAS, CNAME, NSEC, SOA, A, rdata_to_text
+from node.zone.rrset import AAAA, ALIAS, ANY, CNAME, NSEC, SOA, A, rdata_to_text
+from tests.node.dns.tables import AnswerTable, packet
 from tests.node.dns.zones import ask, lines, query
 from tests.node.state.conftest import SETTINGS, WWW, ZONE, Cluster, rrset, service
 from tests.support.state import signing
@@ -178,13 +180,19 @@ def test_dns_never_shows_the_record() -> None:
     target = Target("far", "rfc2136", "127.0.0.1:5300", (ZONE,), records="all")
     accept(cluster, TARGET.put(target), change(PutRRset(TO_LB)))
     zone = cluster.zone
-    assert [] == signing.findings(zone)
+    findings = check_zone(zone.iter_rrsets(), ZONE, now_s=signing.TIME_S)
+    assert [] == [finding for finding in findings if finding.name == SHOP]
     assert rdata_to_text(NSEC, zone.get(SHOP, NSEC).rdatas[0]).endswith(" A AAAA RRSIG NSEC")
     assert ["shop.example.org. A 198.51.100.1"] == lines(ask({ZONE: zone}, "shop.example.org. A").answer)
     assert not ask({ZONE: zone}, "shop.example.org. TYPE65401").answer
+    table = AnswerTable({ZONE: zone})
+    for type_ in (A, ALIAS, ANY):
+        asked = packet(SHOP, type_, edns=1232, dnssec=True)
+        answer = table.answer(asked) or b""
+        assert (True, False) == (table.is_expected(asked, answer), b"\2lb" in answer)
     question, soa = parse(query("example.org. AXFR")), zone.get(ZONE, SOA)
     for packets in (axfr(question, zone, soa), ixfr(question, zone, soa, serial)):
-        messages = [dns.message.from_wire(packet, xfr=True) for packet in packets]
+        messages = [dns.message.from_wire(data, xfr=True) for data in packets]
         types = {int(records.rdtype) for message in messages for records in message.answer}
         assert {A, AAAA} == types & {A, AAAA, ALIAS}
     (plan,) = desired_rrsets(cluster.state, target, 0)

@@ -106,7 +106,8 @@ const uint8_t *choose_variant(const uint8_t *slots, bool is_sticky, const struct
         slot = spread((uint64_t)(read_address(q->address, q->width) >> (8 * q->width - prefix_bits)), SLOT_BITS);
         client->sticky_scope = (uint8_t)prefix_bits;
     } else {
-        uint32_t turn = turns[spread((uintptr_t)slots, COUNTER_BITS)]++;
+        /* Counters start in different rounds, or the first responses for all names would use the same few slots. */
+        uint32_t counter = spread((uintptr_t)slots, COUNTER_BITS), turn = turns[counter]++ + counter * SLOTS;
         slot = (turn + spread(turn >> SLOT_BITS, SLOT_BITS)) % SLOTS;
     }
     return slots + read32(slots + SLOTS + 4 * slots[slot]);

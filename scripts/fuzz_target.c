@@ -137,7 +137,10 @@ static void answer_socket(struct reader *r, const uint8_t *address, int width)
     replies->msg_hdr = (struct msghdr){.msg_name = &ipv6, .msg_iov = &vector, .msg_control = control};
     if (width == 4) replies->msg_hdr.msg_name = &ipv4;
     *received = *replies;
-    struct batch batch = {.received = received, .replies = replies, .forgets_interface = width == 4};
+    static struct backlog backlog;
+    memset(&backlog, address[15] & 1 ? 0x7F : 0, sizeof backlog); /* full or empty */
+    backlog.generation = 1;
+    struct batch batch = {.received = received, .replies = replies, .backlog = &backlog, .forgets_interface = width == 4};
     native_serve(r, &batch, 1);
 }
 
@@ -160,6 +163,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t bytes)
     bool is_stream = entry_point >= OVER_TCP;
     r->options = (struct option_policy){.secrets = secrets, .now_s = NOW_S, .idle_tenths = 100};
     r->options.secret_count = policy & COOKIES ? 2 : 0;
+    r->options.nsid = policy & SUBNET ? (const uint8_t *)"\0\3\0\3ns1" : NULL;
     r->options.uses_subnet = (policy & SUBNET) != 0;
     r->options.requires_cookies = (policy & REQUIRED_COOKIES) != 0;
     r->options.transport = UDP;

@@ -25,9 +25,10 @@ enum { WORD_CONSTANTS = 4, WORD_HASH_MODULUS = 10, WORD_HASH_MULTIPLIER = 11 };
 enum { HAS_SIGNED = 1, SOA_SIGNED = 2, HAS_SIGNATURES = 4, SIGNATURE_AFTER_SERIAL = 32 };
 enum { HAS_SLOTS = 64, STICKY = 128 };
 enum { COUNT_SHORT = 128, COUNT_ANSWER, COUNT_OVERSIZED, COUNT_UNSENT };
-enum { COUNT_BATCHES = 135, COUNT_LIMITED, COUNT_CUT, COUNT_NATIVE, TIMES, TIME_BUCKETS = 24 };
+enum { COUNT_SHED = 133, COUNT_BATCHES = 135, COUNT_LIMITED, COUNT_CUT, COUNT_NATIVE, TIMES, TIME_BUCKETS = 24 };
 enum { BATCH = 64, PACKET_BYTES_MAX = 4096, OPT_FLAGS_BYTE = 7 };
 enum { TYPE_OPT = 41, TYPE_DS = 43, TYPE_RRSIG = 46, TYPE_NSEC = 47, TYPE_NSEC3 = 50, TYPE_ANY = 255, TYPES = 258, TURNS = 4096 };
+enum { TYPE_SVCB = 64, TYPE_HTTPS = 65 };
 enum { FORWARD = -1, DROP = 0 };
 enum verdict { VERDICT_SEND, VERDICT_CUT, VERDICT_DROP };
 
@@ -60,8 +61,10 @@ struct network {
 struct batch {
     struct mmsghdr *received;
     const struct mmsghdr *replies;
+    struct backlog *backlog;
     int32_t fd, forgets_interface, left_count;
     uint8_t left[BATCH]; /* numbers of the messages that the main process must answer */
+    uint32_t tickets[BATCH]; /* by the number of the message */
 };
 
 /* The table, the policy and the counters, set by native.py. */
@@ -139,12 +142,9 @@ static bool ends_with(const struct question *q, const uint8_t *suffix, int bytes
     return false;
 }
 
-/* Parse a query with one question and at most an OPT record; return false for all others. */
-static bool read_question(const struct reader *r, const uint8_t *packet, int bytes, struct question *q)
+/* Parse the name and the type of the first question; return false if they are malformed. */
+static inline bool read_name_and_type(const uint8_t *packet, int bytes, struct question *q)
 {
-    static const uint8_t plain[8] = {0, 1}, with_opt[8] = {0, 1, 0, 0, 0, 0, 0, 1};
-    q->has_opt = !memcmp(packet + 4, with_opt, 8);
-    if (!q->has_opt && memcmp(packet + 4, plain, 8)) return false;
     const uint8_t *name = packet + HEADER_BYTES;
     int at = 0;
     for (q->labels = 0;; q->labels++) { /* the root does not count */
@@ -155,9 +155,18 @@ static bool read_question(const struct reader *r, const uint8_t *packet, int byt
     }
     q->bytes = at + 1;
     q->end = HEADER_BYTES + q->bytes + 4;
-    if (packet[q->end - 2] || packet[q->end - 1] != 1) return false;
     for (int i = 0; i < q->bytes; i++) q->name[i] = name[i] >= 'A' && name[i] <= 'Z' ? name[i] | 32 : name[i];
     q->type = (uint16_t)(packet[q->end - 4] << 8 | packet[q->end - 3]);
+    return true;
+}
+
+/* Parse a query with one question and at most an OPT record; return false for all others. */
+static bool read_question(const struct reader *r, const uint8_t *packet, int bytes, struct question *q)
+{
+    static const uint8_t plain[8] = {0, 1}, with_opt[8] = {0, 1, 0, 0, 0, 0, 0, 1};
+    q->has_opt = !memcmp(packet + 4, with_opt, 8);
+    if (!q->has_opt && memcmp(packet + 4, plain, 8)) return false;
+    if (!read_name_and_type(packet, bytes, q) || packet[q->end - 2] || packet[q->end - 1] != 1) return false;
     q->wants_dnssec = false;
     q->limit_bytes = 512;
     q->options = (struct options){0};
@@ -340,11 +349,13 @@ static bool search(const struct reader *r, const struct question *q, const struc
                    struct answer *answer)
 {
     const struct node *found = NULL, *stop = NULL;
-    bool is_cut = false;
+    bool is_cut = false, is_in_other_class = false;
     int encloser = -1, label = 0;
     for (; q->bytes - q->starts[label] > zone->apex_bytes; label++) {
         const struct node *node = find(r, zone, q->name + q->starts[label], q->bytes - q->starts[label]);
+        if (!node) continue;
         node = for_client(r, q, node, label ? 0 : q->type, answer);
+        is_in_other_class |= !node;
         if (!node) continue;
         if (encloser < 0) encloser = label, found = node;
         uint8_t flags = node->name[node->name_bytes];
@@ -354,6 +365,8 @@ static bool search(const struct reader *r, const struct question *q, const struc
     if (stop) return is_cut && refer(q, stop, answer);
     if (label == 0) found = for_client(r, q, find(r, zone, q->name, q->bytes), q->type, answer), encloser = 0;
     if (encloser == 0) return found && take(r, q, zone, found, 0, now_ms, answer);
+    /* For the target ".", a wildcard's answer has the addresses of the queried name. Here they must be left out. */
+    if (is_in_other_class && (q->type == TYPE_SVCB || q->type == TYPE_HTTPS)) return false;
     return expand(r, q, zone, encloser < 0 ? label : encloser, now_ms, answer);
 }
 
@@ -427,6 +440,20 @@ static void copy_body(struct reader *r, const struct answer *answer, uint8_t *ou
     for (unsigned i = 0; i < record->turned; i++)
         memcpy(out + record->turn_at + record->stride * i,
                body + record->turn_at + record->stride * ((first + i) % record->turned), record->stride - 12u);
+}
+
+/* Put the proofs before the additional records of the body at `start`; return the new length of the message. */
+static int insert_proofs(const struct answer *answer, uint8_t *message, int start, int length)
+{
+    const struct record *record = answer->record;
+    int additional_bytes = record->body_bytes - record->required_bytes, additional_at = length - additional_bytes;
+    for (int i = 0; i < (additional_bytes ? record->pointers : 0); i++) {
+        uint8_t *pointer = message + start + read16((const uint8_t *)(record + 1) + 2 * i);
+        int word = pointer[0] << 8 | pointer[1];
+        if ((word & 0x3FFF) >= additional_at) write16(pointer, (uint32_t)(word + answer->proofs.bytes));
+    }
+    memmove(message + additional_at + answer->proofs.bytes, message + additional_at, (size_t)additional_bytes);
+    return write_proofs(&answer->proofs, answer->zone, message, additional_at) + additional_bytes;
 }
 
 /* Read the serial, and the signature that belongs to it; return false if it has another size than the record's. */
@@ -510,6 +537,7 @@ static int respond(struct reader *r, const uint8_t *packet, int bytes, const uin
         is_cut = true;
         flags = 0x8200;
         q.options.bytes = 0;
+        q.options.nsid = NULL;
         opt = constants->opts;
         opt_bytes = q.has_opt ? constants->opt_bytes : 0;
     }
@@ -527,7 +555,7 @@ static int respond(struct reader *r, const uint8_t *packet, int bytes, const uin
             counts[1] += answer.signatures->count;
             length = write_records(answer.signatures, answer.zone, HEADER_BYTES, HEADER_BYTES, out, length);
         }
-        length = write_proofs(&answer.proofs, answer.zone, out, length);
+        if (answer.proofs.bytes) length = insert_proofs(&answer, out, q.end, length);
     }
     write16(out + 2, flags);
     for (int i = 0; i < 4; i++) write16(out + 4 + 2 * i, counts[i]);
@@ -551,6 +579,23 @@ uint32_t native_refresh(struct reader *r);
 /* Return whether the list of zones or the constants changed since `native_refresh`. */
 static bool is_outdated(const struct reader *r) { return word_of(r, WORD_NOTICES) != r->noticed; }
 
+/* Give a datagram a ticket for the main process and return FORWARD, or shed it: return DROP or the size of a response. */
+static int forward_or_shed(struct reader *r, struct backlog *backlog, uint8_t *packet, int bytes, const uint8_t *address,
+                           int address_bytes, uint64_t second, uint32_t *ticket)
+{
+    struct question q;
+    bool has_question = !packet[4] && packet[5] == 1 && read_name_and_type(packet, bytes, &q);
+    const struct zone *zone = has_question && r->constants ? zone_of(r, &q, 0) : NULL;
+    *ticket = admit(backlog, packet, bytes, has_question ? &q : NULL, zone ? zone->number : 0, address, address_bytes);
+    if (*ticket) return FORWARD;
+    count(r, COUNT_SHED, 1);
+    if (!has_question || packet[2] & 0x78) return DROP;
+    static const struct answer without_source; /* all truncated responses to a network share one rate limit */
+    uint64_t *account = find_account(r, address, address_bytes, &without_source);
+    if (account && charge(r, account, second, is_exhausted(r, account, second)) == VERDICT_DROP) return DROP;
+    return write_shed_response(packet, bytes, &q);
+}
+
 /* Answer a batch of waiting datagrams; return how many were read. */
 static int serve(struct reader *r, struct batch *batch)
 {
@@ -572,8 +617,11 @@ static int serve(struct reader *r, struct batch *batch)
         const struct sockaddr_in *ipv4 = reply->msg_name;
         const struct sockaddr_in6 *ipv6 = reply->msg_name;
         const uint8_t *address = ipv4->sin_family == AF_INET ? (const uint8_t *)&ipv4->sin_addr : ipv6->sin6_addr.s6_addr;
-        int bytes = respond(r, reply->msg_iov->iov_base, (int)received[i].msg_len, address,
-                            ipv4->sin_family == AF_INET ? 4 : 16, began / 1000000, reply->msg_iov->iov_base);
+        uint8_t *packet = reply->msg_iov->iov_base;
+        int size = (int)received[i].msg_len, width = ipv4->sin_family == AF_INET ? 4 : 16;
+        int bytes = respond(r, packet, size, address, width, began / 1000000, packet);
+        if (bytes == FORWARD)
+            bytes = forward_or_shed(r, batch->backlog, packet, size, address, width, began / 1000000000, batch->tickets + i);
         if (bytes == FORWARD) batch->left[batch->left_count++] = (uint8_t)i;
         if (bytes <= 0) continue;
         if (batch->forgets_interface) ((struct in_pktinfo *)CMSG_DATA((struct cmsghdr *)reply->msg_control))->ipi_ifindex = 0;

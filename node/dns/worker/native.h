@@ -29,6 +29,7 @@ enum transport { UDP, TCP, TLS };
 /* How EDNS options are answered, set by native.py. */
 struct option_policy {
     const uint8_t (*secrets)[16]; /* of cookies; the first one makes new ones */
+    const uint8_t *nsid; /* the whole option; NULL: the main process answers */
     uint32_t secret_count, now_s;
     uint16_t idle_tenths; /* the idle timeout of connections */
     uint8_t transport, uses_subnet, requires_cookies;
@@ -37,6 +38,7 @@ struct option_policy {
 /* The EDNS options of a response. */
 struct options {
     uint8_t *scope; /* in `data`, if a client subnet decides about the class */
+    const uint8_t *nsid; /* the option that comes before `data`, if the client wants it */
     int bytes;
     bool is_trusted, is_padded; /* the query has a valid cookie, or padding */
     uint8_t subnet_address[16];
@@ -85,7 +87,18 @@ struct proofs {
 
 enum denied { NODATA, NXDOMAIN, EXPANSION };
 
+enum kind { KIND_QUERY, KIND_SIGNED_QUERY, KIND_TRANSFER, KIND_NOTIFY, KIND_UPDATE, KIND_OTHER, KINDS };
+enum { ZONE_GROUPS = 64, ADDRESS_GROUPS = 16 };
+
+/* The numbers of datagrams that wait for the main process; backlog.py frees their places. */
+struct backlog {
+    uint16_t generation, by_kind[KINDS], by_flow[KINDS * ZONE_GROUPS * ADDRESS_GROUPS];
+};
+
 #pragma GCC visibility push(hidden)
+uint32_t admit(struct backlog *backlog, const uint8_t *packet, int bytes, const struct question *q, uint32_t zone,
+               const uint8_t *address, int address_bytes);
+int write_shed_response(uint8_t *packet, int bytes, const struct question *q);
 bool prove(const uint8_t *table, uint64_t root, const struct question *q, const struct zone *zone, int encloser,
            enum denied denied, struct proofs *proofs);
 int write_records(const struct packed_records *packed, const struct zone *zone, int first_at, int owner_at,

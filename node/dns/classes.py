@@ -14,7 +14,7 @@ import msgspec
 from immutables import Map
 
 from node.dns.lookup import STEPS_MAX, zone_for
-from node.dns.selection import SERVICE_TYPES, SelectionRule, has_rule, make_rule
+from node.dns.selection import SERVICE_TYPES, SelectionRule, make_rule
 from node.dns.slots import Choice
 from node.dns.tree_walk import NameStatus, VaryingNode, as_owner, enabled_rrset, locate, signatures
 from node.state.apply.classes import compile_stack, zone_conflict
@@ -312,7 +312,7 @@ class ClassViews:
             key, source = (service_state.service.zone, fqdn), answering.service.fqdn
             if answering is not service_state:
                 self._aliases[key] = source
-            if not has_rule(answering):
+            if not answering.service.chooses_endpoints:
                 continue
             if source not in self._rules:
                 made_from, rule = previous.get(source, (None, None))

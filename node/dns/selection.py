@@ -8,11 +8,10 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from node.dns.slots import Choice, SignRRset
-from node.health.hosts import pack_address
+from node.health.selection import record_of
 from node.health.service import SelectionMode
 from node.state.apply.classes import healthy_sites
 from node.state.state import ServiceState, addresses_of
-from node.zone.name import from_text
 from node.zone.rrset import AAAA, CNAME, A, RRset, make_rrset
 
 SERVICE_TYPES = (A, AAAA, CNAME)
@@ -69,11 +68,6 @@ class SelectionRule:
         )
 
 
-def has_rule(service_state: ServiceState) -> bool:
-    """Say whether the service's answers may differ from its records in the zone."""
-    return service_state.service.prefer != "none" or service_state.service.selection != "all"
-
-
 def make_rule(service_state: ServiceState, own_sites: tuple[str, ...]) -> SelectionRule:
     """Return the rule of a service for a node at these sites."""
     service = service_state.service
@@ -101,9 +95,9 @@ def make_rule(service_state: ServiceState, own_sites: tuple[str, ...]) -> Select
 
 
 def _records_of(service_state: ServiceState, endpoint: str) -> dict[int, list[bytes]]:
-    if service_state.service.answer == "cname":
-        return {CNAME: [from_text(endpoint)]}
+    is_cname = service_state.service.answer == "cname"
     records: dict[int, list[bytes]] = {}
-    for address in addresses_of(service_state, endpoint):
-        records.setdefault(AAAA if ":" in address else A, []).append(pack_address(address))
+    for value in (endpoint,) if is_cname else addresses_of(service_state, endpoint):
+        type_, rdata = record_of(value)
+        records.setdefault(type_, []).append(rdata)
     return records

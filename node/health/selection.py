@@ -62,7 +62,7 @@ def select(
     - If all are down, a ``when_down`` other than ``auto`` decides. ``last`` has the addresses that were published before.
     - Endpoints on hold are left out while enough others are up.
     - The host names in ``empty`` have no address, so they are never published. They count only if they are down.
-    - ``answer = "cname"`` publishes the best endpoint alone.
+    - ``answer = "cname"`` publishes the best endpoint alone; with ``prefer`` or ``selection``, all of its priority.
     - With a ``selection`` by weight, endpoints of weight 0 are standbys for the others of their priority.
 
     With ``separate_families``, these rules apply to IPv4 and to IPv6 separately.
@@ -207,6 +207,9 @@ def _limit_answers(
         chosen, key=lambda endpoint: (endpoint.address in down, endpoint.priority, -endpoint.weight)
     )
     best = ranked[:limit]
+    if service.answer == "cname" and service.chooses_endpoints:
+        rank = best[0].address in down, best[0].priority
+        best = [endpoint for endpoint in ranked if (endpoint.address in down, endpoint.priority) == rank]
     return tuple(endpoint for endpoint in chosen if endpoint in best)
 
 

@@ -418,6 +418,11 @@ class Service(ServiceDefaults, frozen=True):
             values["when_down"] = "fallback"
         return cls(**values)
 
+    @property
+    def chooses_endpoints(self) -> bool:
+        """Whether an answer may have only some of the published endpoints, by site or by weight."""
+        return self.prefer != "none" or self.selection != "all"
+
     def to_keys(self) -> dict[str, Any]:
         """Return the values with ``min_voters`` as a key of its own."""
         return super().to_keys() | {"min_voters": self.rule.min_voters}
@@ -456,8 +461,8 @@ class Service(ServiceDefaults, frozen=True):
         for key in (*(endpoint.address for endpoint in self.endpoints), *self.fallback):
             if not is_host_name(key):
                 yield f"answer = cname needs host names, and {key} is an IP address"
-        if self.selection != "all" or self.prefer != "none" or self.max_answers or len(self.fallback) > 1:
-            yield "answer = cname publishes one name: remove selection, prefer, max_answers and all fallbacks but one"
+        if self.max_answers or len(self.fallback) > 1:
+            yield "answer = cname publishes one name: remove max_answers and all fallbacks but one"
 
 
 def host_names(service: Service) -> tuple[str, ...]:

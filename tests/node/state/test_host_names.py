@@ -426,7 +426,7 @@ def test_a_cname_service_has_no_other_records_also_while_it_publishes_nothing(cl
         (pool(APEX, CDN_A, answer="cname"), "apex"),
         (pool(WWW, CDN_A, ONE, answer="cname"), "is an IP address"),
         (pool(WWW, CDN_A, answer="cname", when_down="fallback", fallback=(ONE,)), "is an IP address"),
-        (pool(WWW, CDN_A, CDN_B, answer="cname", selection="weighted"), "publishes one name"),
+        (pool(WWW, CDN_A, CDN_B, answer="cname", max_answers=2), "publishes one name"),
         (pool(WWW, LB, separate_families=True), "one verdict"),
         (pool(WWW, "192.0.2.300"), "not an IPv4 or IPv6 address"),
         (pool(WWW, "LB.cloud.example."), "must be written lb.cloud.example"),

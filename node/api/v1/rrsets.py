@@ -253,7 +253,7 @@ _RIVALS = {A: (CNAME, ALIAS), AAAA: (CNAME, ALIAS), CNAME: (A, AAAA, ALIAS), ALI
 
 
 def _delete_rivals(state: State, zone: Name, rrset: RRset) -> list[DeleteRRset]:
-    """Return the deletions that make room for an RRset. Raises ``Problem``."""
+    """Return the deletions of the RRsets that exclude this one. Raises ``Problem``."""
     if rrset.type not in _RIVALS:
         raise Problem(
             "invalid", f"only A, AAAA, CNAME and ALIAS replace each other, not {type_to_text(rrset.type)}"

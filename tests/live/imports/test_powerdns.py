@@ -81,7 +81,7 @@ LABELS = " ".join(
 )
 TYPES = "SOA A MX TXT SRV CAA HTTPS NAPTR DS TYPE65280"
 LOSSES = {
-    "alias": [row("@", "ALIAS", "example.net")],
+    "alias": [row("@", "ALIAS", "example.net"), row("@", "A", "192.0.2.1")],
     "lua": [row("www", "LUA", "A \"pickrandom({'192.0.2.1'})\"")],
     "hint": [row("@", "HTTPS", "1 . ipv4hint=auto")],
     "prio": [row("@", "MX", "10 mail.example.net")],

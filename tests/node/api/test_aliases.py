@@ -45,7 +45,11 @@ def test_the_target_is_looked_up_before_the_commit(cluster: FakeCluster) -> None
     api.put(path, json={"rdatas": ["cdn.example.net"]})
     assert ["198.51.100.2"] == api.get(path).json()["addresses"]
     for zone, others in (("small.example", 0), ("large.example", SINGLE_ENTRY_CHANGES_MAX)):
-        lines = ["@ 60 ALIAS cdn.example.net.", *(f"h{number} 60 A 192.0.2.1" for number in range(others))]
+        lines = [
+            "@ 60 NS ns.example.net.",
+            "@ 60 ALIAS cdn.example.net.",
+            *(f"h{number} 60 A 192.0.2.1" for number in range(others)),
+        ]
         api.put(f"/v1/zones/{zone}/file", content="\n".join(lines))
         assert ["198.51.100.2"] == api.get(f"/v1/zones/{zone}/rrsets/@/ALIAS").json()["addresses"]
 

@@ -183,7 +183,7 @@ def test_powerdns_sqlite() -> None:
         """)
     preview, told = read("pdns.sqlite3")
     assert "a 60 IN A 192.0.2.1 ; rack 4" in preview.files["example.org"]
-    assert "pdns.sqlite3, table records: example.org ALIAS x.example.net" in told
+    assert "@ 60 IN ALIAS x.example.net." in preview.files["example.org"]
     assert "@ 60 IN SOA ns1 hostmaster 1 10800 3600 604800 3600" in preview.files["example.org"]
     assert SIGNED in told
     Path("broken.sqlite3").write_bytes(Path("pdns.sqlite3").read_bytes()[:5000])

@@ -151,7 +151,7 @@ def test_failover_during_an_import() -> None:
     server = Server(put("www", "HTTPS", AUTO))
     server.do(StageImport("i", ZONE, 0, (PutRRset(rrset("new", "HTTPS", AUTO.replace(".", "www"))),)))
     server.vote("192.0.2.2", up=False)
-    server.do(CommitImport("i", ZONE, 1))
+    server.do(CommitImport(ZONE, "i", 1))
     assert WITHOUT_SECOND == answered(server)
     assert WITHOUT_SECOND.replace(" . ", " www.example.org. ") == answered(server, "new")
 

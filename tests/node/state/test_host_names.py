@@ -266,7 +266,7 @@ def test_records_of_our_zones_are_followed_in_the_same_entry(cluster):
     cluster.do(record(ORIGIN, "AAAA", "2001:db8::1"))
     assert cluster.answer(APEX) == f"{ONE} 2001:db8::1"
     cluster.do(StageImport("id", COM, 0, record(ORIGIN, "A", TWO).changes))
-    cluster.do(CommitImport("id", COM, 1))
+    cluster.do(CommitImport(COM, "id", 1))
     assert cluster.answer(APEX) == f"{TWO} 2001:db8::1"
     cluster.do(DeleteZone(COM))
     assert lookup_name(cluster.state.services[ORG], ORIGIN) == ORIGIN

@@ -136,6 +136,8 @@ class System:
     servers: list[tuple[str, int]]
     words: list[list[str]]
     folder: Path
+    api: str = ""
+    """URL of the API of our first node."""
     processes: list[subprocess.Popen[bytes]] = field(default_factory=list)
 
     def start(self) -> None:
@@ -159,8 +161,10 @@ class System:
         self.processes.clear()
 
 
-def ours(folder: Path, addresses: list[str], port: int, fall: int = 1, size: int = 3) -> System:
-    """Return a cluster of our nodes, in which a majority decides."""
+def ours(
+    folder: Path, addresses: list[str], port: int, fall: int = 1, size: int = 3, *, tables: str = ""
+) -> System:
+    """Return a cluster of our nodes, in which a majority decides. ``tables`` is more text for its configuration."""
     numbers = range(1, size + 1)
     raft, api, dns = (free_port() for _ in range(3))
     folder.mkdir(parents=True)
@@ -171,11 +175,13 @@ def ours(folder: Path, addresses: list[str], port: int, fall: int = 1, size: int
     endpoints = ", ".join(f'"{address}"' for address in addresses)
     config = folder / "cluster.toml"
     config.write_text(
-        OURS.format(folder=folder, nodes=nodes, dns=dns, port=port, endpoints=endpoints, fall=fall)
+        OURS.format(folder=folder, nodes=nodes, dns=dns, port=port, endpoints=endpoints, fall=fall) + tables
     )
     run = [sys.executable, "-m", "node", "run", "-c", str(config), "--node"]
     words = [[*run, f"ns{number}"] for number in numbers]
-    return System("ours", [(f"127.0.0.{number}", dns) for number in numbers], words, folder)
+    return System(
+        "ours", [(f"127.0.0.{number}", dns) for number in numbers], words, folder, f"http://127.0.0.1:{api}"
+    )
 
 
 def gdnsd(folder: Path, addresses: list[str], port: int) -> System:

@@ -1,0 +1,108 @@
+"""The lookup of new host names before a write is proposed."""
+
+import asyncio
+import json
+import time
+
+import pytest
+
+from node.api import first_addresses
+from node.probe.resolver import Answer
+from node.state.apply.tokens import TOKEN
+from node.state.model.command_types import ApiToken
+from node.state.state import addresses_of
+from node.zone.name import from_text
+from node.zone.rrset import AAAA, A
+from tests.node.api.conftest import WWW, ZONE, Api, FakeCluster
+from tests.support.api.tokens import bearer, digest_of
+from tests.support.probe.resolvers import SERVFAIL, StubResolver
+
+LB = "lb.example.net"
+APP = from_text("app", ZONE)
+APP_PATH, WWW_PATH = "/v1/services/app.example.org", "/v1/services/www.example.org"
+
+
+@pytest.fixture(name="resolver")
+def _resolver(api: Api) -> StubResolver:
+    resolver = api.context.prober.lookups.resolver = StubResolver()
+    return resolver
+
+
+def body(*endpoints: str) -> dict[str, object]:
+    return {"healthcheck": "none", "endpoints": list(endpoints)}
+
+
+def test_first_commit_has_the_addresses(api: Api, cluster: FakeCluster, resolver: StubResolver) -> None:
+    resolver.put(LB, "192.0.2.1")
+    resolver.put("cdn.test", "192.0.2.2")
+    operations = [
+        {"method": "PUT", "path": APP_PATH, "body": body(LB)},
+        {"method": "PUT", "path": f"{WWW_PATH}/endpoints/{LB}", "body": {}},
+    ]
+    response = api.call("POST", "/v1/batch", json={"operations": operations})
+    assert (200, False) == (response.status_code, "Qdns-Warning" in response.headers)
+    assert (bytes([192, 0, 2, 1]),) == cluster.state.zones[ZONE].get(APP, A).rdatas
+    assert ("192.0.2.1",) == addresses_of(cluster.state.services[WWW], LB)
+    assert api.put(APP_PATH, json=body(LB, "cdn.test")).is_success
+    assert ("192.0.2.2",) == addresses_of(cluster.state.services[APP], "cdn.test")
+    assert 1 == resolver.queries[LB, A]
+
+
+def test_name_without_address_gives_a_warning(api: Api, cluster: FakeCluster, resolver: StubResolver) -> None:
+    resolver.fail("cdn.test")
+    response = api.put(APP_PATH, json=body(LB, "cdn.test"))
+    assert APP in cluster.state.services
+    assert [
+        f"app.example.org: {LB} has no address",
+        "app.example.org: cdn.test could not be looked up (192.0.2.53:53: SERVFAIL)",
+    ] == json.loads(response.headers["Qdns-Warning"])
+
+
+@pytest.mark.parametrize(
+    ("ipv4", "ipv6"),
+    [(Answer(is_nxdomain=True), Answer(is_nxdomain=True)), (SERVFAIL, Answer(("2001:db8::1",)))],
+)
+def test_records_are_not_replaced_by_nothing(
+    api: Api, cluster: FakeCluster, resolver: StubResolver, ipv4: Answer, ipv6: Answer
+) -> None:
+    assert api.put(APP_PATH, json=body("192.0.2.7")).is_success
+    assert api.call("DELETE", f"{APP_PATH}?keep_records=true").is_success
+    resolver.answers |= {(LB, A): ipv4, (LB, AAAA): ipv6}
+    refused = api.put(f"{APP_PATH}?replace_records=true", json=body(LB))
+    assert (409, True) == (refused.status_code, "the present addresses would be lost" in refused.text)
+    assert (bytes([192, 0, 2, 7]),) == cluster.state.zones[ZONE].get(APP, A).rdatas
+    resolver.put(LB, "192.0.2.1")
+    assert api.put(f"{APP_PATH}?replace_records=true", json=body(LB)).is_success
+    assert (bytes([192, 0, 2, 1]),) == cluster.state.zones[ZONE].get(APP, A).rdatas
+
+
+def test_loop_through_foreign_cnames_is_refused(api: Api, resolver: StubResolver) -> None:
+    resolver.put(LB, "192.0.2.10", cnames=(WWW,))
+    refused = api.put(WWW_PATH, json=body(LB))
+    assert (409, True) == (refused.status_code, "lead back to www.example.org" in refused.text)
+
+
+def test_write_does_not_wait_for_a_hanging_lookup(
+    api: Api, resolver: StubResolver, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(first_addresses, "DEADLINE_S", 0.01)
+    monkeypatch.setattr(resolver, "look_up", lambda *_: asyncio.Event().wait())
+    assert "took too long" in api.put(APP_PATH, json=body(LB)).headers["Qdns-Warning"]
+
+
+def test_limited_client_learns_nothing_of_internal_names(
+    api: Api, cluster: FakeCluster, resolver: StubResolver, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(first_addresses, "DEADLINE_S", 0.2)
+    token = ApiToken("tenant", bytes.fromhex(digest_of("qdns_tenant_1")), ("write zone=example.org",))
+    cluster.do(TOKEN.put(token, force=True))
+    resolver.put("internal.test", "127.0.0.1")
+    resolver.fail("broken.test")
+    seen = set()
+    for name in ("internal.test", "broken.test", "missing.test"):
+        started_s = time.monotonic()
+        response = api.put(APP_PATH, json=body(name), headers=bearer("qdns_tenant_1"))
+        assert time.monotonic() - started_s >= 0.19
+        assert () == addresses_of(cluster.state.services[APP], name)
+        seen.add(response.headers["Qdns-Warning"].replace(name, ""))
+    assert 1 == len(seen)

@@ -1,0 +1,276 @@
+"""Lookups, reports and probes of host names, in virtual time."""
+
+import asyncio
+from ipaddress import ip_network
+from itertools import pairwise
+
+from msgspec.structs import replace
+
+from node.health.check import NO_CHECK, Check, Part
+from node.health.service import Endpoint
+from node.probe.host_lookups import LOOKUPS_MAX
+from node.probe.host_probe import with_host
+from node.probe.resolver import Answer
+from node.state.model.command import ClearVotes, DeleteService, ReportAddresses
+from node.state.state import addresses_of
+from node.util.egress import EgressPolicy
+from node.util.faults import faults
+from node.zone.name import from_text
+from node.zone.rrset import AAAA, A
+from tests.node.probe.virtual_time import REFUSED, SILENT, UNTRIED, World, not_committed, service, until
+from tests.support.probe.probers import probe_times, run_probers
+from tests.support.probe.resolvers import HANGS, SERVFAIL, StubResolver
+
+LB = "lb.example.net"
+WWW = from_text("www.example.test")
+ONE = ("ns1",)
+
+
+def alias(name="www", target=LB):
+    return service(name, target, check=NO_CHECK)
+
+
+def resolving(*addresses, **options):
+    resolver = StubResolver()
+    resolver.put(LB, *addresses, **options)
+    return resolver
+
+
+def addresses(world, name="www", target=LB):
+    return addresses_of(world.state.services[from_text(f"{name}.example.test")], target)
+
+
+def report_commands(world):
+    return [command for command in world.proposed if isinstance(command, ReportAddresses)]
+
+
+def reports(world):
+    return [report.addresses for command in report_commands(world) for report in command.reports]
+
+
+def run_for(seconds, world, resolver, *nodes, **options):
+    run_probers(world, lambda _: asyncio.sleep(seconds), *nodes, resolver=resolver, **options)
+
+
+def now_s():
+    return asyncio.get_running_loop().time()
+
+
+def failed_lookups():
+    return [fault.text for fault in faults.present() if fault.code == "lookup_failed"]
+
+
+def test_name_is_looked_up_once_for_all_services_and_reported_once():
+    world, resolver = World(alias("www"), alias("shop"), nodes=ONE), resolving("192.0.2.1", ttl_s=59)
+    run_for(590, world, resolver)
+    assert {(LB, A): 10, (LB, AAAA): 10} == resolver.queries
+    assert [2] == [len(command.reports) for command in report_commands(world)]
+    assert (("192.0.2.1",), []) == (addresses(world), world.probed)
+    run_for(60, world, resolver)  # a restart
+    assert 1 == len(report_commands(world))
+
+
+def test_interval_has_limits_and_ignores_a_missing_family():
+    world, resolver = World(alias("a", "short.test"), alias("b", "long.test")), StubResolver()
+    resolver.put("short.test", "192.0.2.1", ttl_s=0)
+    resolver.put("long.test", "192.0.2.1", ttl_s=86_400)
+    resolver.answers["long.test", AAAA] = Answer(ttl_s=0)
+    run_for(595, world, resolver)
+    assert (60, 2) == (resolver.queries["short.test", A], resolver.queries["long.test", AAAA])
+
+
+def test_only_voters_look_up_and_only_while_a_service_needs_it():
+    world, resolver = World(alias()), resolving("192.0.2.1")
+    run_for(30, world, resolver, "replica")
+    assert not resolver.queries
+
+    async def script(_):
+        await until(lambda: reports(world))
+        world.do(DeleteService(WWW))
+        await asyncio.sleep(60)
+
+    run_probers(world, script, resolver=resolver)
+    assert 1 == resolver.queries[LB, A]
+
+
+def test_lost_and_cleared_reports_are_sent_again_once_a_second():
+    world = World(alias(), nodes=ONE)
+    world.outcomes = [not_committed(), not_committed()]
+
+    async def script(_):
+        times = []
+        for count in (1, 2, 3):
+            await until(lambda count=count: len(reports(world)) == count)
+            times.append(now_s())
+        await until(lambda: addresses(world))
+        world.do(ClearVotes("ns1"))
+        await until(lambda: len(reports(world)) == 4, limit_s=2)
+        return times
+
+    times = run_probers(world, script, resolver=resolving("192.0.2.1"))
+    assert all(1 <= later - sooner < 1.1 for sooner, later in pairwise(times))
+
+
+def test_failing_resolver_changes_no_address_and_is_a_problem():
+    world, resolver = World(alias(), nodes=ONE), resolving("192.0.2.1")
+
+    async def script(prober):
+        await until(lambda: addresses(world))
+        resolver.fail(LB)
+        await asyncio.sleep(100)
+        assert [("192.0.2.1",)] == reports(world)
+        assert LB in failed_lookups()[0]
+        assert 1 == prober.summary().host_names_failing
+        await asyncio.sleep(200)
+        assert ([("192.0.2.1",), None], ("192.0.2.1",)) == (reports(world), addresses(world))
+        resolver.put(LB, "192.0.2.2")
+        await until(lambda: addresses(world) == ("192.0.2.2",) and not failed_lookups(), limit_s=12)
+
+    run_probers(world, script, resolver=resolver)
+
+
+def test_failing_family_keeps_its_addresses_also_after_a_restart():
+    world, resolver = World(alias(), nodes=ONE), resolving("192.0.2.1", "2001:db8::1")
+    run_for(5, world, resolver)
+    resolver.put(LB, "192.0.2.2")
+    resolver.answers[LB, AAAA] = HANGS
+    run_for(600, world, resolver)
+    assert [("192.0.2.1", "2001:db8::1"), ("192.0.2.2", "2001:db8::1")] == reports(world)
+
+
+def test_name_that_vanishes_from_a_cache_by_halves_is_reported_once():
+    world, resolver = World(alias(), nodes=ONE), resolving("192.0.2.1", "2001:db8::1")
+
+    async def script(_):
+        for type_ in (A, AAAA):
+            await asyncio.sleep(30)
+            del resolver.answers[LB, type_]
+        await asyncio.sleep(30)
+
+    run_probers(world, script, resolver=resolver)
+    assert [("192.0.2.1", "2001:db8::1"), ()] == reports(world)
+
+
+def test_hanging_names_do_not_delay_a_working_one():
+    world, resolver = World(alias(), nodes=ONE), resolving("192.0.2.1")
+
+    async def script(_):
+        await until(lambda: addresses(world))
+        for number in range(300):
+            resolver.fail(f"h{number}.test", HANGS)
+            world.put(alias(f"h{number}", f"h{number}.test"))
+        for address in ("192.0.2.2", "192.0.2.3", "192.0.2.4"):
+            resolver.put(LB, address)
+            await until(lambda address=address: addresses(world) == (address,), limit_s=11, every_s=0.5)
+
+    run_probers(world, script, resolver=resolver)
+    assert LOOKUPS_MAX <= resolver.running_max <= 2 * LOOKUPS_MAX + 2
+
+
+def test_rotating_pool_is_reported_rarely():
+    world, resolver = World(alias(), nodes=ONE), StubResolver()
+
+    async def script(_):
+        for number in range(120):
+            resolver.put(LB, f"192.0.2.{number}")
+            await asyncio.sleep(10)
+
+    run_probers(world, script, resolver=resolver)
+    assert 5 <= len(reports(world)) <= 9
+
+
+def test_cnames_that_lead_back_are_reported():
+    world = World(alias(), alias("shop", "cdn.test"), alias("other", "cdn.test"), nodes=ONE)
+    resolver = resolving("192.0.2.1", cnames=(from_text("shop.example.test"),))
+    resolver.put("cdn.test", "192.0.2.1", cnames=(WWW,))
+    run_for(15, world, resolver)
+    host = world.state.services[WWW].hosts[LB]
+    assert "lead back to www.example.test" in host.problem
+    assert ("192.0.2.1",) == addresses(world, "other", "cdn.test")
+
+
+def test_limited_client_cannot_tell_an_internal_name_from_a_missing_one():
+    world, resolver = World(alias("admin", "db.corp.test"), nodes=ONE), resolving("10.0.0.1", "192.0.2.1")
+    resolver.put("db.corp.test", "10.0.0.2")
+    for name, target in (("www", LB), ("a", "db.corp.test"), ("b", "no.corp.test")):
+        world.put(service(name, target), is_limited=True)
+    run_for(30, world, resolver, egress=EgressPolicy(deny=[ip_network("10.0.0.0/8")]))
+
+    def visible(name, target):
+        stored = world.state.services[from_text(f"{name}.example.test")]
+        host, ((_, vote),) = stored.hosts[target], dict(stored.endpoints)[target].votes
+        return repr((host.addresses, host.problem, host.reports, vote.up, vote.evidence)).replace(target, "")
+
+    assert visible("a", "db.corp.test") == visible("b", "no.corp.test")
+    assert (("192.0.2.1",), ("10.0.0.2",)) == (addresses(world), addresses(world, "admin", "db.corp.test"))
+    assert {"192.0.2.1"} == {address for *_, address in world.probed}
+
+
+def test_rebinding_does_not_reach_a_forbidden_address():
+    world, resolver = World(nodes=ONE), resolving("192.0.2.1")
+    world.put(service("www", LB), is_limited=True)
+
+    async def script(_):
+        await until(lambda: world.votes("www"))
+        resolver.put(LB, "169.254.169.254")
+        await asyncio.sleep(30)
+
+    run_probers(world, script, resolver=resolver)
+    assert [("192.0.2.1",), ()] == reports(world)
+    assert {"192.0.2.1"} == {address for *_, address in world.probed}
+
+
+def test_endpoint_passes_if_one_address_does():
+    world = World(service("www", LB))
+    world.answers |= {"192.0.2.1": SILENT, "2001:db8::1": UNTRIED}
+
+    async def script(_):
+        await asyncio.sleep(30)
+        assert {LB: True} == world.votes("www")
+        assert (1, True) == (len(probe_times(world, "192.0.2.1")), len(probe_times(world, "192.0.2.2")) > 10)
+        world.answers["192.0.2.2"] = REFUSED
+        await until(lambda: world.votes("www") == {LB: False})
+
+    run_probers(world, script, resolver=resolving("192.0.2.1", "192.0.2.2", "2001:db8::1"))
+    assert "192.0.2.2: connection refused; no success at 2 other addresses" == world.log[-1].votes[0].evidence
+
+
+def test_node_that_cannot_resolve_does_not_vote_down():
+    world, resolver = World(service("www", LB)), resolving("192.0.2.1")
+
+    async def script(_):
+        await until(lambda: world.votes("www"))
+        resolver.fail(LB, SERVFAIL)
+        await asyncio.sleep(30)
+        assert {LB: True} == world.votes("www")
+        world.answers["192.0.2.1"] = REFUSED
+        await asyncio.sleep(30)
+        assert {} == world.votes("www")
+        resolver.put(LB, "192.0.2.1")
+        await until(lambda: world.votes("www") == {LB: False})
+
+    run_probers(world, script, resolver=resolver)
+
+
+def test_silence_of_the_addresses_found_shows_isolation():
+    world, resolver = World(service("www", LB), service("shop", "cdn.test")), resolving("192.0.2.1")
+    resolver.put("cdn.test", "192.0.2.2")
+
+    async def script(prober):
+        await until(lambda: world.votes("www") and world.votes("shop"))
+        world.answers["ns1"] = SILENT
+        await until(lambda: prober.summary().is_isolated, limit_s=10)
+
+    run_probers(world, script, resolver=resolver)
+
+
+def test_probe_address_replaces_the_addresses_found():
+    world = World(replace(service("www"), endpoints=(Endpoint(LB, probe_address="192.0.2.9"),)))
+    run_for(10, world, resolving("192.0.2.1"))
+    assert {"192.0.2.9"} == {address for *_, address in world.probed}
+
+
+def test_host_name_is_the_default_host_of_a_check():
+    parts = (Check("https", 443), Check("tls", 443, host="www.example.test"), Check("tcp", 22))
+    check = with_host(Check("composite", 0, parts=tuple(map(Part, parts))), LB)
+    assert [LB, "www.example.test", ""] == [part.check.host for part in check.parts]

@@ -60,6 +60,7 @@ struct question {
 /* The class of the client, and the prefix length for which it holds; known once it `matters` for the answer. */
 struct client {
     int scope;
+    uint8_t sticky_scope; /* the prefix length that chose a sticky endpoint, else 0 */
     uint8_t number;
     bool matters;
 };
@@ -84,7 +85,18 @@ struct proofs {
 
 enum denied { NODATA, NXDOMAIN, EXPANSION };
 
+enum kind { KIND_QUERY, KIND_SIGNED_QUERY, KIND_TRANSFER, KIND_NOTIFY, KIND_UPDATE, KIND_OTHER, KINDS };
+enum { ZONE_GROUPS = 64, ADDRESS_GROUPS = 16 };
+
+/* The numbers of datagrams that wait for the main process; backlog.py frees their places. */
+struct backlog {
+    uint16_t generation, by_kind[KINDS], by_flow[KINDS * ZONE_GROUPS * ADDRESS_GROUPS];
+};
+
 #pragma GCC visibility push(hidden)
+uint32_t admit(struct backlog *backlog, const uint8_t *packet, int bytes, const struct question *q, uint32_t zone,
+               const uint8_t *address, int address_bytes);
+int write_shed_response(uint8_t *packet, int bytes, const struct question *q);
 bool prove(const uint8_t *table, uint64_t root, const struct question *q, const struct zone *zone, int encloser,
            enum denied denied, struct proofs *proofs);
 int write_records(const struct packed_records *packed, const struct zone *zone, int first_at, int owner_at,
@@ -92,6 +104,7 @@ int write_records(const struct packed_records *packed, const struct zone *zone, 
 int write_proofs(const struct proofs *proofs, const struct zone *zone, uint8_t *message, int length);
 uint32_t find_variant(const uint8_t *stack, const uint8_t *head, const struct question *q, uint16_t type,
                       struct client *client);
+const uint8_t *choose_variant(const uint8_t *slots, bool is_sticky, const struct question *q, struct client *client);
 bool read_options(const struct option_policy *policy, const uint8_t *at, int bytes, struct question *q);
 int options_bytes_max(const struct options *options);
 int write_opt(const struct options *options, const struct client *client, const uint8_t *opt, int opt_bytes,
@@ -99,6 +112,8 @@ int write_opt(const struct options *options, const struct client *client, const 
 #pragma GCC visibility pop
 
 static inline uint16_t read16(const uint8_t *at) { return (uint16_t)(at[0] | at[1] << 8); }
+
+static inline uint32_t read32(const uint8_t *at) { return read16(at) | (uint32_t)read16(at + 2) << 16; }
 
 static inline void write16(uint8_t *at, uint32_t value) { at[0] = (uint8_t)(value >> 8), at[1] = (uint8_t)value; }
 

@@ -15,6 +15,7 @@ import structlog
 from node.health.hosts import HostState, limit_addresses
 from node.probe.resolver import Answer, Resolver
 from node.probe.rotation import RotationFilter
+from node.state.host_targets import find_target
 from node.state.state import State
 from node.util.egress import EgressPolicy
 from node.util.faults import Fault, faults
@@ -253,16 +254,17 @@ class HostLookups:
 
         A resolver sees no loop there, as the service answers with addresses. These would confirm themselves forever.
         """
-        services = self._state().services
+        state = self._state()
         waiting, visited = [host.name, *host.cnames], set()
         while waiting:
             name = waiting.pop()
-            if name == fqdn:
+            service = name if name in state.services else find_target(state, plain(name), None).service
+            if fqdn in (name, service):
                 return True
-            if name in visited or name not in services:
+            if service is None or service in visited:
                 continue
-            visited.add(name)
-            for inner in services[name].hosts.values():
+            visited.add(service)
+            for inner in state.services[service].hosts.values():
                 if inner.service is not None:
                     waiting.append(inner.service)
                 elif inner.lookup in self._hosts:

@@ -11,18 +11,20 @@ from node.health.service import Endpoint
 from node.probe.host_lookups import LOOKUPS_MAX
 from node.probe.host_probe import with_host
 from node.probe.resolver import Answer
-from node.state.model.command import ClearVotes, DeleteService, ReportAddresses
+from node.state.model.command import ClearVotes, DeleteService, PutZone, ReportAddresses
+from node.state.model.zone_settings import ZoneSettings
 from node.state.state import addresses_of
 from node.util.egress import EgressPolicy
 from node.util.faults import faults
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, A
-from tests.node.probe.virtual_time import REFUSED, SILENT, UNTRIED, World, not_committed, service, until
+from tests.node.probe.virtual_time import REFUSED, SILENT, UNTRIED, ZONE, World, not_committed, service, until
 from tests.support.probe.probers import probe_times, run_probers
 from tests.support.probe.resolvers import HANGS, SERVFAIL, StubResolver
 
 LB = "lb.example.net"
 WWW = from_text("www.example.test")
+SETTINGS = ZoneSettings((from_text("ns1.example.net"),))
 ONE = ("ns1",)
 
 
@@ -187,6 +189,13 @@ def test_cnames_that_lead_back_are_reported():
     host = world.state.services[WWW].hosts[LB]
     assert "lead back to www.example.test" in host.problem
     assert ("192.0.2.1",) == addresses(world, "other", "cdn.test")
+
+
+def test_cname_to_the_own_wildcard_is_a_loop():
+    world = World(alias("*.app"), nodes=ONE)
+    world.do(PutZone(ZONE, SETTINGS))
+    run_for(5, world, resolving("192.0.2.1", cnames=(from_text("a.app.example.test"),)))
+    assert [()] == reports(world)
 
 
 def test_limited_client_cannot_tell_an_internal_name_from_a_missing_one():

@@ -92,6 +92,8 @@ def is_host_name(text: str) -> bool:
 
 def canonical_endpoint(text: str) -> str:
     """Return the canonical text of an IP address or a host name: lower case, no final dot. Raises ``ValueError``."""
+    if text.lower() in ("localhost", "localhost."):  # any other single label would need a search domain
+        return "localhost"
     if "." not in text or not is_host_name(text.removesuffix(".")):
         return canonical_address(text)
     host = plain(from_text(text))

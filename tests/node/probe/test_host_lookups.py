@@ -24,7 +24,7 @@ from tests.support.probe.resolvers import HANGS, SERVFAIL, StubResolver
 
 LB = "lb.example.net"
 WWW = from_text("www.example.test")
-SETTINGS = ZoneSettings((from_text("ns1.example.net"),))
+SETTINGS = ZoneSettings(nameservers=(from_text("ns1.example.net"),), contact=from_text("host.example.net"))
 ONE = ("ns1",)
 
 
@@ -195,7 +195,7 @@ def test_cname_to_the_own_wildcard_is_a_loop():
     world = World(alias("*.app"), nodes=ONE)
     world.do(PutZone(ZONE, SETTINGS))
     run_for(5, world, resolving("192.0.2.1", cnames=(from_text("a.app.example.test"),)))
-    assert [()] == reports(world)
+    assert "lead back" in world.state.services[from_text("*.app.example.test")].hosts[LB].problem
 
 
 def test_limited_client_cannot_tell_an_internal_name_from_a_missing_one():

@@ -60,6 +60,7 @@ class HostLookup:
     """By record type. A family is missing until it has had a result."""
     cnames: tuple[Name, ...] = ()
     is_loop: bool = False
+    no_ipv6_until_s: float = 0.0
     error: str = ""
     """Why the last lookup failed in one family or both."""
     failures: int = 0
@@ -205,19 +206,32 @@ class HostLookups:
             await asyncio.sleep(next_s - self._clock_s())
 
     async def run(self, host: HostLookup, timeout_s: float) -> float:
-        """Wait for a free slot, and look up both families within ``timeout_s``. Return the time of the next lookup."""
+        """Wait for a free slot, and look up both families within ``timeout_s`` each. Return the time of the next lookup."""
         async with self._slot(host.queue, host.zone), self._slot(host.queue, None):
             started_s = self._clock_s()
-            ipv4, ipv6 = await asyncio.gather(
-                self.resolver.look_up(host.name, A, timeout_s),
-                self.resolver.look_up(host.name, AAAA, timeout_s),
-            )
+            ipv4, ipv6 = await self._ask(host, timeout_s)
         host.update(ipv4, ipv6, self._clock_s())
         # A family without records has no say: its negative TTL may be missing, and must not cause more queries.
         ttls_s = [answer.ttl_s for answer in (ipv4, ipv6) if answer.addresses or answer.error]
         ttl_s = min(ttls_s or (ipv4.ttl_s, ipv6.ttl_s))
         # Resolvers round down, and still answer from their cache in the last second.
         return started_s + min(max(ttl_s + 1, INTERVAL_S_MIN), INTERVAL_S_MAX)
+
+    async def _ask(self, host: HostLookup, timeout_s: float) -> tuple[Answer, Answer]:
+        """Return the answers for A and AAAA. Most names lack AAAA records, and that result holds for its own TTL."""
+        if self._clock_s() < host.no_ipv6_until_s:
+            ipv4 = await self.resolver.look_up(host.name, A, timeout_s)
+            if ipv4.addresses:
+                return ipv4, Answer()
+            ipv6 = await self.resolver.look_up(host.name, AAAA, timeout_s)
+        else:
+            ipv4, ipv6 = await asyncio.gather(
+                self.resolver.look_up(host.name, A, timeout_s),
+                self.resolver.look_up(host.name, AAAA, timeout_s),
+            )
+        lacks_ipv6 = bool(ipv4.addresses) and not (ipv6.addresses or ipv6.error or ipv6.is_nxdomain)
+        host.no_ipv6_until_s = self._clock_s() + min(ipv6.ttl_s, INTERVAL_S_MAX) if lacks_ipv6 else 0.0
+        return ipv4, ipv6
 
     def _slot(self, queue: _Queue, zone: Name | None) -> asyncio.Semaphore:
         """Return the limit of a queue for one zone, or for all together."""

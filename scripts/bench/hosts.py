@@ -20,12 +20,15 @@ import requests
 
 from node.dns_client import build_query
 from node.zone.name import Name, from_text
-from node.zone.rrset import A
+from node.zone.rrset import SOA, A
 from scripts.bench.support import failover_systems as systems
 from scripts.bench.support.process_usage import processor_s
 
 FIRST, SECOND = (socket.inet_aton(address) for address in ("192.0.2.1", "192.0.2.2"))
 _BATCH = 250
+NEGATIVE_TTL_S = 60
+_SOA_RECORD = b"\0" + struct.pack("!2HIH2x5I", SOA, 1, NEGATIVE_TTL_S, 22, 1, 1, 1, 1, NEGATIVE_TTL_S)
+"""The SOA record of the root, with the root as both of its names."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -54,8 +57,9 @@ class CachingResolver:
             query, client = self._socket.recvfrom(512)
             self.queries += 1
             end = query.index(b"\0", 12) + 1
-            record = self._a_record(Name(query[12:end])) if query[end + 1] == A else b""
-            header = query[:2] + struct.pack("!5H", 0x8180, 1, bool(record), 0, 0)
+            is_a = query[end + 1] == A
+            record = self._a_record(Name(query[12:end])) if is_a else _SOA_RECORD
+            header = query[:2] + struct.pack("!5H", 0x8180, 1, is_a, not is_a, 0)
             self._socket.sendto(header + query[12 : end + 4] + record, client)
 
     def _a_record(self, name: Name) -> bytes:

@@ -81,6 +81,20 @@ def test_interval_has_limits_and_ignores_a_missing_family():
     assert (60, 2) == (resolver.queries["short.test", A], resolver.queries["long.test", AAAA])
 
 
+def test_missing_ipv6_address_is_asked_for_again_after_its_negative_ttl():
+    world, resolver = World(alias(), nodes=ONE), resolving("192.0.2.1")
+    resolver.answers[LB, AAAA] = Answer(ttl_s=95)
+
+    async def script(_):
+        await asyncio.sleep(205)
+        assert {(LB, A): 21, (LB, AAAA): 3} == resolver.queries
+        resolver.put(LB, "2001:db8::1")
+        await asyncio.sleep(10)
+
+    run_probers(world, script, resolver=resolver)
+    assert [("192.0.2.1",), ("2001:db8::1",)] == reports(world)
+
+
 def test_only_voters_look_up_and_only_while_a_service_needs_it():
     world, resolver = World(alias()), resolving("192.0.2.1")
     run_for(30, world, resolver, "replica")

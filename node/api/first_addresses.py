@@ -5,7 +5,7 @@ The dispatcher does this for every command, after it has checked the client's ri
 
 import asyncio
 import contextlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -18,7 +18,7 @@ from node.probe.host_lookups import HostLookup, HostResult
 from node.state.host_targets import names_to_look_up
 from node.state.model.command import BatchCommand, Command, PutEndpoint, PutService
 from node.state.model.token_scopes import whole_zones
-from node.state.state import State
+from node.state.state import State, published_addresses
 from node.zone.name import Name, from_text, iter_ancestors, plain
 from node.zone.rrset import AAAA, CNAME, A
 
@@ -130,16 +130,22 @@ def _leaves_gap(
     state: State, service: Service, results: Mapping[str, HostResult], own_zones: tuple[Name, ...] | None
 ) -> bool:
     """Return whether the name has records now, and after failed lookups would have none, or lose a family."""
-    zone = state.zones.get(service.zone)
-    if zone is None or service.answer == "cname":
-        return False
     addresses: list[str] = []
     for endpoint in service.endpoints:
         names = names_to_look_up(state, replace(service, endpoints=(endpoint,), fallback=()), own_zones)
         if not names:  # an IP address, a name of our own, or one that the service already has
             return False
         addresses += results[names[0]].addresses or ()
-    present = {type_ for type_ in (A, AAAA, CNAME) if zone.get(service.fqdn, type_) is not None}
+    zone, stored = state.zones.get(service.zone), state.services.get(service.fqdn)
+    present = set()
+    if stored is not None:  # its zone may be on a push target only
+        present = _record_types(published_addresses(stored))
+    elif zone is not None:
+        present = {type_ for type_ in (A, AAAA, CNAME) if zone.get(service.fqdn, type_) is not None}
     if not addresses:
         return bool(present)
-    return not present - {CNAME} <= {AAAA if ":" in address else A for address in addresses}
+    return not present - {CNAME} <= _record_types(addresses)
+
+
+def _record_types(addresses: Iterable[str]) -> set[int]:
+    return {AAAA if ":" in address else A for address in addresses}

@@ -190,7 +190,12 @@ class Check(Spec, frozen=True):
     path: str = "/"
     method: Annotated[str, Require(_require_method), Typed("METHOD"), Key("HTTP method", public=True)] = "GET"
     host: Annotated[
-        str, Typed("NAME"), Key("name for the `Host` header and TLS; default: the endpoint's host name, else the service's name", public=True)
+        str,
+        Typed("NAME"),
+        Key(
+            "name for the `Host` header and TLS; default: the endpoint's host name, else the service's name",
+            public=True,
+        ),
     ] = ""
     expect_status: Annotated[
         tuple[StatusRange, ...],

@@ -37,7 +37,7 @@ from node.api.v1.rows import Row, format_time
 from node.api.v1.service_rows import EndpointRow, ServiceRow, full_row, service_row
 from node.health import combinations
 from node.health.check import describe_check
-from node.health.service import Endpoint, Service, Simulated, canonical_address, find_endpoint, service_problem
+from node.health.service import Endpoint, Service, Simulated, canonical_endpoint, find_endpoint, service_problem
 from node.health.verdict import HealthVerdict
 from node.probe.history import Cell
 from node.state.changes.simulation import Comparison, Withdrawal, simulate
@@ -292,7 +292,7 @@ def _zone_of(state: State, fqdn: Name) -> Name:
 def read_address(request: Request) -> str:
     """Return the address that the path names, in its canonical form. Raises ``Problem``."""
     try:
-        return canonical_address(request.values["address"].removeprefix("[").removesuffix("]"))
+        return canonical_endpoint(request.values["address"].removeprefix("[").removesuffix("]"))
     except ValueError as error:
         raise invalid_body([("", str(error))]) from None
 

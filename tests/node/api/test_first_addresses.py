@@ -76,6 +76,12 @@ def test_records_are_not_replaced_by_nothing(
     assert (bytes([192, 0, 2, 1]),) == cluster.state.zones[ZONE].get(APP, A).rdatas
 
 
+@pytest.mark.parametrize("answer", ["addresses", "cname"])
+def test_service_keeps_its_endpoints_if_the_new_one_does_not_exist(api: Api, answer: str) -> None:
+    refused = api.put(WWW_PATH, json=body(LB) | {"answer": answer})
+    assert (409, True) == (refused.status_code, "the present addresses would be lost" in refused.text)
+
+
 def test_loop_through_foreign_cnames_is_refused(api: Api, resolver: StubResolver) -> None:
     resolver.put(LB, "192.0.2.10", cnames=(WWW,))
     refused = api.put(WWW_PATH, json=body(LB))

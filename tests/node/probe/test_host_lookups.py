@@ -1,4 +1,4 @@
-"""Lookups, reports and probes of host names, in virtual time."""
+"""Lookups, reports and probes of host names."""
 
 import asyncio
 from ipaddress import ip_network
@@ -6,10 +6,12 @@ from itertools import pairwise
 
 from msgspec.structs import replace
 
+from node.config.schema import ChecksTable
 from node.health.check import NO_CHECK, Check, Part
 from node.health.service import Endpoint
 from node.probe.host_lookups import LOOKUPS_MAX
 from node.probe.host_probe import with_host
+from node.probe.prober import Prober
 from node.probe.resolver import Answer
 from node.state.model.command import ClearVotes, DeleteService, PutZone, ReportAddresses
 from node.state.model.zone_settings import ZoneSettings
@@ -18,7 +20,9 @@ from node.util.egress import EgressPolicy
 from node.util.faults import faults
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, A
+from tests.node.probe.faulty_servers import eventually, listening
 from tests.node.probe.virtual_time import REFUSED, SILENT, UNTRIED, ZONE, World, not_committed, service, until
+from tests.support.probe.http_servers import OK, recording
 from tests.support.probe.probers import probe_times, run_probers
 from tests.support.probe.resolvers import HANGS, SERVFAIL, StubResolver
 
@@ -291,6 +295,22 @@ def test_probe_address_replaces_the_addresses_found():
     world = World(replace(service("www"), endpoints=(Endpoint(LB, probe_address="192.0.2.9"),)))
     run_for(10, world, resolving("192.0.2.1"))
     assert {"192.0.2.9"} == {address for *_, address in world.probed}
+
+
+def test_request_goes_to_the_address_found_and_names_the_endpoint():
+    async def main():
+        requests = []
+        async with listening(recording(requests, OK)) as server:
+            world = World(service("www", LB, check=Check("http", server.port), interval_ms=100), nodes=ONE)
+            prober = Prober(
+                "ns1", lambda: world.state, world.propose, ChecksTable(), resolver=resolving("127.0.0.1")
+            )
+            await prober.start()
+            await eventually(lambda: world.votes("www") == {LB: True})
+            await prober.stop()
+        assert f"Host: {LB}:{server.port}\r\n".encode() in requests[0]
+
+    asyncio.run(main())
 
 
 def test_host_name_is_the_default_host_of_a_check():

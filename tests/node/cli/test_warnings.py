@@ -1,0 +1,8 @@
+"""Warnings of the node about a write that it has accepted."""
+
+from tests.node.cli.conftest import RunCommands
+
+
+def test_host_name_without_address(run_commands: RunCommands) -> None:
+    (result,) = run_commands("service create app.example.org lb.example.net --check none")
+    assert (0, "warning: app.example.org: lb.example.net has no address\n") == (result.code, result.err)

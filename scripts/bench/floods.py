@@ -142,7 +142,8 @@ async def measure(node: OursHttp, arguments: argparse.Namespace) -> None:
 
     async def serve_probe(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         began_s = time.monotonic()
-        with contextlib.closing(writer), contextlib.suppress(OSError, asyncio.IncompleteReadError):
+        # At the end, asyncio would print a traceback for each cancelled handler.
+        with contextlib.closing(writer), contextlib.suppress(OSError, EOFError, asyncio.CancelledError):
             await reader.readuntil(b"\r\n\r\n")
             writer.write(ANSWER)
             await reader.read()

@@ -1,0 +1,20 @@
+"""The benchmark of floods runs."""
+
+import re
+import subprocess
+import sys
+
+import pytest
+
+from tests.support.repository import ROOT
+
+
+@pytest.mark.live
+def test_each_flood_has_a_row() -> None:
+    floods = ["rrsig-forged", "tcp"]
+    words = [sys.executable, "-m", "scripts.bench", "floods", "--seconds=0.5", "--rate=500", "--floods"]
+    done = subprocess.run(
+        [*words, ",".join(floods)], cwd=ROOT, capture_output=True, text=True, timeout=300, check=False
+    )
+    assert (0, "") == (done.returncode, done.stderr[-3000:])
+    assert floods == re.findall(r"^\| (\S+) \| \d+% \|", done.stdout, re.MULTILINE)

@@ -1,6 +1,7 @@
 """While the main process has no time, datagrams are shed and connections wait. The tests decide when it has."""
 
 import asyncio
+import math
 import socket
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
@@ -14,6 +15,7 @@ from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.server.shedding_report import REPORT_S, SheddingReport
 from node.dns.sockets import read_address
 from node.dns.time_share import TURN_S
+from node.dns.worker import supervisor
 from node.dns.worker.backlog import PLACES, WAIT_S_MAX, shed_response
 from node.dns.worker.supervisor import SupervisorSettings
 from node.dns.worker.udp_workers import UdpWorkers
@@ -24,6 +26,13 @@ from tests.support.dns.workers import ask
 ZONES = zones({"one.": "old DNAME two.\n", "two.": "www A 192.0.2.1\n"})
 FLOOD = dns.message.make_query("www.old.one.", "A").to_wire()
 OTHER_ZONE = dns.message.make_query("www.two.", "NSEC").to_wire()
+
+
+@pytest.fixture(autouse=True)
+def without_pings(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Pings make a worker clear its backlog from time to time."""
+    monkeypatch.setattr(supervisor, "_PING_INTERVAL_S", math.inf)
+    monkeypatch.setattr(supervisor, "_HUNG_S", math.inf)
 
 
 class Node:
@@ -87,7 +96,7 @@ def test_flood_is_shed_and_other_zone_goes_first(tmp_path: Path, has_workers: bo
                 client.send(FLOOD)
                 sent += 1
                 await until(lambda: node.share.waiting + node.shed_count() == sent)  # noqa: B023
-            assert sent > PLACES // 2
+            assert PLACES // 2 + 1 == sent
             assert shed_response(FLOOD) == await loop.sock_recv(client, 4096)
             client.send(OTHER_ZONE)
             await until(lambda: node.share.waiting == sent)

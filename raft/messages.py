@@ -109,6 +109,8 @@ class _Change(_Request):
 class _ReadIndexReply(_Request):
     index: Number | None
     """None if the request must be repeated."""
+    busy: NotRequired[bool]
+    """The sender leads, but cannot serve the request yet."""
 
 
 class _Proposed(_ReadIndexReply):

@@ -82,3 +82,35 @@ def test_proposals_wait_during_a_leadership_transfer(
     dispatcher.run()
     dispatcher.on_request(harness.peers["n2"], request)
     assert [b"\0ours", b"\0theirs"] == [command for command, _, _ in log[2:]]
+
+
+def test_leader_says_that_it_is_busy(
+    harness: CoreHarness, dispatcher: RequestDispatcher, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    _lead(harness)
+    monkeypatch.setattr("raft.leadership.UNCOMMITTED_BYTES_MAX", 0)
+    monkeypatch.setattr("raft.request_dispatcher.READS_MAX", 0)
+    dispatcher.on_request(harness.peers["n2"], {"type": "propose", "command": b"x", "number": 1})
+    dispatcher.on_request(harness.peers["n2"], {"type": "read_index", "number": 2})
+    assert [(None, True)] * 2 == [(reply["index"], reply.get("busy")) for _, reply in harness.transport.take()]
+
+
+@pytest.mark.parametrize("reply_type", ["proposed", "read_index_reply"])
+@pytest.mark.parametrize(("members", "reason"), [({"busy": True}, "busy"), ({}, "no-leader")])
+def test_follower_tells_a_busy_leader_from_none(
+    harness: CoreHarness, dispatcher: RequestDispatcher, reply_type: str, members: Message, reason: str
+) -> None:
+    harness.append("n2", 1, (1, 0))
+    future = RaftFuture()
+    if reply_type == "proposed":
+        dispatcher.propose(b"x", future, 5.0)
+    else:
+        dispatcher.read_index(future, 5.0)
+    ((_, request),) = harness.transport.take()
+    harness.clock.now_s += 5.0
+    reply = {"type": reply_type, "number": request["number"], "index": None, "term": 1}
+    dispatcher.on_request(harness.peers["n2"], reply | members)
+    dispatcher.run()
+    outcome = future.result(0)
+    assert isinstance(outcome, NotCommitted)
+    assert reason == outcome.reason

@@ -91,8 +91,10 @@ class Pusher:
         self._wakes: dict[str, asyncio.Event] = {}
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._running = False
+        self._loop: asyncio.AbstractEventLoop | None = None
 
     async def start(self) -> None:
+        self._loop = asyncio.get_running_loop()
         self._running = True
         self.state_changed()
 
@@ -155,13 +157,18 @@ class Pusher:
                 raise PushError("retryable", "deadline", self._timeout_text()) from None
 
     def progress(self) -> tuple[PushProgress, ...]:
-        """Return for each target the log index that it should have, and the seconds that it is behind."""
+        """Return for each target the log index that it should have, and the seconds that it is behind.
+
+        Any thread may call it.
+        """
         state = self._state()
+        now = 0.0 if self._loop is None else self._loop.time()
         rows = []
         for name, stored in sorted(state.targets.items()):
-            since = self._schedules[name].behind_since if name in self._schedules else None
+            schedule = self._schedules.get(name)
+            since = None if schedule is None else schedule.behind_since
             goal = desired_index(state, stored.spec)
-            rows.append(PushProgress(name, goal, 0.0 if since is None else _now() - since))
+            rows.append(PushProgress(name, goal, 0.0 if since is None else max(0.0, now - since)))
         return tuple(rows)
 
     # --- tasks ------------------------------------------------------------------------------------

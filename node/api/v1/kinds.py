@@ -106,7 +106,7 @@ class KindRoutes:
 
     def propose(self, context: ApiContext, request: Request, key: Any, command: Command) -> Proposal:
         """Propose a command that changes an object, with the request's condition. Raises ``Problem``."""
-        # A write can be prepared in a thread, where some statuses cannot be read. So the condition gets only the index.
+        # A status can be much work. So the condition gets only the index, and only a failed one shows the object.
         index = self.indexes(context, context.state()).get(key, 0)
         return propose_write(context, request, command, partial(self.show, context, key), index=index)
 

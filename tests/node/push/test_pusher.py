@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import msgspec
@@ -439,3 +440,18 @@ def test_long_outage_of_target_writes_few_entries(monkeypatch: pytest.MonkeyPatc
         assert () == team.log.state.deliveries["far"].removed_records
 
     run_pushers(scenario, retry_max_s=120.0)
+
+
+def test_progress_can_be_read_in_a_thread() -> None:
+    """The API shows the target when the condition of a large write fails, and builds that response in a thread."""
+
+    async def scenario(nodes: PusherNodes) -> None:
+        await until(nodes.is_synced, "synced")
+        nodes.server.unreachable_for = set(NODES)
+        nodes.log.vote("192.0.2.1", up=False)
+        await asyncio.sleep(5)
+        with ThreadPoolExecutor() as pool:
+            (progress,) = pool.submit(nodes.pushers[FIRST].progress).result()
+        assert 5 == pytest.approx(progress.behind_s, abs=1)
+
+    run_pushers(scenario)

@@ -20,7 +20,7 @@ from node.api.name_order import ROWS_IN_EVENT_LOOP_MAX
 from node.health.service import Service
 from node.state.model.command import Command
 from node.state.model.token_scopes import covers, includes, includes_in_zone
-from node.state.state import Accepted, Refused, State
+from node.state.state import Accepted, Event, Refused, State
 from node.util.addresses import client_network
 from node.util.validation import Model
 
@@ -224,6 +224,7 @@ class EventStream:
     number: int | None
     may_read: Callable[[], bool]
     state: Callable[[], State]
+    is_wanted: Callable[[Event], bool]
 
 
 @dataclass(frozen=True, slots=True)

@@ -167,17 +167,17 @@ class EventPage(Struct):
 def list_events(context: ApiContext, request: Request) -> Reply:
     """List events, or stream them as server-sent events."""
     state = context.state()
-    if "text/event-stream" in request.headers.get("accept", ""):
-        # A browser that reconnects sends the same URL again, so the header has priority over ``after``.
-        last = request.headers.get("last-event-id") or request.query.get("after")
-        index, number = _read_cursor(last) if last else (state.index, None)
-        return EventStream(index, number, lambda: may_still_read(context, request), context.state)
     limit, patterns = read_limit(request), read_patterns(request.query.get("kind", ""))
     service = to_text(read_name(request.query["service"])) if "service" in request.query else None
 
     def is_wanted(event: Event) -> bool:
         return event_matches(event, patterns) and (service is None or event.data.get("service") == service)
 
+    if "text/event-stream" in request.headers.get("accept", ""):
+        # A browser that reconnects sends the same URL again, so the header has priority over ``after``.
+        last = request.headers.get("last-event-id") or request.query.get("after")
+        index, number = _read_cursor(last) if last else (state.index, None)
+        return EventStream(index, number, lambda: may_still_read(context, request), context.state, is_wanted)
     return compute_if_large(
         (len(state.events) + len(state.whole.older_events)) * (_PATTERNS_PER_ROW + len(patterns)),
         lambda: _page(state, request.query.get("after"), is_wanted, limit),

@@ -225,6 +225,21 @@ async def next_block(lines: Any) -> dict[str, str]:
     raise AssertionError("the stream ended")
 
 
+@pytest.mark.parametrize("query", ["kind=service.*", "service=www.example.org"])
+def test_stream_has_only_matching_events(cluster: FakeCluster, query: str) -> None:
+    async def work(_server: ApiServer, client: httpx.AsyncClient) -> None:
+        accept = {"Accept": "text/event-stream"}
+        async with client.stream("GET", f"/v1/events?{query}", headers=accept) as stream:
+            lines = stream.aiter_lines()
+            await next_block(lines)
+            cluster.do(DeleteEndpoint(WWW, "192.0.2.10"))  # its last event is zone.changed
+            cluster.do(DeleteEndpoint(WWW, "192.0.2.11"))
+            kinds = [json.loads((await next_block(lines))["data"])["kind"] for _ in range(3)]
+            assert ["service.changed", "service.records_changed", "service.changed"] == kinds
+
+    serve(cluster, work)
+
+
 def test_stream(cluster: FakeCluster) -> None:
     """A stream carries each change; whoever comes back behind an event gets the next one, also of the same index."""
 

@@ -1,4 +1,4 @@
-"""An example of each kind of plain object, for the files ``test_kinds.py`` of the state, the API and the CLI."""
+"""An example of each kind of plain object, for the golden state and the files ``test_kinds.py``."""
 
 from dataclasses import dataclass
 from typing import Any

@@ -18,7 +18,7 @@ from node.state.apply.catalogs import CATALOG
 from node.state.apply.classes import CLASS
 from node.state.apply.push_targets import TARGET
 from node.state.apply.quotas import QUOTA
-from node.state.apply.sealed_tables import PUSH_TOKEN, RECEIVER, TSIG_KEY
+from node.state.apply.sealed_tables import RECEIVER, TSIG_KEY
 from node.state.apply.secondary_zones import SECONDARY_ZONE
 from node.state.apply.tokens import TOKEN
 from node.state.apply.users import USER
@@ -116,6 +116,7 @@ from node.zone.lease import LeaseKey
 from node.zone.name import from_text
 from node.zone.rrset import A, RRset
 from tests.node.state.conftest import SETTINGS, WWW, ZONE, rrset, service
+from tests.support.kind_examples import EXAMPLES, put
 
 GOLDEN = Path(__file__).parent.parent.parent / "golden" / "commands-v1.json"
 GOLDEN_FIELDS = GOLDEN.with_name("command-fields.json")
@@ -272,19 +273,14 @@ HISTORY: tuple[Command, ...] = (
     ReportPush("knot", "ns1", 4, ok=True),
     DeleteEndpoint(WWW, "192.0.2.3"),
     ReportNotification("ops", "ns1", "started"),
-    TOKEN.put(ApiToken("ci", b"\x01" * 32, ("admin",))),
+    TOKEN.put(ApiToken("admin", b"\x04" * 32, ("admin",))),
     PutUser("alice", ("write",)),
     AddUserToken("alice", ApiToken("0a1b", b"\x02" * 32, (), 5_000)),
     AddUserToken("alice", ApiToken("laptop", b"\x03" * 32, ("read",))),
     SignZone(ZONE, _ZONE_KEY, 1_700_000_000),
-    TSIG_KEY.put(SealedTable("tsig", "ns-xfr", b"encrypted", "hmac-sha256 transfer")),
-    RECEIVER.put(SealedTable("receiver", "ops", b"encrypted", "webhook hooks.example.net")),
-    PUSH_TOKEN.put(SealedTable("push", "knot", b"encrypted")),
     *_CLASSES,
-    CATALOG.put(Catalog(from_text("catalog.invalid"), ("*",))),
-    SECONDARY_ZONE.put(SecondaryZone(from_text("example.net"), ("192.0.2.53:53",))),
-    QUOTA.put(Quota("client", "ci", (("writes_per_s", 10),))),
     SetServiceDefaults(ServiceDefaults(fall=5)),
+    *(put(kind, EXAMPLES[name].spec) for name, kind in KINDS.items()),
 )
 """A log that leads to a State with something of everything."""
 

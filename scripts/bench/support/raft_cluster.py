@@ -114,7 +114,9 @@ class Cluster:
     def _kill(self, number: int) -> None:
         if self._processes[number].poll() is not None:
             return
-        for pid in process_tree(self._processes[number].pid):
+        # A running node could start a worker after the listing, and that one would survive.
+        self._processes[number].send_signal(signal.SIGSTOP)
+        for pid in reversed(process_tree(self._processes[number].pid)):
             os.kill(pid, signal.SIGKILL)
         self._processes[number].wait()
 

@@ -380,6 +380,25 @@ def test_address_is_not_shared_with_workers_of_other_directory(
     asyncio.run(scenario())
 
 
+def test_workers_that_were_not_saved_release_their_address(tmp_path: Path) -> None:
+    """A full disk keeps the main process from saving its workers, so the next one cannot adopt them."""
+    address = free_address()
+
+    async def scenario() -> None:
+        await leave_workers(MainProcess(tmp_path), address)
+        former = process.read_state(tmp_path)
+        process.delete_state(tmp_path)
+        async with running(MainProcess(tmp_path), address) as client:
+            assert 0 == (await ask(client, packet(WWW, 1)))[3] & 15
+
+            async def have_ended() -> bool:
+                return not process.still_running(former)
+
+            await until(have_ended)
+
+    asyncio.run(scenario())
+
+
 async def leave_workers(main: MainProcess, address: str) -> None:
     """Start workers, and leave them running without a main process once they all answer."""
 

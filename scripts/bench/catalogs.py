@@ -229,12 +229,12 @@ def measure_secondaries(nodes: Nodes, leader: str, arguments: argparse.Namespace
     ]
     with running(servers):
         _served_after_s(servers, zones, 0)
-        asyncio.run(_change(leader, zones, nodes.pid(nodes.leader() or 1), arguments))
+        asyncio.run(_change(leader, zones, nodes.pid(nodes.leader()), arguments))
 
 
 def run(arguments: argparse.Namespace) -> int:
     for name, measure in (("zones", measure_zones), ("secondaries", measure_secondaries)):
         if arguments.only in (None, name):
             with tempfile.TemporaryDirectory() as folder, three_nodes(Path(folder), dns=ALLOW_KEY) as nodes:
-                measure(nodes, Lab.address(nodes.leader() or 1), arguments)
+                measure(nodes, Lab.address(nodes.leader()), arguments)
     return 0

@@ -71,7 +71,6 @@ def _term(nodes: Nodes) -> int:
 
 def _leader_and_others(nodes: Nodes) -> tuple[int, list[int]]:
     leader = nodes.leader()
-    assert leader is not None
     return leader, [number for number in nodes.numbers if number != leader]
 
 

@@ -77,7 +77,6 @@ class LoadedCluster:
 
     def leader_and_others(self) -> tuple[int, list[int]]:
         leader = self.nodes.leader()
-        assert leader is not None
         return leader, [number for number in self.nodes.numbers if number != leader]
 
     def wait_writes(self, count: int, *nodes: int) -> None:

@@ -212,8 +212,26 @@ class Nodes:
             return None
         return answer.json() if answer.status_code == 200 else None
 
-    def leader(self, among: set[int] | None = None) -> int | None:
-        """Return the number of the node that calls itself leader."""
+    def leader(self, among: set[int] | None = None) -> int:
+        """Wait until a node calls itself leader; return its number. A busy machine can cause an election at any time."""
+        number = None
+
+        def is_elected() -> bool:
+            nonlocal number
+            number = self.find_leader(among)
+            return number is not None
+
+        wait_until(is_elected, "a leader is known", START_S)
+        assert number is not None
+        return number
+
+    def followers(self) -> list[int]:
+        """Wait for a leader; return the numbers of the other nodes."""
+        leader = self.leader()
+        return [number for number in self.numbers if number != leader]
+
+    def find_leader(self, among: set[int] | None = None) -> int | None:
+        """Return the number of the node that calls itself leader now, or None."""
         for number in sorted(among or set(self.numbers)):
             row = self.status(number)
             if row is not None and row["role"] == "leader":
@@ -227,7 +245,7 @@ class Nodes:
             wait_until(
                 lambda n=number: (self.status(n) or {}).get("state") == "ready", f"ns{number} is ready", START_S
             )
-        wait_until(self.leader, "a leader is known", START_S)
+        self.leader()
 
     def answer(self, number: int, name: str = "www.example.org", type_: str = "A") -> set[str] | None:
         """Return the rdatas of a DNS response, or None without a response."""

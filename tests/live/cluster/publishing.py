@@ -166,7 +166,7 @@ class PushCluster:
             pause(3.0)
             self._restart(node, TSIG_SECRET)
         elif kind == "leader killed":
-            self._restart(self.nodes.leader() or node, TSIG_SECRET)
+            self._restart(self.nodes.leader(), TSIG_SECRET)
         else:
             self.pause_node(self.pusher(name) or node, 3.0)
 

@@ -110,7 +110,6 @@ def run_pebble(folder: Path, resolver: str) -> Iterator[str]:
 def test_certificate_is_issued_despite_a_killed_leader(tmp_path: Path) -> None:
     with three_nodes(tmp_path) as nodes:
         leader = nodes.leader()
-        assert leader is not None
         survivor = next(number for number in nodes.numbers if number != leader)
         resolver = f"{nodes.lab.address(survivor)}:{DNS_PORT}"
         proxy = AcmeProxy(nodes, leader)

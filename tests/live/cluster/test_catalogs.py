@@ -68,7 +68,7 @@ def _nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Nodes]:
 def run_example(nodes: Nodes, heading: str, number: int = 0) -> str:
     script = blocks(ROOT / "docs" / "secondaries.md", "sh", heading=heading)[number]
     script = script.replace("203.0.113.53", ADDRESSES["bind"]).replace("192.0.2.53", PRIMARY)
-    api = f"http://{Lab.address(nodes.leader() or 1)}:{API_PORT}"
+    api = f"http://{Lab.address(nodes.leader())}:{API_PORT}"
     return user_shell(nodes.folder)(f"export QDNS_API={api} QDNS_TOKEN={API_TOKEN}\n{script}")
 
 
@@ -80,7 +80,7 @@ def rcode(name: str, number: int = 1) -> str:
 
 def wait_for_zone(nodes: Nodes, servers: list[CatalogSecondary], zone: str) -> None:
     """Wait for less than the catalog's refresh, so that only NOTIFY can explain a success."""
-    serial = serial_at(Lab.address(nodes.leader() or 1), zone)
+    serial = serial_at(Lab.address(nodes.leader()), zone)
     for each in servers:
         wait_until(lambda each=each: each.serial(zone) == serial, f"{each.kind} has {zone} {serial}", 45)
 
@@ -131,7 +131,7 @@ def wait_for_copy(nodes: Nodes, primary: Daemon) -> None:
 
 def test_hidden_primary_with_signed_zone_and_catalog(nodes: Nodes) -> None:
     """Knot DNS notifies one follower; the SOA refresh is an hour."""
-    follower = next(number for number in nodes.numbers if number != nodes.leader())
+    follower = nodes.followers()[0]
     knot = Knot(nodes.folder.parent / "hidden", PRIMARY, 53, "example.net")
     (knot.folder / "zones" / "member.test.zone").write_text(
         "@ 60 SOA ns. host. 7 3600 600 86400 5\n@ 60 NS ns.\n"

@@ -43,7 +43,6 @@ def test_cluster_survives_a_flood_of_connections(tmp_path: Path) -> None:
 def flood_all(nodes: Nodes, writes: WriteLog) -> None:
     """Flood all nodes from outside and from the address of one of them, and compare."""
     leader = nodes.leader()
-    assert leader is not None
     follower = next(number for number in nodes.numbers if number != leader)
     with Writers(nodes, writes, WRITERS, PAUSE_S):
         writes.wait_acknowledged(50, *nodes.numbers)

@@ -124,7 +124,7 @@ def test_one_down_vote_is_not_enough(cluster: HealthCluster) -> None:
 
 def test_isolated_node_does_not_vote(cluster: HealthCluster) -> None:
     everywhere = sorted({address for fqdn in PORTS for address in addresses(fqdn)})
-    alone = next(number for number in cluster.nodes.numbers if number != cluster.nodes.leader())
+    alone = cluster.nodes.followers()[0]
     name = f"ns{alone}"
     before = cluster.index()
     with only_expected_answers(cluster):
@@ -187,7 +187,6 @@ def test_leader_killed_between_votes(cluster: HealthCluster) -> None:
     nodes, dying = cluster.nodes, cluster.endpoint(WWW, 3)
     before = cluster.index()
     leader = nodes.leader()
-    assert leader is not None
     others = [number for number in nodes.numbers if number != leader]
     with only_expected_answers(cluster, www=[ALL - {FOUR}]):
         dying.stop()
@@ -205,7 +204,7 @@ def test_leader_killed_between_votes(cluster: HealthCluster) -> None:
 
 def test_partitioned_node_votes_by_new_probes(cluster: HealthCluster) -> None:
     nodes, ailing = cluster.nodes, cluster.endpoint(CALM, 0)
-    alone = next(number for number in nodes.numbers if number != nodes.leader())
+    alone = nodes.followers()[0]
     others = [number for number in nodes.numbers if number != alone]
     before = cluster.index()
     with only_expected_answers(cluster, calm=[{cluster.endpoint(CALM, 1).address}]):
@@ -240,7 +239,6 @@ def test_event_follower_survives_restarts(cluster: HealthCluster) -> None:
         before = cluster.index()
         for _ in range(2):
             leader = nodes.leader()
-            assert leader is not None
             others = [number for number in nodes.numbers if number != leader]
             flipping.stop()
             nodes.kill(leader)

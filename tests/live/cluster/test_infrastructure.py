@@ -38,10 +38,6 @@ def _nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Nodes]:
         yield nodes
 
 
-def followers(nodes: Nodes) -> list[int]:
-    return sorted({*nodes.numbers} - {nodes.leader()})
-
-
 def expect(nodes: Nodes, name: str, *addresses: str) -> None:
     wait_until(lambda: nodes.everywhere({*addresses}, name=name), f"{name} has {addresses} on all nodes")
 
@@ -50,7 +46,7 @@ def expect(nodes: Nodes, name: str, *addresses: str) -> None:
 def test_octodns_creates_a_zone(nodes: Nodes, tmp_path: Path) -> None:
     (tmp_path / "zones").mkdir()
     (tmp_path / "zones" / "example.com.yaml").write_text(ZONE)
-    for number, result in zip(followers(nodes), ("6 total changes", "No changes were planned"), strict=False):
+    for number, result in zip(nodes.followers(), ("6 total changes", "No changes were planned"), strict=False):
         (tmp_path / "config").write_text(titled(PAGE, "octodns.yaml").replace("127.0.0.1", Lab.address(number)))
         assert result in user_shell(tmp_path)(
             f"QDNS_TOKEN={API_TOKEN} octodns-sync --config-file config --doit 2>&1"
@@ -61,7 +57,7 @@ def test_octodns_creates_a_zone(nodes: Nodes, tmp_path: Path) -> None:
 @pytest.mark.skipif(not TOFU.exists(), reason="needs OpenTofu, which .ci/run installs")
 def test_terraform_creates_repairs_and_destroys(nodes: Nodes, tmp_path: Path) -> None:
     """The provider reads each record back at once, here from a follower."""
-    text = titled(PAGE, "main.tf").replace("198.51.100.1", Lab.address(followers(nodes)[0]))
+    text = titled(PAGE, "main.tf").replace("198.51.100.1", Lab.address(nodes.followers()[0]))
     (tmp_path / "main.tf").write_text(
         text.replace("example.com", "example.org").replace('"terraform."', '"push."')
     )
@@ -77,7 +73,7 @@ def test_terraform_creates_repairs_and_destroys(nodes: Nodes, tmp_path: Path) ->
 
 
 def test_external_dns_webhook(nodes: Nodes) -> None:
-    one, other = followers(nodes)[:2]
+    one, other = nodes.followers()[:2]
     rrset = {"dnsName": "k8s.example.org", "recordType": "A", "recordTTL": 60, "targets": ["192.0.2.7"]}
     adjusted = nodes.api("POST", one, "/external-dns/adjustendpoints", json=[rrset]).json()
     assert 204 == nodes.api("POST", one, "/external-dns/records", json={"create": adjusted}).status_code

@@ -112,7 +112,6 @@ def check_single_down_vote(setup: Setup, report: Callable[[str], None]) -> None:
 def check_leader_failure(setup: Setup, report: Callable[[str], None]) -> None:
     nodes, (one, two, _) = setup.nodes, setup.addresses
     leader = nodes.leader()
-    assert leader is not None
     others = [number for number in nodes.numbers if number != leader]
     nodes.kill(leader)
     setup.webs[2].stop()
@@ -139,7 +138,7 @@ def check_name_server_restart(setup: Setup, report: Callable[[str], None]) -> No
 
 def check_record_after_restart(setup: Setup, report: Callable[[str], None]) -> None:
     nodes = setup.nodes
-    follower = next(number for number in nodes.numbers if number != nodes.leader())
+    follower = nodes.followers()[0]
     body = {"ttl": 30, "rdatas": ["192.0.2.99"]}
     written = nodes.api("PUT", follower, "/v1/zones/example.org/rrsets/new.example.org./A", json=body)
     assert written.status_code == 200, written.text

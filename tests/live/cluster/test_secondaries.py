@@ -94,7 +94,6 @@ def test_secondaries_have_the_same_zone_after_a_leader_failure(cluster: ClusterW
     for number in range(CHANGES):
         if number == CHANGES // 2:
             killed = nodes.leader()
-            assert killed is not None
             nodes.kill(killed)
             here.discard(killed)
         if number == CHANGES * 3 // 4:
@@ -119,7 +118,6 @@ def test_new_leader_notifies_secondaries(cluster: ClusterWithSecondaries) -> Non
     nodes = cluster.nodes
     wait_until(lambda: is_in_sync(cluster), "one serial", 60, every_s=0.2)
     leader = nodes.leader()
-    assert leader is not None
     others = [number for number in nodes.numbers if number != leader]
     message = change(5000)
     wait_until(lambda: cluster.update(others[0], message), "the update")

@@ -27,7 +27,6 @@ def test_distance_and_lost_packets_change_neither_leader_nor_votes(tmp_path: Pat
         assert {"zone.changed"} == {each["kind"] for each in _events(nodes, f"after={start}")}
         assert terms == _terms(nodes)
         leader = nodes.leader()
-        assert leader is not None
         nodes.kill(leader)
         for number in {*nodes.numbers} - {leader}:
             _write(nodes, number, 1)

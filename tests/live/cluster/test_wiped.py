@@ -33,7 +33,6 @@ def test_wiped_node_does_not_vote(tmp_path: Path) -> None:
 def wipe(nodes: Nodes, writes: WriteLog) -> None:
     """Leave one node behind, wipe another, hold the third back, and compare in the end."""
     up_to_date = nodes.leader()
-    assert up_to_date is not None
     wiped, behind = (number for number in nodes.numbers if number != up_to_date)
     with Writers(nodes, writes, WRITERS):
         writes.wait_acknowledged(10, *nodes.numbers)
@@ -69,7 +68,7 @@ def _check_no_leader(nodes: Nodes, writes: WriteLog, wiped: int, behind: int) ->
     timer = threading.Timer(NOBODY_LEADS_S, over.set)
     timer.start()
     while not over.wait(0.1):
-        assert None is nodes.leader({wiped, behind})
+        assert None is nodes.find_leader({wiped, behind})
     for number in (wiped, behind):
         name = writes.new_name()
         code = create_text(Client(nodes.lab.address(number)), name)

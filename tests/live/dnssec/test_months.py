@@ -98,9 +98,8 @@ class World:
     def replace_leader(self) -> None:
         """Kill the leader, so that another one starts its work at the new time."""
         leader = self.nodes.leader()
-        assert leader is not None
         self.nodes.kill(leader)
-        wait_until(lambda: self.nodes.leader(set(self.nodes.numbers) - {leader}), "another leader")
+        self.nodes.leader(set(self.nodes.numbers) - {leader})
         self.nodes.start(leader)
         self.nodes.wait_ready()
 

@@ -357,7 +357,7 @@ def _expect_valid(incident: Incident, zone: str) -> None:
 
 @scenario("one clock is wrong")
 def clock_wrong(incident: Incident) -> None:
-    wrong = incident.nodes.leader() or 1
+    wrong = incident.nodes.leader()
     incident.cluster.move_clock(wrong, 3 * HOUR_S)
     incident.confirm(f"ns{wrong}", by=1)
     incident.put(wrong, "/v1/zones/signed.test/dnssec", {})

@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from node.health.check import Check, Part
-from node.health.service import Endpoint, Service, ServiceDefaults
+from node.health.service import Endpoint, Service, ServiceDefaults, make_alias
 from node.state import snapshot
 from node.state.all_kinds import KINDS
 from node.state.apply.catalogs import CATALOG
@@ -280,6 +280,12 @@ HISTORY: tuple[Command, ...] = (
     SignZone(ZONE, _ZONE_KEY, 1_700_000_000),
     *_CLASSES,
     SetServiceDefaults(ServiceDefaults(fall=5)),
+    PutService(
+        make_alias(ZONE, ZONE, "lb.cloud.example", 60), first_addresses=(("lb.cloud.example", ("192.0.2.8",)),)
+    ),
+    ReportAddresses("ns2", (AddressReport(ZONE, "lb.cloud.example", ("192.0.2.9",)),)),
+    PutService(make_alias(from_text("shop", ZONE), ZONE, "lb.example.org", 60)),
+    ChangeZone(ZONE, (PutRRset(rrset("lb", "A", "192.0.2.8")),)),
     *(put(kind, EXAMPLES[name].spec) for name, kind in KINDS.items()),
 )
 """A log that leads to a State with something of everything."""

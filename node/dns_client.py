@@ -341,6 +341,16 @@ async def exchange_tcp(
             writer.close()
 
 
+def read_system_resolvers(path: str = "/etc/resolv.conf") -> list[ServerAddress]:
+    """Return the name servers of a ``resolv.conf``; none if it cannot be read."""
+    import dns.resolver  # noqa: PLC0415 - few nodes need its memory
+
+    try:
+        return [(str(server), 53) for server in dns.resolver.Resolver(path).nameservers]
+    except (dns.exception.DNSException, OSError, ValueError):
+        return []
+
+
 async def resolve_name_servers(zone: Name, timeout_s: float) -> list[Name]:
     """Return the targets of a zone's NS records from this machine's resolver. Raises ``LookupFailed``."""
     import dns.asyncresolver  # noqa: PLC0415 - few nodes need its memory

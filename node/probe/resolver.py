@@ -10,9 +10,17 @@ from collections.abc import Sequence
 from ipaddress import ip_address
 from typing import NamedTuple
 
-import dns.exception
-
-from node.dns_client import NOERROR, NXDOMAIN, BadResponse, Record, Response, ServerAddress, ask, rcode_to_text
+from node.dns_client import (
+    NOERROR,
+    NXDOMAIN,
+    BadResponse,
+    Record,
+    Response,
+    ServerAddress,
+    ask,
+    rcode_to_text,
+    read_system_resolvers,
+)
 from node.util.addresses import host_of, join, port_of
 from node.zone.name import Name, from_text, is_within
 from node.zone.rrset import AAAA, CNAME, NS, SOA, A
@@ -103,16 +111,6 @@ class Resolver:
                     self._system = await asyncio.to_thread(read_system_resolvers)
                     self._reread_at_s = time.monotonic() + _REREAD_S
         return sorted(self._configured or self._system, key=lambda server: server != self._last_good)
-
-
-def read_system_resolvers(path: str = "/etc/resolv.conf") -> list[ServerAddress]:
-    """Return the name servers of a ``resolv.conf``; none if it cannot be read."""
-    from dns.resolver import Resolver as SystemResolver  # noqa: PLC0415 - few nodes need its memory
-
-    try:
-        return [(str(server), 53) for server in SystemResolver(path).nameservers]
-    except (dns.exception.DNSException, OSError, ValueError):
-        return []
 
 
 async def _follow_chain(server: ServerAddress, name: Name, type_: int, timeout_s: float) -> Answer:

@@ -9,7 +9,8 @@ import dns.rcode
 import dns.rrset
 import pytest
 
-from node.probe.resolver import CNAMES_MAX, RECORDS_MAX, Answer, Resolver, read_system_resolvers
+from node.dns_client import read_system_resolvers
+from node.probe.resolver import CNAMES_MAX, RECORDS_MAX, Answer, Resolver
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, A
 from tests.support.ports import free_port

@@ -9,6 +9,7 @@ from node.zone.address_hints import SVCB_TYPES, auto_targets
 from node.zone.name import ROOT, Name, is_within, iter_ancestors, iter_labels, parent, to_text
 from node.zone.rrset import (
     AAAA,
+    ALIAS,
     BESIDE_CNAME,
     CNAME,
     DNAME,
@@ -35,7 +36,7 @@ SIGNATURES_MAX = 10_000
 """Limit of verified signatures unless the caller allows more: 1 to 2 s of work."""
 _DELEGATION_TYPES = frozenset({NS, DS, RRSIG, NSEC, NSEC3})
 """The records of the parent at a delegation (RFC 4035 section 2)."""
-_ADDRESS_TYPES = frozenset({A, AAAA, CNAME})
+_ADDRESS_TYPES = frozenset({A, AAAA, CNAME, ALIAS})
 _WILDCARD = b"\x01*"
 _ALIASES_MAX = 16
 """Maximum number of CNAME records that the search for a loop follows."""
@@ -66,7 +67,7 @@ def check_zone(
     warnings: list[Finding] = []
     findings = _ZoneCheck(names, origin, pause).findings()
     if now_s is not None:
-        signatures = SignatureCheck(names, origin, now_s, signatures_max).findings(pause)
+        signatures = SignatureCheck(_without_aliases(names), origin, now_s, signatures_max).findings(pause)
         findings = chain(signatures, findings)
     for finding in findings:
         (errors if finding.level == "error" else warnings).append(finding)
@@ -74,6 +75,17 @@ def check_zone(
             break
     free_gradually(names, pause)
     return errors + warnings
+
+
+def _without_aliases(names: dict[Name, dict[int, RRset]]) -> dict[Name, dict[int, RRset]]:
+    """Return the RRsets without ALIAS records, which are neither signed nor listed in an NSEC."""
+    owners = [name for name, types in names.items() if ALIAS in types]
+    served = dict(names) if owners else names
+    for name in owners:
+        served[name] = {type_: rrset for type_, rrset in names[name].items() if type_ != ALIAS}
+        if not served[name]:
+            del served[name]
+    return served
 
 
 def iter_signing_findings(rrsets: Iterable[RRset], origin: Name) -> Iterator[Finding]:
@@ -293,16 +305,17 @@ class _ZoneCheck:
                 yield Finding("error", rrset.name, rrset.type, f"{text} is an alias (RFC 2181 section 10.3)")
             elif not self._has_address(target) and self._cut_above(target) is None:
                 yield Finding(level, rrset.name, rrset.type, f"{text} has no address")
-        elif rrset.type == CNAME:
+        elif rrset.type in (CNAME, ALIAS):
             if self._is_loop(rrset.name):
-                yield Finding("error", rrset.name, CNAME, f"leads by {text} back to itself")
+                yield Finding("error", rrset.name, rrset.type, f"leads by {text} back to itself")
             elif types is None and self._cut_above(target) is None:
-                yield Finding("warning", rrset.name, CNAME, f"{text} does not exist")
+                yield Finding("warning", rrset.name, rrset.type, f"{text} does not exist")
 
     def _is_loop(self, name: Name) -> bool:
         seen = set()
         for _ in range(_ALIASES_MAX):
-            alias = self.names.get(name, {}).get(CNAME)
+            types = self.names.get(name, {})
+            alias = types.get(CNAME) or types.get(ALIAS)
             if alias is None:
                 return False
             seen.add(name)
@@ -336,7 +349,7 @@ class _ZoneCheck:
 
     def _has_address(self, name: Name) -> bool:
         types = self._types_at(name) or {}
-        return A in types or AAAA in types
+        return A in types or AAAA in types or ALIAS in types
 
 
 def _targets_of(rrset: RRset) -> list[Name]:

@@ -20,7 +20,8 @@ class NamedSecondary(Secondary):
 
     def write(self) -> None:
         primaries = " ".join(f"{host} port {port} key {TSIG_NAME};" for host, port in self.primaries)
-        hosts = " ".join(f"{host};" for host, _ in self.primaries)
+        # On loopback, the kernel sends NOTIFY from 127.0.0.1, whichever address a node listens on.
+        hosts = " ".join(f"{host};" for host, _ in self.primaries) + " 127.0.0.1;"
         (self.folder / "named.conf").write_text(
             f"""options {{
     directory "{self.folder}"; pid-file none; session-keyfile none; recursion no; notify no;

@@ -26,6 +26,7 @@ from tests.live.cluster.local_cluster import LocalCluster
 from tests.live.cluster.secondaries import NamedSecondary
 from tests.live.dnssec.validators import TIMEOUT_S, Unbound
 from tests.support.nodes import ask, encryption_table
+from tests.support.ports import free_port
 from tests.support.servers import TSIG_NAME, TSIG_SECRET, Knot, WebServer
 from tests.support.wait import wait_until
 
@@ -91,7 +92,8 @@ class World:
         self.resolvers = {name: NodeResolver(f"{net}.1{name[2]}", self.knot.address) for name in NODES}
         self.webs = [WebServer(f"{net}.{number}", WEB_PORT) for number in (21, 22)]
         primaries = [(self.cluster.address(name), PORT) for name in NODES]
-        self.named = NamedSecondary(folder / "named", f"{net}.30", PORT, ZONE, primaries)
+        # BIND listens only on addresses that an interface has.
+        self.named = NamedSecondary(folder / "named", "127.0.0.1", free_port(), ZONE, primaries)
         for resolver in self.resolvers.values():
             threading.Thread(target=stack.enter_context(resolver).serve_forever, daemon=True).start()
             stack.callback(resolver.shutdown)
@@ -114,7 +116,9 @@ class World:
         (folder / "tsig").chmod(0o600)
         (folder / "keys").mkdir()
         tables = f'{encryption_table(folder / "keys")}[[tsig]]\nname = "{TSIG_NAME}"\nsecret = "file:{folder}/tsig"\n'
-        dns_lines = f'allow_transfer = ["key:{TSIG_NAME}"]\nalso_notify = ["{self.named.address}:{PORT}"]\n'
+        dns_lines = (
+            f'allow_transfer = ["key:{TSIG_NAME}"]\nalso_notify = ["{self.named.address}:{self.named.port}"]\n'
+        )
         for name, resolver in self.resolvers.items():
             checks = f'[checks]\nresolvers = ["{resolver.server_address[0]!s}:{PORT}"]\n'
             self.cluster.configure(name, *NODES, more=tables + checks, dns=dns_lines)
@@ -152,14 +156,15 @@ class World:
         }
 
     def wait_for(self, name: str, type_: str, *expected: str) -> None:
-        """Wait until all nodes and the secondary have these records, then ask Unbound."""
-        servers = (*map(self.cluster.address, NODES), self.named.address)
+        """Wait until all nodes and the secondary have these records, and Unbound has validated them."""
+        servers = (*self.named.primaries, (self.named.address, self.named.port))
 
         def is_everywhere() -> bool:
-            return all(set(expected) == ask(server, PORT, name, type_) for server in servers)
+            return all(set(expected) == ask(*server, name, type_) for server in servers)
 
         wait_until(is_everywhere, f"{name} {type_} is {expected}", every_s=0.2)
-        assert set(expected) == self.resolve(name, type_)
+        # Even without a cache, Unbound repeats an answer for the rest of a second.
+        wait_until(lambda: set(expected) == self.resolve(name, type_), f"Unbound has {expected}", every_s=0.2)
 
     def wait_for_problem(self, code: str, subject: str, *, is_present: bool = True) -> None:
         def is_listed() -> bool:
@@ -180,7 +185,10 @@ def watch_answers(world: World, is_over: Callable[[float], bool]) -> set[str]:
     addresses = set()
     while not is_over(0.1):
         for name, type_ in ((ZONE, "A"), (ZONE, "HTTPS"), (f"geo.{ZONE}", "A"), (f"img.{ZONE}", "CNAME")):
-            validated, transferred = world.resolve(name, type_), ask(world.named.address, PORT, name, type_)
+            validated, transferred = (
+                world.resolve(name, type_),
+                ask(world.named.address, world.named.port, name, type_),
+            )
             assert validated, f"Unbound has no {name} {type_}"
             assert transferred, f"BIND has no {name} {type_}"
             if (name, type_) == (ZONE, "A"):

@@ -1,4 +1,4 @@
-"""DNSSEC changes during the faults."""
+"""DNSSEC changes during the faults, mixed with changes of host names."""
 
 import random
 from itertools import islice
@@ -8,6 +8,7 @@ from node.state.model.command import Command, Entry, encode
 from node.state.model.command_types import RollKey, SignZone, UnsignZone
 from node.state.state import State
 from raft.future import RaftFuture
+from tests.sim.host_names import host_name_command
 from tests.sim.records import KEYRING, ZONE
 from tests.sim.simulation import SimulatedCluster
 
@@ -42,7 +43,11 @@ class Signing:
         if running:
             name = self._rng.choice(running)
             process = self._cluster.process(name)
-            command = self._command(process.machine.state)
+            state = process.machine.state
+            if self._rng.random() < 0.4:
+                command: Command | None = host_name_command(self._rng, state, self._cluster.wall_ms(name))
+            else:
+                command = self._command(state)
             if command is not None:
                 data = encode(Entry(command, self._cluster.wall_ms(name)))
                 self._cluster.in_node(

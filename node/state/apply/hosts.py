@@ -70,7 +70,7 @@ def define_hosts(draft: Draft, old: ServiceState | None, command: PutService) ->
             hosts[key] = old.hosts[key]
             continue
         # Undo brings back what a limited client defined, whoever asks for it.
-        is_restored = key in command.limited or (bool(command.limited) and key in service.fallback)
+        is_restored = key in command.limited
         zones = readable_zones(service, key, () if is_restored else draft.entry.own_zones)
         host = _read_host(draft, key, HostState(is_limited=command.is_limited or is_restored, zones=zones))
         if host.lookup:

@@ -216,10 +216,13 @@ def _find_zones(draft: Draft) -> Iterator[tuple[Name, PutZone | None, PutZone | 
 def _find_limited(draft: Draft) -> Iterator[tuple[Name, bool, tuple[str, ...]]]:
     for fqdn in sorted(draft.changed_services):
         old = draft.base.services.get(fqdn)
-        if old is None or not (old.has_limited_check or old.limited):
+        if old is None or old.service == SERVICE.find(draft.state, fqdn):
             continue
-        if old.service != SERVICE.find(draft.state, fqdn):
-            yield fqdn, old.has_limited_check, old.limited
+        # A fallback is not probed, but a host name there is looked up.
+        fallbacks = (key for key in old.service.fallback if key in old.hosts and old.hosts[key].is_limited)
+        limited = (*old.limited, *fallbacks)
+        if old.has_limited_check or limited:
+            yield fqdn, old.has_limited_check, limited
 
 
 def _find_class_rrsets(draft: Draft) -> Iterator[tuple[ClassRRsetKey, RRset | None, RRset | None]]:

@@ -10,7 +10,7 @@ import msgspec
 from node.state.apply.health_evaluation import describe_service_changes, format_some
 from node.state.changes.history import HistoryUnavailable, PastState, oldest_index, require_history, state_at
 from node.state.service_explanation import Line, explain_service
-from node.state.state import EndpointState, Event, ServiceState, State, iter_events_after
+from node.state.state import EndpointState, Event, ServiceState, State, iter_events_after, record_values
 from node.zone.name import Name, from_text, plain, to_text
 from node.zone.rrset import GENERATED_TYPES, SOA, RRset, rdata_to_text, type_to_text
 from node.zone.zone import Delta
@@ -99,10 +99,10 @@ def _neighbours(state: State, index: int) -> str:
 def _service_change(fqdn: Name, before: PastState | None, after: PastState) -> ServiceChange:
     old = before.state.services.get(fqdn) if before is not None else None
     new = after.state.services.get(fqdn)
-    published = new.published if new is not None else ()
+    published = record_values(new) if new is not None else ()
     was: tuple[str, ...] | None = None
     if before is not None:
-        was = old.published if old is not None else ()
+        was = record_values(old) if old is not None else ()
     lines = [Line(0, _headline(fqdn, was, published))]
     if new is None:
         lines.append(Line(1, "the service is gone"))

@@ -7,10 +7,11 @@ import pytest
 from hypothesis import strategies as st
 
 from node.health.check import Check
-from node.health.service import Endpoint, Service
+from node.health.service import Endpoint, Service, make_alias
 from node.state.apply.push_targets import TARGET
 from node.state.machine import apply
 from node.state.model.command import (
+    AddressReport,
     CastVotes,
     ChangeZone,
     ClearVotes,
@@ -21,6 +22,7 @@ from node.state.model.command import (
     Member,
     PutService,
     PutZone,
+    ReportAddresses,
     Seed,
     ZoneSettings,
     encode,
@@ -107,6 +109,18 @@ COMMANDS: st.SearchStrategy[Command] = st.one_of(
     st.builds(ClearVotes, _NODES),
     st.builds(lambda k: PutService(service(*(f"192.0.2.{each}" for each in range(1, k)))), st.integers(1, 4)),
     st.just(DeleteService(WWW)),
+    st.builds(
+        lambda label, target: PutService(make_alias(from_text(label, ZONE), ZONE, target, 60)),
+        _LABELS,
+        st.sampled_from(["lb.cloud.example", "a.example.org", "www.example.org"]),
+    ),
+    st.builds(
+        lambda node, addresses: ReportAddresses(
+            node, (AddressReport(ZONE, "lb.cloud.example", tuple(addresses)),)
+        ),
+        _NODES,
+        st.lists(_ADDRESSES, max_size=2),
+    ),
     st.builds(lambda n: TARGET.put(Target(n, "rfc2136", "192.0.2.53:53")), st.sampled_from(["t1", "t2"])),
     st.builds(
         ReportNotification,

@@ -42,6 +42,7 @@ from tests.support.state.hosts import (
     KEYRING,
     LB,
     ORG,
+    SETTINGS,
     HostCluster,
     alias,
     pool,
@@ -309,6 +310,24 @@ def test_a_cname_of_ours_says_which_name_to_look_up(cluster):
     assert cluster.answer(APEX) == TWO
 
 
+def test_wildcards_empty_names_dnames_and_delegations_are_followed(cluster):
+    host = "x.sub.example.com"
+    cluster.do(alias(APEX, host))
+    cluster.do(record("*.example.com", "A", ONE))
+    assert cluster.answer(APEX) == ONE
+    cluster.do(record("*.example.com", "A", TWO))
+    assert cluster.answer(APEX) == TWO
+    cluster.do(record("y.sub.example.com", "A", ONE))  # now sub exists, and the wildcard ends there
+    assert cluster.host(APEX, host).unresolved_ms
+    cluster.do(record("sub.example.com", "DNAME", "cloud.example."))
+    assert cluster.host(APEX, host).lookup == "x.cloud.example"
+    cluster.do(BatchCommand((record("sub.example.com", "DNAME"), record("sub.example.com", "NS", f"{LB}."))))
+    assert cluster.host(APEX, host).lookup == host
+    child = from_text("sub.example.com")
+    cluster.do(replace(record(host, "A", THREE, zone=child), create=SETTINGS))
+    assert cluster.answer(APEX) == THREE
+
+
 def test_disabled_records_are_not_read(cluster):
     (change,) = record(ORIGIN, "A", ONE).changes
     cluster.do(ChangeZone(COM, (PutRRset(replace(change.rrset, disabled=True)),)))
@@ -459,6 +478,18 @@ def test_a_tenant_reads_only_its_own_zones_from_the_state(cluster):
     assert not cluster.do(record(ORIGIN, "A", "10.0.0.2"), tenant=(COM,)).changed.services
     cluster.do(alias("both.example.org", ORIGIN), tenant=(COM, ORG))
     assert cluster.answer("both.example.org") == "10.0.0.2"
+
+
+def test_undo_brings_the_host_name_of_a_tenant_back_limited(cluster):
+    cluster.do(record(ORIGIN, "A", "10.0.0.1"))
+    cluster.do(pool(WWW, ONE))
+    with_fallback = pool(WWW, ONE, when_down="fallback", fallback=(ORIGIN,))
+    cluster.do(with_fallback, tenant=(ORG,))
+    cluster.do(DeleteService(from_text(WWW)))
+    ((_, _, limited),) = read_changes(cluster.state.audit.entries[cluster.state.audit.next - 1]).limited
+    cluster.do(replace(with_fallback, limited=limited))
+    host = cluster.host(WWW, ORIGIN)
+    assert (host.addresses, host.is_limited) == ((), True)
 
 
 def test_services_of_others_neither_block_a_tenant_nor_appear_in_its_audit_entry(cluster):

@@ -1,0 +1,184 @@
+"""After any commands, the records of services equal those of an evaluation from scratch.
+
+The State follows changes through its watches. This model has none: it asks the DNS server's look-up for each name.
+"""
+
+from copy import copy
+from ipaddress import ip_address
+from zlib import crc32
+
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from node.dns.lookup import Kind, lookup
+from node.health.service import host_names, is_host_name
+from node.state import snapshot
+from node.state.model.command import (
+    BatchCommand,
+    CastVotes,
+    ClearVotes,
+    CommitImport,
+    DeleteService,
+    DeleteZone,
+    HealthVote,
+    PutZone,
+    StageImport,
+)
+from node.state.state import State
+from node.zone.name import Name, from_text, plain
+from node.zone.rrset import AAAA, CNAME, A, make_rrset
+from node.zone.zone import Replacement, with_changes
+from tests.support.state.hosts import COM, LB, NODES, SETTINGS, HostCluster, alias, pool, record, unchecked
+
+TXT = 16
+SUB = from_text("sub.example.com")
+SERVICES = ("example.org", "a.example.org", "b.example.org", "*.example.org", "a.example.com", "b.example.com")
+OWNERS = ("a.example.com", "*.example.com", "sub.example.com", "x.sub.example.com", "y.sub.example.com")
+TARGETS = (LB, "missing.example.org", "x.sub.example.com", "sub.example.com", "x.sub.example.com")
+
+hosts = st.sampled_from(TARGETS) | st.sampled_from([name for name in SERVICES if "*" not in name])
+addresses = st.sampled_from(["192.0.2.1", "192.0.2.2"])
+services, owners = st.sampled_from(SERVICES), st.sampled_from([*OWNERS, "*.sub.example.com"])
+zones = st.sampled_from([COM, COM, COM, SUB])
+records = st.one_of(
+    st.builds(record, owners, st.just("A"), addresses, zone=zones),
+    st.builds(record, owners, st.just("AAAA"), st.just("2001:db8::1"), zone=zones),
+    st.builds(record, owners, st.just("MX"), st.just("10 mail.example.net."), zone=zones),
+    st.builds(record, owners, st.just("CNAME"), hosts, zone=zones),
+    st.builds(record, st.just("sub.example.com"), st.sampled_from(["NS", "DNAME"]), st.just("example.org")),
+    st.builds(record, owners, st.sampled_from(["A", "AAAA", "MX", "CNAME", "NS", "DNAME"]), zone=zones),
+)
+steps = st.one_of(
+    records,
+    records,
+    st.builds(alias, services, hosts),
+    st.builds(
+        unchecked, services, hosts, hosts | addresses, mode=st.sampled_from(["active-active", "active-standby"])
+    ),
+    st.builds(unchecked, services, hosts, hosts, answer=st.just("cname")),
+    st.builds(pool, services, st.just("192.0.2.9"), when_down=st.just("nodata")),
+    st.builds(DeleteService, services.map(from_text)),
+    st.builds(PutZone, zones, st.just(SETTINGS)),
+    st.builds(DeleteZone, zones),
+)
+actions = st.one_of(
+    steps.map(lambda step: [step]),
+    steps.map(lambda step: [step]),
+    st.lists(steps, min_size=2, max_size=3).map(lambda batch: [BatchCommand(tuple(batch))]),
+    records.map(lambda step: [StageImport("id", step.zone, 0, step.changes), CommitImport("id", step.zone, 1)]),
+    st.builds(
+        lambda name, up: [
+            CastVotes(node, (HealthVote(from_text(name), "192.0.2.9", up),)) for node in NODES[:2]
+        ],
+        services,
+        st.booleans(),
+    ),
+    st.just([ClearVotes("ns3")]),
+)
+
+
+def outside_address(name: str) -> str:
+    return f"203.0.113.{crc32(name.encode()) % 256}"
+
+
+class Model:
+    """What the services of a State must publish when all look-ups are reported and all waits are over."""
+
+    def __init__(self, state: State) -> None:
+        self.state = state
+        # In these zones a service is a TXT record with its name.
+        self.zones = dict(state.zones)
+        for fqdn, stored in state.services.items():
+            zone = self.zones.get(stored.service.zone)
+            if zone is not None:
+                changes = [Replacement(fqdn, type_, None) for type_ in (A, AAAA, CNAME)]
+                changes.append(Replacement(fqdn, TXT, make_rrset(fqdn, TXT, 1, [bytes([len(fqdn)]) + fqdn])))
+                self.zones[zone.name] = with_changes(zone, changes, 1, serial=zone.serial + 1)
+
+    def target(self, key: str) -> Name | set[str]:
+        """Return the service that an endpoint leads to, or its addresses."""
+        if not is_host_name(key):
+            return {key}
+        name = from_text(key)
+        for _ in range(9):
+            if name in self.state.services:
+                return name
+            answer = lookup(self.zones, name, CNAME)
+            if answer.kind in (Kind.OUTSIDE, Kind.REFERRAL):
+                return {outside_address(plain(name))}
+            cname = next((rrset for rrset in answer.answer if rrset.type == CNAME), None)
+            if cname is not None:
+                name = Name(cname.rdatas[0])
+                continue
+            for marker in lookup(self.zones, name, TXT).answer:
+                return Name(marker.rdatas[0][1:])
+            rrsets = (*lookup(self.zones, name, A).answer, *lookup(self.zones, name, AAAA).answer)
+            return {str(ip_address(rdata)) for rrset in rrsets for rdata in rrset.rdatas}
+        return set()
+
+    def has_levels(self, key: str, count: int) -> bool:
+        """Return whether a chain of this many services starts at an endpoint."""
+        target = self.target(key)
+        if isinstance(target, set):
+            return False
+        inner_hosts = host_names(self.state.services[target].service)
+        return count == 1 or any(self.has_levels(host, count - 1) for host in inner_hosts)
+
+    def endpoint(self, key: str) -> tuple[set[str], bool]:
+        """Return the addresses of an endpoint without a check, and whether it is up."""
+        target = self.target(key)
+        if isinstance(target, set):
+            return target, bool(target)
+        if self.has_levels(key, 4):
+            return set(), False
+        _, published, is_up = self.service(target)
+        return published, is_up
+
+    def service(self, fqdn: Name) -> tuple[list[str], set[str], bool]:
+        """Return the published endpoints, their addresses, and whether any endpoint is up."""
+        stored = self.state.services[fqdn]
+        service = stored.service
+        if service.check.kind != "none":
+            ((key, endpoint_state),) = stored.endpoints
+            return ([], set(), False) if endpoint_state.verdict == "down" else ([key], {key}, True)
+        endpoints = {endpoint.address: self.endpoint(endpoint.address) for endpoint in service.endpoints}
+        usable = [key for key, (published, _) in endpoints.items() if published or service.answer == "cname"]
+        chosen = [key for key in usable if endpoints[key][1]] or usable
+        if service.mode == "active-standby" or service.answer == "cname":
+            chosen = chosen[:1]
+        published = {address for key in chosen for address in endpoints[key][0]}
+        return chosen, published, any(is_up for _, is_up in endpoints.values())
+
+
+def settled(cluster: HostCluster) -> HostCluster:
+    """Return a copy in which all voters have reported, and unresolved names have lost their addresses."""
+    cluster = copy(cluster)
+    for fqdn, stored in sorted(cluster.state.services.items()):
+        for host in stored.hosts.values():
+            if host.lookup:
+                cluster.agree(plain(fqdn), outside_address(host.lookup), host.lookup)
+    cluster.wait(3600)
+    return cluster
+
+
+@settings(deadline=None)
+@given(st.lists(actions, min_size=10, max_size=30))
+def test_records_equal_an_evaluation_from_scratch(history):
+    cluster = HostCluster()
+    cluster.do(alias("example.org", "x.sub.example.com"))
+    for commands in history:
+        before = cluster.state
+        for command in commands:
+            cluster.try_(command)
+        if cluster.state.services is before.services and cluster.state.zones is before.zones:
+            continue
+        later = settled(cluster)
+        model = Model(later.state)
+        assert not later.state.stale_services
+        for fqdn, stored in later.state.services.items():
+            if stored.service.zone in later.state.zones:
+                chosen, published, _ = model.service(fqdn)
+                expected = set(chosen) if stored.service.answer == "cname" else published
+                assert set(later.answer(plain(fqdn)).split()) == expected, plain(fqdn)
+    loaded = snapshot.load(snapshot.dump(cluster.state))
+    assert (loaded.services, loaded.watchers) == (cluster.state.services, cluster.state.watchers)

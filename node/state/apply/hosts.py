@@ -69,7 +69,7 @@ def define_hosts(draft: Draft, old: ServiceState | None, command: PutService) ->
         if old is not None and key in old.hosts:
             hosts[key] = old.hosts[key]
             continue
-        # Undo brings back what a limited client defined, whoever asks for it.
+        # Undo brings back what a limited client defined, also if an administrator asks.
         is_restored = key in command.limited
         zones = readable_zones(service, key, () if is_restored else draft.entry.own_zones)
         host = _read_host(draft, key, HostState(is_limited=command.is_limited or is_restored, zones=zones))

@@ -39,7 +39,7 @@ TARGETS = (LB, "missing.example.org", "x.sub.example.com", "sub.example.com", "x
 hosts = st.sampled_from(TARGETS) | st.sampled_from([name for name in SERVICES if "*" not in name])
 addresses = st.sampled_from(["192.0.2.1", "192.0.2.2"])
 services, owners = st.sampled_from(SERVICES), st.sampled_from([*OWNERS, "*.sub.example.com"])
-zones = st.sampled_from([COM, COM, COM, SUB])
+zones = st.sampled_from([COM, COM, SUB])
 records = st.one_of(
     st.builds(record, owners, st.just("A"), addresses, zone=zones),
     st.builds(record, owners, st.just("AAAA"), st.just("2001:db8::1"), zone=zones),
@@ -166,6 +166,8 @@ def settled(cluster: HostCluster) -> HostCluster:
 def test_records_equal_an_evaluation_from_scratch(history):
     cluster = HostCluster()
     cluster.do(alias("example.org", "x.sub.example.com"))
+    cluster.do(alias("a.example.org", "example.org"))
+    cluster.do(unchecked("b.example.org", "a.example.org", "a.example.com", mode="active-standby"))
     for commands in history:
         before = cluster.state
         for command in commands:

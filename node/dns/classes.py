@@ -14,9 +14,10 @@ import msgspec
 from immutables import Map
 
 from node.dns.lookup import STEPS_MAX, zone_for
-from node.dns.selection import SERVICE_TYPES, SelectionRule, make_rule
+from node.dns.selection import SelectionRule, make_rule
 from node.dns.slots import Choice
 from node.dns.tree_walk import NameStatus, VaryingNode, as_owner, enabled_rrset, locate, signatures
+from node.health.selection import SERVICE_TYPES
 from node.state.apply.classes import compile_stack, zone_conflict
 from node.state.model.class_types import ClassRRset, ClassState
 from node.state.state import ServiceState, State, answering_service

@@ -12,9 +12,7 @@ from node.health.selection import record_of
 from node.health.service import SelectionMode
 from node.state.apply.classes import healthy_sites
 from node.state.state import ServiceState, addresses_of
-from node.zone.rrset import AAAA, CNAME, A, RRset, make_rrset
-
-SERVICE_TYPES = (A, AAAA, CNAME)
+from node.zone.rrset import CNAME, RRset, make_rrset
 
 
 class Candidate(NamedTuple):

@@ -30,6 +30,9 @@ Reason = Literal[
     "unresolved",
 ]
 
+SERVICE_TYPES = (A, AAAA, CNAME)
+"""At the name of a service, all records of these types are its own."""
+
 _WITHDRAWN: Final[dict[str, Reason]] = {"drain": "drained", "down": "forced down"}
 _WAITING: Final[dict[str, Reason]] = {"flapping": "flapping", "failback": "waiting"}
 

@@ -27,6 +27,7 @@ from node.api.http.request_body import Body, read_model
 from node.api.http.routes import FLAG, Route, name_parameter
 from node.api.v1.models import RRsetBody, RRsetPatch
 from node.api.v1.responses import object_response, propose_write, write_response
+from node.health.selection import SERVICE_TYPES
 from node.state.apply.signing import find_own_rrset, own_rrsets
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import AddRdatas, Change, DeleteRRset, LeaseRequest, PutRRset, RemoveRdatas
@@ -117,7 +118,7 @@ def rrset_row(state: State, rrset: RRset, index: int) -> RRsetRow:
         rdatas=[rdata_to_text(rrset.type, rdata) for rdata in rrset.rdatas],
         comment=rrset.comment,
         disabled=rrset.disabled,
-        managed_by=plain(rrset.name) if rrset.type in (A, AAAA) and is_service(state, rrset.name) else None,
+        managed_by=plain(rrset.name) if rrset.type in SERVICE_TYPES and is_service(state, rrset.name) else None,
         index=index,
     )
 

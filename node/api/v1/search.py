@@ -19,6 +19,7 @@ from node.api.http.http_types import Compute, Parameter, Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_limit
 from node.api.http.routes import LIMIT, Route
+from node.health.selection import SERVICE_TYPES
 from node.state.apply.classes import iter_class_rrsets
 from node.state.apply.health_evaluation import current_selection
 from node.state.apply.signing import own_rrsets
@@ -217,7 +218,7 @@ def _record_rows(state: State, zone: Zone, query: SearchQuery) -> Iterator[Searc
     names = [name for name, node in until_cancelled(zone.nodes.items()) if query.may_match(name, node)]
     for name in sort_names(until_cancelled(names)):
         for rrset in own_rrsets(state, zone, name):
-            if query.type not in (None, rrset.type) or (rrset.type in (A, AAAA) and name in state.services):
+            if query.type not in (None, rrset.type) or (rrset.type in SERVICE_TYPES and name in state.services):
                 continue  # endpoints of services are found on their own
             yield from _rrset_rows(zone.name, rrset, query, "disabled" if rrset.disabled else "")
 

@@ -32,6 +32,7 @@ from node.api.http.problem_details import Problem, invalid_body, refusal_problem
 from node.api.http.query_params import read_flag
 from node.api.http.routes import FLAG, Route
 from node.api.v1.bulk import try_commands
+from node.health.selection import SERVICE_TYPES
 from node.state.apply.quotas import find_excess, limits_of, zone_size
 from node.state.apply.signing import find_own_rrset, is_kept, own_rrsets
 from node.state.auto_hints import iter_hint_findings
@@ -290,7 +291,7 @@ def _plan(state: State, apex: Name, rrsets: tuple[RRset, ...], findings: tuple[s
 def _iter_shadowed(state: State, rrsets: tuple[RRset, ...]) -> Iterator[str]:
     """Yield a finding for each address RRset of a file whose name belongs to a service."""
     for rrset in rrsets if state.services else ():
-        if rrset.type in (A, AAAA) and is_service(state, rrset.name):
+        if rrset.type in SERVICE_TYPES and is_service(state, rrset.name):
             yield str(
                 Finding("warning", rrset.name, rrset.type, "is left out: a service answers for this name")
             )
@@ -333,7 +334,9 @@ def _unmanaged_filter(state: State, apex: Name, *, is_signed: bool) -> Callable[
     is_signed_here = apex in state.signing
 
     def is_left_alone(name: Name, type_: int) -> bool:
-        if (is_signed_here and type_ in GENERATED_TYPES) or (type_ in (A, AAAA) and is_service(state, name)):
+        if (is_signed_here and type_ in GENERATED_TYPES) or (
+            type_ in SERVICE_TYPES and is_service(state, name)
+        ):
             return True
         if not has_leases:
             return False

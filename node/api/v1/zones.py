@@ -21,6 +21,7 @@ from node.api.name_order import ROWS_PER_OBJECT
 from node.api.v1.models import ZoneBody
 from node.api.v1.responses import live_object_response, propose_write
 from node.api.v1.zone_rows import ZoneRow, zone_row
+from node.health.selection import SERVICE_TYPES
 from node.state.apply.quotas import zone_limits, zone_usage
 from node.state.model.command import DeleteZone, PutZone, ZoneSettings
 from node.state.model.zone_settings import settings_index, zone_settings
@@ -28,10 +29,8 @@ from node.state.state import State
 from node.zone.lease import without_record
 from node.zone.name import BadName, Name, from_labels, from_text, iter_labels, plain, relative_text
 from node.zone.rrset import (
-    AAAA,
     NS,
     SOA,
-    A,
     BadRdata,
     RRset,
     make_rrset,
@@ -143,7 +142,7 @@ def _iter_copied(state: State, template: Zone) -> Iterator[RRset]:
     leases = [key for key in state.leases if key.zone == template.name]
     for rrset in template.iter_rrsets():
         is_own = rrset.name == template.name and rrset.type in (SOA, NS)
-        is_managed = rrset.type in (A, AAAA) and rrset.name in state.services
+        is_managed = rrset.type in SERVICE_TYPES and rrset.name in state.services
         kept: RRset | None = None if is_own or is_managed or rrset.type in SIGNING_TYPES else rrset
         for key in leases:
             if key.covers(template.name, rrset.name, rrset.type):

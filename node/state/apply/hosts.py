@@ -43,7 +43,16 @@ from node.state.host_targets import (
 )
 from node.state.model.command import AddressReport, PutService, ReportAddresses
 from node.state.model.command_base import applies
-from node.state.state import Refused, Result, ServiceState, State, Watch, published_addresses, record_values
+from node.state.state import (
+    Refused,
+    Result,
+    ServiceState,
+    State,
+    Watch,
+    addresses_of,
+    published_addresses,
+    record_values,
+)
 from node.util.times import is_in_future
 from node.zone.budget import LIMITED_STEPS_MAX, Budget, can_afford, charge, scan, try_charge
 from node.zone.name import Name, plain
@@ -182,7 +191,8 @@ def _read_host(draft: Draft, key: str, host: HostState) -> HostState:
     levels = 1 + max((inner_host.levels for inner_host in scan(inner.hosts).values()), default=0)
     if levels >= LEVELS_MAX:
         return unresolved(replace(host, levels=LEVELS_MAX), TOO_DEEP, "own", at_ms)
-    addresses = limit_addresses(scan(published_addresses(inner), 5))
+    keys = record_values(inner)  # addresses, or the one name of its CNAME
+    addresses = limit_addresses(address for key in scan(keys, 5) for address in addresses_of(inner, key))
     return resolved(replace(host, levels=levels, is_down=inner.is_down), addresses, "own")
 
 

@@ -9,6 +9,7 @@ from typing import Any, Literal
 
 import msgspec
 
+from node.health.selection import SERVICE_TYPES
 from node.health.service import Service
 from node.state.all_kinds import KINDS, changes
 from node.state.apply.classes import describe_key, iter_class_rrsets
@@ -17,7 +18,7 @@ from node.state.model.class_types import ClassMap
 from node.state.snapshot import ZoneHead, decode_value, split_piece
 from node.state.state import State, listed_services
 from node.zone.name import Name, sort_key, to_text
-from node.zone.rrset import AAAA, GENERATED_TYPES, SOA, A, RRset, is_same, rdata_to_text, type_to_text
+from node.zone.rrset import GENERATED_TYPES, SOA, RRset, is_same, rdata_to_text, type_to_text
 from node.zone.zone import soa_with_serial
 
 PLURALS = {
@@ -156,7 +157,7 @@ def _zone_rows(pieces: Iterable[bytes], service_names: Collection[Name]) -> Iter
             yield _ZoneRow((zone,), to_text(head.name))
         elif kind == "rrsets":
             for _, rrset in decode_value(value, list[tuple[int, RRset]]):
-                is_of_service = rrset.type in (A, AAAA) and rrset.name in service_names
+                is_of_service = rrset.type in SERVICE_TYPES and rrset.name in service_names
                 if not is_of_service and rrset.type not in GENERATED_TYPES:
                     yield _rrset_row(zone, rrset)
 

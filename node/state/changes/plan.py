@@ -18,6 +18,7 @@ from typing import Any
 import msgspec
 
 from node.health.check import describe_check
+from node.health.selection import SERVICE_TYPES
 from node.health.service import Service, ServiceDefaults
 from node.state import kinds
 from node.state.all_kinds import KINDS, read_command
@@ -351,7 +352,7 @@ def _plan_zone(builder: PlanBuilder, desired: PutZone) -> None:
         builder.pause()
         # A service that the file replaces by records is deleted first, with its addresses. So is an ALIAS.
         is_pruned = builder.prune and name in builder.state.services
-        is_replaced = type_ in (A, AAAA) and (is_pruned or name in zone.aliases)
+        is_replaced = type_ in SERVICE_TYPES and (is_pruned or name in zone.aliases)
         present = None if is_replaced else zone.get(name, type_)
         after = soa_with_serial(rrset, zone.serial) if type_ == SOA else rrset
         # A different comment alone is not a change.
@@ -383,7 +384,7 @@ def _is_from_operator(builder: PlanBuilder, zone: Name, rrset: RRset) -> bool:
     """Return whether a file decides about this RRset, so that it is deleted if the file lacks it."""
     if rrset.type == SOA or (rrset.type == NS and rrset.name == zone):
         return False
-    if rrset.type in (A, AAAA) and rrset.name in builder.state.services:
+    if rrset.type in SERVICE_TYPES and rrset.name in builder.state.services:
         return False
     if own_rrset(builder.state, zone, rrset) is None or is_kept(builder.state, zone, rrset):
         return False

@@ -5,6 +5,7 @@ from itertools import chain
 
 import msgspec
 
+from node.health.selection import SERVICE_TYPES
 from node.state.apply.signing import is_kept
 from node.state.changes.plan import Plan, PlanBuilder, record_name
 from node.state.state import State, is_read_only, listed_services, why_read_only
@@ -48,7 +49,7 @@ class RecordPlanBuilder(PlanBuilder):
         for before, after in pairs:
             rrset = before or after
             assert rrset is not None
-            if rrset.type in (A, AAAA) and rrset.name in self.managed:
+            if rrset.type in SERVICE_TYPES and rrset.name in self.managed:
                 continue
             if is_foreign:
                 why = f"the zone is {why_read_only(self.state, zone.name)}"

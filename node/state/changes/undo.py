@@ -16,6 +16,7 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from node.health.selection import SERVICE_TYPES
 from node.health.service import Endpoint, Service, find_endpoint
 from node.state.all_kinds import KINDS
 from node.state.apply.classes import CLASS, describe_key, find_class_rrset, iter_class_rrsets
@@ -408,7 +409,7 @@ def _undo_records(builder: _ChangeBuilder, zone: Zone, changes: list[Pair]) -> N
         if any(rrset is not None and is_kept(builder.state, zone.name, rrset) for rrset in (before, after)):
             continue  # the cluster updates it with the zone that it is for
         name, type_ = _key((before, after))
-        is_managed = type_ in (A, AAAA) and name in builder.state.services
+        is_managed = type_ in SERVICE_TYPES and name in builder.state.services
         present = None if is_managed else zone.get(name, type_)
         present = present and written_rrset(present)
         undone = _undone_rrset(before, after, present)

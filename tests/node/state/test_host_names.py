@@ -13,6 +13,7 @@ from node.state.apply.quotas import QUOTA
 from node.state.apply.secondary_zones import SECONDARY_ZONE
 from node.state.changes.audit import read_changes
 from node.state.changes.history import state_at
+from node.state.changes.plan import DesiredState, make_plan
 from node.state.host_targets import names_to_look_up
 from node.state.model.command import (
     AddressReport,
@@ -24,6 +25,7 @@ from node.state.model.command import (
     DeleteZone,
     ExpireLeases,
     LeasePeriod,
+    PutZone,
     ReportAddresses,
     RestorePieces,
     StageImport,
@@ -532,3 +534,13 @@ def test_a_restored_cluster_keeps_addresses_and_follows_its_zones(aliased):
     assert (aliased.answer(APEX), aliased.host(APEX).reports) == (ONE, ())
     aliased.do(record(ORIGIN, "A", THREE))
     assert aliased.answer(WWW) == THREE
+
+
+def test_a_plan_leaves_the_cname_of_a_service_alone(cluster):
+    put = pool(WWW, CDN_A, answer="cname")
+    cluster.do(put)
+    cluster.do(mail := record(APEX, "MX", "10 mail.example.net."))
+    desired = DesiredState(
+        (PutZone(ORG, SETTINGS, (mail.changes[0].rrset,)), PutZone(COM, SETTINGS)), (put.service,)
+    )
+    assert not make_plan(cluster.state, desired, prune=True).steps

@@ -115,7 +115,7 @@ def build_command(state: State, zone: Name, given: Sequence[RRsetChange], identi
     services: dict[Name, Service] = {}
     for position, rrset_change in enumerate(given):
         name, type_ = read_name(rrset_change.name), read_type(rrset_change.type)
-        stored = state.services[name] if type_ in (A, AAAA) and is_service(state, name) else None
+        stored = state.services[name] if type_ in (A, AAAA) and _shows_endpoints(state, name) else None
         if stored is None:
             changes.append(_change(state, zone, rrset_change, name, type_, f"/rrsets/{position}"))
             continue
@@ -298,9 +298,14 @@ def iter_rrset_rows(state: State, order: NameOrder, zone: Zone) -> Iterator[Row]
         yield from name_rows(state, zone, name)
 
 
+def _shows_endpoints(state: State, name: Name) -> bool:
+    """Return whether the records at a name stand for endpoints. Host names cannot, so their records are read-only."""
+    return is_service(state, name) and not state.services[name].hosts
+
+
 def name_rows(state: State, zone: Zone, name: Name) -> Iterator[Row]:
     """Show the RRsets of one name."""
-    stored = state.services[name] if is_service(state, name) else None
+    stored = state.services[name] if _shows_endpoints(state, name) else None
     for rrset in own_rrsets(state, zone, name):
         if stored is None or rrset.type not in (A, AAAA):
             yield _rrset_row(rrset)

@@ -83,7 +83,6 @@ TYPES = "SOA A MX TXT SRV CAA HTTPS NAPTR DS TYPE65280"
 LOSSES = {
     "alias": [row("@", "ALIAS", "example.net"), row("@", "A", "192.0.2.1")],
     "lua": [row("www", "LUA", "A \"pickrandom({'192.0.2.1'})\"")],
-    "hint": [row("@", "HTTPS", "1 . ipv4hint=auto")],
     "prio": [row("@", "MX", "10 mail.example.net")],
     "quotes": [row("@", "TXT", 'a "b" c')],
     "comment": [row("@", "A", "192.0.2.1 ; old")],

@@ -1,16 +1,20 @@
 """ALIAS records on the command line."""
 
 from pathlib import Path
+from types import SimpleNamespace
 
+from node.cli.commands.compare import _questions
+from node.zone.rrset import AAAA, ALIAS, A
 from tests.node.cli.conftest import RunCommands
+from tests.support.ports import free_port
 
 LB = "record set lb.example.org A 198.51.100.1"
-ALIAS = "record set example.org ALIAS lb.example.org --ttl 30"
+SET_ALIAS = "record set example.org ALIAS lb.example.org --ttl 30"
 
 
 def test_an_alias_is_a_record(run_commands: RunCommands) -> None:
     *_, written, get, listed, find, audit, services, status, show = run_commands(
-        LB, ALIAS, "record get example.org", "record list --type A", "find lb.example", "event audit",
+        LB, SET_ALIAS, "record get example.org", "record list --type A", "find lb.example", "event audit",
         "service list", "status", "service show example.org",
     )  # fmt: skip
     assert "example.org. 30 ALIAS lb.example.org." in written.out
@@ -26,13 +30,13 @@ def test_replace(run_commands: RunCommands) -> None:
     results = run_commands(
         LB,
         "record set example.org A 192.0.2.1",
-        ALIAS,
-        f"{ALIAS} --replace",
+        SET_ALIAS,
+        f"{SET_ALIAS} --replace",
         "record set example.org AAAA 2001:db8::1 --replace",
         "record get example.org",
         "record set example.org TXT text --replace",
         "class set office 10.0.0.0/8",
-        f"{ALIAS} --for office",
+        f"{SET_ALIAS} --for office",
     )
     assert [True, True, False, True, True, True, False, True, False] == [result.code == 0 for result in results]
     assert "--replace" in results[2].err
@@ -42,14 +46,16 @@ def test_replace(run_commands: RunCommands) -> None:
 
 def test_a_service_replaces_an_alias(run_commands: RunCommands) -> None:
     *_, created, show = run_commands(
-        LB, ALIAS, "service create example.org --replace --check http://{}/", "service show example.org"
+        LB, SET_ALIAS, "service create example.org --replace --check http://{}/", "service show example.org"
     )
     assert 0 == created.code, created.err
     assert "lb.example.org" in show.out
 
 
 def test_zone_files(run_commands: RunCommands) -> None:
-    run_commands(LB, ALIAS, "zone export example.org plain.zone", "zone export example.org flat.zone --flatten")
+    run_commands(
+        LB, SET_ALIAS, "zone export example.org plain.zone", "zone export example.org flat.zone --flatten"
+    )
     plain, flat = Path("plain.zone").read_text(), Path("flat.zone").read_text()
     assert ("@ 30 IN ALIAS lb\n" in plain, "@ 30 IN A " in plain) == (True, False)
     assert "; qdns-disabled: @ 30 IN ALIAS lb\n@ 30 IN A 198.51.100.1\n" in flat
@@ -71,3 +77,11 @@ def test_zone_files(run_commands: RunCommands) -> None:
     assert [0, 0, 0] == [flattened.code, static.code, back.code]
     assert "now 198.51.100.1" in alias.out
     assert "ALIAS" not in checked.out
+
+
+def test_compare_asks_for_the_addresses() -> None:
+    file = b"$ORIGIN example.org.\n@ 60 ALIAS lb.example.net.\n"
+    client = SimpleNamespace(download=lambda _path, write, **_: write(file))
+    closed_port = ("127.0.0.1", free_port())
+    questions, _ = _questions(SimpleNamespace(client=client), closed_port, "example.org", None)
+    assert {A, AAAA} == {type_ for _, type_ in questions} & {A, AAAA, ALIAS}

@@ -262,6 +262,7 @@ class ClassViews:
         self._node = node
         self._state = State()
         self._view = ClassView(keyring=keyring)
+        self._own_sites: tuple[str, ...] = ()
         self._rules: dict[Name, tuple[ServiceState, SelectionRule]] = {}
         """The rule of each service that has one, and the state that it was made from."""
         self._aliases: dict[Key, Name] = {}
@@ -282,9 +283,14 @@ class ClassViews:
                 },
             )
         aliases = self._aliases
-        has_same_nodes = before.members is state.members and before.learners is state.learners
-        if before.services is not state.services or not has_same_nodes:
-            services = self._find_rules(state, has_same_nodes=has_same_nodes)
+        own_sites = self._own_sites
+        if before.members is not state.members or before.learners is not state.learners:
+            members = (*state.members, *(learner.member for learner in state.learners))
+            self._own_sites = tuple(member.site for member in members if member.name == self._node)
+        if own_sites != self._own_sites:
+            self._rules = {}
+        if before.services is not state.services or own_sites != self._own_sites:
+            services = self._find_rules(state)
             if services != view.services:
                 view = replace(view, services=services)
         if before.class_rrsets is not state.class_rrsets or (state.class_rrsets and aliases != self._aliases):
@@ -298,11 +304,9 @@ class ClassViews:
         self._state, self._view = state, view
         return view
 
-    def _find_rules(self, state: State, *, has_same_nodes: bool) -> dict[Key, SelectionRule]:
+    def _find_rules(self, state: State) -> dict[Key, SelectionRule]:
         """Return the rule for each name that has one, and note the ALIAS records that lead to services."""
-        members = (*state.members, *(learner.member for learner in state.learners))
-        own_sites = tuple(member.site for member in members if member.name == self._node)
-        previous = self._rules if has_same_nodes else {}
+        previous = self._rules
         self._rules, self._aliases = {}, {}
         services = {}
         for fqdn, service_state in state.services.items():
@@ -317,7 +321,7 @@ class ClassViews:
             if source not in self._rules:
                 made_from, rule = previous.get(source, (None, None))
                 if rule is None or made_from is not answering:
-                    fresh = make_rule(answering, own_sites)
+                    fresh = make_rule(answering, self._own_sites)
                     # Most votes change no rule. The same object makes later comparisons quick.
                     rule = rule if rule is not None and rule == fresh else fresh
                 self._rules[source] = answering, rule

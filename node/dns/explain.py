@@ -14,7 +14,7 @@ from node.state.apply.health_evaluation import format_some, names_without_record
 from node.state.apply.leases import describe_lease
 from node.state.changes.history import state_at
 from node.state.service_explanation import Explanation, Line, delivery_lines, explain_service
-from node.state.state import State, is_loaded, is_served
+from node.state.state import State, answering_service, is_loaded, is_served
 from node.util.addresses import read_plain
 from node.util.text import pluralize
 from node.zone.name import NAME_BYTES_MAX, Name, is_within, to_text
@@ -66,7 +66,7 @@ def explain(state: State, name: Name, type_: int, client: str = "") -> Explanati
     last = _walk(state, name, type_, lines)
     lines.extend(_class_lines(common, view, number, name, type_, answer.answer, last))
     if answer.choice is not None:
-        lines.extend(_share_lines(answer.choice, client))
+        lines.extend(_share_lines(common, answer.choice, client))
     service_state = state.services.get(last) if type_ in (A, AAAA, ANY) else None
     endpoints = []
     if service_state is not None:
@@ -136,19 +136,28 @@ def _class_lines(
                 yield Line(2, f"its sites are {', '.join(view.orders[number])}: {result}")
 
 
-def _share_lines(choice: Choice, client: str) -> Iterator[Line]:
+def _share_lines(state: State, choice: Choice, client: str) -> Iterator[Line]:
     """Yield each endpoint's share of the answers, and the endpoint of a client that always gets the same."""
-    slots = choice.slots
+    slots, service_state = choice.slots, state.services[choice.rrset.name]
+    answering = answering_service(state, service_state)
+    labels = [endpoint for endpoint, _ in choice.answered]
+    if (
+        answering is not service_state
+    ):  # the reader of an ALIAS may have no right to see its service's host names
+        labels = [
+            " ".join(rdata_to_text(choice.rrset.type, rdata) for rdata in rdatas) for rdatas in choice.variants
+        ]
     if choice.is_sticky:
         yield Line(1, "a response has one endpoint; these are their shares of the client networks")
     else:
         yield Line(1, "a response has one endpoint; these are their shares of the responses")
-    for number, (endpoint, weight) in enumerate(choice.answered):
-        yield Line(2, f"{endpoint}: {slots.count(number) / SLOTS:.1%} (weight {weight})")
+    for number, (_, weight) in enumerate(choice.answered):
+        yield Line(2, f"{labels[number]}: {slots.count(number) / SLOTS:.1%} (weight {weight})")
     if choice.is_sticky and client:
         slot, prefix_bits = slot_of_client(read_plain(client).packed)
-        endpoint, _ = choice.answered[slots[slot]]
-        yield Line(1, f"{client} and the rest of its /{prefix_bits} get {endpoint}")
+        yield Line(1, f"{client} and the rest of its /{prefix_bits} get {labels[slots[slot]]}")
+    if answering.service.prefer == "site":
+        yield Line(1, "this holds on nodes without a healthy endpoint at their own site")
 
 
 def explain_at(state: State, name: Name, type_: int, index: int) -> Explanation:

@@ -100,26 +100,28 @@ def fill_slots(answered: Weights, configured: Weights) -> bytes:
     owners: list[str | None] = [None] * SLOTS
     if answered != configured:
         _assign(owners, count_slots(configured))
-    room = count_slots(answered)
+    missing = count_slots(answered)
     for slot, owner in enumerate(owners):
-        if owner is not None and room.get(owner):
-            room[owner] -= 1
+        if owner is not None and missing.get(owner):
+            missing[owner] -= 1
         else:
             owners[slot] = None
-    _assign(owners, count_slots(answered), room)
+    _assign(owners, count_slots(answered), missing)
     positions: dict[str | None, int] = {endpoint: position for position, (endpoint, _) in enumerate(answered)}
     return bytes(map(positions.__getitem__, owners))
 
 
-def _assign(owners: list[str | None], quotas: Mapping[str, int], room: Mapping[str, int] | None = None) -> None:
-    """Give each endpoint as many free slots as it has ``room`` for, by default its quota.
+def _assign(
+    owners: list[str | None], quotas: Mapping[str, int], missing: Mapping[str, int] | None = None
+) -> None:
+    """Give each endpoint as many free slots as are ``missing``, by default its quota.
 
     This is weighted rendezvous hashing with bounded loads. Each endpoint has its own fixed sequence of random slots.
     All go through theirs at a speed that is proportional to their quota, and the first to reach a slot gets it. The
     winner of a slot hardly depends on who else takes part, so a new endpoint or weight moves few other clients.
     Without the bound, chance would make shares miss their weights by 1.5 percentage points.
     """
-    wanted = {endpoint: count for endpoint, count in sorted((room or quotas).items()) if count}
+    wanted = {endpoint: count for endpoint, count in sorted((missing or quotas).items()) if count}
     draws = {endpoint: _draw(endpoint, quotas[endpoint] * _ROUNDS // _ROUNDS_PER_QUOTA) for endpoint in wanted}
     for number in range(_ROUNDS):
         for endpoint in list(wanted):

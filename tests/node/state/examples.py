@@ -18,7 +18,7 @@ from node.state.apply.catalogs import CATALOG
 from node.state.apply.classes import CLASS
 from node.state.apply.push_targets import TARGET
 from node.state.apply.quotas import QUOTA
-from node.state.apply.sealed_tables import PUSH_TOKEN, RECEIVER, TSIG_KEY
+from node.state.apply.sealed_tables import RECEIVER, TSIG_KEY
 from node.state.apply.secondary_zones import SECONDARY_ZONE
 from node.state.apply.tokens import TOKEN
 from node.state.apply.users import USER
@@ -116,6 +116,7 @@ from node.zone.lease import LeaseKey
 from node.zone.name import from_text
 from node.zone.rrset import A, RRset
 from tests.node.state.conftest import SETTINGS, WWW, ZONE, rrset, service
+from tests.support.kind_examples import EXAMPLES, put
 
 GOLDEN = Path(__file__).parent.parent.parent / "golden" / "commands-v1.json"
 GOLDEN_FIELDS = GOLDEN.with_name("command-fields.json")
@@ -184,7 +185,7 @@ COMMANDS: tuple[Command, ...] = (
     RestorePieces("f11e", 3, (b"\x92\xa3end\xa0", b"\x00\xff")),
     RecordRefusal("conflict", "why", "hint"),
     StageImport("id", ZONE, 1, (PutRRset(_RRSET),), 7, _SETTINGS),
-    CommitImport("id", ZONE, 2, 8),
+    CommitImport(ZONE, "id", 2, 8),
     ExpireImports((("id", 9),)),
     SetOverrides((EndpointKey(WWW, "192.0.2.1"),), "drain", 5, allow_empty=True, automated=True),
     ClearOverrides((EndpointKey(WWW, "192.0.2.1"),)),
@@ -259,7 +260,7 @@ HISTORY: tuple[Command, ...] = (
     ExpireLeases((LeasePeriod(_LEASE, 2),)),
     ChangeZone(ZONE, (PutRRset(_HOST),), leases=(LeaseRequest(_LEASE, 30),), serial=9),
     StageImport("one", ZONE, 0, (PutRRset(rrset("one", "A", "192.0.2.1")),)),
-    CommitImport("one", ZONE, 1),
+    CommitImport(ZONE, "one", 1),
     StageImport("two", ZONE, 0, (PutRRset(rrset("two", "A", "192.0.2.1")),)),
     StageImport("three", ZONE, 0, ()),
     ExpireImports((("three", 8),)),
@@ -272,18 +273,12 @@ HISTORY: tuple[Command, ...] = (
     ReportPush("knot", "ns1", 4, ok=True),
     DeleteEndpoint(WWW, "192.0.2.3"),
     ReportNotification("ops", "ns1", "started"),
-    TOKEN.put(ApiToken("ci", b"\x01" * 32, ("admin",))),
+    TOKEN.put(ApiToken("admin", b"\x04" * 32, ("admin",))),
     PutUser("alice", ("write",)),
     AddUserToken("alice", ApiToken("0a1b", b"\x02" * 32, (), 5_000)),
     AddUserToken("alice", ApiToken("laptop", b"\x03" * 32, ("read",))),
     SignZone(ZONE, _ZONE_KEY, 1_700_000_000),
-    TSIG_KEY.put(SealedTable("tsig", "ns-xfr", b"encrypted", "hmac-sha256 transfer")),
-    RECEIVER.put(SealedTable("receiver", "ops", b"encrypted", "webhook hooks.example.net")),
-    PUSH_TOKEN.put(SealedTable("push", "knot", b"encrypted")),
     *_CLASSES,
-    CATALOG.put(Catalog(from_text("catalog.invalid"), ("*",))),
-    SECONDARY_ZONE.put(SecondaryZone(from_text("example.net"), ("192.0.2.53:53",))),
-    QUOTA.put(Quota("client", "ci", (("writes_per_s", 10),))),
     SetServiceDefaults(ServiceDefaults(fall=5)),
     PutService(
         make_alias(ZONE, ZONE, "lb.cloud.example", 60), first_addresses=(("lb.cloud.example", ("192.0.2.8",)),)
@@ -291,6 +286,7 @@ HISTORY: tuple[Command, ...] = (
     ReportAddresses("ns2", (AddressReport(ZONE, "lb.cloud.example", ("192.0.2.9",)),)),
     PutService(make_alias(from_text("shop", ZONE), ZONE, "lb.example.org", 60)),
     ChangeZone(ZONE, (PutRRset(rrset("lb", "A", "192.0.2.8")),)),
+    *(put(kind, EXAMPLES[name].spec) for name, kind in KINDS.items()),
 )
 """A log that leads to a State with something of everything."""
 

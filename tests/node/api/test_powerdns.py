@@ -13,7 +13,8 @@ import pytest
 
 from node.api.context import Token
 from node.api.server import ApiServer
-from node.state.model.command import ChangeZone, Command, DeleteZone
+from node.health.service import Endpoint
+from node.state.model.command import ChangeZone, Command, DeleteZone, PutEndpoint
 from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
 from node.zone.rrset import make_rrset
@@ -196,6 +197,16 @@ def test_rrset_of_service(api: Api) -> None:
     rrset["ttl"] = 5
     assert 204 == patch(api, rrset | {"changetype": "REPLACE"}).status_code
     assert index == api.cluster.state.index
+
+
+def test_service_with_a_host_name_shows_its_addresses(api: Api) -> None:
+    """A host name is no content of an A record, and a client must not remove it by writing addresses."""
+    first = (("lb.cloud.example", ("192.0.2.77",)),)
+    api.cluster.do(PutEndpoint(WWW, Endpoint("lb.cloud.example"), first_addresses=first))
+    rrset = api.get(f"{ZONE_PATH}?rrset_name=www.example.org.&rrset_type=A").json()["rrsets"][0]
+    assert ["192.0.2.10", "192.0.2.11", "192.0.2.77"] == [record["content"] for record in rrset["records"]]
+    refused = patch(api, change("REPLACE", "www.example.org.", "A", "192.0.2.10"))
+    assert "belongs to the service" in refused.json()["error"]
 
 
 def test_change_service(cluster: FakeCluster) -> None:

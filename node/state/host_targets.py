@@ -49,7 +49,7 @@ class HostTarget(NamedTuple):
 def readable_zones(service: Service, host: str, own_zones: tuple[Name, ...] | None) -> tuple[Name, ...] | None:
     """Return ``HostState.zones`` for a new host name; ``own_zones`` is that of the ``Entry``.
 
-    A client does not read the zones of other tenants from the State. It would learn addresses that its look-ups must
+    A client does not read the zones of other tenants from the State. It would learn addresses that its lookups must
     not reveal, and each of their writes would have to follow up its services.
     """
     if own_zones is None:

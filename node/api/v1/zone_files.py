@@ -46,7 +46,7 @@ from node.zone.check import FINDINGS_MAX, check_zone, iter_signing_findings
 from node.zone.diff import RRsetDifference, iter_diff_lines, zone_differences
 from node.zone.lease import SUBTREE, LeaseKey
 from node.zone.name import Name, iter_ancestors, plain
-from node.zone.rrset import AAAA, ALIAS, GENERATED_TYPES, RRSIG, SOA, A, RRset, type_to_text
+from node.zone.rrset import AAAA, ALIAS, GENERATED_TYPES, RRSIG, SOA, A, RRset, served_rrset, type_to_text
 from node.zone.serial import is_newer
 from node.zone.signatures import Finding
 from node.zone.signer import SIGNING_TYPES
@@ -371,7 +371,11 @@ _PAUSE_S = 0.0005
     "/v1/zones/{zone}/file",
     "read",
     query=(
-        Parameter("flatten", FLAG, "true: write the present addresses of an ALIAS, and the ALIAS as a comment"),
+        Parameter(
+            "flatten",
+            FLAG,
+            "true: write the present addresses of an ALIAS and of automatic hints, and the ALIAS as a comment",
+        ),
     ),
 )
 def get_file(context: ApiContext, request: Request) -> Download:
@@ -400,10 +404,10 @@ def _iter_ordered(context: ApiContext, state: State, zone: Zone) -> Iterator[RRs
 
 
 def _flatten(state: State, zone: Zone, rrsets: Iterator[RRset]) -> Iterator[RRset]:
-    """Disable each ALIAS, which makes it a comment, and add its addresses."""
+    """Disable each ALIAS, which makes it a comment, and add its addresses. Fill in automatic hints."""
     for rrset in rrsets:
         if rrset.type != ALIAS:
-            yield rrset
+            yield served_rrset(rrset)
             continue
         yield msgspec.structs.replace(rrset, disabled=True)
         if is_alias(state, rrset.name):

@@ -164,7 +164,7 @@ def _with_includes(session: Session, path: Path, text: str, zone: str) -> str:
 @click.command("export", cls=Command, example="qdns zone export example.org > example.org.zone")
 @click.argument("zone", shell_complete=complete_zones)
 @click.argument("file", type=click.Path(path_type=Path, allow_dash=True), default="-")
-@click.option("--flatten", is_flag=True, help="Write an ALIAS as its present A and AAAA records.")
+@click.option("--flatten", is_flag=True, help="Write the present addresses of an ALIAS and of auto hints.")
 @client_options
 def export_zone(session: Session, zone: str, file: Path, flatten: bool) -> None:
     """Write a zone file.

@@ -352,13 +352,15 @@ def test_root_zone(run_commands: RunCommands) -> None:
 
 def test_automatic_hints_survive_export_and_import(run_commands: RunCommands) -> None:
     Path("example.org.zone").write_text(f"{TEXT}www HTTPS 1 . ipv4hint=auto\n")
-    _, _, listed, explained, exported = run_commands(
+    _, _, listed, explained, exported, flat = run_commands(
         "zone import example.org.zone --yes",
         "dnssec sign example.org",
         "record list example.org",
         "explain www.example.org HTTPS",
         "zone export example.org",
+        "zone export example.org --flatten",
     )
+    assert '1 . ipv4hint="192.0.2.' in flat.out
     assert "1 . ipv4hint=auto" in listed.out
     assert 'ipv4hint="192.0.2.' in explained.out
     assert "1 . ipv4hint=auto" in exported.out

@@ -26,6 +26,8 @@ INTERVAL_S_MIN, INTERVAL_S_MAX = 10.0, 300.0
 TIMEOUT_S = 4.0
 LOOKUPS_MAX = 64
 """Maximum number of names of each ``_Queue`` that are looked up at once. One zone gets half of that."""
+_COMPARE_S = 60.0
+"""Seconds after which an unchanged answer is passed on again: other services may have closed a loop through it."""
 _CONTRADICTION_S = 2 * INTERVAL_S_MAX
 """Seconds for which NXDOMAIN for one family is ignored while the other has addresses."""
 
@@ -74,6 +76,12 @@ class HostLookup:
             return "failing"
         return "working" if self.families else "new"
 
+    @property
+    def findings(self) -> tuple[object, ...]:
+        """All that results are derived from, to see whether a lookup has changed anything."""
+        addresses = {type_: family.addresses for type_, family in self.families.items()}
+        return addresses, self.cnames, self.is_loop, self.error
+
     def update(self, ipv4: Answer, ipv6: Answer, now_s: float) -> None:
         """Process a lookup. A family that fails keeps its addresses."""
         for type_, answer, other in ((A, ipv4, ipv6), (AAAA, ipv6, ipv4)):
@@ -107,7 +115,7 @@ class HostLookups:
         clock_s: Callable[[], float],
         on_result: Callable[[Iterable[Name]], None],
     ) -> None:
-        """``on_result`` gets the services of a name after each of its lookups."""
+        """``on_result`` gets the services of a name whose results may have changed."""
         self.resolver = resolver
         self._node = node
         self._state = state
@@ -191,7 +199,9 @@ class HostLookups:
             self._tasks.pop(name).cancel()
 
     async def _follow(self, name: str, host: HostLookup) -> None:
+        compare_at_s = 0.0
         while True:
+            findings_before = host.findings
             try:
                 next_s = await self.run(host, TIMEOUT_S)
             except Exception:
@@ -202,8 +212,11 @@ class HostLookups:
             elif host.failures == 2:
                 self._failing[name] = None
                 logger.warning("lookup.failed", host=name, detail=host.error)
-            self._on_result(host.services)
-            await asyncio.sleep(next_s - self._clock_s())
+            if host.error or host.findings != findings_before or self._clock_s() >= compare_at_s:
+                compare_at_s = self._clock_s() + _COMPARE_S
+                self._on_result(host.services)
+            # Lookups that start at the same full second share the turns of the event loop, which saves time.
+            await asyncio.sleep(round(next_s) - self._clock_s())
 
     async def run(self, host: HostLookup, timeout_s: float) -> float:
         """Wait for a free slot, and look up both families within ``timeout_s`` each. Return the time of the next lookup."""

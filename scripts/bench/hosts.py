@@ -93,10 +93,11 @@ def run(arguments: argparse.Namespace) -> int:
     print(f"  log entries: {entries}; queries of all nodes: {queries}")
     for number, (before, after) in enumerate(zip(idle, busy, strict=True), start=1):
         print(f"  ns{number}: {after:.1%} of a processor; without the names {before:.1%}")
-    print(
-        f"{len(delays_s)} changed targets were answered by all nodes after {statistics.median(delays_s):.1f} s "
-        f"(median), at most {max(delays_s):.1f} s; the TTL plus 12 s is {arguments.ttl + 12} s"
-    )
+    if delays_s:
+        print(
+            f"{len(delays_s)} changed targets were answered by all nodes after {statistics.median(delays_s):.1f} s "
+            f"(median), at most {max(delays_s):.1f} s; the TTL plus 12 s is {arguments.ttl + 12} s"
+        )
     print(f"load of the machine: {os.getloadavg()[0]:.1f} on {os.cpu_count()} processors")
     return 0
 

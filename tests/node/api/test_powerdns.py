@@ -364,3 +364,9 @@ def test_answer_ignores_later_writes(api: Api, later: Command) -> None:
     )
     assert 201 == answer.status_code
     assert "TXT" not in [rrset["type"] for rrset in answer.json()["rrsets"]]
+
+
+def test_automatic_hints(api: Api) -> None:
+    content = "1 . ipv4hint=auto ipv6hint=auto"
+    assert 204 == patch(api, change("REPLACE", "www.example.org.", "HTTPS", content)).status_code
+    assert [content] == records(api, "www.example.org.", "HTTPS")

@@ -12,11 +12,22 @@ from node.state import snapshot
 from node.state.apply.push_targets import TARGET
 from node.state.auto_hints import FOLLOWERS_MAX, iter_hint_findings
 from node.state.changes.audit_log import find_entry
+from node.state.changes.plan import DesiredState, make_plan
 from node.state.changes.undo import plan_undo
-from node.state.model.command import ChangeZone, CommitImport, DeleteService, PutService, PutZone, StageImport
-from node.state.model.command_types import DeleteRRset, PutRRset, RemoveRdatas, Target
+from node.state.model.command import (
+    ChangeZone,
+    CommitImport,
+    DeleteService,
+    ExpireLeases,
+    LeasePeriod,
+    PutService,
+    PutZone,
+    StageImport,
+)
+from node.state.model.command_types import AddRdatas, DeleteRRset, LeaseRequest, PutRRset, RemoveRdatas, Target
 from node.state.state import Accepted, Refused
 from node.zone.check import check_zone
+from node.zone.lease import LeaseKey
 from node.zone.name import from_text
 from node.zone.rrset import SOA, BadRdata, rdata_from_input, rdata_to_text, served_rrset
 from tests.node.state.conftest import SETTINGS, WWW, ZONE, Cluster, rrset, service
@@ -199,3 +210,24 @@ def test_hints_of_an_alias_follow_the_service_behind_it() -> None:
     assert WITHOUT_SECOND == answered(server, "a")
     server.do(PutService(service("192.0.2.1", "192.0.2.2", "192.0.2.3", selection="weighted")))
     assert NO_HINTS == answered(server, "a")
+
+
+def test_plan_has_no_difference(cluster: Cluster) -> None:
+    cluster.do(put("www", "HTTPS", AUTO))
+
+    def count_differences(text: str) -> int:
+        zones = (PutZone(ZONE, SETTINGS, (rrset("www", "HTTPS", text),)),)
+        plan = make_plan(cluster.state, DesiredState(zones, (cluster.state.services[WWW].service,)))
+        return len(plan.differences)
+
+    assert (0, 1) == (count_differences(AUTO), count_differences(ALL))
+
+
+def test_lease_of_a_record_ends_after_a_failover() -> None:
+    written = rrset("www", "HTTPS", AUTO)
+    key = LeaseKey(ZONE, WWW, HTTPS, written.rdatas[0])
+    server = Server(ChangeZone(ZONE, (AddRdatas(written),), leases=(LeaseRequest(key, 60),)))
+    server.vote("192.0.2.2", up=False)
+    assert WITHOUT_SECOND == answered(server)
+    server.do(ExpireLeases((LeasePeriod(key, server.cluster.state.leases[key].index),)))
+    assert server.cluster.state.zones[ZONE].get(WWW, HTTPS) is None

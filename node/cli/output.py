@@ -114,6 +114,10 @@ def _cut(text: str, width: int, terminal: Terminal) -> str:
     return text + terminal.symbols("…")
 
 
+_UNSAFE_IN_JSON = re.compile(r"[\x7f-\x9f\ud800-\udfff]")
+"""Control characters that ``json`` does not escape, and surrogates, which stand for bytes that are not UTF-8."""
+
+
 def write_line(text: str) -> None:
     """Write a line to standard output; exit if its reader has gone."""
     try:
@@ -168,7 +172,8 @@ class Printer:
     def document(self, value: object) -> None:
         """Write a value as one JSON document, or on one line for ``jsonl``."""
         indent = None if self.format == "jsonl" else 2
-        self.write(json.dumps(value, indent=indent, ensure_ascii=False))
+        text = json.dumps(value, indent=indent, ensure_ascii=False)
+        self.write(_UNSAFE_IN_JSON.sub(lambda match: f"\\u{ord(match[0]):04x}", text))
 
     def result(self, value: object, line: str) -> None:
         """Write a line for people, or the value for programs."""

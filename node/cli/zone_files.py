@@ -1,6 +1,7 @@
 """Reads zone files, and sends them to a node."""
 
 import functools
+import os
 import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -102,11 +103,16 @@ def bad_lines(path: Path, lines: list[str]) -> Failure:
     return Failure(f"{path} has errors in {count}", ExitCode.CONFIG, facts=shown)
 
 
+def resolve_links(path: Path) -> Path:
+    """Return an absolute path without links. Unlike ``Path.resolve``, it leaves a loop to fail when it is opened."""
+    return Path(os.path.realpath(path))
+
+
 def _read_include(base: Path, name: str) -> str:
     """Read an $INCLUDE file in the directory of the zone file or below it. Raises ``OSError``."""
     if "\0" in name:
         raise OSError(0, "a file name cannot contain a NUL character")
-    path = (base / name).resolve()
+    path = resolve_links(base / name)
     if not path.is_relative_to(base):
         raise OSError(0, f"it is outside of {base}")
     return _read(path)

@@ -45,6 +45,7 @@ from node.zone.zone import free_gradually
 from node.zone.zone_file_entries import (
     DISABLED,
     ENTRY_CHARACTERS_MAX,
+    IncludeLimit,
     iter_entries,
     read_generate,
     without_comments,
@@ -279,6 +280,7 @@ class _ZoneFileParser:
         self.warning_counts: Counter[ProblemKind] = Counter()
         self.zone = origin
         self.include = include
+        self.include_limit = IncludeLimit()
         self.pause = pause
         self.problems: list[ZoneFileProblem] = []
         self.warnings: list[ZoneFileProblem] = []
@@ -557,7 +559,7 @@ class _ZoneFileParser:
         if self.dialect is Dialect.KNOT and depth:  # the path is relative to the including file
             file = posixpath.join(posixpath.dirname(place.file), file)
         try:
-            text = self.include(file)
+            text = self.include_limit.read(file, self.include)
         except (OSError, UnicodeError) as error:
             raise _BadEntry(f"cannot include {words[0]}: {getattr(error, 'strerror', None) or error}") from None
         if words[1:]:

@@ -1,7 +1,7 @@
 """Split zone files into entries (RFC 1035 section 5.1), and expand ``$GENERATE``."""
 
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import TextIO
 
 DISABLED = "; qdns-disabled: "
@@ -77,6 +77,33 @@ def _parentheses(line: str) -> int:
     """Return the number of opened minus closed parentheses, outside quotes and comments."""
     bare = _NO_STRUCTURE.sub("", line)
     return bare.count("(") - bare.count(")")
+
+
+REPEATED_CHARACTERS_MAX = 32_000_000
+"""Limit for the files that are included again, all together."""
+_CHARACTERS_PER_INCLUDE = 1_000
+"""Opening a file takes as long as reading this many characters."""
+
+
+class TooManyIncludes(ValueError):
+    """The same files are included again and again."""
+
+
+class IncludeLimit:
+    """Limits repeated includes. A limit of the depth is not enough: 8 files that include the next 30 times make 30**7."""
+
+    def __init__(self) -> None:
+        self._sizes: dict[str, int] = {}
+        self._repeated = 0
+
+    def read(self, name: str, read_file: Callable[[str], str]) -> str:
+        """Return the text of a file. Raises ``TooManyIncludes`` and the errors of ``read_file``."""
+        self._repeated += self._sizes.get(name, 0)
+        if self._repeated > REPEATED_CHARACTERS_MAX:
+            raise TooManyIncludes("the same files are included too often")
+        text = read_file(name)
+        self._sizes[name] = len(text) + _CHARACTERS_PER_INCLUDE
+        return text
 
 
 GENERATED_MAX = 1_000_000

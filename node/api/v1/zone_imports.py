@@ -83,11 +83,9 @@ async def _apply_all(
     if refused and not is_dry_run:
         zone, reason = next(iter(refused.items()))
         raise Problem("invalid", f"{zone}: {reason}", "send the other zones without it")
-    changed = [plan for plan in plans if plan.differences or plan.create]
-    if is_dry_run and sum(len(plan.differences) for plan in changed) > zone_files.TRIED_CHANGES_MAX:
-        plans = [plan.as_untried() for plan in plans]
-    elif is_dry_run and changed:
-        await asyncio.to_thread(try_commands, _commands(context.state(), changed), request, context)
+    if is_dry_run:
+        plans = await asyncio.to_thread(_try_all, context, request, plans, refused)
+    changed = _changed(plans)
     body = ImportReports(await asyncio.to_thread(_rows, plans), refused)
     if is_dry_run or not changed:
         return json_response(body, context.state().index)
@@ -97,6 +95,34 @@ async def _apply_all(
             raise refusal_problem(result)
     body.index, body.changed = result.index, True
     return json_response(body, headers={"Qdns-Index": str(result.index)})
+
+
+def _changed(plans: list[ImportPlan]) -> list[ImportPlan]:
+    return [plan for plan in plans if plan.differences or plan.create]
+
+
+def _try_all(
+    context: ApiContext, request: Request, plans: list[ImportPlan], refused: dict[str, str]
+) -> list[ImportPlan]:
+    """Run the import on copies of the State. Return the plans that pass, and add the others to ``refused``.
+
+    Raises ``Problem`` if zones are only refused together, as by the quota of a client.
+    """
+    passed = []
+    for plan in plans:
+        if len(plan.differences) > zone_files.TRIED_CHANGES_MAX:
+            passed.append(plan.as_untried())
+            continue
+        try:
+            if _changed([plan]):
+                try_commands(_commands(context.state(), [plan]), request, context)
+            passed.append(plan)
+        except Problem as problem:
+            refused[plain(plan.zone)] = problem.detail
+    changed = _changed(passed)
+    if len(changed) > 1 and sum(len(plan.differences) for plan in changed) <= zone_files.TRIED_CHANGES_MAX:
+        try_commands(_commands(context.state(), changed), request, context)
+    return passed
 
 
 def _plan_all(state: State, request: Request) -> tuple[list[ImportPlan], dict[str, str]]:

@@ -3,8 +3,8 @@
 import json
 import re
 import sys
-from collections.abc import Iterable, Iterator
-from dataclasses import asdict, dataclass, field
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from node.cli.sources.source import Loss, Skipped, SourceZone
     from node.zone.name import Name
     from node.zone.rrset import RRset
-    from node.zone.zone_file import ZoneFileProblem
+    from node.zone.zone_file import ZoneFileContents, ZoneFilePosition
 
 PROBLEMS_MAX = 100_000
 """After this number of invalid records, the rest of a zone is not read."""
@@ -118,6 +118,7 @@ def import_(
     from node.cli.sources.source import SourceOptions, plain_name
     from node.cli.sources.transfer import read_address
 
+    _check_nameservers(nameservers)
     zone_names = tuple(map(plain_name, zones))
     if not zone_names and read_address(source) and not Path(source).exists():
         zone_names = tuple(
@@ -125,6 +126,8 @@ def import_(
         )
     preview = _read(read_source(source, SourceOptions(root, view, zone_names, key)), nameservers)
     _add_missing_zones(preview, zones)
+    if not preview.files and not preview.skipped:
+        raise usage(f"{source} has no zones", "for a server, name them: --zone ZONE")
     if not accept_loss:
         preview.refuse_zones_with_losses()
     if preview.files:
@@ -143,10 +146,25 @@ def import_(
     return ExitCode.DIFFERENT if dry_run and changed else ExitCode.DONE
 
 
+def _check_nameservers(nameservers: tuple[str, ...]) -> None:
+    from node.zone.name import BadName, from_text
+
+    for name in nameservers:
+        try:
+            from_text(name)
+        except BadName as error:
+            raise usage(f"--ns {name} is not a name: {error}") from None
+
+
 def _add_missing_zones(preview: _Preview, zones: tuple[str, ...]) -> None:
-    """Report the zones of --zone that the source does not have."""
+    """Report the zones of --zone that the source does not have, or that are skipped."""
     from node.cli.sources.source import Skipped, plain_name
 
+    wanted = set(map(plain_name, zones))
+    preview.skipped = [
+        replace(skipped, is_error=True) if plain_name(skipped.name) in wanted else skipped
+        for skipped in preview.skipped
+    ]
     present = {plain_name(name) for name in (*preview.files, *(skipped.name for skipped in preview.skipped))}
     for zone in zones:
         if plain_name(zone) not in present:
@@ -204,8 +222,9 @@ def _convert(zone: "SourceZone", apex: "Name", nameservers: tuple[str, ...], pre
     """Return the zone file to send, None if the zone cannot be read. Adds its losses and notes to the preview."""
     from node.cli.sources.source import SIGNED, Loss, Skipped
     from node.zone.name import plain
-    from node.zone.rrset import RRSIG
-    from node.zone.zone_file import BadZoneFile, ProblemKind, ZoneFileContents, format_zone_file, parse
+    from node.zone.rrset import RRSIG, SOA
+    from node.zone.zone_file import BadZoneFile, ProblemKind, format_zone_file, parse
+    from node.zone.zone_file_outline import iter_included_files, outline
 
     name = plain(apex)
     contents: ZoneFileContents | None
@@ -223,11 +242,15 @@ def _convert(zone: "SourceZone", apex: "Name", nameservers: tuple[str, ...], pre
     except BadZoneFile as bad:
         contents = bad.others
         problems = bad.problems if contents is None else (*bad.problems, *contents.warnings)
+    if zone.needs_soa and not (outline(zone.text).has_soa or any(iter_included_files(zone.text))):
+        # Its lines are not listed as losses: it may be any file, also one with secrets.
+        preview.skipped.append(Skipped(name, f"{zone.place or 'it'} has no SOA record"))
+        return None
     losses = list(zone.losses)
     servers = _nameservers_of(contents.rrsets if contents else (), apex)
-    lines = zone.text.split("\n") if problems and not zone.place else []
+    lines = [] if zone.place or zone.line_places else zone.text.split("\n")
     for problem in problems:
-        place = _place_of(problem, zone, lines)
+        place = _place_of(problem.place, zone, lines)
         # Records outside the zone suggest a wrong guess. Addresses of name servers do not: many programs export them.
         if problem.kind is ProblemKind.OUTSIDE and zone.is_name_guessed and problem.name not in servers:
             losses.append(Loss(_OUTSIDE_GUESSED_ZONE, place, problem.describe()))
@@ -235,22 +258,60 @@ def _convert(zone: "SourceZone", apex: "Name", nameservers: tuple[str, ...], pre
             losses.append(Loss(str(problem.kind), place, problem.describe()))
         else:
             preview.add_note(place, str(problem.kind))
+    rrsets, further_losses = _check_rrsets(contents, apex, zone, lines) if contents else ([], [])
+    losses += further_losses
     if losses:
         preview.losses.setdefault(name, []).extend(losses)
     if contents is None:
         preview.skipped.append(Skipped(name, "its errors affect more than single records"))
         return None
-    if not contents.rrsets:  # with --ns, it would replace all records of the zone
+    if zone.needs_soa and not any(rrset.type == SOA for rrset in rrsets):
+        preview.skipped.append(Skipped(name, f"{zone.place or 'it'} has no SOA record"))
+        return None
+    if not rrsets:  # with --ns, it would replace all records of the zone
         preview.skipped.append(Skipped(name, "it has no records"))
         return None
-    if any(rrset.type == RRSIG for rrset in contents.rrsets):
+    if any(rrset.type == RRSIG for rrset in rrsets):
         preview.add_note(name, SIGNED)
     if not nameservers and not servers:
         preview.add_note(name, _NO_NAMESERVERS)
     for note in zone.notes:
         preview.add_note(name, note)
-    rrsets = _with_nameservers(contents.rrsets, apex, nameservers) if nameservers else contents.rrsets
-    return format_zone_file(rrsets, apex)
+    return format_zone_file(_with_nameservers(rrsets, apex, nameservers) if nameservers else rrsets, apex)
+
+
+def _iter_invalid_delegations(rrsets: "Sequence[RRset]", apex: "Name") -> "Iterator[tuple[RRset, str]]":
+    """Yield the NS and DS records that a zone cannot have, each with its kind of loss."""
+    from node.zone.name import is_wildcard
+    from node.zone.rrset import DS, NS
+
+    delegations = {rrset.name for rrset in rrsets if rrset.type == NS and not rrset.disabled} - {apex}
+    for rrset in rrsets:
+        if rrset.type in (NS, DS) and rrset.name != apex and is_wildcard(rrset.name):
+            yield rrset, "a wildcard cannot be a delegation"
+        elif rrset.type == DS and rrset.name not in delegations and (rrset.name == apex or not rrset.disabled):
+            yield rrset, "a DS record belongs in the parent zone, beside the NS records"
+
+
+def _check_rrsets(
+    contents: "ZoneFileContents", apex: "Name", zone: "SourceZone", lines: list[str]
+) -> "tuple[list[RRset], list[Loss]]":
+    """Return the RRsets that can be stored, and the losses that the parser does not know."""
+    from node.cli.sources.providers import is_private_soa
+    from node.cli.sources.source import RESTRICTED, Loss
+    from node.zone.name import to_text
+    from node.zone.rrset import SOA, type_to_text
+
+    rrsets = {(rrset.name, rrset.type): rrset for rrset in contents.rrsets}
+    losses = []
+    for rrset, kind in _iter_invalid_delegations(contents.rrsets, apex):
+        del rrsets[rrset.name, rrset.type]
+        place = _place_of(contents.places[rrset.name, rrset.type], zone, lines)
+        losses.append(Loss(kind, place, f"{to_text(rrset.name)} {type_to_text(rrset.type)}"))
+    if (apex, SOA) in rrsets and is_private_soa(rrsets[apex, SOA].rdatas[0]):
+        place = _place_of(contents.places[apex, SOA], zone, lines)
+        losses.append(Loss(RESTRICTED, place, "the SOA record is that of a private zone"))
+    return [*rrsets.values()], losses
 
 
 def _nameservers_of(rrsets: "Iterable[RRset]", apex: "Name") -> list[bytes]:
@@ -259,13 +320,13 @@ def _nameservers_of(rrsets: "Iterable[RRset]", apex: "Name") -> list[bytes]:
     return [name.lower() for rrset in rrsets if (rrset.name, rrset.type) == (apex, NS) for name in rrset.rdatas]
 
 
-def _place_of(problem: "ZoneFileProblem", zone: "SourceZone", lines: list[str]) -> str:
-    """Return the position of a problem in the source, or the record if the source has no positions."""
+def _place_of(position: "ZoneFilePosition", zone: "SourceZone", lines: list[str]) -> str:
+    """Return where a line of the text is in the source, or the record if the source has no positions."""
     if zone.line_places:
-        return zone.line_places[problem.place.line - 1]
+        return zone.line_places[position.line - 1]
     if zone.place:
-        return str(problem.place)
-    return lines[problem.place.line - 1][:RECORD_CHARACTERS_MAX]
+        return str(position)
+    return lines[position.line - 1][:RECORD_CHARACTERS_MAX]
 
 
 def _with_nameservers(

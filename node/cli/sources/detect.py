@@ -1,8 +1,8 @@
 """Find out what a source is, and read it."""
 
+import contextlib
 import re
 from collections.abc import Callable, Iterator
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from types import ModuleType
@@ -16,14 +16,13 @@ from node.cli.sources.source import (
     Loss,
     Skipped,
     SourceOptions,
-    SourceZone,
     includes,
     read_text,
     read_zone_file,
 )
 from node.cli.sources.tinydns import read_tinydns
 from node.cli.sources.transfer import read_address, read_transfers
-from node.cli.zone_files import zone_of_file_name
+from node.cli.zone_files import resolve_links, zone_of_file_name
 from node.zone.zone_file import open_text
 from node.zone.zone_file_outline import iter_included_files, outline
 
@@ -57,6 +56,7 @@ _PATTERNS: tuple[tuple[str, Reader], ...] = (
 def read_source(source: str, options: SourceOptions) -> Found:
     """Read the zones of a file, folder or server. Raises ``Failure`` if it is none of them."""
     if source.startswith(("http://", "https://")):
+        _require_effect(options, has_key=True)
         return _read_all(source, lambda: powerdns.read_api(source, options))
     path = Path(source)
     try:
@@ -65,9 +65,10 @@ def read_source(source: str, options: SourceOptions) -> Found:
         if path.is_dir():
             path = _find_octodns_configuration(path, options) or path
         if path.is_dir():
+            _require_effect(options)
             return _read_folder(path, options)
         if path.is_file():
-            return _read_all(source, lambda: (_reader_of(path) or _read_single_zone)(path, options))
+            return _read_all(source, partial(_read_any_file, path, options))
         if path.exists():
             raise usage(f"{source} is not a regular file", "save its content to a file first")
     except OSError as error:
@@ -77,7 +78,22 @@ def read_source(source: str, options: SourceOptions) -> Found:
         raise usage(
             f"{source} is neither a file nor a folder nor the address of a server", "qdns import --help"
         )
+    _require_effect(options, has_key=True)
     return read_transfers(address, options)
+
+
+def _require_effect(options: SourceOptions, *, has_views: bool = False, has_key: bool = False) -> None:
+    """Refuse options that the source would ignore. Raises ``Failure``."""
+    if options.view is not None and not has_views:
+        raise usage("--view is only for named.conf", "import named.conf, or remove the option")
+    if options.key is not None and not has_key:
+        raise usage("--key is only for the address or URL of a server", "remove the option")
+
+
+def _read_any_file(path: Path, options: SourceOptions) -> Found:
+    reader = _reader_of(path) or _read_single_zone
+    _require_effect(options, has_views=reader is read_named_conf)
+    return reader(path, options)
 
 
 def _read_all(source: str, read: Callable[[], Found]) -> Found:
@@ -118,8 +134,8 @@ def _read_single_zone(path: Path, options: SourceOptions, *, is_in_folder: bool 
     given = options.zones[0] if len(options.zones) == 1 and not is_in_folder else None
     zone = exports.read_export(path, read_zone_file(path), includes(path.resolve().parent), given)
     journal = path.with_name(f"{path.name}.jnl")
-    if isinstance(zone, SourceZone) and journal.exists():
-        zone = replace(zone, losses=(*zone.losses, Loss(_JOURNAL, str(journal), "BIND's journal")))
+    if journal.exists():
+        zone = exports.with_losses(zone, [Loss(_JOURNAL, str(journal), "BIND's journal")])
     if isinstance(zone, Skipped) or options.wants(zone.name):
         yield zone
 
@@ -161,9 +177,14 @@ def _read_folder(folder: Path, options: SourceOptions) -> Found:
     except OSError as error:
         raise usage(f"cannot read {folder}: {os_reason(error)}") from None
     included = {file for path in paths for file in _iter_included(path)}
+    restrictions: list[Loss] = []
+    for path in filter(exports.is_configuration, paths):
+        with contextlib.suppress(OSError):  # the error is reported when the file is read as a zone
+            restrictions += exports.iter_restrictions(path, read_text(path))
     for path in paths:
         try:
-            yield from _read_all(str(path), partial(_read_entry, path, options, included))
+            for zone in _read_all(str(path), partial(_read_entry, path, options, included)):
+                yield exports.with_losses(zone, restrictions)
         except Failure as failure:
             yield Skipped(path.name, failure.message)
 
@@ -172,14 +193,16 @@ def _iter_included(path: Path) -> Iterator[Path]:
     """Yield the files that a file names in $INCLUDE."""
     try:
         text = read_zone_file(path) if path.is_file() else ""
-        yield from ((path.parent / name).resolve() for name in iter_included_files(text))
+        yield from (resolve_links(path.parent / name) for name in iter_included_files(text))
     except (OSError, ValueError):
         return  # the error is reported when the file is read as a zone
 
 
 def _read_entry(path: Path, options: SourceOptions, included: set[Path]) -> Found:
     """Read a file of a folder, or say why it is skipped. Raises ``OSError`` and ``Failure``."""
-    if path.is_dir():
+    if path.is_dir() and path.is_symlink():  # it may lead to all files of this machine
+        yield Skipped(path.name, "it is a link to a folder: if that has zones, import it by itself")
+    elif path.is_dir():
         has_zones = any(_is_zone(file) and file.resolve() not in included for file in _iter_files(path))
         reason = (
             "it is a folder with zones: import it by itself" if has_zones else "it is a folder without zones"

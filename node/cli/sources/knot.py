@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import dns.ttl
@@ -61,6 +61,8 @@ class _Server:
     def __init__(self, path: Path, root: Path | None) -> None:
         self.folder = path.parent
         self.root = root
+        self.path = path
+        self.files = source.ServerFiles(path, root)
         self.sections: dict[str, list[_Item]] = {}
         self.unread: list[tuple[Skipped, _Setting]] = []
         self._read(path, 0)
@@ -75,7 +77,7 @@ class _Server:
         section = ""
         items: list[_Item] = []
         item: _Item = {}
-        for number, line in enumerate(source.read_text(path).split("\n"), 1):
+        for number, line in enumerate(self.files.read_configuration(path).split("\n"), 1):
             if not line.strip() or line.lstrip().startswith("#"):
                 continue
             match = _LINE.fullmatch(line)
@@ -139,9 +141,13 @@ def _read_zone(server: _Server, name: str, settings: _Item) -> SourceZone | Skip
     try:
         if not path.exists() and not file.startswith("/") and (server.folder / file).exists():
             path = server.folder / file
-        text = source.read_zone_file(path)
+        text = server.files.read_zone_file(path)
     except OSError as error:
         return Skipped(name, f"cannot read {path}: {os_reason(error)}")
+    try:
+        default_ttl = dns.ttl.from_text(_value(settings, "default-ttl", _DEFAULT_TTL))
+    except dns.ttl.BadTTL:
+        return Skipped(name, f"{settings['default-ttl'].place}: {settings['default-ttl']} is not a TTL")
     notes = []
     is_signed_online = any(module.startswith("mod-onlinesign") for module in _values(settings, "module"))
     if is_signed_online or _value(settings, "dnssec-signing").lower() in ("on", "true"):
@@ -152,10 +158,11 @@ def _read_zone(server: _Server, name: str, settings: _Item) -> SourceZone | Skip
         name,
         text,
         str(path),
-        source.includes(path.parent, storage, root=server.root),
+        server.files.includes(path.parent, storage),
         tuple(notes),
         tuple(_iter_losses(server, settings)),
-        default_ttl=dns.ttl.from_text(_value(settings, "default-ttl", _DEFAULT_TTL)),
+        needs_soa=True,
+        default_ttl=default_ttl,
         dialect=Dialect.KNOT,
     )
 
@@ -175,6 +182,10 @@ def _format(formatter: re.Match[str], zone: str) -> str:
 def _iter_losses(server: _Server, settings: _Item) -> Iterator[Loss]:
     default = server.find("template", "default")
     if default is None:
+        is_part = server.path.name != "knot.conf" and "server" not in server.sections
+        if is_part and (server.folder / "knot.conf").exists():
+            kind = "the default template may be in another file: import knot.conf"
+            yield Loss(kind, str(server.path), "no default template")
         for _, include in server.unread:
             yield Loss(source.UNREAD_SETTINGS, include.place, str(include))
     for setting in filter(None, (settings.get("module"), (default or {}).get("global-module"))):
@@ -211,4 +222,4 @@ def read_zone_read(path: Path, options: SourceOptions) -> Found:
             name = source.plain_name(match[1])
             zones.setdefault(name, SourceZoneBuilder(name)).add(line[match.end() :], file_line(path, number))
     for zone in zones.values():
-        yield zone.build()
+        yield replace(zone.build(), needs_soa=True)

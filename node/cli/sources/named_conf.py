@@ -3,13 +3,14 @@
 import contextlib
 import itertools
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from node.cli.errors import os_reason, usage
 from node.cli.sources import source
 from node.cli.sources.source import Found, Loss, Skipped, SourceOptions, SourceZone, file_line
+from node.cli.zone_files import resolve_links
 from node.zone import zone_file
 from node.zone.name import from_text
 from node.zone.rrset import SOA
@@ -131,6 +132,7 @@ class _Server:
     def __init__(self, path: Path, root: Path | None) -> None:
         self.path = path
         self.root = root
+        self.files = source.ServerFiles(path, root)
         self.folder = path.resolve().parent
         self.directory = self.folder
         self.skipped: list[Skipped] = []
@@ -139,6 +141,8 @@ class _Server:
         self.statements = self._read(path, "")
         self.options = [option for block in _select(self.statements, "options") for option in block.block]
         self.acls = {acl.value.lower(): acl.block for acl in _select(self.statements, "acl")}
+        self._verdicts: dict[tuple[str, str], bool] = {}
+        """Results by question and ACL. Without them, ACLs that name the next one twice would double the work."""
         self.views = [view for view in _select(self.statements, "view") if _is_of_internet(view)]
 
     def locate(self, name: str) -> Path:
@@ -149,12 +153,13 @@ class _Server:
         return beside if beside.exists() and not (self.directory / name).exists() else self.directory / name
 
     def _read(self, path: Path, parent: str) -> list[Statement]:
-        if path.resolve() in self._open:
+        real_path = resolve_links(path)
+        if real_path in self._open:
             raise OSError(0, "it includes itself")
-        statements = parse(source.read_text(path), path)
-        self._open.add(path.resolve())
+        statements = parse(self.files.read_configuration(path), path)
+        self._open.add(real_path)
         statements = list(self._expand(statements, parent))
-        self._open.discard(path.resolve())
+        self._open.discard(real_path)
         return statements
 
     def _expand(self, block: list[Statement], parent: str) -> Iterator[Statement]:
@@ -174,25 +179,34 @@ class _Server:
                     self.skipped.append(Skipped(str(file), f"cannot be included: {os_reason(error)}"))
                     yield statement
 
-    def match_stranger(self, elements: list[Statement], depth: int = 0) -> bool | None:
-        """Return whether an address match list accepts a client that it does not name; None if nothing matches."""
-        for element in elements if depth <= len(self.acls) else ():
+    def _ask_nested(self, question: Callable[[list[Statement]], bool], word: str, element: Statement) -> bool:
+        """Answer a question about the ACL that an element names, or about its own list."""
+        if word not in self.acls:
+            return question(element.block)
+        key = (question.__name__, word)
+        if key not in self._verdicts:
+            self._verdicts[key] = False  # for an ACL that names itself
+            self._verdicts[key] = question(self.acls[word])
+        return self._verdicts[key]
+
+    def match_stranger(self, elements: list[Statement]) -> bool:
+        """Return whether an address match list accepts a client that it does not name."""
+        for element in elements:
             is_negated = element.keyword == "!"
             word = " ".join(element.words[is_negated:]).lower()
+            if word == "none":  # it means "!any", so BIND ignores the elements after it
+                return is_negated
             # A nested list matches only the clients that it accepts.
-            if word in _ALL_CLIENTS or self.match_stranger(
-                self.acls.get(word, element.block), depth + bool(word)
-            ):
+            if word in _ALL_CLIENTS or self._ask_nested(self.match_stranger, word, element):
                 return not is_negated
-        return None
+        return False
 
-    def has_exceptions(self, elements: list[Statement], depth: int = 0) -> bool:
+    def has_exceptions(self, elements: list[Statement]) -> bool:
         """Return whether an address match list refuses some clients before it accepts all."""
-        for element in elements if depth <= len(self.acls) else ():
+        for element in elements:
             if element.keyword in _ALL_CLIENTS:
                 break
-            nested = self.acls.get(element.keyword, element.block)
-            if element.keyword == "!" or self.has_exceptions(nested, depth + bool(element.words)):
+            if element.keyword == "!" or self._ask_nested(self.has_exceptions, element.keyword, element):
                 return True
         return False
 
@@ -273,6 +287,8 @@ def _iter_view_losses(server: _Server, view: Statement) -> Iterator[Loss]:
     for statement in server.statements + server.options + view.block:
         if statement.keyword in _REWRITERS and not _is_off(statement) and not _is_for_resolver(statement):
             yield Loss("BIND changes answers with this setting", statement.place, str(statement))
+        if statement.keyword == "blackhole" and server.match_stranger(statement.block):
+            yield Loss(source.RESTRICTED, statement.place, str(statement))
     # Settings such as allow-query may be in a file that was not read.
     unread = _select(server.options + view.block, "include")
     if not server.options:
@@ -320,24 +336,24 @@ def _read_zone(
         return skipped
     path = server.locate(own["file"].value)
     try:
-        text = source.read_zone_file(path)
+        text = server.files.read_zone_file(path)
     except OSError as error:
         return Skipped(name, f"cannot read {path}: {os_reason(error)}")
     settings = _settings(server.options + view.block) | own
     notes = [note for key, note in _NOTES.items() if key in settings and not _is_off(settings[key])]
     if len(server.views) > 1:
         notes.append("the clients of the other views get these answers, too")
-    include = source.includes(server.directory, server.folder, path.parent, root=server.root)
+    include = server.files.includes(server.directory, server.folder, path.parent)
     losses += tuple(map(_unread_loss, _select(zone.block, "include")))
     for key in ("allow-query", "allow-query-on"):
         rule = settings.get(key)
         if rule and (not server.match_stranger(rule.block) or server.has_exceptions(rule.block)):
             losses += (Loss(source.RESTRICTED, rule.place, str(rule)),)
     journal = server.locate(own["journal"].value) if "journal" in own else path.with_name(f"{path.name}.jnl")
-    if journal.exists() and not _has_all_changes(name, text, include, journal):
+    if journal.is_file() and not _has_all_changes(name, text, include, journal):
         kind = "the newest updates are only in the journal: run rndc sync -clean, and copy the files again"
         losses += (Loss(kind, zone.place, str(journal)),)
-    return SourceZone(name, text, str(path), include, tuple(dict.fromkeys(notes)), losses)
+    return SourceZone(name, text, str(path), include, tuple(dict.fromkeys(notes)), losses, needs_soa=True)
 
 
 def _find_reason_to_skip(name: str, zone: Statement, settings: Settings) -> Skipped | None:

@@ -50,6 +50,7 @@ class _Server:
     def __init__(self, path: Path, root: Path | None) -> None:
         self.folder = path.parent
         self.root = root
+        self.files = source.ServerFiles(path, root)
         self.skipped: list[Skipped] = []
         self.settings: list[_Setting] = []
         self.zones: list[list[_Setting]] = []
@@ -96,7 +97,7 @@ class _Server:
         """Yield the settings of a file and those it includes. An ``include`` stays if its file cannot be read."""
         if depth > DEPTH_MAX:
             raise OSError(0, f"it is more than {DEPTH_MAX} files deep")
-        for setting in _parse(path):
+        for setting in _parse(self.files.read_configuration(path), path):
             if setting.key != "include" or not setting.values:
                 yield setting
                 continue
@@ -111,10 +112,10 @@ class _Server:
                     yield setting
 
 
-def _parse(path: Path) -> list[_Setting]:
-    """Return the settings of one file; line breaks and indentation mean nothing. Raises ``OSError`` and ``Failure``."""
+def _parse(text: str, path: Path) -> list[_Setting]:
+    """Return the settings of one file; line breaks and indentation mean nothing. Raises ``Failure``."""
     settings: list[_Setting] = []
-    for number, line in enumerate(source.read_text(path).split("\n"), 1):
+    for number, line in enumerate(text.split("\n"), 1):
         for token in _TOKEN.finditer(line):
             if token["key"]:
                 settings.append(_Setting(token["key"], file_line(path, number)))
@@ -145,7 +146,7 @@ def read_nsd_conf(path: Path, options: SourceOptions) -> Found:
 
 def _iter_added_zones(server: _Server, path: Path) -> Iterator[list[_Setting]]:
     """Read the lines ``add ZONE PATTERN``; NSD deletes a zone by replacing "add" with "del"."""
-    for number, line in enumerate(source.read_text(path).split("\n"), 1):
+    for number, line in enumerate(server.files.read_configuration(path).split("\n"), 1):
         words, place = line.split(maxsplit=2), file_line(path, number)
         if words[:1] in (["add"], ["cat"]) and len(words) == 3:
             settings = [_Setting("name", place, words[1:2]), _Setting("include-pattern", place, words[2:])]
@@ -165,7 +166,7 @@ def _read_zone(server: _Server, name: str, settings: list[_Setting]) -> SourceZo
         return Skipped(name, "it has no zone file: transfer it from the running server")
     path = server.locate(file, server.directory)
     try:
-        text = source.read_zone_file(path)
+        text = server.files.read_zone_file(path)
     except OSError as error:
         return Skipped(name, f"cannot read {path}: {os_reason(error)}")
     losses = [
@@ -178,9 +179,17 @@ def _read_zone(server: _Server, name: str, settings: list[_Setting]) -> SourceZo
     restrictions = [rule for rule in rules if not is_open or rule.values[1:] == ["BLOCKED"]]
     losses += [Loss(source.RESTRICTED, rule.place, str(rule)) for rule in restrictions]
     notes = tuple(note for key, note in _NOTES.items() if _value(settings, key))
-    include = source.includes(server.directory, path.parent, root=server.root)
+    include = server.files.includes(server.directory, path.parent)
     return SourceZone(
-        name, text, str(path), include, notes, tuple(losses), dialect=Dialect.NSD, default_ttl=_DEFAULT_TTL_S
+        name,
+        text,
+        str(path),
+        include,
+        notes,
+        tuple(losses),
+        needs_soa=True,
+        dialect=Dialect.NSD,
+        default_ttl=_DEFAULT_TTL_S,
     )
 
 

@@ -10,9 +10,13 @@ from octodns.yaml import ContextLoader
 
 from node.cli.errors import os_reason, usage
 from node.cli.sources.source import file_line, read_text
+from node.cli.zone_files import resolve_links
 
 INCLUDES_MAX = 10_000
 """Limit for one file with all that it includes."""
+ALIASED_CHARACTERS_MAX = 20_000_000
+"""Limit for the values that aliases such as ``*name`` repeat. Each level of aliases can double them."""
+_CHARACTERS_PER_NODE = 10
 
 
 @dataclass(slots=True)
@@ -26,6 +30,7 @@ class YamlFile:
     """The folder that all files must be in."""
     content: Any = None
     includes: int = 0
+    aliased_characters: int = 0
     comments: dict[tuple[str, int], str] = field(default_factory=dict)
     """The comments at the ends of lines, by file and line from 0."""
 
@@ -48,6 +53,11 @@ def load(path: Path, root: Path) -> YamlFile:
     file = YamlFile(root)
     try:
         file.content = _Loader(path, file).get_single_data()
+    except yaml.MarkedYAMLError as error:
+        # Its own text quotes the line, which may have the token of a provider.
+        mark = error.problem_mark
+        place = file_line(mark.name, mark.line + 1) if mark else path
+        raise usage(f"octoDNS cannot load {place}: {error.problem}") from None
     except (yaml.YAMLError, ValueError, RecursionError) as error:
         raise usage(f"octoDNS cannot load {path}: {' '.join(str(error).split())}") from None
     return file
@@ -56,15 +66,34 @@ def load(path: Path, root: Path) -> YamlFile:
 class _Loader(ContextLoader):  # type: ignore[misc]
     def __init__(self, path: Path, file: YamlFile) -> None:
         # Otherwise a zone could publish any file of this machine as a TXT record.
-        if not path.resolve().is_relative_to(file.root.resolve()):
+        if not resolve_links(path).is_relative_to(file.root.resolve()):
             raise usage(f"{path} is outside of {file.root}: name another folder with --root")
         try:
             text = read_text(path)
         except OSError as error:
             raise usage(f"cannot read {path}: {os_reason(error)}") from None
         super().__init__(text)
+        self._characters = 0
+        """The size of all values so far, with aliases expanded."""
+        self._anchor_sizes: dict[str, int] = {}
         self.name = str(path)
         self._path, self._file, self._lines = path, file, text.splitlines()
+
+    def compose_node(self, parent: Any, index: Any) -> Any:
+        event, before = self.peek_event(), self._characters
+        node = super().compose_node(parent, index)
+        if not isinstance(event, yaml.AliasEvent):
+            self._characters += _CHARACTERS_PER_NODE + len(node.value)
+            if event.anchor is not None:
+                self._anchor_sizes[event.anchor] = self._characters - before
+            return node
+        # An alias inside its own anchor has no size yet, and is endless.
+        size = self._anchor_sizes.get(str(event.anchor), ALIASED_CHARACTERS_MAX + 1)
+        self._characters += size
+        self._file.aliased_characters += size
+        if self._file.aliased_characters > ALIASED_CHARACTERS_MAX:
+            raise usage(f"{place_of(event)}: aliases repeat more than {ALIASED_CHARACTERS_MAX} characters")
+        return node
 
     def get_token(self) -> Any:
         # PyYAML drops comments. What follows the last token of a line is one, whereas a "#" may be part of a value.

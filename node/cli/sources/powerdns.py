@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-from node.cli.errors import ExitCode, Failure, os_reason, usage
+from node.cli.errors import ExitCode, Failure, usage
 from node.cli.sources import source, sql_dump
 from node.cli.sources.source import (
     Found,
@@ -276,7 +276,7 @@ class _Database:
                 zone.losses.append(Loss(_METADATA_LOSSES[kind], place, f"{kind} {value}"))
         comments: dict[tuple[str, str], list[str]] = defaultdict(list)
         for row, _ in self.rows["comments", domain]:
-            comment = _text(row, "comment").encode(errors="surrogateescape").decode(errors="replace")
+            comment = _valid_unicode(_text(row, "comment"))
             comments[_text(row, "name").lower(), _text(row, "type").upper()].append(comment)
         entries = []
         for row, place in self.rows.pop(("records", domain), ()):
@@ -289,6 +289,10 @@ class _Database:
                 entry.is_disabled = True
             entries.append(entry)
         return _build_zone(zone, entries, has_empty_names=True)
+
+
+def _valid_unicode(text: str) -> str:
+    return text.encode(errors="surrogateescape").decode(errors="replace")
 
 
 def _text(row: Row, column: str) -> str:
@@ -333,6 +337,12 @@ def _read_tables(connection: sqlite3.Connection, path: Path, lines: dict[tuple[s
     present = {
         row[0] for row in connection.execute("SELECT lower(name) FROM sqlite_master WHERE type = 'table'")
     }
+    # Generated columns and default values can make gigabytes of a small file.
+    connection.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, sql_dump.VALUE_BYTES_MAX)
+    (pages,), (page_bytes,) = (
+        connection.execute(f"PRAGMA page_{what}").fetchone() for what in ("count", "size")
+    )
+    characters_left = 2 * pages * page_bytes
     database = _Database()
     for table in _TABLES:
         if table not in present:
@@ -340,6 +350,9 @@ def _read_tables(connection: sqlite3.Connection, path: Path, lines: dict[tuple[s
         # The column's collation decides whether a name in upper case is found.
         more = ", name = lower(name) AS is_found" if table == "records" else ""
         for row in connection.execute(f"SELECT rowid AS row_id, *{more} FROM {table}"):  # noqa: S608
+            characters_left -= sum(len(value) for value in row if isinstance(value, str | bytes))
+            if characters_left < 0:
+                raise sqlite3.DataError(f"the table {table} computes more data than the file has")
             line = lines.get((table, row["row_id"]))
             place = f"{path}, table {table}" if line is None else file_line(path, line)
             database.add(table, {column.lower(): value for column, value in dict(row).items()}, place)
@@ -380,11 +393,9 @@ def read_api(url: str, options: SourceOptions) -> Found:
         raise usage(
             "the API of PowerDNS needs a key", f"write it to a file, then: qdns import {url} --key FILE"
         )
-    try:
-        key = source.read_bytes(options.key).decode().strip()
-    except (OSError, UnicodeError) as error:
-        reason = os_reason(error) if isinstance(error, OSError) else "it is not text"
-        raise usage(f"cannot read {options.key}: {reason}") from None
+    key = source.read_key_file(options.key).strip()
+    if not (key and key.isascii() and key.isprintable()):
+        raise usage(f"{options.key} must have only the API key, in one line")
     with contextlib.closing(ConnectionPool()) as pool:
         for row in _get(base, key, pool):
             name, kind = source.plain_name(str(row["name"])), str(row["kind"]).upper()
@@ -438,7 +449,7 @@ def _correct_ttls(rrsets: list[dict[str, Any]], export: str) -> None:
 
 def _iter_api_entries(zone: Row, url: str) -> Iterator[_Entry]:
     for rrset in zone["rrsets"]:
-        comment = " ".join(str(entry["content"]) for entry in rrset.get("comments") or ())
+        comment = _valid_unicode(" ".join(str(entry["content"]) for entry in rrset.get("comments") or ()))
         for record in rrset["records"]:
             content = str(record["content"])
             if rrset["type"] == "SOA" and zone.get("edited_serial"):  # the serial after SOA-EDIT

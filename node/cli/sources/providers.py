@@ -11,6 +11,22 @@ ALIAS = "aliases are not available: use a service or plain records"
 ROUTING = "routing policies are not taken over: create a service"
 PROXIED = "Cloudflare answers with the addresses of its proxy, but the cluster would publish those behind it"
 """Kinds of losses."""
+_PRIVATE_PRIMARIES = (
+    "ns-0.awsdns-00.com",
+    "ns-512.awsdns-00.net",
+    "ns-1024.awsdns-00.org",
+    "ns-1536.awsdns-00.co.uk",
+    "azureprivatedns.net",
+    "ns-gcp-private.googledomains.com",
+)
+"""Names in the SOA records of private zones at Route 53, Azure and Google Cloud."""
+
+
+def is_private_soa(rdata: bytes) -> bool:
+    """Return whether the data of an SOA record starts with a name that a provider reserves for private zones."""
+    return rdata.lower().startswith(
+        tuple(dns.name.from_text(name).to_digestable() for name in _PRIVATE_PRIMARIES)
+    )
 
 
 def start_zone(name: str, place: str) -> SourceZoneBuilder:

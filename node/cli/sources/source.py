@@ -6,12 +6,15 @@ Each record or setting that the cluster would answer differently is a ``Loss``, 
 
 import codecs
 import glob
+import stat
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from node.cli.zone_files import FILE_BYTES_MAX
+from node.cli.errors import os_reason, usage
+from node.cli.zone_files import FILE_BYTES_MAX, resolve_links
 from node.zone.zone_file import Dialect, Include, ProblemKind, ZoneFilePosition, open_text
+from node.zone.zone_file_entries import IncludeLimit, TooManyIncludes
 
 SIGNED = "signed there: move the key, too, before you switch"
 """Note of a signed zone; left out if the cluster signs the zone."""
@@ -23,6 +26,7 @@ RESTRICTED = "only some clients may query the zone, but everybody may query the 
 """The kind of loss if a private zone would become public."""
 UNREAD_SETTINGS = "settings may be in a file that cannot be read: copy it, too"
 """The kind of loss if an included file may restrict or change a zone."""
+_KEY_BYTES_MAX = 1024 * 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,6 +64,8 @@ class SourceZone:
     """If a reader wrote ``text``: the position in the source of each of its lines."""
     is_name_guessed: bool = False
     """Whether only the name of the file says which zone it is."""
+    needs_soa: bool = False
+    """Whether the old server has no zone without an SOA record. Then the text is a fragment, or the wrong file."""
     dialect: Dialect = Dialect.BIND
     default_ttl: int = 5
     """Seconds for records without a TTL, unless the dialect takes one from the file."""
@@ -132,6 +138,8 @@ def plain_name(zone: str) -> str:
 
 def read_bytes(path: Path) -> bytes:
     """Read a file of limited size. Raises ``OSError``."""
+    if not stat.S_ISREG(path.stat().st_mode):  # a pipe or a terminal would block forever
+        raise OSError(0, "it is not a regular file")
     with path.open("rb") as opened:
         content = opened.read(FILE_BYTES_MAX + 1)
     if len(content) > FILE_BYTES_MAX:
@@ -141,7 +149,19 @@ def read_bytes(path: Path) -> bytes:
 
 def read_text(path: Path) -> str:
     """Read UTF-8, or UTF-16 as Windows PowerShell saves the output of programs. Raises ``OSError``."""
-    content = read_bytes(path)
+    return _decode(read_bytes(path))
+
+
+def read_key_file(path: Path) -> str:
+    """Read the file of --key, which may be a pipe. Raises ``Failure``."""
+    try:
+        with path.open("rb") as opened:
+            return _decode(opened.read(_KEY_BYTES_MAX))
+    except OSError as error:
+        raise usage(f"cannot read {path}: {os_reason(error)}") from None
+
+
+def _decode(content: bytes) -> str:
     encoding = "utf-16" if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig"
     return content.decode(encoding, "replace").replace("\r\n", "\n")
 
@@ -165,13 +185,50 @@ def includes(*folders: Path, root: Path | None = None) -> Include:
         if "\0" in name:
             raise OSError(0, "a file name cannot contain a NUL character")
         paths = [under(root, name)] if name.startswith("/") else [folder / name for folder in folders]
-        path = next((candidate for candidate in paths if candidate.exists()), paths[0]).resolve()
+        path = resolve_links(next((candidate for candidate in paths if candidate.exists()), paths[0]))
         # Otherwise a zone file could publish other files of this machine, or quote them in an error.
-        if not any(path.is_relative_to(folder.resolve()) for folder in folders):
+        if not any(path.is_relative_to(resolve_links(folder)) for folder in folders):
             raise OSError(0, f"it is outside of {', '.join(map(str, dict.fromkeys(folders)))}")
         return read_zone_file(path)
 
     return read
+
+
+class ServerFiles:
+    """Reads the files that a configuration names.
+
+    With a root, they must be below it or beside the configuration. Otherwise ``..`` or a copied link with an absolute
+    target would lead to a file of this machine instead of the old server's.
+    """
+
+    def __init__(self, configuration: Path, root: Path | None) -> None:
+        self._root = root
+        self._folders = [resolve_links(configuration.parent), resolve_links(root or Path("/"))]
+        self._limit = IncludeLimit()
+
+    def read_configuration(self, path: Path) -> str:
+        """Read a file of the configuration. Raises ``OSError``, and ``Failure`` if includes multiply."""
+        try:
+            return self._limit.read(str(self._confine(path)), lambda name: read_text(Path(name)))
+        except TooManyIncludes as error:
+            raise usage(f"{path}: {error}", "check whether a file includes itself") from None
+
+    def read_zone_file(self, path: Path) -> str:
+        """Return the text of a zone file. Raises ``OSError``."""
+        return read_zone_file(self._confine(path))
+
+    def includes(self, *folders: Path) -> Include:
+        """Return a reader of $INCLUDE files, which must be below one of the folders."""
+        allowed = [folder for folder in folders if self._is_inside(folder)]
+        return includes(*(allowed or self._folders), root=self._root)
+
+    def _is_inside(self, path: Path) -> bool:
+        return any(map(resolve_links(path).is_relative_to, self._folders))
+
+    def _confine(self, path: Path) -> Path:
+        if not self._is_inside(path):
+            raise OSError(0, f"it is outside of {self._root}, perhaps through a link")
+        return resolve_links(path)
 
 
 def under(root: Path | None, name: str) -> Path:

@@ -9,9 +9,12 @@ from typing import Any, Literal, NamedTuple
 
 DATABASE_PAGES_MAX = 500_000
 """Limit of the database that a dump of SQLite makes: 2 GB."""
+_PAGES_MIN = 1_000
+_CHARACTERS_PER_PAGE = 200
+"""With its indexes, a database may be 20 times as large as its dump."""
 _STEPS_PER_CHECK = 10_000
 _STEPS_PER_CHARACTER = 100
-_VALUE_BYTES_MAX = 1_000_000
+VALUE_BYTES_MAX = 1_000_000
 
 
 class BadDump(ValueError):
@@ -75,8 +78,9 @@ def load_sqlite_dump(text: str, database: sqlite3.Connection) -> dict[tuple[str,
 
     checks = itertools.count()
     checks_max = len(text) * _STEPS_PER_CHARACTER // _STEPS_PER_CHECK + 1
-    database.execute(f"PRAGMA max_page_count = {DATABASE_PAGES_MAX}")
-    database.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, _VALUE_BYTES_MAX)
+    pages_max = min(_PAGES_MIN + len(text) // _CHARACTERS_PER_PAGE, DATABASE_PAGES_MAX)
+    database.execute(f"PRAGMA max_page_count = {pages_max}")
+    database.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, VALUE_BYTES_MAX)
     database.create_function("unistr", 1, _unistr)  # dumps use it since SQLite 3.50
     database.set_progress_handler(lambda: next(checks) > checks_max, _STEPS_PER_CHECK)
     database.set_authorizer(authorize)

@@ -50,8 +50,9 @@ def add_records(
     cuts = {record.name for record in records if record.type == NS and record.name != apex}
     valid = []
     for record in records:
-        if problem := _delegation_problem(record, apex, cuts):
-            zone.losses.append(Loss(problem, record.place, str(record)))
+        is_delegation = record.type in (NS, DS) and record.name != apex
+        if is_delegation and not cuts.isdisjoint(names.iter_ancestors(names.parent(record.name))):
+            zone.losses.append(Loss("a delegation below another one has no effect", record.place, str(record)))
         else:
             valid.append(record)
     records = _with_lowest_ttls(zone, valid)
@@ -67,19 +68,6 @@ def add_records(
     for record in records:
         record.add_to(zone)
     return records
-
-
-def _delegation_problem(record: StoredRecord, apex: Name, cuts: set[Name]) -> str | None:
-    """Return why a zone cannot have an NS or DS record. ``cuts`` are the names with NS records below the apex."""
-    if record.type == DS and record.name not in cuts:
-        return "a DS record belongs in the parent zone, beside the NS records"
-    if record.type not in (NS, DS) or record.name == apex:
-        return None
-    if names.is_wildcard(record.name):
-        return "a wildcard cannot be a delegation"
-    if not cuts.isdisjoint(names.iter_ancestors(names.parent(record.name))):
-        return "a delegation below another one has no effect"
-    return None
 
 
 def _with_lowest_ttls(zone: SourceZoneBuilder, records: list[StoredRecord]) -> list[StoredRecord]:
@@ -118,6 +106,8 @@ def iter_wildcard_copies(
         ancestors = names.iter_ancestors(names.parent(name))
         search_end = next((above for above in ancestors if above in wildcards or above in stops), apex)
         for record in wildcards.get(search_end, ()):
+            if record.type in (NS, DS):  # the command reports them as losses
+                continue
             if name not in records_at:
                 yield replace(record, name=name)
             if name not in wildcards and len(name) + len(b"\1*") <= NAME_BYTES_MAX:

@@ -13,7 +13,7 @@ import dns.xfr
 
 from node.cli.errors import Failure, os_reason, usage
 from node.cli.sources.named_conf import parse
-from node.cli.sources.source import Found, Skipped, SourceOptions, SourceZone, read_text
+from node.cli.sources.source import Found, Skipped, SourceOptions, SourceZone, read_key_file
 from node.util.addresses import parse_endpoint
 from node.zone.zone_file import RECORDS_MAX
 
@@ -25,12 +25,7 @@ Address = tuple[str, int]
 
 def read_key(path: Path | None) -> dns.tsig.Key | None:
     """Read a TSIG key in the format of BIND, as for ``dig -k``. Raises ``Failure``."""
-    if path is None:
-        return None
-    try:
-        return parse_key(read_text(path), path)
-    except OSError as error:
-        raise usage(f"cannot read {path}: {os_reason(error)}") from None
+    return None if path is None else parse_key(read_key_file(path), path)
 
 
 def parse_key(text: str, path: Path) -> dns.tsig.Key:
@@ -38,12 +33,17 @@ def parse_key(text: str, path: Path) -> dns.tsig.Key:
     try:
         key = next(statement for statement in parse(text, path) if statement.keyword == "key")
         values = {statement.keyword: statement.words[1] for statement in key.block}
-        return dns.tsig.Key(key.value, values["secret"], values.get("algorithm", "hmac-sha256"))
+        written = values.get("algorithm", "hmac-sha256").lower()
+        algorithm = dns.tsig.HMAC_MD5 if written == "hmac-md5" else dns.name.from_text(written)
+        tsig_key = dns.tsig.Key(key.value, values["secret"], algorithm)
     except (Failure, LookupError, StopIteration, TypeError, ValueError, dns.exception.DNSException):
         hint = f"tsig-keygen NAME > {path}"
         raise usage(
             f'{path} is not a TSIG key: key "NAME" {{ algorithm hmac-sha256; secret "..."; }};', hint
         ) from None
+    if algorithm not in dns.tsig.mac_sizes:
+        raise usage(f"the key in {path} has an unknown algorithm", f"tsig-keygen NAME > {path}")
+    return tsig_key
 
 
 def read_transfers(address: Address, options: SourceOptions) -> Found:

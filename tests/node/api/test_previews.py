@@ -33,7 +33,8 @@ def test_zone_file(api: Api) -> None:
     page = send(api, "/zones/example.org/edit", action="import", file=ALIAS_AT_SERVICE)
     assert refusal.status_code == page.status_code
     line = json.dumps({"zone": "example.org", "file": ALIAS_AT_SERVICE})
-    assert refusal.status_code == api.put("/v1/zone-files?dry_run=true", content=line).status_code
+    refused = api.put("/v1/zone-files?dry_run=true", content=line).json()["refused"]
+    assert refused["example.org"].endswith(refusal.json()["detail"])
 
 
 def test_zone_file_that_is_too_large_to_try_says_so(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:

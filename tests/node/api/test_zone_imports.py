@@ -51,6 +51,14 @@ def test_one_refused_zone_stops_all(api: Api) -> None:
     assert NET not in api.cluster.state.zones
 
 
+def test_dry_run_names_each_zone_that_the_state_refuses(api: Api) -> None:
+    files = {"example_net": TEXT, "www_example_org": TEXT, "example_com": f"{TEXT}*.a NS ns1\n"}
+    row = put(api, "dry_run=true", **files).json()
+    assert ["example.net"] == [zone["zone"] for zone in row["zones"]]
+    assert "lives in example.org" in row["refused"]["www.example.org"]
+    assert "a wildcard cannot delegate" in row["refused"]["example.com"]
+
+
 def test_changed_zone_is_refused(api: Api) -> None:
     serial = api.cluster.state.zones[ZONE].serial
     api.cluster.do(ChangeZone(ZONE, (PutRRset(rrset("x", "A", "192.0.2.1")),)))

@@ -214,11 +214,43 @@ def test_changed_zone(run_commands: RunCommands, cluster: FakeCluster) -> None:
     assert cluster.state.zones[from_text("example.org")].get(from_text("mail.example.org"), A) is None
 
 
+def test_zone_that_the_cluster_refuses_does_not_stop_the_others(
+    run_commands: RunCommands, cluster: FakeCluster
+) -> None:
+    Path("zones").mkdir()
+    Path("zones/example.com.zone").write_text(ZONE)
+    Path("zones/example.net.zone").write_text(ZONE + "".join(f"a TYPE{1000 + n} \\# 0\n" for n in range(101)))
+    (result,) = run_commands("import zones --yes")
+    assert (3, True) == (result.code, "at most 100 types: example.net" in result.out)
+    assert [True, False] == [from_text(name) in cluster.state.zones for name in ("example.com", "example.net")]
+
+
+def test_named_zone_that_is_skipped_is_an_error(run_commands: RunCommands) -> None:
+    Path("named.conf").write_text("zone a.test { type secondary; };")
+    whole, named = run_commands("import named.conf --yes", "import named.conf --zone a.test --yes")
+    assert (0, 3) == (whole.code, named.code)
+
+
+def test_invalid_name_server(run_commands: RunCommands) -> None:
+    Path("example.com.zone").write_text(ZONE)
+    (result,) = run_commands("import example.com.zone --ns a..example --yes")
+    assert (2, True) == (result.code, "--ns a..example is not a name" in result.err)
+
+
+def test_output_has_no_control_characters(run_commands: RunCommands) -> None:
+    Path("zones").mkdir()
+    Path("zones/example.com.zone").write_text(f"{ZONE}a A \x1b[2J\x9b2J\n")
+    Path("zones/not-utf8-\udcff").write_text("")
+    for result in run_commands("import zones --yes", "import zones --yes -o json"):
+        assert (3, True) == (result.code, "[2J" in result.out)
+        assert (result.out + result.err).replace("\n", "").isprintable()
+
+
 def test_unusable_sources(run_commands: RunCommands) -> None:
     Path("empty").mkdir()
     missing, empty, server = run_commands(
         "import nowhere.conf", "import empty --yes", "import 127.0.0.1:1 --zone example.net"
     )
     assert (2, True) == (missing.code, "is neither a file nor a folder nor the address" in missing.err)
-    assert (0, "0 zones: none; 0 records\n") == (empty.code, empty.out)
+    assert (2, True) == (empty.code, "has no zones" in empty.err)
     assert (3, True) == (server.code, "cannot be transferred: connection refused: example.net" in server.out)

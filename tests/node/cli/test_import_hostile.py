@@ -1,0 +1,232 @@
+"""``qdns import`` with files that are broken, private or made to do harm."""
+
+import os
+import sqlite3
+import tracemalloc
+import zipfile
+from contextlib import closing
+from pathlib import Path
+
+import dns.tsig
+import pytest
+
+from node.cli.commands.import_zones import _Preview, _read
+from node.cli.errors import Failure
+from node.cli.sources.detect import read_source
+from node.cli.sources.source import RESTRICTED, SourceOptions
+from node.cli.sources.transfer import parse_key
+from node.zone import zone_file_entries
+from tests.node.cli.test_import_exactness import HEAD, SOA, listing, write
+
+PRIMARY = 'zone a.test { type primary; file "db"; };\n'
+CONFIGURATIONS = {
+    "named.conf": 'zone a.test { type primary; file "%s"; };\n',
+    "knot.conf": "zone:\n  - domain: a.test\n    storage: .\n    file: %s\n",
+    "nsd.conf": "zone:\n  name: a.test\n  zonefile: %s\n",
+}
+SECRET = "c2VjcmV0c2VjcmV0"
+
+
+def read(source: str, options: SourceOptions | None = None) -> _Preview:
+    preview = _read(read_source(source, options or SourceOptions()), ())
+    preview.refuse_zones_with_losses()
+    return preview
+
+
+def refusal_of(source: str, options: SourceOptions | None = None) -> str:
+    """Return all messages about a source of which no zone may be imported."""
+    try:
+        preview = read(source, options)
+    except Failure as failure:
+        return failure.render()
+    assert not preview.files
+    return f"{[skipped for skipped in preview.skipped if skipped.is_error]} {preview.losses}"
+
+
+@pytest.mark.parametrize("name", CONFIGURATIONS)
+def test_file_without_soa_does_not_replace_a_zone(name: str) -> None:
+    write({name: CONFIGURATIONS[name] % "db", "db": "www 60 A 192.0.2.1\n"})
+    assert "no SOA record" in refusal_of(name)
+
+
+def test_part_of_a_zone_from_knotc_does_not_replace_it() -> None:
+    write({"zones": "[a.test.] www.a.test. 60 A 192.0.2.1\n"})
+    assert "no SOA record" in refusal_of("zones")
+
+
+@pytest.mark.parametrize("end", ["", ";; communications error: end of file\n", "; Transfer failed.\n"])
+def test_interrupted_transfer_of_dig(end: str) -> None:
+    soa = f"a.test. 60 IN SOA {SOA}\n"
+    start = f"\n; <<>> DiG 9.18.28 <<>> @192.0.2.53 a.test AXFR\n{soa}a.test. 60 IN NS ns.example.\n"
+    write({"whole": f"{start}{soa};; XFR size: 3 records (messages 1, bytes 99)\n", "part": start + end})
+    assert ["a.test"] == [*read("whole").files]
+    assert "transfer is not complete" in refusal_of("part")
+
+
+@pytest.mark.parametrize(
+    "line", ["@ DS 1 13 2 " + "ab" * 32, "sub DS 1 13 2 " + "ab" * 32, "*.sub NS ns.example."]
+)
+def test_invalid_delegation_is_a_loss_with_its_line(line: str) -> None:
+    write({"a.test.zone": f"{HEAD}{line}\n"})
+    preview = _read(read_source("a.test.zone", SourceOptions()), ())
+    assert ["a.test.zone, line 4"] == [loss.place for loss in preview.losses["a.test"]]
+    assert ["SOA", "NS"] == [line.split()[3] for line in preview.files["a.test"].splitlines()[1:]]
+
+
+@pytest.mark.parametrize("setting", ["allow-query { none; any; };", "blackhole { !10/8; any; };"])
+def test_private_server_of_bind(setting: str) -> None:
+    write({"named.conf": f"options {{ {setting} }};\n{PRIMARY}", "db": HEAD})
+    assert RESTRICTED in refusal_of("named.conf")
+
+
+def test_private_zone_of_route53() -> None:
+    write({"zone.json": listing().replace("ns1.example.net.", "ns-1536.awsdns-00.co.uk.")})
+    (loss,) = read("zone.json").losses["example.org"]
+    assert (RESTRICTED, "zone.json, line 2") == (loss.kind, loss.place)
+
+
+def test_configuration_in_an_archive_is_not_ignored() -> None:
+    with zipfile.ZipFile("bind.zip", "w") as archive:
+        archive.writestr("bind/named.conf", "options { allow-query { 10/8; }; };")
+        archive.writestr("bind/a.test.zone", HEAD)
+    assert "bind/named.conf" in refusal_of("bind.zip")
+
+
+def test_configuration_in_a_folder_is_not_ignored() -> None:
+    zone = 'zone a.test { type primary; file "a.test.zone"; allow-query { 10/8; }; };'
+    write({"bind/named.conf.local": zone, "bind/a.test.zone": HEAD})
+    assert "bind/named.conf.local" in refusal_of("bind")
+
+
+def test_part_of_knot_conf_lacks_the_template() -> None:
+    main = "template:\n  - id: default\n    global-module: mod-queryacl/lan\ninclude: zones.conf\n"
+    write({"knot.conf": main, "zones.conf": CONFIGURATIONS["knot.conf"] % "db", "db": HEAD})
+    assert "import knot.conf" in refusal_of("zones.conf")
+
+
+@pytest.mark.parametrize("options", [SourceOptions(view="external"), SourceOptions(key=Path("key"))])
+def test_option_without_effect(options: SourceOptions) -> None:
+    write({"zones/a.test.zone": HEAD})
+    assert "is only for" in refusal_of("zones", options)
+
+
+@pytest.mark.parametrize("name", CONFIGURATIONS)
+@pytest.mark.parametrize("file", ["../outside", "/../outside", "link"])
+def test_configuration_stays_in_its_root(name: str, file: str) -> None:
+    write({f"copy/{name}": CONFIGURATIONS[name] % file, "outside": HEAD})
+    Path("copy/link").symlink_to(Path("outside").resolve())
+    assert "is outside of" in refusal_of(f"copy/{name}", SourceOptions(root=Path("copy")))
+
+
+def test_file_that_is_no_zone_is_not_quoted() -> None:
+    write({"named.conf": PRIMARY, "db": f"root {SECRET}\n"})
+    assert SECRET not in refusal_of("named.conf")
+
+
+def test_error_in_yaml_quotes_no_token() -> None:
+    write({"main.yaml": f"providers:\n  cloud:\n    token: {SECRET}: x\n"})
+    message = refusal_of("main.yaml")
+    assert ("line 3" in message, SECRET in message) == (True, False)
+
+
+def test_wrong_key_file_is_not_quoted() -> None:
+    write({"pdns.conf": f"api=yes\napi-key={SECRET}\n"})
+    message = refusal_of("http://127.0.0.1:1", SourceOptions(key=Path("pdns.conf")))
+    assert ("only the API key" in message, SECRET in message) == (True, False)
+
+
+def test_algorithms_of_tsig_keys() -> None:
+    text = f'key k {{ algorithm %s; secret "{SECRET}"; }};'
+    assert parse_key(text % "hmac-md5", Path("key")).algorithm == dns.tsig.HMAC_MD5
+    with pytest.raises(Failure, match="unknown algorithm"):
+        parse_key(text % "hmac-other", Path("key"))
+
+
+@pytest.mark.parametrize(
+    "files",
+    [{"named.conf": PRIMARY}, {"named.conf": 'include "db";'}, {"a.test.zone": f"{HEAD}$INCLUDE db\n"}],
+)
+def test_pipe_is_not_opened(files: dict[str, str]) -> None:
+    write(files)
+    os.mkfifo("db")
+    assert "not a regular file" in refusal_of(*files)
+
+
+def test_loop_of_links() -> None:
+    write({"zones/a.test.zone": f"{HEAD}$INCLUDE loop\n"})
+    Path("zones/loop").symlink_to("loop")
+    assert "cannot include loop" in refusal_of("zones")
+
+
+def test_link_to_a_folder_is_not_searched() -> None:
+    write({"zones/README": "", "elsewhere/README": ""})
+    Path("zones/link").symlink_to("../elsewhere")
+    assert "link to a folder" in refusal_of("zones")
+
+
+@pytest.mark.parametrize(
+    ("name", "head", "line"),
+    [
+        ("named.conf", "", 'include "%d";\n'),
+        ("knot.conf", "", "include: %d\n"),
+        ("nsd.conf", "server:\n  zonesdir: .\n", "include: %d\n"),
+        ("a.test.zone", HEAD, "$INCLUDE %d\n"),
+    ],
+)
+def test_includes_that_multiply(name: str, head: str, line: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(zone_file_entries, "REPEATED_CHARACTERS_MAX", 500_000)
+    write({str(level): line % (level + 1) * 30 for level in range(6)} | {"6": "", name: head + line % 0})
+    assert "too often" in refusal_of(name)
+
+
+def test_access_lists_that_multiply() -> None:
+    lists = "".join(f"acl a{level} {{ a{level + 1}; a{level + 1}; }};\n" for level in range(50))
+    write({"named.conf": f"{lists}options {{ allow-query {{ a0; any; }}; }};\n{PRIMARY}", "db": HEAD})
+    assert ["a.test"] == [*read("named.conf").files]
+
+
+@pytest.mark.parametrize("template", ["[*a%d, *a%d]", "{<<: [*a%d, *a%d]}"])
+def test_yaml_anchors_that_multiply(template: str) -> None:
+    lines = [f"a{level + 1}: &a{level + 1} {template % (level, level)}\n" for level in range(50)]
+    write({"a.test.yaml": f"a0: &a0 {{x: y}}\n{''.join(lines)}www: {{type: A, value: *a50}}\n"})
+    assert "aliases repeat more than" in refusal_of("a.test.yaml")
+
+
+def test_invalid_default_ttl_of_knot() -> None:
+    write({"knot.conf": CONFIGURATIONS["knot.conf"] % "db" + "    default-ttl: soon\n", "db": HEAD})
+    assert "knot.conf, line 5" in refusal_of("knot.conf")
+
+
+@pytest.mark.parametrize("method", [zipfile.ZIP_DEFLATED, zipfile.ZIP_BZIP2])
+def test_archive_that_understates_a_size(method: int) -> None:
+    with zipfile.ZipFile("zones.zip", "w", method) as archive:
+        archive.writestr("a.test.zone", bytes(20_000_000))
+        archive.infolist()[0].file_size = 100
+    tracemalloc.start()
+    try:
+        assert "cannot read zones.zip" in refusal_of("zones.zip")
+        assert tracemalloc.get_traced_memory()[1] < 5_000_000
+    finally:
+        tracemalloc.stop()
+
+
+def test_database_with_computed_columns() -> None:
+    with closing(sqlite3.connect("pdns.db")) as database:
+        database.executescript(
+            "CREATE TABLE records (name, content AS (zeroblob(900000)));"
+            + "INSERT INTO records VALUES (1);" * 100
+        )
+    assert "computes" in refusal_of("pdns.db")
+
+
+def test_dump_that_multiplies_its_rows() -> None:
+    statements = f"CREATE TABLE t (a); INSERT INTO t VALUES ('{'x' * 50_000}');"
+    write({"pdns.sql": f"BEGIN TRANSACTION;\n{statements}{'INSERT INTO t SELECT a FROM t;' * 11}COMMIT;\n"})
+    assert "SQLite refuses the statement" in refusal_of("pdns.sql")
+
+
+@pytest.mark.parametrize("statement", ["ATTACH 'written' AS other", "VACUUM INTO 'written'"])
+def test_dump_writes_no_file(statement: str) -> None:
+    write({"pdns.sql": f"PRAGMA foreign_keys=OFF;\nCREATE TABLE t (a);\n{statement};\n"})
+    assert "line 3" in refusal_of("pdns.sql")
+    assert not Path("written").exists()

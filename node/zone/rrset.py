@@ -16,6 +16,7 @@ import dns.name
 import dns.rdata
 import dns.rdataclass
 import dns.rdatatype
+import dns.rdtypes.ANY.LOC
 import dns.tokenizer
 import msgspec
 
@@ -328,6 +329,9 @@ def type_to_text(type_: int) -> str:
         return f"TYPE{type_}"
 
 
+_LOC_SEA_LEVEL_CM = 10_000_000
+
+
 class RecordReader(dns.tokenizer.Tokenizer):
     """Parses a record in zone file syntax; it remembers what is stored differently."""
 
@@ -385,6 +389,9 @@ class RecordReader(dns.tokenizer.Tokenizer):
             dns.rdataclass.IN, dns.rdatatype.RdataType.make(type_), self, origin, relativize=False
         )
         wire = rdata.to_wire() or b""
+        if isinstance(rdata, dns.rdtypes.ANY.LOC.LOC):
+            # dnspython truncates the altitude: 0.29 m are 28.999... cm. It is the last field (RFC 1876 section 2).
+            wire = wire[:-4] + (round(rdata.altitude) + _LOC_SEA_LEVEL_CM).to_bytes(4, "big")
         if auto_keys:
             wire = address_hints.mark_as_auto(wire, auto_keys)
         return wire, rdata.rdcomment or ""  # type: ignore[redundant-expr]

@@ -309,6 +309,12 @@ class _ZoneFileParser:
         self.origin = origin
         self.plain = PlainReader(origin.to_wire() or b"\0")
 
+    def _read_origin(self, word: str) -> None:
+        origin = RecordReader(word).get_name(self.origin)
+        if not word.isascii():
+            self._add_warning(ProblemKind.ENCODED_NAME, f"{word} is stored as {origin}")
+        self._set_origin(origin)
+
     def read(self, text: str | TextIO, file: str, depth: int) -> None:
         """Parse one text; after an invalid entry it continues with the next."""
         for line, entry in iter_entries(text):
@@ -353,7 +359,7 @@ class _ZoneFileParser:
             case "$GENERATE":
                 self._generate(entry)
             case "$ORIGIN" if len(words) == 1:
-                self._set_origin(RecordReader(words[0]).get_name(self.origin))
+                self._read_origin(words[0])
             case "$TTL" if len(words) == 1:
                 self.default_ttl = self._limited(dns.ttl.from_text(words[0]))
                 self.has_ttl_directive = True
@@ -563,7 +569,7 @@ class _ZoneFileParser:
         except (OSError, UnicodeError) as error:
             raise _BadEntry(f"cannot include {words[0]}: {getattr(error, 'strerror', None) or error}") from None
         if words[1:]:
-            self._set_origin(RecordReader(words[1]).get_name(self.origin))
+            self._read_origin(words[1])
         self.read(text, file, depth + 1)
         self.place = place
         self._set_origin(origin)

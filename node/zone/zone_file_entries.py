@@ -131,7 +131,7 @@ def read_generate(directive: str) -> tuple[int, Iterator[str]]:
         raise ValueError(f"these are more than {GENERATED_MAX} records: split the range")
     quoted = _QUOTED.fullmatch(words[3])  # in BIND the data is one word, which may be quoted
     owner = words[2]
-    record = quoted[1] + quoted[2] if quoted else words[3]
+    record = quoted[1] + quoted[2].replace('\\"', '"') if quoted else words[3]
     numbers = range(start, stop + 1, step)
     return len(numbers), (
         f"{_fill_template(owner, number)} {_fill_template(record, number)}" for number in numbers

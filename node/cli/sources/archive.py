@@ -4,9 +4,17 @@ import zipfile
 import zlib
 from pathlib import Path
 
-from node.cli.errors import usage
+from node.cli.errors import os_reason, usage
 from node.cli.sources import exports, technitium
-from node.cli.sources.source import RAW_FORMATS, Found, Loss, Skipped, SourceOptions, SourceZone
+from node.cli.sources.source import (
+    RAW_FORMATS,
+    Found,
+    Loss,
+    Skipped,
+    SourceOptions,
+    SourceZone,
+    decode_zone_file,
+)
 from node.cli.zone_files import FILE_BYTES_MAX
 from node.zone.zone_file import open_text
 
@@ -61,7 +69,10 @@ def _read_zone(path: Path, content: bytes) -> SourceZone | Skipped:
         return technitium.read_technitium(path, content)
     if exports.is_octodns_zone(path) or content.startswith(RAW_FORMATS):
         return Skipped(str(path), "it cannot be read inside an archive: unpack it")
-    text = open_text(content).read()
+    try:
+        text = decode_zone_file(content)
+    except OSError as error:
+        return Skipped(str(path), os_reason(error))
     if exports.is_export(text, None):
         return exports.read_export(path, text, None)
     return exports.skip_other_file(str(path), text)

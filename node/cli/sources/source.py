@@ -6,6 +6,7 @@ Each record or setting that the cluster would answer differently is a ``Loss``, 
 
 import codecs
 import glob
+import re
 import stat
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -168,6 +169,7 @@ def _decode(content: bytes) -> str:
 
 RAW_FORMATS = (b"\0\0\0\2", b"\0\0\0\3")
 """The first bytes of BIND's raw and map files."""
+_RETURN_IN_COMMENT = re.compile(rb"^[^;\n]*;[^\r\n]*\r[\r \t]*+[^\s\0]", re.MULTILINE)
 
 
 def read_zone_file(path: Path) -> str:
@@ -175,6 +177,15 @@ def read_zone_file(path: Path) -> str:
     content = read_bytes(path)
     if content[:4] in RAW_FORMATS:
         raise OSError(0, "it is binary: transfer the zone, or convert it with named-compilezone -f raw")
+    return decode_zone_file(content)
+
+
+def decode_zone_file(content: bytes) -> str:
+    """Return the text of a zone file. Raises ``OSError``."""
+    # For BIND, only a line feed ends a comment. Here the rest of the comment would become a record.
+    if b"\r" in content and b"\n" in content and (match := _RETURN_IN_COMMENT.search(content)):
+        line = content.count(b"\n", 0, match.start()) + 1
+        raise OSError(0, f"line {line} has a carriage return inside a comment: remove it")
     return open_text(content).read()
 
 

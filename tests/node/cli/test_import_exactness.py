@@ -99,6 +99,34 @@ def test_zone_files_are_read_as_by_bind() -> None:
     assert compared > 50
 
 
+@pytest.mark.skipif(shutil.which("named-compilezone") is None, reason="needs BIND")
+@pytest.mark.parametrize(
+    "line",
+    [r'$GENERATE 1-1 a TXT "\"v=spf1 ip4:192.0.2.$ -all\""', "a LOC 1 N 4 E 0.29m", "a LOC 1 N 4 E -0.29m"],
+)
+def test_data_is_written_as_by_bind(line: str) -> None:
+    write({"example.org.zone": f"{HEAD}{line}\n"})
+    write({"ours": Import("example.org.zone").preview.files["example.org"]})
+    command = ["named-compilezone", "-q", "-i", "none", "-o", "-", "example.org"]
+    assert subprocess.check_output([*command, "example.org.zone"]) == subprocess.check_output(
+        [*command, "ours"]
+    )
+
+
+def test_origin_that_is_not_ascii_is_a_loss() -> None:
+    write({"example.org.zone": f"{HEAD}$ORIGIN caf\u00e9\nwww A 192.0.2.1\n"})
+    assert ["example.org.zone, line 4"] == [loss.place for loss in Import("example.org.zone").losses]
+
+
+def test_comment_with_a_carriage_return_adds_no_record() -> None:
+    write(
+        {"zones/a.test.zone": f"{HEAD}; old\rwww A 192.0.2.1\n", "zones/b.test.zone": f"{HEAD}; a\r\n; b\r\n"}
+    )
+    result = Import("zones")
+    assert "line 4 has a carriage return" in result.errors["a.test.zone"]
+    assert ["b.test"] == [*result.preview.files]
+
+
 OCTODNS_CONFIG = """\
 providers:
   files: {class: octodns.provider.yaml.YamlProvider, directory: ./zones, enforce_order: false, %s}

@@ -26,7 +26,7 @@ Basis = Literal["first", "majority", "differing", "own"]
 
 
 class HostReport(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The last result of one voter's look-ups."""
+    """The last result of one voter's lookups."""
 
     addresses: tuple[str, ...]
     """As ``limit_addresses`` returns them; empty for NXDOMAIN or no address."""
@@ -40,7 +40,7 @@ class HostState(msgspec.Struct, frozen=True, omit_defaults=True):
     addresses: tuple[str, ...] = ()
     """As ``limit_addresses`` returns them."""
     basis: Basis = "first"
-    """Their source: the look-up before the first commit, a majority, voters that differ, or our own zones."""
+    """Their source: the lookup before the first commit, a majority, voters that differ, or our own zones."""
     lookup: str = ""
     """The name that the voters look up: the host name, or the end of its CNAMEs in our zones. Empty if our zones answer."""
     reports: tuple[tuple[str, HostReport], ...] = ()

@@ -92,6 +92,8 @@ def is_host_name(text: str) -> bool:
 
 def canonical_endpoint(text: str) -> str:
     """Return the canonical text of an IP address or a host name: lower case, no final dot. Raises ``ValueError``."""
+    if text.lower() in ("localhost", "localhost."):  # any other single label would need a search domain
+        return "localhost"
     if "." not in text or not is_host_name(text.removesuffix(".")):
         return canonical_address(text)
     host = plain(from_text(text))
@@ -418,6 +420,11 @@ class Service(ServiceDefaults, frozen=True):
             values["when_down"] = "fallback"
         return cls(**values)
 
+    @property
+    def chooses_endpoints(self) -> bool:
+        """Whether an answer may have only some of the published endpoints, by site or by weight."""
+        return self.prefer != "none" or self.selection != "all"
+
     def to_keys(self) -> dict[str, Any]:
         """Return the values with ``min_voters`` as a key of its own."""
         return super().to_keys() | {"min_voters": self.rule.min_voters}
@@ -456,8 +463,8 @@ class Service(ServiceDefaults, frozen=True):
         for key in (*(endpoint.address for endpoint in self.endpoints), *self.fallback):
             if not is_host_name(key):
                 yield f"answer = cname needs host names, and {key} is an IP address"
-        if self.selection != "all" or self.prefer != "none" or self.max_answers or len(self.fallback) > 1:
-            yield "answer = cname publishes one name: remove selection, prefer, max_answers and all fallbacks but one"
+        if self.max_answers or len(self.fallback) > 1:
+            yield "answer = cname publishes one name: remove max_answers and all fallbacks but one"
 
 
 def host_names(service: Service) -> tuple[str, ...]:

@@ -32,6 +32,7 @@ class ZonePart(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_f
     rrset_count: int = 0
     record_count: int = 0
     byte_count: int = 0
+    aliases: list[RRset] = []
     hint_followers: dict[Name, Followers] = {}
 
 
@@ -51,6 +52,9 @@ def iter_parts(zone: Zone, names_max: int) -> Iterator[ZonePart]:
     owners = iter(zone.nsec_owners)
     while names := list(islice(owners, names_max)):
         yield ZonePart(nsec_owners=names)
+    aliases = iter(zone.aliases.values())
+    while rrsets := list(islice(aliases, names_max)):
+        yield ZonePart(aliases=rrsets)
     followers = iter(zone.hint_followers.items())
     while by_target := dict(islice(followers, names_max)):
         yield ZonePart(hint_followers=by_target)
@@ -79,6 +83,7 @@ class ZoneBuilder:
         self._count = self._records = self._bytes = 0
         self._nsec_owners: list[Name] = []
         self._nsec3 = NO_NSEC3
+        self._aliases: dict[Name, RRset] = {}
         self._followers: Map[Name, Followers] = Map()
 
     def add_part(self, part: ZonePart) -> None:
@@ -93,6 +98,7 @@ class ZoneBuilder:
         self._count += part.rrset_count
         self._records += part.record_count
         self._bytes += part.byte_count
+        self._aliases.update((alias.name, alias) for alias in part.aliases)
         self._followers = self._followers.update(part.hint_followers)
         self._nsec3 = self._nsec3.with_changes({node.name: node for node in part.nsec3_nodes})
         # A name with both kinds of records is in the second tree.
@@ -121,5 +127,6 @@ class ZoneBuilder:
             digest=self._digest,
             nsec_owners=NameSequence(self._nsec_owners),
             nsec3_owners=self._nsec3,
+            aliases=Map(self._aliases),
             hint_followers=self._followers,
         )

@@ -9,15 +9,16 @@ from typing import Any, Literal
 
 import msgspec
 
+from node.health.selection import SERVICE_TYPES
 from node.health.service import Service
 from node.state.all_kinds import KINDS, changes
 from node.state.apply.classes import describe_key, iter_class_rrsets
 from node.state.changes.plan_difference import change_word
 from node.state.model.class_types import ClassMap
 from node.state.snapshot import ZoneHead, decode_value, split_piece
-from node.state.state import State
+from node.state.state import State, listed_services
 from node.zone.name import Name, sort_key, to_text
-from node.zone.rrset import AAAA, GENERATED_TYPES, SOA, A, RRset, is_same, rdata_to_text, type_to_text
+from node.zone.rrset import GENERATED_TYPES, SOA, RRset, is_same, rdata_to_text, type_to_text
 from node.zone.zone import soa_with_serial
 
 PLURALS = {
@@ -89,7 +90,7 @@ def _serial_policies(state: State) -> dict[str, str]:
 
 
 def _services(state: State) -> dict[str, Service]:
-    return {to_text(fqdn): service_state.service for fqdn, service_state in state.services.items()}
+    return {to_text(fqdn): service_state.service for fqdn, service_state in listed_services(state).items()}
 
 
 def _class_rrsets(state: State) -> dict[str, RRset]:
@@ -156,7 +157,7 @@ def _zone_rows(pieces: Iterable[bytes], service_names: Collection[Name]) -> Iter
             yield _ZoneRow((zone,), to_text(head.name))
         elif kind == "rrsets":
             for _, rrset in decode_value(value, list[tuple[int, RRset]]):
-                is_of_service = rrset.type in (A, AAAA) and rrset.name in service_names
+                is_of_service = rrset.type in SERVICE_TYPES and rrset.name in service_names
                 if not is_of_service and rrset.type not in GENERATED_TYPES:
                     yield _rrset_row(zone, rrset)
 

@@ -22,18 +22,11 @@ from node.cli.errors import Failure
 from node.cli.sources import providers
 from node.cli.sources.detect import read_source
 from node.cli.sources.source import SourceOptions
+from tests.support.import_sources import HEAD, SOA, listing, record_set, write
 
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
 
 Records = set[tuple[dns.name.Name, int, dns.rdata.Rdata]]
-SOA = "ns1.example.net. host.example.net. 7 3600 600 604800 60"
-HEAD = f"$TTL 300\n@ SOA {SOA}\n@ NS ns1.example.net.\n"
-
-
-def write(files: dict[str, str]) -> None:
-    for name, text in files.items():
-        Path(name).parent.mkdir(parents=True, exist_ok=True)
-        Path(name).write_text(text)
 
 
 def record(owner: str, ttl: int, type_: str, data: str) -> tuple[dns.name.Name, int, dns.rdata.Rdata]:
@@ -246,16 +239,6 @@ def test_missing_octodns(monkeypatch: pytest.MonkeyPatch) -> None:
     result = Import("zones")
     assert "need the package octodns" in result.errors["example.org.yaml"]
     assert ["example.net"] == [*result.preview.files]
-
-
-def record_set(name: str, type_: str, value: str, **policy: object) -> dict[str, object]:
-    return {"Name": name, "Type": type_, "TTL": 60, "ResourceRecords": [{"Value": value}], **policy}
-
-
-def listing(*record_sets: dict[str, object]) -> str:
-    """Return a listing with one record set in each line; the first one is in line 3."""
-    lines = map(json.dumps, (record_set("example.org.", "SOA", SOA), *record_sets))
-    return '{"ResourceRecordSets": [\n' + ",\n".join(lines) + "]}"
 
 
 def test_route53_escapes_of_all_bytes_and_targets_without_a_dot() -> None:

@@ -16,7 +16,7 @@ from node.cli.sources.detect import read_source
 from node.cli.sources.source import RESTRICTED, SourceOptions
 from node.cli.sources.transfer import parse_key
 from node.zone import zone_file_entries
-from tests.node.cli.test_import_exactness import HEAD, SOA, listing, write
+from tests.support.import_sources import HEAD, SOA, listing, write
 
 PRIMARY = 'zone a.test { type primary; file "db"; };\n'
 CONFIGURATIONS = {

@@ -123,15 +123,15 @@ def verdict_summary(service: Json) -> str:
         "up",
         "down",
         "undecided",
+        "unresolved",
         "standby",
         "flapping",
         "waiting",
         "drained",
         "forced up",
         "forced down",
-        "unresolved",
     )
-    symbols = VERDICTS | {"forced up": "⚑", "forced down": "⚑"}
+    symbols = VERDICTS | {"unresolved": "✕", "forced up": "⚑", "forced down": "⚑"}
     return "  ".join(f"{symbols.get(word, '◌')} {counts[word]} {word}" for word in order if counts[word])
 
 
@@ -141,6 +141,11 @@ def _endpoint_state(service: Json, endpoint: Json) -> str:
         return {"drain": "drained", "up": "forced up", "down": "forced down"}[override["kind"]]
     if endpoint.get("reason") in ("flapping", "waiting"):
         return str(endpoint["reason"])
+    if any(
+        host["name"] == endpoint["address"] and host["state"] == "unresolved"
+        for host in service.get("hosts", ())
+    ):
+        return "unresolved"
     is_held_back = service.get("mode") == "active-standby" and not endpoint["published"]
     return "standby" if endpoint["verdict"] == "up" and is_held_back else str(endpoint["verdict"])
 

@@ -7,7 +7,7 @@ from node.api.monitoring.problem_rows import StatusProblem, problem_row
 from node.api.v1.rows import format_time
 from node.api.v1.service_rows import EndpointRow, MaintenanceRow, OverrideRow, ServiceSummary
 from node.health.combinations import find_idle_settings
-from node.health.service import Endpoint
+from node.health.service import Endpoint, alias_target
 from node.health.verdict import evaluate_votes
 from node.state.state import EndpointState, ServiceState, State, entry_time_ms
 from node.util.times import is_in_future
@@ -38,6 +38,8 @@ def unsettled_services(state: State) -> Iterator[ServiceState]:
         )
         or any(find_idle_settings(stored.service, len(state.members)))
     ]
+    # An ALIAS has only the problems of its host name, and those of the service that it points at.
+    names = [fqdn for fqdn in names if alias_target(state.services[fqdn].service) is None]
     return (state.services[fqdn] for fqdn in until_cancelled(sort_names(names)))
 
 
@@ -69,7 +71,8 @@ def find_service_problems(
         for endpoint in down:
             against = sum(not vote.up for vote in endpoint.votes)
             voters = len(endpoint.probe_from) or len(state.members)
-            text = f"{fqdn} {endpoint.address} is withdrawn: {against} of {voters} nodes voted down"
+            why = f"{against} of {voters} nodes voted down" if against else "it is down"
+            text = f"{fqdn} {endpoint.address} is withdrawn: {why}"
             yield problem_row(
                 "endpoint_down", "warning", text, "qdns service show", fqdn, since_at=endpoint.since_at
             )

@@ -13,8 +13,8 @@ from tests.support.api.forms import send
 from tests.support.api.pages import text
 from tests.support.api.plans import FILE, post
 
-ALIAS_AT_SERVICE = "@ NS ns1\nwww CNAME example.net.\n"
-"""The file is valid by itself, but www has the addresses of a service."""
+DELEGATED_SERVICE = "@ NS ns1\nwww NS example.net.\n"
+"""The file is valid by itself, but it would hide the service www."""
 
 
 @pytest.mark.parametrize("step", ["preview", "commit"])
@@ -26,20 +26,20 @@ def test_cname_at_the_apex(api: Api, step: str) -> None:
 
 def test_zone_file(api: Api) -> None:
     path = "/v1/zones/example.org/file"
-    refusal = api.put(path, content=ALIAS_AT_SERVICE)
-    dry_run = api.put(f"{path}?dry_run=true", content=ALIAS_AT_SERVICE)
+    refusal = api.put(path, content=DELEGATED_SERVICE)
+    dry_run = api.put(f"{path}?dry_run=true", content=DELEGATED_SERVICE)
     assert refusal.is_client_error
     assert (refusal.status_code, refusal.json()["detail"]) == (dry_run.status_code, dry_run.json()["detail"])
-    page = send(api, "/zones/example.org/edit", action="import", file=ALIAS_AT_SERVICE)
+    page = send(api, "/zones/example.org/edit", action="import", file=DELEGATED_SERVICE)
     assert refusal.status_code == page.status_code
-    line = json.dumps({"zone": "example.org", "file": ALIAS_AT_SERVICE})
+    line = json.dumps({"zone": "example.org", "file": DELEGATED_SERVICE})
     refused = api.put("/v1/zone-files?dry_run=true", content=line).json()["refused"]
     assert refused["example.org"].endswith(refusal.json()["detail"])
 
 
 def test_zone_file_that_is_too_large_to_try_says_so(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(zone_files, "TRIED_CHANGES_MAX", 0)
-    dry_run = api.put("/v1/zones/example.org/file?dry_run=true", content=ALIAS_AT_SERVICE)
+    dry_run = api.put("/v1/zones/example.org/file?dry_run=true", content=DELEGATED_SERVICE)
     assert "the import may still be refused" in dry_run.json()["findings"][0]
 
 

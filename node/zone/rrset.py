@@ -16,6 +16,7 @@ import dns.name
 import dns.rdata
 import dns.rdataclass
 import dns.rdatatype
+import dns.rdtypes.ANY.LOC
 import dns.tokenizer
 import msgspec
 
@@ -342,6 +343,9 @@ def type_to_text(type_: int) -> str:
         return f"TYPE{type_}"
 
 
+_LOC_SEA_LEVEL_CM = 10_000_000
+
+
 def _syntax_of(type_: int) -> dns.rdatatype.RdataType:
     """Return the type as which dnspython reads and writes the data. It does not know ALIAS."""
     return dns.rdatatype.RdataType.make(CNAME if type_ == ALIAS else type_)
@@ -402,6 +406,9 @@ class RecordReader(dns.tokenizer.Tokenizer):
             self.file = io.StringIO(rest)
         rdata = dns.rdata.from_text(dns.rdataclass.IN, _syntax_of(type_), self, origin, relativize=False)
         wire = rdata.to_wire() or b""
+        if isinstance(rdata, dns.rdtypes.ANY.LOC.LOC):
+            # dnspython truncates the altitude: 0.29 m are 28.999... cm. It is the last field (RFC 1876 section 2).
+            wire = wire[:-4] + (round(rdata.altitude) + _LOC_SEA_LEVEL_CM).to_bytes(4, "big")
         if auto_keys:
             wire = address_hints.mark_as_auto(wire, auto_keys)
         return wire, rdata.rdcomment or ""  # type: ignore[redundant-expr]

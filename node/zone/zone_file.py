@@ -48,6 +48,7 @@ from node.zone.zone import free_gradually
 from node.zone.zone_file_entries import (
     DISABLED,
     ENTRY_CHARACTERS_MAX,
+    IncludeLimit,
     iter_entries,
     read_generate,
     without_comments,
@@ -282,6 +283,7 @@ class _ZoneFileParser:
         self.warning_counts: Counter[ProblemKind] = Counter()
         self.zone = origin
         self.include = include
+        self.include_limit = IncludeLimit()
         self.pause = pause
         self.problems: list[ZoneFileProblem] = []
         self.warnings: list[ZoneFileProblem] = []
@@ -309,6 +311,12 @@ class _ZoneFileParser:
     def _set_origin(self, origin: dns.name.Name) -> None:
         self.origin = origin
         self.plain = PlainReader(origin.to_wire() or b"\0")
+
+    def _read_origin(self, word: str) -> None:
+        origin = RecordReader(word).get_name(self.origin)
+        if not word.isascii():
+            self._add_warning(ProblemKind.ENCODED_NAME, f"{word} is stored as {origin}")
+        self._set_origin(origin)
 
     def read(self, text: str | TextIO, file: str, depth: int) -> None:
         """Parse one text; after an invalid entry it continues with the next."""
@@ -354,7 +362,7 @@ class _ZoneFileParser:
             case "$GENERATE":
                 self._generate(entry)
             case "$ORIGIN" if len(words) == 1:
-                self._set_origin(RecordReader(words[0]).get_name(self.origin))
+                self._read_origin(words[0])
             case "$TTL" if len(words) == 1:
                 self.default_ttl = self._limited(dns.ttl.from_text(words[0]))
                 self.has_ttl_directive = True
@@ -570,11 +578,11 @@ class _ZoneFileParser:
         if self.dialect is Dialect.KNOT and depth:  # the path is relative to the including file
             file = posixpath.join(posixpath.dirname(place.file), file)
         try:
-            text = self.include(file)
+            text = self.include_limit.read(file, self.include)
         except (OSError, UnicodeError) as error:
             raise _BadEntry(f"cannot include {words[0]}: {getattr(error, 'strerror', None) or error}") from None
         if words[1:]:
-            self._set_origin(RecordReader(words[1]).get_name(self.origin))
+            self._read_origin(words[1])
         self.read(text, file, depth + 1)
         self.place = place
         self._set_origin(origin)

@@ -1,7 +1,7 @@
 """Split zone files into entries (RFC 1035 section 5.1), and expand ``$GENERATE``."""
 
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import TextIO
 
 DISABLED = "; qdns-disabled: "
@@ -79,6 +79,33 @@ def _parentheses(line: str) -> int:
     return bare.count("(") - bare.count(")")
 
 
+REPEATED_CHARACTERS_MAX = 32_000_000
+"""Limit for the files that are included again, all together."""
+_CHARACTERS_PER_INCLUDE = 1_000
+"""Opening a file takes as long as reading this many characters."""
+
+
+class TooManyIncludes(ValueError):
+    """The same files are included again and again."""
+
+
+class IncludeLimit:
+    """Limits repeated includes. A limit of the depth is not enough: 8 files that include the next 30 times make 30**7."""
+
+    def __init__(self) -> None:
+        self._sizes: dict[str, int] = {}
+        self._repeated = 0
+
+    def read(self, name: str, read_file: Callable[[str], str]) -> str:
+        """Return the text of a file. Raises ``TooManyIncludes`` and the errors of ``read_file``."""
+        self._repeated += self._sizes.get(name, 0)
+        if self._repeated > REPEATED_CHARACTERS_MAX:
+            raise TooManyIncludes("the same files are included too often")
+        text = read_file(name)
+        self._sizes[name] = len(text) + _CHARACTERS_PER_INCLUDE
+        return text
+
+
 GENERATED_MAX = 1_000_000
 """Limit of records from one $GENERATE."""
 WIDTH_MAX = 255
@@ -104,7 +131,7 @@ def read_generate(directive: str) -> tuple[int, Iterator[str]]:
         raise ValueError(f"these are more than {GENERATED_MAX} records: split the range")
     quoted = _QUOTED.fullmatch(words[3])  # in BIND the data is one word, which may be quoted
     owner = words[2]
-    record = quoted[1] + quoted[2] if quoted else words[3]
+    record = quoted[1] + quoted[2].replace('\\"', '"') if quoted else words[3]
     numbers = range(start, stop + 1, step)
     return len(numbers), (
         f"{_fill_template(owner, number)} {_fill_template(record, number)}" for number in numbers

@@ -22,18 +22,11 @@ from node.cli.errors import Failure
 from node.cli.sources import providers
 from node.cli.sources.detect import read_source
 from node.cli.sources.source import SourceOptions
+from tests.support.import_sources import HEAD, SOA, listing, record_set, write
 
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
 
 Records = set[tuple[dns.name.Name, int, dns.rdata.Rdata]]
-SOA = "ns1.example.net. host.example.net. 7 3600 600 604800 60"
-HEAD = f"$TTL 300\n@ SOA {SOA}\n@ NS ns1.example.net.\n"
-
-
-def write(files: dict[str, str]) -> None:
-    for name, text in files.items():
-        Path(name).parent.mkdir(parents=True, exist_ok=True)
-        Path(name).write_text(text)
 
 
 def record(owner: str, ttl: int, type_: str, data: str) -> tuple[dns.name.Name, int, dns.rdata.Rdata]:
@@ -97,6 +90,34 @@ def test_zone_files_are_read_as_by_bind() -> None:
         assert records_of(compiled, "example.org") == ours.exact_records(), text
         compared += 1
     assert compared > 50
+
+
+@pytest.mark.skipif(shutil.which("named-compilezone") is None, reason="needs BIND")
+@pytest.mark.parametrize(
+    "line",
+    [r'$GENERATE 1-1 a TXT "\"v=spf1 ip4:192.0.2.$ -all\""', "a LOC 1 N 4 E 0.29m", "a LOC 1 N 4 E -0.29m"],
+)
+def test_data_is_written_as_by_bind(line: str) -> None:
+    write({"example.org.zone": f"{HEAD}{line}\n"})
+    write({"ours": Import("example.org.zone").preview.files["example.org"]})
+    command = ["named-compilezone", "-q", "-i", "none", "-o", "-", "example.org"]
+    assert subprocess.check_output([*command, "example.org.zone"]) == subprocess.check_output(
+        [*command, "ours"]
+    )
+
+
+def test_origin_that_is_not_ascii_is_a_loss() -> None:
+    write({"example.org.zone": f"{HEAD}$ORIGIN caf\u00e9\nwww A 192.0.2.1\n"})
+    assert ["example.org.zone, line 4"] == [loss.place for loss in Import("example.org.zone").losses]
+
+
+def test_comment_with_a_carriage_return_adds_no_record() -> None:
+    write(
+        {"zones/a.test.zone": f"{HEAD}; old\rwww A 192.0.2.1\n", "zones/b.test.zone": f"{HEAD}; a\r\n; b\r\n"}
+    )
+    result = Import("zones")
+    assert "line 4 has a carriage return" in result.errors["a.test.zone"]
+    assert ["b.test"] == [*result.preview.files]
 
 
 OCTODNS_CONFIG = """\
@@ -218,16 +239,6 @@ def test_missing_octodns(monkeypatch: pytest.MonkeyPatch) -> None:
     result = Import("zones")
     assert "need the package octodns" in result.errors["example.org.yaml"]
     assert ["example.net"] == [*result.preview.files]
-
-
-def record_set(name: str, type_: str, value: str, **policy: object) -> dict[str, object]:
-    return {"Name": name, "Type": type_, "TTL": 60, "ResourceRecords": [{"Value": value}], **policy}
-
-
-def listing(*record_sets: dict[str, object]) -> str:
-    """Return a listing with one record set in each line; the first one is in line 3."""
-    lines = map(json.dumps, (record_set("example.org.", "SOA", SOA), *record_sets))
-    return '{"ResourceRecordSets": [\n' + ",\n".join(lines) + "]}"
 
 
 def test_route53_escapes_of_all_bytes_and_targets_without_a_dot() -> None:

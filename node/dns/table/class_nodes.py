@@ -11,11 +11,17 @@ from node.zone.name import Name
 from node.zone.rrset import ANY, CNAME
 from node.zone.zone import Zone
 
+_CLASS_STEPS = 300
+"""Steps of a ``Budget`` to render and sign a name for one class."""
+
 
 def render_classes(
     renderer: Renderer, view: ClassView, zones: Zones, number: int, zone: Zone, name: Name
 ) -> RenderedNode | None:
-    """Return the block of a name as ``Renderer.node`` does, with variants if classes get other answers."""
+    """Return the block of a name as ``Renderer.node`` does, with variants if classes get other answers.
+
+    Raises ``VariantsRefused``.
+    """
     if (zone.name, name) not in view:
         plain = renderer.plain_node(number, zone, name)
         if plain is not None:
@@ -34,6 +40,8 @@ def render_classes(
         classes = set().union(*classes_by_type.values())
         if CNAME not in classes_by_type:
             types = [*sorted(classes_by_type), ANY]
+    if classes or (zone.name, name) in view.services:
+        renderer.variant_limits.charge(_CLASS_STEPS * (1 + len(classes)))
     variants: dict[int, RenderedNode | None] = {}
     renderer.known_slots.clear()
     for class_number in (0, *sorted(classes)):

@@ -35,6 +35,7 @@ from node.dns.table.render import (
     node_flags,
     unprepared_zone,
 )
+from node.dns.table.variant_limits import CHANGE_STEPS_MAX, TURN_STEPS_MAX, VariantsRefused
 from node.dns.zone_chain import ZoneChain, has_chain
 from node.state.state import Changed
 from node.util.faults import Fault, faults
@@ -107,6 +108,7 @@ class TableWriter:
         self._class_names: dict[int, set[Name]] = {}
         """Names with variants by zone number; the zone itself may not have them."""
         self._renderer = Renderer(payload_bytes, lambda zone: self._cells.get(zone, 0))
+        self._limits = self._renderer.variant_limits
         self._constants = self._renderer.constants(refusal)
         self._source: Zones = {}
         """The newest zones, which answers are rendered from."""
@@ -145,6 +147,11 @@ class TableWriter:
         """Number of names in the table."""
         return self.slots.live
 
+    @property
+    def has_deferred(self) -> bool:
+        """Say whether names wait for ``render_deferred``."""
+        return bool(self._limits.deferred)
+
     def close(self) -> None:
         """Release the memory."""
         self.heap.close()
@@ -161,6 +168,8 @@ class TableWriter:
         ``pause`` may publish newer changes if ``can_write_between`` allows it.
         """
         self._source = zones
+        # If this call comes from ``pause``, the outer one must not get more time from it.
+        outer_steps, self._limits.steps_left = self._limits.steps_left, CHANGE_STEPS_MAX
         stale: Stale = dict.fromkeys(self.postponed)
         self.postponed.clear()
         self._apply_classes(classes, stale)
@@ -187,12 +196,7 @@ class TableWriter:
             self._restructure(vanished, rebuilt, stale, pause)
         for apex, name in itertools.chain(cuts, stale):
             if apex in self._zones:
-                try:
-                    self._refresh(apex, name)
-                except TableFull:
-                    raise  # any zone may have filled it; a new table shows which one does not fit
-                except Exception as error:
-                    self._fail_zone(self._zones[apex], error, pause)
+                self._refresh_or_fail(apex, name, pause)
                 pause()
         for apex in (*hidden, *rebuilt):
             if apex in self._chains:
@@ -205,6 +209,14 @@ class TableWriter:
         if not self.heap.words[layout.WORD_CONSTANTS] and not self._is_withdrawn:
             self.heap.publish(layout.WORD_CONSTANTS, self.heap.put(self._constants))
             self.heap.add_notice()
+        self._limits.steps_left = outer_steps
+        self.heap.advance()
+
+    def render_deferred(self) -> None:
+        """Render a few of the names that ``publish`` left to ``respond``; see ``variant_limits``."""
+        self._limits.steps_left = TURN_STEPS_MAX
+        while self.has_deferred and self._limits.steps_left > 0:
+            self._refresh_or_fail(*self._limits.take_deferred(), lambda: None)
         self.heap.advance()
 
     def can_write_between(self, zones: Zones, changed: Changed | None, names_max: int) -> bool:
@@ -264,6 +276,7 @@ class TableWriter:
 
     def report_failed_zones(self) -> None:
         """Replace the problems that an earlier table has reported with those of this one."""
+        self._limits.report_full_zones()
         faults.end_all(_ZONE_FAILED)
         for _, fault in self._failed.values():
             faults.begin(fault, fault.subject)
@@ -432,6 +445,8 @@ class TableWriter:
         chains = [self._chains.pop(apex) for apex in apexes if apex in self._chains]
         for chain in chains:
             chain.hide()
+        for apex in apexes:
+            self._limits.forget_zone(apex)
         for apex in vanished:
             self._zones.pop(apex, None)
             self._numbers.pop(apex, None)
@@ -480,6 +495,7 @@ class TableWriter:
         fault = Fault(_ZONE_FAILED, "warning", f"the zone {text} is answered slowly: {cause}", text)
         faults.begin(fault, text)
         self._failed[apex] = zone, fault
+        self._limits.forget_zone(apex)
         self._zones.pop(apex, None)
         number, chain = self._numbers.pop(apex, None), self._chains.pop(apex, None)
         if apex in self._cells:  # aliases in other zones may lead to this one's SOA
@@ -540,16 +556,18 @@ class TableWriter:
         self._rows[zone.name] = self._renderer.zone(number, zone)
 
     def _render(self, number: int, zone: Zone, name: Name) -> RenderedNode | None:
-        """Return a name's block; on an internal error ``respond`` answers for the name."""
+        """Return a name's block; on an internal error or beyond a limit ``respond`` answers for the name."""
+        self._limits.begin_name(zone.name, name)
         try:
-            if not self.classes:
-                return self._renderer.node(self._source, number, zone, name)
-            rendered = render_classes(self._renderer, self.classes, self._source, number, zone, name)
+            if self.classes:
+                rendered = render_classes(self._renderer, self.classes, self._source, number, zone, name)
+            else:
+                rendered = self._renderer.node(self._source, number, zone, name)
+        except VariantsRefused:
+            rendered = self._unprepared(number, zone, name)
         except Exception as error:
             self._log_failure(name, error)
-            rendered = self._renderer.unprepared_node(number, zone, name)
-            if rendered is None:
-                rendered = unprepared_class_name(self.classes, number, zone, name)
+            rendered = self._unprepared(number, zone, name)
             self.render_failures += 1
             text = (
                 'some names are answered slowly after an internal error; see "table.render_failed" in its log'
@@ -558,9 +576,14 @@ class TableWriter:
         finally:
             if not can_afford(1):
                 self.postponed.add((zone.name, name))
+        self._limits.end_name(zone.name, name, len(rendered.block) if rendered else 0)
         if rendered is not None and rendered.variants:
             self._class_names.setdefault(number, set()).add(name)
         return rendered
+
+    def _unprepared(self, number: int, zone: Zone, name: Name) -> RenderedNode | None:
+        rendered = self._renderer.unprepared_node(number, zone, name)
+        return rendered or unprepared_class_name(self.classes, number, zone, name)
 
     def _log_failure(self, name: Name, error: Exception) -> None:
         self._logged_failures += 1
@@ -568,6 +591,14 @@ class TableWriter:
             logger.error("table.render_failed", name=to_text(name), exc_info=error)
 
     # --- publishing ------------------------------------------------------------------------------
+
+    def _refresh_or_fail(self, apex: Name, name: Name, pause: Pause) -> None:
+        try:
+            self._refresh(apex, name)
+        except TableFull:
+            raise  # any zone may have filled it; a new table shows which one does not fit
+        except Exception as error:
+            self._fail_zone(self._zones[apex], error, pause)
 
     def _refresh(self, apex: Name, name: Name) -> None:
         """Render a name's block again and publish it."""

@@ -19,6 +19,7 @@ from node.zone.rrset import RRset, make_rrset
 from node.zone.zone import Replacement, Zone, with_changes
 from tests.node.dns.tables import AnswerTable, packet
 from tests.node.dns.zones import view, zones
+from tests.support.dns.classes import Server, by_weight, question
 from tests.support.dns.table import apply_changes, compare, random_changes
 
 pytestmark = pytest.mark.skipif(not is_supported(), reason="the answer table wants Linux on x86-64")
@@ -31,6 +32,7 @@ class WorkerTable:
     def __init__(self, zone_map: dict[Name, Zone]) -> None:
         self.zones = zone_map
         self.index = 1
+        self.timers: list[Callable[[], None]] = []
         self.workers = UdpWorkers(
             SupervisorSettings(Path("/nowhere"), 0), lambda: view(self.zones), lambda *_: None
         )
@@ -43,6 +45,10 @@ class WorkerTable:
     def call_soon_threadsafe(self, function: Callable[..., object], *arguments: object) -> None:
         function(*arguments)
         self.workers._is_stopping = not self.workers._queued
+
+    def call_later(self, _: float, function: Callable[[], None]) -> object:
+        self.timers.append(function)
+        return function
 
     def publish(self, zone_map: dict[Name, Zone], changed: Changed | None) -> None:
         self.index += 1
@@ -96,6 +102,24 @@ def test_small_change_overtakes_large_one(monkeypatch: pytest.MonkeyPatch) -> No
     reader_table = table.reader_table()
     for name, number in (("www.small.", 7), ("h1.large.", 8), ("h2.large.", 1)):
         assert bytes((192, 0, 2, number)) in (reader_table.answer(packet(from_text(name), 1)) or b"")
+
+
+def test_thread_renders_deferred_names_in_turns(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A change counts as shown before that."""
+    labels = [f"s{number}" for number in range(150)]
+    server = Server(*(by_weight(label, "weighted") for label in labels))
+    table = WorkerTable({})
+    table.workers._view = lambda: server.view
+    table.publish(dict(server.view.zones), None)
+    table.run(lambda: None, monkeypatch)
+    reader_table = AnswerTable({})
+    reader_table.use_writer(table.workers._writer)
+    assert ([], 1) == (table.workers._unshown, len(table.timers))
+    assert not all(reader_table.answer(question(label)) for label in labels)
+    while table.timers:
+        table.timers.pop()()
+        table.run(lambda: None, monkeypatch)
+    assert all(reader_table.answer(question(label)) for label in labels)
 
 
 def test_zone_import_is_written_by_thread(monkeypatch: pytest.MonkeyPatch) -> None:

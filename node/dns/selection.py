@@ -76,6 +76,7 @@ def make_rule(service_state: ServiceState, own_sites: tuple[str, ...]) -> Select
     settings = {endpoint.address: (endpoint.weight, endpoint.site) for endpoint in service.endpoints}
     # Fallbacks are published instead of the endpoints, and have equal weights.
     if published_addresses - settings.keys():
+        settings |= {address: (1, "") for address in service.fallback if address in published_addresses}
         settings |= {address: (1, "") for address in service_state.published if address not in settings}
     configured: dict[int, list[Candidate]] = {}
     published: dict[int, list[Candidate]] = {}

@@ -160,10 +160,11 @@ def _select(
     if not published:
         published = _all_down_addresses(service, eligible, last)
     left_out = withdrawn | {address: reason for address, reason in waiting.items() if address not in published}
+    published_set = frozenset(published)
     reasons = tuple(
         (
             endpoint.address,
-            _reason(endpoint.address, verdicts, frozenset(published), left_out, forced_up, fail_open),
+            _reason(endpoint.address, verdicts, published_set, left_out, forced_up, fail_open),
         )
         for endpoint in service.endpoints
     )

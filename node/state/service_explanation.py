@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 
 import msgspec
 
-from node.health.selection import Reason, family_service
+from node.health.selection import Reason, Selection, family_service, split_families
 from node.health.service import Endpoint, Maintenance, Override, Service, alias_target
 from node.health.verdict import evaluate_votes
 from node.state.apply.health_evaluation import ISOLATED, current_selection
@@ -86,6 +86,11 @@ def explain_service(state: State, service_state: ServiceState) -> tuple[Endpoint
     is_whole = votes == sum(len(_voters(state, endpoint)) for endpoint in service_state.service.endpoints)
     # The events are searched for the reason only if a vote is missing.
     cleared = {} if is_whole else _reasons(state, service_state)
+    selections = [
+        current_selection(msgspec.structs.replace(service_state, service=family))
+        for family in split_families(service_state.service)
+    ]
+    selection_of = {address: selection for selection in selections for address, _ in selection.reasons}
     explanations = []
     for endpoint in service_state.service.endpoints:
         published = endpoint.address in service_state.published
@@ -97,7 +102,7 @@ def explain_service(state: State, service_state: ServiceState) -> tuple[Endpoint
             *_operator_lines(service_state, endpoint.address),
             *_verdict_lines(state, service_state, endpoint, states[endpoint.address], cleared),
             *_hold_lines(service_state.service, states[endpoint.address]),
-            *_selection_lines(service_state, endpoint, reason),
+            *_selection_lines(service_state, selection_of[endpoint.address], endpoint, reason),
             *_change_lines(service_state, endpoint.address, reason, states[endpoint.address]),
         )
         explanations.append(EndpointExplanation(endpoint.address, published, reason, lines))
@@ -313,10 +318,12 @@ def _hold_lines(service: Service, endpoint_state: EndpointState) -> Iterator[Lin
 # --- from verdicts to records ---------------------------------------------------------------------
 
 
-def _selection_lines(service_state: ServiceState, endpoint: Endpoint, reason: Reason) -> Iterator[Line]:
-    service = family_service(service_state.service, endpoint.address)
-    selection = current_selection(msgspec.structs.replace(service_state, service=service))
-    if service is service_state.service:
+def _selection_lines(
+    service_state: ServiceState, selection: Selection, endpoint: Endpoint, reason: Reason
+) -> Iterator[Line]:
+    """Explain the selection of the endpoint's family."""
+    service = service_state.service
+    if not service.separate_families:
         is_open = service_state.fail_open
     else:
         is_open = selection.fail_open
@@ -329,7 +336,9 @@ def _selection_lines(service_state: ServiceState, endpoint: Endpoint, reason: Re
     elif selection.down and (selection.down < selection.counted or service.when_down == "auto"):
         yield Line(1, f"fail-open does not apply: {share}")
     if 0 < selection.down == selection.counted and not is_open:
-        yield Line(1, f"every counted endpoint is down: {_when_down(service)}")
+        yield Line(
+            1, f"every counted endpoint is down: {_when_down(family_service(service, endpoint.address))}"
+        )
     if reason == "standby":
         limit = f", at most {service.max_answers} are published" if service.max_answers else ""
         yield Line(1, f"priority {endpoint.priority}, weight {endpoint.weight}, {service.mode}{limit}")

@@ -71,11 +71,9 @@ def get_explain(context: ApiContext, request: Request) -> Response | Compute:
     return compute_explanation(request, lambda: json_response(explanation_row(context, request), index))
 
 
-def compute_explanation(request: Request, work: Callable[[], Response]) -> Response | Compute:
-    """Do the work now, or in a thread if it needs many records or earlier ones."""
-    if request.query.get("at"):
-        return Compute(work, kind="past")
-    return work() if _address(request) is None else Compute(work)
+def compute_explanation(request: Request, work: Callable[[], Response]) -> Compute:
+    """Do the work in a thread: it reads all services, and perhaps all records or earlier ones."""
+    return Compute(work, kind="past" if request.query.get("at") else "rows")
 
 
 def explanation_row(context: ApiContext, request: Request) -> ExplanationRow:

@@ -10,6 +10,7 @@ import structlog
 
 from node.health.hosts import HostState
 from node.probe.host_lookups import HostResult
+from node.state.auto_hints import count_followers
 from node.state.model.command import AddressReport, Command, ReportAddresses
 from node.state.state import State
 from node.zone.name import Name
@@ -68,10 +69,13 @@ class AddressReporter:
     async def _propose_next(self) -> bool:
         """Propose the next reports; return False if the State is up to date."""
         reports: list[AddressReport] = []
+        followers = 0
         for number, fqdn in enumerate(list(self._pending), start=1):
             del self._pending[fqdn]
-            reports += self._iter_new_reports(fqdn)
-            if len(reports) >= REPORTS_MAX:
+            if new_reports := list(self._iter_new_reports(fqdn)):
+                reports += new_reports
+                followers += count_followers(self._state(), fqdn)  # each may cost as much as a report
+            if len(reports) + followers >= REPORTS_MAX:
                 break
             if number % _COMPARED_MAX == 0:
                 await asyncio.sleep(0)

@@ -11,6 +11,7 @@ import structlog
 
 from node.probe.endpoint_probe import EndpointProbe
 from node.probe.isolation import IsolationDetector
+from node.state.auto_hints import count_followers
 from node.state.model.command import CastVotes, ClearVotes, Command, HealthVote
 from node.state.model.command_types import WithdrawnVote, WithdrawVotes
 from node.state.state import Accepted, State
@@ -173,7 +174,7 @@ class Voter:
 
     def _health_votes(self, state: State) -> list[HealthVote]:
         votes: list[HealthVote] = []
-        is_any_held = False
+        is_any_held, followers = False, 0
         replicated = {fqdn: replicated_votes(state, self._node, fqdn) for fqdn in self._services()}
         for probe in list(self._pending):
             if _is_replicated(probe, replicated[probe.fqdn]):
@@ -181,8 +182,9 @@ class Voter:
                 del self._pending[probe]
             elif probe.streak.vote is False and self._isolation.holds_back(probe):
                 is_any_held = True
-            elif len(votes) < VOTES_MAX:
+            elif len(votes) + followers < VOTES_MAX:
                 votes.append(health_vote(probe))
+                followers += count_followers(state, probe.fqdn)  # each may cost as much as a vote
         if is_any_held:
             self._on_held()
         return votes

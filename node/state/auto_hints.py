@@ -63,7 +63,18 @@ def answers_vary(state: State, zone: Name, name: Name) -> bool:
     if service_state is None or service_state.service.zone != zone:
         return False
     service = answering_service(state, service_state).service
-    return service.selection != "all" or service.prefer != "none"
+    if service.selection != "all" or service.prefer != "none":
+        return True
+    # An ALIAS also gets the addresses that classes have at its service.
+    inherited = () if service.fqdn == name else state.whole.class_rrsets.get(service.fqdn, ())
+    return any(row.rrset.type in (A, AAAA) for row in scan(inherited))
+
+
+def count_followers(state: State, fqdn: Name) -> int:
+    """Return how many RRsets with automatic hints change with the addresses of a service."""
+    service_state = state.services.get(fqdn)
+    zone = None if service_state is None else state.zones.get(service_state.service.zone)
+    return 0 if zone is None else len(zone.hint_followers.get(fqdn, ()))
 
 
 def crowded_target(zone: Zone, replacements: list[Replacement]) -> Name | None:

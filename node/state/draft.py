@@ -219,9 +219,10 @@ class Draft:
     def mark_service(self, fqdn: Name) -> None:
         """Record that a service changed."""
         self._services[fqdn] = None
-        service_state = self.state.services.get(fqdn)
-        if service_state is not None:
-            self.refresh_hints(service_state.service.zone, fqdn)
+        old, new = self.base.services.get(fqdn), self.state.services.get(fqdn)
+        # A vote cannot make answers vary, and thousands of votes must not fill in all their hints again.
+        if new is not None and (old is None or old.service is not new.service):
+            self.refresh_hints(new.service.zone, fqdn)
 
     def put_zone(self, zone: Zone, touched: Collection[Name] | None = None) -> None:
         """Put a zone version in which only RRsets at the names ``touched`` may differ, None for any.

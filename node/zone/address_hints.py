@@ -20,6 +20,8 @@ SVCB_TYPES = frozenset({64, 65})
 MARK = b"\x00"
 HINTS_MAX = 16
 """Maximum number of addresses in an automatic hint."""
+RECORDS_MAX, RRSET_BYTES_MAX = 8, 4_096
+"""Limits of an RRset with automatic hints, which each failover of a target rewrites and signs."""
 
 _MANDATORY = 0
 ADDRESS_TYPES = {4: 1, 6: 28}

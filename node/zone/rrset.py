@@ -275,6 +275,12 @@ def size_problem(rrset: RRset) -> str | None:
         return f"there can be only one {type_to_text(rrset.type)} at a name"
     sizes = map(address_hints.largest_size if rrset.type in SVCB_TYPES else len, rrset.rdatas)
     records_bytes = count * _RECORD_HEAD_BYTES + sum(sizes)
+    is_large = count > address_hints.RECORDS_MAX or records_bytes > address_hints.RRSET_BYTES_MAX
+    if rrset.type in SVCB_TYPES and is_large and any(map(address_hints.auto_keys, rrset.rdatas)):
+        return (
+            f"an RRset with automatic hints can hold at most {address_hints.RECORDS_MAX} records and "
+            f"{address_hints.RRSET_BYTES_MAX} bytes, not {count} and {records_bytes}; use fewer or shorter records"
+        )
     if rrset.type == RRSIG:  # a response has only the signatures of one type
         bytes_by_type = Counter[bytes]()
         for rdata in rrset.rdatas:

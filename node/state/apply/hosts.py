@@ -30,6 +30,7 @@ from node.state.apply.health_evaluation import (
     store_service,
     with_retired,
 )
+from node.state.auto_hints import count_followers
 from node.state.draft import Draft
 from node.state.host_targets import (
     CNAME_LOOP,
@@ -62,6 +63,7 @@ PROBLEM_CHARACTERS_MAX = 200
 FOLLOW_STEPS_MAX = LIMITED_STEPS_MAX // 2
 """Steps after which an entry leaves the remaining services to ``ApplySchedule``."""
 _WRITE_STEPS = 100
+_HINT_STEPS = 150
 _SIGNED_WRITE_STEPS = 800
 """Estimated steps to write the records of one service. They are written together, after the evaluations."""
 TOO_DEEP = f"it leads into a loop, or through more than {LEVELS_MAX} levels of services and ALIAS records"
@@ -307,6 +309,7 @@ def follow_changes(draft: Draft) -> Refused | None:
 
 def _iter_changes(draft: Draft, before: State) -> Iterator[Watch]:
     yield from _iter_zone_changes(draft, before)
+    yield from ((name, "name") for name in draft.touched_keys("class_rrsets"))
     for fqdn in draft.changed_services:
         yield from service_changes(fqdn, before.services.get(fqdn), draft.state.services.get(fqdn))
 
@@ -344,6 +347,9 @@ def _refresh_services(draft: Draft, fqdns: set[Name]) -> set[Name]:
         new = draft.state.services[fqdn]
         if new.published_index == draft.index:
             write_steps += _SIGNED_WRITE_STEPS if new.service.zone in draft.state.signing else _WRITE_STEPS
+        if new.published_index == draft.index or _shares_answers(new) or _shares_answers(old):
+            draft.refresh_hints(new.service.zone, fqdn)
+            write_steps += _HINT_STEPS * count_followers(draft.state, fqdn)
         changes = list(service_changes(fqdn, old, new))
         if _shares_answers(new):
             draft.mark_service(fqdn)

@@ -5,10 +5,13 @@ import asyncio
 import pytest
 
 from node.probe.result import ProbeResult
-from node.state.model.command import CastVotes
-from node.state.model.command_types import WithdrawVotes
+from node.state.model.command import CastVotes, ChangeZone, PutZone
+from node.state.model.command_types import PutRRset, WithdrawVotes
 from node.state.service_explanation import explain_service
-from tests.node.probe.virtual_time import REFUSED, SILENT, UNTRIED, UP, World, service, until
+from node.zone.name import from_text
+from node.zone.rrset import make_rrset, rdata_from_input
+from tests.node.probe.virtual_time import REFUSED, SILENT, UNTRIED, UP, ZONE, World, service, until
+from tests.node.state.conftest import SETTINGS
 from tests.support.probe.probers import run_probers
 
 ONE, TWO = "192.0.2.1", "192.0.2.2"
@@ -53,6 +56,24 @@ def test_vote_is_withdrawn_after_untried_probes(before):
     assert VOTE_S - 1 < took_s < VOTE_S + 2.5
     assert {UNTRIED.evidence} == {each.evidence for command in withdrawals(world) for each in command.votes}
     assert len(world.proposed) - count <= 4
+
+
+def test_automatic_hints_count_for_the_size_of_an_entry():
+    """Each vote may rewrite and sign all hints that follow its service."""
+    labels = [f"s{number}" for number in range(12)]
+    world = World(*(service(label, ONE, **OPTIONS) for label in labels))
+    world.do(PutZone(ZONE, SETTINGS))
+    for label in labels:
+        rdatas = [rdata_from_input(65, f"1 {label} ipv4hint=auto", ZONE)]
+        names = [from_text(f"h{number}.{label}", ZONE) for number in range(100)]
+        world.do(ChangeZone(ZONE, tuple(PutRRset(make_rrset(name, 65, 60, rdatas)) for name in names)))
+    world.outcomes = [RuntimeError("no leader")] * 3  # meanwhile all votes become due
+
+    async def script(_):
+        await until(lambda: all(world.votes(label) for label in labels))
+
+    run_probers(world, script)
+    assert 3 == max(len(command.votes) for command in world.proposed if isinstance(command, CastVotes))
 
 
 def test_explain_has_reason_for_missing_vote():

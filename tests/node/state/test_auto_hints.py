@@ -2,8 +2,12 @@
 
 import dns.message
 import dns.rdata
+import dns.update
 import pytest
+from dns.rdataclass import IN
+from dns.rdatatype import RdataType
 
+from node.dns.message import BadRecord, iter_records
 from node.dns.query import parse
 from node.dns.transfer import axfr, ixfr
 from node.health.service import make_alias
@@ -15,10 +19,12 @@ from node.state.changes.audit_log import find_entry
 from node.state.changes.plan import DesiredState, make_plan
 from node.state.changes.undo import plan_undo
 from node.state.model.command import (
+    CastVotes,
     ChangeZone,
     CommitImport,
     DeleteService,
     ExpireLeases,
+    HealthVote,
     LeasePeriod,
     PutService,
     PutZone,
@@ -31,7 +37,7 @@ from node.zone.lease import LeaseKey
 from node.zone.name import from_text
 from node.zone.rrset import SOA, BadRdata, rdata_from_input, rdata_to_text, served_rrset
 from tests.node.state.conftest import SETTINGS, WWW, ZONE, Cluster, rrset, service
-from tests.support.dns.classes import OTHER, Server, put, question
+from tests.support.dns.classes import OFFICE, OTHER, Server, put, question
 from tests.support.state.classes import SIGN, for_class
 from tests.support.state.signing import findings
 
@@ -181,10 +187,13 @@ def test_refusals() -> None:
     cluster = Server().cluster
     many = [PutRRset(rrset(f"n{number}", "HTTPS", "1 www ipv4hint=auto")) for number in range(FOLLOWERS_MAX)]
     assert isinstance(cluster.do(ChangeZone(ZONE, tuple(many))).result, Accepted)
+    nine = [f"{priority} . ipv4hint=auto" for priority in range(1, 10)]
     for command, reason in (
         (put("a", "HTTPS", "1 cdn.example.net. ipv4hint=auto"), "need a target in this zone"),
         (for_class("office", "mail", "HTTPS", AUTO), "records of a class cannot have automatic hints"),
         (put("www", "HTTPS", AUTO), "at most 100 names"),
+        (ChangeZone(ZONE, (PutRRset(rrset("a", "HTTPS", *nine)),)), "at most 8 records"),
+        (put("a", "HTTPS", f"{AUTO} key999={'x' * 4000}"), "4096 bytes"),
     ):
         result = cluster.do(command).result
         assert isinstance(result, Refused)
@@ -210,6 +219,37 @@ def test_hints_of_an_alias_follow_the_service_behind_it() -> None:
     assert WITHOUT_SECOND == answered(server, "a")
     server.do(PutService(service("192.0.2.1", "192.0.2.2", "192.0.2.3", selection="weighted")))
     assert NO_HINTS == answered(server, "a")
+
+
+def test_alias_has_no_hints_while_classes_have_addresses_at_its_service() -> None:
+    inner = make_alias(from_text("b", ZONE), ZONE, "www.example.org", 60)
+    outer = make_alias(from_text("a", ZONE), ZONE, "b.example.org", 60)
+    server = Server(PutService(inner), PutService(outer), put("a", "HTTPS", AUTO), SIGN)
+    server.do(for_class("office", "www", "A", "10.0.0.1"))
+    assert ("10.0.0.1", NO_HINTS) == (server.data("a", OFFICE), answered(server, "a"))
+    server.do(for_class("office", "www", "A"))
+    assert ALL == answered(server, "a")
+
+
+def test_hints_return_when_a_weighted_service_leaves_its_records() -> None:
+    weighted = PutService(service("192.0.2.1", "192.0.2.2", "192.0.2.3", selection="weighted"))
+    alias = make_alias(from_text("a", ZONE), ZONE, "www.example.org", 60)
+    server = Server(weighted, PutService(alias), put("www", "HTTPS", AUTO), put("a", "HTTPS", AUTO))
+    assert NO_HINTS == answered(server) == answered(server, "a")
+    server.do(DeleteService(WWW, keep_records=True))
+    assert ALL == answered(server) == answered(server, "a")
+
+
+def test_vote_without_a_new_verdict_does_not_touch_hints() -> None:
+    vote = CastVotes("ns1", (HealthVote(WWW, "192.0.2.2", False),))
+    assert Server().cluster.do(vote).steps == Server(put("www", "HTTPS", AUTO)).cluster.do(vote).steps
+
+
+def test_mark_is_not_read_from_a_message() -> None:
+    update = dns.update.UpdateMessage("example.org.")
+    update.add("www", 60, dns.rdata.GenericRdata(IN, RdataType.HTTPS, rdata_from_input(HTTPS, AUTO, ZONE)))
+    with pytest.raises(BadRecord):
+        list(iter_records(update.to_wire()))
 
 
 def test_plan_has_no_difference(cluster: Cluster) -> None:

@@ -17,7 +17,7 @@ LEVELS_MAX = 4
 KEEP_MS = 3_600_000
 """Time for which a name that no longer resolves keeps its addresses."""
 SILENT_WAIT_MS = 30_000
-"""Time for which voters that differ wait for those without a report."""
+"""Time for which voters that differ on a new name wait for those without a report."""
 CHANGE_WAIT_MS = 360_000
 """Time for which voters may differ while a target changes. Each looks it up at least every five minutes."""
 NO_ADDRESS = "it does not exist or has no address"
@@ -101,28 +101,33 @@ def agree(host: HostState, voters: Collection[str], at_ms: int, *, is_wait_over:
         return unresolved(host, problem, "majority", at_ms)
     if host.basis != "differing":
         has_silent_voter = len(reports) < len(voters)
-        if has_silent_voter and _is_confirmed(host):
+        if has_silent_voter and _is_confirmed(host) and not host.unresolved_ms:
             return replace(host, disputed_ms=0)  # the addresses are good for as long as a voter finds them
         may_be_changing = host.basis == "majority" and _is_confirmed(host)
-        if (has_silent_voter or may_be_changing) and not is_wait_over:
+        # Later, a voter without a report is dead or cannot look the name up, and waiting would not help.
+        may_be_starting = host.basis == "first" and has_silent_voter
+        if (may_be_starting or may_be_changing) and not is_wait_over:
             return replace(host, disputed_ms=host.disputed_ms or max(1, at_ms))
     return resolved(host, _combine([report.addresses for report in reports], majority), "differing")
 
 
 def _is_confirmed(host: HostState) -> bool:
+    """Return whether a voter still finds what the cluster has: these addresses, or that the name has none."""
+    if host.unresolved_ms:
+        return any(not report.addresses for _, report in host.reports)
     return bool(host.addresses) and any(report.addresses == host.addresses for _, report in host.reports)
 
 
 def _combine(results: Sequence[tuple[str, ...]], majority: int) -> tuple[str, ...]:
-    """Return for each family the addresses that a majority has, or else those of the first voter that has any."""
+    """Return for each family the addresses that a majority has, or else the most frequent result, or the first."""
     combined: list[str] = []
     for is_ipv6 in (False, True):
-        families = [[address for address in result if (":" in address) == is_ipv6] for result in results]
-        if families.count([]) >= majority:
+        families = [tuple(address for address in result if (":" in address) == is_ipv6) for result in results]
+        if families.count(()) >= majority:
             continue
         counts = Counter(address for family in families for address in family)
         common = [address for address, count in counts.items() if count >= majority]
-        combined += common or next(filter(None, families), [])
+        combined += common or max(filter(None, families), key=families.count, default=())
     return limit_addresses(combined) or next(filter(None, results))
 
 

@@ -24,6 +24,8 @@ logger = structlog.get_logger()
 
 VOTE_LEASE_S_MIN = 7.0
 """Minimum seconds for which a silent node keeps its votes. Nodes replace a connection that was silent for 4 s."""
+_SCHEDULE_S_MAX = 2.0
+"""Seconds after which the schedule lets the leader's other tasks have a turn."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +95,13 @@ class LeaderTasks:
         """Start and end scheduled drains and maintenance, and correct times from a clock that was ahead."""
         clock, is_changing = self._cluster.status().clock, True
         now_ms = clock.now_ms()
-        while is_changing and self._has_schedule(now_ms, is_agreed=clock.is_agreed):
+        # A target that keeps changing always leaves work. Silent nodes must lose their votes all the same.
+        end_s = self._monotonic_s() + _SCHEDULE_S_MAX
+        while (
+            is_changing
+            and self._monotonic_s() < end_s
+            and self._has_schedule(now_ms, is_agreed=clock.is_agreed)
+        ):
             outcome = await self._cluster.propose(ApplySchedule(now_ms), actor=node, reason="scheduled")
             result = outcome.result if isinstance(outcome, Committed) else None
             is_changing = isinstance(result, Accepted) and result.changed

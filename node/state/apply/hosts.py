@@ -297,8 +297,8 @@ def follow_changes(draft: Draft) -> Refused | None:
             # A name that gets its first record, or loses its last, can change where a wildcard applies.
             stale |= _find_watchers(draft.state, _iter_zone_changes(draft, before))
         waiting = draft.state.stale_services
-        if any(fqdn not in waiting for fqdn in scan(stale)):
-            draft.update(stale_services=waiting.update(dict.fromkeys(stale)))
+        if postponed := {fqdn: draft.index for fqdn in scan(stale) if fqdn not in waiting}:
+            draft.update(stale_services=waiting.update(postponed))
         for fqdn, key, old, new in list(_iter_changed_hosts(draft)):
             _report_host(draft, draft.state.services[fqdn], key, old, new)
     try_charge(budget.steps)
@@ -330,10 +330,10 @@ def _find_watchers(state: State, changes: Iterable[Watch]) -> set[Name]:
 def _refresh_services(draft: Draft, fqdns: set[Name]) -> set[Name]:
     """Refresh services and those that they affect, inner ones first. Return those that the budget leaves over."""
     waiting = set(fqdns)
-    queue = sorted(_queue_item(draft.state, fqdn) for fqdn in waiting)
+    queue = sorted(_queue_item(draft, fqdn) for fqdn in waiting)
     write_steps = 0
     while queue and can_afford(write_steps):
-        _, fqdn = heapq.heappop(queue)
+        _, _, fqdn = heapq.heappop(queue)
         waiting.remove(fqdn)
         if fqdn in draft.state.stale_services:
             draft.update(stale_services=draft.state.stale_services.delete(fqdn))
@@ -350,14 +350,17 @@ def _refresh_services(draft: Draft, fqdns: set[Name]) -> set[Name]:
             changes.append((fqdn, "name"))
         for watcher in _find_watchers(draft.state, changes) - waiting:
             waiting.add(watcher)
-            heapq.heappush(queue, _queue_item(draft.state, watcher))
+            heapq.heappush(queue, _queue_item(draft, watcher))
     charge(write_steps if waiting else 0)  # so that the caller stops, too
     return waiting
 
 
-def _queue_item(state: State, fqdn: Name) -> tuple[int, Name]:
+def _queue_item(draft: Draft, fqdn: Name) -> tuple[int, int, Name]:
+    """Those that have waited longest come first: a target that keeps changing must not hold up other services."""
+    state = draft.state
     hosts = state.services[fqdn].hosts if fqdn in state.services else {}
-    return max((host.levels for host in hosts.values()), default=0), fqdn
+    levels = max((host.levels for host in hosts.values()), default=0)
+    return state.stale_services.get(fqdn, draft.index), levels, fqdn
 
 
 def _shares_answers(service_state: ServiceState) -> bool:

@@ -182,8 +182,8 @@ def apply_schedule(draft: Draft, command: ApplySchedule) -> Result:
     if draft.state.evaluate_from is not None:
         update_voters(draft, draft.state.evaluate_from)
         return draft.accepted()
-    if draft.state.stale_services:
-        draft.stale_services.update(heapq.nsmallest(SCHEDULED_MAX, draft.state.stale_services))
+    stale = draft.state.stale_services
+    draft.stale_services.update(heapq.nsmallest(SCHEDULED_MAX, stale, key=lambda fqdn: (stale[fqdn], fqdn)))
     correct_future_tokens(draft, command.now_ms)
     for fqdn in due_services(draft.state, command.now_ms):
         _correct_future_times(draft, fqdn, command.now_ms)

@@ -6,6 +6,7 @@ from dataclasses import replace
 import msgspec
 import pytest
 import structlog.testing
+from immutables import Map
 
 from node.cluster.leader_tasks import LeaderTasks, LeaderTaskSettings
 from node.state.model.command import (
@@ -68,6 +69,24 @@ def test_votes_of_unreachable_node_are_cleared_after_lease(clock: Clock) -> None
     asyncio.run(tasks.run_once())
     asyncio.run(tasks.run_once())
     assert (*before, ClearVotes("ns2")) == log.proposed
+
+
+def test_endless_schedule_does_not_keep_the_votes_of_an_unreachable_node(clock: Clock) -> None:
+    class BusyLog(FakeLog):
+        async def propose(self, command: Command, *, actor: str = "", reason: str = "") -> Outcome:
+            assert len(self.proposed) < 100
+            outcome = await super().propose(command)
+            self.state = msgspec.structs.replace(self.state, stale_services=Map({WWW: self.state.index}))
+            clock.now_s += 1
+            return outcome
+
+    log = BusyLog(replace(LEADER, peers=(replace(PEER, last_contact_s=60.0), replace(PEER, name="ns3"))))
+    for command in (SEED, CastVotes("ns2", (HealthVote(WWW, "192.0.2.1", False),))):
+        asyncio.run(log.propose(command))
+    tasks = leader_tasks(log, clock)
+    for _ in range(5):
+        asyncio.run(tasks.run_once())
+    assert ClearVotes("ns2") in log.proposed
 
 
 def test_refused_seed_is_repeated_after_state_change(clock: Clock) -> None:

@@ -25,6 +25,7 @@ from node.state.model.command import (
     DeleteZone,
     ExpireLeases,
     LeasePeriod,
+    Member,
     PutZone,
     ReportAddresses,
     RestorePieces,
@@ -133,8 +134,38 @@ def test_an_old_report_does_not_freeze_a_changing_target(aliased):
     aliased.report(APEX, ns2=TWO, ns3=THREE)
     assert aliased.answer(APEX) == ONE
     aliased.report(APEX, ns1=None)
-    assert due_services(aliased.state, aliased.now_ms + 30_000)
-    aliased.wait(30)
+    assert aliased.answer(APEX) == TWO
+
+
+def test_voters_that_differ_on_a_new_name_wait_for_a_silent_one(cluster):
+    cluster.do(alias(APEX, LB, first_addresses=((LB, (ONE,)),)))
+    cluster.report(APEX, ns2=TWO, ns3=THREE)
+    cluster.wait(29)
+    assert cluster.answer(APEX) == ONE
+    assert due_services(cluster.state, cluster.now_ms + 1000)
+    cluster.wait(1)
+    assert cluster.answer(APEX) == TWO
+
+
+def test_a_dead_voter_does_not_delay_a_target_that_differs_by_site(aliased):
+    aliased.report(APEX, ns1=THREE)
+    aliased.do(ClearVotes("ns3"))
+    aliased.report(APEX, ns2=TWO)
+    assert aliased.answer(APEX) == THREE
+
+
+def test_a_liar_changes_nothing_while_an_unresolved_name_comes_back(aliased):
+    aliased.agree(APEX, "")
+    aliased.report(APEX, ns1=LIE, ns2=TWO)  # the resolver of ns3 still has NXDOMAIN in its cache
+    aliased.wait(300)
+    assert aliased.answer(APEX) == ONE
+    aliased.report(APEX, ns3=TWO)
+    assert aliased.answer(APEX) == TWO
+
+
+def test_a_liar_does_not_outvote_two_of_five_that_agree(aliased):
+    aliased.state = replace(aliased.state, members=(*aliased.state.members, Member("ns4"), Member("ns5")))
+    aliased.report(APEX, ns1=LIE, ns4=THREE, ns5=THREE, ns2=TWO, ns3=TWO)
     assert aliased.answer(APEX) == TWO
 
 
@@ -513,6 +544,23 @@ def test_services_of_others_neither_block_a_tenant_nor_appear_in_its_audit_entry
         cluster.wait(1)
     assert not cluster.state.stale_services
     assert {cluster.answer(name) for name in names} == {ONE}
+
+
+def test_a_busy_tenant_does_not_keep_the_services_of_others_waiting(cluster):
+    sign(cluster)
+    cluster.do(alias(ORIGIN, LB))
+    cluster.do(alias("zzzzzzzz.example.com", ORIGIN))
+    names = [f"a{number}.example.org" for number in range(190)]
+    cluster.do(BatchCommand(tuple(alias(name, WWW) for name in names)))
+    cluster.do(BatchCommand(tuple(alias(f"b{name}", LB) for name in names)))
+    reports = [AddressReport(from_text(name), LB, (ONE,)) for name in (ORIGIN, *(f"b{name}" for name in names))]
+    for node in ("ns1", "ns2"):
+        cluster.do(ReportAddresses(node, tuple(reports)))
+    assert cluster.answer("zzzzzzzz.example.com") == ""
+    for number in range(6):
+        cluster.do(record(WWW, "A", f"192.0.2.{number}"), tenant=(ORG,))
+        cluster.wait(1)
+    assert cluster.answer("zzzzzzzz.example.com") == ONE
 
 
 # --- history and backups --------------------------------------------------------------------------

@@ -54,7 +54,7 @@ async def add_first_addresses(
     loop = asyncio.get_running_loop()
     deadline_s = loop.time() + DEADLINE_S
     is_admin = identity.has_scope("cluster:admin")
-    lookups = await _look_up_all(context, changes)
+    lookups = await _look_up_all(context, changes, is_limited=not is_admin)
     # The zones of the same write will answer for their names, which no resolver knows yet.
     new_zones = {zone for step in steps for zone in step.own_zones() if zone not in state.zones}
     warnings, refusals = [], []
@@ -64,7 +64,12 @@ async def add_first_addresses(
             not is_admin or step.is_limited or (not isinstance(step, PutEndpoint) and bool(step.limited))
         )
         results = {
-            name: context.prober.lookups.derive_result(lookups[name], service.fqdn, is_limited=is_limited)
+            name: context.prober.lookups.derive_result(
+                lookups[name],
+                service.fqdn,
+                is_limited=is_limited,
+                is_redirected=name not in host_names(service),
+            )
             for name in names
         }
         first.setdefault(position, {}).update(
@@ -115,10 +120,12 @@ def _iter_new_names(
                 yield _NewNames(position, step, service, names)
 
 
-async def _look_up_all(context: ApiContext, changes: list[_NewNames]) -> dict[str, HostLookup]:
+async def _look_up_all(
+    context: ApiContext, changes: list[_NewNames], *, is_limited: bool
+) -> dict[str, HostLookup]:
     """Look up each name once. Those that do not get their turn within the deadline have an error."""
     lookups = {
-        name: HostLookup(from_text(name), change.service.zone, error="the lookup took too long")
+        name: HostLookup(from_text(name), change.service.zone, is_limited, error="the lookup took too long")
         for change in changes
         for name in change.names
     }

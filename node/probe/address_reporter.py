@@ -4,6 +4,7 @@ Nothing is remembered about what was sent. So a report that a new leader or a re
 """
 
 import asyncio
+from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 
 import structlog
@@ -20,7 +21,7 @@ REPORTS_MAX = 250
 PAUSE_S = 1.0
 """Minimum seconds between two proposals."""
 WITHDRAW_AFTER_S = 180.0
-"""Seconds of failing lookups after which this node's old result no longer counts against those of the others."""
+"""Seconds of failing lookups after which this node's old result ends, even if no voter contradicts it."""
 _COMPARED_MAX = 250
 """Number of services that are compared before other tasks get a turn."""
 
@@ -68,7 +69,7 @@ class AddressReporter:
     async def _propose_next(self) -> bool:
         """Propose the next reports; return False if the State is up to date."""
         reports: list[AddressReport] = []
-        for number, fqdn in enumerate(list(self._pending), start=1):
+        for number, fqdn in enumerate(self._pending_in_turns(), start=1):
             del self._pending[fqdn]
             reports += self._iter_new_reports(fqdn)
             if len(reports) >= REPORTS_MAX:
@@ -83,13 +84,30 @@ class AddressReporter:
             self.compare(report.fqdn for report in reports)
         return True
 
+    def _pending_in_turns(self) -> list[Name]:
+        """Return the pending services with their zones taking turns, so that a busy zone does not hold up others."""
+        services = self._state().services
+        counts: Counter[Name | None] = Counter()
+        turns = {}
+        for fqdn in self._pending:
+            zone = services[fqdn].service.zone if fqdn in services else None
+            counts[zone] += 1
+            turns[fqdn] = counts[zone]
+        return sorted(turns, key=turns.__getitem__)
+
     def _iter_new_reports(self, fqdn: Name) -> Iterator[AddressReport]:
         stored = self._state().services.get(fqdn)
         if stored is None:
             return
         for name, host in {host.lookup: host for host in stored.hosts.values() if host.lookup}.items():
             result, report = self._result_of(fqdn, host), dict(host.reports).get(self._node)
-            if result.failing_s >= WITHDRAW_AFTER_S and report is not None:
+            # An old result that others contradict may hold up a change, or be published for a CDN.
+            is_contradicted = len({other.addresses for _, other in host.reports}) > 1
+            if (
+                report is not None
+                and result.error
+                and (is_contradicted or result.failing_s >= WITHDRAW_AFTER_S)
+            ):
                 yield AddressReport(fqdn, name, None)
             elif result.error or result.addresses is None:
                 continue

@@ -7,6 +7,7 @@ addresses that it may reach, and a name that leads back to the service gives it 
 import asyncio
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
+from itertools import islice
 from typing import Literal, NamedTuple
 from weakref import WeakValueDictionary
 
@@ -25,7 +26,12 @@ from node.zone.rrset import AAAA, A
 INTERVAL_S_MIN, INTERVAL_S_MAX = 10.0, 300.0
 TIMEOUT_S = 4.0
 LOOKUPS_MAX = 64
-"""Maximum number of names of each ``_Queue`` that are looked up at once. One zone gets half of that."""
+"""Maximum number of names of each ``_Queue`` that are looked up at once. One zone gets half of that.
+
+Limited clients have as many again, so that their names cannot delay those of administrators.
+"""
+_LOOP_NAMES_MAX = 64
+"""Maximum number of names that are searched for a loop, the nearest first."""
 _COMPARE_S = 60.0
 """Seconds after which an unchanged answer is passed on again: other services may have closed a loop through it."""
 _CONTRADICTION_S = 2 * INTERVAL_S_MAX
@@ -57,6 +63,8 @@ class HostLookup:
     name: Name
     zone: Name
     """The zone whose share of the lookups it uses: that of its first service."""
+    is_limited: bool = False
+    """Whether only limited clients have asked for it."""
     services: set[Name] = field(default_factory=set)
     families: dict[int, RotationFilter] = field(default_factory=dict)
     """By record type. A family is missing until it has had a result."""
@@ -129,7 +137,9 @@ class HostLookups:
         """The keys of ``_hosts`` that each service uses."""
         self._failing: dict[str, None] = {}
         """Names whose last two lookups failed; a single failure is no problem of the node."""
-        self._slots: WeakValueDictionary[tuple[_Queue, Name | None], asyncio.Semaphore] = WeakValueDictionary()
+        self._slots: WeakValueDictionary[tuple[_Queue, bool, Name | None], asyncio.Semaphore] = (
+            WeakValueDictionary()
+        )
 
     def __len__(self) -> int:
         return len(self._hosts)
@@ -156,8 +166,9 @@ class HostLookups:
             names = set()
             if stored is not None and stored.hosts and self._is_voter:
                 names = self._names[fqdn] = {host.lookup for host in stored.hosts.values() if host.lookup}
-                for name in names - before:
-                    self._add(name, fqdn, stored.service.zone)
+                for host in stored.hosts.values():
+                    if host.lookup:
+                        self._add(host.lookup, fqdn, stored.service.zone, is_limited=host.is_limited)
                 self._on_result((fqdn,))
             for name in before - names:
                 self._remove(name, fqdn)
@@ -181,15 +192,18 @@ class HostLookups:
         # After a restart, a family that fails at once has the addresses that this node or the cluster had before.
         own_report = dict(stored.reports).get(self._node)
         former = stored.addresses if own_report is None else own_report.addresses
-        return self.derive_result(host, fqdn, former, is_limited=stored.is_limited)
+        return self.derive_result(
+            host, fqdn, former, is_limited=stored.is_limited, is_redirected=bool(stored.names)
+        )
 
     # --- schedule ----------------------------------------------------------------------------------
 
-    def _add(self, name: str, fqdn: Name, zone: Name) -> None:
+    def _add(self, name: str, fqdn: Name, zone: Name, *, is_limited: bool) -> None:
         if name not in self._hosts:
-            self._hosts[name] = HostLookup(from_text(name), zone)
+            self._hosts[name] = HostLookup(from_text(name), zone, is_limited)
             self._tasks[name] = asyncio.create_task(self._follow(name, self._hosts[name]))
         self._hosts[name].services.add(fqdn)
+        self._hosts[name].is_limited &= is_limited
 
     def _remove(self, name: str, fqdn: Name) -> None:
         self._hosts[name].services.remove(fqdn)
@@ -220,7 +234,7 @@ class HostLookups:
 
     async def run(self, host: HostLookup, timeout_s: float) -> float:
         """Wait for a free slot, and look up both families within ``timeout_s`` each. Return the time of the next lookup."""
-        async with self._slot(host.queue, host.zone), self._slot(host.queue, None):
+        async with self._slot(host, host.zone), self._slot(host, None):
             started_s = self._clock_s()
             ipv4, ipv6 = await self._ask(host, timeout_s)
         host.update(ipv4, ipv6, self._clock_s())
@@ -246,17 +260,26 @@ class HostLookups:
         host.no_ipv6_until_s = self._clock_s() + min(ipv6.ttl_s, INTERVAL_S_MAX) if lacks_ipv6 else 0.0
         return ipv4, ipv6
 
-    def _slot(self, queue: _Queue, zone: Name | None) -> asyncio.Semaphore:
-        """Return the limit of a queue for one zone, or for all together."""
+    def _slot(self, host: HostLookup, zone: Name | None) -> asyncio.Semaphore:
+        """Return the limit of a name's queue for one zone, or for all together."""
         count = LOOKUPS_MAX if zone is None else LOOKUPS_MAX // 2
-        return self._slots.setdefault((queue, zone), asyncio.Semaphore(count))
+        return self._slots.setdefault((host.queue, host.is_limited, zone), asyncio.Semaphore(count))
 
     # --- results -----------------------------------------------------------------------------------
 
     def derive_result(
-        self, host: HostLookup, fqdn: Name, former: tuple[str, ...] = (), *, is_limited: bool
+        self,
+        host: HostLookup,
+        fqdn: Name,
+        former: tuple[str, ...] = (),
+        *,
+        is_limited: bool,
+        is_redirected: bool,
     ) -> HostResult:
-        """Return what a name gives a service. ``former`` has the addresses for a family that has had no result."""
+        """Return what a name gives a service. ``former`` has the addresses for a family that has had no result.
+
+        ``is_redirected``: a CNAME, DNAME or delegation of our zones led to the name. A limited client may have set that.
+        """
         addresses: list[str] = []
         for type_, is_ipv6 in ((A, False), (AAAA, True)):
             if type_ in host.families:
@@ -266,6 +289,8 @@ class HostLookups:
         is_conclusive = len(host.families) == 2 or (bool(host.families) and bool(addresses))
         if is_limited:  # a name with forbidden addresses must look like one that does not exist
             addresses = [address for address in addresses if self._egress.refusal(address, 0) is None]
+        elif is_redirected:
+            addresses = [address for address in addresses if not self._egress.is_denied(address)]
         if self._leads_back(host, fqdn):
             result = HostResult((), f"its CNAME records lead back to {plain(fqdn)}")
         elif host.is_loop and not is_limited:
@@ -282,18 +307,22 @@ class HostLookups:
         A resolver sees no loop there, as the service answers with addresses. These would confirm themselves forever.
         """
         state = self._state()
-        waiting, visited = [host.name, *host.cnames], set()
-        while waiting:
-            name = waiting.pop()
+        names = list(dict.fromkeys((host.name, *host.cnames)))
+        for name in islice(names, _LOOP_NAMES_MAX):  # the list grows
             service = name if name in state.services else find_target(state, plain(name), None).service
             if fqdn in (name, service):
                 return True
-            if service is None or service in visited:
+            if service is None:
                 continue
-            visited.add(service)
             for inner in state.services[service].hosts.values():
-                if inner.service is not None:
-                    waiting.append(inner.service)
-                elif inner.lookup in self._hosts:
-                    waiting += (self._hosts[inner.lookup].name, *self._hosts[inner.lookup].cnames)
+                if len(names) >= _LOOP_NAMES_MAX:
+                    break
+                names += [further for further in self._next_names(inner) if further not in names]
         return False
+
+    def _next_names(self, stored: HostState) -> tuple[Name, ...]:
+        """Return the names from which a host name gets its addresses."""
+        if stored.service is not None:
+            return (stored.service,)
+        host = self._hosts.get(stored.lookup)
+        return () if host is None else tuple(dict.fromkeys((host.name, *host.cnames)))

@@ -27,6 +27,7 @@ _SPECIAL = {
 _NAT64 = ip_network("64:ff9b::/96")
 _CACHED_ADDRESSES_MAX = 16_384
 _ANY_PORT = 9
+_DENIED = "in [egress] deny"
 _HINT = "an administrator can permit it in [egress] allow"
 
 
@@ -38,7 +39,7 @@ class EgressPolicy:
         rules: dict[Network, str] = {}
         for kind, networks in _SPECIAL.items():
             rules |= dict.fromkeys(map(ip_network, networks.split()), kind)
-        rules |= dict.fromkeys(deny, "in [egress] deny")
+        rules |= dict.fromkeys(deny, _DENIED)
         rules |= dict.fromkeys(allow, "")
         self._allowed_hosts = {
             network.network_address
@@ -77,6 +78,10 @@ class EgressPolicy:
             if not address.is_loopback and address not in self._allowed_hosts:
                 return f"{host} is an address of a node; an administrator can list it in [egress] allow"
         return None
+
+    def is_denied(self, host: str) -> bool:
+        """Return whether the operator's own ``deny`` forbids an IP address."""
+        return any(self._find_rule(address) == _DENIED for address in _destinations(host))
 
     def _search_rules(self, address: Address) -> str:
         """Return what a forbidden address is, else an empty text."""

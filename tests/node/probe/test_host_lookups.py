@@ -3,17 +3,19 @@
 import asyncio
 from ipaddress import ip_network
 from itertools import pairwise
+from unittest.mock import Mock
 
 from msgspec.structs import replace
 
 from node.config.schema import ChecksTable
 from node.health.check import NO_CHECK, Check, Part
 from node.health.service import Endpoint
+from node.probe import address_reporter, host_lookups
 from node.probe.host_lookups import LOOKUPS_MAX
 from node.probe.host_probe import with_host
 from node.probe.prober import Prober
 from node.probe.resolver import Answer
-from node.state.model.command import ClearVotes, DeleteService, PutZone, ReportAddresses
+from node.state.model.command import AddressReport, ClearVotes, DeleteService, PutZone, ReportAddresses
 from node.state.model.zone_settings import ZoneSettings
 from node.state.state import addresses_of
 from node.util.egress import EgressPolicy
@@ -25,6 +27,7 @@ from tests.node.probe.virtual_time import REFUSED, SILENT, UNTRIED, ZONE, World,
 from tests.support.probe.http_servers import OK, recording
 from tests.support.probe.probers import probe_times, run_probers
 from tests.support.probe.resolvers import HANGS, SERVFAIL, StubResolver
+from tests.support.state.hosts import record
 
 LB = "lb.example.net"
 WWW = from_text("www.example.test")
@@ -149,6 +152,19 @@ def test_failing_resolver_changes_no_address_and_is_a_problem():
     run_probers(world, script, resolver=resolver)
 
 
+def test_hanging_voter_does_not_hold_up_a_target_that_differs_by_voter():
+    world, resolver = World(alias()), resolving("192.0.2.1")
+
+    async def script(_):
+        for node, address in (("ns2", "192.0.2.2"), ("ns3", "192.0.2.3")):
+            world.do(ReportAddresses(node, (AddressReport(WWW, LB, (address,)),)))
+        await until(lambda: addresses(world) == ("192.0.2.1",))
+        resolver.fail(LB, HANGS)
+        await until(lambda: addresses(world) == ("192.0.2.2",), limit_s=20)
+
+    run_probers(world, script, "ns1", resolver=resolver)
+
+
 def test_failing_family_keeps_its_addresses_also_after_a_restart():
     world, resolver = World(alias(), nodes=ONE), resolving("192.0.2.1", "2001:db8::1")
     run_for(5, world, resolver)
@@ -185,6 +201,20 @@ def test_hanging_names_do_not_delay_a_working_one():
 
     run_probers(world, script, resolver=resolver)
     assert LOOKUPS_MAX <= resolver.running_max <= 2 * LOOKUPS_MAX + 2
+
+
+def test_many_reports_of_one_zone_do_not_delay_another_zone(monkeypatch):
+    monkeypatch.setattr(address_reporter, "REPORTS_MAX", 5)
+    world, resolver = World(*(alias(f"a{number}") for number in range(100)), nodes=ONE), resolving("192.0.2.1")
+    resolver.put("cdn.test", "192.0.2.2")
+    other = from_text("other.test")
+
+    async def script(_):
+        await until(lambda: reports(world))
+        world.put(replace(alias(target="cdn.test"), fqdn=other, zone=other))
+        await until(lambda: ("192.0.2.2",) in reports(world), limit_s=3)
+
+    run_probers(world, script, resolver=resolver)
 
 
 def test_rotating_pool_is_reported_rarely():
@@ -231,6 +261,47 @@ def test_limited_client_cannot_tell_an_internal_name_from_a_missing_one():
     assert visible("a", "db.corp.test") == visible("b", "no.corp.test")
     assert (("192.0.2.1",), ("10.0.0.2",)) == (addresses(world), addresses(world, "admin", "db.corp.test"))
     assert {"192.0.2.1"} == {address for *_, address in world.probed}
+
+
+def test_cname_in_our_zones_does_not_make_an_alias_of_an_administrator_reveal_an_internal_name():
+    world, resolver = World(alias("www", "hop.example.test"), nodes=ONE), resolving("10.0.0.1", "127.0.0.1")
+    world.do(PutZone(ZONE, SETTINGS))
+    world.do(record("hop.example.test", "CNAME", f"{LB}."))
+    run_for(5, world, resolver, egress=EgressPolicy(deny=[ip_network("10.0.0.0/8")]))
+    assert [("127.0.0.1",)] == reports(world)
+
+
+def test_search_for_loops_has_a_limit(monkeypatch):
+    targets = [f"h{number}.test" for number in range(30)]
+    world, resolver = World(alias(), service("pool", *targets, check=NO_CHECK), nodes=ONE), StubResolver()
+    resolver.put(LB, "192.0.2.1", cnames=(from_text("pool.example.test"),))
+    for target in targets:
+        resolver.put(target, "192.0.2.1", cnames=tuple(from_text(f"c{hop}.{target}") for hop in range(16)))
+    searches = Mock(wraps=host_lookups.find_target)
+
+    async def script(prober):
+        await until(lambda: addresses(world))
+        monkeypatch.setattr(host_lookups, "find_target", searches)
+        return prober.lookups.result(WWW, world.state.services[WWW].hosts[LB])
+
+    assert ("192.0.2.1",) == run_probers(world, script, resolver=resolver).addresses
+    assert 0 < searches.call_count <= 100
+
+
+def test_hanging_names_of_limited_clients_do_not_delay_a_new_name_of_an_administrator():
+    world, resolver = World(nodes=ONE), resolving("192.0.2.1")
+    for number in range(200):
+        zone = from_text(f"tenant{number % 4}.test")
+        resolver.fail(f"h{number}.test", HANGS)
+        hanging = replace(alias(target=f"h{number}.test"), fqdn=from_text(f"h{number}", zone), zone=zone)
+        world.put(hanging, is_limited=True)
+
+    async def script(_):
+        await asyncio.sleep(1)
+        world.put(alias())
+        await until(lambda: addresses(world), limit_s=1.5)
+
+    run_probers(world, script, resolver=resolver)
 
 
 def test_rebinding_does_not_reach_a_forbidden_address():

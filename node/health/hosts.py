@@ -123,11 +123,12 @@ def _combine(results: Sequence[tuple[str, ...]], majority: int) -> tuple[str, ..
     combined: list[str] = []
     for is_ipv6 in (False, True):
         families = [tuple(address for address in result if (":" in address) == is_ipv6) for result in results]
-        if families.count(()) >= majority:
+        if families.count(()) >= majority:  # also if all are empty, as a majority has reported
             continue
         counts = Counter(address for family in families for address in family)
         common = [address for address, count in counts.items() if count >= majority]
-        combined += common or max(filter(None, families), key=families.count, default=())
+        frequencies = Counter(family for family in families if family)
+        combined += common or frequencies.most_common(1)[0][0]
     return limit_addresses(combined) or next(filter(None, results))
 
 

@@ -23,9 +23,10 @@ from node.state.model.command import (
 )
 from node.state.model.command_types import SetMaintenance
 from node.state.node_tags import NodeTags
+from node.state.state import Accepted
 from node.zone.name import from_text
 from raft.clocks import ClockStatus
-from raft.proposal import NotCommitted, Outcome
+from raft.proposal import Committed, NotCommitted, Outcome
 from tests.node.state.conftest import SETTINGS, WWW, service
 from tests.support.cluster.fake_log import LEADER, PEER, SEED, Clock, FakeLog
 
@@ -75,10 +76,10 @@ def test_endless_schedule_does_not_keep_the_votes_of_an_unreachable_node(clock: 
     class BusyLog(FakeLog):
         async def propose(self, command: Command, *, actor: str = "", reason: str = "") -> Outcome:
             assert len(self.proposed) < 100
-            outcome = await super().propose(command)
+            await super().propose(command)
             self.state = msgspec.structs.replace(self.state, stale_services=Map({WWW: self.state.index}))
             clock.now_s += 1
-            return outcome
+            return Committed(self.state.index, Accepted(self.state.index, changed=True))
 
     log = BusyLog(replace(LEADER, peers=(replace(PEER, last_contact_s=60.0), replace(PEER, name="ns3"))))
     for command in (SEED, CastVotes("ns2", (HealthVote(WWW, "192.0.2.1", False),))):

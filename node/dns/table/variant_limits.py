@@ -32,8 +32,8 @@ class VariantLimits:
         """The size in bytes of each block with variants, by zone and name."""
         self._zone_bytes: dict[Name, int] = {}
         self._crowded_out: dict[Name, dict[Name, None]] = {}
-        """The names that wait until their zone has room, by zone."""
-        self._has_time = self._has_room = True
+        """The names that wait until their zone needs less memory, by zone."""
+        self._has_time = self._has_memory = True
         self._has_variants = False
 
     def begin_name(self, zone: Name, name: Name) -> None:
@@ -45,19 +45,19 @@ class VariantLimits:
             self._zone_bytes[zone] -= self._sizes[zone].pop(name, 0)
         _discard(self.deferred, zone, name)
         self._has_time = self.steps_left > 0
-        self._has_room = self._zone_bytes.get(zone, 0) < ZONE_BYTES_MAX
+        self._has_memory = self._zone_bytes.get(zone, 0) < ZONE_BYTES_MAX
         self._has_variants = False
 
     def charge(self, steps: int) -> None:
         """Count work on variants. Raises ``VariantsRefused``."""
         self._has_variants = True
-        if not (self._has_time and self._has_room):
+        if not (self._has_time and self._has_memory):
             raise VariantsRefused
         self.steps_left -= steps
 
     def end_name(self, zone: Name, name: Name, block_bytes: int) -> None:
         """Note the new block of a name, or that the name must be rendered again."""
-        if self._has_variants and not self._has_room:
+        if self._has_variants and not self._has_memory:
             self._crowded_out.setdefault(zone, {})[name] = None
             _report_full(zone)
             return

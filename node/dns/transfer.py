@@ -4,7 +4,9 @@ A zone version never changes, so a transfer is consistent however long it takes.
 serials, so a secondary may transfer from any of them.
 """
 
+from collections import Counter
 from collections.abc import Iterable, Iterator
+from itertools import groupby
 
 from node.dns.message import pack_stream
 from node.dns.query import Query
@@ -53,13 +55,27 @@ def _zone_records(zone: Zone, soa: RRset) -> Iterator[RRset]:
 def _change_records(deltas: tuple[Delta, ...], soa: RRset) -> Iterator[RRset]:
     """Yield each change as the old SOA, removed records, the new SOA, added records (RFC 1995 section 4)."""
     yield soa
-    for delta in deltas:
+    for _, of_entry in groupby(deltas, lambda delta: delta.index):
+        delta = _condense(list(of_entry))
         removed, added = _served_rrsets(delta.removed), _served_rrsets(delta.added)
         yield from _select_soa(delta.removed)
         yield from _missing_records(removed, added)
         yield from _select_soa(delta.added)
         yield from _missing_records(added, removed)
     yield soa
+
+
+def _condense(deltas: list[Delta]) -> Delta:
+    """Return the changes of one log entry as one change (RFC 1995 section 5).
+
+    A secondary may serve each version that it gets. If an ALIAS replaces an A record, the version between has no address.
+    """
+    if len(deltas) == 1:
+        return deltas[0]
+    removed = Counter(rrset for delta in deltas for rrset in delta.removed)
+    added = Counter(rrset for delta in deltas for rrset in delta.added)
+    first, last = deltas[0], deltas[-1]
+    return Delta(first.serial_from, last.serial_to, last.index, tuple(removed - added), tuple(added - removed))
 
 
 def _served_rrsets(rrsets: Iterable[RRset]) -> list[RRset]:

@@ -5,6 +5,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from node.health.selection import SERVICE_TYPES
 from node.state import snapshot
 from node.state.apply.push_targets import TARGET
 from node.state.changes import comparison
@@ -37,7 +38,7 @@ def comparable(state: State, managed: set[bytes]) -> dict[tuple[object, ...], ob
     for name, zone in state.zones.items():
         result["zone", name] = True
         for each in zone.iter_rrsets():
-            if each.type != SOA and not (each.type in (1, 28) and each.name in managed):
+            if each.type != SOA and not (each.type in SERVICE_TYPES and each.name in managed):
                 result["rrset", name, each.name, each.type] = each
     result |= {("service", fqdn): each.service for fqdn, each in state.services.items()}
     return result | {("target", name): each.spec for name, each in state.targets.items()}

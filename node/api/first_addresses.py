@@ -6,6 +6,7 @@ The dispatcher does this for every command, after it has checked the client's ri
 import asyncio
 import contextlib
 from collections.abc import Iterable, Iterator, Mapping
+from itertools import islice
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -15,7 +16,7 @@ from node.api.http.http_types import Identity
 from node.api.http.problem_details import Problem
 from node.health.service import Service, host_names
 from node.probe.host_lookups import HostLookup, HostResult
-from node.state.apply.aliases import alias_service, iter_written_aliases
+from node.state.apply.aliases import LIMITED_ALIASES_MAX, alias_service, iter_written_aliases
 from node.state.host_targets import names_to_look_up
 from node.state.model.command import BatchCommand, Command, PutEndpoint, PutService, RecordsCommand
 from node.state.model.token_scopes import whole_zones
@@ -44,10 +45,12 @@ async def add_first_addresses(
 ) -> tuple[Command, list[str]]:
     """Return the command with the addresses of its new host names, and a warning for each name without any.
 
-    Raises ``Problem`` for a loop, and if a name that has addresses now would lose them.
+    Raises ``Problem`` for a loop, for too many ALIAS records, and if a name that has addresses now would lose them.
     """
     steps = list(command.steps) if isinstance(command, BatchCommand) else [command]
     state, own_zones = context.state().whole, whole_zones(identity.scopes)
+    if identity.has_small_budget:
+        _require_few_aliases(state, steps)
     changes = list(_iter_new_names(state, steps, own_zones))
     if not changes:
         return command, []
@@ -97,6 +100,19 @@ async def add_first_addresses(
     for position, addresses in first.items():
         steps[position] = replace(steps[position], first_addresses=tuple(addresses.items()))
     return replace(command, steps=tuple(steps)) if isinstance(command, BatchCommand) else steps[0], warnings
+
+
+def _require_few_aliases(state: State, steps: list[Command]) -> None:
+    """Raise ``Problem`` before thousands of names are looked up for a change that its budget would refuse."""
+    aliases = (
+        alias
+        for step in steps
+        if isinstance(step, RecordsCommand)
+        for alias in iter_written_aliases(state, step)
+    )
+    if next(islice(aliases, LIMITED_ALIASES_MAX, None), None) is not None:
+        detail = f"this client can add or change at most {LIMITED_ALIASES_MAX} ALIAS records at once"
+        raise Problem("invalid", detail, "add them in several changes or imports, or ask an administrator")
 
 
 def _iter_new_names(

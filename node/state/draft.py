@@ -334,6 +334,7 @@ class Draft:
         self.deleted.add(name)
         self.changed_zones[name] = None
         self.note_aliases(before, Zone(name, 0))
+        self.end_imports(name)
         self.update(zones=self.state.zones.delete(name))
         for owner in sorted(owner for owner in scan(self.state.class_rrsets) if owner.endswith(name)):
             rrsets = self.state.class_rrsets[owner]
@@ -535,6 +536,12 @@ class Draft:
         imports = self.state.imports
         self.update(imports=imports.delete(id_) if staged is None else imports.set(id_, staged))
 
+    def end_imports(self, zone: Name) -> None:
+        """Forget the imports of a zone that is deleted or promoted. Its serial would not show that their copies are stale."""
+        imports = scan(self.state.imports)
+        for id_ in sorted(id_ for id_, staged in imports.items() if staged.zone.name == zone):
+            self.put_import(id_, None)
+
     def finish(self, result: Result) -> Applied:
         """Return the new State with its events, or the old one if the command was refused.
 
@@ -614,7 +621,8 @@ def _name_servers(zone: Zone) -> set[Name]:
 def services_in(draft: Draft, zone: Name) -> list[Name]:
     """Return the names of the services in a zone, in any order. If it had none, only this entry can have added some."""
     services = draft.state.services
-    had_any = (zone, "services") in draft.base.usage or (zone, "aliases") in draft.base.usage
+    before = draft.base.zones.get(zone)
+    had_any = (zone, "services") in draft.base.usage or (before is not None and bool(before.aliases))
     fqdns = services if had_any else draft.changed_services
     candidates = filter(None, map(services.get, scan(fqdns)))
     return [candidate.service.fqdn for candidate in candidates if candidate.service.zone == zone]

@@ -32,6 +32,7 @@ _PROBLEMS: dict[str, tuple[Severity, str]] = {
     "dnssec.ds_missing": ("warning", "dnssec.ds_seen"),
     "dnssec.time_set_back": ("warning", ""),
     "zone.refresh_failed": ("warning", "zone.refreshed"),
+    "zone.aliases_disabled": ("warning", ""),
     "zone.expired": ("critical", "zone.refreshed"),
     "notification.failed": ("warning", ""),
     "notification.abandoned": ("warning", ""),

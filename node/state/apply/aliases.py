@@ -13,6 +13,7 @@ import msgspec
 
 from node.health.service import Service, canonical_endpoint, is_host_name, make_alias
 from node.state.apply import services
+from node.state.apply.health_evaluation import format_some
 from node.state.draft import Draft
 from node.state.host_targets import names_to_look_up
 from node.state.model.command import (
@@ -25,11 +26,17 @@ from node.state.model.command import (
     RecordsCommand,
 )
 from node.state.model.command_types import AddRdatas, PutRRset
+from node.state.model.secondary_types import PromoteZone
 from node.state.state import Accepted, Refused, Result, State, is_alias
-from node.zone.budget import scan
+from node.zone.budget import charge, scan
 from node.zone.name import Name, plain, to_text
 from node.zone.rrset import AAAA, ALIAS, CNAME, A, RRset
 from node.zone.zone import Replacement
+
+LIMITED_ALIASES_MAX = 400
+"""Maximum ALIAS records that one change of a client with a small budget adds or changes. More would exceed it."""
+_DELETION_STEPS = 60
+"""Steps to delete an ALIAS, in addition to those that its service charges."""
 
 
 class _Author(NamedTuple):
@@ -55,7 +62,7 @@ def alias_service(zone: Name, alias: RRset) -> Service | None:
 
 
 def iter_written_aliases(state: State, command: RecordsCommand) -> Iterator[RRset]:
-    """Yield the enabled ALIAS records that a command writes; for an import, all that the zone will have."""
+    """Yield the enabled ALIAS records that a command adds or changes."""
     rrsets: Iterable[RRset] = ()
     if isinstance(command, PutZone):
         rrsets = command.rrsets
@@ -64,7 +71,11 @@ def iter_written_aliases(state: State, command: RecordsCommand) -> Iterator[RRse
     elif isinstance(command, CommitImport) and command.id in state.imports:
         copy = state.imports[command.id].zone
         rrsets = copy.aliases.values() if copy.name == command.zone else ()
-    return (rrset for rrset in rrsets if rrset.type == ALIAS and rrset.rdatas and not rrset.disabled)
+    zone = state.zones.get(command.zone)
+    for rrset in rrsets:
+        is_enabled_alias = rrset.type == ALIAS and rrset.rdatas and not rrset.disabled
+        if is_enabled_alias and (zone is None or zone.aliases.get(rrset.name) != rrset):
+            yield rrset
 
 
 def refuse_service_command(draft: Draft, command: Command) -> Refused | None:
@@ -81,7 +92,8 @@ def refuse_service_command(draft: Draft, command: Command) -> Refused | None:
 def update_services(draft: Draft, command: Command, result: Accepted) -> Result:
     """Create, change and delete the services of the ALIAS records that a command changed; return its final result."""
     changes, draft.changed_aliases = draft.changed_aliases, {}
-    first_event, author = draft.event_count, _read_author(command)
+    first_event, author = draft.event_count, _read_author(command, changes)
+    unusable: dict[Name, list[RRset]] = {}
     # Deletions come first, so that no new ALIAS takes its addresses from one that goes.
     for zone, name in sorted(changes, key=lambda key: (changes[key][1] is not None, key)):
         before, after = changes[zone, name]
@@ -89,27 +101,60 @@ def update_services(draft: Draft, command: Command, result: Accepted) -> Result:
             refusal = _delete_service(draft, zone, name)
         else:
             refusal = _put_service(draft, author, zone, before, after)
+            if isinstance(command, PromoteZone):
+                # Nobody can correct a secondary zone whose primary is lost, so no ALIAS may prevent its promotion.
+                _allow_loop(draft, name)
+                if refusal is not None:
+                    unusable.setdefault(zone, []).append(after)
+                continue
         if refusal is not None:
             return refusal
     # The event of the zone tells what happened.
     draft.drop_events(first_event, lambda event: not event.kind.startswith("endpoint."))
+    for zone, aliases in unusable.items():
+        _disable(draft, zone, aliases)
     draft.make_later_changes()
     if result.serial is not None and isinstance(command, RecordsCommand):
         return draft.accepted(draft.state.zones[command.zone].serial)  # the addresses have moved it again
     return result
 
 
-def _read_author(command: Command) -> _Author:
+def _read_author(command: Command, changes: Iterable[tuple[Name, Name]]) -> _Author:
     if isinstance(command, RecordsCommand):
         return _Author(command.is_limited, frozenset(command.limited), dict(scan(command.first_addresses)))
-    # Other commands bring an ALIAS only by promoting a secondary zone. Its foreign primary counts as limited.
-    return _Author(True, frozenset(), {})
+    # Other commands bring an ALIAS only by promoting a secondary zone. Its foreign primary counts as limited,
+    # although an administrator sends the command.
+    return _Author(True, frozenset(name for _, name in changes), {})
+
+
+def _allow_loop(draft: Draft, name: Name) -> None:
+    """Let the service of an ALIAS report a loop as an unresolved name, instead of refusing the entry."""
+    draft.defined_services.pop(name, None)
+    draft.stale_services.add(name)
+
+
+def _disable(draft: Draft, apex: Name, aliases: list[RRset]) -> None:
+    """Disable ALIAS records that have no service. No answer changes, so the serial and its signature stay."""
+    zone = draft.state.zones[apex]
+    disabled = [
+        Replacement(alias.name, ALIAS, msgspec.structs.replace(alias, disabled=True)) for alias in aliases
+    ]
+    after = draft.next_version(zone, disabled, zone.serial)
+    draft.put_zone(
+        draft.with_serial(after, zone.serial, tuple(zone.history)), {alias.name for alias in aliases}
+    )
+    draft.changed_aliases.clear()
+    text, names = to_text(apex), format_some([plain(alias.name) for alias in aliases])
+    draft.add_event(
+        "zone.aliases_disabled", text, f"{names}: enable each ALIAS to see why it cannot work", zone=text
+    )
 
 
 def _delete_service(draft: Draft, apex: Name, name: Name) -> Refused | None:
     present = draft.state.services.get(name)
     if present is None or present.service.zone != apex:
         return None  # the ALIAS was in a secondary zone
+    charge(_DELETION_STEPS)
     zone = draft.state.zones.get(apex)
     result = services.delete_service(draft, DeleteService(name))
     # The command has removed the addresses of the ALIAS already. What is there now has replaced them, and stays.

@@ -16,7 +16,7 @@ from node.state.model.command import ChangeZone, ExpireLeases, LeasePeriod
 from node.state.model.command_base import applies
 from node.state.model.command_types import AddRdatas, LeaseRequest, Prerequisite, PutRRset
 from node.state.shares import fits_share
-from node.state.state import Lease, Refused, Result, describe_owner, is_read_only
+from node.state.state import Lease, Refused, Result, describe_owner, is_alias, is_read_only
 from node.zone.budget import can_afford, charge, scan
 from node.zone.lease import SUBTREE, LeaseKey, without_record
 from node.zone.name import Name, is_within, to_text
@@ -220,6 +220,8 @@ def _request_problem(draft: Draft, zone_name: Name, request: LeaseRequest) -> Re
 def _find_service(draft: Draft, key: LeaseKey) -> Name | None:
     """Return a service whose records the lease would remove, or None."""
     if key.type != SUBTREE:
+        if (key.zone, key.name) in draft.changed_aliases and not is_alias(draft.state, key.name):
+            return None  # this command deletes the ALIAS, and its service follows
         return key.name if key.name in draft.state.services and key.type in _MANAGED else None
     services = (
         fqdn

@@ -111,11 +111,15 @@ Amount = tuple[Name, str, int]
 
 
 def zone_size(zone: Zone | None) -> dict[str, int]:
-    """Return the ``records`` and ``bytes`` of a zone version."""
+    """Return the ``records``, ``bytes`` and ``aliases`` of a zone version."""
     if zone is None:
-        return {"records": 0, "bytes": 0}
+        return {"records": 0, "bytes": 0, "aliases": 0}
     names = len(zone.nodes) - len(zone.nsec3_owners)
-    return {"records": zone.record_count, "bytes": zone.byte_count + NAME_BYTES * names}
+    return {
+        "records": zone.record_count,
+        "bytes": zone.byte_count + NAME_BYTES * names,
+        "aliases": len(zone.aliases),
+    }
 
 
 def zone_usage(state: State, zone: Name) -> dict[str, int]:
@@ -172,8 +176,7 @@ def _iter_amounts(
     """Yield what these services, leases, records of classes and secondary zones use, if they exist."""
     for service_state in filter(None, map(state.services.get, fqdns)):
         if is_alias(state, service_state.service.fqdn):
-            yield service_state.service.zone, "aliases", 1
-            continue
+            continue  # ``zone_size`` counts its record
         yield service_state.service.zone, "services", 1
         yield service_state.service.zone, "endpoints", len(service_state.endpoints)
     for key in leases:
@@ -236,6 +239,7 @@ def _surely_fits(state: State, name: Name) -> bool:
     return (
         (name, "bytes") not in state.usage
         and zone.record_count <= limits["records"]
+        and len(zone.aliases) <= limits["aliases"]
         and zone.byte_count + NAME_BYTES * len(zone.nodes) <= limits["bytes"]
     )
 

@@ -235,6 +235,7 @@ def promote_zone(draft: Draft, command: PromoteZone) -> Result:
         draft.put_row("secondary_zones", name, None)
         draft.put_zone(draft.state.zones[name], ())
         draft.note_aliases(Zone(name, 0), draft.state.zones[name])  # they had no effect so far
+        draft.end_imports(name)
         _add_event(draft, "zone.promoted", name, f"serial {draft.state.zones[name].serial}")
     return delete_zone(draft, DeleteZone(command.zone)) if secondary.spec.is_catalog else draft.accepted()
 

@@ -18,9 +18,9 @@ from node.state.model.zone_settings import apex_rrsets
 from node.state.state import Refused, Result, StagedImport, describe_owner, is_signed_elsewhere
 from node.util.text import pluralize
 from node.zone.address_hints import SVCB_TYPES
-from node.zone.budget import charge
+from node.zone.budget import charge, scan
 from node.zone.name import Name, to_text
-from node.zone.rrset import GENERATED_TYPES, SOA, RRset, is_same, type_to_text
+from node.zone.rrset import AAAA, GENERATED_TYPES, SOA, A, RRset, is_same, type_to_text
 from node.zone.zone import Delta, Replacement, Zone, new_zone, with_serial
 
 IMPORTS_MAX = 5_000
@@ -110,7 +110,9 @@ def commit(draft: Draft, command: CommitImport) -> Result:
     if zone is None:
         return _create(draft, command, staged)
     rebased = _rebase(draft, zone, staged)
-    return rebased if isinstance(rebased, Refused) else _replace(draft, command, zone, rebased)
+    if isinstance(rebased, Refused):
+        return rebased
+    return _replace(draft, command, zone, _with_alias_addresses(draft, zone, rebased))
 
 
 def _create(draft: Draft, command: CommitImport, staged: StagedImport) -> Result:
@@ -188,6 +190,21 @@ def _rebase(draft: Draft, zone: Zone, staged: StagedImport) -> Zone | Refused:
     return draft.next_version(
         staged.zone, with_hints(draft.state, staged.zone, replacements), staged.zone.serial
     )
+
+
+def _with_alias_addresses(draft: Draft, zone: Zone, copy: Zone) -> Zone:
+    """Return the copy with the addresses of each ALIAS that stays: one part may delete it, and another add it again."""
+    if copy.aliases is zone.aliases:
+        return copy
+    replacements = [
+        Replacement(name, type_, zone.get(name, type_))
+        for name in sorted(scan(copy.aliases, 3))
+        for type_ in (A, AAAA)
+        if name in zone.aliases and copy.get(name, type_) != zone.get(name, type_)
+    ]
+    if not replacements:
+        return copy
+    return draft.next_version(copy, with_hints(draft.state, copy, replacements), copy.serial)
 
 
 def _deltas_since(zone: Zone, serial: int) -> tuple[Delta, ...] | None:

@@ -1,6 +1,7 @@
 """ALIAS records in the APIs."""
 
 import time
+from typing import Any
 
 import pytest
 
@@ -64,6 +65,19 @@ def test_a_token_for_one_name(cluster: FakeCluster) -> None:
 
     assert (200, 403) == (put("app.example.org"), put("shop.example.org"))
     assert cluster.state.services[from_text("app.example.org")].hosts["www.example.org"].is_limited
+
+
+def test_a_large_import_of_a_limited_client_is_refused(cluster: FakeCluster) -> None:
+    api = with_token(cluster, "records:write zone=example.org", "read zone=example.org")
+
+    def put(count: int) -> Any:
+        lines = ["@ 60 NS ns.example.net.", *(f"h{number} 60 ALIAS www" for number in range(count))]
+        return api.put("/v1/zones/example.org/file", content="\n".join(lines), headers=bearer())
+
+    assert "at most 400 ALIAS records" in put(1_200).json()["detail"]
+    assert {SHOP} == set(cluster.state.zones[ZONE].aliases)
+    for count in (300, 600):  # those that the zone has do not count
+        assert (200, count) == (put(count).status_code, len(cluster.state.zones[ZONE].aliases))
 
 
 def test_it_is_no_service(api: Api) -> None:

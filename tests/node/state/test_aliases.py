@@ -9,8 +9,10 @@ from node.dns.transfer import axfr, ixfr
 from node.health.service import Endpoint
 from node.push.desired_rrsets import desired_rrsets
 from node.state import snapshot
+from node.state.apply.health_evaluation import names_without_records
 from node.state.apply.push_targets import TARGET
 from node.state.apply.quotas import zone_usage
+from node.state.apply.secondary_zones import SECONDARY_ZONE
 from node.state.changes.plan import DesiredState, make_plan
 from node.state.model.command import (
     BatchCommand,
@@ -34,12 +36,14 @@ from node.state.model.command_types import (
     SetOverrides,
     Target,
 )
-from node.state.state import is_alias
+from node.state.model.secondary_types import FinishRefresh, PromoteZone, SecondaryZone
+from node.state.state import Accepted, Refused, is_alias
 from node.zone.check import check_zone
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
-from node.zone.rrset import AAAA, ALIAS, ANY, CNAME, NSEC, SOA, A, rdata_to_text
+from node.zone.rrset import AAAA, ALIAS, ANY, CNAME, DNSKEY, NSEC, RRSIG, SOA, A, RRset, rdata_to_text
 from tests.node.dns.tables import AnswerTable, packet
+from tests.node.dns.validator import validate
 from tests.node.dns.zones import ask, lines, query
 from tests.node.state.conftest import SETTINGS, WWW, ZONE, Cluster, rrset, service
 from tests.support.state import signing
@@ -169,9 +173,124 @@ def test_import_in_parts(aliased: Cluster) -> None:
     assert {WWW, ZONE} == set(aliased.state.services)
 
 
+def test_an_import_that_writes_an_alias_again_keeps_its_addresses(aliased: Cluster) -> None:
+    accept(
+        aliased,
+        StageImport("id", ZONE, 0, (DeleteRRset(SHOP, ALIAS),)),
+        StageImport("id", ZONE, 1, (PutRRset(TO_LB), PutRRset(rrset("new", "TXT", "x")))),
+        CommitImport(ZONE, "id", 2),
+    )
+    assert ["198.51.100.1", "2001:db8::1"] == addresses(aliased)
+
+
+def test_an_import_ends_with_its_zone(aliased: Cluster) -> None:
+    serial = aliased.state.zones[ZONE].serial
+    soa = aliased.state.zones[ZONE].get(ZONE, SOA)
+    accept(aliased, StageImport("id", ZONE, 0, ()), DeleteService(WWW), DeleteZone(ZONE))
+    accept(aliased, PutZone(ZONE, SETTINGS, (soa,)))
+    assert serial == aliased.state.zones[ZONE].serial
+    assert "import the zone again" == aliased.do(CommitImport(ZONE, "id", 1)).result.hint
+
+
+def test_the_quota_holds_for_the_parts_of_an_import(cluster: Cluster) -> None:
+    accept(cluster, quota(aliases=1), StageImport("id", ZONE, 0, (PutRRset(TO_LB),)))
+    assert "2 aliases" in refusal(cluster, StageImport("id", ZONE, 1, (PutRRset(rrset("a", "ALIAS", "www")),)))
+
+
+def test_a_leased_address_replaces_an_alias(aliased: Cluster) -> None:
+    lease = LeaseRequest(LeaseKey(ZONE, SHOP, A), 60)
+    accept(aliased, ChangeZone(ZONE, (DeleteRRset(SHOP, ALIAS), PutRRset(STATIC)), leases=(lease,)))
+    assert (["192.0.2.80"], [lease.key]) == (addresses(aliased), list(aliased.state.leases))
+
+
+def transfer(cluster: Cluster, *rrsets: RRset) -> Refused | Accepted:
+    """Make the zone a secondary zone, and let its primary send these records."""
+    accept(cluster, DeleteService(WWW), DeleteZone(ZONE))
+    accept(cluster, SECONDARY_ZONE.put(SecondaryZone(ZONE, ("192.0.2.53:53",))))
+    return cluster.do(FinishRefresh(ZONE, cluster.state.index, 1, 7, tuple(map(PutRRset, rrsets)))).result
+
+
+@pytest.mark.parametrize(
+    "rrsets",
+    [
+        (TO_LB, STATIC),
+        (TO_LB, rrset("shop", "NS", "ns.example.net.")),
+        (replace(TO_LB, ttl=30 * 86_400),),
+        (rrset("shop", "ALIAS", "192.0.2.1."),),
+        (TO_LB, signing.signed().zone.get(ZONE, RRSIG), signing.signed().zone.get(ZONE, DNSKEY)),
+    ],
+    ids=["address", "delegation", "ttl", "target", "signed"],
+)
+def test_promotion_disables_an_alias_that_cannot_work(cluster: Cluster, rrsets: tuple[RRset, ...]) -> None:
+    assert isinstance(transfer(cluster, *rrsets), Accepted)
+    before = addresses(cluster)
+    applied = cluster.do(PromoteZone(ZONE))
+    assert isinstance(applied.result, Accepted), applied.result
+    zone = cluster.state.zones[ZONE]
+    assert (True, 7, before) == (zone.get(SHOP, ALIAS).disabled, zone.serial, addresses(cluster))
+    assert not cluster.state.services
+    (event,) = [event for event in applied.changed.events if event.kind == "zone.aliases_disabled"]
+    assert "shop.example.org" in event.text
+
+
+def test_a_loop_does_not_prevent_promotion(cluster: Cluster) -> None:
+    transfer(cluster, rrset("shop", "ALIAS", "a"), rrset("a", "ALIAS", "shop"))
+    accept(cluster, PromoteZone(ZONE))
+    assert "loop" in cluster.state.services[SHOP].hosts["a.example.org"].problem
+
+
+def test_a_former_primary_does_not_read_other_zones(cluster: Cluster) -> None:
+    internal = from_text("internal.example")
+    accept(cluster, PutZone(internal, SETTINGS, (replace(STATIC, name=internal),)))
+    transfer(
+        cluster,
+        rrset("shop", "ALIAS", "internal.example."),
+        rrset("a", "ALIAS", "b"),
+        rrset("b", "A", "192.0.2.2"),
+    )
+    accept(cluster, PromoteZone(ZONE))
+    assert ([], ["192.0.2.2"]) == (addresses(cluster), addresses(cluster, from_text("a", ZONE)))
+
+
+def test_the_quota_holds_for_a_primary(cluster: Cluster) -> None:
+    accept(cluster, quota(aliases=0))
+    assert isinstance(transfer(cluster, TO_LB), Refused)
+
+
 def test_snapshots_and_backups(aliased: Cluster) -> None:
     assert is_alias(snapshot.load(snapshot.dump(aliased.state)), SHOP)
     assert is_alias(restored(aliased.state), SHOP)
+
+
+@pytest.mark.parametrize("nsec3", [False, True])
+@pytest.mark.parametrize(("owner", "asked"), [("@", "@"), ("a.b", "a.b"), ("a.b", "b"), ("*.b", "any.b")])
+def test_an_alias_without_addresses_gives_a_signed_nodata(owner: str, asked: str, nsec3: bool) -> None:
+    cluster = signing.signed(nsec3=nsec3)
+    accept(cluster, change(PutRRset(rrset(owner, "ALIAS", "none.example.net."))))
+    signer = cluster.state.signing[ZONE].signer(ZONE, signing.KEYRING)
+    table = AnswerTable(
+        {ZONE: signer.with_served_rrsets(cluster.zone, (), names_without_records(cluster.state)[ZONE])}
+    )
+
+    def respond(name: Name, type_: int) -> dns.message.Message:
+        return dns.message.from_wire(table.answer(packet(name, type_, edns=1232, dnssec=True)))
+
+    name, keys = from_text(asked, ZONE), respond(ZONE, DNSKEY).answer[0]
+    for type_ in (A, AAAA, ALIAS):
+        response = respond(name, type_)
+        assert "nodata" == validate(response, response.question[0].name, type_, keys.name, keys, signing.TIME_S)
+        assert "TYPE65401" not in "".join(map(str, response.authority))
+
+
+def test_a_secondary_never_gets_a_version_without_addresses(cluster: Cluster) -> None:
+    accept(cluster, change(PutRRset(STATIC), *signing.many(20)))  # a smaller zone is sent as a whole
+    serial = cluster.state.zones[ZONE].serial
+    accept(cluster, change(DeleteRRset(SHOP, A), PutRRset(TO_LB)))
+    zone = cluster.state.zones[ZONE]
+    (data,) = ixfr(parse(query("example.org. AXFR")), zone, zone.get(ZONE, SOA), serial)
+    records = [records[0] for records in dns.message.from_wire(data, xfr=True).answer]
+    texts = [record.serial if record.rdtype == SOA else record.address for record in records]
+    assert [zone.serial, serial, "192.0.2.80", zone.serial, "198.51.100.1", "2001:db8::1", zone.serial] == texts
 
 
 def test_dns_never_shows_the_record() -> None:

@@ -41,8 +41,7 @@ class Cluster(conftest.Cluster):
 
 def findings(zone: Zone, now_s: int = TIME_S) -> list[str]:
     nodes = {
-        name: {each.type: each for each in node.rrsets if not each.disabled}
-        for name, node in zone.nodes.items()
+        name: {each.type: each for each in node.rrsets if each.is_served} for name, node in zone.nodes.items()
     }
     names = {name: types for name, types in nodes.items() if types}
     return [str(each) for each in SignatureCheck(names, zone.name, now_s, 100_000).findings(lambda: None)]

@@ -50,8 +50,9 @@ def compare(
     Addresses of services, serials, signatures, leases and sessions are not compared.
     Raises ``msgspec.DecodeError`` for invalid pieces.
     """
-    service_names = {*before.services, *after.services}
-    yield from _compare_zones(_zone_rows(pieces_before, service_names), _zone_rows(pieces_after, service_names))
+    rows_before = _zone_rows(pieces_before, before.services)
+    rows_after = _zone_rows(pieces_after, after.services)
+    yield from _compare_zones(rows_before, rows_after)
     yield from _compare_tables("zone", _serial_policies(before), _serial_policies(after), str)
     yield from _compare_tables("service", _services(before), _services(after), _service_text)
     if before.service_defaults != after.service_defaults:

@@ -32,13 +32,13 @@ def compare(before: State, after: State) -> list[comparison.Difference]:
     return list(comparison.compare(before, after, dump(before), dump(after)))
 
 
-def comparable(state: State, managed: set[bytes]) -> dict[tuple[object, ...], object]:
+def comparable(state: State) -> dict[tuple[object, ...], object]:
     """Return everything that can differ, by kind and name."""
     result: dict[tuple[object, ...], object] = {}
     for name, zone in state.zones.items():
         result["zone", name] = True
         for each in zone.iter_rrsets():
-            if each.type != SOA and not (each.type in SERVICE_TYPES and each.name in managed):
+            if each.type != SOA and not (each.type in SERVICE_TYPES and each.name in state.services):
                 result["rrset", name, each.name, each.type] = each
     result |= {("service", fqdn): each.service for fqdn, each in state.services.items()}
     return result | {("target", name): each.spec for name, each in state.targets.items()}
@@ -51,8 +51,7 @@ def test_state_differences(first_commands: list[Command], second_commands: list[
         first.do(command)
     for command in second_commands:
         second.do(command)
-    managed = {*first.state.services, *second.state.services}
-    before, after = comparable(first.state, managed), comparable(second.state, managed)
+    before, after = comparable(first.state), comparable(second.state)
     expected = sorted(
         (str(key[0]), "removed" if key not in after else "added" if key not in before else "changed")
         for key in before | after
@@ -67,6 +66,13 @@ def test_no_differences_after_restore(history: list[Command]) -> None:
     for command in history:
         before.do(command)
     assert [] == compare(before.state, restore(before.state).state)
+
+
+def test_records_in_place_of_a_service_are_a_difference() -> None:
+    first, second = seeded(), seeded()
+    second.do(DeleteService(WWW, keep_records=True))
+    differences = {(difference.kind, difference.change) for difference in compare(first.state, second.state)}
+    assert {("service", "removed"), ("rrset", "added")} == differences
 
 
 def test_votes_are_not_compared() -> None:

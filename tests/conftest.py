@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 import structlog
 from hypothesis import HealthCheck, settings
+from hypothesis.internal.conjecture import providers
 
 from node.util.faults import faults
 from raft.event_loop import EventLoop
@@ -33,7 +34,11 @@ structlog.configure(
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Build the compiled DNS reader before the test processes start."""
+    """Build the compiled DNS reader before the test processes start, and make generated examples repeatable."""
+    if config.getoption("hypothesis_profile") != "fuzz":
+        # Hypothesis mixes the constants of all imported modules into its examples. They would depend on the
+        # tests that ran earlier in the same process, and a failure could not be repeated.
+        providers._get_local_constants = lambda: providers._local_constants
     if not hasattr(config, "workerinput"):
         build(only_if_changed=True)
 

@@ -1,14 +1,14 @@
 """NOTIFY to the name servers in a zone's NS records (RFC 1996 section 2.3).
 
 Any client that writes records chooses these addresses, and so does the primary of a secondary zone. So the egress policy
-applies, a zone has few targets, and the node sends at a limited rate from one socket for each address family. The zones
+applies, a zone has few targets, and the node sends at a limited rate from one socket for each source address. The zones
 take turns with one message each. A new change comes before the repetitions of any zone.
 """
 
 import asyncio
 import socket
 from collections import OrderedDict
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple
@@ -148,12 +148,13 @@ class NameServerNotifier:
         is_leader: Callable[[], bool],
         egress: EgressPolicy,
         timing: Callable[[], Timing],
+        listen: Sequence[ListenAddress] = (),
     ) -> None:
         self._state = state
         self._is_leader = is_leader
         self._egress = egress
         self._timing = timing
-        self._requester = Requester()
+        self._requester = Requester(listen)
         self._unfinished: dict[Name, dict[ListenAddress, _Notification]] = {}
         self._count = 0
         self._changes = _Queue()

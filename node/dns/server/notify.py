@@ -49,6 +49,8 @@ class NotifySettings:
     also: tuple[str, ...] = ()
     own_addresses: frozenset[str] = frozenset()
     """IP addresses of the cluster's nodes, which need no NOTIFY."""
+    listen: tuple[ListenAddress, ...] = ()
+    """This node's DNS addresses, from which it sends."""
     name_servers: bool = True
     """Notify the zone's name servers whose addresses are in our zones."""
     keys: Mapping[ListenAddress, Key] = field(default_factory=dict)
@@ -100,8 +102,8 @@ def other_targets(state: State, name: Name, settings: NotifySettings, egress: Eg
 class _Secondary:
     """The pending and scheduled notifications of one secondary."""
 
-    def __init__(self) -> None:
-        self.requester = Requester(has_one_server=True)
+    def __init__(self, listen: tuple[ListenAddress, ...]) -> None:
+        self.requester = Requester(listen, has_one_server=True)
         self.now: dict[Name, int] = {}
         """Pending zones, with the number of times that each was ignored."""
         self._later: dict[Name, tuple[float, int]] = {}
@@ -152,7 +154,7 @@ class Notifier:
         self.state = state
         self.is_leader = is_leader
         self._egress = egress
-        self._name_servers = NameServerNotifier(state, is_leader, egress, self._timing)
+        self._name_servers = NameServerNotifier(state, is_leader, egress, self._timing, settings.listen)
         self._secondaries: dict[ListenAddress, _Secondary] = {}
         self._recent: dict[Name, bool] = {}
         """Zones that were announced within ``interval_s``, and whether they changed again."""
@@ -185,7 +187,7 @@ class Notifier:
         configured = configured_targets(state, name, settings)
         for target in configured:
             if target not in self._secondaries:
-                secondary = self._secondaries[target] = _Secondary()
+                secondary = self._secondaries[target] = _Secondary(settings.listen)
                 secondary.task = asyncio.get_running_loop().create_task(self._serve(target, secondary))
             self._secondaries[target].add(name)
         others = other_targets(state, name, settings, self._egress)

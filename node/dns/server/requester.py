@@ -1,10 +1,12 @@
-"""Many requests to name servers over one UDP socket for each address family."""
+"""Many requests to name servers over one UDP socket for each source address."""
 
 import asyncio
 import contextlib
+import ipaddress
 import secrets
 import socket
 import time
+from collections.abc import Sequence
 
 from node.dns.query import HEADER_BYTES
 from node.dns.sockets import ListenAddress
@@ -17,14 +19,45 @@ _BUFFER_BYTES = 2 * 1024 * 1024
 _RequestKey = tuple[bytes, int, bytes]
 """Packed address and port of the server, and the ID of the message."""
 
+_Source = tuple[int, str]
+"""Address family and IP address of a socket. If the address is empty, the kernel chooses it."""
+
+
+def _choose_source(family: int, server: ListenAddress, listen: Sequence[ListenAddress]) -> str:
+    """Return the address to send from; empty if the kernel may choose.
+
+    Secondaries accept NOTIFY only from their primaries (RFC 1996 section 3.10), so from an address that the node
+    listens on. The kernel may choose another: on a machine with 192.0.2.1 and a DNS address 192.0.2.53, it takes the first.
+    """
+    is_local = ipaddress.ip_address(server.host).is_loopback
+    usable = []
+    for address in listen:
+        parsed = ipaddress.ip_address(address.host)
+        if (parsed.version == 6) != (family == socket.AF_INET6):
+            continue
+        if parsed.is_unspecified:
+            return ""
+        if not parsed.is_link_local and (is_local or not parsed.is_loopback):
+            usable.append(str(parsed))
+    if len(usable) > 1:  # as in a public and a private network: follow the route to the server
+        with contextlib.suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as unsent:
+            unsent.connect((server.host, server.port))
+            if unsent.getsockname()[0] in usable:
+                return ""
+    return usable[0] if usable else ""
+
 
 class Requester:
     """Sends NOTIFY and SOA queries to secondaries. The port stays the same, so no zone data may come this way."""
 
-    def __init__(self, *, has_one_server: bool = False) -> None:
-        """With ``has_one_server`` the socket is connected, so that a closed port ends the requests at once."""
+    def __init__(self, listen: Sequence[ListenAddress] = (), *, has_one_server: bool = False) -> None:
+        """Send from one of the node's DNS addresses ``listen``, if any can reach the server.
+
+        With ``has_one_server`` the socket is connected, so that a closed port ends the requests at once.
+        """
+        self._listen = listen
         self._has_one_server = has_one_server
-        self._sockets: dict[int, socket.socket] = {}
+        self._sockets: dict[_Source, socket.socket] = {}
         self._pending: dict[_RequestKey, tuple[asyncio.Future[bytes | None], asyncio.TimerHandle]] = {}
 
     def ask(
@@ -41,11 +74,12 @@ class Requester:
         packet = request[2] + packet[2:]
         if key is not None:
             packet = sign_request(packet, key, int(time.time()))
+        source = family, _choose_source(family, server, self._listen)
         try:
             if self._has_one_server:
-                self._open(family, server).send(packet)
+                self._open(source, server).send(packet)
             else:
-                self._send_shared(family, server, packet)
+                self._send_shared(source, server, packet)
         except OSError:
             self._finish(request, None)
             self._handle_error()
@@ -53,22 +87,22 @@ class Requester:
 
     def close(self) -> None:
         """End all requests; the next one opens a new socket."""
-        for family in list(self._sockets):
-            self._close_socket(family)
+        for source in list(self._sockets):
+            self._close_socket(source)
         for request in list(self._pending):
             self._finish(request, None)
 
-    def _send_shared(self, family: int, server: ListenAddress, packet: bytes) -> None:
+    def _send_shared(self, source: _Source, server: ListenAddress, packet: bytes) -> None:
         try:
-            self._open(family, server).sendto(packet, (server.host, server.port))
+            self._open(source, server).sendto(packet, (server.host, server.port))
         except BlockingIOError:
             # Messages to unused addresses of the local network fill the buffer for seconds, while ARP gets no reply.
             # They must not block other servers. Requests whose responses go to the old socket time out.
-            self._close_socket(family)
-            self._open(family, server).sendto(packet, (server.host, server.port))
+            self._close_socket(source)
+            self._open(source, server).sendto(packet, (server.host, server.port))
 
-    def _close_socket(self, family: int) -> None:
-        opened = self._sockets.pop(family)
+    def _close_socket(self, source: _Source) -> None:
+        opened = self._sockets.pop(source)
         asyncio.get_running_loop().remove_reader(opened)
         opened.close()
 
@@ -76,17 +110,21 @@ class Requester:
         if self._has_one_server:  # else the error is about one of many
             self.close()
 
-    def _open(self, family: int, server: ListenAddress) -> socket.socket:
-        if family not in self._sockets:
-            opened = self._sockets[family] = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
+    def _open(self, source: _Source, server: ListenAddress) -> socket.socket:
+        if source not in self._sockets:
+            family, host = source
+            opened = self._sockets[source] = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
             asyncio.get_running_loop().add_reader(opened, self._read, opened)
+            if host:
+                with contextlib.suppress(OSError):  # a floating address may be on another machine now
+                    opened.bind((host, 0))
             if self._has_one_server:
                 opened.connect((server.host, server.port))
             else:
                 with contextlib.suppress(OSError):
                     opened.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _BUFFER_BYTES)
                     opened.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _BUFFER_BYTES)
-        return self._sockets[family]
+        return self._sockets[source]
 
     def _read(self, opened: socket.socket) -> None:
         try:

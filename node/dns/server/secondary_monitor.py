@@ -69,7 +69,7 @@ class SecondaryMonitor:
             if sum(map(len, asked.values())) >= QUERIES_MAX:
                 break
         async with self._surveys:
-            with contextlib.closing(Requester()) as requester:
+            with contextlib.closing(Requester(settings.listen)) as requester:
                 answers = await asyncio.gather(
                     *(self._ask(requester, target, asked[target]) for target in asked)
                 )

@@ -166,4 +166,7 @@ def _notify(config: Config, keys: Mapping[str, TsigSecret]) -> NotifySettings:
     for addresses in config.node_addresses().values():
         own_addresses.update(addresses)
     also = tuple(secondary.address for secondary in secondaries)
-    return NotifySettings(also=also, own_addresses=frozenset(own_addresses), keys=keys_by_address)
+    listen = tuple(map(read_address, config.node.dns))
+    return NotifySettings(
+        also=also, listen=listen, own_addresses=frozenset(own_addresses), keys=keys_by_address
+    )

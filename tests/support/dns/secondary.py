@@ -15,6 +15,7 @@ class Secondary(asyncio.DatagramProtocol):
         self.unanswered = unanswered
         self.received: list[dns.message.Message] = []
         self.packets: list[bytes] = []
+        self.senders: list[str] = []
         self.ignored = ""
 
     def names(self) -> list[str]:
@@ -23,7 +24,8 @@ class Secondary(asyncio.DatagramProtocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = transport
 
-    def datagram_received(self, data: bytes, addr: object) -> None:
+    def datagram_received(self, data: bytes, addr: tuple[str, int]) -> None:
+        self.senders.append(addr[0])
         self.packets.append(data)
         self.received.append(dns.message.from_wire(data, keyring=False))
         if len(self.received) > self.unanswered and self.names()[-1] != self.ignored:

@@ -162,7 +162,7 @@ def test_full_send_buffer_does_not_block_other_servers() -> None:
         loop = asyncio.get_running_loop()
         transport, _ = await loop.create_datagram_endpoint(Secondary, local_addr=("127.0.0.1", 0))
         requester, full = Requester(), FullSocket(type=socket.SOCK_DGRAM)
-        requester._sockets[socket.AF_INET] = full
+        requester._sockets[socket.AF_INET, ""] = full
         server = ListenAddress(*transport.get_extra_info("sockname"))
         assert await requester.ask(server, notify_message(0, GOOD, None), None, 60)
         assert -1 == full.fileno()

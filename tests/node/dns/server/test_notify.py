@@ -7,6 +7,7 @@ import dns.flags
 import dns.message
 import dns.opcode
 import dns.tsig
+import pytest
 from immutables import Map
 
 from node.dns.server.notify import Notifier, NotifySettings, configured_targets, other_targets
@@ -118,6 +119,27 @@ def test_notify_contains_soa() -> None:
         assert ZONES[EXAMPLE].serial == message.answer[0][0].serial
 
     run_notifier(test)
+
+
+@pytest.mark.parametrize(
+    ("listen", "sender"),
+    [
+        (["127.0.0.2"], "127.0.0.2"),
+        (["::1", "127.0.0.3", "127.0.0.2"], "127.0.0.3"),
+        (["127.0.0.2", "127.0.0.1"], "127.0.0.1"),
+        (["127.0.0.2", "0.0.0.0"], "127.0.0.1"),
+        (["203.0.113.9"], "127.0.0.1"),  # not an address of this machine
+    ],
+)
+def test_notify_comes_from_dns_address(listen: list[str], sender: str) -> None:
+    """RFC 1996 section 3.10: secondaries ignore NOTIFY from other addresses than those of their primaries."""
+
+    async def test(notifier: Notifier, secondary: Secondary) -> None:
+        notifier.zones_changed([EXAMPLE])
+        await until(is_done(notifier))
+        assert [sender] == secondary.senders
+
+    run_notifier(test, listen=tuple(ListenAddress(host, 53) for host in listen))
 
 
 def test_secondary_gets_all_zones_after_outage() -> None:

@@ -46,6 +46,7 @@ from node.zone.rrset import (
 )
 from node.zone.zone import free_gradually
 from node.zone.zone_file_entries import (
+    COMMENTED_ALIAS,
     DISABLED,
     ENTRY_CHARACTERS_MAX,
     IncludeLimit,
@@ -116,6 +117,7 @@ class ProblemKind(StrEnum):
     TSIG = "the signature of a transfer is ignored"
     SOA_NAME = "the name of the SOA record has no final dot"
     SPLIT_STRING = "a long string is stored as several"
+    COMMENTED_ALIAS = "an ALIAS record is taken from a comment, which is how DNSimple exports it"
 
     @property
     def is_loss(self) -> bool:
@@ -185,6 +187,8 @@ _IGNORED_TYPES = {
     "TSIG": (ProblemKind.TSIG, "it is the signature of a transfer"),
 }
 """Types in exported files that are not zone data."""
+_DNSIMPLE_PRIMARY = b"\x03ns1\x08dnsimple\x03com\x00"
+"""The start of the SOA record in zones of DNSimple."""
 _DIRECTIVE = re.compile(r"(\$[A-Za-z]+)(?=[\s;]|$)")
 _FOREIGN_MARKS = re.compile(r"\[[^\]\s]*\.\][ \t]+|(\S*[ \t]+)\[(?:AGE|Aging):\d+\]", re.IGNORECASE)
 """The zone before each record of ``knotc zone-read``, and time stamps of Windows."""
@@ -236,6 +240,7 @@ def parse(
     parser.dialect = dialect
     parser.has_ttl_directive = holds or dialect is not Dialect.BIND
     parser.read(text, file, depth=0)
+    parser.add_commented_aliases()
     contents = parser.contents()
     if parser.problems:
         problems = sorted(parser.problems, key=lambda problem: (problem.place.file != file, problem.place.line))
@@ -306,6 +311,7 @@ class _ZoneFileParser:
         self.has_ttl_directive = False
         self.foreign: dict[int, tuple[ZoneFilePosition, Name]] = {}
         """The first record of each type outside the zone."""
+        self.commented_aliases: list[tuple[ZoneFilePosition, str]] = []
         self._set_origin(dnspython_name(origin))
 
     def _set_origin(self, origin: dns.name.Name) -> None:
@@ -320,7 +326,7 @@ class _ZoneFileParser:
 
     def read(self, text: str | TextIO, file: str, depth: int) -> None:
         """Parse one text; after an invalid entry it continues with the next."""
-        for line, entry in iter_entries(text):
+        for line, entry in iter_entries(text, with_commented_aliases=True):
             if len(self.problems) >= self.problems_max:
                 self.is_incomplete = True
                 return
@@ -331,6 +337,9 @@ class _ZoneFileParser:
                 text = f"it has more than {ENTRY_CHARACTERS_MAX} characters: is a parenthesis not closed?"
                 self._add_problem(f"{_shorten_entry(entry[:200])}: {text}")
                 self.is_incomplete = True
+                continue
+            if entry[0] == ";" and (commented := COMMENTED_ALIAS.fullmatch(entry)):
+                self.commented_aliases.append((self.place, commented[1]))
                 continue
             self.disabled = entry.startswith(DISABLED)
             record = entry[len(DISABLED) :] if self.disabled else entry
@@ -344,6 +353,25 @@ class _ZoneFileParser:
                 text = f"{_shorten_entry(record)}: {reason[:1].lower()}{reason[1:]}"
                 self._add_problem(str(error) if isinstance(error, _BadEntry) else text)
                 self.is_incomplete |= record.startswith("$")
+
+    def add_commented_aliases(self) -> None:
+        """Add the ALIAS records of an export of DNSimple, unless somebody has given their names other addresses."""
+        soa = self.groups.get((self.zone, SOA))
+        if soa is None or not soa.first.lower().startswith(_DNSIMPLE_PRIMARY):
+            return
+        self.disabled = False
+        for number, (place, record) in enumerate(self.commented_aliases):
+            if number % PAUSE_LINES == 0:
+                self.pause()
+            self.place = place
+            try:
+                name = from_wire(RecordReader(record).get_name(self.origin).to_wire() or b"")
+                if not any((name, type_) in self.groups for type_ in (A, AAAA, CNAME, ALIAS)):
+                    self._read_record(record)
+                    text = "it is taken from a comment, which is how DNSimple exports it"
+                    self._add_warning(ProblemKind.COMMENTED_ALIAS, text, name, ALIAS)
+            except (_BadEntry, dns.exception.DNSException, ValueError) as error:
+                self._add_problem(f"{_shorten_entry(record)}: {error}")
 
     def _read_entry(self, entry: str, depth: int) -> None:
         plain = self.plain.read(entry)

@@ -4,6 +4,8 @@ import re
 from collections.abc import Callable, Iterator
 from typing import TextIO
 
+COMMENTED_ALIAS = re.compile(r"; (\S+\. \d+ IN ALIAS \S+\.)\s*")
+"""How DNSimple exports an ALIAS record, so that other servers accept the file."""
 DISABLED = "; qdns-disabled: "
 """Prefix of a disabled record; other programs read a comment. It has our name, as people also write "; disabled: "."""
 
@@ -13,7 +15,7 @@ _NO_STRUCTURE = re.compile(r'\\.|"(?:[^"\\]|\\.)*"?|;.*')
 """An escape, a quoted string or a comment. Parentheses in them do not join lines."""
 
 
-def iter_entries(text: str | TextIO) -> Iterator[tuple[int, str]]:
+def iter_entries(text: str | TextIO, *, with_commented_aliases: bool = False) -> Iterator[tuple[int, str]]:
     """Yield every entry with its first line number; one that is too long is truncated."""
     pending: list[str] = []
     first, depth, length = 1, 0, 0
@@ -21,7 +23,7 @@ def iter_entries(text: str | TextIO) -> Iterator[tuple[int, str]]:
         joins = "(" in line or ")" in line
         if not pending and not joins:
             stripped = line.lstrip()
-            if stripped and (stripped[0] != ";" or line.startswith(DISABLED)):
+            if (stripped and (stripped[0] != ";" or line.startswith(DISABLED))) or (with_commented_aliases and COMMENTED_ALIAS.fullmatch(line)):
                 yield number, line
             continue
         if not pending:

@@ -356,3 +356,17 @@ def test_invalid_disabled_entry():
 def test_comment_of_a_person_is_no_disabled_record(comment):
     (rrset,) = parse(f"; disabled: {comment}\nw A 192.0.2.1\n", ORIGIN, 5).rrsets
     assert (1, False) == (len(rrset.rdatas), rrset.disabled)
+
+
+@pytest.mark.parametrize(
+    ("primary", "other_line", "has_alias"),
+    [
+        ("ns1.dnsimple.com.", "", True),
+        ("ns1.dnsimple.com.", "@ A 192.0.2.1", False),
+        ("ns1.example.net.", "", False),
+    ],
+)
+def test_dnsimple_exports_alias_as_comment(primary, other_line, has_alias):
+    text = f"@ SOA {primary} admin 1 60 60 600 5\n; example.com. 60 IN ALIAS lb.example.net.\n{other_line}\n"
+    assert has_alias == ("example.com. 60 ALIAS lb.example.net." in records_of(text))
+    assert ([2] if has_alias else []) == [warning.place.line for warning in parse(text, ORIGIN, 5).warnings]

@@ -380,6 +380,8 @@ def without_holds(service_state: ServiceState, addresses: Collection[str]) -> Se
 
 def _report_service(draft: Draft, before: ServiceState, after: ServiceState) -> None:
     """Add events about fail-open and about the service as a whole."""
+    if alias_target(after.service) is not None:
+        return  # the problem no_address reports an ALIAS, and ends however the record is corrected
     text = to_text(after.service.fqdn)
     if before.fail_open != after.fail_open:
         if after.fail_open:

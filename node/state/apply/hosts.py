@@ -5,7 +5,7 @@ others, so this never refuses the entry and takes a limited number of steps. The
 """
 
 import heapq
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
@@ -381,6 +381,13 @@ def _iter_changed_hosts(draft: Draft) -> Iterator[tuple[Name, str, HostState, Ho
 
 
 _NEW_HOST = HostState()
+
+
+def report_removed_hosts(draft: Draft, old: ServiceState, remaining: Container[str]) -> None:
+    """End the problems of unresolved host names that a service no longer has, so that receivers close them."""
+    for key, host in old.hosts.items():
+        if host.unresolved_ms and key not in remaining:
+            endpoint_event(draft, "endpoint.resolved", old.service, key, "it is no longer used")
 
 
 def _report_host(draft: Draft, service_state: ServiceState, key: str, old: HostState, new: HostState) -> None:

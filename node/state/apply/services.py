@@ -99,6 +99,7 @@ def put_service(draft: Draft, command: PutService) -> Result:
     )
     if old is not None:
         after = health_evaluation.with_retired(draft, old, after)
+        hosts.report_removed_hosts(draft, old, after.hosts)
     health_evaluation.store_service(draft, after)
     hosts.update_watches(draft, service.fqdn, old)
     if draft.state.watchers or after.hosts:
@@ -144,6 +145,7 @@ def delete_service(draft: Draft, command: DeleteService) -> Result:
     draft.update(services=draft.state.services.delete(command.fqdn))
     draft.mark_service(command.fqdn)
     hosts.update_watches(draft, command.fqdn, old)
+    hosts.report_removed_hosts(draft, old, ())
     if command.keep_records:
         kept = " ".join(values)
         draft.add_event("service.deleted", text, f"its addresses stay as records: {kept}", service=text)

@@ -213,6 +213,14 @@ def test_a_clock_that_was_ahead_does_not_prolong_the_hour(aliased):
     assert aliased.answer(APEX) == ""
 
 
+def test_a_corrected_alias_leaves_no_open_problem(cluster):
+    cluster.do(alias(APEX, LB))
+    cluster.agree(APEX, "")
+    cluster.do(alias(APEX, CDN_A))
+    problems = [kind for kind in cluster.kinds if kind.endswith(("resolved", ".down", ".up"))]
+    assert problems == ["endpoint.unresolved", "endpoint.resolved"]
+
+
 def test_an_alias_with_a_new_target_has_no_gap(aliased):
     aliased.do(alias(APEX, CDN_A))
     assert aliased.answer(APEX) == ONE

@@ -99,6 +99,24 @@ async def add_first_addresses(
     return replace(command, steps=tuple(steps)) if isinstance(command, BatchCommand) else steps[0], warnings
 
 
+def unresolved_warnings(state: State, identity: Identity, index: int) -> list[str]:
+    """Return a warning for each host name of our own zones that the write at ``index`` left without addresses.
+
+    A client that is limited to zones gets none: it must not learn who else points at its names.
+    """
+    if whole_zones(identity.scopes) is not None or not identity.has_scope("read"):
+        return []
+    warnings = []
+    for number in reversed(range(state.events_next)):
+        event = state.events.get(number)
+        if event is None or event.index < index:
+            break
+        if event.index == index and event.kind == "endpoint.unresolved":
+            service = event.data["service"].removesuffix(".")
+            warnings.append(f"{service} points at {event.data['endpoint']}: {event.text}")
+    return warnings[::-1]
+
+
 def _iter_new_names(
     state: State, steps: list[Command], own_zones: tuple[Name, ...] | None
 ) -> Iterator[_NewNames]:

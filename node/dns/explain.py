@@ -86,6 +86,8 @@ def explain(state: State, name: Name, type_: int, client: str = "") -> Explanati
         lines.extend(_service_lines(state, service_state))
         lines.extend(delivery_lines(state, service_state))
     amount = pluralize(len(records), "record") if records else "no records"
+    if answer.choice is not None and len(answer.choice.answered) > 1:
+        amount = f"one of {len(answer.choice.answered)} endpoints"
     head = Line(
         0, f"{to_text(name)} {type_to_text(type_)} is answered with {_RCODES[answer.kind.rcode]}, {amount}"
     )
@@ -298,7 +300,7 @@ def _add_record_lines(location: NameLocation, type_: int, lines: list[Line]) -> 
         have = ", ".join(types) or "nothing"
         lines.append(Line(2, f"nothing of type {word} is published there; there is {have}"))
         return None
-    lines.append(Line(2, f"it is an alias of {rdata_to_text(CNAME, alias.rdatas[0])}"))
+    lines.append(Line(2, f"it has a CNAME to {rdata_to_text(CNAME, alias.rdatas[0])}"))
     lines.extend(_signature_lines(location.node, CNAME))
     return Name(alias.rdatas[0].lower())
 

@@ -94,6 +94,10 @@ def canonical_endpoint(text: str) -> str:
     """Return the canonical text of an IP address or a host name: lower case, no final dot. Raises ``ValueError``."""
     if text.lower() in ("localhost", "localhost."):  # any other single label would need a search domain
         return "localhost"
+    if "://" in text or (text.count(":") == 1 and "." in text):
+        raise ValueError(
+            f"{text} is not an IP address or a host name: put the scheme and the port in the check"
+        )
     if "." not in text or not is_host_name(text.removesuffix(".")):
         return canonical_address(text)
     host = plain(from_text(text))

@@ -284,7 +284,7 @@ class _ZoneCheck:
 
     def _targets(self, rrset: RRset) -> Iterator[Finding]:
         for target in auto_targets(rrset.name, rrset.rdatas) if rrset.type in SVCB_TYPES else ():
-            if self.names.get(target, {}).keys().isdisjoint((A, AAAA)):
+            if self.names.get(target, {}).keys().isdisjoint((A, AAAA, ALIAS)):
                 text = (
                     f"its automatic hints are left out: {to_text(target)} has no A or AAAA records of its own"
                 )

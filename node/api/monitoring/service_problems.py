@@ -72,6 +72,11 @@ def find_service_problems(
             against = sum(not vote.up for vote in endpoint.votes)
             voters = len(endpoint.probe_from) or len(state.members)
             why = f"{against} of {voters} nodes voted down" if against else "it is down"
+            host = stored.hosts.get(endpoint.address)
+            if host is not None and host.is_down:
+                why = "all endpoints of that service are down"
+            elif host is not None and not host.addresses:
+                why = "it has no address"
             text = f"{fqdn} {endpoint.address} is withdrawn: {why}"
             yield problem_row(
                 "endpoint_down", "warning", text, "qdns service show", fqdn, since_at=endpoint.since_at

@@ -260,9 +260,8 @@ def check_zones(session: Session, status: Json) -> Iterator[CheckResult]:
 def _zone_errors(zone: str, checked: Mapping[str, Any]) -> Iterator[CheckResult]:
     items = checked.get("items", [])
     for finding in items[:3]:
-        yield CheckResult(
-            f"zone {zone}", "warning", str(finding.get("text") or finding), f"qdns zone check {zone}"
-        )
+        text = f"{finding['name']} {finding['type'] or ''}".rstrip() + f": {finding['text']}"
+        yield CheckResult(f"zone {zone}", "warning", text, f"qdns zone check {zone}")
     if not items:
         yield CheckResult(f"zone {zone}", "ok", "no errors")
 

@@ -125,9 +125,8 @@ def _put_service(
     text, target = to_text(alias.name), target_of(alias)
     service = alias_service(zone, alias)
     if service is None:
-        return draft.refused(
-            "invalid", f"{text} ALIAS: {target} is not a host name", "use A or AAAA for an address"
-        )
+        hint = "give a name such as lb.example.net, without scheme or port; for an address, use A or AAAA"
+        return draft.refused("invalid", f"{text} ALIAS: {target} is not a host name", hint)
     present = draft.state.services.get(alias.name)
     if present is not None and before is None:
         hint = f"qdns endpoint add {plain(alias.name)} {target}"

@@ -251,7 +251,10 @@ def _cname_problem(draft: Draft, zone: Zone, name: Name, changes: dict[int, RRse
     types |= {type_ for type_, rrset in changes.items() if rrset is not None}
     if CNAME in types and not types <= BESIDE_CNAME:
         others = ", ".join(type_to_text(type_) for type_ in sorted(types - BESIDE_CNAME))
-        return draft.refused("conflict", f"{to_text(name)} cannot have a CNAME beside {others}")
+        hint = (
+            "use an ALIAS record, which gives a name the addresses of a host name" if name == zone.name else ""
+        )
+        return draft.refused("conflict", f"{to_text(name)} cannot have a CNAME beside {others}", hint)
     return None
 
 

@@ -112,3 +112,19 @@ def test_limited_client_learns_nothing_of_internal_names(
         assert () == addresses_of(cluster.state.services[APP], name)
         seen.add(response.headers["Qdns-Warning"].replace(name, ""))
     assert 1 == len(seen)
+
+
+@pytest.mark.parametrize("is_limited", [False, True])
+def test_deletion_of_a_target_gives_a_warning(api: Api, cluster: FakeCluster, is_limited: bool) -> None:
+    token = ApiToken("tenant", bytes.fromhex(digest_of("qdns_tenant_1")), ("write zone=example.org",))
+    assert api.put(APP_PATH, json=body("www.example.org")).is_success
+    if is_limited:
+        cluster.do(TOKEN.put(token, force=True))
+    response = api.call("DELETE", WWW_PATH, headers=bearer("qdns_tenant_1") if is_limited else {})
+    assert response.is_success
+    warning = response.headers.get("Qdns-Warning", "")
+    assert is_limited != ("app.example.org points at www.example.org: it does not exist" in warning)
+
+
+def test_endpoint_with_a_port_is_explained(api: Api) -> None:
+    assert "put the scheme and the port in the check" in api.put(APP_PATH, json=body(f"{LB}:8080")).text

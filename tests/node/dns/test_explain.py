@@ -102,7 +102,7 @@ def test_reason_for_name() -> None:
         ("www.example.net", A, "no zone of this cluster holds www.example.net.; ours: example.org."),
         ("nothing.example.org", A, "nothing.example.org. does not exist in the zone example.org."),
         ("x.wild.example.org", A, "the wildcard *.wild.example.org. stands for it"),
-        ("alias.example.org", A, "it is an alias of www.example.org."),
+        ("alias.example.org", A, "it has a CNAME to www.example.org."),
         ("loop.example.org", A, "the aliases go round in a circle"),
         ("deep.example.org", A, "has no records of its own"),
         ("off.example.org", TXT, "1 record of type TXT disabled"),

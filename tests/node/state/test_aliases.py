@@ -79,6 +79,11 @@ def test_addresses_come_and_go_with_the_record(cluster: Cluster) -> None:
     assert ([], False) == (addresses(cluster), SHOP in cluster.state.services)
 
 
+def test_cname_at_the_apex_suggests_an_alias(cluster: Cluster) -> None:
+    cname = replace(rrset("shop", "CNAME", "lb.example.net."), name=ZONE)
+    assert "use an ALIAS record" in cluster.do(change(PutRRset(cname))).result.hint
+
+
 def test_swaps_take_one_entry(aliased: Cluster) -> None:
     accept(aliased, change(AddRdatas(STATIC), DeleteRRset(SHOP, ALIAS)))
     assert (["192.0.2.80"], False) == (addresses(aliased), SHOP in aliased.state.services)

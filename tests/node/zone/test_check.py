@@ -17,6 +17,7 @@ def check(text: str) -> list[str]:
 
 def test_valid_zone_has_no_problems() -> None:
     assert [] == check(GOOD)
+    assert [] == check(f"{GOOD}\nshop ALIAS lb.example.net.\nshop HTTPS 1 . ipv4hint=auto\n")
 
 
 @pytest.mark.parametrize(

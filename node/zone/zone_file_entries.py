@@ -23,7 +23,9 @@ def iter_entries(text: str | TextIO, *, with_commented_aliases: bool = False) ->
         joins = "(" in line or ")" in line
         if not pending and not joins:
             stripped = line.lstrip()
-            if (stripped and (stripped[0] != ";" or line.startswith(DISABLED))) or (with_commented_aliases and COMMENTED_ALIAS.fullmatch(line)):
+            if (stripped and (stripped[0] != ";" or line.startswith(DISABLED))) or (
+                with_commented_aliases and COMMENTED_ALIAS.fullmatch(line)
+            ):
                 yield number, line
             continue
         if not pending:

@@ -36,7 +36,14 @@ class TimeBudget:
     def charge(self, spent_s: float) -> None:
         """Count work that has just ended."""
         spent_s = min(spent_s, _CHARGE_S_MAX)
-        self._full_at_s = max(self._full_at_s, self._clock_s() - spent_s) + spent_s / self._share
+        now_s = self._clock_s()
+        full_at_s = max(self._full_at_s, now_s - spent_s) + spent_s / self._share
+        # Some work cannot wait for the budget, such as reading from the workers. Its debt must not outlast a flood.
+        self._full_at_s = min(full_at_s, now_s + (BURST_S + _CHARGE_S_MAX) / self._share)
+
+    def is_low(self) -> bool:
+        """Say whether more than half of the saved time is spent."""
+        return self._full_at_s - self._clock_s() > BURST_S / self._share / 2
 
     def wait_s(self) -> float:
         """Return the seconds until more work may start; 0 if it may start now."""
@@ -56,7 +63,10 @@ class TimeShare:
         """Number of jobs in all queues."""
         self.shed = 0
         """Number of messages that the callers did not answer for lack of time."""
+        self.is_working = False
+        """Jobs will run in the next turn of the event loop; they do not wait for the budget."""
         self._queues: dict[int, deque[Job]] = {}
+        self._waiting_by_kind: Counter[int] = Counter()
         self._order: list[tuple[float, int]] = []
         """A heap of the flows in ``_queues``, by the time that they have used."""
         self._used_s = 0.0
@@ -73,8 +83,14 @@ class TimeShare:
             heapq.heappush(self._order, (self._used_s, flow))
         self._queues[flow].append(job)
         self.waiting += 1
+        self._waiting_by_kind[kind_of(flow)] += 1
         if not self._is_scheduled:
             self._schedule()
+
+    def has_room(self, flow: int, places: int) -> bool:
+        """Say whether a flow has fewer jobs than its kind has ``places`` left, as in ``Backlog.admit``."""
+        waiting = len(self._queues.get(flow, ()))
+        return not waiting or waiting + self._waiting_by_kind[kind_of(flow)] < places
 
     def add_cost(self, seconds: float) -> None:
         """Charge the running job for work that it causes later or elsewhere."""
@@ -90,6 +106,7 @@ class TimeShare:
         if wait_s := self.budget.wait_s():
             loop.call_later(max(wait_s, TURN_S), self._run_turn)
         else:
+            self.is_working = True
             loop.call_soon(self._run_turn)
 
     def _run_turn(self) -> None:
@@ -98,7 +115,7 @@ class TimeShare:
             while self.waiting and self.clock_s() < ends_at_s and not self.budget.wait_s():
                 self._run_next()
         finally:
-            self._is_scheduled = False
+            self._is_scheduled = self.is_working = False
             if self.waiting:
                 self._schedule()
 
@@ -112,6 +129,7 @@ class TimeShare:
             self._flows_by_kind[kind] -= 1
             return
         self.waiting -= 1
+        self._waiting_by_kind[kind] -= 1
         began_s, self._extra_s = self.clock_s(), 0.0
         try:
             queue.popleft()()

@@ -18,25 +18,38 @@ class LivenessChecks:
     """Checks whether the components of this node still work."""
 
     def __init__(
-        self, cluster: Cluster, dns: SelfCheck, prober: Prober, worker_problem: Callable[[], str] = str
+        self,
+        cluster: Cluster,
+        dns: SelfCheck,
+        prober: Prober,
+        worker_problem: Callable[[], str] = str,
+        is_overloaded: Callable[[], bool] = bool,
     ) -> None:
         """``worker_problem`` covers the workers that no test query may reach, such as one of many."""
         self._worker_problem = worker_problem
+        self._is_overloaded = is_overloaded
         self._cluster = cluster
         self._dns = dns
         self._prober = prober
 
-    async def check(self) -> dict[str, str]:
-        """Return the problem of each component, empty if it works."""
+    async def check(self, *, for_restart: bool = False) -> dict[str, str]:
+        """Return the problem of each component, empty if it works.
+
+        With ``for_restart``, a test query that is lost in a flood is no problem: else anybody could restart the node.
+        """
+        dns_problem = self._worker_problem()
+        if not dns_problem:
+            silent = await self._dns.silent()
+            dns_problem = "" if for_restart and self._is_overloaded() else _dns_problem(silent)
         return {
             "raft": self._log_problem(),
-            "dns": self._worker_problem() or _dns_problem(await self._dns.silent()),
+            "dns": dns_problem,
             "probes": self._probe_problem(),
         }
 
     async def reason_to_restart(self) -> str:
         """Return why the process should be restarted, or an empty text; overdue probes are no reason."""
-        problems = await self.check()
+        problems = await self.check(for_restart=True)
         return "; ".join(filter(None, (problems["raft"], problems["dns"])))
 
     async def watch_raft(self) -> None:

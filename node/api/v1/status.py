@@ -59,7 +59,7 @@ async def get_healthz(context: ApiContext, _request: Request) -> Response:
 
     Only problems that a restart can solve count here.
     """
-    problems = await context.liveness.check()
+    problems = await context.liveness.check(for_restart=True)
     return _checks_response((part, problems[part]) for part in ("raft", "dns"))
 
 

@@ -7,7 +7,6 @@ import ssl
 from collections import Counter, OrderedDict
 from collections.abc import Awaitable, Callable, Coroutine, Generator
 from dataclasses import dataclass
-from functools import partial
 from typing import TYPE_CHECKING
 
 from node.dns.time_share import TimeShare
@@ -130,8 +129,8 @@ class StreamConnection(asyncio.Protocol):
         self.pending = bytearray()
         self.is_answering = False
         """The next turn of ``_answer_some`` is scheduled."""
-        self.is_queued = False
-        """A message waits for its share of the time; reading stops until then."""
+        self.queued: bytes | None = None
+        """The message that waits for its share of the time; reading stops until then."""
         self.is_unread = False
         """The client has too many responses left to read."""
         self.has_ended = False
@@ -158,6 +157,10 @@ class StreamConnection(asyncio.Protocol):
         """The IPv4 address, or the IPv6 /64 network, all of which one client can use (RFC 6177)."""
         return self.packed_address[:8]
 
+    @property
+    def is_queued(self) -> bool:
+        return self.queued is not None
+
     def forget(self) -> None:
         self.listeners.closed(self)
 
@@ -169,6 +172,8 @@ class StreamConnection(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's signature
         self.transport = None
+        # The connection may still wait for its turn, and no longer counts for ``connections_max``.
+        self.queued, self.pending = None, bytearray()
         self.may_write.set()
         for task in self.later:
             task.cancel()
@@ -267,12 +272,12 @@ class StreamConnection(asyncio.Protocol):
     def _accept(self, frame: bytes) -> None:
         """Let a message that the table does not answer wait for its turn."""
         self.note_use()
-        self.is_queued = True
-        self.listeners.share.submit(stream_flow(frame, self.network), partial(self._take_turn, frame))
+        self.queued = frame
+        self.listeners.share.submit(stream_flow(frame, self.network), self._take_turn)
 
-    def _take_turn(self, frame: bytes) -> None:
-        self.is_queued = False
-        if self.transport is not None and not self.transport.is_closing():
+    def _take_turn(self) -> None:
+        frame, self.queued = self.queued, None
+        if frame is not None and self.transport is not None and not self.transport.is_closing():
             self._answer(frame)
             self.proceed()
 

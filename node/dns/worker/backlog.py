@@ -5,9 +5,11 @@ zone, too. A datagram without a place is shed. ``backlog.c`` does the same in th
 """
 
 import ctypes
+import time
 from collections.abc import Callable
 from enum import IntEnum
 
+from node.dns.rate_limit import Limiter, Verdict
 from node.dns.worker.expiry import is_query, read_question
 
 ZONE_GROUPS, ADDRESS_GROUPS = 64, 16
@@ -24,6 +26,8 @@ _TRANSFER_TYPES = (6, 251, 252)
 """SOA, IXFR and AXFR."""
 _OPT_START, _OPT_BYTES = b"\0\0\x29", 11
 _GENERATIONS = 0xFFFF
+_IPV4_MAPPED = bytes(10) + b"\xff\xff"
+"""The start of an IPv4 address on a socket for both families, such as systemd's (RFC 4291 section 2.5.5.2)."""
 
 
 class MessageKind(IntEnum):
@@ -51,7 +55,7 @@ def datagram_flow(packet: bytes, address: bytes, zone_number: Callable[[bytes], 
     question = read_question(packet)
     zone = zone_number(question[:-4].lower()) if question else 0
     address_hash = 0
-    for byte in address[:8]:
+    for byte in address.removeprefix(_IPV4_MAPPED)[:8]:
         address_hash = address_hash * 31 + byte
     group = zone % ZONE_GROUPS * ADDRESS_GROUPS + address_hash % ADDRESS_GROUPS
     return _classify(packet, question) * GROUPS + group
@@ -96,6 +100,14 @@ def shed_response(packet: bytes) -> bytes:
     # 0x82 is QR and TC, 1 is RD, and 0x10 is CD.
     header = bytes((0x82 | packet[2] & 1, packet[3] & 0x10, 0, 1, 0, 0, 0, 0, 0, bool(opt)))
     return packet[:2] + header + question + opt
+
+
+def limited_shed_response(packet: bytes, address: str, limiter: Limiter | None) -> bytes:
+    """Return ``shed_response``, or nothing above the rate limit. All such responses to a network count together."""
+    response = shed_response(packet)
+    if response and limiter is not None and limiter.check(address, 0, b"", time.monotonic()) == Verdict.DROP:
+        return b""
+    return response
 
 
 def flow_of_ticket(ticket: int) -> int:

@@ -18,7 +18,7 @@ from zlib import crc32
 from node.dns.table import layout
 from node.dns.worker.batch import Sender
 
-FORMAT = 8
+FORMAT = 9
 """Version of these messages; increase it with every change."""
 SOCKET_NAME = "workers.sock"
 MESSAGE_BYTES_MAX = 65_535 + 256
@@ -48,6 +48,8 @@ ANSWER = b"A"
 """The worker is to send this response to a QUESTION, unless it is empty, and to release the ticket."""
 STOP = b"S"
 PING = b"I"
+PING_AND_CLEAR = PING + b"C"
+"""A UDP worker is also to clear its backlog: a ticket is lost if the main process drops a message or its reply."""
 CERTIFICATE = b"K"
 """The TCP worker gets copies of the certificate, its key and perhaps a CA."""
 

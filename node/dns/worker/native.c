@@ -372,6 +372,11 @@ static bool search(const struct reader *r, const struct question *q, const struc
 
 /* --- clients -------------------------------------------------------------------------------------------------- */
 
+static bool is_ipv4_mapped(const uint8_t *address, int bytes)
+{
+    return bytes == 16 && !memcmp(address, "\0\0\0\0\0\0\0\0\0\0\xff\xff", 12);
+}
+
 static bool is_within(const uint8_t *address, int bytes, const struct network *networks, uint32_t how_many)
 {
     for (; how_many; how_many--, networks++) {
@@ -503,7 +508,7 @@ static int respond(struct reader *r, const uint8_t *packet, int bytes, const uin
     if (bytes >= PACKET_BYTES_MAX) return count(r, COUNT_OVERSIZED, 1), DROP;
     if (bytes < HEADER_BYTES) return count(r, COUNT_SHORT, 1), DROP;
     if (packet[2] & 0x80) return count(r, COUNT_ANSWER, 1), DROP;
-    if (address_bytes == 16 && !memcmp(address, "\0\0\0\0\0\0\0\0\0\0\xff\xff", 12)) address += 12, address_bytes = 4;
+    if (is_ipv4_mapped(address, address_bytes)) address += 12, address_bytes = 4;
     q.address = address, q.width = address_bytes;
     if (packet[2] & 0x78 || !r->constants || !read_question(r, packet, bytes, &q)) return FORWARD;
     if (!resolve(r, &q, now_ms, &answer)) return FORWARD;
@@ -584,6 +589,7 @@ static int forward_or_shed(struct reader *r, struct backlog *backlog, uint8_t *p
                            int address_bytes, uint64_t second, uint32_t *ticket)
 {
     struct question q;
+    if (is_ipv4_mapped(address, address_bytes)) address += 12, address_bytes = 4;
     bool has_question = !packet[4] && packet[5] == 1 && read_name_and_type(packet, bytes, &q);
     const struct zone *zone = has_question && r->constants ? zone_of(r, &q, 0) : NULL;
     *ticket = admit(backlog, packet, bytes, has_question ? &q : NULL, zone ? zone->number : 0, address, address_bytes);

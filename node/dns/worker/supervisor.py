@@ -52,6 +52,7 @@ _PING_INTERVAL_S = 0.4
 """The first check after this time sends a ping, which makes two pings a second."""
 _LATE_S, _HUNG_S = 2.0, 3.0
 """A silent worker is reported after the first of these times, and replaced after the second."""
+_CLEARING_INTERVAL_S = 60.0
 _NAMES_MAX = 10_000
 _NAME_BYTES_MAX = 255
 _REPORTS_MAX = 50
@@ -87,6 +88,7 @@ class Supervisor:
         self.node = node
         self._replies = Replies(answer, share)
         self._share = share
+        self._cleared_at = time.monotonic()
         self.slots: list[WorkerSlot] = []
         self.resources = WorkerResources(policy, settings.udp_workers)
         self.on_gone: Callable[[int], None] = lambda _: None
@@ -302,7 +304,8 @@ class Supervisor:
         self.resources.policy = policy
         for slot in self.slots:
             self._send_important(slot, lambda link: ipc.send_json(link, ipc.POLICY, self.resources.rules(), []))
-        return self.resources.limiter()
+        self._replies.limiter = self.resources.limiter()
+        return self._replies.limiter
 
     def _adopt(self, number: int, pid: int, fds: list[int]) -> WorkerSlot:
         """Take over a worker of this version, with its sockets, counters and table."""
@@ -395,12 +398,10 @@ class Supervisor:
             for slot in self.slots:
                 slot.last_message_at = now
         self._checked_at = now
-        is_ping = now - self._pinged_at > _PING_INTERVAL_S
-        if is_ping:
-            self._pinged_at = now
+        ping = self._next_ping(now) if now - self._pinged_at > _PING_INTERVAL_S else b""
         for slot in self.slots:
-            if is_ping:
-                self._send(slot, ipc.PING)
+            if ping:
+                self._send(slot, ping)
             _log_stderr(slot)
             if slot.link is not None or process.is_running(slot):
                 silent_s = now - slot.last_message_at
@@ -442,6 +443,18 @@ class Supervisor:
             slot.link = None
 
     # --- messages --------------------------------------------------------------------------------
+
+    def _next_ping(self, now: float) -> bytes:
+        """Return a ping, which lets the workers free the places of lost tickets while no message waits here.
+
+        During a flood that must be rare: each worker would at once send thousands of messages more, and reading
+        them could take all of this process's time.
+        """
+        self._pinged_at = now
+        if self._share.waiting and now - self._cleared_at < _CLEARING_INTERVAL_S:
+            return ipc.PING
+        self._cleared_at = now
+        return ipc.PING_AND_CLEAR
 
     def _read(self, slot: WorkerSlot, link: socket.socket) -> None:
         began_s = self._share.clock_s()

@@ -23,7 +23,7 @@ from typing import Any
 from node.dns.rate_limit import ACCOUNTS_BYTES, Limiter
 from node.dns.table.shared_memory import BadTable, MappedTable
 from node.dns.worker import expiry, ipc, sandbox, stats
-from node.dns.worker.backlog import NO_TICKET, Backlog
+from node.dns.worker.backlog import NO_TICKET, Backlog, limited_shed_response
 from node.dns.worker.batch import Sender, SocketBatch, send_one
 from node.dns.worker.native import BATCH, BATCHES, NativeReader, checksum, rejection_reason
 from node.dns.worker.policy import Policy, from_row
@@ -36,8 +36,6 @@ _ROUNDS = 4
 """Maximum number of calls of ``serve`` for one socket before the others are served."""
 _QUEUE_BYTES = 512 * 1024
 _PRIORITY = -10
-_PINGS_PER_CLEARING = 10
-"""A ticket is lost if the main process cannot send its reply, so the backlog is cleared from time to time."""
 
 
 class UdpWorker:
@@ -66,7 +64,6 @@ class UdpWorker:
         self._sockets: dict[int, tuple[socket.socket, SocketBatch]] = {}
         self._table: MappedTable | None = None
         self._backlog = Backlog()
-        self._pings = 0
         self._policy = Policy()
         self._accounts: mmap.mmap | None = None
         self._limiter: Limiter | None = None
@@ -201,8 +198,7 @@ class UdpWorker:
                 names = chain.from_iterable(batch.take_names() for _, batch in self._sockets.values())
                 self._send(ipc.PONG + b"".join(islice(names, ipc.NAMES_MAX)))
                 self._load_reader()
-                self._pings += 1
-                if self._pings % _PINGS_PER_CLEARING == 0:
+                if message == ipc.PING_AND_CLEAR:
                     self._backlog.clear()
 
     def _bound(self, number: int) -> socket.socket | None:
@@ -271,7 +267,7 @@ class UdpWorker:
         self._fds[1:3] = table, epochs
 
     def _forward(self, number: int, packet: bytes, sender: Sender) -> None:
-        """Forward a packet to the main process; drop it if it has no ticket or the queue is full."""
+        """Forward a packet to the main process; shed it if it has no ticket or the queue is full."""
         if self._link is None or (
             self._has_expired() and time.monotonic() - self._heard_at > expiry.MAIN_SILENT_S
         ):
@@ -282,14 +278,20 @@ class UdpWorker:
                 send_one(bound, expiry.servfail(packet), sender)
             return
         if sender.ticket == NO_TICKET:
-            self._line[stats.SHED] += 1
+            self._shed(number, packet, sender)
             return
         try:
             self._link.send(ipc.pack_packet(ipc.QUESTION, number, sender, packet), socket.MSG_DONTWAIT)
             self._line[stats.FORWARDED] += 1
         except OSError:
-            self._line[stats.SHED] += 1
             self._backlog.release(sender.ticket)
+            self._shed(number, packet, sender)
+
+    def _shed(self, number: int, packet: bytes, sender: Sender) -> None:
+        self._line[stats.SHED] += 1
+        response, bound = limited_shed_response(packet, sender.address()[0], self._limiter), self._bound(number)
+        if response and bound is not None:
+            send_one(bound, response, sender)
 
 
 def main(arguments: list[str]) -> int:

@@ -18,7 +18,9 @@ from node.api.monitoring.liveness import LivenessChecks
 from node.cluster.cluster import Cluster
 from node.config.schema import ChecksTable
 from node.daemon.systemd import SystemdNotifier
+from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.sockets import SelfCheck
+from node.dns.time_share import TimeBudget
 from node.dns.worker.udp_workers import is_supported
 from node.probe.prober import Prober
 from node.state.model.command import Member, Seed
@@ -252,3 +254,22 @@ def test_blocked_raft_thread_is_a_fault(monkeypatch: pytest.MonkeyPatch) -> None
         task.cancel()
 
     asyncio.run(block_and_release())
+
+
+@pytest.mark.parametrize("is_flooded", [False, True])
+def test_flood_does_not_restart_the_node(is_flooded: bool) -> None:
+    async def main() -> None:
+        server, closed_port = (
+            DnsServer(DnsSettings(()), None),
+            SelfCheck(lambda: ("127.0.0.1:9",), lambda: None),
+        )
+        server.reading = TimeBudget(0.2, lambda: 1.0)
+        while is_flooded and not server.reading.wait_s():
+            server.reading.charge(0.01)
+        cluster = SimpleNamespace(blocked_s=lambda: 0.0)
+        prober = SimpleNamespace(is_running=False, summary=lambda: None)
+        checks = LivenessChecks(cluster, closed_port, prober, is_overloaded=server.is_overloaded)
+        assert "no answer from 127.0.0.1:9" == (await checks.check())["dns"]
+        assert is_flooded != bool(await checks.reason_to_restart())
+
+    asyncio.run(main())

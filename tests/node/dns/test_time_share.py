@@ -1,6 +1,7 @@
 """Messages get a fixed share of the time, and each flow its part. The clock is simulated."""
 
 import asyncio
+import socket
 from collections import Counter
 from collections.abc import Callable
 from functools import partial
@@ -9,6 +10,8 @@ import pytest
 
 from node.dns.time_share import BURST_S, SHARE, TURN_S, TimeShare
 from node.dns.worker.backlog import GROUPS
+from node.dns.worker.batch import Sender
+from node.dns.worker.process import Replies
 
 CHEAP_S, EXPENSIVE_S = 0.0001, 0.005
 
@@ -106,3 +109,31 @@ def test_failing_job_does_not_stop_the_others(simulation: Simulation) -> None:
         simulation.run(1)
     simulation.run(0.01)
     assert simulation.used_us[0]
+
+
+def test_debt_ends_with_the_flood(simulation: Simulation) -> None:
+    """Reading from the workers is charged, but does not wait."""
+    budget = simulation.share.budget
+    assert not budget.is_low()
+    for _ in range(6_000):
+        simulation.now_s += 0.01
+        budget.charge(0.01)
+    assert 0 < budget.wait_s() < 0.25
+    assert budget.is_low()
+    simulation.now_s += 1
+    assert not budget.is_low()
+
+
+def test_flood_from_many_workers_leaves_room_for_others(simulation: Simulation) -> None:
+    answered: list[bytes] = []
+    replies = Replies(lambda packet, _: answered.append(packet), simulation.share)
+    address = socket.AF_INET.to_bytes(2, "little") + bytes(14)
+    with socket.socket(socket.AF_UNIX) as link:
+        for number in range(20_000):
+            replies.ask(link, 0, Sender(address, b"", number % 16), b"flood")
+        replies.ask(link, 0, Sender(address, b"", 16), b"other zone")
+        for _ in range(200):
+            replies.ask(link, 0, Sender(address, b"", GROUPS), b"other kind")
+        simulation.run(1)
+    assert (1, 200) == (answered.count(b"other zone"), answered.count(b"other kind"))
+    assert 20_000 - simulation.share.shed == answered.count(b"flood") < 3_000

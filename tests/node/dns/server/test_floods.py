@@ -11,12 +11,14 @@ import dns.message
 import pytest
 from structlog.testing import capture_logs
 
+from node.dns.rate_limit import LimiterSettings
 from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.server.shedding_report import REPORT_S, SheddingReport
 from node.dns.sockets import read_address
 from node.dns.time_share import TURN_S
-from node.dns.worker import supervisor
+from node.dns.worker import process, supervisor
 from node.dns.worker.backlog import PLACES, WAIT_S_MAX, shed_response
+from node.dns.worker.policy import Policy
 from node.dns.worker.supervisor import SupervisorSettings
 from node.dns.worker.udp_workers import UdpWorkers
 from node.util.faults import faults
@@ -119,6 +121,126 @@ def test_datagram_is_shed_after_a_long_wait(tmp_path: Path, has_workers: bool) -
             await until(lambda: node.share.waiting)
             node.has_time, node.now_s = True, WAIT_S_MAX + 1
             assert (shed_response(FLOOD), 1) == (await asking, node.shed_count())
+
+    asyncio.run(run())
+
+
+@pytest.mark.usefixtures("reader")
+def test_shedding_after_a_long_wait_has_the_rate_limit(tmp_path: Path) -> None:
+    async def run() -> None:
+        node = Node(has_workers=True)
+        async with running(node, tmp_path) as client:
+            assert node.workers
+            node.workers.apply_policy(Policy(LimiterSettings(responses_per_s=0, slip=0, exempt=())))
+            node.has_time = False
+            client.send(FLOOD)
+            await until(lambda: node.share.waiting)
+            node.has_time, node.now_s = True, WAIT_S_MAX + 1
+            await until(node.shed_count)
+            # This server has no limit for its own responses, and the worker keeps their order.
+            assert OTHER_ZONE[12:] == (await ask(client, OTHER_ZONE, 30))[12 : len(OTHER_ZONE)]
+
+    asyncio.run(run())
+
+
+async def fill_places(node: Node, client: socket.socket) -> None:
+    """Send queries until one is shed."""
+    node.has_time, sent = False, 0
+    while not node.shed_count():
+        client.send(FLOOD)
+        sent += 1
+        await until(lambda: node.share.waiting + node.shed_count() == sent)  # noqa: B023
+
+
+@pytest.mark.usefixtures("reader")
+def test_worker_without_the_compiled_reader_truncates(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    rejecting = "import node.dns.worker.native as native; native.rejection_reason = lambda: 'test'; from {}"
+    monkeypatch.setattr(process, "_PROGRAM", process._PROGRAM.replace("from {}", rejecting))
+    monkeypatch.setattr(faults, "_faults", {})
+
+    async def run() -> None:
+        node = Node(has_workers=True)
+        async with running(node, tmp_path) as client:
+            await fill_places(node, client)
+            assert "reader_rejected" in [fault.code for fault in faults.present()]
+            assert shed_response(FLOOD) == await asyncio.get_running_loop().sock_recv(client, 4096)
+
+    asyncio.run(run())
+
+
+@pytest.mark.usefixtures("reader")
+def test_pings_free_places_only_when_nothing_waits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Else each worker adds a whole backlog again and again, and the main process does nothing but read."""
+    monkeypatch.setattr(supervisor, "_CLEARING_INTERVAL_S", math.inf, raising=False)
+
+    async def run() -> None:
+        node = Node(has_workers=True)
+        async with running(node, tmp_path) as client:
+            await fill_places(node, client)
+            assert node.workers
+            pinging, (slot,) = node.workers._supervisor, node.workers.slots
+
+            async def ping_and_ask() -> None:
+                """Ping often, and then send one more query."""
+                monkeypatch.setattr(supervisor, "_PING_INTERVAL_S", -1)
+                for _ in range(12):
+                    heard_at = slot.last_message_at
+                    pinging._check_now()
+                    await until(lambda: slot.last_message_at > heard_at)  # noqa: B023
+                total = node.share.waiting + node.shed_count()
+                client.send(FLOOD)
+                await until(lambda: node.share.waiting + node.shed_count() > total)
+
+            await ping_and_ask()
+            assert (PLACES // 2, 2) == (node.share.waiting, node.shed_count())
+            with monkeypatch.context() as losing:
+                losing.setattr(process, "_reply", lambda *_: None)
+                node.has_time = True
+                await until(lambda: not node.share.waiting)
+            node.has_time = False
+            await ping_and_ask()
+            assert (1, 2) == (node.share.waiting, node.shed_count())
+
+    asyncio.run(run())
+
+
+def test_burst_is_not_shed_while_there_is_time(tmp_path: Path) -> None:
+    async def run() -> None:
+        node, answered = Node(), []
+
+        def answer(packet: bytes, _: str) -> None:
+            node.now_s += TURN_S / 4
+            answered.append(packet)
+
+        node.server.answer_datagram = answer  # type: ignore[assignment]
+        async with running(node, tmp_path) as client:
+            for _ in range(256):  # the kernel's smallest usual buffer holds these
+                client.send(FLOOD)
+            await until(lambda: len(answered) + node.shed_count() == 256)
+            assert 0 == node.shed_count()
+
+    asyncio.run(run())
+
+
+def test_closed_connection_keeps_no_messages_while_it_waits(tmp_path: Path) -> None:
+    """It no longer counts for the limit of connections, so nothing else would limit that memory."""
+
+    async def run() -> None:
+        node = Node()
+        async with running(node, tmp_path) as client:
+            node.has_time, message = False, FLOOD.ljust(60_000, b"\0")
+            _, writer = await asyncio.open_connection(*client.getpeername())
+            writer.write((len(message).to_bytes(2) + message) * 2)
+            await until(
+                lambda: any(other.is_queued and other.pending for other in node.server.streams.connections)
+            )
+            (connection,) = node.server.streams.connections
+            connection.abort()
+            await until(lambda: connection.transport is None)
+            assert (1, False, b"") == (node.share.waiting, connection.is_queued, connection.pending)
+            node.has_time = True
+            await until(lambda: not node.share.waiting)
+            writer.close()
 
     asyncio.run(run())
 

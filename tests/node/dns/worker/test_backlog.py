@@ -1,6 +1,7 @@
 """The compiled reader sheds what the main process has no place for, as ``backlog.py`` does."""
 
 import contextlib
+import ipaddress
 import mmap
 import random
 import socket
@@ -75,11 +76,12 @@ class Worker:
         forwarded = len(self.tickets)
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client:
             client.bind((source, 0))
-            client.sendto(packet, self._listener.getsockname())
+            client.sendto(packet, ("127.0.0.1", self._listener.getsockname()[1]))
             while not self.batch.serve(self.table.native):
                 pass
             # A second datagram shows that no response is on its way.
-            self._listener.sendto(b"", client.getsockname())
+            prefix = "::ffff:" if self._listener.family == socket.AF_INET6 else ""
+            self._listener.sendto(b"", (prefix + source, client.getsockname()[1]))
             response = client.recv(4096)
         return None if len(self.tickets) > forwarded else response
 
@@ -159,3 +161,25 @@ def test_clearing_frees_lost_places_once() -> None:
     for ticket in tickets:
         backlog.release(ticket)
     assert NO_TICKET == backlog.admit(7)
+
+
+def test_ipv4_clients_stay_apart_on_a_socket_for_both_families() -> None:
+    """systemd passes such sockets."""
+    try:
+        listener = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM)
+    except OSError:
+        pytest.skip("this machine has no IPv6")
+    with listener:
+        listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
+        listener.bind(("::ffff:127.0.0.1", 0))
+        worker = Worker(listener)
+        for source in ("127.0.0.1", "127.0.0.2"):
+            assert None is worker.ask(FLOOD, source)
+            mapped = socket.inet_pton(socket.AF_INET6, f"::ffff:{source}")
+            flow = datagram_flow(FLOOD, mapped, lambda _: 0)
+            assert flow % ADDRESS_GROUPS == flow_of_ticket(worker.tickets[-1]) % ADDRESS_GROUPS
+        assert worker.tickets[0] != worker.tickets[1]
+        limits = LimiterSettings(responses_per_s=0, slip=0, exempt=(ipaddress.ip_network("127.0.0.2/32"),))
+        worker.table.native.use_limiter(Limiter(mmap.mmap(-1, ACCOUNTS_BYTES), 1, 0, limits, bytes(16)))
+        worker.fill()
+        assert (b"", shed_response(FLOOD)) == (worker.ask(FLOOD), worker.ask(FLOOD, "127.0.0.2"))

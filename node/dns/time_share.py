@@ -87,7 +87,7 @@ class TimeShare:
         if not self._is_scheduled:
             self._schedule()
 
-    def has_room(self, flow: int, places: int) -> bool:
+    def has_place(self, flow: int, places: int) -> bool:
         """Say whether a flow has fewer jobs than its kind has ``places`` left, as in ``Backlog.admit``."""
         waiting = len(self._queues.get(flow, ()))
         return not waiting or waiting + self._waiting_by_kind[kind_of(flow)] < places

@@ -124,7 +124,7 @@ def test_debt_ends_with_the_flood(simulation: Simulation) -> None:
     assert not budget.is_low()
 
 
-def test_flood_from_many_workers_leaves_room_for_others(simulation: Simulation) -> None:
+def test_flood_from_many_workers_leaves_places_to_others(simulation: Simulation) -> None:
     answered: list[bytes] = []
     replies = Replies(lambda packet, _: answered.append(packet), simulation.share)
     address = socket.AF_INET.to_bytes(2, "little") + bytes(14)

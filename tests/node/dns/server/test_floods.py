@@ -204,20 +204,22 @@ def test_pings_free_places_only_when_nothing_waits(tmp_path: Path, monkeypatch: 
     asyncio.run(run())
 
 
-def test_burst_is_not_shed_while_there_is_time(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("cost_s", "is_shed"), [(TURN_S / 4, False), (0.05, True)])
+def test_burst_is_shed_only_if_it_takes_long(tmp_path: Path, cost_s: float, is_shed: bool) -> None:
     async def run() -> None:
         node, answered = Node(), []
 
         def answer(packet: bytes, _: str) -> None:
-            node.now_s += TURN_S / 4
+            node.now_s += cost_s
             answered.append(packet)
 
         node.server.answer_datagram = answer  # type: ignore[assignment]
         async with running(node, tmp_path) as client:
             for _ in range(256):  # the kernel's smallest usual buffer holds these
                 client.send(FLOOD)
-            await until(lambda: len(answered) + node.shed_count() == 256)
-            assert 0 == node.shed_count()
+            await until(lambda: len(answered) + node.shed_count() + node.share.waiting == 256)
+            assert is_shed == bool(node.shed_count())
+            assert not is_shed or node.now_s < WAIT_S_MAX
 
     asyncio.run(run())
 

@@ -3,8 +3,10 @@
 The State follows changes through its watches. This model has none: it asks the DNS server's look-up for each name.
 """
 
+from collections.abc import Iterator
 from copy import copy
 from ipaddress import ip_address
+from itertools import permutations
 from zlib import crc32
 
 from hypothesis import given, settings
@@ -13,10 +15,12 @@ from hypothesis import strategies as st
 from node.dns.lookup import Kind, lookup
 from node.health.service import host_names, is_host_name
 from node.state import snapshot
+from node.state.apply.health_evaluation import names_without_records
 from node.state.model.command import (
     BatchCommand,
     CastVotes,
     ClearVotes,
+    Command,
     CommitImport,
     DeleteService,
     DeleteZone,
@@ -161,6 +165,78 @@ def settled(cluster: HostCluster) -> HostCluster:
     return cluster
 
 
+def assert_records_equal_the_model(cluster: HostCluster) -> None:
+    later = settled(cluster)
+    model = Model(later.state)
+    assert not later.state.stale_services
+    for fqdn, stored in later.state.services.items():
+        if stored.service.zone in later.state.zones:
+            chosen, published, _ = model.service(fqdn)
+            expected = set(chosen) if stored.service.answer == "cname" else published
+            assert set(later.answer(plain(fqdn)).split()) == expected, plain(fqdn)
+
+
+def assert_host_names_equal_the_model(state: State) -> None:
+    """Compare at once: a report or the schedule would read the names again, and so hide a change that was missed."""
+    model = Model(state)
+    for stored in state.services.values():
+        for key, host in stored.hosts.items():
+            if host.service is not None:
+                assert host.service == model.target(key), key
+            elif host.lookup:
+                assert {outside_address(host.lookup)} == model.target(key), key
+            else:
+                assert set(() if host.unresolved_ms else host.addresses) == model.target(key), key
+
+
+def iter_changes() -> Iterator[list[Command]]:
+    """Yield each kind of change that can affect x.sub.example.com, and the change that takes it back."""
+    host = "x.sub.example.com"
+    for owner, type_, text in (
+        (host, "A", "192.0.2.1"),
+        (host, "AAAA", "2001:db8::1"),
+        (host, "CNAME", "a.example.com"),
+        ("a.example.com", "A", "192.0.2.2"),
+        ("*.example.com", "A", "192.0.2.3"),
+        ("*.example.com", "AAAA", "2001:db8::3"),
+        ("y.sub.example.com", "MX", "10 mail.example.net."),
+        ("sub.example.com", "NS", LB),
+        ("sub.example.com", "DNAME", "cloud.example"),
+    ):
+        yield [record(owner, type_, text), record(owner, type_)]
+    yield [record(host, "CNAME", LB), record(host, "CNAME", "a.example.com"), record(host, "CNAME")]
+    for name in (host, "*.example.com", "y.sub.example.com"):
+        votes = [CastVotes(node, (HealthVote(from_text(name), "192.0.2.9", False),)) for node in NODES[:2]]
+        yield [pool(name, "192.0.2.9", when_down="nodata"), *votes, DeleteService(from_text(name))]
+    # The records of this service come and go while the entry follows another change.
+    inner = "inner.example.org"
+    yield [
+        alias("y.sub.example.com", inner),
+        record(inner, "A", "192.0.2.4"),
+        DeleteService(from_text("y.sub.example.com")),
+    ]
+    yield [PutZone(SUB, SETTINGS), DeleteZone(SUB)]
+    yield [DeleteZone(COM), PutZone(COM, SETTINGS)]
+
+
+def test_each_change_is_followed_beside_each_other():
+    """Random histories rarely hit the pairs that matter, such as a wildcard and a name that ends it."""
+    start = HostCluster()
+    start.do(alias("example.org", "x.sub.example.com"))
+    start.do(unchecked("b.example.org", "example.org", "192.0.2.8", mode="active-standby"))
+    for first, second in permutations(list(iter_changes()), 2):
+        cluster = copy(start)
+        cluster.do(first[0])
+        for command in (*second, *first[1:]):
+            cluster.try_(command)
+            # A service without records does not make its parent exist for host names; see docs/host-names.md.
+            if from_text("y.sub.example.com") in names_without_records(cluster.state).get(COM, ()):
+                continue
+            assert_host_names_equal_the_model(cluster.state)
+            if command is second[-2]:
+                assert_records_equal_the_model(cluster)
+
+
 @settings(deadline=None)
 @given(st.lists(actions, min_size=10, max_size=30))
 def test_records_equal_an_evaluation_from_scratch(history):
@@ -174,13 +250,7 @@ def test_records_equal_an_evaluation_from_scratch(history):
             cluster.try_(command)
         if cluster.state.services is before.services and cluster.state.zones is before.zones:
             continue
-        later = settled(cluster)
-        model = Model(later.state)
-        assert not later.state.stale_services
-        for fqdn, stored in later.state.services.items():
-            if stored.service.zone in later.state.zones:
-                chosen, published, _ = model.service(fqdn)
-                expected = set(chosen) if stored.service.answer == "cname" else published
-                assert set(later.answer(plain(fqdn)).split()) == expected, plain(fqdn)
+        assert_host_names_equal_the_model(cluster.state)
+        assert_records_equal_the_model(cluster)
     loaded = snapshot.load(snapshot.dump(cluster.state))
     assert (loaded.services, loaded.watchers) == (cluster.state.services, cluster.state.watchers)

@@ -12,6 +12,8 @@ HOLD_S = 300.0
 _ANSWERS_MAX = 16
 _ROTATING_CHANGES = 4
 """Number of changes among the last answers from which a name counts as rotating."""
+_STEADY_ANSWERS = 6
+"""Number of equal answers in a row after which a name counts as steady again, as when a failover has stopped flapping."""
 
 
 class RotationFilter:
@@ -33,7 +35,8 @@ class RotationFilter:
             self._answers.append(answer)
         self._seen_s.update((address, now_s) for address in answer if address in self._seen_s)
         changes = sum(former != later for former, later in pairwise(self._answers))
-        if changes < _ROTATING_CHANGES or now_s - min(self._seen_s.values()) >= HOLD_S:
+        is_steady = set(list(self._answers)[-_STEADY_ANSWERS:]) == {answer}
+        if changes < _ROTATING_CHANGES or is_steady or now_s - min(self._seen_s.values()) >= HOLD_S:
             self.addresses = answer
             self._seen_s = dict.fromkeys(answer, now_s)
 

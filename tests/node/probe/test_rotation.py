@@ -35,6 +35,10 @@ def test_rotating_pool_that_moves_is_followed_at_the_second_answer():
     assert ["b", "c"] == follow("ababababcc")[-2:]
 
 
+def test_target_that_stops_flapping_is_followed_at_the_sixth_answer():
+    assert ["b", "a"] == follow("abab" + "a" * 6)[-2:]
+
+
 def test_address_that_left_a_rotating_pool_is_given_up():
     results = follow("abababab" + "cd" * 20)
     assert "b" == results[30]

@@ -1,6 +1,6 @@
 """Host names as endpoints: what the State knows of them, and how the voters agree on their addresses."""
 
-import ipaddress
+import socket
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 from typing import Literal
@@ -153,5 +153,8 @@ def limit_addresses(addresses: Iterable[str]) -> tuple[str, ...]:
 
 
 def pack_address(address: str) -> bytes:
-    """Return the data of the A or AAAA record of a canonical address."""
-    return ipaddress.ip_address(address).packed
+    """Return the data of the A or AAAA record of a canonical address. Raises ``ValueError``."""
+    try:
+        return socket.inet_pton(socket.AF_INET6 if ":" in address else socket.AF_INET, address)
+    except OSError:
+        raise ValueError(f"{address} is not an IPv4 or IPv6 address") from None

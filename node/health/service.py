@@ -52,6 +52,8 @@ class Maintenance(msgspec.Struct, frozen=True, omit_defaults=True):
 
 ENDPOINTS_MAX = 256
 FALLBACKS_MAX = 16
+HOST_NAMES_MAX = 32
+"""Host names of one service. Each has up to 16 addresses in a family, and all must fit into one RRset."""
 TAGS_MAX = 16
 TTL_MAX = 604_800
 _DAY_MS = 86_400_000
@@ -514,6 +516,8 @@ def service_problem(service: Service) -> str | None:
         return "the service's name is not inside its zone"
     if len({endpoint.address for endpoint in service.endpoints}) != len(service.endpoints):
         return "an address is listed twice"
+    if len(host_names(service)) > HOST_NAMES_MAX:
+        return f"a service has at most {HOST_NAMES_MAX} host names; group them in services of their own"
     return find_problem(service)
 
 

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from node.health.service import canonical_endpoint
+from node.health.service import ENDPOINTS_MAX, HOST_NAMES_MAX, canonical_endpoint
 from node.push.desired_rrsets import desired_rrsets, latest_change_index
 from node.state import backup, snapshot
 from node.state.apply.health_evaluation import names_without_records
@@ -39,7 +39,7 @@ from node.state.state import State, ZoneView, answering_service, lookup_name
 from node.state.zone_view import find_readable_entry, update_view
 from node.zone.lease import LeaseKey
 from node.zone.name import from_text
-from node.zone.rrset import CNAME, RRSIG, A
+from node.zone.rrset import CNAME, RDATAS_MAX, RRSIG, A
 from tests.support.state.hosts import (
     COM,
     KEYRING,
@@ -187,6 +187,18 @@ def test_a_family_has_at_most_16_addresses(aliased):
     addresses = [f"192.0.2.{number}" for number in range(1, 21)]
     aliased.agree(APEX, " ".join(["2001:db8::1", *reversed(addresses)]))
     assert aliased.answer(APEX).split() == [*addresses[:16], "2001:db8::1"]
+
+
+def test_the_addresses_of_the_largest_service_fit_into_a_record_set(cluster):
+    hosts = [f"h{number}.cloud.example" for number in range(HOST_NAMES_MAX)]
+    assert "at most 32 host names" in cluster.refusal(unchecked(WWW, *hosts, LB))
+    literals = [f"2001:db8::{number + 1:x}" for number in range(ENDPOINTS_MAX - len(hosts))]
+    first = tuple(
+        (host, tuple(f"2001:db8:{number}::{last}" for last in range(1, 17)))
+        for number, host in enumerate(hosts, 1)
+    )
+    cluster.do(replace(unchecked(WWW, *hosts, *literals), first_addresses=first))
+    assert ENDPOINTS_MAX < len(cluster.answer(WWW).split()) <= RDATAS_MAX
 
 
 def test_an_unresolved_name_keeps_its_addresses_for_an_hour(cluster):

@@ -1,8 +1,9 @@
 """Host names as endpoints: what the State knows of them, and how the voters agree on their addresses."""
 
-import socket
+import ipaddress
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
+from functools import lru_cache
 from typing import Literal
 
 import msgspec
@@ -152,9 +153,7 @@ def limit_addresses(addresses: Iterable[str]) -> tuple[str, ...]:
     return (*ipv4[:FAMILY_ADDRESSES_MAX], *ipv6[:FAMILY_ADDRESSES_MAX])
 
 
+@lru_cache(maxsize=16_384)  # each host name that leads to a pool sorts all its addresses
 def pack_address(address: str) -> bytes:
-    """Return the data of the A or AAAA record of a canonical address. Raises ``ValueError``."""
-    try:
-        return socket.inet_pton(socket.AF_INET6 if ":" in address else socket.AF_INET, address)
-    except OSError:
-        raise ValueError(f"{address} is not an IPv4 or IPv6 address") from None
+    """Return the data of the A or AAAA record of a canonical address."""
+    return ipaddress.ip_address(address).packed

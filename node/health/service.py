@@ -52,6 +52,8 @@ class Maintenance(msgspec.Struct, frozen=True, omit_defaults=True):
 
 ENDPOINTS_MAX = 256
 FALLBACKS_MAX = 16
+HOST_NAMES_MAX = 32
+"""Host names of one service. Each has up to 16 addresses in a family, and all must fit into one RRset."""
 TAGS_MAX = 16
 TTL_MAX = 604_800
 _DAY_MS = 86_400_000
@@ -94,6 +96,10 @@ def canonical_endpoint(text: str) -> str:
     """Return the canonical text of an IP address or a host name: lower case, no final dot. Raises ``ValueError``."""
     if text.lower() in ("localhost", "localhost."):  # any other single label would need a search domain
         return "localhost"
+    if "://" in text or (text.count(":") == 1 and "." in text):
+        raise ValueError(
+            f"{text} is not an IP address or a host name: put the scheme and the port in the check"
+        )
     if "." not in text or not is_host_name(text.removesuffix(".")):
         return canonical_address(text)
     host = plain(from_text(text))
@@ -514,6 +520,8 @@ def service_problem(service: Service) -> str | None:
         return "the service's name is not inside its zone"
     if len({endpoint.address for endpoint in service.endpoints}) != len(service.endpoints):
         return "an address is listed twice"
+    if len(host_names(service)) > HOST_NAMES_MAX:
+        return f"a service has at most {HOST_NAMES_MAX} host names; group them in services of their own"
     return find_problem(service)
 
 

@@ -1,10 +1,12 @@
 """Random commands keep ALIAS records, their services and their addresses consistent."""
 
 import random
+from collections.abc import Iterable
 
 import pytest
 from msgspec.structs import replace
 
+from node.dns.transfer import _change_records, _zone_records, changes_since
 from node.health.check import NO_CHECK
 from node.state import snapshot
 from node.state.apply.aliases import alias_service
@@ -41,7 +43,8 @@ from node.state.model.secondary_types import FinishRefresh, PromoteZone, Seconda
 from node.state.state import Accepted, State, is_alias, record_values
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text, plain
-from node.zone.rrset import AAAA, ALIAS, ANY, CNAME, DNAME, NS, A, RRset, rdata_to_text
+from node.zone.rrset import AAAA, ALIAS, ANY, CNAME, DNAME, NS, SOA, A, RRset, rdata_to_text
+from node.zone.zone import Zone
 from tests.support.state import signing
 from tests.support.state.commands import restored
 from tests.support.state.hosts import COM, KEYRING, NODES, ORG, SETTINGS, HostCluster, pool, record
@@ -65,12 +68,12 @@ class _Commands:
 
     def rrset(self, zone: Name) -> RRset:
         choice = self.random.choice
-        type_ = choice(("ALIAS",) * 8 + ("A", "A", "AAAA", "CNAME", "NS", "DNAME", "TXT"))
+        type_ = choice(("ALIAS",) * 8 + ("A", "A", "AAAA", "CNAME", "NS", "DNAME", "TXT", "HTTPS"))
         own_target = plain(self.name(choice(ZONES))).replace("*", "any")
         target = choice(
             ("one.example.net", "one.example.net", "two.example.net", "none.example.net", own_target)
         )
-        text = {"A": "192.0.2.1", "AAAA": "2001:db8::80"}.get(type_, target)
+        text = {"A": "192.0.2.1", "AAAA": "2001:db8::80", "HTTPS": "1 . ipv4hint=auto"}.get(type_, target)
         (change,) = record(plain(self.name(zone)), type_, text).changes
         is_disabled = self.random.random() < 0.1
         return replace(change.rrset, ttl=choice((60, 60, 30)), comment=WRITTEN, disabled=is_disabled)
@@ -177,6 +180,24 @@ def _check_audit(state: State) -> None:
         assert all(rrset.comment == WRITTEN for rrset in versions if rrset and rrset.type in (A, AAAA))
 
 
+def _check_ixfr(before: Zone, after: Zone) -> None:
+    """Check that a secondary with one version gets the other, and is never told to remove what it lacks."""
+
+    def flatten(rrsets: Iterable[RRset]) -> list[tuple[Name, int, int, tuple[bytes, ...]]]:
+        return [(rrset.name, rrset.type, rrset.ttl, rrset.rdatas) for rrset in rrsets]
+
+    deltas, soa = changes_since(after, before.serial), after.get(after.name, SOA)
+    if deltas is None or before.serial == after.serial:
+        return
+    records = set(flatten(_zone_records(before, before.get(before.name, SOA))))
+    is_adding = True
+    for row in flatten(_change_records(deltas, soa))[1:-1]:
+        is_adding ^= row[1] == SOA
+        assert is_adding != (row in records), row
+        records ^= {row}
+    assert set(flatten(_zone_records(after, soa))) == records
+
+
 @pytest.mark.parametrize("seed", range(6))
 def test_random_commands(seed: int) -> None:
     cluster = HostCluster()
@@ -196,10 +217,15 @@ def test_random_commands(seed: int) -> None:
         changes += before.services is not cluster.state.services
         _check_aliases(cluster.state)
         _check_audit(cluster.state)
+        for apex in set(before.zones) & set(cluster.state.zones):
+            _check_ixfr(before.zones[apex], cluster.state.zones[apex])
         if is_limited or undone:
             _check_marks(before, cluster.state, undone)
         if commands.random.random() < 0.1:
+            zones = cluster.state.zones
             commands.let_time_pass()
+            for apex, zone in zones.items():
+                _check_ixfr(zone, cluster.state.zones[apex])
             _check_aliases(cluster.state)
             for apex in cluster.state.signing:
                 assert [] == signing.findings(cluster.state.zones[apex], cluster.now_ms // 1000)

@@ -263,7 +263,8 @@ class Draft:
 
     def note_aliases(self, before: Zone, after: Zone, touched: Collection[Name] | None = None) -> None:
         """Add to ``changed_aliases`` what differs between two versions of a zone at the names ``touched``."""
-        if before.aliases is after.aliases:
+        # The copy of an import shares its map with the zone only until a snapshot, and all nodes must charge the same.
+        if touched is not None and before.aliases is after.aliases:
             return
         for name in scan({*before.aliases, *after.aliases} if touched is None else touched):
             old, new = before.aliases.get(name), after.aliases.get(name)

@@ -194,8 +194,6 @@ def _rebase(draft: Draft, zone: Zone, staged: StagedImport) -> Zone | Refused:
 
 def _with_alias_addresses(draft: Draft, zone: Zone, copy: Zone) -> Zone:
     """Return the copy with the addresses of each ALIAS that stays: one part may delete it, and another add it again."""
-    if copy.aliases is zone.aliases:
-        return copy
     replacements = [
         Replacement(name, type_, zone.get(name, type_))
         for name in sorted(scan(copy.aliases, 3))

@@ -188,6 +188,15 @@ def test_an_import_that_writes_an_alias_again_keeps_its_addresses(aliased: Clust
     assert ["198.51.100.1", "2001:db8::1"] == addresses(aliased)
 
 
+def test_an_import_takes_the_same_steps_after_a_snapshot(aliased: Cluster) -> None:
+    accept(aliased, StageImport("id", ZONE, 0, (PutRRset(rrset("new", "TXT", "x")),)))
+    loaded = snapshot.load(snapshot.dump(aliased.state))
+    applied = aliased.do(CommitImport(ZONE, "id", 1))
+    assert applied.result.changed
+    aliased.state = loaded
+    assert applied.steps == aliased.do(CommitImport(ZONE, "id", 1)).steps
+
+
 def test_an_import_ends_with_its_zone(aliased: Cluster) -> None:
     serial = aliased.state.zones[ZONE].serial
     soa = aliased.state.zones[ZONE].get(ZONE, SOA)

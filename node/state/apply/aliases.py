@@ -12,7 +12,7 @@ from typing import NamedTuple
 import msgspec
 
 from node.health.service import Service, canonical_endpoint, is_host_name, make_alias
-from node.state.apply import services
+from node.state.apply import quotas, services
 from node.state.apply.health_evaluation import format_some
 from node.state.draft import Draft
 from node.state.host_targets import names_to_look_up
@@ -92,6 +92,9 @@ def refuse_service_command(draft: Draft, command: Command) -> Refused | None:
 def update_services(draft: Draft, command: Command, result: Accepted) -> Result:
     """Create, change and delete the services of the ALIAS records that a command changed; return its final result."""
     changes, draft.changed_aliases = draft.changed_aliases, {}
+    refusal = quotas.refuse_many_aliases(draft, sorted({zone for zone, _ in changes}))
+    if refusal is not None:
+        return refusal
     first_event, author = draft.event_count, _read_author(command, changes)
     unusable: dict[Name, list[RRset]] = {}
     # Deletions come first, so that no new ALIAS takes its addresses from one that goes.

@@ -230,6 +230,18 @@ def refuse_large_copy(draft: Draft, copy: Zone) -> Refused | None:
     return None if excess is None else draft.refused("forbidden", excess.detail, excess.hint)
 
 
+def refuse_many_aliases(draft: Draft, zones: Iterable[Name]) -> Refused | None:
+    """Refuse too many ALIAS records before their services are made, which takes most of their time."""
+    if not draft.entry.command.has_quota:
+        return None
+    for zone in zones:
+        before, after = (zone_size(state.zones.get(zone)) for state in (draft.base, draft.state))
+        excess = find_excess(draft.state, zone, before, {"aliases": after["aliases"]})
+        if excess is not None:
+            return draft.refused("forbidden", excess.detail, excess.hint)
+    return None
+
+
 def _surely_fits(state: State, name: Name) -> bool:
     """Return True for the records of most zones, faster than ``zone_usage`` would: this runs for every write."""
     zone = state.zones.get(name)

@@ -18,7 +18,7 @@ DEFAULTS: Mapping[QuotaKind, Mapping[str, int]] = {
         "bytes": 600_000_000,
         "services": 10_000,
         "endpoints": 20_000,
-        "aliases": 10_000,
+        "aliases": 500,  # one entry can add or delete them all, and must end well within an election timeout
         "leases": 5_000,
         "class_records": 5_000,
     },

@@ -16,6 +16,7 @@ from tests.node.api.conftest import Api, FakeCluster
 from tests.node.state.conftest import ZONE, rrset
 from tests.support.api.authentication import bearer, with_token
 from tests.support.probe.resolvers import StubResolver
+from tests.support.state.quotas import quota
 
 SHOP = from_text("shop.example.org")
 RRSETS = "/v1/zones/example.org/rrsets"
@@ -69,6 +70,7 @@ def test_a_token_for_one_name(cluster: FakeCluster) -> None:
 
 def test_a_large_import_of_a_limited_client_is_refused(cluster: FakeCluster) -> None:
     api = with_token(cluster, "records:write zone=example.org", "read zone=example.org")
+    cluster.do(quota(aliases=2_000))
 
     def put(count: int) -> Any:
         lines = ["@ 60 NS ns.example.net.", *(f"h{number} 60 ALIAS www" for number in range(count))]

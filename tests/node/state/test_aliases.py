@@ -36,8 +36,10 @@ from node.state.model.command_types import (
     SetOverrides,
     Target,
 )
+from node.state.model.quota_types import DEFAULTS
 from node.state.model.secondary_types import FinishRefresh, PromoteZone, SecondaryZone
 from node.state.state import Accepted, Refused, is_alias
+from node.zone.budget import LIMITED_STEPS_MAX
 from node.zone.check import check_zone
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
@@ -48,6 +50,7 @@ from tests.node.dns.zones import ask, lines, query
 from tests.node.state.conftest import SETTINGS, WWW, ZONE, Cluster, rrset, service
 from tests.support.state import signing
 from tests.support.state.commands import accept, refusal, restored, undo_last
+from tests.support.state.hosts import ORG, HostCluster
 from tests.support.state.quotas import quota
 
 SHOP = from_text("shop", ZONE)
@@ -131,6 +134,19 @@ def test_deleting_an_alias_never_deletes_a_service(cluster: Cluster) -> None:
 def test_quota(aliased: Cluster) -> None:
     accept(aliased, quota(aliases=2, services=0), change(PutRRset(rrset("a", "ALIAS", "www"))))
     assert "3 aliases" in refusal(aliased, change(PutRRset(rrset("b", "ALIAS", "www"))))
+
+
+def test_the_default_quota_keeps_entries_short() -> None:
+    def add(count: int) -> ChangeZone:
+        changes = (PutRRset(rrset(f"a{number}", "ALIAS", f"lb{number}.example.net.")) for number in range(count))
+        return ChangeZone(ORG, tuple(changes))
+
+    cluster, allowed = HostCluster(), DEFAULTS["zone"]["aliases"]
+    refused = cluster.try_(add(allowed + 1))
+    assert f"its quota is {allowed}" in refused.result.detail
+    assert 4 * refused.steps < cluster.do(add(allowed)).steps < 1.5 * LIMITED_STEPS_MAX
+    cluster.do(DeleteZone(ORG), tenant=(ORG,))
+    assert not cluster.state.services
 
 
 def test_undo(cluster: Cluster) -> None:

@@ -757,6 +757,12 @@ def zone_above(state: State, name: Name) -> Zone | None:
     )
 
 
+def count_rrsets(state: State, zone: Zone) -> int:
+    """Return the number of a zone's RRsets without the addresses that its ALIAS records have written."""
+    names = () if zone.name in state.secondary_zones else zone.aliases
+    return zone.rrset_count - sum(zone.get(name, type_) is not None for name in names for type_ in (A, AAAA))
+
+
 def is_alias(state: State, name: Name) -> bool:
     """Return whether an ALIAS record decides the addresses of a name; see ``node.state.apply.aliases``."""
     service_state = state.services.get(name)

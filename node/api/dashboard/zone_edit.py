@@ -15,6 +15,7 @@ from node.api.v1.responses import write_response
 from node.api.v1.zone_rows import zone_row
 from node.api.v1.zones import delete_zone, put_zone
 from node.state.changes.staging import PART_CHANGES
+from node.state.state import count_rrsets
 from node.util.text import pluralize, split_list
 from node.zone.name import Name, plain
 
@@ -67,7 +68,7 @@ def post_zone_edit(context: ApiContext, request: Request) -> Reply:
         proposal = call_api(delete_zone, context, request, {"zone": name})
         return propose_or_preview(
             context, request, proposal, part="zones", title=f"Delete zone {name}", command=f"qdns zone delete {name}",
-            next_path="/zones", notes=[f"{pluralize(zone.rrset_count, 'RRset')} will be deleted."],
+            next_path="/zones", notes=[f"{pluralize(count_rrsets(context.state(), zone), 'RRset')} will be deleted."],
         )  # fmt: skip
     if action != "settings":
         raise Problem("bad_request", f"{action!r} is none of settings, import, delete")

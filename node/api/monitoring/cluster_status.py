@@ -40,7 +40,7 @@ from node.api.v1.zone_rows import ZoneSummary
 from node.metrics.counters import ProbeSummary
 from node.state.model.command import Member
 from node.state.node_tags import decode
-from node.state.state import State, ZoneView, is_served, listed_services
+from node.state.state import State, ZoneView, count_rrsets, is_served, listed_services
 from node.util.faults import faults
 from node.zone.name import plain
 from node.zone.zone import sort_names
@@ -249,7 +249,7 @@ def build_status(context: ApiContext, answers: Mapping[str, PeerAnswer]) -> Clus
             ZoneSummary(
                 zone=plain(zone.name),
                 serial=zone.serial,
-                rrsets=zone.rrset_count,
+                rrsets=count_rrsets(state, zone),
                 is_served=is_served(state, zone.name),
             )
             for zone in zones

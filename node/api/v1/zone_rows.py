@@ -11,7 +11,7 @@ from node.state.apply.catalogs import catalog_of
 from node.state.apply.secondary_zones import expiry_ms
 from node.state.model.command import ZoneSettings
 from node.state.model.zone_settings import settings_index, zone_settings
-from node.state.state import State, is_catalog, is_served
+from node.state.state import State, count_rrsets, is_catalog, is_served
 from node.zone.name import Name, plain, to_text
 from node.zone.zone import Zone
 
@@ -69,7 +69,7 @@ def zone_row(state: State, zone: Zone) -> ZoneRow:
     return ZoneRow(
         zone=plain(zone.name),
         serial=zone.serial,
-        rrsets=zone.rrset_count,
+        rrsets=count_rrsets(state, zone),
         is_served=is_served(state, zone.name),
         index=settings_index(zone),
         serial_policy=state.serial_policies.get(zone.name, "increment"),

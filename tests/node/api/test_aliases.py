@@ -123,3 +123,9 @@ def test_etcd_cannot_delete_it(api: Api, key: str) -> None:
     assert 400 <= api.call("DELETE", f"/v2/keys/helix/org/example/shop{key}").status_code < 500
     assert is_alias(api.cluster.state, SHOP)
     assert ["198.51.100.1"] == api.get(f"{RRSETS}/shop.example.org/ALIAS").json()["addresses"]
+
+
+def test_its_addresses_do_not_count_as_rrsets(api: Api) -> None:
+    count = len(api.get(RRSETS).json()["items"])
+    assert count == api.get("/v1/zones/example.org").json()["rrsets"]
+    assert [count] == [zone["rrsets"] for zone in api.get("/v1/status").json()["zones"]]

@@ -138,7 +138,9 @@ def test_quota(aliased: Cluster) -> None:
 
 def test_the_default_quota_keeps_entries_short() -> None:
     def add(count: int) -> ChangeZone:
-        changes = (PutRRset(rrset(f"a{number}", "ALIAS", f"lb{number}.example.net.")) for number in range(count))
+        changes = (
+            PutRRset(rrset(f"a{number}", "ALIAS", f"lb{number}.example.net.")) for number in range(count)
+        )
         return ChangeZone(ORG, tuple(changes))
 
     cluster, allowed = HostCluster(), DEFAULTS["zone"]["aliases"]

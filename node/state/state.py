@@ -27,7 +27,7 @@ from node.zone.catalog import Catalog
 from node.zone.keys import Keyring, ZoneKey
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, iter_ancestors, to_text
-from node.zone.rrset import CDNSKEY, CDS, DNSKEY, NS, NSEC3PARAM
+from node.zone.rrset import AAAA, CDNSKEY, CDS, DNSKEY, NS, NSEC3PARAM, A
 from node.zone.serial import Policy
 from node.zone.signer import Signer
 from node.zone.zone import Zone

@@ -68,7 +68,7 @@ def post_zone_edit(context: ApiContext, request: Request) -> Reply:
         proposal = call_api(delete_zone, context, request, {"zone": name})
         return propose_or_preview(
             context, request, proposal, part="zones", title=f"Delete zone {name}", command=f"qdns zone delete {name}",
-            next_path="/zones", notes=[f"{pluralize(count_rrsets(context.state(), zone), 'RRset')} will be deleted."],
+            next_path="/zones", notes=[f"{pluralize(count_rrsets(state, zone), 'RRset')} will be deleted."],
         )  # fmt: skip
     if action != "settings":
         raise Problem("bad_request", f"{action!r} is none of settings, import, delete")

@@ -34,6 +34,7 @@ if TYPE_CHECKING:
 FIELD = "form_token"
 _FIELDS_MAX = 60
 _SEALED = "sealed"
+_WARNINGS = "warnings"
 _SECRET_FIELDS = ("password", "secret", "token", "url")
 _PERMISSIONS = {
     "operate": "endpoints:operate",
@@ -71,6 +72,31 @@ def redirect_after(proposal: Proposal, path: str, parameter: str = "done") -> Pr
         answer=lambda _state, accepted: RedirectResponse(f"{path}?{parameter}={accepted.index}", 303),
         refuse=None,
     )
+
+
+def attach_warnings(context: ApiContext, request: Request, response: Response, warnings: list[str]) -> None:
+    """Let the page after a form show warnings. They are encrypted, so that a link cannot put other text there."""
+    location = response.headers.get("Location", "")
+    if "?" in location:
+        purpose, text = _warnings_purpose(context, request), json.dumps(warnings)
+        sealed = Keyring(context.form_key).encrypt(purpose, text.encode())
+        response.headers["Location"] = f"{location}&{_WARNINGS}={sealed.hex()}"
+
+
+def _read_warnings(context: ApiContext, request: Request) -> list[str]:
+    """Return what ``attach_warnings`` put into the address; nothing if it is from another session or node."""
+    if _WARNINGS not in request.query:
+        return []
+    try:
+        sealed = bytes.fromhex(request.query[_WARNINGS])
+        text = Keyring(context.form_key).decrypt(_warnings_purpose(context, request), sealed)
+    except (CannotDecrypt, ValueError):
+        return []
+    return list(json.loads(text))
+
+
+def _warnings_purpose(context: ApiContext, request: Request) -> bytes:
+    return f"{_WARNINGS} {form_token(context, request)}".encode()
 
 
 def url_part(value: Any) -> str:
@@ -278,6 +304,7 @@ def render_page(
         "now_ms": context.cluster.now_ms(),
         "index": state.index,
         "done": _action_result(context, request),
+        "write_warnings": _read_warnings(context, request),
         "refused": _form_problem(request),
         "typed": request.form if request.form_problem else {},
     }

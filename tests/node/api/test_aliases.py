@@ -14,6 +14,7 @@ from node.util.egress import EgressPolicy
 from node.zone.name import from_text
 from tests.node.api.conftest import Api, FakeCluster
 from tests.node.state.conftest import ZONE, rrset
+from tests.support.api import forms
 from tests.support.api.authentication import bearer, with_token
 from tests.support.probe.resolvers import StubResolver
 from tests.support.state.quotas import quota
@@ -91,6 +92,17 @@ def test_it_is_no_service(api: Api) -> None:
 
 def test_dashboard(api: Api) -> None:
     assert "now 198.51.100.1" in api.get("/zones/example.org").text
+
+
+def test_the_dashboard_warns_of_a_target_without_addresses(api: Api) -> None:
+    api.context.prober.lookups.resolver = StubResolver()
+    fields = {"name": "new", "type": "ALIAS", "rdatas": "typo.example.net.", "ttl": "60", "step": "commit"}
+    location = forms.send(api, "/zones/example.org", **fields).headers["Location"]
+    warning = "new.example.org: typo.example.net has no address"
+    assert warning in api.get(location).text
+    for forged in (location[:-2], f"{location}x"):
+        page = api.get(forged)
+        assert (200, False) == (page.status_code, warning in page.text)
 
 
 def test_powerdns(api: Api) -> None:

@@ -22,9 +22,10 @@ from node.api.http.request_body import Body, read_model
 from node.api.http.routes import Route
 from node.api.powerdns.handlers import no_content
 from node.api.powerdns.rows import Row, record_content
+from node.state.apply.aliases import alias_service
 from node.state.apply.signing import find_own_rrset, own_rrset, own_rrsets
 from node.state.model.command import ENTRY_BYTES_MAX, BatchCommand, ChangeZone
-from node.state.model.command_types import AddRdatas, Change, PutRRset, RemoveRdatas
+from node.state.model.command_types import AddRdatas, PutRRset, RemoveRdatas
 from node.state.model.token_scopes import Need, allows
 from node.state.state import Refused, State, is_read_only, is_service
 from node.zone.name import ROOT, Name, plain
@@ -35,6 +36,7 @@ MEDIA_TYPE = "application/external.dns.webhook+json;version=1"
 _WRITE = "records:write"
 _WITHOUT_FINAL_DOT = frozenset(map(read_type, ("ALIAS", "CNAME", "MX", "NS", "PTR")))
 _TYPES = _WITHOUT_FINAL_DOT | frozenset(map(read_type, ("A", "AAAA", "TXT", "SRV", "NAPTR")))
+_Change = AddRdatas | PutRRset | RemoveRdatas
 logger = structlog.get_logger()
 
 
@@ -70,8 +72,8 @@ def _route(method: str, path: str) -> Route:
 
 
 def _render_problem(problem: Problem, _state: State) -> Response:
-    """Answer with status 503 in place of 429, after which external-dns would exit."""
-    if problem.code == "too_many_writes":
+    """Answer with status 503 in place of 409 and 429, after which external-dns would exit."""
+    if problem.code in ("conflict", "too_many_writes"):
         logger.warning("external_dns.refused", detail=problem.detail)
         problem = Problem("busy", problem.detail, problem.hint)
     return problem_response(problem)
@@ -127,15 +129,42 @@ def adjust_rrsets(context: ApiContext, request: Request) -> Response:
 def change_rrsets(context: ApiContext, request: Request) -> Proposal | Response:
     """Apply all changes or none. Names outside of writable zones are ignored: ownership records of an apex can be there."""
     state, body = context.state(), read_model(WebhookChanges, request)
-    changes: dict[Name, list[Change]] = defaultdict(list)
+    changes: dict[Name, list[_Change]] = defaultdict(list)
     # ``update_old`` is not needed: ``update_new`` replaces the whole RRset.
     for change, given in ((RemoveRdatas, body.delete), (PutRRset, body.update_new), (AddRdatas, body.create)):
         for webhook_rrset in until_cancelled(given or ()):
             zone = closest_zone(state, read_name(webhook_rrset.name))
             if zone is not None and not is_read_only(state, zone):
                 changes[zone.name].append(change(_read_rrset(state, zone, webhook_rrset)))
-    steps = tuple(ChangeZone(zone, tuple(zone_changes)) for zone, zone_changes in changes.items())
+    steps = tuple(
+        ChangeZone(zone, _without_alias_conflicts(state.zones[zone], zone_changes))
+        for zone, zone_changes in changes.items()
+    )
+    steps = tuple(step for step in steps if step.changes)
     return Proposal(BatchCommand(steps), no_content, _refuse) if steps else Response(status_code=204)
+
+
+def _without_alias_conflicts(zone: Zone, changes: list[_Change]) -> tuple[_Change, ...]:
+    """Leave out the addresses and CNAMEs at the name of an ALIAS that stays.
+
+    By default external-dns does not manage ALIAS records, and takes their names for free. ``adjust_rrsets`` cannot know
+    whether it will delete one.
+    """
+    deleted = {
+        change.rrset.name
+        for change in changes
+        if isinstance(change, RemoveRdatas) and change.rrset.type == ALIAS
+    }
+    allowed, problems = [], []
+    for change in changes:
+        name = change.rrset.name
+        if change.rrset.type in (A, AAAA, CNAME) and name in zone.aliases and name not in deleted:
+            problems.append(f"{plain(name)}: it has an ALIAS")
+        else:
+            allowed.append(change)
+    if problems:
+        logger.warning("external_dns.ignored", count=len(problems), first=problems[0])
+    return tuple(allowed)
 
 
 def _refuse(refused: Refused, _state: State) -> Problem:
@@ -165,6 +194,8 @@ def _read_rrset(state: State, zone: Zone, given: WebhookRRset) -> RRset:
             raise Problem("invalid", "a CNAME must be the only record of its name")
     if type_ == ALIAS and len(set(rdatas)) > 1:
         raise Problem("invalid", "an ALIAS has only one target")
+    if type_ == ALIAS and alias_service(zone.name, make_rrset(name, type_, 0, rdatas)) is None:
+        raise Problem("invalid", "the target of an ALIAS must be a host name")
     present = find_own_rrset(state, zone, name, type_)
     if present is None:
         return make_rrset(name, type_, given.ttl or default_ttl(state, zone.name), rdatas)

@@ -130,6 +130,26 @@ def test_external_dns(api: Api) -> None:
     assert [address] == rows()
 
 
+@pytest.mark.parametrize(
+    ("name", "type_", "target"),
+    [("shop", "A", "192.0.2.1"), ("shop", "CNAME", "cdn.example.net"), ("new", "ALIAS", "192.0.2.1")],
+)
+def test_external_dns_is_not_blocked_by_one_name(api: Api, name: str, type_: str, target: str) -> None:
+    wrong = {"dnsName": f"{name}.example.org", "recordType": type_, "targets": [target]}
+    right = {"dnsName": "app.example.org", "recordType": "A", "targets": ["192.0.2.2"]}
+    adjusted = api.call("POST", "/external-dns/adjustendpoints", json=[wrong, right]).json()
+    assert 204 == api.call("POST", "/external-dns/records", json={"create": adjusted}).status_code
+    assert ["192.0.2.2"] == api.get(f"{RRSETS}/app.example.org/A").json()["rdatas"]
+    assert {SHOP} == set(api.cluster.state.zones[ZONE].aliases)
+
+
+def test_external_dns_does_not_exit_for_a_target_without_addresses(api: Api) -> None:
+    api.context.prober.lookups.resolver = StubResolver()
+    alias = {"dnsName": "shop.example.org", "recordType": "ALIAS", "targets": ["typo.example.net"]}
+    response = api.call("POST", "/external-dns/records", json={"updateNew": [alias]})
+    assert (503, True) == (response.status_code, "would be lost" in response.text)
+
+
 @pytest.mark.parametrize("key", ["?recursive=true", "/ALIAS", "/A"])
 def test_etcd_cannot_delete_it(api: Api, key: str) -> None:
     assert 400 <= api.call("DELETE", f"/v2/keys/helix/org/example/shop{key}").status_code < 500

@@ -605,3 +605,10 @@ def test_an_alias_stays(build: Build) -> None:
     log = Log(rrset("www.example.", "A", "192.0.2.1"), rrset("shop.example.", "ALIAS", "www.example."))
     assert dns.rcode.REFUSED == send_update(log, build)[0]
     assert ["shop.example. A 192.0.2.1", "shop.example. ALIAS www.example."] == records_at(log, "shop.example.")
+
+
+def test_an_alias_stays_if_the_key_lists_its_type() -> None:
+    access = Access(updates={from_text("all"): (grant_from_text("**.example A ALIAS"),)})
+    log = Log(rrset("shop.example.", "ALIAS", "lb.example.net."), access=access)
+    assert dns.rcode.REFUSED == send_update(log, lambda update: update.delete("shop"))[0]
+    assert ["shop.example. ALIAS lb.example.net."] == records_at(log, "shop.example.")

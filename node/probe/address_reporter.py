@@ -23,6 +23,8 @@ PAUSE_S = 1.0
 """Minimum seconds between two proposals."""
 WITHDRAW_AFTER_S = 180.0
 """Seconds of failing lookups after which this node's old result ends, even if no voter contradicts it."""
+WITHDRAW_CONTRADICTED_AFTER_S = 15.0
+"""The same if a voter does. One lost packet must not end it: that changes a CDN's addresses, or lets a liar decide."""
 _COMPARED_MAX = 250
 """Number of services that are compared before other tasks get a turn."""
 
@@ -107,11 +109,8 @@ class AddressReporter:
             result, report = self._result_of(fqdn, host), dict(host.reports).get(self._node)
             # An old result that others contradict may hold up a change, or be published for a CDN.
             is_contradicted = len({other.addresses for _, other in host.reports}) > 1
-            if (
-                report is not None
-                and result.error
-                and (is_contradicted or result.failing_s >= WITHDRAW_AFTER_S)
-            ):
+            patience_s = WITHDRAW_CONTRADICTED_AFTER_S if is_contradicted else WITHDRAW_AFTER_S
+            if report is not None and result.failing_s >= patience_s:
                 yield AddressReport(fqdn, name, None)
             elif result.error or result.addresses is None:
                 continue

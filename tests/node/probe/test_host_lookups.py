@@ -155,11 +155,14 @@ def test_failing_resolver_changes_no_address_and_is_a_problem():
 def test_hanging_voter_does_not_hold_up_a_target_that_differs_by_voter():
     world, resolver = World(alias()), resolving("192.0.2.1")
 
-    async def script(_):
+    async def script(prober):
         for node, address in (("ns2", "192.0.2.2"), ("ns3", "192.0.2.3")):
             world.do(ReportAddresses(node, (AddressReport(WWW, LB, (address,)),)))
         await until(lambda: addresses(world) == ("192.0.2.1",))
         resolver.fail(LB, HANGS)
+        await until(lambda: prober.lookups.result(WWW, world.state.services[WWW].hosts[LB]).error, limit_s=20)
+        await asyncio.sleep(5)
+        assert ("192.0.2.1",) == addresses(world)  # one failure changes nothing
         await until(lambda: addresses(world) == ("192.0.2.2",), limit_s=20)
 
     run_probers(world, script, "ns1", resolver=resolver)

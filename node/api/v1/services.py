@@ -119,7 +119,7 @@ def put_service(context: ApiContext, request: Request) -> Proposal:
     """Create or replace a service."""
     fqdn = read_name(request.values["fqdn"])
     state = context.state()
-    service = _read_service(state, fqdn, _with_file_keys(read_object(request)))
+    service = read_service(state, _with_file_keys(read_object(request)), fqdn)
     stored = state.services[fqdn] if is_service(state, fqdn) else None
     is_replacing = query_params.read_flag(request, "replace_records")
     records = _conflicting_records(state, service) if is_replacing and stored is None else []
@@ -135,7 +135,7 @@ def put_service(context: ApiContext, request: Request) -> Proposal:
             )
     if stored is not None:
         service = combinations.adapt_priorities(service, stored.service)
-    _refuse_conflicts(state, service, stored.service if stored is not None else None)
+    refuse_conflicts(state, service, stored.service if stored is not None else None)
     proposal = propose_write(context, request, PutService(service), partial(_show, fqdn))
     if not is_replacing:
         return proposal
@@ -149,13 +149,16 @@ def put_service(context: ApiContext, request: Request) -> Proposal:
     return replace(proposal, command=command, can_replan=True)
 
 
-def _read_service(state: State, fqdn: Name, body: Row) -> Service:
-    """Return the service of a body, with the cluster's defaults for missing keys. Raises ``Problem``."""
-    written = {"fqdn": plain(fqdn), "endpoints": []} | state.whole.service_defaults.fill(body)
-    service = read_data(Service, written)
-    if service.fqdn != fqdn:
+def read_service(state: State, body: Row, fqdn: Name | None = None) -> Service:
+    """Return the service of a body, with the cluster's defaults for missing keys. Raises ``Problem``.
+
+    ``fqdn`` is the name in the path of the request, if it has one.
+    """
+    written = {"endpoints": []} | state.whole.service_defaults.fill(body)
+    service = read_data(Service, written if fqdn is None else {"fqdn": plain(fqdn)} | written)
+    if fqdn not in (None, service.fqdn):
         raise invalid_body([("/fqdn", "must be the name in the path")])
-    service = msgspec.structs.replace(service, zone=service.zone or _zone_of(state, fqdn))
+    service = msgspec.structs.replace(service, zone=service.zone or _zone_of(state, service.fqdn))
     return combinations.with_default_priorities(service, written)
 
 
@@ -171,7 +174,7 @@ def _with_file_keys(body: Row) -> Row:
     return body
 
 
-def _refuse_conflicts(state: State, service: Service, before: Service | None) -> None:
+def refuse_conflicts(state: State, service: Service, before: Service | None) -> None:
     """Raise ``Problem`` for new settings without effect. Those that were there before do not block other changes."""
     if service_problem(service):
         return  # the command is refused with this more basic error
@@ -467,7 +470,7 @@ async def post_simulation(context: ApiContext, request: Request) -> Response:
     stored = find_service(state, request.values["fqdn"])
     body = read_model(SimulationBody, request)
     other = body.service(stored.service)
-    _refuse_conflicts(state, other, stored.service)
+    refuse_conflicts(state, other, stored.service)
     now_ms = context.cluster.now_ms()
     since_ms = now_ms - round(body.since_s * 1000)
     async with context.imports.acquire(request.identity.name) as has_slot:

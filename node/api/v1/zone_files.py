@@ -85,6 +85,10 @@ class ImportReport(Struct):
     diff: list[str]
     diff_is_cut: bool
     findings: list[str]
+    service_diff: list[str] | UnsetType = UNSET
+    """Of several zone files: the changes of services, client classes and their records."""
+    shadowed: list[str] | UnsetType = UNSET
+    """Of several zone files: name and type of each RRset that is left out, because a service has its name."""
     index: Index | UnsetType = UNSET
     serial: int | UnsetType | None = UNSET
     changed: bool | UnsetType = UNSET
@@ -108,6 +112,8 @@ class ImportPlan:
     """The cluster signs the zone with NSEC3."""
     is_signed: bool = False
     """The cluster signs the zone."""
+    shadowed: tuple[RRset, ...] = ()
+    """The RRsets of the file that are left out, because services have their names."""
 
     def row(self, lines_max: int = DIFF_LINES_MAX) -> ImportReport:
         """Show what would change."""
@@ -279,22 +285,28 @@ def _plan(state: State, apex: Name, rrsets: tuple[RRset, ...], findings: tuple[s
         _require_newer(state, zone, serial, is_signed=is_signed)
         if is_signed_elsewhere(state, zone) and not is_signed:
             findings = (_UNSIGNED, *findings)
-    findings = (*islice(_iter_shadowed(state, rrsets), FINDINGS_SHOWN_MAX), *findings)
+    shadowed = tuple(rrset for rrset in rrsets if rrset.type in SERVICE_TYPES and is_service(state, rrset.name))
+    findings = (*map(describe_shadowed, shadowed[:FINDINGS_SHOWN_MAX]), *findings)
     records = sum(len(rrset.rdatas) for rrset in rrsets)
     base_serial = None if zone is None else zone.serial
     is_hashed = apex in state.signing and state.signing[apex].nsec3
     return ImportPlan(
-        apex, create, base_serial, serial, differences, records, findings, is_hashed, apex in state.signing
+        apex,
+        create,
+        base_serial,
+        serial,
+        differences,
+        records,
+        findings,
+        is_hashed,
+        apex in state.signing,
+        shadowed,
     )
 
 
-def _iter_shadowed(state: State, rrsets: tuple[RRset, ...]) -> Iterator[str]:
-    """Yield a finding for each address RRset of a file whose name belongs to a service."""
-    for rrset in rrsets if state.services else ():
-        if rrset.type in SERVICE_TYPES and is_service(state, rrset.name):
-            yield str(
-                Finding("warning", rrset.name, rrset.type, "is left out: a service answers for this name")
-            )
+def describe_shadowed(rrset: RRset) -> str:
+    """Return the finding for an RRset of a file whose name belongs to a service."""
+    return str(Finding("warning", rrset.name, rrset.type, "is left out: a service answers for this name"))
 
 
 def _kept_rrsets(state: State, zone: Zone, given: tuple[RRset, ...]) -> list[RRset]:

@@ -4,6 +4,8 @@ import asyncio
 import io
 import time
 from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from typing import Any
 from uuid import uuid4
 
 import msgspec
@@ -20,12 +22,17 @@ from node.api.http.query_params import read_flag
 from node.api.http.routes import FLAG, Route
 from node.api.v1 import zone_files
 from node.api.v1.bulk import try_commands
+from node.api.v1.imported_services import ServicePlan, ServicePlanner
 from node.api.v1.zone_files import ImportPlan, ImportReport
+from node.state import kinds
+from node.state.apply.classes import CLASS
 from node.state.apply.zone_import import IMPORTS_MAX
 from node.state.changes.staging import batch_parts
 from node.state.model.command import BatchCommand, StageImport, Step
 from node.state.state import Refused, State
+from node.zone.diff import RRsetDifference
 from node.zone.name import Name, plain
+from node.zone.rrset import type_to_text
 
 LINE_BYTES_MAX = 64 * 1024 * 1024
 DIFF_LINES_MAX = 10_000
@@ -41,6 +48,22 @@ class ZoneFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     file: str
     if_serial: int | msgspec.UnsetType | None = msgspec.UNSET
     """The zone must have this serial; null: it must not exist."""
+    services: list[dict[str, Any]] = []
+    """In the form of ``[[services]]``. They replace those of an earlier import."""
+    classes: list[dict[str, Any]] = []
+    """The client classes that the zone needs, in the form of ``[[classes]]``."""
+    class_files: dict[str, str] = {}
+    """The records of each client class, as a zone file."""
+
+
+@dataclass(frozen=True, slots=True)
+class _ZonePlan:
+    records: ImportPlan
+    services: ServicePlan
+
+    @property
+    def changes_records(self) -> bool:
+        return bool(self.records.differences or self.records.create)
 
 
 class ImportReports(Struct):
@@ -64,7 +87,8 @@ class ImportReports(Struct):
 async def put_files(context: ApiContext, request: Request) -> Response:
     """Replace many zones with zone files at once.
 
-    Each line is a JSON object with ``zone``, ``file`` and perhaps ``if_serial``.
+    Each line is a JSON object with ``zone``, ``file`` and perhaps ``if_serial``, ``services``, ``classes`` and
+    ``class_files``. Services and class records of an earlier import are deleted if the line lacks them.
     """
     async with zone_files.import_slot(context, request):
         is_dry_run = bool(read_flag(request, "dry_run"))
@@ -73,11 +97,11 @@ async def put_files(context: ApiContext, request: Request) -> Response:
             return await _apply_all(context, request, plans, refused, is_dry_run=is_dry_run)
         finally:
             for plan in plans:
-                await zone_files.release_plan(plan)
+                await zone_files.release_plan(plan.records)
 
 
 async def _apply_all(
-    context: ApiContext, request: Request, plans: list[ImportPlan], refused: dict[str, str], *, is_dry_run: bool
+    context: ApiContext, request: Request, plans: list[_ZonePlan], refused: dict[str, str], *, is_dry_run: bool
 ) -> Response:
     """Propose the changes of all zones unless it is a dry run. Raises ``Problem``."""
     if refused and not is_dry_run:
@@ -97,39 +121,43 @@ async def _apply_all(
     return json_response(body, headers={"Qdns-Index": str(result.index)})
 
 
-def _changed(plans: list[ImportPlan]) -> list[ImportPlan]:
-    return [plan for plan in plans if plan.differences or plan.create]
+def _changed(plans: list[_ZonePlan]) -> list[_ZonePlan]:
+    return [plan for plan in plans if plan.changes_records or plan.services.lines]
 
 
 def _try_all(
-    context: ApiContext, request: Request, plans: list[ImportPlan], refused: dict[str, str]
-) -> list[ImportPlan]:
+    context: ApiContext, request: Request, plans: list[_ZonePlan], refused: dict[str, str]
+) -> list[_ZonePlan]:
     """Run the import on copies of the State. Return the plans that pass, and add the others to ``refused``.
 
     Raises ``Problem`` if zones are only refused together, as by the quota of a client.
     """
     passed = []
     for plan in plans:
-        if len(plan.differences) > zone_files.TRIED_CHANGES_MAX:
-            passed.append(plan.as_untried())
+        if len(plan.records.differences) > zone_files.TRIED_CHANGES_MAX:
+            passed.append(replace(plan, records=plan.records.as_untried()))
             continue
         try:
             if _changed([plan]):
                 try_commands(_commands(context.state(), [plan]), request, context)
             passed.append(plan)
         except Problem as problem:
-            refused[plain(plan.zone)] = problem.detail
+            refused[plain(plan.records.zone)] = problem.detail
     changed = _changed(passed)
-    if len(changed) > 1 and sum(len(plan.differences) for plan in changed) <= zone_files.TRIED_CHANGES_MAX:
+    if (
+        len(changed) > 1
+        and sum(len(plan.records.differences) for plan in changed) <= zone_files.TRIED_CHANGES_MAX
+    ):
         try_commands(_commands(context.state(), changed), request, context)
     return passed
 
 
-def _plan_all(state: State, request: Request) -> tuple[list[ImportPlan], dict[str, str]]:
+def _plan_all(state: State, request: Request) -> tuple[list[_ZonePlan], dict[str, str]]:
     """Compare all zones with their files; return the reasons for those that cannot be imported. Raises ``Problem``."""
-    plans: dict[Name, ImportPlan] = {}
+    plans: dict[Name, _ZonePlan] = {}
     refused: dict[str, str] = {}
     generated = zone_files.GeneratedRecords(state, request.identity)
+    planner = ServicePlanner(state)
     for number, line in enumerate(_iter_lines(request.body), 1):
         raise_if_cancelled()
         time.sleep(0)  # lets other threads run
@@ -143,14 +171,32 @@ def _plan_all(state: State, request: Request) -> tuple[list[ImportPlan], dict[st
             why = "is there twice" if apex in plans else f"is more than the limit of {IMPORTS_MAX} zones"
             raise Problem("invalid", f"line {number}: {given.zone} {why}")
         try:
-            plan = zone_files.plan_file(state, apex, given.file.encode(), generated, shows_lines=False)
+            records = zone_files.plan_file(state, apex, given.file.encode(), generated, shows_lines=False)
+            plan = _add_services(planner, records, given)
         except Problem as problem:
             refused[plain(apex)] = problem.detail
             continue
-        if given.if_serial is not msgspec.UNSET and given.if_serial != plan.base_serial:
+        if given.if_serial is not msgspec.UNSET and given.if_serial != plan.records.base_serial:
             raise Problem("precondition", f"{given.zone} changed meanwhile", "import again")
         plans[apex] = plan
     return [*plans.values()], refused
+
+
+def _add_services(planner: ServicePlanner, plan: ImportPlan, given: ZoneFile) -> _ZonePlan:
+    """Plan the services and classes of a zone. Raises ``Problem``."""
+    services = planner.read_services(plan.zone, given.services)
+    obsolete = planner.find_obsolete(plan.zone, services)
+    # While a service exists, no records can be staged at its name. They follow its deletion, in the same entry.
+    later = [difference for difference in plan.differences if difference.place[0] in obsolete]
+    later += [RRsetDifference(None, rrset) for rrset in plan.shadowed if rrset.name in obsolete]
+    reported = set(map(zone_files.describe_shadowed, plan.shadowed))
+    plan = replace(
+        plan,
+        differences=[difference for difference in plan.differences if difference.place[0] not in obsolete],
+        shadowed=tuple(rrset for rrset in plan.shadowed if rrset.name not in obsolete),
+        findings=tuple(finding for finding in plan.findings if finding not in reported),
+    )
+    return _ZonePlan(plan, planner.plan(plan.zone, services, later, given.classes, given.class_files))
 
 
 def _iter_lines(body: bytes) -> Iterator[bytes]:
@@ -162,23 +208,26 @@ def _iter_lines(body: bytes) -> Iterator[bytes]:
             yield line
 
 
-def _rows(plans: list[ImportPlan]) -> list[ImportReport]:
+def _rows(plans: list[_ZonePlan]) -> list[ImportReport]:
     rows, left = [], DIFF_LINES_MAX
     for plan in plans:
-        row = plan.row(0 if plan.create else left)
+        row = plan.records.row(0 if plan.records.create else left)
+        row.service_diff = plan.services.lines
+        row.shadowed = [f"{plain(rrset.name)} {type_to_text(rrset.type)}" for rrset in plan.records.shadowed]
         left -= len(row.diff)
         del row.findings[FINDINGS_MAX:]
         rows.append(row)
     return rows
 
 
-def _commands(state: State, plans: list[ImportPlan]) -> Iterator[BatchCommand]:
-    """Yield the entries that stage all zones, and the one that applies them."""
+def _commands(state: State, plans: list[_ZonePlan]) -> Iterator[BatchCommand]:
+    """Yield the entries that stage all zones, and the one that applies them with their services."""
     group = uuid4().hex
     commits: list[Step] = []
+    staged = [plan.records for plan in plans if plan.changes_records]
 
     def stage() -> Iterator[StageImport]:
-        for number, plan in enumerate(plans):
+        for number, plan in enumerate(staged):
             parts = 0
             for part in plan.parts(f"{group}.{number}"):
                 parts += 1
@@ -186,5 +235,13 @@ def _commands(state: State, plans: list[ImportPlan]) -> Iterator[BatchCommand]:
             commits.append(plan.commit(f"{group}.{number}", parts))
 
     # ``stage`` fills ``commits`` while it is consumed, so the last batch is complete only afterwards.
-    yield from batch_parts(state, stage())
-    yield BatchCommand(tuple(commits))
+    if staged:
+        yield from batch_parts(state, stage())
+    steps: list[Step] = []
+    classes = {spec.name: spec for plan in plans for spec in plan.services.classes}
+    for name, spec in classes.items():
+        steps.append(CLASS.command(kinds.Change(CLASS, name, CLASS.find(state, name), spec), state))
+    steps += commits
+    for plan in plans:
+        steps += plan.services.steps
+    yield BatchCommand(tuple(steps))

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from node.cli.sources.source import Loss, Skipped, SourceZone
     from node.zone.name import Name
     from node.zone.rrset import RRset
-    from node.zone.zone_file import ZoneFileContents, ZoneFilePosition
+    from node.zone.zone_file import ZoneFileContents, ZoneFilePosition, ZoneFileProblem
 
 PROBLEMS_MAX = 100_000
 """After this number of invalid records, the rest of a zone is not read."""
@@ -34,6 +34,8 @@ NAMES_SHOWN_MAX = 3
 RECORD_CHARACTERS_MAX = 100
 _OUTSIDE_GUESSED_ZONE = "records are outside the zone that the file is named for: confirm the zone with --zone"
 _NO_NAMESERVERS = "the source has no name servers, which a new zone needs: set them with --ns"
+_BAD_SERVICE = "the name needs a service that the cluster cannot have"
+_SHADOWED = "a service that no import created answers for this name: delete it, or accept that it stays"
 _FULL_NAME = re.compile(r"(?<= )\S+\.(?=[ :,]|$)")
 _EXAMPLE = """\
 qdns import /etc/bind/named.conf --dry-run
@@ -48,6 +50,8 @@ class _Preview:
 
     files: dict[str, str] = field(default_factory=dict)
     """The zone files to send, by zone."""
+    sources: "dict[str, SourceZone]" = field(default_factory=dict)
+    """The zones as they were read, without their invalid services."""
     skipped: "list[Skipped]" = field(default_factory=list)
     notes: dict[str, list[str]] = field(default_factory=dict)
     """For each note, the zones or records that it applies to. Notes change no answers."""
@@ -63,9 +67,9 @@ class _Preview:
             subjects.append(subject)
 
     def refuse_zones_with_losses(self) -> None:
-        self.refused = [zone for zone in self.files if zone in self.losses]
-        for zone in self.refused:
-            del self.files[zone]
+        self.refused += [zone for zone in self.files if zone in self.losses]
+        self.files = {zone: text for zone, text in self.files.items() if zone not in self.losses}
+        self.rows = [row for row in self.rows if row["zone"] not in self.losses]
 
 
 @click.command("import", cls=Command, example=_EXAMPLE)
@@ -132,6 +136,8 @@ def import_(
         preview.refuse_zones_with_losses()
     if preview.files:
         _compare(session, preview)
+    if not accept_loss:  # the cluster may have found more
+        preview.refuse_zones_with_losses()
     _show(session, preview)
     changed = [row for row in preview.rows if _change(row) != "unchanged"]
     if changed and not dry_run:
@@ -139,7 +145,7 @@ def import_(
             _confirm(len(changed))
         # With the serials of the preview, the node refuses the import if one of the zones has changed since.
         conditions = {row["zone"]: row["base_serial"] for row in changed}
-        reply = _send(session, preview.files, {}, reason, conditions)
+        reply = _send(session, preview, {}, reason, conditions)
         if session.out.is_for_people:
             session.out.line(f"imported {pluralize(len(changed), 'zone')}   index {reply['index']}")
     _raise_if_incomplete(preview)
@@ -200,14 +206,16 @@ def _read(zones: "Iterable[SourceZone | Skipped]", nameservers: tuple[str, ...])
             preview.skipped.append(Skipped(zone.name, f"it is not a name: {error}"))
             continue
         name = plain(apex)
+        zone = _without_invalid_services(zone)  # noqa: PLW2901
         text = _convert(zone, apex, nameservers, preview)
         place = zone.place or next(iter(zone.line_places), name)
         if name not in places:
             places[name] = place
+            preview.sources[name] = zone
             if text is not None:
                 preview.files[name] = text
                 size += len(text)
-        elif text != preview.files.get(name):
+        elif text != preview.files.get(name) or _routing_of(zone) != _routing_of(preview.sources[name]):
             # One of them may be an old copy, and nothing says which.
             preview.files.pop(name, None)
             preview.skipped.append(Skipped(name, f"{places[name]} and {place} differ: import one of them"))
@@ -218,16 +226,39 @@ def _read(zones: "Iterable[SourceZone | Skipped]", nameservers: tuple[str, ...])
     return preview
 
 
-def _convert(zone: "SourceZone", apex: "Name", nameservers: tuple[str, ...], preview: _Preview) -> str | None:
-    """Return the zone file to send, None if the zone cannot be read. Adds its losses and notes to the preview."""
-    from node.cli.sources.source import SIGNED, Loss, Skipped
-    from node.zone.name import plain
-    from node.zone.rrset import RRSIG, SOA
-    from node.zone.zone_file import BadZoneFile, ProblemKind, format_zone_file, parse
-    from node.zone.zone_file_outline import iter_included_files, outline
+def _routing_of(zone: "SourceZone") -> Json:
+    services = [service.table for service in zone.services]
+    return {"services": services, "classes": zone.classes, "class_files": zone.class_files}
 
-    name = plain(apex)
-    contents: ZoneFileContents | None
+
+def _without_invalid_services(zone: "SourceZone") -> "SourceZone":
+    """Turn the services that the cluster would refuse into losses."""
+    from node.cli.sources.source import Loss
+
+    valid, losses = [], list(zone.losses)
+    for service in zone.services:
+        if problem := _service_problem(service.table | {"zone": zone.name}):
+            losses.append(Loss(_BAD_SERVICE, service.place, f"{service.table.get('fqdn')}: {problem}"))
+        else:
+            valid.append(service)
+    return replace(zone, services=tuple(valid), losses=tuple(losses))
+
+
+def _service_problem(table: Json) -> str | None:
+    from node.health.service import Service, service_problem
+    from node.util import validation
+
+    faults = validation.Faults()
+    service = validation.read(Service, table, faults)
+    if faults or service is None:
+        return f"{'.'.join(map(str, faults[0].path))} {faults[0].message}".strip()
+    return service_problem(service)
+
+
+def _parse(zone: "SourceZone", apex: "Name") -> "tuple[ZoneFileContents | None, Sequence[ZoneFileProblem]]":
+    """Return the valid records, None if the errors affect more than single ones, and all errors and warnings."""
+    from node.zone.zone_file import BadZoneFile, parse
+
     try:
         contents = parse(
             zone.text,
@@ -238,10 +269,21 @@ def _convert(zone: "SourceZone", apex: "Name", nameservers: tuple[str, ...], pre
             include=zone.include,
             problems_max=PROBLEMS_MAX,
         )
-        problems = contents.warnings
     except BadZoneFile as bad:
-        contents = bad.others
-        problems = bad.problems if contents is None else (*bad.problems, *contents.warnings)
+        return bad.others, bad.problems if bad.others is None else (*bad.problems, *bad.others.warnings)
+    return contents, contents.warnings
+
+
+def _convert(zone: "SourceZone", apex: "Name", nameservers: tuple[str, ...], preview: _Preview) -> str | None:
+    """Return the zone file to send, None if the zone cannot be read. Adds its losses and notes to the preview."""
+    from node.cli.sources.source import SIGNED, Loss, Skipped
+    from node.zone.name import plain
+    from node.zone.rrset import RRSIG, SOA
+    from node.zone.zone_file import ProblemKind, format_zone_file
+    from node.zone.zone_file_outline import iter_included_files, outline
+
+    name = plain(apex)
+    contents, problems = _parse(zone, apex)
     if zone.needs_soa and not (outline(zone.text).has_soa or any(iter_included_files(zone.text))):
         # Its lines are not listed as losses: it may be any file, also one with secrets.
         preview.skipped.append(Skipped(name, f"{zone.place or 'it'} has no SOA record"))
@@ -357,10 +399,12 @@ def _compare(session: Session, preview: _Preview) -> None:
     """Add what the cluster would change, and which zones it refuses."""
     from node.cli.sources.source import SIGNED, Skipped, plain_name
 
-    reply = _send(session, preview.files, {"dry_run": "true"}, "", None)
+    reply = _send(session, preview, {"dry_run": "true"}, "", None)
     preview.rows = reply["zones"]
     preview.skipped += [Skipped(zone, reason) for zone, reason in reply["refused"].items()]
     for row in preview.rows:
+        if row["shadowed"]:
+            _add_shadowed(preview, row["zone"], row["shadowed"])
         for finding in row["findings"]:
             # Without its names, a finding is a kind: "warning: NAME CNAME: NAME does not exist".
             subject = next(iter(_FULL_NAME.findall(finding)), row["zone"])
@@ -372,17 +416,33 @@ def _compare(session: Session, preview: _Preview) -> None:
             preview.notes = {SIGNED: signed} | preview.notes
 
 
+def _add_shadowed(preview: _Preview, name: str, shadowed: list[str]) -> None:
+    """Add a loss for each RRset that a service replaces. This is rare, so the zone is read again for the positions."""
+    from node.cli.sources.source import Loss
+    from node.zone.name import from_text
+    from node.zone.rrset import type_from_text
+
+    zone = preview.sources[name]
+    contents, _ = _parse(zone, from_text(name))
+    lines = zone.text.split("\n")
+    for subject in shadowed:
+        owner, type_ = subject.rsplit(maxsplit=1)
+        position = contents.places.get((from_text(owner), type_from_text(type_))) if contents else None
+        place = zone.place if position is None else _place_of(position, zone, lines)
+        preview.losses.setdefault(name, []).append(Loss(_SHADOWED, place, subject))
+
+
 def _send(
     session: Session,
-    files: dict[str, str],
+    preview: _Preview,
     params: dict[str, str],
     reason: str,
     serials: dict[str, int | None] | None,
 ) -> Json:
     """Send the zone files; with ``serials`` only those zones, each on condition of its serial. Raises ``Failure``."""
     lines = []
-    for zone, text in files.items():
-        row: Json = {"zone": zone, "file": text}
+    for zone, text in preview.files.items():
+        row: Json = {"zone": zone, "file": text, **_routing_of(preview.sources[zone])}
         if serials is not None:
             if zone not in serials:
                 continue
@@ -403,7 +463,7 @@ def _change(row: Json) -> str:
     if row["is_new"]:
         return "new"
     changes = sum(row[f"rrsets_{what}"] for what in ("added", "changed", "removed"))
-    return "changed" if changes else "unchanged"
+    return "changed" if changes or row["service_diff"] else "unchanged"
 
 
 def _details(row: Json) -> str:
@@ -432,7 +492,7 @@ def _show(session: Session, preview: _Preview) -> None:
         out.table(rows, COLUMNS)
     lines = []
     for row in preview.rows:
-        lines += [f"{row['zone']}: {line}" for line in row["diff"]]
+        lines += [f"{row['zone']}: {line}" for line in (*row["service_diff"], *row["diff"])]
     for line in lines[:DIFF_SHOWN_MAX]:
         out.line(f"  {line}")
     if len(lines) > DIFF_SHOWN_MAX:

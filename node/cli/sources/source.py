@@ -11,6 +11,7 @@ import stat
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
 
 from node.cli.errors import os_reason, usage
 from node.cli.zone_files import FILE_BYTES_MAX, resolve_links
@@ -48,6 +49,15 @@ def file_line(path: Path | str, line: int) -> str:
 
 
 @dataclass(frozen=True, slots=True)
+class SourceService:
+    """A name whose answers depend on health, weights or the client. The zone has no addresses or CNAME at it."""
+
+    table: dict[str, Any]
+    """The keys of ``[[services]]`` in cluster.toml, without ``zone``. Missing keys get the cluster's defaults."""
+    place: str
+
+
+@dataclass(frozen=True, slots=True)
 class SourceZone:
     """A zone of another server."""
 
@@ -70,6 +80,11 @@ class SourceZone:
     dialect: Dialect = Dialect.BIND
     default_ttl: int = 5
     """Seconds for records without a TTL, unless the dialect takes one from the file."""
+    services: tuple[SourceService, ...] = ()
+    classes: tuple[dict[str, Any], ...] = ()
+    """The client classes that the zone needs, with the keys of ``[[classes]]``. All zones must agree on a class."""
+    class_files: dict[str, str] = field(default_factory=dict)
+    """The records of each client class, in the format of a zone file."""
 
 
 @dataclass(slots=True)
@@ -79,14 +94,25 @@ class SourceZoneBuilder:
     name: str
     notes: list[str] = field(default_factory=list)
     losses: list[Loss] = field(default_factory=list)
+    services: list[SourceService] = field(default_factory=list)
+    classes: dict[str, dict[str, Any]] = field(default_factory=dict)
+    """The tables of ``SourceZone.classes``, by name."""
+    _class_lines: dict[str, list[str]] = field(default_factory=dict)
     _lines: list[str] = field(default_factory=list)
     _places: list[str] = field(default_factory=list)
 
-    def add(self, line: str, place: str) -> None:
-        """Add one line of a zone file, without its line break; ``place`` is as in ``Loss``."""
+    def add(self, line: str, place: str, class_name: str = "") -> None:
+        """Add one line of a zone file, without its line break; ``place`` is as in ``Loss``.
+
+        With ``class_name``, only that client class gets the record.
+        """
         # Otherwise the data of one record could add other records or directives.
         if "\n" in line or "\r" in line:
             self.losses.append(Loss(str(ProblemKind.INVALID), place, f"{line!r} has a line break"))
+            return
+        if class_name:
+            self.classes.setdefault(class_name, {"name": class_name})
+            self._class_lines.setdefault(class_name, []).append(f"{line}\n")
             return
         self._lines.append(f"{line}\n")
         self._places.append(place)
@@ -99,6 +125,9 @@ class SourceZoneBuilder:
             notes=tuple(self.notes),
             losses=tuple(self.losses),
             line_places=tuple(self._places),
+            services=tuple(self.services),
+            classes=tuple(self.classes.values()),
+            class_files={name: "".join(lines) for name, lines in self._class_lines.items()},
         )
 
 

@@ -202,12 +202,12 @@ def test_changed_zone(run_commands: RunCommands, cluster: FakeCluster) -> None:
     """The preview shows the records that differ; services keep their addresses."""
     Path("example.org.zone").write_text(f"{ZONE}mail A 192.0.2.25\n")
     preview, document, refused = run_commands(
-        "import example.org.zone --dry-run",
-        "import example.org.zone --dry-run -o json",
-        "import example.org.zone",
+        "import example.org.zone --dry-run --accept-loss",
+        "import example.org.zone --dry-run --accept-loss -o json",
+        "import example.org.zone --accept-loss",
     )
     assert "example.org: + mail 3600 IN A 192.0.2.25" in preview.out
-    assert "a service answers for this name: www.example.org" in preview.out
+    assert "example.org.zone, line 5: www.example.org A" in preview.out
     assert [12, 12, 2] == [preview.code, document.code, refused.code]
     assert ["example.org"] == [row["zone"] for row in json.loads(document.out)["zones"]]
     assert "nothing was imported: confirmation needs a terminal" in refused.err

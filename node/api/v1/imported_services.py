@@ -1,0 +1,168 @@
+"""The services, client classes and class records that ``qdns import`` brings with a zone.
+
+An import marks its services and class records, and a later import removes only marked ones. So it can turn a service
+back into records, but does not delete what an operator has created.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from msgspec.structs import replace
+
+from node.api.http.body_data import read_data
+from node.api.http.cancellation import raise_if_cancelled
+from node.api.http.problem_details import Problem
+from node.api.v1.services import read_service, refuse_conflicts
+from node.health.check import describe_check
+from node.health.service import Service
+from node.state import kinds
+from node.state.apply.classes import CLASS, iter_class_rrsets
+from node.state.changes.plan import PlanBuilder, TooManyDifferences
+from node.state.changes.service_kinds import SERVICE
+from node.state.model.class_types import ClassRRsetKey, ClientClass
+from node.state.model.command import PutService, Step
+from node.state.state import State, is_service
+from node.zone.diff import RRsetDifference
+from node.zone.name import Name, plain
+from node.zone.rrset import RRset
+from node.zone.zone_file import BadZoneFile, parse
+
+MARK = "imported"
+"""The tag of the endpoints, and the comment of the class records, that an import has written."""
+_SIGNS = {"added": "+", "removed": "-", "changed": "~"}
+
+
+@dataclass(slots=True)
+class ServicePlan:
+    """What an import changes beside the records of one zone."""
+
+    classes: list[ClientClass] = field(default_factory=list)
+    """The client classes that are new or differ."""
+    steps: list[Step] = field(default_factory=list)
+    """The steps that follow the commit of the zone."""
+    lines: list[str] = field(default_factory=list)
+    """The changes, for people."""
+
+
+class ServicePlanner:
+    """Compares the services and classes of one request with the State. Its methods raise ``Problem``."""
+
+    def __init__(self, state: State) -> None:
+        self._state = state
+        self._builder = PlanBuilder(state, raise_if_cancelled)
+        self._classes: dict[str, ClientClass] = {}
+        self._services: dict[Name, list[Service]] = {}
+        self._class_rrsets: dict[Name, dict[ClassRRsetKey, RRset]] = {}
+        for fqdn, stored in state.services.items():
+            if is_service(state, fqdn):
+                self._services.setdefault(stored.service.zone, []).append(stored.service)
+        for row in iter_class_rrsets(state):
+            self._class_rrsets.setdefault(row.zone, {})[row.key] = row.rrset
+
+    def read_services(self, apex: Name, tables: Sequence[dict[str, Any]]) -> dict[Name, Service]:
+        """Read services in the form of ``[[services]]``, and mark them."""
+        services: dict[Name, Service] = {}
+        for table in tables:
+            try:
+                service = read_service(self._state, table | {"zone": plain(apex)})
+                refuse_conflicts(self._state, service, None)
+            except Problem as problem:
+                raise Problem("invalid", f"the service {table.get('fqdn')}: {problem.detail}") from None
+            if service.fqdn in services:
+                raise Problem("invalid", f"the service {plain(service.fqdn)} is there twice")
+            endpoints = tuple(
+                replace(endpoint, tags=tuple(dict.fromkeys((*endpoint.tags, MARK))))
+                for endpoint in service.endpoints
+            )
+            services[service.fqdn] = replace(service, endpoints=endpoints)
+        return services
+
+    def find_obsolete(self, apex: Name, wanted: Mapping[Name, Service]) -> set[Name]:
+        """Return the services to delete. One that changes between CNAME and addresses is created again."""
+        obsolete = set()
+        for present in self._services.get(apex, ()):
+            if present.fqdn in wanted:
+                if wanted[present.fqdn].answer != present.answer:
+                    obsolete.add(present.fqdn)
+            elif present.endpoints and all(MARK in endpoint.tags for endpoint in present.endpoints):
+                obsolete.add(present.fqdn)
+        return obsolete
+
+    def plan(
+        self,
+        apex: Name,
+        services: Mapping[Name, Service],
+        records: Sequence[RRsetDifference],
+        classes: Sequence[dict[str, Any]],
+        class_files: Mapping[str, str],
+    ) -> ServicePlan:
+        """Plan one zone. ``records`` are the changes at the names of obsolete services."""
+        builder, plan = self._builder, ServicePlan()
+        first_step, first_difference = len(builder.steps), len(builder.differences)
+        try:
+            for table in classes:
+                self._plan_class(read_data(ClientClass, table), plan)
+            obsolete = self.find_obsolete(apex, services)
+            for fqdn in sorted(obsolete):
+                builder.add_change(kinds.Change(SERVICE, fqdn, SERVICE.find(self._state, fqdn), None))
+            builder.change_records(apex, [(change.before, change.after) for change in records])
+            for service in services.values():
+                self._plan_service(service, is_deleted=service.fqdn in obsolete)
+            self._plan_class_rrsets(apex, class_files)
+        except TooManyDifferences as error:
+            raise Problem("invalid", f"{error} in services and classes: import fewer zones at once") from None
+        plan.steps = builder.steps[first_step:]
+        for difference in builder.differences[first_difference:]:
+            line = f"{_SIGNS[difference.change]} {difference.kind} {difference.name}"
+            plan.lines.append(f"{line}: {difference.text}" if difference.text else line)
+        return plan
+
+    def _plan_class(self, wanted: ClientClass, plan: ServicePlan) -> None:
+        if self._classes.setdefault(wanted.name, wanted) != wanted:
+            raise Problem("invalid", f"another zone defines the class {wanted.name} differently")
+        present = CLASS.find(self._state, wanted.name)
+        if present is not None:  # what the source does not say stays
+            wanted = replace(
+                wanted, networks=wanted.networks or present.networks, sites=wanted.sites or present.sites
+            )
+        if wanted != present:
+            plan.classes.append(wanted)
+            for difference in CLASS.differences(kinds.Change(CLASS, wanted.name, present, wanted)):
+                self._builder.append(difference)
+
+    def _plan_service(self, service: Service, *, is_deleted: bool) -> None:
+        present = None if is_deleted else SERVICE.find(self._state, service.fqdn)
+        if present is None:
+            addresses = " ".join(endpoint.address for endpoint in service.endpoints)
+            text = f"{addresses}; {service.mode}, check {describe_check(service.check)}"
+            self._builder.add(SERVICE.label, plain(service.fqdn), None, service, text)
+            self._builder.steps.append(PutService(service, 0))
+        elif present != service:
+            self._builder.add_change(kinds.Change(SERVICE, service.fqdn, present, service))
+
+    def _plan_class_rrsets(self, apex: Name, class_files: Mapping[str, str]) -> None:
+        present = self._class_rrsets.get(apex, {})
+        wanted = dict(_iter_class_rrsets(apex, class_files))
+        for key in sorted(present.keys() - wanted.keys()):
+            if present[key].comment == MARK:
+                self._builder.change_class_rrset(key, present[key], None)
+        for key, rrset in wanted.items():
+            if present.get(key) != rrset:
+                self._builder.change_class_rrset(key, present.get(key), rrset)
+
+
+def _iter_class_rrsets(apex: Name, class_files: Mapping[str, str]) -> Iterator[tuple[ClassRRsetKey, RRset]]:
+    for class_name, text in class_files.items():
+        try:
+            contents = parse(text, apex, 5, before_generate=_refuse_generate)
+        except BadZoneFile as bad:
+            raise Problem("invalid", f"records for the class {class_name}: {bad.problems[0].text}") from None
+        if contents.dropped:
+            raise Problem("invalid", f"records for the class {class_name}: {contents.dropped[0].text}")
+        for rrset in contents.rrsets:
+            yield (apex, rrset.name, rrset.type, class_name), replace(rrset, comment=MARK)
+
+
+def _refuse_generate(_records: int) -> None:
+    raise Problem("invalid", "records for a class cannot have $GENERATE")

@@ -1,0 +1,100 @@
+"""``qdns import`` commits the services and client classes of a reader with their zone."""
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from node.cli.sources import detect
+from node.cli.sources.source import SourceService, SourceZone
+from node.state.state import is_service
+from node.zone.name import from_text
+from node.zone.rrset import CNAME, TXT, A, rdata_to_text
+from tests.node.api.conftest import FakeCluster
+from tests.node.cli.conftest import RunCommands
+from tests.support.import_sources import HEAD
+
+Source = Callable[..., None]
+WWW = from_text("www.shop.test")
+IMPORT = "import source --yes"
+
+
+@pytest.fixture(name="source")
+def fixture_source(monkeypatch: pytest.MonkeyPatch) -> Source:
+    def set_source(text: str, *tables: dict[str, Any], name: str = "shop.test", **fields: Any) -> None:
+        services = tuple(SourceService(table, "config, line 7") for table in tables)
+        zone = replace(SourceZone(name, HEAD + text, "zone", services=services), **fields)
+        monkeypatch.setattr(detect, "read_source", lambda *_: [zone])
+
+    return set_source
+
+
+def service(*endpoints: str, **keys: object) -> dict[str, Any]:
+    return {"fqdn": "www.shop.test", "healthcheck": "none", "endpoints": list(endpoints), **keys}
+
+
+def answer(cluster: FakeCluster, name: str, type_: int = A) -> list[str]:
+    rrset = cluster.state.zones[from_text("shop.test")].get(from_text(name), type_)
+    return [] if rrset is None else [rdata_to_text(type_, rdata) for rdata in rrset.rdatas]
+
+
+def test_records_become_services_and_back(
+    source: Source, run_commands: RunCommands, cluster: FakeCluster
+) -> None:
+    others = "@ ALIAS www\nweb A 192.0.2.9\n"
+    standby = service("192.0.2.2", "192.0.2.3", mode="active-standby")
+    for text, tables, address in (
+        ("", [standby], "192.0.2.2"),
+        ("www A 192.0.2.1\n", [], "192.0.2.1"),
+        ("www TXT a\n", [standby], "192.0.2.2"),
+        ("", [service("web.shop.test", answer="cname")], "192.0.2.9"),
+        ("www TXT a\n", [service("192.0.2.4")], "192.0.2.4"),
+        ("www ALIAS web\n", [], "192.0.2.9"),
+        ("", [service("192.0.2.5")], "192.0.2.5"),
+        ("", [service("192.0.2.6")], "192.0.2.6"),
+        ("www CNAME web\n", [], "192.0.2.9"),
+    ):
+        source(others + text, *tables)
+        preview, done, again = run_commands("import source --dry-run", IMPORT, "import source --dry-run")
+        assert [12, 0, 0] == [preview.code, done.code, again.code], (text, tables, done, again)
+        assert "www.shop.test" in preview.out
+        assert "warning" not in done.err
+        assert bool(tables) == is_service(cluster.state, WWW)
+        assert [address] == answer(cluster, "shop.test")
+        assert [address] == answer(cluster, "www.shop.test") or answer(cluster, "www.shop.test", CNAME)
+        assert ("TXT" in text) == bool(answer(cluster, "www.shop.test", TXT))
+
+
+def test_refused_service_leaves_nothing(
+    source: Source, run_commands: RunCommands, cluster: FakeCluster
+) -> None:
+    source("", service("192.0.2.300"))
+    (invalid,) = run_commands(IMPORT)
+    source("@ ALIAS www\n", service("shop.test"), classes=({"name": "office"},))
+    (loop,) = run_commands(IMPORT)
+    assert (3, True) == (invalid.code, "config, line 7: www.shop.test" in invalid.out)
+    assert (3, True) == (loop.code, "! skipped" in loop.out)
+    assert from_text("shop.test") not in cluster.state.zones
+    assert (False, False) == (WWW in cluster.state.services, "office" in cluster.state.classes)
+
+
+def test_operators_service_is_a_loss(source: Source, run_commands: RunCommands, cluster: FakeCluster) -> None:
+    source("www A 192.0.2.1\n", name="example.org")
+    refused, accepted = run_commands(IMPORT, f"{IMPORT} --accept-loss")
+    assert (3, 0) == (refused.code, accepted.code)
+    assert "zone, line 4: www.example.org A" in refused.out
+    assert "imported 1 zone" not in refused.out
+    assert is_service(cluster.state, from_text("www.example.org"))
+
+
+def test_class_records(source: Source, run_commands: RunCommands, cluster: FakeCluster) -> None:
+    classes = ({"name": "office", "networks": ["10.0.0.0/8"]},)
+    source("www A 192.0.2.1\n", classes=classes, class_files={"office": "www 60 A 10.0.0.1\n"})
+    done, again = run_commands(IMPORT, "import source --dry-run")
+    assert (0, 0) == (done.code, again.code), (done, again)
+    assert ("10.0.0.0/8",) == cluster.state.classes["office"].spec.networks
+    assert [(bytes([10, 0, 0, 1]),)] == [row.rrset.rdatas for row in cluster.state.class_rrsets[WWW]]
+    source("www A 192.0.2.1\n")
+    assert 0 == run_commands(IMPORT)[0].code
+    assert WWW not in cluster.state.class_rrsets

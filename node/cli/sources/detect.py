@@ -10,6 +10,7 @@ from types import ModuleType
 from node.cli.errors import Failure, os_reason, usage
 from node.cli.sources import exports, knot, nsd, powerdns
 from node.cli.sources.archive import read_archive
+from node.cli.sources.gdnsd import reader as gdnsd
 from node.cli.sources.named_conf import read_named_conf
 from node.cli.sources.source import (
     Found,
@@ -39,6 +40,7 @@ _SIGNATURES: tuple[tuple[bytes, Reader], ...] = (
 )
 _PATTERNS: tuple[tuple[str, Reader], ...] = (
     (r"(?i)^(CREATE TABLE|INSERT INTO|COPY) |\A--.*\bdump\b", powerdns.read_dump),
+    (gdnsd.CONFIGURATION, gdnsd.read_gdnsd),
     (
         r"^[ \t]*(zonefile|zonesdir|zonelistfile|include-pattern|ip-address):\s|^include:.*\bnsd\b",
         nsd.read_nsd_conf,
@@ -60,6 +62,9 @@ def read_source(source: str, options: SourceOptions) -> Found:
         return _read_all(source, lambda: powerdns.read_api(source, options))
     path = Path(source)
     try:
+        if gdnsd.is_gdnsd_folder(path):
+            _require_effect(options)
+            return _read_all(source, partial(gdnsd.read_gdnsd, path / "config", options))
         if path.is_dir():
             path = next((path / name for name in _CONFIGURATIONS if (path / name).is_file()), path)
         if path.is_dir():

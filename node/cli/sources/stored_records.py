@@ -30,6 +30,8 @@ class StoredRecord:
     """As in a zone file, with absolute names."""
     place: str
     comment: str = ""
+    location: str = ""
+    """In tinydns, the only clients that get the record."""
 
     def __str__(self) -> str:
         return f"{names.to_text(self.name)} {self.ttl} IN {type_to_text(self.type)} {self.data}"

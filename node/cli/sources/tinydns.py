@@ -23,6 +23,7 @@ from node.cli.sources.source import (
     read_bytes,
 )
 from node.cli.sources.stored_records import StoredRecord, add_records
+from node.cli.sources.tinydns_locations import Locations, add_class_records, read_locations
 from node.zone import name as names
 from node.zone.name import BadName, Name
 from node.zone.rrset import AAAA, CNAME, DNAME, DS, MX, NS, PTR, SOA, TXT, A, rdata_to_text
@@ -51,20 +52,23 @@ class _Record(NamedTuple):
 
 @dataclass(slots=True)
 class _Line:
-    """What one line adds to the answers for an arbitrary client, now."""
+    """What one line adds to the answers, now."""
 
     text: str
     place: str
     owners: list[Name] = field(default_factory=list)
     """The names that the line is about, also if it adds no records."""
     records: list[_Record] = field(default_factory=list)
+    location: str = ""
     loss: str = ""
     note: str = ""
 
 
 def read_tinydns(path: Path, options: SourceOptions) -> Found:
     """Read all zones. Raises ``OSError``."""
-    lines = list(_iter_lines(path))
+    texts = [text.rstrip(" \t") for text in read_bytes(path).decode("latin-1").split("\n")]
+    locations = read_locations(_split(text) for text in texts if text.startswith("%"))
+    lines = list(_iter_lines(path, texts, locations))
     types_at: dict[Name, set[int]] = defaultdict(set)
     for line in lines:
         for record in line.records:
@@ -89,9 +93,10 @@ def read_tinydns(path: Path, options: SourceOptions) -> Found:
             zone_above = _find_apex(names.parent(name), zones) if type_ == DS else None
             if zone_name := zone_above or _find_apex(name, zones):
                 record_text = rdata_to_text(type_, rdata)
-                records[zone_name].append(StoredRecord(name, type_, ttl, record_text, line.place))
+                stored = StoredRecord(name, type_, ttl, record_text, line.place, location=line.location)
+                records[zone_name].append(stored)
     for apex, zone in zones.items():
-        records[apex] = _served_records(zone, apex, records[apex])
+        records[apex] = _served_records(zone, apex, add_class_records(zone, apex, records[apex], locations))
     for apex in sorted(zones, key=len):
         # The parent is no zone of the file if the nearest NS records above are those of a delegation.
         parent = next(
@@ -143,13 +148,8 @@ def _delegation(apex: Name, records: list[StoredRecord]) -> list[StoredRecord]:
     return servers + [record for record in records if record.type in (A, AAAA) and record.name in hosts]
 
 
-def _iter_lines(path: Path) -> Iterator[_Line]:
+def _iter_lines(path: Path, texts: list[str], locations: Locations) -> Iterator[_Line]:
     serial = int(path.stat().st_mtime) % 2**32 or 1
-    texts = [text.rstrip(" \t") for text in read_bytes(path).decode("latin-1").split("\n")]
-    locations = [_split(text) for text in texts if text.startswith("%")]
-    # A location without an address prefix has all clients that no other location has.
-    default = next((fields[0][:2] for fields in locations if not re.match(r"\.*[0-9]", fields[1])), "")
-    has_other_locations = any(fields[0][:2] != default for fields in locations)
     now_s = int(time.time())
     for number, text in enumerate(texts, 1):
         if not text.strip() or text[0] in "#-%":
@@ -161,12 +161,24 @@ def _iter_lines(path: Path) -> Iterator[_Line]:
                 line.loss = "tinydns takes the carriage return at the end of the line for data: remove it"
         except BadName as error:
             line.loss = f"the line has an invalid name: {error}"
-        if line.records and (location := _split(line.text)[_TTL_FIELDS[text[0]] + 2][:2]):
-            if location != default:
-                line.records = []
-            if location != default or has_other_locations:
-                line.loss = "only the clients of one location get this record"
+        if line.records:
+            _set_location(line, locations)
         yield line
+
+
+def _set_location(line: _Line, locations: Locations) -> None:
+    location = _split(line.text)[_TTL_FIELDS[line.text[0]] + 2][:2]
+    if not location or locations.with_clients == {location}:
+        return
+    if location not in locations.with_clients:
+        line.records = []
+        line.note = "records of a location without clients are ignored, as in tinydns"
+    elif any(record.type in (SOA, NS, DS, DNAME) for record in line.records):
+        line.loss = "SOA, NS, DS and DNAME records are the same for all clients, so they cannot have a location"
+        if location != locations.default:
+            line.records = []
+    else:
+        line.location = location
 
 
 def _differs_with_return(text: str, serial: int) -> bool:

@@ -30,6 +30,8 @@ from node.zone.zone_file import BadZoneFile, parse
 
 MARK = "imported"
 """The tag of the endpoints, and the comment of the class records, that an import has written."""
+_CLASS_PREFIXES = ("gdnsd-", "tinydns-")
+"""The readers of these servers send all classes with such a name, or none."""
 _SIGNS = {"added": "+", "removed": "-", "changed": "~"}
 
 
@@ -103,6 +105,7 @@ class ServicePlanner:
         try:
             for table in classes:
                 self._plan_class(read_data(ClientClass, table), plan)
+            self._refuse_stale_networks([table["name"] for table in classes])
             obsolete = self.find_obsolete(apex, services)
             for fqdn in sorted(obsolete):
                 builder.add_change(kinds.Change(SERVICE, fqdn, SERVICE.find(self._state, fqdn), None))
@@ -130,6 +133,25 @@ class ServicePlanner:
             plan.classes.append(wanted)
             for difference in CLASS.differences(kinds.Change(CLASS, wanted.name, present, wanted)):
                 self._builder.append(difference)
+
+    def _refuse_stale_networks(self, names: Sequence[str]) -> None:
+        """Refuse a zone if a class of an earlier import would keep clients from the zone's classes.
+
+        The class is not changed, because the zones of another server may need it.
+        """
+        prefixes = tuple(prefix for prefix in _CLASS_PREFIXES if any(name.startswith(prefix) for name in names))
+        stale = [
+            name
+            for name, row in self._state.classes.items()
+            if name.startswith(prefixes)
+            and row.spec.networks
+            and not (name in names and self._classes[name].networks)
+        ]
+        if stale:
+            commands = "; ".join(f"qdns class set {name} --no-networks" for name in sorted(stale))
+            raise Problem(
+                "invalid", f"classes of an earlier import have networks that the source lacks; run: {commands}"
+            )
 
     def _plan_service(self, service: Service, *, is_deleted: bool) -> None:
         present = None if is_deleted else SERVICE.find(self._state, service.fqdn)

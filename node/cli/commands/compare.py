@@ -2,7 +2,9 @@
 
 import asyncio
 import contextlib
-from dataclasses import dataclass
+import math
+from collections import Counter
+from dataclasses import dataclass, replace
 from itertools import product
 from pathlib import Path
 
@@ -29,6 +31,7 @@ from node.zone.name import Name, from_text
 from node.zone.rrset import (
     AAAA,
     ALIAS,
+    CNAME,
     GENERATED_TYPES,
     NS,
     SOA,
@@ -47,6 +50,10 @@ TCP_TIMEOUT_S = 5.0
 SHOWN_MAX = 100
 QUESTIONS_MAX = 10_000
 """Maximum number of questions that are in memory with their answers."""
+SAMPLES = 2_000
+"""Number of queries to each server for a name whose answer is chosen by weight."""
+DEVIATIONS_MAX = 6
+"""Standard deviations by which two shares may differ. Equal weights exceed this about once in a billion times."""
 _COMMON_TYPES = tuple(
     map(int, map(dns.rdatatype.from_text, ["A", "AAAA", "CNAME", "MX", "TXT", "SRV", "CAA", "NS"]))
 )
@@ -73,6 +80,24 @@ class _Answer:
 
 
 _NO_RESPONSE = _Answer("no response")
+
+
+@dataclass(frozen=True, slots=True)
+class _Variation:
+    """How the answers of a service differ from query to query."""
+
+    is_weighted: bool = False
+    types: tuple[int, ...] = ()
+    ttl_min: int = 0
+    """The TTL in seconds while an endpoint is not up; 0 if the TTL is fixed."""
+
+    def allows_ttls(self, theirs: int, ours: int) -> bool:
+        """Return whether two TTLs agree. Each server lowers its TTL by its own rules, but not below the minimum."""
+        return theirs == ours or (0 < self.ttl_min <= theirs and (theirs < ours or ours == self.ttl_min))
+
+
+_FIXED = _Variation()
+Variations = dict[dns.name.Name, _Variation]
 
 
 @dataclass(slots=True)
@@ -136,6 +161,9 @@ def compare(
     Sends a query for each name and type of the zones to the other server and to a node of the cluster. Without ZONE, all
     zones of the cluster are compared. If the other server allows zone transfers, names that only it has are found, too. Serials
     may differ, but that of the cluster must not be older. A zone that the other server lacks is one difference. Exit code 12 if there are differences.
+
+    A weighted service is asked 2,000 times, and the shares of its answers are compared. The TTL of a service with ttl_min
+    may vary down to that value.
     """
     address = read_address(server)
     if address is None:
@@ -153,6 +181,7 @@ def compare(
     zone_names = zones or tuple(
         row["zone"] or "." for row in session.client.items("/v1/zones") if row["is_served"]
     )
+    services = _read_variations(session)
     for zone in zone_names:
         apex = dns.name.from_text(zone)
         theirs = _answer(asyncio.run(other.ask([(apex, SOA)]))[0], (apex, SOA))
@@ -164,13 +193,18 @@ def compare(
                 {"name": str(apex), "type": "zone", "theirs": f"missing ({theirs.rcode})", "ours": "exists"}
             )
             continue
-        asked, reason = _questions(session, address, zone, tsig)
+        asked, aliases, reason = _questions(session, address, zone, tsig)
+        variations = services | {
+            name: services[target] for name, target in aliases.items() if target in services
+        }
         if reason:
             untransferred.append(f"{zone}: {reason}")
         zone_questions = [(name, type_) for name, type_ in asked if type_ not in left_out]
         question_count += len(zone_questions)
         for start in range(0, len(zone_questions), QUESTIONS_MAX):
-            rows += asyncio.run(_compare(other, node, zone_questions[start : start + QUESTIONS_MAX]))
+            rows += asyncio.run(
+                _compare(other, node, zone_questions[start : start + QUESTIONS_MAX], variations)
+            )
     rows.sort(key=lambda row: (dns.name.from_text(row["name"]), row["type"]))
     _show(session, rows, untransferred)
     if session.out.is_for_people:
@@ -186,20 +220,35 @@ def _type(text: str) -> int:
         raise usage(f"{text} is not a record type") from None
 
 
+def _read_variations(session: Session) -> Variations:
+    variations = {}
+    for row in session.client.items("/v1/services"):
+        definition = row["definition"]
+        types = (CNAME,) if definition.get("answer") == "cname" else (A, AAAA)
+        variation = _Variation(definition.get("selection") == "weighted", types, definition.get("ttl_min", 0))
+        variations[dns.name.from_text(row["fqdn"])] = variation
+    return variations
+
+
 def _questions(
     session: Session, address: Address, zone: str, key: dns.tsig.Key | None
-) -> tuple[set[Question], str]:
-    """Return names and types of both servers; also why the other one does not transfer the zone."""
+) -> tuple[set[Question], dict[dns.name.Name, dns.name.Name], str]:
+    """Return names and types of both servers, the targets of ALIAS records, and why the zone is not transferred."""
     pieces: list[bytes] = []
     session.client.download(f"/v1/zones/{segment(zone)}/file", pieces.append, content_type=ZONE_FILE_TYPE)
     contents = parse(open_text(b"".join(pieces)), from_text(zone), 5)
     ours = {(dnspython_name(rrset.name), rrset.type) for rrset in contents.rrsets if not rrset.disabled}
+    aliases = {
+        dnspython_name(rrset.name): dnspython_name(Name(rrset.rdatas[0]))
+        for rrset in contents.rrsets
+        if rrset.type == ALIAS and not rrset.disabled
+    }
     try:
         transferred = {(rrset.name, int(rrset.rdtype)) for rrset in iter_transfer(address, zone, key)}
     except (dns.exception.DNSException, OSError, EOFError, ValueError) as error:
         names = {name for name, type_ in ours if type_ not in GENERATED_TYPES}
-        return _with_alias_addresses(ours) | set(product(names, _COMMON_TYPES)), transfer_error(error)
-    return _with_alias_addresses(ours | transferred), ""
+        return _with_alias_addresses(ours) | set(product(names, _COMMON_TYPES)), aliases, transfer_error(error)
+    return _with_alias_addresses(ours | transferred), aliases, ""
 
 
 def _with_alias_addresses(questions: set[Question]) -> set[Question]:
@@ -208,19 +257,60 @@ def _with_alias_addresses(questions: set[Question]) -> set[Question]:
     return (questions - aliases) | {(name, type_) for name, _ in aliases for type_ in (A, AAAA)}
 
 
-async def _compare(theirs: _Server, ours: _Server, questions: list[Question]) -> list[Json]:
+async def _compare(
+    theirs: _Server, ours: _Server, questions: list[Question], variations: Variations
+) -> list[Json]:
     """Return the questions with different answers."""
     responses = await asyncio.gather(theirs.ask(questions), ours.ask(questions))
     rows = []
     for (name, type_), old, new in zip(questions, *responses, strict=True):
         before, after = _answer(old, (name, type_)), _answer(new, (name, type_))
-        if before == after and before != _NO_RESPONSE:  # two missing responses prove nothing
+        variation = variations.get(name, _FIXED)
+        if type_ not in variation.types and CNAME not in variation.types:
+            variation = _FIXED
+        texts = str(before), str(after)
+        if variation.is_weighted and before.data and after.data:
+            if type_ not in variation.types:  # the answer is the CNAME, which has a question of its own
+                continue
+            their_counts, our_counts = await asyncio.gather(
+                _sample(theirs, (name, type_)), _sample(ours, (name, type_))
+            )
+            has_same_data = _have_same_shares(their_counts, our_counts)
+            texts = f"{before.ttl} {_format_shares(their_counts)}", f"{after.ttl} {_format_shares(our_counts)}"
+        else:
+            # Two missing responses prove nothing.
+            has_same_data = replace(before, ttl=after.ttl) == after != _NO_RESPONSE
+        if has_same_data and variation.allows_ttls(before.ttl, after.ttl):
             continue
         if type_ == SOA and _is_newer_soa(before, after):
             continue
         type_text = dns.rdatatype.to_text(dns.rdatatype.RdataType.make(type_))
-        rows.append({"name": name.to_text(), "type": type_text, "theirs": str(before), "ours": str(after)})
+        rows.append({"name": name.to_text(), "type": type_text, "theirs": texts[0], "ours": texts[1]})
     return rows
+
+
+async def _sample(server: _Server, question: Question) -> Counter[str]:
+    """Return how often a server gives each answer in ``SAMPLES`` queries, whatever its TTL."""
+    counts: Counter[str] = Counter()
+    # Without their IDs most responses are equal, so few have to be parsed.
+    packets = Counter(packet[2:] for packet in await server.ask([question] * SAMPLES))
+    for packet, count in packets.items():
+        answer = _answer(b"\0\0" + packet, question)
+        counts[" ".join(sorted(answer.data)) or answer.rcode] += count
+    return counts
+
+
+def _have_same_shares(theirs: Counter[str], ours: Counter[str]) -> bool:
+    """Return whether chance explains the differences, by a z-test of two proportions for each answer."""
+    for answer, total in (theirs + ours).items():
+        deviation = math.sqrt(total * (1 - total / (2 * SAMPLES)))
+        if abs(theirs[answer] - ours[answer]) > DEVIATIONS_MAX * deviation:
+            return False
+    return True
+
+
+def _format_shares(counts: Counter[str]) -> str:
+    return ", ".join(f"{answer} ({count / SAMPLES:.0%})" for answer, count in sorted(counts.items()))
 
 
 def _is_newer_soa(before: _Answer, after: _Answer) -> bool:

@@ -108,7 +108,7 @@ def import_(
 ) -> int:
     """Import the zones of another DNS server.
 
-    SOURCE is a folder with zone files, one zone file, named.conf, knot.conf, nsd.conf, the URL of PowerDNS's API, its SQLite database or an SQL
+    SOURCE is a folder with zone files, one zone file, named.conf, knot.conf, nsd.conf, the folder of gdnsd, the URL of PowerDNS's API, its SQLite database or an SQL
     dump, an export of Cloudflare or Route 53, a backup of Technitium, a zone or configuration of octoDNS, a file of tinydns, or the address of a
     server that allows zone transfers. Without --zone, such a server is asked for the zones that the cluster has.
 

@@ -16,7 +16,7 @@ from node.zone import name as names
 from node.zone.name import Name
 from node.zone.rrset import CNAME, NS, A
 
-_REST = "tinydns-rest"
+_REST = "others-of-tinydns"
 """The class of the clients outside all prefixes. It exists only if they have records that the zone cannot have."""
 _CNAME = "a name cannot have a CNAME for some clients and other records for others"
 _GLUE = "records at or below a delegation are the same for all clients"
@@ -68,7 +68,9 @@ def add_class_records(
         shared[key] = _visible(rrsets[key], locations.default)
     if partial & located.keys():
         zone.notes.append(_NOT_TRANSFERRED)
-    shared_copies = _wildcard_copies(apex, shared) if any(names.is_wildcard(name) for name, _ in located) else {}
+    shared_copies = (
+        _wildcard_copies(apex, shared) if any(names.is_wildcard(name) for name, _ in located) else {}
+    )
     classes = {_class_name(location): location for location in locations.networks}
     for class_name, location in (classes | {_REST: locations.default}).items():
         own = {key: _visible(rrset, location) for key, rrset in located.items()}
@@ -129,5 +131,7 @@ def _iter_conflicts(
             yield key, _CNAME
         elif not cuts.isdisjoint(names.iter_ancestors(name)):
             yield key, _GLUE
-        elif name not in shared_names and not below_wildcards.isdisjoint(names.iter_ancestors(names.parent(name))):
+        elif name not in shared_names and not below_wildcards.isdisjoint(
+            names.iter_ancestors(names.parent(name))
+        ):
             yield key, _WILDCARD

@@ -11,6 +11,7 @@ import pytest
 
 from tests.docs.commands import QDNS, ROOT, titled
 from tests.live.conftest import Shell, user_shell
+from tests.live.imports.old_servers import gdnsd_options, running, write_files
 from tests.support.pebble import is_open
 from tests.support.ports import free_port
 from tests.support.servers import TSIG_SECRET, Named
@@ -120,6 +121,20 @@ def test_powerdns(tmp_path: Path, shell: Shell) -> None:
         assert "2 zones: 2 unchanged" in shell(f"qdns import 127.0.0.1:{server.port} --yes")
     finally:
         server.stop()
+
+
+@pytest.mark.skipif(not Path("/usr/sbin/gdnsd").exists(), reason="needs gdnsd")
+def test_gdnsd(tmp_path: Path, shell: Shell) -> None:
+    folder, address = tmp_path / "old" / "etc" / "gdnsd", ("127.0.0.1", free_port())
+    plugins = "plugins => { weighted => { web => { a => [192.0.2.1, 3], b => [192.0.2.2, 1] } } }"
+    zone = f"{ZONE}web DYNA weighted!web\n"
+    write_files(folder, {"config": gdnsd_options(tmp_path, address) + plugins, "zones/example.org": zone})
+    with running(f"gdnsd -c {folder} start", tmp_path, address, ["example.org"]):
+        assert "imported 1 zone" in shell(titled(PAGE, "import from gdnsd"))
+        compare = titled(PAGE, "compare with gdnsd").replace("192.0.2.53", f"127.0.0.1:{address[1]}")
+        assert "no differences" in shell(compare)
+        shell("qdns endpoint add web.example.org 192.0.2.2 --weight 9")
+        assert ": 1 difference" in shell(f"{compare.strip()} || test $? = 12")
 
 
 ROUTE53 = """{"ResourceRecordSets": [

@@ -62,6 +62,12 @@ def running(
         process.wait(60)
 
 
+def gdnsd_options(folder: Path, address: Address, more: str = "") -> str:
+    """Return the options with which gdnsd keeps its state in a folder."""
+    folders = f'run_dir => "{folder}/run", state_dir => "{folder}/state"'
+    return f"options => {{ listen => {address[0]}:{address[1]}, {folders}, {more} }}\n"
+
+
 class Answer(NamedTuple):
     """What a resolver learns about the name in the question."""
 
@@ -69,10 +75,10 @@ class Answer(NamedTuple):
     records: frozenset[str] = frozenset()
 
 
-def ask(address: Address, question: Question, timeout_s: float = 30) -> Answer:
+def ask(address: Address, question: Question, timeout_s: float = 30, source: str | None = None) -> Answer:
     """Send a query. An RRset gets its lowest TTL, and what follows a CNAME is left out: not all servers add it."""
     query = dns.message.make_query(*question, use_edns=0, flags=0)
-    response = dns.query.udp(query, address[0], timeout_s, address[1], raise_on_truncation=True)
+    response = dns.query.udp(query, address[0], timeout_s, address[1], source, raise_on_truncation=True)
     rrsets = [rrset for rrset in response.answer if rrset.name == query.question[0].name]
     rcode = "NOERROR" if rrsets else dns.rcode.to_text(response.rcode())
     if rcode == "NOERROR" and not response.flags & dns.flags.AA:
@@ -112,8 +118,10 @@ def run_import(node: Process, source: Path | str, *options: str) -> Import:
     return Import(code, zones, losses, {row["name"] for row in document["skipped"]})
 
 
-def find_differences(old: Address, node: Process, questions: Iterable[Question]) -> list[str]:
-    """Return the questions that the node answers differently.
+def find_differences(
+    old: Address, node: Process, questions: Iterable[Question], source: str | None = None
+) -> list[str]:
+    """Return the questions that the node answers differently for a client at the address ``source``.
 
     tinydns and an unrectified PowerDNS deny a name that only has names below it. This hides these names from
     resolvers (RFC 8020), so the node may answer that the name has no records.
@@ -121,7 +129,7 @@ def find_differences(old: Address, node: Process, questions: Iterable[Question])
     differences = []
     has_records = False
     for question in questions:
-        theirs, ours = ask(old, question), ask(("127.0.0.1", node.port), question)
+        theirs, ours = ask(old, question, source=source), ask(("127.0.0.1", node.port), question, source=source)
         has_records |= bool(ours.records)
         if theirs != ours and (theirs, ours) != (Answer("NXDOMAIN"), Answer("NOERROR")):
             differences.append(f"{question}: {theirs} there, {ours} here")

@@ -11,6 +11,7 @@ import pytest
 from tests.live.imports.old_servers import (
     TREE_NAMES,
     Address,
+    ask,
     find_differences,
     needs,
     questions_for,
@@ -68,8 +69,32 @@ Croot.hand.test:
 +outside.example:192.0.2.16
 """
 LABELS = r"@ www a.ns b.ns a.mx child a.ns.child sub x.sub dots odd none off sp\032ace a\.b se\;mi null long utf ftp root ptr srv v6 begun ended 5 6"
+LOCATIONS = ["%in:127.1", "%ex", "%ex:127.1.2", "%LAB:127.1.3.4", "%:127.2", "%no:127.1"]
+SOURCES = ["127.0.0.1", "127.1.0.1", "127.1.2.1", "127.1.3.4", "127.1.3.5", "127.2.0.1"]
+LOCATED = """
+.split.test::ns.example.net
++www.split.test:10.0.0.1:60::in
++www.split.test:192.0.2.1:70::ex
++both.split.test:10.0.0.2:60::in
++both.split.test:192.0.2.2:70
++both.split.test:10.0.0.3:80::LA
+'both.split.test:inside:30::in
++wiki.split.test:10.0.0.4:::in
++public.split.test:192.0.2.3:::ex
++nobody.split.test:10.0.0.5:::no
+@split.test:10.0.0.6:mail:10:::in
+@split.test::mx.example.net:20
+Cftp.split.test:wiki.split.test:::in
+Cftp.split.test:example.net:::ex
++*.w.split.test:192.0.2.4
++*.w.split.test:10.0.0.7:::in
+'a.b.w.split.test:below
+"""
 LOSSES = {
-    "location": "+www.{}:10.0.0.1:::in",
+    "location": "Cwww.{}:example.net:::in",
+    "servers": "&sub.{}::ns.example.net:::in",
+    "covered": "+www.{0}:10.0.0.1:::in\n+*.{0}:192.0.2.1",
+    "glue": "+ns.sub.{0}:10.0.0.1:::in\n&sub.{0}::ns.sub.{0}",
     "begins": f"+www.{{}}:192.0.2.1:60:{FUTURE}",
     "ends": f"+www.{{}}:192.0.2.1:0:{FUTURE}",
     "return": "Cwww.{}:example.net\r",
@@ -116,8 +141,20 @@ def test_generated_zones(node: Process, tmp_path: Path) -> None:
         assert [] == find_differences(old, node, questions_for(zones, TREE_NAMES, "A TXT"))
 
 
+def test_locations(node: Process, tmp_path: Path) -> None:
+    labels = "@ www both wiki x.wiki public nobody mail.mx ftp x.w b.w x.b.w a.b.w x.a.b.w"
+    with tinydns(tmp_path, "\n".join(LOCATIONS) + LOCATED, "split.test") as old:
+        done = run_import(node, tmp_path / "data")
+        assert (0, {"split.test"}) == (done.code, done.zones), done
+        assert 3 == len({ask(old, ("www.split.test", "A"), source=source) for source in SOURCES})
+        for source in SOURCES:
+            assert [] == find_differences(old, node, questions_for(done.zones, labels, "A TXT MX"), source), (
+                source
+            )
+
+
 def test_losses_refuse_their_zones(node: Process, tmp_path: Path) -> None:
-    lines = ["%in:10", "%ex", ".fine.test::ns.example.net", "+www.location.test:192.0.2.1:::ex"]
+    lines = [*LOCATIONS, ".fine.test::ns.example.net", "+www.location.test:192.0.2.1:::ex"]
     for name, line in LOSSES.items():
         lines += [f".{name}.test::ns.example.net", *line.format(f"{name}.test").split("\n")]
     with tinydns(tmp_path, "\n".join(lines), "fine.test") as old:

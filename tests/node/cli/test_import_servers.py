@@ -81,7 +81,7 @@ def test_hint_names_the_public_view() -> None:
         ("nsd.conf", "zone:\n  name: a.test\n  zonefile: gone\n", "cannot read"),
         ("data", ".b.test::a\nZa.test:ns.a.test:host.a.test\n", "without NS records"),
         ("data", "+a.example:192.0.2.1\n", "it has no zone"),
-        ("data", ".b.test::a\n+a.example:192.0.2.1:::in\n", "one location"),
+        ("data", ".b.test::a\n%in:10\n&a.example::ns.b.test:::in\n", "cannot have a location"),
     ],
 )
 def test_zones_that_cannot_be_read(name: str, text: str, reason: str) -> None:

@@ -18,7 +18,7 @@ from node.state.model.class_types import ClientClass
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 Datacenters = tuple[str, ...]
 """Names of datacenters, the nearest first."""
-_EVERYBODY = (ipaddress.IPv4Network("0.0.0.0/0"), ipaddress.IPv6Network("::/0"))
+_EVERYBODY: tuple[Network, ...] = (ipaddress.IPv4Network("0.0.0.0/0"), ipaddress.IPv6Network("::/0"))
 _IPV4_IN_IPV6 = ipaddress.IPv6Network("::/96")
 _TOO_FINE = "classes know countries, but no regions, cities or distances: the enclosing area's default is used"
 _NO_ANSWER = "these clients get no address from gdnsd, but all addresses from the cluster"
@@ -126,7 +126,10 @@ class ClientClasses:
 
     def classes(self) -> list[ClientClass]:
         """Return the classes."""
-        return [ClientClass(_class_name(sites), tuple(networks), sites) for sites, networks in self._networks.items()]
+        return [
+            ClientClass(_class_name(sites), tuple(networks), sites)
+            for sites, networks in self._networks.items()
+        ]
 
     def notes(self) -> Iterator[str]:
         """Yield the commands that load the countries and continents."""
@@ -143,7 +146,11 @@ class ClientClasses:
         return _class_name(tuple(sites))
 
     def _add_networks(self) -> None:
-        places = {network: value.place for geo_map in self.maps.values() for network, value in geo_map.networks.items()}
+        places = {
+            network: value.place
+            for geo_map in self.maps.values()
+            for network, value in geo_map.networks.items()
+        }
         if not any(geo_map.has_database for geo_map in self.maps.values()):
             places = dict.fromkeys(_EVERYBODY, "") | places
         for network, place in places.items():
@@ -165,16 +172,22 @@ class ClientClasses:
             continents[self._add_area(continent)].append(continent)
         for number, by, groups in ((1, "country", countries), (2, "continent", continents)):
             if groups:
-                options = (f"--group {shlex.quote(name + '=' + ','.join(codes))}" for name, codes in groups.items())
+                options = (
+                    f"--group {shlex.quote(name + '=' + ','.join(codes))}" for name, codes in groups.items()
+                )
                 self._load_commands.append(f"qdns class load gdnsd-{number} FILE --by {by} {' '.join(options)}")
         if continents:
             # As networks of a class, these two would come before all countries.
             default = self._add_area("")
             rows = "".join(rf"{network},{default}\n" for network in _EVERYBODY)
-            self._load_commands.append(f"printf '{rows}' > rest.csv; qdns class load gdnsd-3 rest.csv --by class")
+            self._load_commands.append(
+                f"printf '{rows}' > rest.csv; qdns class load gdnsd-3 rest.csv --by class"
+            )
 
     def _add_area(self, continent: str, country: str = "") -> str:
-        return self._add_class({name: geo_map.for_area(continent, country) for name, geo_map in self.maps.items()})
+        return self._add_class(
+            {name: geo_map.for_area(continent, country) for name, geo_map in self.maps.items()}
+        )
 
 
 def without_first(datacenters: Datacenters) -> Datacenters:

@@ -33,13 +33,13 @@ def read_gdnsd(path: Path, options: SourceOptions) -> Found:
     """Read all zones; ``path`` is the file ``config``. Raises ``OSError``, and ``Failure`` if that file is invalid."""
     files = ConfigurationFiles(path.parent, options.root)
     try:
-        configuration = files.parse(path, str(path)) if path.exists() else Value({}, str(path))
-        for value in configuration.without("options", "service_types", "plugins").values():
-            raise BadConfiguration(value.place, "expected options, service_types or plugins")
+        configuration = _read_configuration(path, files)
         ttls = TtlOptions.read(configuration.get("options", {}))
         forced_states = list(_iter_forced_states(configuration.get("options", {}), options.root))
     except BadConfiguration as error:
-        raise usage(str(error), "for a copy of gdnsd's files, name the folder that stands for /: --root") from None
+        raise usage(
+            str(error), "for a copy of gdnsd's files, name the folder that stands for /: --root"
+        ) from None
     plugins = Plugins(configuration, files)
     for zone_path in sorted((path.parent / "zones").iterdir()):
         # A file name cannot have the slash of a classless reverse zone (RFC 2317).
@@ -63,6 +63,14 @@ def read_gdnsd(path: Path, options: SourceOptions) -> Found:
         if reader.dynamic_records:
             zone.losses += forced_states
         yield replace(zone.build(), needs_soa=True)
+
+
+def _read_configuration(path: Path, files: ConfigurationFiles) -> Value:
+    configuration = files.parse(path, str(path)) if path.exists() else Value({}, str(path))
+    unknown = list(configuration.without("options", "service_types", "plugins").values())
+    if unknown:
+        raise BadConfiguration(unknown[0].place, "expected options, service_types or plugins")
+    return configuration
 
 
 def _iter_forced_states(options: Value, root: Path | None) -> Iterator[Loss]:

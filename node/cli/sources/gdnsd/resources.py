@@ -141,17 +141,23 @@ class Plugins:
             return self._read_geoip(resource, settings, level)
         _require_known(plugin, settings.place)
         options = _options_of(plugin, settings)
-        families = [_as_table(settings.get(key)).inherit(options) for key in _FAMILY_KEYS if key in settings.table()]
+        families = [
+            _as_table(settings.get(key)).inherit(options) for key in _FAMILY_KEYS if key in settings.table()
+        ]
         pools = []
         for family in families or [settings]:
             names = family.get("service_types", "up")
             monitor = read_monitor(self._service_types, names, resource.losses, resource.notes)
             if plugin == "simplefo":
                 for priority, key in enumerate(("primary", "secondary"), 1):
-                    pools.append(Pool({_read_endpoint(family.get(key)): 1}, monitor, family.place, priority=priority))
+                    pools.append(
+                        Pool({_read_endpoint(family.get(key)): 1}, monitor, family.place, priority=priority)
+                    )
             elif plugin == "multifo":
                 weights = dict.fromkeys(map(_read_endpoint, family.without(*_OPTIONS[plugin]).values()), 1)
-                pools.append(replace(_make_pool(family, weights, monitor), ignores_health=family.flag("ignore_health")))
+                pools.append(
+                    replace(_make_pool(family, weights, monitor), ignores_health=family.flag("ignore_health"))
+                )
             else:
                 pools.append(_read_weighted(resource, family, monitor))
         return pools
@@ -166,10 +172,8 @@ class Plugins:
         if isinstance(value.content, str) and value.content.startswith(("%", "!")):
             named_plugin, _, resource_name = value.content.removeprefix("%").partition("!")
             return self._read_named(resource, named_plugin or plugin, resource_name, value.place, level + 1)
-        if isinstance(value.content, dict):
-            plugin = value.get("plugin", plugin).text()
-        else:
-            plugin = "multifo"  # a CNAME target behaves like a pool of one address
+        # The short forms are pools of multifo. A CNAME target behaves like a pool of one address.
+        plugin = value.get("plugin", plugin).text() if isinstance(value.content, dict) else "multifo"
         own_settings = Value(_as_table(value).inherit(defaults).without("plugin"), value.place)
         if plugin in _OPTIONS:
             own_settings = own_settings.inherit(_options_of(plugin, self._plugins.get(plugin, {})))
@@ -209,9 +213,13 @@ class Plugins:
                 datacenters[name] = self._read_datacenter(resource, settings, name, level)
         if not datacenters:
             raise BadConfiguration(settings.place, "the resource has none of the datacenters of its map")
-        usable = {name: pools for name, pools in datacenters.items() if not _is_always_down(pools)} or datacenters
+        usable = {
+            name: pools for name, pools in datacenters.items() if not _is_always_down(pools)
+        } or datacenters
         is_monitored = any(pool.monitor.probes for pools in usable.values() for pool in pools)
-        if not all(usable.keys() <= set(names) if is_monitored else usable.keys() & set(names) for names in lists):
+        if not all(
+            usable.keys() <= set(names) if is_monitored else usable.keys() & set(names) for names in lists
+        ):
             resource.losses.append(Loss(_SHORT_LIST, settings.place, f"map {geo_map.name}"))
         resource.losses += [*geo_map.losses, *classes.losses, *_iter_failover_losses(list(usable.values()))]
         if len(usable) == 1:
@@ -318,7 +326,10 @@ def _effective_lists(resource: Resource, geo_map: GeoMap, settings: Value) -> se
         theirs = ours = tuple(name for name in names if name in defined)
         if settings.flag("skip_first"):
             # gdnsd skips the first datacenter of the resource; a class lacks the first one of the map.
-            theirs, ours = without_first(theirs), tuple(name for name in without_first(names) if name in defined)
+            theirs, ours = (
+                without_first(theirs),
+                tuple(name for name in without_first(names) if name in defined),
+            )
         is_exact &= bool(ours) and ours == theirs
         lists.add(ours)
     if not is_exact:

@@ -17,7 +17,9 @@ _UNKNOWN_PLUGIN = "the cluster has nothing like this plugin: the record is left 
 _MIXED_ANSWERS = "a name has either addresses or a CNAME: the kind of the first datacenter is kept"
 _MIXED_CHECKS = "a service has one check for all its addresses: the first one is used"
 _MIXED_SELECTIONS = "a service answers either with all addresses or by weight: all are answered"
-_IGNORED_HEALTH = "with ignore_health, gdnsd also answers with addresses that are down, but the cluster does not"
+_IGNORED_HEALTH = (
+    "with ignore_health, gdnsd also answers with addresses that are down, but the cluster does not"
+)
 _SHARED_ADDRESS = "an endpoint has one site: it stays in its first datacenter"
 _THRESHOLD = "up_thresh counts weights for each family, but fail_open is one share of the endpoints"
 _ECS = "gdnsd uses the client's subnet for geoip by default: set [dns] client_subnet = true"
@@ -80,7 +82,9 @@ def _without_unused(pools: list[Pool]) -> list[Pool]:
 
 def _add_resource(zone: SourceZoneBuilder, records: list[DynamicRecord], pools: list[Pool]) -> None:
     is_constant = not any(
-        pool.site or (pool.monitor.probes and not pool.ignores_health) or (pool.is_weighted and len(pool.weights) > 1)
+        pool.site
+        or (pool.monitor.probes and not pool.ignores_health)
+        or (pool.is_weighted and len(pool.weights) > 1)
         for pool in pools
     ) and len(pools) == len({pool.family for pool in pools})
     if is_constant:

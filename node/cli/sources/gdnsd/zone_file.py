@@ -77,7 +77,9 @@ class _File:
 class ZoneReader:
     """Adds the plain records of a zone to ``zone``, and collects the others in ``dynamic_records``."""
 
-    def __init__(self, zone: SourceZoneBuilder, apex: Name, ttls: TtlOptions, files: ConfigurationFiles) -> None:
+    def __init__(
+        self, zone: SourceZoneBuilder, apex: Name, ttls: TtlOptions, files: ConfigurationFiles
+    ) -> None:
         self.dynamic_records: list[DynamicRecord] = []
         self.has_soa = False
         self._zone = zone

@@ -9,6 +9,7 @@ from node.api.v1.service_rows import EndpointRow, MaintenanceRow, OverrideRow, S
 from node.health.combinations import find_idle_settings
 from node.health.service import Endpoint, alias_target
 from node.health.verdict import evaluate_votes
+from node.state.apply.health_evaluation import verdict_without_votes
 from node.state.state import EndpointState, ServiceState, State, entry_time_ms
 from node.util.times import is_in_future
 from node.zone.zone import sort_names
@@ -117,6 +118,9 @@ def _frozen_problems(state: State, stored: ServiceState, fqdn: str) -> Iterator[
 def _is_frozen(state: State, stored: ServiceState, endpoint: Endpoint, health: EndpointState) -> bool:
     """Return whether the verdict would stay even if all nodes that still vote voted against it."""
     if not health.withdrawn_votes or health.verdict == "undecided":
+        return False
+    fixed_verdict, _ = verdict_without_votes(stored, endpoint.address)
+    if fixed_verdict is not None:  # such as a host name without an address, which is down whatever the votes
         return False
     sites = {
         member.name: member.site

@@ -260,7 +260,7 @@ def _update_verdict(
     if endpoint.probe_from:
         sites = {name: site for name, site in sites.items() if name in endpoint.probe_from}
     votes = {name: vote.up for name, vote in state.votes}
-    verdict, why = _verdict_without_votes(service_state, endpoint.address)
+    verdict, why = verdict_without_votes(service_state, endpoint.address)
     if verdict is None:
         is_push = service.check.kind == "push"
         verdict = evaluate_votes(service.rule, votes, sites, state.verdict, is_push=is_push)
@@ -291,7 +291,7 @@ def _update_verdict(
     return _update_hold(draft, service_state, endpoint.address, after)
 
 
-def _verdict_without_votes(service_state: ServiceState, address: str) -> tuple[HealthVerdict | None, str]:
+def verdict_without_votes(service_state: ServiceState, address: str) -> tuple[HealthVerdict | None, str]:
     """Return the verdict and its reason; None if the votes decide."""
     host = service_state.hosts.get(address)
     if host is not None and host.is_down:

@@ -6,7 +6,7 @@ import pytest
 
 from node.api.monitoring.host_problems import PENDING_MS_MAX, SPREAD_MS_MAX, find_host_problems
 from node.api.v1.service_rows import service_row
-from node.state.model.command import AddressReport, ReportAddresses
+from node.state.model.command import AddressReport, ReportAddresses, WithdrawnVote, WithdrawVotes
 from node.state.state import Accepted, ZoneView, entry_time_ms
 from node.state.zone_view import update_view
 from node.zone.name import from_text
@@ -145,3 +145,17 @@ def test_form_creates_a_service_without_a_check(cluster: FakeCluster) -> None:
     preview = send(api, "/new-service", fqdn=NAME, endpoints=f"{LB} 192.0.2.10", healthcheck="none")
     assert 303 == api.call("POST", "/new-service", data=hidden(preview)).status_code
     assert [LB] == list(cluster.state.services[FQDN].hosts)
+
+
+@pytest.mark.parametrize(("addresses", "is_frozen"), [("192.0.2.7", True), ("", False)])
+def test_resolver_outage_freezes_only_a_name_with_addresses(
+    run_commands: RunCommands, cluster: FakeCluster, addresses: str, is_frozen: bool
+) -> None:
+    run_commands(f"service create {NAME} {LB} 192.0.2.10 --check tcp://{{}}:443")
+    report(cluster, ns1=addresses, ns2=addresses)
+    cluster.vote(LB, False, fqdn=FQDN)
+    for node in ("ns1", "ns2", "ns3"):
+        cluster.do(WithdrawVotes(node, (WithdrawnVote(FQDN, LB, "no result of a lookup"),)))
+    assert 3 == len(dict(cluster.state.services[FQDN].endpoints)[LB].withdrawn_votes)
+    (status,) = run_commands("status")
+    assert is_frozen == ("failover is frozen" in status.out)

@@ -159,3 +159,14 @@ def test_resolver_outage_freezes_only_a_name_with_addresses(
     assert 3 == len(dict(cluster.state.services[FQDN].endpoints)[LB].withdrawn_votes)
     (status,) = run_commands("status")
     assert is_frozen == ("failover is frozen" in status.out)
+
+
+@pytest.mark.parametrize("option", ["--answer cname", "--mode active-standby", "--max-answers 1"])
+def test_list_counts_standbys(run_commands: RunCommands, cluster: FakeCluster, option: str) -> None:
+    run_commands(f"service create {NAME} a.cdn.example b.cdn.example {option} --check tcp://{{}}:443")
+    for host in ("a.cdn.example", "b.cdn.example"):
+        report(cluster, host, ns1="192.0.2.7", ns2="192.0.2.7")
+        cluster.vote(host, True, fqdn=FQDN)
+    (listed,) = run_commands("service list")
+    (line,) = (line for line in listed.out.splitlines() if NAME in line)
+    assert ("1 up" in line, "1 standby" in line) == (True, True)

@@ -170,3 +170,14 @@ def test_list_counts_standbys(run_commands: RunCommands, cluster: FakeCluster, o
     (listed,) = run_commands("service list")
     (line,) = (line for line in listed.out.splitlines() if NAME in line)
     assert ("1 up" in line, "1 standby" in line) == (True, True)
+
+
+@pytest.mark.parametrize("verb", ["set", "add"])
+def test_hints_without_effect_give_a_warning(run_commands: RunCommands, verb: str) -> None:
+    _, weighted, plain = run_commands(
+        f"service create {NAME} 192.0.2.1 192.0.2.2 --selection weighted --check none",
+        f"record {verb} {NAME} HTTPS '1 . ipv4hint=auto'",
+        f"record {verb} www.example.org HTTPS '1 . ipv4hint=auto'",
+    )
+    assert f"warning: {NAME} HTTPS: its automatic hints are left out" in weighted.err
+    assert (0, 0, "") == (weighted.code, plain.code, plain.err)

@@ -13,6 +13,7 @@ from node.cli.main import Command
 from node.cli.options import client_options, reason_option, yes_option
 from node.cli.output import Json
 from node.cli.session import Session
+from node.cli.terminal import printable
 from node.cli.times import grouped
 from node.util.text import pluralize
 
@@ -97,6 +98,10 @@ def _load(session: Session, file: Path | None) -> "Config":
     if local_tables:
         text = f"not applied: {local_tables}. These are local settings: change the file on each node and reload it (SIGHUP)"
         click.echo(text, err=True)
+    # A plan shows records as they were read, and those of a new zone not at all. A missing final dot is easy to miss.
+    for warning in config.warnings:
+        if warning.code == "bad-record":
+            click.echo(printable(f"warning: {warning.file}:{warning.line}: {warning.message}"), err=True)
     return config
 
 

@@ -3,6 +3,8 @@
 from pathlib import Path
 from types import SimpleNamespace
 
+import pytest
+
 from node.cli.commands.compare import _questions
 from node.zone.rrset import AAAA, ALIAS, A
 from tests.node.cli.conftest import RunCommands
@@ -85,3 +87,15 @@ def test_compare_asks_for_the_addresses() -> None:
     closed_port = ("127.0.0.1", free_port())
     questions, _ = _questions(SimpleNamespace(client=client), closed_port, "example.org", None)
     assert {A, AAAA} == {type_ for _, type_ in questions} & {A, AAAA, ALIAS}
+
+
+@pytest.mark.parametrize("zone", ["example.org", "new.example"])
+def test_plan_warns_of_a_target_without_its_final_dot(run_commands: RunCommands, zone: str) -> None:
+    for name, target in (("relative", "lb.cloud.example"), ("absolute", "lb.cloud.example.")):
+        Path(f"{name}.toml").write_text(
+            f'[[zone]]\nname = "{zone}"\nnameservers = ["ns.example.net"]\nrecords = "@ ALIAS {target}"\n'
+        )
+    relative, absolute = run_commands("plan -f relative.toml", "plan -f absolute.toml")
+    text = f"relative.toml:4: lb.cloud.example.{zone}. is probably lb.cloud.example. without its final dot"
+    assert text in relative.err
+    assert (12, 12, "") == (relative.code, absolute.code, absolute.err)

@@ -33,7 +33,7 @@ from node.api.http.query_params import read_flag
 from node.api.http.routes import FLAG, Route
 from node.api.v1.bulk import try_commands
 from node.health.selection import SERVICE_TYPES
-from node.state.apply.quotas import find_excess, limits_of, zone_size
+from node.state.apply.quotas import find_excess, limits_of, zone_size, zone_usage
 from node.state.apply.signing import find_own_rrset, is_kept, own_rrsets
 from node.state.auto_hints import iter_hint_findings
 from node.state.changes.staging import PART_BYTES, PART_CHANGES, change_bytes, change_weight, stage_changes
@@ -376,6 +376,7 @@ IMPORT_WAIT_S = 20.0
 ATTEMPTS_MAX = 3
 """An import is planned again if the zone changed meanwhile, unless the client sent ``if_serial``."""
 _PAUSE_S = 0.0005
+_SERVICES_COMMENT = b"; Services are written as their present records, without health checks, standbys or weights.\n"
 
 
 @Route(
@@ -400,6 +401,8 @@ def get_file(context: ApiContext, request: Request) -> Download:
         rrsets = _iter_ordered(context, state, zone)
         for line in iter_lines(_flatten(state, zone, rrsets) if is_flat else rrsets, zone.name):
             yield line.encode()
+        if zone_usage(state, zone.name)["services"]:
+            yield _SERVICES_COMMENT
 
     file_name = f"{plain(zone.name) if len(zone.name) > 1 else 'root'}.zone"
     return Download(pieces, ZONE_FILE_TYPE, file_name, state.index, request.identity.name)

@@ -170,8 +170,14 @@ def export_zone(session: Session, zone: str, file: Path, flatten: bool) -> None:
     """Write a zone file.
 
     FILE is replaced in one step. Comments of RRsets are written behind their records, and disabled RRsets as comments; an
-    import reads both back. Use --flatten for servers that do not know ALIAS records.
+    import reads both back. Use --flatten for servers that do not know ALIAS records. Services become static records.
     """
+    services = (session.client.find(_path(zone)) or {}).get("usage", {}).get("services")
+    if services:
+        session.warnings.append(
+            f"the file has only the present records of {pluralize(services, 'service')}, "
+            "without health checks, standbys or weights; qdns backup saves these too"
+        )
     path = f"{_path(zone)}/file" + ("?flatten=true" if flatten else "")
     if is_standard_output(file):
         stream = sys.stdout.buffer

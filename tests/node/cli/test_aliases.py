@@ -99,3 +99,12 @@ def test_plan_warns_of_a_target_without_its_final_dot(run_commands: RunCommands,
     text = f"relative.toml:4: lb.cloud.example.{zone}. is probably lb.cloud.example. without its final dot"
     assert text in relative.err
     assert (12, 12, "") == (relative.code, absolute.code, absolute.err)
+
+
+def test_export_says_that_services_become_static(run_commands: RunCommands) -> None:
+    *_, with_service, _, without = run_commands(
+        LB, SET_ALIAS, "zone export example.org", "service delete www.example.org --yes", "zone export example.org"
+    )  # fmt: skip
+    assert "warning: the file has only the present records of 1 service," in with_service.err
+    assert "\n; Services are written as their present records" in with_service.out
+    assert (0, "", False) == (without.code, without.err, "; Services" in without.out)

@@ -79,6 +79,11 @@ def count_followers(state: State, fqdn: Name) -> int:
     return 0 if zone is None else len(zone.hint_followers.get(fqdn, ()))
 
 
+def count_rewritten_followers(state: State, fqdn: Name, index: int) -> int:
+    """Return ``count_followers`` if the entry at ``index`` has changed the records of the service, else 0."""
+    return count_followers(state, fqdn) if state.services[fqdn].published_index == index else 0
+
+
 def crowded_target(zone: Zone, replacements: list[Replacement]) -> Name | None:
     """Return a target of these changes that more than ``FOLLOWERS_MAX`` RRsets of the zone follow, or None."""
     for change in replacements if zone.hint_followers else ():

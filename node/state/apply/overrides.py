@@ -20,6 +20,7 @@ from node.state.apply.health_evaluation import endpoint_event, evaluate_service,
 from node.state.apply.hosts import began_in_future, iter_due_times, refresh_hosts
 from node.state.apply.services import update_voters
 from node.state.apply.tokens import correct_future_tokens
+from node.state.auto_hints import count_rewritten_followers
 from node.state.draft import Draft
 from node.state.model.command_base import applies
 from node.state.model.command_types import (
@@ -99,7 +100,10 @@ ENDPOINTS_MAX = 500
 """Maximum endpoints in one command. In a signed zone they take up to 0.3 s, and no heartbeats are sent meanwhile."""
 _OVERRIDE_STEPS = 90
 SCHEDULED_MAX = 200
-"""Services that one entry changes by schedule: no heartbeats are sent while it is applied."""
+"""Services that one entry changes by schedule: no heartbeats are sent while it is applied.
+
+An RRset whose automatic hints change counts as a service.
+"""
 _SCHEDULE_RESERVE_STEPS = LIMITED_STEPS_MAX // 2
 """Budget steps that are left for writing and signing the records of these services."""
 OVERRIDE_TEXTS: dict[OverrideKind, str] = {"drain": "drained", "up": "forced up", "down": "forced down"}
@@ -185,6 +189,7 @@ def apply_schedule(draft: Draft, command: ApplySchedule) -> Result:
     stale = draft.state.stale_services
     draft.stale_services.update(heapq.nsmallest(SCHEDULED_MAX, stale, key=lambda fqdn: (stale[fqdn], fqdn)))
     correct_future_tokens(draft, command.now_ms)
+    cost = 0
     for fqdn in due_services(draft.state, command.now_ms):
         _correct_future_times(draft, fqdn, command.now_ms)
         service_state = draft.state.services[fqdn]
@@ -198,7 +203,8 @@ def apply_schedule(draft: Draft, command: ApplySchedule) -> Result:
         _update_maintenance(draft, draft.state.services[fqdn], command.now_ms)
         _update_holds(draft, fqdn, command.now_ms)
         refresh_hosts(draft, fqdn, command.now_ms)
-        if not can_afford(_SCHEDULE_RESERVE_STEPS):
+        cost += 1 + count_rewritten_followers(draft.state, fqdn, draft.index)
+        if cost >= SCHEDULED_MAX or not can_afford(_SCHEDULE_RESERVE_STEPS):
             break  # the others are still due
     return draft.accepted()
 

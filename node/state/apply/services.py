@@ -10,6 +10,7 @@ from node.health.service import Endpoint, Service, find_endpoint, redefined_endp
 from node.state.apply import health_evaluation, hosts
 from node.state.apply.leases import describe_lease, subtree_above
 from node.state.apply.zones import check_index, closest_zone, find_hiding_rrset
+from node.state.auto_hints import count_rewritten_followers
 from node.state.draft import Draft, services_in
 from node.state.model.command import (
     CastVotes,
@@ -42,7 +43,10 @@ from node.zone.zone import Zone
 
 VOTES_MAX = 10_000
 EVALUATED_MAX = 250
-"""Services that one entry evaluates after a change of the members: no heartbeats are sent while it is applied."""
+"""Services that one entry evaluates after a change of the members: no heartbeats are sent while it is applied.
+
+An RRset whose automatic hints change counts as a service.
+"""
 EVIDENCE_CHARACTERS_MAX = 200
 _SERVICE_STEPS = 100
 _ENDPOINT_STEPS = 30
@@ -256,8 +260,12 @@ def update_voters(draft: Draft, begin: Name) -> None:
     """
     later = (fqdn for fqdn in draft.state.services if fqdn >= begin)
     fqdns = heapq.nsmallest(EVALUATED_MAX + 1, later)
-    draft.update(evaluate_from=fqdns.pop() if len(fqdns) > EVALUATED_MAX else None)
+    draft.update(evaluate_from=None)
+    cost = 0
     for fqdn in fqdns:
+        if cost >= EVALUATED_MAX:
+            draft.update(evaluate_from=fqdn)
+            break
         service_state = draft.state.services[fqdn]
         endpoints = tuple(
             (address, _keep_votes_of(state, health_evaluation.endpoint_voters(draft, endpoint)))
@@ -269,6 +277,7 @@ def update_voters(draft: Draft, begin: Name) -> None:
             health_evaluation.store_service(draft, msgspec.structs.replace(service_state, endpoints=endpoints))
         health_evaluation.evaluate_service(draft, fqdn)
         hosts.refresh_hosts(draft, fqdn)
+        cost += 1 + count_rewritten_followers(draft.state, fqdn, draft.index)
 
 
 # --- definitions ----------------------------------------------------------------------------------

@@ -3,6 +3,7 @@
 import dns.message
 import dns.rdata
 import dns.update
+import msgspec
 import pytest
 from dns.rdataclass import IN
 from dns.rdatatype import RdataType
@@ -13,6 +14,7 @@ from node.dns.transfer import axfr, ixfr
 from node.health.service import make_alias
 from node.push.desired_rrsets import desired_rrsets
 from node.state import snapshot
+from node.state.apply import overrides, services
 from node.state.apply.push_targets import TARGET
 from node.state.auto_hints import FOLLOWERS_MAX, iter_hint_findings
 from node.state.changes.audit_log import find_entry
@@ -31,14 +33,16 @@ from node.state.model.command import (
     StageImport,
 )
 from node.state.model.command_types import AddRdatas, DeleteRRset, LeaseRequest, PutRRset, RemoveRdatas, Target
+from node.state.model.command_types import ApplySchedule, EndpointKey, SetOverrides
 from node.state.state import Accepted, Refused
 from node.zone.check import check_zone
 from node.zone.lease import LeaseKey
-from node.zone.name import from_text
+from node.zone.name import ROOT, from_text
 from node.zone.rrset import SOA, BadRdata, rdata_from_input, rdata_to_text, served_rrset
 from tests.node.state.conftest import SETTINGS, WWW, ZONE, Cluster, rrset, service
 from tests.support.dns.classes import OFFICE, OTHER, Server, put, question
 from tests.support.state.classes import SIGN, for_class
+from tests.support.state.hosts import HostCluster, pool
 from tests.support.state.signing import findings
 
 HTTPS = 65
@@ -271,3 +275,41 @@ def test_lease_of_a_record_ends_after_a_failover() -> None:
     assert WITHOUT_SECOND == answered(server)
     server.do(ExpireLeases((LeasePeriod(key, server.cluster.state.leases[key].index),)))
     assert server.cluster.state.zones[ZONE].get(WWW, HTTPS) is None
+
+
+POOLS = ("a.example.org", "b.example.org")
+
+
+@pytest.fixture(name="pools")
+def _pools() -> HostCluster:
+    """Two services, each with two RRsets that follow it."""
+    cluster = HostCluster()
+    for name in POOLS:
+        cluster.do(pool(name, "192.0.2.1", "192.0.2.2"))
+        for owner in (name, f"www.{name}"):
+            cluster.do(put(f"{owner}.", "HTTPS", f"1 {name}. ipv4hint=auto"))
+    return cluster
+
+
+def count_addresses(cluster: HostCluster) -> list[int]:
+    return [len(cluster.answer(name).split()) for name in POOLS]
+
+
+def test_schedule_counts_hints(pools: HostCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(overrides, "SCHEDULED_MAX", 3)
+    endpoints = tuple(EndpointKey(from_text(name), "192.0.2.1") for name in POOLS)
+    pools.do(SetOverrides(endpoints, "drain", until_ms=pools.now_ms + 1000))
+    for expected in ([2, 1], [2, 2]):
+        pools.wait(1)
+        assert expected == count_addresses(pools)
+
+
+def test_evaluation_for_new_members_counts_hints(pools: HostCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(services, "EVALUATED_MAX", 3)
+    pools.do(CastVotes("ns1", tuple(HealthVote(from_text(name), "192.0.2.1", False) for name in POOLS)))
+    # Only ns1 is left, so its votes decide.
+    pools.state = msgspec.structs.replace(pools.state, members=pools.state.members[:1], evaluate_from=ROOT)
+    for expected in ([1, 2], [1, 1]):
+        pools.do(ApplySchedule(0))
+        assert expected == count_addresses(pools)
+    assert pools.state.evaluate_from is None

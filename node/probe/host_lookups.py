@@ -111,6 +111,14 @@ class HostLookup:
             self.failing_since_s = now_s
 
 
+def _hides_failures(stored: HostState) -> bool:
+    """Return whether a failed lookup must look like NXDOMAIN: SERVFAIL would reveal an internal zone to a limited client.
+
+    A name with addresses is exempt, as an outage of the resolvers must not end them.
+    """
+    return stored.is_limited and not stored.addresses
+
+
 class HostLookups:
     """The names that this node looks up. Use it in one event loop."""
 
@@ -192,9 +200,12 @@ class HostLookups:
         # After a restart, a family that fails at once has the addresses that this node or the cluster had before.
         own_report = dict(stored.reports).get(self._node)
         former = stored.addresses if own_report is None else own_report.addresses
-        return self.derive_result(
+        result = self.derive_result(
             host, fqdn, former, is_limited=stored.is_limited, is_redirected=bool(stored.names)
         )
+        if result.error and not result.addresses and _hides_failures(stored):
+            return HostResult((), result.loop)
+        return result
 
     # --- schedule ----------------------------------------------------------------------------------
 
@@ -221,16 +232,26 @@ class HostLookups:
             except Exception:
                 logger.exception("lookup.internal_error", host=name)
                 next_s = self._clock_s() + INTERVAL_S_MAX
-            if not host.failures:
-                self._failing.pop(name, None)
-            elif host.failures == 2:
+            if host.failures >= 2 and self._may_show_failure(name):
                 self._failing[name] = None
+            else:
+                self._failing.pop(name, None)
+            if host.failures == 2:
                 logger.warning("lookup.failed", host=name, detail=host.error)
             if host.error or host.findings != findings_before or self._clock_s() >= compare_at_s:
                 compare_at_s = self._clock_s() + _COMPARE_S
                 self._on_result(host.services)
             # Lookups that start at the same full second share the turns of the event loop, which saves time.
             await asyncio.sleep(round(next_s) - self._clock_s())
+
+    def _may_show_failure(self, name: str) -> bool:
+        """Return whether the status may name a failing lookup. Limited clients can read the status, too."""
+        services = self._state().services
+        for fqdn in self._hosts[name].services:
+            hosts = services[fqdn].hosts.values() if fqdn in services else ()
+            if any(stored.lookup == name and not _hides_failures(stored) for stored in hosts):
+                return True
+        return False
 
     async def run(self, host: HostLookup, timeout_s: float) -> float:
         """Wait for a free slot, and look up both families within ``timeout_s`` each. Return the time of the next lookup."""

@@ -263,6 +263,31 @@ def test_limited_client_cannot_tell_an_internal_name_from_a_missing_one():
     assert {"192.0.2.1"} == {address for *_, address in world.probed}
 
 
+def test_limited_client_cannot_tell_a_failing_name_from_a_missing_one():
+    world, resolver = World(nodes=ONE), resolving("192.0.2.1")
+    resolver.fail("db.corp.test", SERVFAIL)
+    for name, target in (("www", LB), ("a", "db.corp.test"), ("b", "no.corp.test")):
+        world.put(service(name, target), is_limited=True)
+
+    def visible(name, target):
+        stored = world.state.services[from_text(f"{name}.example.test")]
+        host, health = stored.hosts[target], dict(stored.endpoints)[target]
+        votes = [(vote.up, vote.evidence) for _, vote in health.votes]
+        return repr((host, health.verdict, votes, health.withdrawn_votes)).replace(target, "")
+
+    async def script(_):
+        await asyncio.sleep(300)
+        assert visible("a", "db.corp.test") == visible("b", "no.corp.test")
+        assert [] == failed_lookups()
+        resolver.fail(LB, SERVFAIL)
+        await asyncio.sleep(300)
+        assert LB in failed_lookups()[0]
+
+    run_probers(world, script, resolver=resolver)
+    host = world.state.services[WWW].hosts[LB]
+    assert (("192.0.2.1",), 0) == (host.addresses, host.unresolved_ms)
+
+
 def test_cname_in_our_zones_does_not_make_an_alias_of_an_administrator_reveal_an_internal_name():
     world, resolver = World(alias("www", "hop.example.test"), nodes=ONE), resolving("10.0.0.1", "127.0.0.1")
     world.do(PutZone(ZONE, SETTINGS))

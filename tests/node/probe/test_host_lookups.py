@@ -5,6 +5,7 @@ from ipaddress import ip_network
 from itertools import pairwise
 from unittest.mock import Mock
 
+import pytest
 from msgspec.structs import replace
 
 from node.config.schema import ChecksTable
@@ -22,7 +23,7 @@ from node.util.egress import EgressPolicy
 from node.util.faults import faults
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, A
-from tests.node.probe.faulty_servers import eventually, listening
+from tests.node.probe.faulty_servers import eventually, listening, responds, server_tls
 from tests.node.probe.virtual_time import REFUSED, SILENT, UNTRIED, ZONE, World, not_committed, service, until
 from tests.support.probe.http_servers import OK, recording
 from tests.support.probe.probers import probe_times, run_probers
@@ -407,6 +408,29 @@ def test_request_goes_to_the_address_found_and_names_the_endpoint():
         assert f"Host: {LB}:{server.port}\r\n".encode() in requests[0]
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    ("host", "server_name", "is_up"), [("", LB, True), ("www.example.test", "www.example.test", False)]
+)
+def test_tls_handshake_names_the_endpoint(authority, host, server_name, is_up):
+    """The server has only the certificate of the endpoint."""
+    server_names = set()
+    context = server_tls(authority.issue_cert(LB))
+    context.sni_callback = lambda _socket, name, _context: server_names.add(name)
+
+    async def main():
+        async with listening(responds(OK), tls=context) as server:
+            check = Check("https", server.port, host=host)
+            world = World(service("www", LB, check=check, interval_ms=100), nodes=ONE)
+            table = ChecksTable(ca_file=str(authority.path))
+            prober = Prober("ns1", lambda: world.state, world.propose, table, resolver=resolving("127.0.0.1"))
+            await prober.start()
+            await eventually(lambda: world.votes("www") == {LB: is_up} and server_names)
+            await prober.stop()
+
+    asyncio.run(main())
+    assert {server_name} == server_names
 
 
 def test_host_name_is_the_default_host_of_a_check():

@@ -3,6 +3,7 @@
 Only what every DNS client gets is read: no disabled records, no records of client classes, and no catalogs.
 """
 
+from collections import Counter
 from collections.abc import Collection, Iterator
 from ipaddress import ip_address
 from typing import NamedTuple
@@ -91,7 +92,7 @@ def _read_zone(state: State, zone: Zone, name: Name) -> HostTarget | Name:
             return renamed if len(renamed) <= NAME_BYTES_MAX else HostTarget(problem=NO_ADDRESS)
     # A wildcard answers only below the closest name that exists (RFC 4592 section 3.3.1).
     encloser = next(
-        (above for above in path if _is_visible(zone, above) or _has_service(state, zone, above)), name
+        (above for above in path if _is_visible(zone, above) or _is_kept_by_service(state, zone, above)), name
     )
     owner = name if encloser == name else Name(b"\x01*" + encloser)
     if _has_service(state, zone, owner):
@@ -122,6 +123,34 @@ def _is_visible(zone: Zone, name: Name) -> bool:
 def _has_service(state: State, zone: Zone, name: Name) -> bool:
     service_state = state.services.get(name)
     return service_state is not None and service_state.service.zone == zone.name
+
+
+def _is_kept_by_service(state: State, zone: Zone, name: Name) -> bool:
+    """Return whether a service is at or below a name, which then exists also while nothing is published."""
+    return _has_service(state, zone, name) or (zone.name, name) in state.service_ancestors
+
+
+def _ancestor_keys(service_state: ServiceState | None) -> list[tuple[Name, Name]]:
+    """Return the keys of ``State.service_ancestors`` that count a service."""
+    if service_state is None:
+        return []
+    fqdn, zone = service_state.service.fqdn, service_state.service.zone
+    return [(zone, above) for above in iter_ancestors(fqdn) if len(zone) < len(above) < len(fqdn)]
+
+
+def with_ancestors(state: State, old: ServiceState | None, new: ServiceState | None) -> State:
+    """Return the State whose ``service_ancestors`` count the service ``new``, and no longer ``old``."""
+    old_keys, new_keys = _ancestor_keys(old), _ancestor_keys(new)
+    if old_keys == new_keys:
+        return state
+    charge(3 * (len(old_keys) + len(new_keys)))
+    counts = state.service_ancestors.mutate()
+    for key in old_keys:
+        if others := counts.pop(key, 1) - 1:
+            counts[key] = others
+    for key in new_keys:
+        counts[key] = counts.get(key, 0) + 1
+    return replace(state, service_ancestors=counts.finish())
 
 
 def names_to_look_up(state: State, service: Service, own_zones: tuple[Name, ...] | None) -> tuple[str, ...]:
@@ -175,7 +204,9 @@ def with_watches(state: State, fqdn: Name, before: set[Watch], after: set[Watch]
 
 
 def with_watchers(state: State) -> State:
-    """Return a State from a snapshot or backup with its ``watchers``."""
+    """Return a State from a snapshot or backup with its ``watchers`` and ``service_ancestors``."""
+    counts = Counter(key for service_state in state.services.values() for key in _ancestor_keys(service_state))
+    state = replace(state, service_ancestors=Map(counts))
     for fqdn, service_state in state.services.items():
         if service_state.hosts:
             state = with_watches(state, fqdn, set(), watches_of(service_state))
@@ -206,12 +237,21 @@ def zone_changes(before: State, after: State, apex: Name, names: Collection[Name
         for above in iter_ancestors(name):
             if _is_visible(old, above) == _is_visible(new, above):
                 break
-            if not _has_service(after, new, above):
+            if not _is_kept_by_service(after, new, above):
                 yield above, "below"
 
 
 def _differ(old: Zone, new: Zone, name: Name, types: tuple[int, ...]) -> bool:
     return any(_rdatas(old, name, type_) != _rdatas(new, name, type_) for type_ in types)
+
+
+def ancestor_changes(before: State, after: State, fqdn: Name) -> Iterator[Watch]:
+    """Yield the names above a service that came or went with it. They decide where wildcards apply."""
+    if before.service_ancestors is after.service_ancestors:
+        return
+    for zone, name in (*_ancestor_keys(before.services.get(fqdn)), *_ancestor_keys(after.services.get(fqdn))):
+        if ((zone, name) in before.service_ancestors) != ((zone, name) in after.service_ancestors):
+            yield name, "below"
 
 
 def service_changes(fqdn: Name, old: ServiceState | None, new: ServiceState | None) -> Iterator[Watch]:

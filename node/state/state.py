@@ -533,6 +533,8 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
     """What zones use of each limit of their quota besides their own records; never 0. Snapshots do not have it."""
     watchers: "Map[Watch, Map[Name, None]]" = Map()
     """The services whose host names a change can affect. Snapshots do not have it."""
+    service_ancestors: "Map[tuple[Name, Name], int]" = Map()
+    """The number of services below a name, by zone and name; never 0, and not for the apex. Snapshots do not have it."""
     stale_services: "Map[Name, int]" = Map()
     """Services that have yet to follow a change, with the index of the entry that had no time left for them."""
     node_requests: ResultCache = ResultCache()

@@ -34,10 +34,12 @@ from node.state.auto_hints import count_followers
 from node.state.draft import Draft
 from node.state.host_targets import (
     CNAME_LOOP,
+    ancestor_changes,
     find_target,
     readable_zones,
     service_changes,
     watches_of,
+    with_ancestors,
     with_watchers,
     with_watches,
     zone_changes,
@@ -106,9 +108,10 @@ def addresses_problem(addresses: tuple[str, ...]) -> str | None:
 
 
 def update_watches(draft: Draft, fqdn: Name, old: ServiceState | None) -> None:
-    """Update ``State.watchers`` for a service that was ``old``."""
+    """Update ``State.watchers`` and ``State.service_ancestors`` for a service that was ``old``."""
     new = draft.state.services.get(fqdn)
     draft.state = with_watches(draft.state, fqdn, watches_of(old), watches_of(new))
+    draft.state = with_ancestors(draft.state, old, new)
 
 
 def refuse_loops(draft: Draft) -> Refused | None:
@@ -291,13 +294,10 @@ def follow_changes(draft: Draft) -> Refused | None:
     with Budget(FOLLOW_STEPS_MAX, is_enforced=False) as budget, draft.following():
         # Defined services are read again: a later step of a batch may have taken back what they saw.
         stale = {*draft.stale_services, *draft.defined_services}
-        stale |= _find_watchers(draft.state, _iter_changes(draft, draft.base))
-        while stale and can_afford(0):
+        stale |= _find_watchers(draft.state, _iter_changes(draft))
+        if stale and can_afford(0):
             stale = _refresh_services(draft, stale)
-            before = draft.state
             draft.make_later_changes()
-            # A name that gets its first record, or loses its last, can change where a wildcard applies.
-            stale |= _find_watchers(draft.state, _iter_zone_changes(draft, before))
         waiting = draft.state.stale_services
         if postponed := {fqdn: draft.index for fqdn in scan(stale) if fqdn not in waiting}:
             draft.update(stale_services=waiting.update(postponed))
@@ -307,19 +307,16 @@ def follow_changes(draft: Draft) -> Refused | None:
     return _refuse_longer_chains(draft)
 
 
-def _iter_changes(draft: Draft, before: State) -> Iterator[Watch]:
-    yield from _iter_zone_changes(draft, before)
-    yield from ((name, "name") for name in draft.touched_keys("class_rrsets"))
-    for fqdn in draft.changed_services:
-        yield from service_changes(fqdn, before.services.get(fqdn), draft.state.services.get(fqdn))
-
-
-def _iter_zone_changes(draft: Draft, before: State) -> Iterator[Watch]:
+def _iter_changes(draft: Draft) -> Iterator[Watch]:
+    before, after = draft.base, draft.state
     # A secondary zone can expire, and a zone can become a catalog, while its records stay.
     zones = dict.fromkeys((*draft.touched_keys("secondary_zones"), *draft.catalogs), ())
     for apex, names in (zones | draft.changed_zones).items():
-        if before.zones is not draft.state.zones or before is draft.base:
-            yield from zone_changes(before, draft.state, apex, names)
+        yield from zone_changes(before, after, apex, names)
+    yield from ((name, "name") for name in draft.touched_keys("class_rrsets"))
+    for fqdn in draft.changed_services:
+        yield from service_changes(fqdn, before.services.get(fqdn), after.services.get(fqdn))
+        yield from ancestor_changes(before, after, fqdn)
 
 
 def _find_watchers(state: State, changes: Iterable[Watch]) -> set[Name]:

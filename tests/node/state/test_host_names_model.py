@@ -15,7 +15,6 @@ from hypothesis import strategies as st
 from node.dns.lookup import Kind, lookup
 from node.health.service import host_names, is_host_name
 from node.state import snapshot
-from node.state.apply.health_evaluation import names_without_records
 from node.state.model.command import (
     BatchCommand,
     CastVotes,
@@ -42,7 +41,8 @@ TARGETS = (LB, "missing.example.org", "x.sub.example.com", "sub.example.com", "x
 
 hosts = st.sampled_from(TARGETS) | st.sampled_from([name for name in SERVICES if "*" not in name])
 addresses = st.sampled_from(["192.0.2.1", "192.0.2.2"])
-services, owners = st.sampled_from(SERVICES), st.sampled_from([*OWNERS, "*.sub.example.com"])
+services = st.sampled_from([*SERVICES, "y.sub.example.com", "a.z.sub.example.com"])
+owners = st.sampled_from([*OWNERS, "*.sub.example.com"])
 zones = st.sampled_from([COM, COM, SUB])
 records = st.one_of(
     st.builds(record, owners, st.just("A"), addresses, zone=zones),
@@ -229,9 +229,6 @@ def test_each_change_is_followed_beside_each_other():
         cluster.do(first[0])
         for command in (*second, *first[1:]):
             cluster.try_(command)
-            # A service without records does not make its parent exist for host names; see docs/host-names.md.
-            if from_text("y.sub.example.com") in names_without_records(cluster.state).get(COM, ()):
-                continue
             assert_host_names_equal_the_model(cluster.state)
             if command is second[-2]:
                 assert_records_equal_the_model(cluster)
@@ -254,3 +251,4 @@ def test_records_equal_an_evaluation_from_scratch(history):
         assert_records_equal_the_model(cluster)
     loaded = snapshot.load(snapshot.dump(cluster.state))
     assert (loaded.services, loaded.watchers) == (cluster.state.services, cluster.state.watchers)
+    assert loaded.service_ancestors == cluster.state.service_ancestors

@@ -376,7 +376,9 @@ IMPORT_WAIT_S = 20.0
 ATTEMPTS_MAX = 3
 """An import is planned again if the zone changed meanwhile, unless the client sent ``if_serial``."""
 _PAUSE_S = 0.0005
-_SERVICES_COMMENT = b"; Services are written as their present records, without health checks, standbys or weights.\n"
+_SERVICES_COMMENT = (
+    b"; Services are written as their present records, without health checks, standbys or weights.\n"
+)
 
 
 @Route(

@@ -354,7 +354,6 @@ def _refresh_services(draft: Draft, fqdns: set[Name]) -> set[Name]:
         for watcher in _find_watchers(draft.state, changes) - waiting:
             waiting.add(watcher)
             heapq.heappush(queue, _queue_item(draft, watcher))
-    charge(write_steps if waiting else 0)  # so that the caller stops, too
     return waiting
 
 

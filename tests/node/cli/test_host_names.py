@@ -6,7 +6,8 @@ import pytest
 
 from node.api.monitoring.host_problems import PENDING_MS_MAX, SPREAD_MS_MAX, find_host_problems
 from node.api.v1.service_rows import service_row
-from node.state.model.command import AddressReport, ReportAddresses, WithdrawnVote, WithdrawVotes
+from node.state.model.command import AddressReport, ReportAddresses
+from node.state.model.command_types import WithdrawnVote, WithdrawVotes
 from node.state.state import Accepted, ZoneView, entry_time_ms
 from node.state.zone_view import update_view
 from node.zone.name import from_text

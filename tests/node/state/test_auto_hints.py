@@ -32,8 +32,17 @@ from node.state.model.command import (
     PutZone,
     StageImport,
 )
-from node.state.model.command_types import AddRdatas, DeleteRRset, LeaseRequest, PutRRset, RemoveRdatas, Target
-from node.state.model.command_types import ApplySchedule, EndpointKey, SetOverrides
+from node.state.model.command_types import (
+    AddRdatas,
+    ApplySchedule,
+    DeleteRRset,
+    EndpointKey,
+    LeaseRequest,
+    PutRRset,
+    RemoveRdatas,
+    SetOverrides,
+    Target,
+)
 from node.state.state import Accepted, Refused
 from node.zone.check import check_zone
 from node.zone.lease import LeaseKey

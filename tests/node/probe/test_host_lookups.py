@@ -423,7 +423,7 @@ def test_tls_handshake_names_the_endpoint(authority, host, server_name, is_up):
         async with listening(responds(OK), tls=context) as server:
             check = Check("https", server.port, host=host)
             world = World(service("www", LB, check=check, interval_ms=100), nodes=ONE)
-            table = ChecksTable(ca_file=str(authority.path))
+            table = ChecksTable(ca_file=authority.path)
             prober = Prober("ns1", lambda: world.state, world.propose, table, resolver=resolving("127.0.0.1"))
             await prober.start()
             await eventually(lambda: world.votes("www") == {LB: is_up} and server_names)

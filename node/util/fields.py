@@ -188,7 +188,8 @@ class Field:
     @property
     def help(self) -> str:
         """The description as a sentence without Markdown and without a final dot."""
-        text = re.sub(r"\[([^\]]*)\]\([^)]*\)", r"\1", self.key.text).replace("`", "")
+        text = re.sub(r"; see \[[^\]]*\]\([^)]*\)$", "", self.key.text)  # it leads nowhere without its link
+        text = re.sub(r"\[([^\]]*)\]\([^)]*\)", r"\1", text).replace("`", "")
         return text[0].upper() + text[1:] if self.key.text[0].isalpha() else text
 
     def read_typed(self, text: str) -> Any:

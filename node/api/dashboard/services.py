@@ -120,7 +120,9 @@ def _with_details(context: ApiContext, rows: list[ServiceSummary], status: Clust
         for endpoint in service["endpoints"]:
             endpoint["by_node"] = {vote["node"]: vote for vote in endpoint["votes"]}
             endpoint["host"] = hosts.get(endpoint["address"])
-            endpoint["held"] = service["checked"] and _has_no_majority(endpoint, len(state.members))
+            # A host name without an address is down whatever the votes.
+            follows_votes = service["checked"] and endpoint["reason"] != "unresolved"
+            endpoint["held"] = follows_votes and _has_no_majority(endpoint, len(state.members))
             # The Raft thread may have added the endpoint after the timelines were made.
             endpoint["cells"] = timelines.get((fqdn, endpoint["address"]), ["undecided"] * TIMELINE_MINUTES)
         service["pushes"] = [

@@ -177,8 +177,16 @@ def test_list_counts_standbys(run_commands: RunCommands, cluster: FakeCluster, o
 def test_hints_without_effect_give_a_warning(run_commands: RunCommands, verb: str) -> None:
     _, weighted, plain = run_commands(
         f"service create {NAME} 192.0.2.1 192.0.2.2 --selection weighted --check none",
-        f"record {verb} {NAME} HTTPS '1 . ipv4hint=auto'",
-        f"record {verb} www.example.org HTTPS '1 . ipv4hint=auto'",
+        f"record {verb} {NAME} HTTPS 1 . ipv4hint=auto",
+        f"record {verb} www.example.org HTTPS 1 . ipv4hint=auto",
     )
     assert f"warning: {NAME} HTTPS: its automatic hints are left out" in weighted.err
     assert (0, 0, "") == (weighted.code, plain.code, plain.err)
+
+
+def test_pages_of_a_name_without_an_address(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    run_commands(f"service create {NAME} {LB} --check tcp://{{}}:443")
+    report(cluster, ns1="", ns2="")
+    page, form = (text(Api(cluster).get(f"/services/{NAME}{path}").text) for path in ("", "/edit"))
+    assert ("✕ no address" in page, "last verdict" in page) == (True, False)
+    assert ("as a CNAME, not its addresses" in form, "see host names" in form) == (True, False)

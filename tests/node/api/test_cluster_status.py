@@ -294,7 +294,7 @@ def test_health_of_components(
 ) -> None:
     """Each part that stands still is told where it counts: late probes are no reason to restart or to be passed over."""
 
-    async def liveness() -> dict[str, str]:
+    async def liveness(**_options: bool) -> dict[str, str]:
         return {part: "why" if part == sick else "" for part in ("raft", "dns", "probes")}
 
     api = Api(cluster, liveness__check=liveness)

@@ -12,6 +12,7 @@ All functions accept invalid data.
 
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import islice
 
 from node.zone.name import ROOT, Name
 
@@ -36,18 +37,25 @@ Params = dict[int, bytes]
 """Values by key, in the order of the record."""
 
 
-def _split(rdata: bytes) -> tuple[bytes, Params]:
-    """Return the priority with the target, and the parameters."""
+def _head_size(rdata: bytes) -> int:
+    """Return the size in bytes of the priority and the target."""
     position = 2
     while position < len(rdata) and rdata[position]:
         position += 1 + rdata[position]
-    position += 1
-    head, params = rdata[:position], {}
+    return position + 1
+
+
+def _iter_params(rdata: bytes) -> Iterator[tuple[int, bytes]]:
+    position = _head_size(rdata)
     while position + 4 <= len(rdata):
         end = position + 4 + int.from_bytes(rdata[position + 2 : position + 4])
-        params[int.from_bytes(rdata[position : position + 2])] = rdata[position + 4 : end]
+        yield int.from_bytes(rdata[position : position + 2]), rdata[position + 4 : end]
         position = end
-    return head, params
+
+
+def _split(rdata: bytes) -> tuple[bytes, Params]:
+    """Return the priority with the target, and the parameters."""
+    return rdata[: _head_size(rdata)], dict(_iter_params(rdata))
 
 
 def _join(head: bytes, params: Params) -> bytes:
@@ -61,7 +69,9 @@ def is_auto_value(key: int, value: bytes) -> bool:
 
 def auto_keys(rdata: bytes) -> list[int]:
     """Return the keys of a record's automatic hints: 4, 6, both or none."""
-    return [key for key, value in _split(rdata)[1].items() if is_auto_value(key, value)]
+    # Keys ascend (RFC 9460 section 2.2), so the hints are among the first seven of perhaps thousands of parameters.
+    first_params = dict(islice(_iter_params(rdata), max(ADDRESS_TYPES) + 1))
+    return [key for key, value in first_params.items() if is_auto_value(key, value)]
 
 
 def _with_auto_values(rdata: bytes, new_value: Callable[[int], bytes]) -> bytes:

@@ -5,6 +5,7 @@ from ipaddress import ip_network
 from itertools import pairwise
 from unittest.mock import Mock
 
+import pytest
 from msgspec.structs import replace
 
 from node.config.schema import ChecksTable
@@ -22,7 +23,7 @@ from node.util.egress import EgressPolicy
 from node.util.faults import faults
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, A
-from tests.node.probe.faulty_servers import eventually, listening
+from tests.node.probe.faulty_servers import eventually, listening, responds, server_tls
 from tests.node.probe.virtual_time import REFUSED, SILENT, UNTRIED, ZONE, World, not_committed, service, until
 from tests.support.probe.http_servers import OK, recording
 from tests.support.probe.probers import probe_times, run_probers
@@ -266,6 +267,31 @@ def test_limited_client_cannot_tell_an_internal_name_from_a_missing_one():
     assert {"192.0.2.1"} == {address for *_, address in world.probed}
 
 
+def test_limited_client_cannot_tell_a_failing_name_from_a_missing_one():
+    world, resolver = World(nodes=ONE), resolving("192.0.2.1")
+    resolver.fail("db.corp.test", SERVFAIL)
+    for name, target in (("www", LB), ("a", "db.corp.test"), ("b", "no.corp.test")):
+        world.put(service(name, target), is_limited=True)
+
+    def visible(name, target):
+        stored = world.state.services[from_text(f"{name}.example.test")]
+        host, health = stored.hosts[target], dict(stored.endpoints)[target]
+        votes = [(vote.up, vote.evidence) for _, vote in health.votes]
+        return repr((host, health.verdict, votes, health.withdrawn_votes)).replace(target, "")
+
+    async def script(_):
+        await asyncio.sleep(300)
+        assert visible("a", "db.corp.test") == visible("b", "no.corp.test")
+        assert [] == failed_lookups()
+        resolver.fail(LB, SERVFAIL)
+        await asyncio.sleep(300)
+        assert LB in failed_lookups()[0]
+
+    run_probers(world, script, resolver=resolver)
+    host = world.state.services[WWW].hosts[LB]
+    assert (("192.0.2.1",), 0) == (host.addresses, host.unresolved_ms)
+
+
 def test_cname_in_our_zones_does_not_make_an_alias_of_an_administrator_reveal_an_internal_name():
     world, resolver = World(alias("www", "hop.example.test"), nodes=ONE), resolving("10.0.0.1", "127.0.0.1")
     world.do(PutZone(ZONE, SETTINGS))
@@ -385,6 +411,29 @@ def test_request_goes_to_the_address_found_and_names_the_endpoint():
         assert f"Host: {LB}:{server.port}\r\n".encode() in requests[0]
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    ("host", "server_name", "is_up"), [("", LB, True), ("www.example.test", "www.example.test", False)]
+)
+def test_tls_handshake_names_the_endpoint(authority, host, server_name, is_up):
+    """The server has only the certificate of the endpoint."""
+    server_names = set()
+    context = server_tls(authority.issue_cert(LB))
+    context.sni_callback = lambda _socket, name, _context: server_names.add(name)
+
+    async def main():
+        async with listening(responds(OK), tls=context) as server:
+            check = Check("https", server.port, host=host)
+            world = World(service("www", LB, check=check, interval_ms=100), nodes=ONE)
+            table = ChecksTable(ca_file=authority.path)
+            prober = Prober("ns1", lambda: world.state, world.propose, table, resolver=resolving("127.0.0.1"))
+            await prober.start()
+            await eventually(lambda: world.votes("www") == {LB: is_up} and server_names)
+            await prober.stop()
+
+    asyncio.run(main())
+    assert {server_name} == server_names
 
 
 def test_host_name_is_the_default_host_of_a_check():

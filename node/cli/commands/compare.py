@@ -12,6 +12,7 @@ import click
 import dns.exception
 import dns.flags
 import dns.name
+import dns.rcode
 import dns.rdatatype
 import dns.tsig
 
@@ -344,12 +345,15 @@ def _answer(packet: bytes, question: Question) -> _Answer:
     records = [
         record for record in sections.answer if record.name == name and record.type not in GENERATED_TYPES
     ]
+    # After a CNAME, the code is about its target (RFC 6604), and gdnsd does not look that up.
+    is_about_target = bool(records) and sections.rcode == dns.rcode.NXDOMAIN
+    rcode = "NOERROR" if is_about_target else rcode_to_text(sections.rcode)
     if not records:
         records = [record for record in sections.authority if record.type == NS]
     data = frozenset(
         rdata_to_text(record.type, lowercase_names(record.type, record.rdata)) for record in records
     )
-    return _Answer(rcode_to_text(sections.rcode), min((record.ttl for record in records), default=0), data)
+    return _Answer(rcode, min((record.ttl for record in records), default=0), data)
 
 
 COLUMNS = (

@@ -64,6 +64,7 @@ long TXT "{"0123456789" * 30}" "a;b" c\032d
 @ TYPE65280 \# 2 abcd
 sub NS ns.sub
 ns.sub A 192.0.2.53
+"" TXT "an empty name is the origin"
 srv SRV 1 2 3 @
 naptr NAPTR 1 2 "s" "SIP+D2U" "" srv
 $TTL 500
@@ -191,6 +192,7 @@ def test_zone_files_and_constant_resources(node: Process, tmp_path: Path) -> Non
         questions = questions_for(["hand.test"], STATIC_LABELS, "SOA A AAAA MX TXT SRV NAPTR CAA TYPE65280")
         questions += [("1.0/25.2.0.192.in-addr.arpa", "PTR"), *questions_for(trees, TREE_NAMES, "A TXT")]
         assert [] == find_differences(old, node, questions)
+        assert "no differences" in compare(node, old, "hand.test")
 
 
 def test_endpoints_up_and_down(node: Process, tmp_path: Path) -> None:

@@ -141,7 +141,7 @@ class ZoneReader:
         origin = {"@Z": self._apex, "@F": file.first_origin}.get(last_label.upper())
         if origin is not None:
             return names.from_text(head, origin) if head else origin
-        return file.origin if text == "@" else names.from_text(text, file.origin)
+        return file.origin if text in ("@", "") else names.from_text(text, file.origin)
 
     def _read_record(self, file: _File, words: list[str], place: str) -> None:
         ttl, ttl_min = file.default_ttl, 0

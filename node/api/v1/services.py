@@ -154,7 +154,7 @@ def read_service(state: State, body: Row, fqdn: Name | None = None) -> Service:
 
     ``fqdn`` is the name in the path of the request, if it has one.
     """
-    written = {"endpoints": []} | state.whole.service_defaults.fill(body)
+    written: Row = {"endpoints": []} | state.whole.service_defaults.fill(body)
     service = read_data(Service, written if fqdn is None else {"fqdn": plain(fqdn)} | written)
     if fqdn not in (None, service.fqdn):
         raise invalid_body([("/fqdn", "must be the name in the path")])

@@ -34,6 +34,9 @@ NAMES_SHOWN_MAX = 3
 RECORD_CHARACTERS_MAX = 100
 _OUTSIDE_GUESSED_ZONE = "records are outside the zone that the file is named for: confirm the zone with --zone"
 _NO_NAMESERVERS = "the source has no name servers, which a new zone needs: set them with --ns"
+_FIREWALLS = "the voters now run the health checks: admit their addresses in the firewalls of the endpoints"
+_UNVERIFIED = "health checks accept any certificate, as the old ones did (verify = false)"
+_LOAD_MAPS = "until you load the networks of the locations, all clients get the addresses of all sites:"
 _BAD_SERVICE = "the name needs a service that the cluster cannot have"
 _SHADOWED = "a service that no import created answers for this name: delete it, or accept that it stays"
 _FULL_NAME = re.compile(r"(?<= )\S+\.(?=[ :,]|$)")
@@ -60,6 +63,8 @@ class _Preview:
     refused: list[str] = field(default_factory=list)
     """The zones that are not imported because of their losses."""
     rows: list[Json] = field(default_factory=list)
+    commands: list[str] = field(default_factory=list)
+    """The commands that load the networks of locations."""
 
     def add_note(self, subject: str, text: str) -> None:
         subjects = self.notes.setdefault(text, [])
@@ -88,6 +93,9 @@ class _Preview:
 @click.option(
     "--key", type=click.Path(path_type=Path), metavar="FILE", help="TSIG key, or API key of PowerDNS."
 )
+@click.option(
+    "--health-checks", type=click.Path(path_type=Path), metavar="FILE", help="Health checks of Route 53."
+)
 @click.option("--accept-loss", is_flag=True, help="Also import zones that cannot be taken over exactly.")
 @click.option("--dry-run", is_flag=True, help="Only show the changes; exit code 12 if there are any.")
 @yes_option
@@ -101,6 +109,7 @@ def import_(
     view: str | None,
     root: Path | None,
     key: Path | None,
+    health_checks: Path | None,
     accept_loss: bool,
     dry_run: bool,
     yes: bool,
@@ -119,6 +128,7 @@ def import_(
     if a zone is refused or cannot be read, also with --dry-run. The other zones are imported all the same.
     """
     from node.cli.sources.detect import read_source
+    from node.cli.sources.route53_checks import read_health_checks
     from node.cli.sources.source import SourceOptions, plain_name
     from node.cli.sources.transfer import read_address
 
@@ -128,7 +138,14 @@ def import_(
         zone_names = tuple(
             row["zone"] or "." for row in session.client.items("/v1/zones") if row["kind"] == "primary"
         )
-    preview = _read(read_source(source, SourceOptions(root, view, zone_names, key)), nameservers)
+    checks = {} if health_checks is None else read_health_checks(health_checks)
+    preview = _read(read_source(source, SourceOptions(root, view, zone_names, key, checks)), nameservers)
+    if (
+        health_checks
+        and preview.sources
+        and not any(zone.reads_health_checks for zone in preview.sources.values())
+    ):
+        raise usage("--health-checks is only for zones of Route 53", "remove the option")
     _add_missing_zones(preview, zones)
     if not preview.files and not preview.skipped:
         raise usage(f"{source} has no zones", "for a server, name them: --zone ZONE")
@@ -138,6 +155,7 @@ def import_(
         _compare(session, preview)
     if not accept_loss:  # the cluster may have found more
         preview.refuse_zones_with_losses()
+    _add_routing_advice(session, preview)
     _show(session, preview)
     changed = [row for row in preview.rows if _change(row) != "unchanged"]
     if changed and not dry_run:
@@ -310,7 +328,7 @@ def _convert(zone: "SourceZone", apex: "Name", nameservers: tuple[str, ...], pre
     if zone.needs_soa and not any(rrset.type == SOA for rrset in rrsets):
         preview.skipped.append(Skipped(name, f"{zone.place or 'it'} has no SOA record"))
         return None
-    if not rrsets:  # with --ns, it would replace all records of the zone
+    if not rrsets and not zone.services:  # with --ns, it would replace all records of the zone
         preview.skipped.append(Skipped(name, "it has no records"))
         return None
     if any(rrset.type == RRSIG for rrset in rrsets):
@@ -416,6 +434,28 @@ def _compare(session: Session, preview: _Preview) -> None:
             preview.notes = {SIGNED: signed} | preview.notes
 
 
+def _add_routing_advice(session: Session, preview: _Preview) -> None:
+    """Add what the operator must do for the services of the zones that are imported."""
+    from node.cli.sources import geography
+
+    class_names = set()
+    for row in preview.rows:
+        zone = preview.sources[row["zone"]]
+        class_names.update(table["name"] for table in zone.classes)
+        for service in zone.services:
+            check = service.table["healthcheck"]
+            if check != "none":
+                preview.add_note(service.table["fqdn"], _FIREWALLS)
+            if isinstance(check, dict) and check.get("verify") is False:
+                preview.add_note(service.table["fqdn"], _UNVERIFIED)
+    if geography.ELSEWHERE in class_names:
+        # The commands replace the maps, which must still have the locations of earlier imports.
+        for row in session.client.items("/v1/classes"):
+            if geography.ELSEWHERE in row["sites"]:
+                class_names.add(row["name"])
+        preview.commands = list(geography.iter_load_commands(class_names))
+
+
 def _add_shadowed(preview: _Preview, name: str, shadowed: list[str]) -> None:
     """Add a loss for each RRset that a service replaces. This is rare, so the zone is read again for the positions."""
     from node.cli.sources.source import Loss
@@ -505,6 +545,10 @@ def _show(session: Session, preview: _Preview) -> None:
         out.line(f"{text}: {_listed(names)}")
     for text, subjects in preview.notes.items():
         out.line(f"# {text}: {_listed(subjects)}")
+    if preview.commands:
+        out.line(f"# {_LOAD_MAPS}")
+        for command in preview.commands:
+            out.line(f"    {command}")
     _show_losses(session, preview)
     changes = [_change(row) for row in preview.rows]
     counts = [f"{changes.count(what)} {what}" for what in ("new", "changed", "unchanged") if what in changes]
@@ -543,6 +587,7 @@ def _document(preview: _Preview) -> Json:
         "losses": losses,
         "skipped": skipped,
         "notes": preview.notes,
+        "commands": preview.commands,
     }
 
 

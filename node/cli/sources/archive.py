@@ -37,7 +37,7 @@ def read_archive(path: Path, options: SourceOptions) -> Found:
                     text = open_text(_read_member(archive, file)).read()
                     restrictions += exports.iter_restrictions(path / file.filename.lstrip("/"), text)
             for file in files:
-                zone = _read_zone(path / file.filename.lstrip("/"), _read_member(archive, file))
+                zone = _read_zone(path / file.filename.lstrip("/"), _read_member(archive, file), options)
                 if options.wants(zone.name) or (isinstance(zone, Skipped) and zone.is_error):
                     yield exports.with_losses(zone, restrictions)
     except (
@@ -64,7 +64,7 @@ def _is_technitium_zone(archive: zipfile.ZipFile, file: zipfile.ZipInfo) -> bool
         return file.filename.startswith("zones/") and opened.read(len(technitium.HEAD)) == technitium.HEAD
 
 
-def _read_zone(path: Path, content: bytes) -> SourceZone | Skipped:
+def _read_zone(path: Path, content: bytes, options: SourceOptions) -> SourceZone | Skipped:
     if content.startswith(technitium.HEAD[:2]) and b"\0" in content:
         return technitium.read_technitium(path, content)
     if exports.is_octodns_zone(path) or content.startswith(RAW_FORMATS):
@@ -74,5 +74,5 @@ def _read_zone(path: Path, content: bytes) -> SourceZone | Skipped:
     except OSError as error:
         return Skipped(str(path), os_reason(error))
     if exports.is_export(text, None):
-        return exports.read_export(path, text, None)
+        return exports.read_export(path, text, None, options)
     return exports.skip_other_file(str(path), text)

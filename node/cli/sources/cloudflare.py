@@ -54,14 +54,11 @@ def _add_entry(zone: SourceZoneBuilder, entry: str, place: str) -> None:
     if type_ == "NS" and data.endswith(_PLACEHOLDER):
         return
     subject = f"{owner} {type_} {data}"
-    if type_ == "CNAME" and is_apex:
-        zone.losses.append(Loss(providers.ALIAS, place, f"{subject} is flattened"))
-        return
     if "cf-proxied:true" in tags:
         zone.losses.append(Loss(providers.PROXIED, place, subject))
-    elif "cf-flatten-cname" in tags:
-        zone.losses.append(Loss(providers.ALIAS, place, f"{subject} is flattened"))
     if not owner.endswith(".") or (type_ in _TARGET_TYPES and not data.endswith(".")):
         zone.losses.append(Loss(_EDITED, place, f"{subject}: a name has no final dot"))
+    if type_ == "CNAME" and (is_apex or "cf-flatten-cname" in tags):
+        type_ = "ALIAS"
     note = f" ; {comment.strip()}" if comment.strip() else ""
     zone.add(f"{owner} {AUTOMATIC_TTL if ttl == '1' else ttl} IN {type_} {data}{note}", place)

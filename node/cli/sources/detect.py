@@ -132,7 +132,7 @@ def _reader_of(path: Path) -> Reader | None:
 def _read_single_zone(path: Path, options: SourceOptions, *, is_in_folder: bool = False) -> Found:
     """Read a zone file or an export. For a file alone, a single --zone names the zone. Raises ``OSError``."""
     given = options.zones[0] if len(options.zones) == 1 and not is_in_folder else None
-    zone = exports.read_export(path, read_zone_file(path), includes(path.resolve().parent), given)
+    zone = exports.read_export(path, read_zone_file(path), includes(path.resolve().parent), options, given)
     journal = path.with_name(f"{path.name}.jnl")
     if journal.exists():
         zone = exports.with_losses(zone, [Loss(_JOURNAL, str(journal), "BIND's journal")])

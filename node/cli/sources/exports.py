@@ -7,7 +7,7 @@ from pathlib import Path
 
 from node.cli.errors import Failure
 from node.cli.sources import cloudflare, route53
-from node.cli.sources.source import Loss, Skipped, SourceZone, file_line
+from node.cli.sources.source import Loss, Skipped, SourceOptions, SourceZone, file_line
 from node.cli.zone_files import zone_of
 from node.zone.zone_file import Include
 from node.zone.zone_file_entries import iter_entries
@@ -32,14 +32,14 @@ def is_export(text: str, include: Include | None) -> bool:
 
 
 def read_export(
-    path: Path, text: str, include: Include | None, given: str | None = None
+    path: Path, text: str, include: Include | None, options: SourceOptions, given: str | None = None
 ) -> SourceZone | Skipped:
     """Read a zone; ``given`` is its name for a zone file."""
     if _is_interrupted_transfer(text):
         return Skipped(str(path), "the transfer is not complete: run dig again")
     try:
         if route53.is_listing(text):
-            return route53.read_listing(path, text)
+            return route53.read_listing(path, text, options.health_checks)
         if cloudflare.is_export(text):
             return cloudflare.read_export(path, text, given)
         named = given or outline(text, include).zone

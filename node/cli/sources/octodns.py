@@ -8,7 +8,7 @@ import fnmatch
 import logging
 import re
 import warnings
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -17,8 +17,10 @@ from octodns.record import Record
 from octodns.zone import Zone
 
 from node.cli.errors import Failure, usage
-from node.cli.sources import octodns_yaml, providers
+from node.cli.sources import octodns_yaml, policies, providers
+from node.cli.sources.octodns_dynamic import dynamic_services
 from node.cli.sources.octodns_yaml import YamlFile, place_of
+from node.cli.sources.policies import Inexact, RecordSet
 from node.cli.sources.source import (
     Found,
     Loss,
@@ -40,6 +42,9 @@ _SETTINGS = (
     "split_extension",
 )
 """The settings of a YamlProvider that affect which records it reads."""
+_ROUTE53_ALIAS = "Route53Provider/ALIAS"
+_AWS_DOMAINS = ("amazonaws.com.", "cloudfront.net.", "elasticbeanstalk.com.", "awsglobalaccelerator.com.")
+"""The plugin takes a target with one of these for a full name, and any other for a name in the zone."""
 _UNREADABLE = "octoDNS cannot read the record without a plugin, or not at all"
 _UNMANAGED = "octoDNS does not send the record to every provider, so the answers there are unknown"
 _PROCESSED = "processors of octoDNS are not run: import the output of octodns-dump"
@@ -185,6 +190,8 @@ class _Entry:
     record: Any
     place: str
     comment: str
+    aliases: tuple[RecordSet, ...] = ()
+    """The values of a Route53Provider/ALIAS."""
 
 
 class _ZoneReader:
@@ -210,6 +217,9 @@ class _ZoneReader:
                 place = place_of(getattr(data, "node", key))
                 try:
                     record = self._new_record(name, data, provider)
+                    aliases = (
+                        self._read_aliases(record.fqdn, data, place) if data["type"] == _ROUTE53_ALIAS else ()
+                    )
                 except Exception as error:  # octoDNS raises all kinds of errors for wrong data
                     self._add_unreadable(name, data, place, error)
                     continue
@@ -219,13 +229,17 @@ class _ZoneReader:
                     self.zone.losses.append(Loss(_UNREADABLE, place, detail))
                     continue
                 self._entries[record.fqdn, data["type"]] = _Entry(
-                    record, place, file.find_comment(data.node, key)
+                    record, place, file.find_comment(data.node, key), aliases
                 )
 
     def _new_record(self, name: object, data: Any, provider: _FileFinder) -> Any:
         """Return a record as ``YamlProvider`` makes it."""
         if name == "@":
             raise ValueError("write '' for the apex")
+        if (
+            data["type"] == _ROUTE53_ALIAS
+        ):  # its plugin is not loaded, so another type stands in for name and settings
+            data = {"type": "TXT", "ttl": 0, "value": "alias", "octodns": data.get("octodns", {})}
         if "ttl" not in data and self._targets is None:
             self.zone.notes.append(_DEFAULT_TTL)
         data = {"ttl": provider.default_ttl, **data}
@@ -236,44 +250,64 @@ class _ZoneReader:
         with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
             return Record.new(self._octodns_zone, name, data, lenient=True)
 
+    def _read_aliases(self, owner: str, data: Any, place: str) -> tuple[RecordSet, ...]:
+        values = data["values"] if "values" in data else data["value"]
+        aliases = []
+        for value in values if isinstance(values, list) else [values]:
+            target = value.get("name") or ""
+            if not value.get("hosted-zone-id") and not any(domain in target for domain in _AWS_DOMAINS):
+                target = f"{target}.{self.zone.name}".removeprefix(".")
+            aliases.append(RecordSet(owner, str(value["type"]), place, alias=policies.normal_name(target)))
+        return tuple(aliases)
+
     def _add_unreadable(self, name: object, data: Any, place: str, error: Exception) -> None:
         owner = f"{name}.{self.zone.name}." if name != "" else f"{self.zone.name}."
         type_ = str(data.get("type")) if isinstance(data, dict) else ""
-        if type_.endswith("/ALIAS"):  # a type of a provider's plugin, such as Route53Provider/ALIAS
-            self.zone.losses.append(Loss(providers.ALIAS, place, f"{owner} {type_}"))
-            return
         reason = f"it has no {error}" if isinstance(error, KeyError) else str(error)
         self.zone.losses.append(Loss(_UNREADABLE, place, f"{owner} {type_}: {reason}"))
 
     def build(self) -> SourceZone:
+        record_sets: list[RecordSet] = []
         for (_, type_), entry in self._entries.items():
             try:
-                self._add(entry, type_)
+                record_sets += self._convert(entry, type_)
             except Exception as error:  # in its lenient mode, octoDNS notices wrong data only now
                 self._add_unreadable(entry.record.name, {"type": type_}, entry.place, error)
+        policies.add_record_sets(self.zone, record_sets)
         return self.zone.build()
 
-    def _add(self, entry: _Entry, type_: str) -> None:
+    def _convert(self, entry: _Entry, type_: str) -> list[RecordSet]:
         record, place, losses = entry.record, entry.place, self.zone.losses
         subject = f"{record.fqdn} {type_}"
         if record.ignored or record.included or record.excluded:
             receivers = [target for target in self._targets or () if _is_sent(record, target)]
             if self._targets and not receivers and not record.ignored:
-                return
+                return []
             if record.ignored or not self._targets or receivers != self._targets:
                 losses.append(Loss(_UNMANAGED, place, subject))
-        if type_ == "ALIAS" or (type_ == "CNAME" and not record.name):
-            losses.append(Loss(providers.ALIAS, place, f"{subject} {record.value}"))
-            return
-        if getattr(record, "dynamic", None) or getattr(record, "geo", None):
-            losses.append(Loss(providers.ROUTING, place, f"{subject} has dynamic or geo rules"))
+        if type_ == _ROUTE53_ALIAS:
+            return [replace(alias, comment=entry.comment) for alias in entry.aliases]
+        if getattr(record, "geo", None):
+            losses.append(
+                Loss(providers.ROUTING, place, f"{subject} has geo rules: write them as dynamic rules")
+            )
         cloudflare = record.octodns.get("cloudflare") or {}
         if cloudflare.get("proxied"):
             losses.append(Loss(providers.PROXIED, place, subject))
         elif cloudflare.get("auto-ttl"):
             losses.append(Loss(_AUTOMATIC_TTL, place, subject))
-        for data in record.to_rrset().rdatas:
-            providers.add_record(self.zone, record.fqdn, record.ttl, type_, data, place, entry.comment)
+        if type_ == "CNAME" and not record.name:  # only providers that flatten it accept it
+            type_ = "ALIAS"
+        record_set = RecordSet(
+            record.fqdn, type_, place, record.ttl, tuple(record.to_rrset().rdatas), entry.comment
+        )
+        if getattr(record, "dynamic", None):
+            try:
+                services = dynamic_services(record, record_set.name, type_)
+                record_set = replace(record_set, policy="dynamic", services=services)
+            except Inexact as error:
+                losses.append(Loss(providers.ROUTING, place, f"{subject}: {error}"))
+        return [record_set]
 
 
 def _is_sent(record: Any, target: str) -> bool:

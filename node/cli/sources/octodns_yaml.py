@@ -15,7 +15,7 @@ from node.cli.zone_files import resolve_links
 INCLUDES_MAX = 10_000
 """Limit for one file with all that it includes."""
 ALIASED_CHARACTERS_MAX = 20_000_000
-"""Limit for the values that aliases such as ``*name`` repeat. Each level of aliases can double them."""
+"""Limit for the values that aliases such as ``*name``, and includes of the same file, repeat. Each level of aliases can double them."""
 _CHARACTERS_PER_NODE = 10
 
 
@@ -30,6 +30,9 @@ class YamlFile:
     """The folder that all files must be in."""
     content: Any = None
     includes: int = 0
+    included_paths: set[Path] = field(default_factory=set)
+    characters: int = 0
+    """The size of all values so far, with aliases and includes expanded."""
     aliased_characters: int = 0
     comments: dict[tuple[str, int], str] = field(default_factory=dict)
     """The comments at the ends of lines, by file and line from 0."""
@@ -66,34 +69,45 @@ def load(path: Path, root: Path) -> YamlFile:
 class _Loader(ContextLoader):  # type: ignore[misc]
     def __init__(self, path: Path, file: YamlFile) -> None:
         # Otherwise a zone could publish any file of this machine as a TXT record.
-        if not resolve_links(path).is_relative_to(file.root.resolve()):
+        self.resolved_path = resolve_links(path)
+        if not self.resolved_path.is_relative_to(file.root.resolve()):
             raise usage(f"{path} is outside of {file.root}: name another folder with --root")
         try:
             text = read_text(path)
         except OSError as error:
             raise usage(f"cannot read {path}: {os_reason(error)}") from None
         super().__init__(text)
-        self._characters = 0
-        """The size of all values so far, with aliases expanded."""
         self._anchor_sizes: dict[str, int] = {}
+        self._included: dict[Any, tuple[_Loader, Any]] = {}
+        """For each node with ``!include``, the loader and the root node of its file."""
         self.name = str(path)
         self._path, self._file, self._lines = path, file, text.splitlines()
 
     def compose_node(self, parent: Any, index: Any) -> Any:
-        event, before = self.peek_event(), self._characters
+        event, before = self.peek_event(), self._file.characters
         node = super().compose_node(parent, index)
         if not isinstance(event, yaml.AliasEvent):
-            self._characters += _CHARACTERS_PER_NODE + len(node.value)
+            self._file.characters += _CHARACTERS_PER_NODE + len(node.value)
+            if node.tag == "!include":
+                # Read the file now, so that its size counts for each alias that repeats it.
+                loader = self._open_included(node)
+                self._included[node] = loader, loader.get_single_node()
+                if loader.resolved_path in self._file.included_paths:
+                    self._count_repetition(event, self._file.characters - before)
+                self._file.included_paths.add(loader.resolved_path)
             if event.anchor is not None:
-                self._anchor_sizes[event.anchor] = self._characters - before
+                self._anchor_sizes[event.anchor] = self._file.characters - before
             return node
         # An alias inside its own anchor has no size yet, and is endless.
         size = self._anchor_sizes.get(str(event.anchor), ALIASED_CHARACTERS_MAX + 1)
-        self._characters += size
+        self._file.characters += size
+        self._count_repetition(event, size)
+        return node
+
+    def _count_repetition(self, event: Any, size: int) -> None:
         self._file.aliased_characters += size
         if self._file.aliased_characters > ALIASED_CHARACTERS_MAX:
             raise usage(f"{place_of(event)}: aliases repeat more than {ALIASED_CHARACTERS_MAX} characters")
-        return node
 
     def get_token(self) -> Any:
         # PyYAML drops comments. What follows the last token of a line is one, whereas a "#" may be part of a value.
@@ -110,10 +124,11 @@ class _Loader(ContextLoader):  # type: ignore[misc]
         return mapping
 
     def construct_include(self, node: Any) -> Any:
-        return self._open_included(node).get_single_data()
+        loader, root = self._included[node]
+        return None if root is None else loader.construct_document(root)
 
     def flatten_include(self, node: Any) -> Iterator[Any]:
-        included = self._open_included(node).get_single_node()
+        _, included = self._included[node]
         if not isinstance(included, yaml.MappingNode):
             raise usage(f"{place_of(node)}: the included file has no mapping")
         yield included.value

@@ -55,10 +55,7 @@ _SKIPPED_KINDS = {
     "CONSUMER": source.SECONDARY,
     "PRODUCER": source.CATALOG,
 }
-_COMPUTED_TYPES = {
-    "ALIAS": "ALIAS records are not available: use a service or plain addresses",
-    "LUA": "LUA records are not available: use a service or plain records",
-}
+_LUA = "LUA records are not available: use a service or plain records"
 _METADATA_NOTES = {
     "ALLOW-AXFR-FROM": "ALLOW-AXFR-FROM is not taken over: set [dns] allow_transfer",
     "TSIG-ALLOW-AXFR": "TSIG-ALLOW-AXFR is not taken over: set [dns] allow_transfer",
@@ -118,8 +115,8 @@ def _build_zone(
         except ValueError as error:
             if entry.is_disabled:
                 zone.notes.append("disabled records that cannot be stored are left out")
-            elif entry.type in _COMPUTED_TYPES:
-                zone.losses.append(Loss(_COMPUTED_TYPES[entry.type], entry.place, str(entry)))
+            elif entry.type == "LUA":
+                zone.losses.append(Loss(_LUA, entry.place, str(entry)))
             else:
                 zone.losses.append(Loss(str(ProblemKind.INVALID), entry.place, f"{entry}: {error}"))
     if any(not names.is_within(record.name, apex) for record in enabled):

@@ -7,8 +7,8 @@ from node.cli.sources.source import Loss, SourceZoneBuilder
 from node.zone.zone_file import ProblemKind
 from node.zone.zone_file_entries import without_strings
 
-ALIAS = "aliases are not available: use a service or plain records"
-ROUTING = "routing policies are not taken over: create a service"
+ALIAS = "an ALIAS record cannot answer as this alias does"
+ROUTING = "a service cannot answer as this routing policy does"
 PROXIED = "Cloudflare answers with the addresses of its proxy, but the cluster would publish those behind it"
 """Kinds of losses."""
 _PRIVATE_PRIMARIES = (

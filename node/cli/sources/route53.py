@@ -1,21 +1,45 @@
 """Zones of Amazon Route 53: the output of ``aws route53 list-resource-record-sets``, and exports of cli53."""
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 import msgspec
 
 from node.cli.errors import usage
-from node.cli.sources import providers
+from node.cli.sources import geography, policies, providers
+from node.cli.sources.policies import HealthCheck, Inexact, Policy, RecordSet
+from node.cli.sources.route53_checks import CheckConfig, translate_check
 from node.cli.sources.source import Loss, SourceZone, SourceZoneBuilder, file_line, plain_name
 from node.zone.zone_file_entries import comment_of, iter_entries, without_comments
 
 _HINT = "aws route53 list-resource-record-sets --hosted-zone-id ID > zone.json"
 _ESCAPE = re.compile(r"\\(?:([0-3][0-7]{2})|.)", re.DOTALL)
-_PLAIN_FIELDS = {"Name", "Type", "TTL", "ResourceRecords"}
-"""All other fields of a record set belong to aliases and routing policies."""
+_NO_CHECKS = "the settings of a health check are missing: add --health-checks FILE"
+_CLI53 = (
+    "the routing policies of cli53 are not read: import the output of aws route53 list-resource-record-sets"
+)
+_POLICIES: dict[str, Policy] = {
+    "Failover": "failover",
+    "Weight": "weighted",
+    "MultiValueAnswer": "multivalue",
+    "GeoLocation": "geolocation",
+    "Region": "latency",
+}
+"""The field of a record set that each policy has."""
+_COMMON_FIELDS = {
+    "Name",
+    "Type",
+    "TTL",
+    "ResourceRecords",
+    "AliasTarget",
+    "SetIdentifier",
+    "HealthCheckId",
+    "TrafficPolicyInstanceId",
+}
+"""All other fields of a record set belong to routing policies."""
 
 
 class _Listing(msgspec.Struct, rename="pascal"):
@@ -29,14 +53,28 @@ class _Value(msgspec.Struct, rename="pascal"):
     value: str
 
 
+class _AliasTarget(msgspec.Struct, rename="pascal"):
+    name: str = msgspec.field(name="DNSName")
+    evaluate_target_health: bool = False
+
+
+class _Location(msgspec.Struct, rename="pascal"):
+    continent_code: str = ""
+    country_code: str = ""
+    subdivision_code: str = ""
+
+
 class _RecordSet(msgspec.Struct, rename="pascal"):
     name: str
     type: str
     ttl: int | None = msgspec.field(default=None, name="TTL")
     resource_records: list[_Value] = []
-    alias_target: dict[str, Any] | None = None
-    failover: str | None = None
-    weight: int | None = None
+    alias_target: _AliasTarget | None = None
+    failover: Literal["PRIMARY", "SECONDARY"] = "PRIMARY"
+    weight: int = 1
+    geo_location: _Location | None = None
+    region: str = ""
+    health_check_id: str = ""
 
 
 def is_listing(text: str) -> bool:
@@ -46,7 +84,7 @@ def is_listing(text: str) -> bool:
     )
 
 
-def read_listing(path: Path, text: str) -> SourceZone:
+def read_listing(path: Path, text: str, checks: Mapping[str, CheckConfig]) -> SourceZone:
     """Read the JSON of the AWS CLI, or only its list of record sets. Raises ``Failure``."""
     try:
         entries = [
@@ -59,10 +97,9 @@ def read_listing(path: Path, text: str) -> SourceZone:
     if len(apexes) != 1:
         raise usage(f"{path} has {len(apexes)} SOA records, but a whole zone of Route 53 has one", _HINT)
     zone = providers.start_zone(plain_name(_decimal_escapes(apexes[0])), str(path))
-    for place, record_set, fields in entries:
-        policy = {key: value for key, value in fields.items() if key not in _PLAIN_FIELDS}
-        _add_record_set(zone, record_set, policy, place)
-    return zone.build()
+    record_sets = [_convert(zone, record_set, fields, place, checks) for place, record_set, fields in entries]
+    policies.add_record_sets(zone, record_sets)
+    return replace(zone.build(), reads_health_checks=True)
 
 
 def _iter_entries(path: Path, text: str) -> Iterator[tuple[str, bytes]]:
@@ -81,27 +118,63 @@ def _iter_entries(path: Path, text: str) -> Iterator[tuple[str, bytes]]:
         yield file_line(path, line), entry
 
 
-def _add_record_set(
-    zone: SourceZoneBuilder, record_set: _RecordSet, policy: dict[str, Any], place: str
-) -> None:
-    owner = _decimal_escapes(record_set.name)
-    subject = f"{record_set.name} {record_set.type}"
-    if record_set.alias_target is not None:
-        target = record_set.alias_target.get("DNSName")
-        zone.losses.append(Loss(providers.ALIAS, place, f"{subject} is an alias for {target}"))
-        return
-    if policy:
-        settings = ", ".join(f"{key} {value}" for key, value in policy.items())
-        zone.losses.append(Loss(providers.ROUTING, place, f"{subject} has {settings}"))
-        # If the operator accepts the loss, a standby must not get a share of the traffic.
-        if record_set.failover == "SECONDARY" or record_set.weight == 0:
-            return
-    if record_set.ttl is None or not record_set.resource_records:
-        raise usage(f"{place}: {subject} has no TTL or no records", _HINT)
-    for record in record_set.resource_records:
-        providers.add_record(
-            zone, owner, record_set.ttl, record_set.type, _decimal_escapes(record.value), place
-        )
+def _convert(
+    zone: SourceZoneBuilder,
+    given: _RecordSet,
+    fields: dict[str, Any],
+    place: str,
+    checks: Mapping[str, CheckConfig],
+) -> RecordSet:
+    target = given.alias_target
+    if target is None and (given.ttl is None or not given.resource_records):
+        raise usage(f"{place}: {given.name} {given.type} has no TTL or no records", _HINT)
+    policy, site = _read_policy(given, fields)
+    return RecordSet(
+        _decimal_escapes(given.name),
+        given.type,
+        place,
+        policies.ALIAS_TTL if given.ttl is None else given.ttl,
+        tuple(_decimal_escapes(record.value) for record in given.resource_records),
+        alias=policies.normal_name(_decimal_escapes(target.name)) if target else "",
+        evaluates_target=target is not None and target.evaluate_target_health,
+        policy=policy,
+        is_secondary=given.failover == "SECONDARY",
+        weight=given.weight,
+        site=site,
+        check=_find_check(zone, given, place, checks),
+    )
+
+
+def _read_policy(given: _RecordSet, fields: dict[str, Any]) -> tuple[Policy, str]:
+    """Return the policy of a record set, and its site if it has one."""
+    keys = [key for key, value in fields.items() if key not in _COMMON_FIELDS and value is not False]
+    if not keys:
+        return "other" if "SetIdentifier" in fields else "simple", ""
+    site: str | None = ""
+    if given.geo_location is not None:
+        site = geography.site_of_location(*msgspec.structs.astuple(given.geo_location))
+    elif given.region:
+        site = geography.site_of_aws_region(given.region)
+    if site is None or len(keys) > 1 or fields[keys[0]] in (None, ""):
+        return "other", ""
+    return _POLICIES.get(keys[0], "other"), site
+
+
+def _find_check(
+    zone: SourceZoneBuilder, given: _RecordSet, place: str, checks: Mapping[str, CheckConfig]
+) -> HealthCheck | None:
+    """Return the check of a record set. One that cannot be taken over is a loss, and counts as passing."""
+    if not given.health_check_id:
+        return None
+    subject = f"{given.name} {given.type} has the check {given.health_check_id}"
+    if given.health_check_id not in checks:
+        zone.losses.append(Loss(_NO_CHECKS, place, subject))
+        return None
+    try:
+        return translate_check(checks[given.health_check_id])
+    except Inexact as error:
+        zone.losses.append(Loss(policies.BAD_CHECK, place, f"{subject}: {error}"))
+        return None
 
 
 def _decimal_escapes(text: str) -> str:
@@ -117,4 +190,4 @@ def iter_cli53_losses(path: Path, text: str) -> Iterator[Loss]:
         comment = comment_of(entry)
         if comment.startswith("AWS routing="):
             record = " ".join(without_comments(entry).split())
-            yield Loss(providers.ROUTING, file_line(path, line), f"{record} has {comment}")
+            yield Loss(_CLI53, file_line(path, line), f"{record} has {comment}")

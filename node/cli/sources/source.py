@@ -8,15 +8,18 @@ import codecs
 import glob
 import re
 import stat
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from node.cli.errors import os_reason, usage
 from node.cli.zone_files import FILE_BYTES_MAX, resolve_links
 from node.zone.zone_file import Dialect, Include, ProblemKind, ZoneFilePosition, open_text
 from node.zone.zone_file_entries import IncludeLimit, TooManyIncludes
+
+if TYPE_CHECKING:
+    from node.cli.sources.route53_checks import CheckConfig
 
 SIGNED = "signed there: move the key, too, before you switch"
 """Note of a signed zone; left out if the cluster signs the zone."""
@@ -80,6 +83,8 @@ class SourceZone:
     dialect: Dialect = Dialect.BIND
     default_ttl: int = 5
     """Seconds for records without a TTL, unless the dialect takes one from the file."""
+    reads_health_checks: bool = False
+    """Whether the format is one for --health-checks."""
     services: tuple[SourceService, ...] = ()
     classes: tuple[dict[str, Any], ...] = ()
     """The client classes that the zone needs, with the keys of ``[[classes]]``. All zones must agree on a class."""
@@ -155,6 +160,8 @@ class SourceOptions:
     """The zones to read, in lower case without final dots; empty for all."""
     key: Path | None = None
     """File with a TSIG key, or with the API key of PowerDNS."""
+    health_checks: "Mapping[str, CheckConfig]" = field(default_factory=dict)
+    """The health checks of Route 53, by ID."""
 
     def wants(self, zone: str) -> bool:
         """Return whether a zone is to be read."""

@@ -10,7 +10,6 @@ from pathlib import Path
 import dns.exception
 import dns.wire
 
-from node.cli.sources.providers import ALIAS
 from node.cli.sources.source import SECONDARY, Loss, Skipped, SourceZone, SourceZoneBuilder
 from node.zone.rrset import NS, SOA, rdata_to_text, type_to_text
 from node.zone.zone_file_entries import DISABLED
@@ -25,10 +24,12 @@ _OTHER_KINDS = {
     6: "catalog zone",
     7: "catalog zone",
 }
-_OWN_TYPES = {65280: "ANAME", 65281: "FWD", 65282: "APP", 65357: "ALIAS"}
+_ANAME = 65280
+_OWN_TYPES = {65281: "FWD", 65282: "APP", 65357: "ALIAS"}
 _RESTRICTED = "queries are restricted there, but everybody may query here"
 _EXPIRING = "records that expire there would be permanent here"
 _COMPUTED = "apps and forwarders of Technitium are not available"
+_TYPED_ALIAS = "the type ALIAS of Technitium is not translated: replace it by ANAME or plain records"
 _DENY, _ALLOW = 0, 1
 _TIME_BYTES = 8
 _CURVE_KEY_PARTS = {13: 3, 14: 3, 15: 1, 16: 1}
@@ -143,7 +144,7 @@ class _ZoneReader:
         elif prefix:
             self._zone.notes.append("disabled records of Technitium's own types are left out")
         else:
-            self._add_loss(ALIAS if _OWN_TYPES[type_] in ("ANAME", "ALIAS") else _COMPUTED, record)
+            self._add_loss(_TYPED_ALIAS if _OWN_TYPES[type_] == "ALIAS" else _COMPUTED, record)
         # Some types have further data with its own version; 0 means that there is none.
         if not self._version((0, 2 if type_ == SOA else 1)):
             return
@@ -158,6 +159,8 @@ class _ZoneReader:
         name = self._wire.get_name()
         type_, _, ttl = self._wire.get_struct("!HHI")
         rdata = self._wire.get_counted_bytes(2)
+        if type_ == _ANAME:
+            return type_, f"{name} {ttl} IN ALIAS {dns.wire.Parser(rdata).get_name()}"
         if type_ in _OWN_TYPES:
             return type_, f"{name} {_OWN_TYPES[type_]}"
         return type_, f"{name} {ttl} IN {type_to_text(type_)} {rdata_to_text(type_, rdata)}"

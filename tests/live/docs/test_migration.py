@@ -124,9 +124,26 @@ def test_powerdns(tmp_path: Path, shell: Shell) -> None:
 
 ROUTE53 = """{"ResourceRecordSets": [
 {"Name": "example.org.", "Type": "SOA", "TTL": 900, "ResourceRecords": [{"Value": "a.example. b.example. 1 7200 900 1209600 60"}]},
+{"Name": "example.org.", "Type": "A", "AliasTarget": {"DNSName": "shop.example.org.", "EvaluateTargetHealth": true}},
+{"Name": "shop.example.org.", "Type": "A", "TTL": 300, "ResourceRecords": [{"Value": "127.0.0.81"}], "SetIdentifier": "a", "Failover": "PRIMARY", "HealthCheckId": "1"},
+{"Name": "shop.example.org.", "Type": "A", "TTL": 300, "ResourceRecords": [{"Value": "127.0.0.82"}], "SetIdentifier": "b", "Failover": "SECONDARY"},
 {"Name": "www.example.org.", "Type": "CNAME", "TTL": 300, "ResourceRecords": [{"Value": "web.example.net"}]}]}
 """
+CHECKS = """{"HealthChecks": [
+{"Id": "1", "HealthCheckConfig": {"Type": "TCP", "IPAddress": "127.0.0.81", "Port": 1, "RequestInterval": 10, "FailureThreshold": 1}}]}
+"""
+ANSWERS = """\
+$TTL 300
+@ SOA a.example. b.example. 1 7200 900 1209600 60
+@ NS a.example.
+@ A 127.0.0.82
+shop A 127.0.0.82
+www CNAME web.example.net.
+"""
+"""What Route 53, whose primary is down, and Cloudflare answer."""
 CLOUDFLARE = """\
+example.org. 1 IN CNAME shop.example.org. ; cf_tags=cf-proxied:false
+shop.example.org. 1 IN A 127.0.0.82 ; cf_tags=cf-proxied:false
 example.org 3600 IN SOA a.example. b.example. 1 10000 2400 604800 3600
 www.example.org. 1 IN CNAME web.example.net. ; cf_tags=cf-proxied:false
 """
@@ -137,13 +154,21 @@ zones:
   example.org.: {sources: [files], targets: [route53]}
 """
 PROVIDER_FILES = {
-    "Route 53": {"route53/example.org.json": ROUTE53},
+    "Route 53": {"route53/example.org.json": ROUTE53, "checks.json": CHECKS},
     "Cloudflare": {"cloudflare/example.org.txt": CLOUDFLARE},
     "octoDNS": {
         "dns/config/production.yaml": OCTODNS,
         "dns/zones/example.org.yaml": "www: {type: CNAME, value: web.example.net}",
     },
 }
+
+
+class Provider(Named):
+    """BIND in the place of a provider's name server."""
+
+    def write(self) -> None:
+        super().write()
+        (self.folder / "zone").write_text(ANSWERS)
 
 
 @pytest.mark.parametrize("provider", PROVIDER_FILES)
@@ -153,6 +178,18 @@ def test_providers(tmp_path: Path, shell: Shell, provider: str) -> None:
         (tmp_path / name).write_text(text)
     assert "imported 1 zone" in shell(titled(PAGE, f"import from {provider}"))
     assert "www 300 IN CNAME web.example.net.\n" in shell("qdns zone export example.org")
+    if provider == "octoDNS":
+        return
+    if Named.missing() or os.geteuid() != 0:
+        pytest.skip("the comparison needs BIND and root")
+    wait_until(lambda: "127.0.0.82" in shell("qdns query example.org A"), "the apex has the standby's address")
+    old = Provider(tmp_path / "old", "127.0.0.1", free_port(), "example.org")
+    old.start()
+    try:
+        compare = titled(PAGE, f"compare with {provider}").replace("192.0.2.53", f"127.0.0.1:{old.port}")
+        assert "no differences" in shell(compare)
+    finally:
+        old.stop()
 
 
 @pytest.mark.skipif(Named.missing() or os.geteuid() != 0, reason="needs BIND and root")

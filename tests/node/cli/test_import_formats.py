@@ -113,8 +113,8 @@ zone:
 CASES = {
     "dump.sql": (PG_DUMP, ["@ 3600 IN MX 10 mail", '; qdns-disabled: t 60 IN TXT "a;b"'], ["example.net: secondary zone"]),
     "mysql.sql": (MYSQL_DUMP, ["@ 3600 IN MX 10 mail", '; qdns-disabled: t 60 IN TXT "a;b"'], []),
-    "route53.json": (json.dumps(ROUTE53), ["* 60 IN A 192.0.2.1", "* 60 IN A 192.0.2.2"], ["example.org. A is an alias for lb"]),
-    "cloudflare.txt": (CLOUDFLARE, ["www 300 IN A 192.0.2.1 ; the shop"], ["line 9: example.org. CNAME hosting.example. is flattened"]),
+    "route53.json": (json.dumps(ROUTE53), ["* 60 IN A 192.0.2.1", "* 60 IN A 192.0.2.2"], ["becomes an ALIAS"]),
+    "cloudflare.txt": (CLOUDFLARE, ["www 300 IN A 192.0.2.1 ; the shop"], ["line 9: example.org. CNAME hosting.example."]),
     "example.org.yaml": (OCTODNS, ["@ 3600 IN MX 10 mail", '@ 60 IN CAA 0 issue "ca.example.net"', 'www 3600 IN TXT "v=spf1; -all"', 'www 3600 IN TXT "say \\"hi\\""'], ["line 6: bad.example.org. A"]),
     "data": (TINYDNS, ["@ 259200 IN NS ns1", "www 60 IN A 192.0.2.1", "@ 300 IN MX 0 a.mx", "a.mx 300 IN A 192.0.2.2", '@ 60 IN TXT "v=x: y"', '@ 60 IN CAA 0 issue "ca.example"', "ftp 86400 IN CNAME www"], ["data, line 8: its name is in no zone"]),
     "knot.conf": (KNOT, ["ns1 60 IN A 192.0.2.53"], ["knotc zone-flush", "example.net: secondary zone"]),
@@ -241,11 +241,11 @@ def test_technitium_backup() -> None:
         "ns.sub 300 IN AAAA 2001:db8::54",
         "*.w 300 IN CNAME www",
     } <= {*preview.files["example.org"].splitlines()}
+    assert " IN ALIAS " in preview.files["example.org"]
     assert ["ecdsa.example", "rsa.example"] == preview.notes[SIGNED]
     for note in (
         "off.example: it is disabled",
         "forwarder zone",
-        "ANAME",
         "APP",
         "queries are restricted",
         "expire",

@@ -192,6 +192,13 @@ def test_yaml_anchors_that_multiply(template: str) -> None:
     assert "aliases repeat more than" in refusal_of("a.test.yaml")
 
 
+@pytest.mark.parametrize("values", ["[&a !include {0}, *a, *a, *a]", "[!include {0}, !include {0}]"])
+def test_yaml_includes_that_multiply(values: str) -> None:
+    write({f"level{level + 1}": values.format(f"level{level}") for level in range(12)})
+    write({"level0": "x" * 50_000, "a.test.yaml": "www: {type: TXT, values: !include level12}"})
+    assert "aliases repeat more than" in refusal_of("a.test.yaml")
+
+
 def test_invalid_default_ttl_of_knot() -> None:
     write({"knot.conf": CONFIGURATIONS["knot.conf"] % "db" + "    default-ttl: soon\n", "db": HEAD})
     assert "knot.conf, line 5" in refusal_of("knot.conf")

@@ -1,0 +1,306 @@
+"""Aliases and routing policies are imported so that the cluster answers as the provider does, or are losses."""
+
+import json
+import shlex
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from node.cli.sources import providers
+from node.state.apply.classes import healthy_sites, match_client
+from node.state.model.command import CastVotes, HealthVote
+from node.state.state import is_service
+from node.zone.name import from_text
+from node.zone.rrset import ALIAS, CNAME, rdata_to_text, type_from_text
+from tests.node.api.conftest import FakeCluster
+from tests.node.cli.conftest import RunCommands
+from tests.support.import_sources import SOA, listing, record_set, write
+
+pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
+
+ONE, TWO, THREE = "192.0.2.1", "192.0.2.2", "192.0.2.3"
+WWW = from_text("www.shop.test")
+ROUTE53 = "import zone.json --health-checks checks.json --ns ns1.example.net"
+OCTODNS = "import shop.test.yaml --ns ns1.example.net"
+PRIMARY, SECONDARY = {"Failover": "PRIMARY"}, {"Failover": "SECONDARY"}
+CHECKS = {
+    "one": {"Type": "HTTPS", "IPAddress": ONE, "ResourcePath": "/up", "FullyQualifiedDomainName": "shop.test"},
+    "two": {"Type": "HTTPS", "IPAddress": TWO, "ResourcePath": "/up", "FullyQualifiedDomainName": "shop.test"},
+    "tcp": {"Type": "TCP", "IPAddress": TWO, "Port": 25},
+    "named": {"Type": "HTTP_STR_MATCH", "FullyQualifiedDomainName": "a.shop.test", "SearchString": "a.b"},
+    "foreign": {"Type": "HTTP", "FullyQualifiedDomainName": "status.example.net"},
+    "alarm": {"Type": "CLOUDWATCH_METRIC"},
+    "sum": {"Type": "CALCULATED"},
+    "inverted": {"Type": "TCP", "IPAddress": ONE, "Port": 25, "Inverted": True},
+}
+
+
+def rows(name: str, *values: str, check: str = "", type_: str = "A", **policy: object) -> dict[str, Any]:
+    row = record_set(f"{name}.shop.test.".lstrip("."), type_, "", **policy)
+    row["ResourceRecords"] = [{"Value": value} for value in values]
+    return row | ({"HealthCheckId": check} if check else {})
+
+
+def alias(
+    name: str, target: str, *, evaluate: bool = False, type_: str = "A", **policy: object
+) -> dict[str, Any]:
+    row = {"Name": f"{name}.shop.test.".lstrip("."), "Type": type_, **policy}
+    return row | {"AliasTarget": {"DNSName": f"{target}.", "EvaluateTargetHealth": evaluate}}
+
+
+def write_route53(*record_sets: dict[str, Any]) -> None:
+    checks = [{"Id": name, "HealthCheckConfig": config} for name, config in CHECKS.items()]
+    text = listing(*record_sets).replace("example.org", "shop.test")
+    write({"zone.json": text, "checks.json": json.dumps({"HealthChecks": checks})})
+
+
+def import_twice(run_commands: RunCommands, command: str) -> str:
+    done, again = run_commands(f"{command} --yes", f"{command} --dry-run")
+    assert (0, 0) == (done.code, again.code), (done, again)
+    return done.out
+
+
+def answer(
+    cluster: FakeCluster, name: str = "www", type_: str = "A", *, down: tuple[str, ...] = ()
+) -> list[str]:
+    """Return the published records while the probes of the addresses in ``down`` fail."""
+    votes = tuple(
+        HealthVote(fqdn, endpoint.address, endpoint.target not in down)
+        for fqdn, stored in cluster.state.services.items()
+        for endpoint in stored.service.endpoints
+    )
+    for member in cluster.state.members:
+        cluster.do(CastVotes(member.name, votes))
+    zone = cluster.state.zones[from_text("shop.test")]
+    rrset = zone.get(from_text(f"{name}.shop.test".lstrip(".")), type_from_text(type_))
+    return [] if rrset is None else sorted(rdata_to_text(rrset.type, rdata) for rdata in rrset.rdatas)
+
+
+@pytest.mark.parametrize(("check", "both_down"), [("", TWO), ("two", ONE), ("tcp", ONE)])
+def test_failover(run_commands: RunCommands, cluster: FakeCluster, check: str, both_down: str) -> None:
+    write_route53(
+        rows("www", ONE, check="one", **PRIMARY),
+        rows("www", TWO, check=check, **SECONDARY),
+        alias("", "www.shop.test"),
+    )
+    preview = import_twice(run_commands, ROUTE53)
+    assert ("verify = false" in preview, "firewalls" in preview) == (True, True)
+    for down, expected in (((), ONE), ((ONE,), TWO), ((ONE, TWO), both_down), ((TWO,), ONE)):
+        assert [expected] == answer(cluster, down=down) == answer(cluster, "", down=down), down
+
+
+@pytest.mark.parametrize("check", ["two", "tcp"])
+def test_failover_of_both_families(run_commands: RunCommands, cluster: FakeCluster, check: str) -> None:
+    write_route53(
+        rows("www", ONE, check="one", **PRIMARY),
+        rows("www", TWO, check=check, **SECONDARY),
+        rows("www", "2001:db8::1", type_="AAAA", check="one", **PRIMARY),
+        rows("www", "2001:db8::2", type_="AAAA", check=check, **SECONDARY),
+    )
+    import_twice(run_commands, ROUTE53)
+    assert ([ONE], ["2001:db8::1"]) == (answer(cluster), answer(cluster, type_="AAAA"))
+    assert ([TWO], ["2001:db8::2"]) == (
+        answer(cluster, down=(ONE,)),
+        answer(cluster, type_="AAAA", down=(ONE,)),
+    )
+
+
+def test_weights(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    write_route53(
+        rows("www", ONE, check="one", Weight=3),
+        rows("www", THREE, Weight=0),
+        rows("www", TWO, "192.0.2.4", check="two", Weight=1),
+    )
+    import_twice(run_commands, ROUTE53)
+    service = cluster.state.services[WWW].service
+    assert ("weighted", [3, 0, 1]) == (service.selection, [endpoint.weight for endpoint in service.endpoints])
+    assert [ONE, TWO, "192.0.2.4"] == answer(cluster)
+    assert ([ONE], [THREE]) == (answer(cluster, down=(TWO,)), answer(cluster, down=(ONE, TWO)))
+
+
+def test_failover_to_a_multivalue_name(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    write_route53(
+        rows("a", ONE),
+        rows("pool", ONE, check="named", MultiValueAnswer=True),
+        rows("pool", TWO, check="two", MultiValueAnswer=True),
+        rows("sorry", THREE),
+        alias("www", "pool.shop.test", evaluate=True, **PRIMARY),
+        alias("www", "sorry.shop.test", **SECONDARY),
+    )
+    import_twice(run_commands, ROUTE53)
+    assert ([ONE, TWO], [TWO]) == (answer(cluster), answer(cluster, down=(ONE,)))
+    assert ([THREE], [ONE, TWO]) == (answer(cluster, down=(ONE, TWO)), answer(cluster, "pool", down=(ONE, TWO)))
+    check = cluster.state.services[from_text("_pool1.pool.shop.test")].service.check
+    assert ("a.shop.test", r"a\.b") == (check.host, check.expect_body)
+
+
+def test_cname_failover_at_a_wildcard(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    write_route53(
+        rows("a", ONE),
+        rows("b", TWO),
+        rows("\\052", "a.shop.test", type_="CNAME", check="named", **PRIMARY),
+        rows("\\052", "b.shop.test", type_="CNAME", **SECONDARY),
+    )
+    import_twice(run_commands, ROUTE53)
+    assert ["a.shop.test."] == answer(cluster, "*", "CNAME")
+    assert ["b.shop.test."] == answer(cluster, "*", "CNAME", down=("a.shop.test",))
+
+
+def test_aliases_keep_their_type(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    write_route53(
+        rows("www", ONE, TTL=500),
+        rows("www", "2001:db8::1", type_="AAAA", TTL=500),
+        rows("www", "10 mx.example.net", type_="MX"),
+        alias("v4", "www.shop.test"),
+        alias("mail", "www.shop.test", type_="MX"),
+        alias("", "WWW.shop.test"),
+        alias("", "www.shop.test", type_="AAAA"),
+    )
+    import_twice(run_commands, ROUTE53)
+    assert ([ONE], []) == (answer(cluster, "v4"), answer(cluster, "v4", "AAAA"))
+    assert (["10 mx.example.net."], []) == (answer(cluster, "mail", "MX"), answer(cluster, "mail"))
+    assert ([ONE], ["2001:db8::1"]) == (answer(cluster, ""), answer(cluster, "", "AAAA"))
+    apex = from_text("shop.test")
+    assert 500 == cluster.state.zones[apex].aliases[apex].ttl
+
+
+def load_maps(run_commands: RunCommands, preview: str) -> None:
+    """Run the commands that the preview prints."""
+    networks = {"198.51.100.0/25": "DE,EU", "198.51.100.128/25": "FR,EU", "203.0.113.0/24": "BR,SA"}
+    lines = [f"{network},{codes},x\n" for network, codes in networks.items()]
+    write({"world.csv": "network,country_code,continent_code,as_domain\n" + "".join(lines)})
+    for line in map(str.strip, preview.splitlines()):
+        if line.startswith("printf"):
+            _, text, _, file = shlex.split(line)
+            Path(file).write_text(text.replace("\\n", "\n"))
+        elif line.startswith("qdns class load"):
+            (result,) = run_commands(line.removeprefix("qdns ").replace("COUNTRIES.mmdb", "world.csv"))
+            assert 0 == result.code, result
+
+
+def nearest(cluster: FakeCluster, *down: str) -> list[str]:
+    """Return the first site with healthy endpoints for clients in Germany, France, Brazil and nowhere."""
+    answer(cluster, down=down)
+    healthy = healthy_sites(cluster.state.services[WWW])
+    sites = []
+    for address in ("198.51.100.1", "198.51.100.129", "203.0.113.1", "2001:db8::9"):
+        client_class = match_client(cluster.state, address).known
+        assert client_class is not None
+        sites.append(next(site for site in client_class.spec.sites if site in healthy))
+    return sites
+
+
+def test_geolocation(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    write_route53(
+        rows("www", ONE, check="one", GeoLocation={"CountryCode": "DE"}),
+        rows("www", TWO, GeoLocation={"ContinentCode": "EU"}),
+        rows("www", TWO, GeoLocation={"CountryCode": "*"}),
+    )
+    load_maps(run_commands, import_twice(run_commands, ROUTE53))
+    assert ["country-de", "continent-eu", "elsewhere", "elsewhere"] == nearest(cluster)
+    assert "continent-eu" == nearest(cluster, ONE)[0]
+
+
+def test_latency(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    write_route53(
+        rows("www", ONE, check="one", Region="eu-west-1"), rows("www", TWO, check="two", Region="us-east-1")
+    )
+    load_maps(run_commands, import_twice(run_commands, ROUTE53))
+    assert ["near-eu", "near-eu", "near-na", "near-na"] == nearest(cluster)
+    assert {"near-na"} == set(nearest(cluster, ONE))
+
+
+@pytest.mark.parametrize(
+    ("record_sets", "reason"),
+    [
+        ([rows("www", ONE, check="alarm", **PRIMARY)], "CLOUDWATCH_METRIC"),
+        ([rows("www", ONE, check="sum", **PRIMARY)], "CALCULATED"),
+        ([rows("www", ONE, check="inverted", **PRIMARY)], "inverted"),
+        ([rows("www", ONE, check="unknown", **PRIMARY)], "--health-checks"),
+        ([rows("www", ONE, check="foreign", **PRIMARY)], "probes status.example.net"),
+        ([alias("www", "lb.example.net", evaluate=True, **PRIMARY)], "EvaluateTargetHealth"),
+        ([rows("www", ONE, TTL=90, **PRIMARY), rows("www", TWO, **SECONDARY)], "one TTL"),
+        ([rows("www", ONE, GeoLocation={"CountryCode": "DE"})], "no default"),
+        ([rows("www", ONE, GeoProximityLocation={"AWSRegion": "eu-west-1"})], "only failover"),
+        ([rows("www", '"a"', type_="TXT", Weight=1)], "of this type"),
+        ([alias("www", "lb.example.net"), rows("www", "::1", type_="AAAA")], providers.ALIAS),
+        ([alias("www", "www.shop.test")], "loop"),
+        ([alias("www", "gone.shop.test")], "no records"),
+        ([alias("www", "a.shop.test", **PRIMARY), rows("a", ONE, Weight=1)], "would not choose"),
+    ],
+)
+def test_route53_losses(
+    run_commands: RunCommands, cluster: FakeCluster, record_sets: list[dict[str, Any]], reason: str
+) -> None:
+    write_route53(*record_sets)
+    (result,) = run_commands(f"{ROUTE53} --yes")
+    assert (3, True, True) == (result.code, reason in result.out, "zone.json, line 3" in result.out), result
+    assert from_text("shop.test") not in cluster.state.zones
+
+
+def test_accepted_loss_gives_the_standby_no_traffic(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    write_route53(rows("www", ONE, check="alarm", **PRIMARY), rows("www", TWO, **SECONDARY))
+    import_twice(run_commands, f"{ROUTE53} --accept-loss")
+    assert [ONE] == answer(cluster)
+
+
+def test_health_checks_need_route53(run_commands: RunCommands) -> None:
+    write_route53()
+    write({"shop.test.zone": f"@ 60 SOA {SOA}\n"})
+    (result,) = run_commands("import shop.test.zone --health-checks checks.json")
+    assert (2, True) == (result.code, "only for zones of Route 53" in result.err)
+
+
+def write_dynamic(pools: dict[str, Any], rules: list[dict[str, Any]]) -> None:
+    record = {"type": "A", "value": "192.0.2.9", "dynamic": {"pools": pools, "rules": rules}}
+    write({"shop.test.yaml": json.dumps({"www": record | {"octodns": {"healthcheck": {"path": "/up"}}}})})
+
+
+def pool(*addresses: str, **keys: str) -> dict[str, Any]:
+    return {
+        "values": [{"value": address, "weight": weight} for weight, address in enumerate(addresses, 1)],
+        **keys,
+    }
+
+
+def test_dynamic_record_with_fallbacks(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    write_dynamic({"a": pool(ONE, TWO, fallback="b"), "b": pool(THREE)}, [{"pool": "a"}])
+    import_twice(run_commands, OCTODNS)
+    service = cluster.state.services[WWW].service
+    assert ("weighted", [1, 2, 1]) == (service.selection, [endpoint.weight for endpoint in service.endpoints])
+    assert ("https", "/up", False) == (service.check.kind, service.check.path, service.check.verify)
+    assert ([ONE, TWO], [THREE]) == (answer(cluster), answer(cluster, down=(ONE, TWO)))
+    assert ["192.0.2.9"] == answer(cluster, down=(ONE, TWO, THREE))
+
+
+def test_dynamic_record_with_locations(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    rules = [{"geos": ["EU-DE"], "pool": "de"}, {"pool": "rest"}]
+    write_dynamic({"de": pool(ONE, TWO, fallback="rest"), "rest": pool(THREE)}, rules)
+    load_maps(run_commands, import_twice(run_commands, OCTODNS))
+    assert ("country-de", "elsewhere") == (nearest(cluster, ONE)[0], nearest(cluster, ONE, TWO)[0])
+    # Without the fallback, clients in Germany get the record's own value, and not that of the other pool.
+    write_dynamic({"de": pool(ONE), "rest": pool(THREE)}, rules)
+    import_twice(run_commands, OCTODNS)
+    assert "country-de" == nearest(cluster, ONE)[0]
+    assert [THREE, "192.0.2.9"] == answer(cluster, down=(ONE,))
+
+
+@pytest.mark.parametrize(
+    ("file", "text", "ttl"),
+    [
+        ("shop.test.yaml", "'': {type: ALIAS, ttl: 90, value: lb.cloudfront.net.}", 90),
+        ("shop.test.yaml", "'': {type: Route53Provider/ALIAS, ttl: 942942942, value: {name: lb.cloudfront.net., type: A}}", 60),
+        ("shop.test.txt", f"shop.test 3600 IN SOA {SOA}\nshop.test. 1 IN CNAME lb.cloudfront.net. ; cf_tags=cf-proxied:false\n", 300),
+        ("zone.json", listing(alias("", "lb.cloudfront.net")).replace("example.org", "shop.test"), 60),
+    ],
+)  # fmt: skip
+def test_apex_alias(run_commands: RunCommands, cluster: FakeCluster, file: str, text: str, ttl: int) -> None:
+    write({file: text})
+    import_twice(run_commands, f"import {file} --ns ns1.example.net")
+    apex = from_text("shop.test")
+    zone = cluster.state.zones[apex]
+    stored = zone.get(apex, ALIAS)
+    assert stored is not None
+    assert (ttl, (from_text("lb.cloudfront.net"),)) == (stored.ttl, stored.rdatas)
+    assert (None, False) == (zone.get(apex, CNAME), is_service(cluster.state, apex))

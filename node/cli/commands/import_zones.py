@@ -438,7 +438,7 @@ def _add_routing_advice(session: Session, preview: _Preview) -> None:
     """Add what the operator must do for the services of the zones that are imported."""
     from node.cli.sources import geography
 
-    class_names = set()
+    class_names: set[str] = set()
     for row in preview.rows:
         zone = preview.sources[row["zone"]]
         class_names.update(table["name"] for table in zone.classes)

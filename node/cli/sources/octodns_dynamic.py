@@ -30,17 +30,31 @@ def dynamic_services(record: Any, name: str, type_: str) -> tuple[Table, ...]:
         has_site = {endpoint["site"] for endpoint in endpoints} == set(chains)
         if has_site and len({endpoint["address"] for endpoint in endpoints}) == len(endpoints):
             return (_with_endpoints(base | {"prefer": "nearest"}, endpoints, "site"),)
-    services, endpoints = [], []
-    for number, (site, chain) in enumerate(chains.items(), 1):
-        service = _chain_service(base | {"fqdn": pool_name(name, number)}, [pools[key] for key in chain])
-        if type_ == "CNAME" or "selection" in service:
+    return _nested_services(base, {site: [pools[key] for key in chain] for site, chain in chains.items()})
+
+
+def _nested_services(base: Table, chains: dict[str, list[Table]]) -> tuple[Table, ...]:
+    """Return a service whose endpoints are services, one for each site. Raises ``Inexact``."""
+    name = base["fqdn"]
+    unchecked = {"ttl": base["ttl"], "healthcheck": "none", **ALL_DOWN}
+    services: list[Table] = []
+    endpoints = []
+    for site, chain in chains.items():
+        service = _chain_service(base | {"fqdn": pool_name(name, len(services) + 1)}, chain)
+        if "answer" in service or "selection" in service:
             raise Inexact(
                 "with weights or CNAME records, each pool needs one location, and the pool of the enclosing location as its fallback"
             )
         services.append(service)
-        endpoints.append({"address": service["fqdn"], "site": site})
-    top = {"fqdn": name, "ttl": record.ttl, "healthcheck": "none", "prefer": "nearest", "endpoints": endpoints}
-    return (top | ALL_DOWN, *services)
+        if service["healthcheck"] != "none":
+            # A service that answers with its fallback counts as down, and its clients would go to another site.
+            # So the record's own values are standbys in a further service, where they are always up.
+            standbys = [{"address": address, "priority": 2} for address in service.pop("fallback")]
+            keys = {"mode": "active-standby", "endpoints": [{"address": service["fqdn"]}, *standbys]}
+            service |= ALL_DOWN
+            services.append({"fqdn": pool_name(name, len(services) + 1)} | unchecked | keys)
+        endpoints.append({"address": services[-1]["fqdn"], "site": site})
+    return ({"fqdn": name, "prefer": "nearest", "endpoints": endpoints} | unchecked, *services)
 
 
 def _read_rules(record: Any) -> dict[str, str]:

@@ -321,6 +321,9 @@ class _Translator:
         has_health = any(target.check or target.evaluates_target for target in targets)
         if alias.check is not None or (has_health and not alias.evaluates_target):
             raise Inexact(f"only the checks of its target {alias.alias} could decide about its health")
+        if has_health and any(target.is_secondary and not target.check for target in targets):
+            # That secondary becomes a fallback, with which a service counts as down.
+            raise Inexact(f"the secondary of its target {alias.alias} needs a health check")
         if not self._has_same_families(alias.name, alias.alias):
             raise Inexact(f"its target {alias.alias} has other types of addresses")
 

@@ -42,7 +42,7 @@ class UnknownPlugin(BadConfiguration):
 
 @dataclass(frozen=True, slots=True)
 class Pool:
-    """Addresses of one family, or CNAME targets, that gdnsd judges together."""
+    """Addresses of one family, or CNAME targets, that share one threshold."""
 
     weights: dict[str, int]
     """By address or host name."""

@@ -67,6 +67,8 @@ class _Progress:
     is_ahead: bool = False
     is_late: bool = False
     """Whether the signing time was in the future, and whether signatures were about to end, at the last check."""
+    is_step_due: bool = False
+    """Whether the time of the next step had come at the last check."""
 
 
 class SigningTasks:
@@ -137,6 +139,10 @@ class SigningTasks:
             ):
                 progress = self._zones[zone] = _Progress((present.index, present.next_s))
             progress.is_ahead, progress.is_late = is_ahead, is_late
+            is_step_due = 0 < present.next_s <= wall_s
+            if is_step_due and not progress.is_step_due and progress.work is None:
+                progress.sign_at_s = 0.0  # the wait was by the monotonic clock, which does not jump
+            progress.is_step_due = is_step_due
             if time_of(progress) <= now_s:
                 due.append((zone, progress))
         return due
@@ -168,7 +174,7 @@ class SigningTasks:
         if command is None:
             command = await asyncio.to_thread(_next_command, work)
         if self._is_busy() and is_urgent:
-            command, rest = _split(command, BUSY_NAMES_MAX)
+            command, rest = _split(command, max(1, BUSY_NAMES_MAX // signing.name_weight))
         if command.names:  # other changes would queue behind parts that the answer table does not have yet
             await self._cluster.wait_answered(RETRY_S, None)
         # A pass over a large zone takes hours, and the time also decides when the next step of the keys is due.
@@ -281,9 +287,12 @@ class SigningTasks:
             self._report_wrong_ds(zone, ds)
         # Applying an entry cannot query the parent. So the leader puts what it saw into the log: the tags of
         # our keys that have a DS there. In a roll-over they change from the old key's to the new key's.
-        tags = tuple(sorted({key.tag for key in signing.keys if _is_named(zone, key, ds.rdatas)}))
+        tags = tuple(sorted({key.tag for key in signing.ksks if _is_named(zone, key, ds.rdatas)}))
         if ds.rdatas and not tags and signing.step == "withdraw-ds":
             return  # with this DS, perhaps of a former key, resolvers would reject the unsigned zone
+        has_old_algorithm = any(rdata[2] == signing.keys[0].algorithm for rdata in ds.rdatas)
+        if signing.changes_algorithm and has_old_algorithm and signing.ksks[0].tag not in tags:
+            return  # a DS of another key of that algorithm also keeps the algorithm from going
         now_s = self._wall_s()
         is_first = signing.ds_s <= signing.since_s  # the step may wait for this
         if is_first or tags != signing.ds_tags or abs(now_s - signing.ds_s) >= DAY_S:

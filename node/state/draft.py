@@ -495,7 +495,7 @@ class Draft:
         try:
             after = signer.with_changes(zone, own, self.index, serial=serial, expired=expired, renewed=renewed)
         except TooManyNames:
-            detail = f"{to_text(zone.name)} is signed: change at most {CHANGED_NAMES_MAX} names at once"
+            detail = f"{to_text(zone.name)} is signed: change at most {CHANGED_NAMES_MAX // signer.name_weight} names at once"
             hint = "make the change in parts; delete the names below an NS or DNAME before you add or remove it"
             self._refusal = self.refused("invalid", detail, hint)
             after = zone
@@ -518,7 +518,8 @@ class Draft:
         signing = self.state.signing.get(zone)
         if signing is None:
             return None
-        charge(_SIGNER_STEPS)
+        # Decrypting a slow key takes as long as a few of its signatures.
+        charge(max(_SIGNER_STEPS, 2 * sum(key.signature_steps for key in signing.keys)))
         return signing.signer(zone, self.keyring)
 
     def with_serial(self, zone: Zone, serial: int, history: tuple[Delta, ...]) -> Zone:
@@ -591,7 +592,9 @@ class Draft:
             return self.refused("conflict", detail, f"qdns catalog show {plain(zone)}")
         detail = f"{text} is signed elsewhere, and a change here would make its signatures invalid"
         return self.refused(
-            "conflict", detail, f"sign the new version there, then: qdns zone import {text} FILE"
+            "conflict",
+            detail,
+            f"to sign it here: qdns dnssec import {text} KEYFILE...; or sign the new version there, then: qdns zone import {text} FILE",
         )
 
     def _event_fields(self) -> dict[str, Any]:

@@ -5,7 +5,7 @@ of its maps (``immutables``) is not part of the State: sort before iterating whe
 """
 
 from bisect import bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Literal, get_args, get_origin, get_type_hints
 
 import msgspec
@@ -24,12 +24,13 @@ from node.state.shares import Shares
 from node.util.text import Glob
 from node.util.times import is_in_future
 from node.zone.catalog import Catalog
+from node.zone.key_algorithms import Sign
 from node.zone.keys import Keyring, ZoneKey
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, iter_ancestors, to_text
 from node.zone.rrset import AAAA, CDNSKEY, CDS, DNSKEY, NS, NSEC3PARAM, A
 from node.zone.serial import Policy
-from node.zone.signer import Signer
+from node.zone.signer import RECOMMENDED_NSEC3, Nsec3Settings, Signer, signing_weight
 from node.zone.zone import Zone
 
 EVENTS_MAX = 10_000
@@ -251,14 +252,26 @@ class UserState(msgspec.Struct, frozen=True, omit_defaults=True):
         return User(self.name, self.scopes, self.password, self.subject, tokens)
 
 
-SigningStep = Literal["signing", "signed", "publish", "replace-ds", "resign", "retire", "withdraw-ds", "unsign"]
+SigningStep = Literal[
+    "signing",
+    "signed",
+    "add-signatures",
+    "spread-signatures",
+    "publish",
+    "replace-ds",
+    "withdraw-key",
+    "resign",
+    "retire",
+    "withdraw-ds",
+    "unsign",
+]
 
 
 class ZoneSigning(msgspec.Struct, frozen=True, omit_defaults=True):
     """How the cluster signs a zone. Times are in seconds since 1970 UTC, by the cluster's time."""
 
     keys: tuple[ZoneKey, ...]
-    """The present key; during a roll-over also the new one, last."""
+    """The ZSK if ``has_zsk``, then the present key, and during a roll-over the new one, last."""
     nsec3: bool
     time_s: int
     """The signing time, which new signatures begin and end with."""
@@ -285,21 +298,64 @@ class ZoneSigning(msgspec.Struct, frozen=True, omit_defaults=True):
     """The signing time before the clock went back, or 0. New signatures cover it: it may have been the right one."""
     set_back_s: int = 0
     """The signing time just after the clock went back, or 0."""
+    has_zsk: bool = False
+    """The first key is an imported ZSK. A roll-over replaces it and its KSK by one combined key."""
+    is_imported: bool = False
+    """Another server signed the zone with the present key, and may still do so."""
+    nsec3_settings: Nsec3Settings = RECOMMENDED_NSEC3
 
     def is_ahead_of(self, now_s: int) -> bool:
         """Return whether the signing time is in the future, and still used."""
         return self.step != "unsign" and is_in_future(1000 * self.time_s, 1000 * now_s)
 
     @property
-    def active(self) -> int:
-        """Position of the key that signs the zone."""
+    def ksks(self) -> tuple[ZoneKey, ...]:
+        """The keys that a DS can name: one, and more during a roll-over."""
+        return self.keys[1:] if self.has_zsk else self.keys
+
+    def role_of(self, key: ZoneKey) -> Literal["csk", "ksk", "zsk"]:
+        """Return whether one of the keys is a combined key or part of an imported pair."""
+        if not self.has_zsk or key not in self.keys[:2]:
+            return "csk"
+        return "zsk" if key == self.keys[0] else "ksk"
+
+    @property
+    def changes_algorithm(self) -> bool:
+        """Whether this is an algorithm roll-over with its own steps (RFC 6781 section 4.1.4)."""
+        return self.keys[0].algorithm != self.keys[-1].algorithm and not self.emergency
+
+    @property
+    def active_keys(self) -> tuple[ZoneKey, ...]:
+        """The keys that sign everything but the DNSKEY, CDS and CDNSKEY records."""
         # The new key is published two steps earlier, but takes over only when the DS has been replaced.
-        return len(self.keys) - 1 if self.step in ("resign", "retire") else 0
+        if self.step in ("resign", "retire"):
+            return self.keys[-1:]
+        return (self.keys[0], self.keys[-1]) if self.changes_algorithm else self.keys[:1]
+
+    @property
+    def published_keys(self) -> tuple[ZoneKey, ...]:
+        """The keys with a DNSKEY record. An algorithm is published only while all caches have its signatures."""
+        if self.step in ("add-signatures", "spread-signatures"):
+            return self.keys[:-1]
+        if self.changes_algorithm and self.step in ("withdraw-key", "resign"):
+            return self.keys[-1:]
+        return self.keys
+
+    @property
+    def name_weight(self) -> int:
+        """The number of names that one name counts as in the limits of a log entry; more than 1 for slow keys."""
+        return signing_weight(self.active_keys)
 
     @property
     def ds_key(self) -> ZoneKey:
         """The key that the DS should name."""
-        return self.keys[0 if self.step == "publish" else -1]
+        return self.ksks[0 if self.step in ("add-signatures", "spread-signatures", "publish") else -1]
+
+    @property
+    def has_usable_ds(self) -> bool:
+        """Whether the parent zone has a DS with which resolvers can verify the zone."""
+        usable = (self.ds_key,) if self.step in ("resign", "retire") else self.published_keys
+        return any(key.tag in self.ds_tags for key in usable)
 
     @property
     def wants_ds(self) -> bool:
@@ -310,18 +366,29 @@ class ZoneSigning(msgspec.Struct, frozen=True, omit_defaults=True):
         """Return the signer; None if signatures are being removed. Raises ``CannotSign``."""
         if self.step == "unsign":
             return None
-        keys = [(key, keyring.signer(zone, key, is_cached=is_cached)) for key in self.keys]
-        return Signer(zone, keys, self.active, self.time_s, is_hashed=self.nsec3, ahead_s=self.ahead_s)
+        return self.signer_with(zone, lambda key: keyring.signer(zone, key, is_cached=is_cached))
+
+    def signer_with(self, zone: Name, sign_function: Callable[[ZoneKey], Sign]) -> Signer:
+        """Return a signer that signs with the function that ``sign_function`` returns for each key."""
+        ksks = self.keys[-1:] if self.changes_algorithm and self.step == "resign" else self.ksks
+        return Signer(
+            zone,
+            [(key, sign_function(key)) for key in ksks],
+            [(key, sign_function(key)) for key in self.active_keys],
+            self.time_s,
+            is_hashed=self.nsec3,
+            nsec3=self.nsec3_settings,
+            ahead_s=self.ahead_s,
+        )
 
     def own_records(self, zone: Name) -> dict[int, tuple[bytes, ...]]:
         """Return the records at the apex that the cluster makes, by type (RFC 7344, RFC 8078)."""
         records: dict[int, tuple[bytes, ...]] = dict.fromkeys((DNSKEY, NSEC3PARAM, CDS, CDNSKEY), ())
         if self.step == "unsign":
             return records
-        records[DNSKEY] = tuple(key.dnskey for key in self.keys)
+        records[DNSKEY] = tuple(key.dnskey for key in self.published_keys)
         if self.nsec3:
-            # SHA-1, no flags, no iterations, no salt (RFC 9276).
-            records[NSEC3PARAM] = (b"\x01\x00\x00\x00\x00",)
+            records[NSEC3PARAM] = (self.nsec3_settings.encode(),)
         if self.step == "withdraw-ds":
             # Algorithm 0 asks the parent zone to remove the DS (RFC 8078 section 4).
             records[CDS], records[CDNSKEY] = (bytes(5),), (b"\x00\x00\x03\x00\x00",)

@@ -1,36 +1,52 @@
 """DNSSEC keys: their records, and their encryption in the replicated State.
 
-A zone has one combined signing key (CSK). Its private half is encrypted with a key that only nodes with the secret of
-the configuration can derive. Passwords and other secrets in the State are encrypted in the same way.
+The private half of a key is encrypted with a key that only nodes with the secret of the configuration can derive.
+Passwords and other secrets in the State are encrypted in the same way.
 """
 
 import base64
 import functools
 import hashlib
-import re
-from collections.abc import Callable
+from collections.abc import Iterable
 from typing import Final
 
 import msgspec
-from cryptography.exceptions import InvalidSignature, InvalidTag, UnsupportedAlgorithm
-from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec, ed25519
-from cryptography.hazmat.primitives.asymmetric.utils import Prehashed, encode_dss_signature
+from cryptography.exceptions import InvalidTag, UnsupportedAlgorithm
+from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
-from node.zone.name import BadName, Name, from_text, to_text
+from node.zone.key_algorithms import (
+    BY_NUMBER,
+    ED25519,
+    P256,
+    BadKey,
+    PrivateKey,
+    Sign,
+    algorithms_of,
+    decode_private,
+    encode_private,
+    encode_public,
+    generate,
+    is_signature,
+    key_bits,
+    public_key_problem,
+    secret_bytes,
+    sign_function,
+    signature_steps,
+)
+from node.zone.key_files import read_dnskey, read_private_key, write_private_key
+from node.zone.name import Name, to_text
 
-P256, ED25519 = 13, 15
 ALGORITHMS: Final = {"p256": P256, "ed25519": ED25519}
-MNEMONICS: Final = {P256: "ECDSAP256SHA256", ED25519: "ED25519"}
-"""Names in zone files and key files (IANA, DNSSEC algorithm numbers)."""
+"""The algorithms that a zone can be given; the others only come with imported keys."""
+KSK_FLAGS, ZSK_FLAGS = 257, 256
+"""Flags of a DNSKEY with and without the bit SEP, which marks a key for the DS (RFC 4034 section 2.1.1)."""
 SECRET_BYTES_MIN: Final = 32
 _ID_BYTES: Final = 8
-_PRIVATE_BYTES: Final = 32
+_AUTHENTICATOR_BYTES: Final = 16
 _NONCE: Final = bytes(12)
 """A fixed nonce is safe for private keys: each has an encryption key of its own, derived from its public key."""
-_CSK_FLAGS: Final = 257
 _SIGNERS_MAX: Final = 10_000
 """Maximum number of decrypted keys in memory."""
 _NO_SECRET: Final = "[encryption] secret is missing in its configuration"  # noqa: S105
@@ -43,13 +59,6 @@ _EXAMPLE_SIGNATURE: Final = bytes.fromhex(
 )
 """The example key's signature of the text "sample", from RFC 6979 appendix A.2.5."""
 
-_P256_KEY: Final = re.compile(
-    rb"\x2a\x86\x48\xce\x3d\x03\x01\x07\x04.{1,3}\x30.\x02\x01\x01\x04([\x01-\x21])", re.DOTALL
-)
-"""The curve, and the start of the private key up to its length (RFC 5208, RFC 5915)."""
-
-PrivateKey = ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey
-Sign = Callable[[bytes], bytes]
 DS_DIGESTS = {1: "sha1", 2: "sha256", 4: "sha384"}
 """Hash functions by the digest type of a DS."""
 
@@ -62,23 +71,20 @@ class CannotDecrypt(Exception):
     """The node cannot encrypt or decrypt a secret of the State; the message says why."""
 
 
-class BadKey(ValueError):
-    """The text is not a key that can sign the zone; the message says why."""
-
-
 class ZoneKey(msgspec.Struct, frozen=True, array_like=True):
-    """A combined signing key, without its secret in clear."""
+    """A key of a zone, without its secret in clear."""
 
     algorithm: int
     public: bytes
     """The public key, as the DNSKEY has it."""
     encrypted: bytes
     """The ID of the secret, and the encrypted private key."""
+    flags: int = KSK_FLAGS
 
     @property
     def dnskey(self) -> bytes:
         """Record data of the DNSKEY (RFC 4034 section 2.1)."""
-        return _CSK_FLAGS.to_bytes(2, "big") + bytes((3, self.algorithm)) + self.public
+        return self.flags.to_bytes(2, "big") + bytes((3, self.algorithm)) + self.public
 
     @property
     def tag(self) -> int:
@@ -90,18 +96,19 @@ class ZoneKey(msgspec.Struct, frozen=True, array_like=True):
         """ID of the secret that encrypts it."""
         return self.encrypted[:_ID_BYTES].hex()
 
+    @property
+    def bits(self) -> int:
+        """The size of the key."""
+        return key_bits(self.algorithm, self.public)
+
+    @property
+    def signature_steps(self) -> int:
+        """Budget steps for one signature."""
+        return signature_steps(self.algorithm, self.public)
+
     def verifies(self, signature: bytes, data: bytes) -> bool:
-        """Return whether the key made this signature, as an RRSIG has it (RFC 6605, RFC 8080)."""
-        try:
-            if self.algorithm == ED25519:
-                ed25519.Ed25519PublicKey.from_public_bytes(self.public).verify(signature, data)
-            else:
-                point = ec.EllipticCurvePublicKey.from_encoded_point(ec.SECP256R1(), b"\x04" + self.public)
-                r, s = (int.from_bytes(half, "big") for half in (signature[:32], signature[32:]))
-                point.verify(encode_dss_signature(r, s), data, ec.ECDSA(hashes.SHA256()))
-        except (InvalidSignature, ValueError):
-            return False
-        return True
+        """Return whether the key made this signature, as an RRSIG has it."""
+        return is_signature(self.algorithm, self.public, signature, data)
 
     def ds(self, zone: Name) -> bytes:
         """Return the record data of the DS and of the CDS, with SHA-256 (RFC 4509)."""
@@ -125,10 +132,11 @@ def is_ds_of(zone: Name, dnskey: bytes, ds: bytes) -> bool:
 
 def key_problem(key: ZoneKey) -> str | None:
     """Return why the State cannot hold the key, or None; needs no secret."""
-    sizes = {P256: 64, ED25519: 32}
-    if key.algorithm not in sizes:
-        return f"algorithm {key.algorithm} is not supported; use {' or '.join(ALGORITHMS)}"
-    if len(key.public) != sizes[key.algorithm] or len(key.encrypted) != _ID_BYTES + _PRIVATE_BYTES + 16:
+    if problem := public_key_problem(key.algorithm, key.public):
+        return problem
+    if key.flags not in (KSK_FLAGS, ZSK_FLAGS):
+        return f"the key has the flags {key.flags}; a KSK has {KSK_FLAGS}, and a ZSK {ZSK_FLAGS}"
+    if len(key.encrypted) != _ID_BYTES + secret_bytes(key.algorithm, key.public) + _AUTHENTICATOR_BYTES:
         return "the key has a wrong length"
     return None
 
@@ -184,31 +192,30 @@ class Keyring:
         if key.secret_id not in self._secrets:
             raise CannotSign(_OTHER_SECRET)
 
-    def new_key(self, zone: Name, algorithm: int = P256) -> ZoneKey:
-        """Return a new random key. Raises ``CannotSign``."""
-        private: PrivateKey
-        if algorithm == P256:
-            private = ec.generate_private_key(ec.SECP256R1())
-        else:
-            private = ed25519.Ed25519PrivateKey.generate()
-        return self._encrypt(zone, private)
+    def new_key(self, zone: Name, algorithm: int = P256, rsa_bits: int = 0) -> ZoneKey:
+        """Return a new random key; an RSA key can take seconds. Raises ``CannotSign``."""
+        return self._encrypt(zone, generate(algorithm, rsa_bits), algorithm, KSK_FLAGS)
 
-    def _encrypt(self, zone: Name, private: PrivateKey) -> ZoneKey:
+    def _encrypt(self, zone: Name, private: PrivateKey, algorithm: int, flags: int) -> ZoneKey:
         if self.problem:
             raise CannotSign(self.problem)
-        algorithm, public, secret = _key_bytes(private)
-        encrypted = self._cipher(self.secret_id, zone, algorithm, public).encrypt(_NONCE, secret, None)
-        return ZoneKey(algorithm, public, bytes.fromhex(self.secret_id) + encrypted)
+        _checked_sign_function(algorithm, private)
+        public = encode_public(private)
+        cipher = self._cipher(self.secret_id, zone, algorithm, public)
+        encrypted = cipher.encrypt(_NONCE, encode_private(private), None)
+        return ZoneKey(algorithm, public, bytes.fromhex(self.secret_id) + encrypted, flags)
 
     def _decrypt(self, zone: Name, key: ZoneKey) -> PrivateKey:
         """Raise ``BadKey`` if the key was not encrypted for this zone: on all nodes with the same secret."""
         self.require_secret_of(key)
+        cipher = self._cipher(key.secret_id, zone, key.algorithm, key.public)
         try:
-            cipher = self._cipher(key.secret_id, zone, key.algorithm, key.public)
-            private = _private_key(key.algorithm, cipher.decrypt(_NONCE, key.encrypted[_ID_BYTES:], None))
-        except InvalidTag:
+            secret = cipher.decrypt(_NONCE, key.encrypted[_ID_BYTES:], None)
+            # Only a node can have encrypted it, and that node has checked it.
+            private = decode_private(key.algorithm, secret, key.public, is_trusted=True)
+        except (InvalidTag, ValueError):
             raise BadKey("the key was not made for this zone") from None
-        if _key_bytes(private)[1] != key.public:
+        if encode_public(private) != key.public:
             raise BadKey("the private key does not fit the public key")
         return private
 
@@ -221,28 +228,37 @@ class Keyring:
         if sign is None:
             if len(self._signers) >= _SIGNERS_MAX:
                 self._signers.clear()
-            sign = self._signers[zone, key] = _sign_function(self._decrypt(zone, key))
+            sign = self._signers[zone, key] = _checked_sign_function(key.algorithm, self._decrypt(zone, key))
         return functools.partial(_cached_signature, sign) if is_cached else sign
 
-    def import_key(self, zone: Name, private: str, public: str = "") -> ZoneKey:
-        """Read a key of BIND (``K*.private``, and ``K*.key`` if given) or in PEM. Raises ``BadKey`` and ``CannotSign``."""
-        key = self._encrypt(zone, _read_pem(private) if "-----BEGIN" in private else _read_bind(private))
-        if public:
-            _require_public(zone, key, public)
-        return key
+    def import_key(self, zone: Name, private: str, public: str = "", dnskeys: Iterable[bytes] = ()) -> ZoneKey:
+        """Read a key of BIND, PowerDNS or Knot DNS. Raises ``BadKey`` and ``CannotSign``.
+
+        Flags and algorithm come from the DNSKEY in ``public`` (BIND's ``K*.key``), or else from the zone's ``dnskeys``.
+        A key that neither has is a KSK.
+        """
+        key, algorithm = read_private_key(private)
+        flags, public_key = KSK_FLAGS, encode_public(key)
+        for dnskey in [read_dnskey(public, zone)] if public else dnskeys:
+            if dnskey[4:] == public_key and dnskey[3] in algorithms_of(key):
+                flags, algorithm = int.from_bytes(dnskey[:2]), dnskey[3]
+                break
+        else:
+            if public:
+                raise BadKey("the private key does not fit the public key")
+        if algorithm is None:
+            raise BadKey("the zone has no DNSKEY of this RSA key, and PEM does not say its algorithm")
+        return self._encrypt(zone, key, algorithm, flags)
 
     def export_key(self, zone: Name, key: ZoneKey) -> tuple[str, str, str]:
         """Return the name of BIND's files without suffix, and the texts of ``.key`` and ``.private``.
 
         Raises ``CannotSign`` and ``BadKey``.
         """
-        secret = _key_bytes(self._decrypt(zone, key))[2]
         owner = to_text(zone)
         public = base64.b64encode(key.public).decode()
-        record = f"{owner} IN DNSKEY {_CSK_FLAGS} 3 {key.algorithm} {public}\n"
-        algorithm = f"{key.algorithm} ({MNEMONICS[key.algorithm]})"
-        private = base64.b64encode(secret).decode()
-        text = f"Private-key-format: v1.3\nAlgorithm: {algorithm}\nPrivateKey: {private}\n"
+        record = f"{owner} IN DNSKEY {key.flags} 3 {key.algorithm} {public}\n"
+        text = write_private_key(key.algorithm, self._decrypt(zone, key))
         return f"K{owner}+{key.algorithm:03}+{key.tag:05}", record, text
 
 
@@ -259,7 +275,9 @@ NO_KEYRING = Keyring()
 def _library_problem() -> str:
     """Return why this installation cannot sign, or an empty text: all nodes must make the same bytes."""
     try:
-        signature = _sign_function(ec.derive_private_key(_EXAMPLE_KEY, ec.SECP256R1()))(b"sample")
+        signature = sign_function(P256, decode_private(P256, _EXAMPLE_KEY.to_bytes(32), is_trusted=True))(
+            b"sample"
+        )
     except (UnsupportedAlgorithm, TypeError):
         signature = b""
     if signature != _EXAMPLE_SIGNATURE:
@@ -272,106 +290,11 @@ def _cached_signature(sign: Sign, data: bytes) -> bytes:
     return sign(data)
 
 
-def _sign_function(private: PrivateKey) -> Sign:
-    if isinstance(private, ed25519.Ed25519PrivateKey):
-        return private.sign
-    algorithm = ec.ECDSA(Prehashed(hashes.SHA256()), deterministic_signing=True)  # hashlib is faster
-
-    def sign(data: bytes) -> bytes:
-        der = private.sign(hashlib.sha256(data).digest(), algorithm)
-        # DER is 0x30, a length, and then twice 0x02, a length and a number. A number may have a leading zero byte, or
-        # be short. DNSSEC wants exactly 32 bytes of each (RFC 6605 section 4).
-        r_end = 4 + der[3]
-        r, s = der[4:r_end], der[r_end + 2 :]
-        return r[-32:].rjust(32, b"\0") + s[-32:].rjust(32, b"\0")
-
+def _checked_sign_function(algorithm: int, private: PrivateKey) -> Sign:
+    """Raise ``CannotSign`` if this system forbids the algorithm, as Red Hat does with SHA-1."""
+    sign = sign_function(algorithm, private)
+    try:
+        sign(b"")
+    except (UnsupportedAlgorithm, ValueError):
+        raise CannotSign(f"its OpenSSL does not sign with {BY_NUMBER[algorithm].mnemonic}") from None
     return sign
-
-
-def _key_bytes(private: PrivateKey) -> tuple[int, bytes, bytes]:
-    """Return algorithm, public and private key as DNS and BIND write them (RFC 6605, RFC 8080)."""
-    if isinstance(private, ed25519.Ed25519PrivateKey):
-        return ED25519, private.public_key().public_bytes_raw(), private.private_bytes_raw()
-    point = private.public_key().public_bytes(
-        serialization.Encoding.X962, serialization.PublicFormat.UncompressedPoint
-    )
-    return P256, point[1:], private.private_numbers().private_value.to_bytes(_PRIVATE_BYTES, "big")
-
-
-def _private_key(algorithm: int, secret: bytes) -> PrivateKey:
-    if algorithm == ED25519:
-        return ed25519.Ed25519PrivateKey.from_private_bytes(secret)
-    return ec.derive_private_key(int.from_bytes(secret, "big"), ec.SECP256R1())
-
-
-# --- import -----------------------------------------------------------------------------------------
-
-
-def _require_algorithm(algorithm: int) -> None:
-    if algorithm not in MNEMONICS:
-        raise BadKey(f"its algorithm {algorithm} is not supported; roll it over to P-256 or Ed25519 first")
-
-
-def _read_pem(text: str) -> PrivateKey:
-    try:
-        private = _read_gnutls(text) or serialization.load_pem_private_key(text.encode(), None)
-    except (ValueError, TypeError, UnsupportedAlgorithm):
-        raise BadKey("it is no private key in PEM without a password") from None
-    if isinstance(private, ed25519.Ed25519PrivateKey) or (
-        isinstance(private, ec.EllipticCurvePrivateKey) and isinstance(private.curve, ec.SECP256R1)
-    ):
-        return private
-    raise BadKey("it is no P-256 or Ed25519 key; roll the zone over to such a key first")
-
-
-def _read_gnutls(text: str) -> PrivateKey | None:
-    """Read a P-256 key of Knot DNS, None if it is another one. Raises ``ValueError``.
-
-    GnuTLS writes the number with 31 to 33 bytes, and the library wants exactly 32 (RFC 5915).
-    """
-    body = text.partition("-----BEGIN PRIVATE KEY-----")[2].partition("-----END")[0]
-    data = base64.b64decode(body)
-    match = _P256_KEY.search(data)
-    if match is None:
-        return None
-    number = data[match.end() : match.end() + match[1][0]]
-    private = ec.derive_private_key(int.from_bytes(number, "big"), ec.SECP256R1())
-    # The file has the public key, too. That proves that the right bytes were taken.
-    return private if _key_bytes(private)[1] in data else None
-
-
-def _read_bind(text: str) -> PrivateKey:
-    fields = dict(re.findall(r"^([\w-]+):[ \t]*(\S*)", text, re.MULTILINE))
-    if not fields.get("Algorithm", "").isdecimal():
-        raise BadKey("it is neither a K*.private file of BIND nor a key in PEM")
-    algorithm = int(fields["Algorithm"])
-    _require_algorithm(algorithm)
-    try:
-        secret = base64.b64decode(fields.get("PrivateKey", ""), validate=True)
-        return _private_key(algorithm, secret if len(secret) == _PRIVATE_BYTES else b"")
-    except ValueError:
-        raise BadKey("its PrivateKey is damaged") from None
-
-
-def _require_public(zone: Name, key: ZoneKey, text: str) -> None:
-    """Check a DNSKEY record in zone file syntax against the private key."""
-    pattern = r"^(\S+)\s+(?:\d+\s+)?(?:IN\s+)?(?:\d+\s+)?DNSKEY\s+(\d+)\s+3\s+(\d+)\s+([^;\n]+)"
-    match = re.search(pattern, text, re.MULTILINE | re.IGNORECASE)
-    if match is None:
-        raise BadKey("the public file has no DNSKEY record")
-    owner, flags, algorithm, public = match.groups()
-    try:
-        is_of_zone = from_text(owner) == zone
-    except BadName:
-        is_of_zone = False
-    if not is_of_zone:
-        raise BadKey(f"it is a key of {owner} and not of {to_text(zone)}")
-    if int(flags) != _CSK_FLAGS:
-        raise BadKey(f"it has the flags {flags}; a key that signs the whole zone has {_CSK_FLAGS}")
-    _require_algorithm(int(algorithm))
-    try:
-        is_same = base64.b64decode("".join(public.split()), validate=True) == key.public
-    except ValueError:
-        is_same = False
-    if not is_same:
-        raise BadKey("the private key does not fit the public key")

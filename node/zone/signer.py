@@ -24,8 +24,11 @@ from struct import Struct
 from typing import Final
 from zlib import crc32
 
+import msgspec
+
 from node.zone.budget import charge, scan
-from node.zone.keys import Sign, ZoneKey
+from node.zone.key_algorithms import Sign
+from node.zone.keys import ZoneKey
 from node.zone.lease import LeaseKey
 from node.zone.name import (
     NAME_BYTES_MAX,
@@ -89,11 +92,10 @@ _Unsigned = tuple[bytes, Sign, bytes]
 """The record data of an RRSIG up to the signature, the function that signs, and what it signs."""
 _Pending = tuple[RRset, list[bytes], list[_Unsigned]]
 """The RRSIG records of a name: an RRset with their owner and TTL, those that stay, and new ones."""
-_NSEC3_HEAD: Final = b"\x01\x00\x00\x00\x00\x14"
-"""SHA-1, no opt-out, no iterations, no salt (RFC 9276), 20 bytes of hash."""
 
-
-SIGNATURE_STEPS: Final = 60
+_STEPS_PER_WEIGHT: Final = 100
+_COUNTED_WEIGHT_MAX: Final = 25
+"""Even with the slowest keys, one entry must be able to add a name of ip6.arpa with the NSEC3 records above it."""
 SIGNATURES_PER_NAME: Final = 4
 """A name that needs more new signatures than this counts as several names."""
 _SEARCHED_PER_NAME: Final = 5_000
@@ -101,6 +103,27 @@ _SEARCHED_PER_NAME: Final = 5_000
 
 _PARAMETERS_READ_MAX = 8
 """Maximum number of NSEC3PARAM records that a query reads. A zone has two while its salt changes."""
+
+
+class Nsec3Settings(msgspec.Struct, frozen=True, omit_defaults=True):
+    """How NSEC3 records are made. The defaults are those of RFC 9276; an imported zone keeps its own."""
+
+    iterations: int = 0
+    salt: bytes = b""
+    opt_out: bool = False
+    """Whether the records have this flag. Delegations without a DS get an NSEC3 all the same."""
+
+    def encode(self, flags: int = 0) -> bytes:
+        """Return the record data of the NSEC3PARAM; an NSEC3 begins alike (RFC 5155 sections 3.2 and 4.2)."""
+        return bytes((1, flags)) + self.iterations.to_bytes(2, "big") + bytes((len(self.salt),)) + self.salt
+
+
+RECOMMENDED_NSEC3: Final = Nsec3Settings()
+
+
+def signing_weight(keys: Iterable[ZoneKey]) -> int:
+    """Return how many names one name counts as if these keys sign it: 1 for P-256, 8 for RSA with 2,048 bits."""
+    return -(-sum(key.signature_steps for key in keys) // _STEPS_PER_WEIGHT)
 
 
 def read_parameters(parameters: RRset | None) -> tuple[int, bytes] | None:
@@ -137,6 +160,7 @@ class _Key:
         self.tag = key.tag
         self.id = _KEY_ID.pack(self.algorithm, self.tag)
         self.sign = sign
+        self.steps = key.signature_steps
 
 
 class Signer:
@@ -145,21 +169,24 @@ class Signer:
     def __init__(
         self,
         zone: Name,
-        keys: Iterable[tuple[ZoneKey, Sign]],
-        active: int,
+        ksks: Collection[tuple[ZoneKey, Sign]],
+        zsks: Collection[tuple[ZoneKey, Sign]],
         time_s: int,
         *,
         is_hashed: bool,
+        nsec3: Nsec3Settings = RECOMMENDED_NSEC3,
         ahead_s: int = 0,
     ) -> None:
-        """``active`` is the position of the key that signs everything but the key RRsets, which all keys sign.
+        """``ksks`` sign the key RRsets at the apex, and ``zsks`` everything else. A combined key is in both.
 
         ``time_s`` is the signing time in seconds since 1970 UTC; ``is_hashed`` selects NSEC3. Signatures are valid at
         the later time ``ahead_s``, too.
         """
         self._zone = zone
-        self._keys = tuple([_Key(key, sign) for key, sign in keys])
-        self._active = self._keys[active : active + 1]
+        self._ksks = tuple([_Key(key, sign) for key, sign in ksks])
+        self._zsks = tuple([_Key(key, sign) for key, sign in zsks])
+        self.name_weight = min(signing_weight([key for key, _ in zsks]), _COUNTED_WEIGHT_MAX)
+        """What one name takes from ``names_left``."""
         self._begin_s = time_s - CLOCK_ERROR_S
         self._last_end_s = min(max(time_s, ahead_s), time_s + _EXTRA_S_MAX) + VALIDITY_S
         # The limits of a signature that may stay, as bytes that compare with its fields.
@@ -167,6 +194,8 @@ class Signer:
         self._latest_end = (self._last_end_s + EXCESS_S).to_bytes(4, "big")
         self._renewed_end = (time_s + RENEWAL_S).to_bytes(4, "big")
         self._is_hashed = is_hashed
+        self._nsec3 = nsec3
+        self._nsec3_head = nsec3.encode(flags=nsec3.opt_out) + b"\x14"  # a hash has 20 bytes
         self._denial_type = NSEC3 if is_hashed else NSEC
         self._last_parent: tuple[Nodes, Name, bool] = {}, zone, False
         """The parent of the last name, and whether names below it are hidden. Most names share their parent."""
@@ -180,12 +209,12 @@ class Signer:
 
     def _keys_for(self, rrset: RRset) -> tuple[_Key, ...]:
         # In a roll-over the parent's DS may name either key, so each must sign the DNSKEY records.
-        return self._keys if rrset.type in KEY_TYPES and rrset.name == self._zone else self._active
+        return self._ksks if rrset.type in KEY_TYPES and rrset.name == self._zone else self._zsks
 
     def _prepare(self, key: _Key, rrset: RRset) -> _Unsigned:
         """Return an RRSIG without its signature (RFC 4034 section 3.1)."""
         name, type_, ttl = rrset.name, rrset.type, rrset.ttl
-        charge(SIGNATURE_STEPS + covering_steps(rrset))
+        charge(key.steps + covering_steps(rrset))
         labels = len(sort_key(name)) - (name[:2] == b"\x01*")  # a wildcard's asterisk does not count
         # A checksum in place of a random number, so that all nodes get the same end.
         end_s = self._last_end_s - crc32(name + type_.to_bytes(2, "big")) % SPREAD_S
@@ -335,7 +364,7 @@ class Signer:
 
     def _names_below(self, nodes: Nodes, cuts: tuple[Name, ...]) -> list[Name]:
         """Return the names at and below the cuts. A node does not list its children, so this searches the whole zone."""
-        self._count(len(nodes) // _SEARCHED_PER_NAME)
+        self._count(len(nodes) // (_SEARCHED_PER_NAME * self.name_weight))
         charge(len(nodes) * (8 + len(cuts)) // 64)
         # endswith() is much faster than is_within(), but may match in the middle of a label.
         candidates = [name for name in nodes if name.endswith(cuts)]
@@ -346,7 +375,7 @@ class Signer:
 
     def _count(self, names: int) -> None:
         """Take names from ``names_left``. Raises ``TooManyNames``."""
-        self.names_left -= names
+        self.names_left -= names * self.name_weight
         if self.names_left < 0:
             raise TooManyNames
 
@@ -427,7 +456,7 @@ class Signer:
         return (self._owner(name) or name,)
 
     def is_current(self, zone: Zone, name: Name) -> bool:
-        """Return whether a name has all signatures and its NSEC or NSEC3, and none needs renewal."""
+        """Return whether a name has all signatures and its NSEC or NSEC3, and none needs renewal or must go."""
         rrsets = self._own_rrsets(zone.nodes, name)
         signed, signatures = self._signed(name, rrsets), zone.get(name, RRSIG)
         if signed and signatures is None:
@@ -447,7 +476,10 @@ class Signer:
             for key in self._keys_for(rrset):
                 if rrset.type.to_bytes(2, "big") + key.id not in usable:
                     return False
-        return True
+        # After a change of the algorithm, the signatures of the old key are left over.
+        return signatures is None or len(signatures.rdatas) == sum(
+            len(self._keys_for(rrset)) for rrset in signed
+        )
 
     # --- denial of existence ----------------------------------------------------------------------
 
@@ -489,7 +521,10 @@ class Signer:
 
     def _owner(self, name: Name) -> Name | None:
         """Return the owner of the NSEC or NSEC3 record of a name; None if it would be too long."""
-        return hashed_owner(name, self._zone, 0, b"") if self._is_hashed else name
+        if not self._is_hashed:
+            return name
+        charge(self._nsec3.iterations)
+        return hashed_owner(name, self._zone, self._nsec3.iterations, self._nsec3.salt)
 
     def _bitmap(self, nodes: Nodes, name: Name, own: list[RRset], *, is_empty: bool) -> bytes | None:
         """Return the types that the name's NSEC or NSEC3 lists; None if it has no such record."""
@@ -506,13 +541,13 @@ class Signer:
         if not self._is_hashed:
             return owner
         # The first label is the hash in base32hex, whose digits are those of int() with base 32.
-        return _NSEC3_HEAD + int(owner[1:33], 32).to_bytes(20, "big")
+        return self._nsec3_head + int(owner[1:33], 32).to_bytes(20, "big")
 
     def _split(self, denial: RRset) -> tuple[bytes, bytes]:
         """Return the record data up to the next owner, and the types."""
         rdata = denial.rdatas[0]
         if self._is_hashed:
-            end = len(_NSEC3_HEAD) + 20
+            end = 6 + rdata[4] + 20  # the fixed fields, the salt, and the hash
         else:
             end = 1
             while rdata[end - 1]:
@@ -557,11 +592,11 @@ def has_signed(key: ZoneKey, rrset: RRset, signatures: RRset | None) -> bool:
     rdatas = () if signatures is None else signatures.rdatas
     start = rrset.type.to_bytes(2, "big") + bytes((key.algorithm,))
     end = 18 + len(rrset.name)  # at the apex, the owner is the signer
-    scan(rdatas, 4 * SIGNATURE_STEPS + covering_steps(rrset))
+    tag = key.tag.to_bytes(2, "big")
+    candidates = [rdata for rdata in scan(rdatas) if rdata.startswith(start) and rdata[16:18] == tag]
+    scan(candidates, 4 * key.signature_steps + covering_steps(rrset))
     return any(
-        key.verifies(rdata[end:], _covered_bytes(rdata[:18] + rrset.name, rrset))
-        for rdata in rdatas
-        if rdata.startswith(start) and rdata[16:18] == key.tag.to_bytes(2, "big")
+        key.verifies(rdata[end:], _covered_bytes(rdata[:18] + rrset.name, rrset)) for rdata in candidates
     )
 
 

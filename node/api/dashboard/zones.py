@@ -3,6 +3,7 @@
 import json
 from collections.abc import Callable, Mapping
 from dataclasses import replace
+from functools import partial
 from shlex import quote
 from typing import Any, TypeVar
 
@@ -11,7 +12,7 @@ from starlette.responses import Response
 from node.api.context import ApiContext
 from node.api.dashboard.layout import form, page, redirect_after, render_page, url_part
 from node.api.dashboard.preview import call_api, condition_headers, propose_or_preview, read_numbers
-from node.api.http.http_types import Handler, Proposal, Reply, Request, compute_if_large
+from node.api.http.http_types import Compute, Handler, Proposal, Reply, Request, compute_if_large
 from node.api.http.json_encoding import as_dict
 from node.api.http.names import named_zone, read_name, read_type
 from node.api.http.problem_details import Problem, invalid_body
@@ -134,7 +135,9 @@ def post_record(context: ApiContext, request: Request) -> Reply:
     sent = request.form
     zone = named_zone(context.state(), request.values["zone"])
     if "dnssec" in sent:
-        return _change_signing(context, request, plain(zone.name))
+        signing = context.state().signing.get(zone.name)
+        change = partial(_change_signing, context, request, plain(zone.name))
+        return Compute(change) if signing is not None and dnssec.has_slow_roll(signing) else change()
     name = read_field("name", lambda: _name_in(zone, sent.get("name") or "@"))
     type_ = read_field("type", lambda: read_type(sent.get("type", "")))
     api_request = _as_request(request, zone, name, type_)
@@ -145,10 +148,11 @@ def post_record(context: ApiContext, request: Request) -> Reply:
     return _preview(context, request, zone, name, type_, proposal)
 
 
-def _change_signing(context: ApiContext, request: Request, zone: str) -> Reply:
+def _change_signing(context: ApiContext, request: Request, zone: str) -> Proposal | Response:
     actions: dict[str, tuple[str, Handler, Mapping[str, Any], str]] = {
         "sign": ("Sign", dnssec.put_dnssec, {"nsec3": "nsec3" in request.form}, "You can stop signing later."),
-        "roll": ("Replace the key of", dnssec.post_roll, {}, "You will have to replace the DS at the registrar."),
+        "roll": ("Replace the key of", dnssec.propose_roll, {}, "You will have to replace the DS at the registrar."),
+        "roll-algorithm": ("Change to P-256 in", dnssec.propose_roll, {"algorithm": "p256"}, "You will have to replace the DS at the registrar."),
         "ds-seen": ("Confirm the DS of", dnssec.post_ds_seen, read_numbers(request.form, "tag"), "If the DS is missing, resolvers may refuse the zone."),
         "unsign": ("Stop signing", dnssec.delete_dnssec, {}, "The key is deleted when the DS is gone."),
     }  # fmt: skip
@@ -156,9 +160,10 @@ def _change_signing(context: ApiContext, request: Request, zone: str) -> Reply:
     if action not in actions:
         raise Problem("bad_request", f"{action!r} is none of {', '.join(actions)}")
     verb, handler, body, no_undo = actions[action]
+    arguments = f"roll {quote(zone)} --algorithm" if action == "roll-algorithm" else f"{action} {quote(zone)}"
     return propose_or_preview(
         context, request, call_api(handler, context, request, {"zone": zone}, body), part="zones", title=f"{verb} {zone}",
-        command=f"qdns dnssec {action} {quote(zone)}", next_path=f"/zones/{url_part(zone)}", no_undo=no_undo,
+        command=f"qdns dnssec {arguments}", next_path=f"/zones/{url_part(zone)}", no_undo=no_undo,
     )  # fmt: skip
 
 

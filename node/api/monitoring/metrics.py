@@ -283,7 +283,7 @@ def _state_metrics(context: ApiContext) -> Iterator[Metric]:
     yield _gauge(
         "dnssec_ds",
         "Whether the parent zone has a DS for the key that signs a zone.",
-        [(name, signing.keys[signing.active].tag in signing.ds_tags) for name, signing in signed],
+        [(name, signing.has_usable_ds) for name, signing in signed],
         "zone",
     )
     yield from _service_metrics(services)

@@ -22,9 +22,8 @@ def find_signing_problems(state: State, now_s: int) -> Iterator[StatusProblem]:
             severity: Literal["critical", "warning"] = "critical" if left_s < 3 * DAY_S else "warning"
             yield problem_row("signatures_end", severity, text, "qdns dnssec status", name)
         yield from _signing_time_problems(name, signing, now_s)
-        active = signing.keys[signing.active].tag
-        if signing.ds_tags and active not in signing.ds_tags:
-            text = f"resolvers refuse {name}: the parent zone has no DS for its key {active}"
+        if signing.ds_tags and not signing.has_usable_ds:
+            text = f"resolvers refuse {name}: the parent zone has no DS for its key {signing.ds_key.tag}"
             yield problem_row("ds_missing", "critical", text, "qdns dnssec ds", name)
         elif signing.step in ("replace-ds", "withdraw-ds") and not signing.next_s:
             yield problem_row(

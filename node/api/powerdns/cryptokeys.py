@@ -1,4 +1,4 @@
-"""Keys of signed zones. A zone has one key that signs everything; its ID is the key tag."""
+"""Keys of signed zones. The ID of a key is its tag."""
 
 from typing import Annotated
 
@@ -8,16 +8,18 @@ from starlette.responses import Response
 from node.api.auth.authentication import require_scope
 from node.api.auth.confirmation import require_confirmation
 from node.api.context import ApiContext
-from node.api.http.http_types import Proposal, Request, json_response
+from node.api.http.http_types import Compute, Proposal, Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.request_body import read_model
 from node.api.powerdns.handlers import find_zone, no_content, powerdns_route
 from node.api.powerdns.rows import PowerDnsBody, Row
-from node.api.v1.dnssec import KEY_CHARACTERS_MAX, SignBody, export_key, sign, unsign
+from node.api.v1.dnssec import SignBody, export_key, sign, sign_with_keys, unsign
+from node.api.v1.imported_keys import KEY_CHARACTERS_MAX, KeyFile
 from node.api.v1.signed_zones import ds_texts
 from node.state.state import Accepted, State
-from node.zone.keys import MNEMONICS, ZoneKey
-from node.zone.name import Name
+from node.zone.key_algorithms import BY_NUMBER
+from node.zone.keys import ZoneKey
+from node.zone.name import Name, plain
 from node.zone.rrset import DNSKEY, rdata_to_text
 
 _ALGORITHMS = {
@@ -68,23 +70,24 @@ def get_cryptokey(context: ApiContext, request: Request) -> Response:
 
 
 @powerdns_route("POST", _KEYS, "records:write")
-def post_cryptokey(context: ApiContext, request: Request) -> Proposal:
+def post_cryptokey(context: ApiContext, request: Request) -> Proposal | Compute:
     """PowerDNS: Sign the zone with a new or an imported key."""
     zone = find_zone(context.state(), request).name
     body = read_model(CryptokeyBody, request)
+
+    def answer(state: State, _accepted: Accepted) -> Response:
+        return json_response(_row(state, zone, state.signing[zone].keys[-1]), status=201)
+
     if body.privatekey or body.content:  # a client that knows the key can sign after its token is revoked
         require_scope(request.identity, "cluster:admin")
+        imported = SignBody(keys=(KeyFile(private_key=body.privatekey or body.content),))
+        return Compute(lambda: Proposal(sign_with_keys(context, zone, imported)[0], answer))
     algorithm = _ALGORITHMS.get(str(body.algorithm).lower())
     if algorithm is None:
         raise Problem(
             "invalid", f"algorithm {str(body.algorithm)[:40]} is not supported", "ecdsa256 or ed25519"
         )
-    command = sign(context, zone, SignBody(algorithm=algorithm, private_key=body.privatekey or body.content))
-
-    def answer(state: State, _accepted: Accepted) -> Response:
-        return json_response(_row(state, zone, state.signing[zone].keys[-1]), status=201)
-
-    return Proposal(command, answer)
+    return Proposal(sign(context, zone, SignBody(algorithm=algorithm)), answer)
 
 
 @powerdns_route("PUT", _KEY, "records:write")
@@ -93,7 +96,7 @@ def put_cryptokey(context: ApiContext, request: Request) -> Response:
     state = context.state()
     _key(state, find_zone(state, request).name, request)
     if request.body and not read_model(CryptokeyState, request).active:
-        raise Problem("invalid", "the only key of a zone is always active", "delete it to stop signing")
+        raise Problem("invalid", "the keys of a zone are always active", "delete it to stop signing")
     return Response(status_code=204)
 
 
@@ -102,7 +105,10 @@ def delete_cryptokey(context: ApiContext, request: Request) -> Proposal:
     """PowerDNS: Stop signing the zone, when its DS is gone."""
     state = context.state()
     zone = find_zone(state, request).name
-    _key(state, zone, request)
+    if _key(state, zone, request) not in state.signing[zone].ksks:
+        raise Problem(
+            "invalid", "the ZSK signs the zone", f"to replace both keys: qdns dnssec roll {plain(zone)}"
+        )
     return Proposal(unsign(context, zone), no_content)
 
 
@@ -122,12 +128,12 @@ def _row(state: State, zone: Name, key: ZoneKey) -> Row:
     return {
         "type": "Cryptokey",
         "id": key.tag,
-        "keytype": "csk",
+        "keytype": state.signing[zone].role_of(key),
         "active": True,
-        "published": True,
-        "flags": 257,
-        "algorithm": MNEMONICS[key.algorithm],
-        "bits": 256,
+        "published": key in state.signing[zone].published_keys,
+        "flags": key.flags,
+        "algorithm": BY_NUMBER[key.algorithm].mnemonic,
+        "bits": key.bits,
         "dnskey": rdata_to_text(DNSKEY, key.dnskey),
         "ds": ds,
         "cds": ds,

@@ -1,5 +1,8 @@
 """/v1/dnssec and /v1/zones/{zone}/dnssec: signed zones, their keys and DS records."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
 from typing import Annotated
 
 from msgspec import Meta, Struct
@@ -9,39 +12,41 @@ from node.api.auth.authentication import require_scope
 from node.api.auth.confirmation import require_confirmation
 from node.api.context import ApiContext
 from node.api.http.field_types import doc
-from node.api.http.http_types import Parameter, Proposal, Request, Written, json_response
+from node.api.http.http_types import Compute, Parameter, Proposal, Request, Written, json_response
 from node.api.http.names import named_zone
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import list_page, read_flag
 from node.api.http.request_body import Body, read_model
 from node.api.http.routes import FLAG, Route
+from node.api.v1.imported_keys import KEY_FILES_MAX, KeyFile, choose_keys
 from node.api.v1.responses import write_response
-from node.api.v1.signed_zones import ALGORITHM_NAMES, SignedZone, replica_warnings, signing_row
+from node.api.v1.signed_zones import SignedZone, replica_warnings, signing_row
 from node.state.model.command_types import NoteDs, RollKey, SignZone, UnsignZone
 from node.state.state import Accepted, State, ZoneSigning
 from node.zone.check import iter_signing_findings
-from node.zone.keys import ALGORITHMS, BadKey, CannotSign, ZoneKey
+from node.zone.key_algorithms import RSA_ALGORITHMS
+from node.zone.keys import ALGORITHMS, CannotSign, Keyring, ZoneKey
 from node.zone.name import Name, plain
+from node.zone.rrset import NSEC3PARAM
 from node.zone.zone import sort_names
 
 DS_SEEN_TTL_S = 86_400
 """The TTL in seconds that is assumed for a DS that a person has confirmed."""
-KEY_CHARACTERS_MAX = 10_000
 _DNSSEC = "/v1/zones/{zone}/dnssec"
 _FORCE = Parameter("force", FLAG, "true: remove the signatures at once, although the parent zone has a DS")
 
 
 class SignBody(Body):
-    """How to sign a zone. Without ``private_key`` the node makes a new key."""
+    """How to sign a zone. Without ``keys`` the node makes a new key."""
 
-    nsec3: bool = False
+    nsec3: Annotated[bool, Meta(description="a zone that is signed elsewhere keeps its NSEC3 without this")] = (
+        False
+    )
     algorithm: Annotated[str, Meta(pattern="^(p256|ed25519)$", description="of a new key")] = "p256"
-    private_key: Annotated[
-        str, Meta(max_length=KEY_CHARACTERS_MAX, description="a key to import: BIND's K*.private, or PEM")
-    ] = ""
-    public_key: Annotated[
-        str, Meta(max_length=KEY_CHARACTERS_MAX, description="BIND's K*.key, to check the private key")
-    ] = ""
+    keys: Annotated[
+        tuple[KeyFile, ...],
+        Meta(max_length=KEY_FILES_MAX, description="keys to import: the KSK, and the ZSK if there is one"),
+    ] = ()
 
 
 class RollBody(Body):
@@ -50,6 +55,9 @@ class RollBody(Body):
     emergency: Annotated[
         bool, Meta(description="without waiting; resolvers refuse the zone until the DS is replaced")
     ] = False
+    algorithm: Annotated[
+        str, Meta(pattern="^(p256|ed25519|)$", description="change to this algorithm (RFC 6781 section 4.1.4)")
+    ] = ""
 
 
 class DsSeenBody(Body):
@@ -79,20 +87,30 @@ def get_dnssec(context: ApiContext, request: Request) -> Response:
 class ZoneSigned(Written):
     """Result of signing a zone."""
 
-    warnings: Annotated[list[str], doc("times in the SOA that do not suit a signed zone")]
+    warnings: Annotated[
+        list[str], doc("keys that are not imported, and times in the SOA that do not suit a signed zone")
+    ]
 
 
 @Route("PUT", _DNSSEC, "records:write", SignBody, returns=ZoneSigned)
-def put_dnssec(context: ApiContext, request: Request) -> Proposal:
-    """Sign a zone with a new key or an imported one."""
+def put_dnssec(context: ApiContext, request: Request) -> Proposal | Compute:
+    """Sign a zone with a new key or imported ones."""
     zone = named_zone(context.state(), request.values["zone"]).name
     body = read_model(SignBody, request)
-    if body.private_key:  # a client that knows the key can sign after its token is revoked
-        require_scope(request.identity, "cluster:admin")
+    if not body.keys:
+        return _signing_proposal(context, sign(context, zone, body), [])
+    require_scope(
+        request.identity, "cluster:admin"
+    )  # a client that knows a key can sign after its token is revoked
+    return Compute(lambda: _signing_proposal(context, *sign_with_keys(context, zone, body)))
+
+
+def _signing_proposal(context: ApiContext, command: SignZone, key_warnings: list[str]) -> Proposal:
+    zone = command.zone
 
     def answer(state: State, accepted: Accepted) -> Response:
         apex = state.zones[zone].nodes[zone].rrsets  # qdns zone check looks at all TTLs
-        warnings = [finding.text for finding in iter_signing_findings(apex, zone)]
+        warnings = key_warnings + [finding.text for finding in iter_signing_findings(apex, zone)]
         warnings += replica_warnings(context.cluster.status())
         if zone in state.signing and state.signing[zone].step == "signing":
             warnings.append(
@@ -100,14 +118,25 @@ def put_dnssec(context: ApiContext, request: Request) -> Proposal:
             )
         return write_response(state, accepted, ZoneSigned, warnings=warnings)
 
-    return Proposal(sign(context, zone, body), answer)
+    return Proposal(command, answer)
 
 
 def sign(context: ApiContext, zone: Name, body: SignBody) -> SignZone:
-    """Return the command to sign a zone. Raises ``Problem`` if a node of the cluster cannot sign."""
-    if body.private_key and zone in context.state().signing:  # without a key this takes ``unsign`` back
+    """Return the command to sign a zone with a new key. Raises ``Problem`` if a node of the cluster cannot sign."""
+    with _usable_keyring(context) as keyring:
+        return SignZone(zone, keyring.new_key(zone, ALGORITHMS[body.algorithm]), _now_s(context), body.nsec3)
+
+
+def sign_with_keys(context: ApiContext, zone: Name, body: SignBody) -> tuple[SignZone, list[str]]:
+    """Return the command to sign a zone with the keys of the body, and warnings. Slow for RSA; raises ``Problem``."""
+    state = context.state()
+    if zone in state.signing:
         raise Problem("conflict", f"{plain(zone)} is signed already", f"qdns dnssec status {plain(zone)}")
-    return SignZone(zone, _make_key(context, zone, body), _now_s(context), body.nsec3)
+    present = named_zone(state, plain(zone))
+    with _usable_keyring(context) as keyring:
+        ksk, zsk, warnings = choose_keys(keyring, present, body.keys)
+    nsec3 = body.nsec3 or (present.is_signed and present.get(zone, NSEC3PARAM) is not None)
+    return SignZone(zone, ksk, _now_s(context), nsec3, zsk), warnings
 
 
 @Route("DELETE", _DNSSEC, "records:write", query=(_FORCE,))
@@ -129,12 +158,31 @@ def unsign(context: ApiContext, zone: Name, *, force: bool = False) -> UnsignZon
 
 
 @Route("POST", f"{_DNSSEC}/roll", "records:write", RollBody)
-def post_roll(context: ApiContext, request: Request) -> Proposal:
+def post_roll(context: ApiContext, request: Request) -> Proposal | Compute:
     """Replace the key of a zone in steps, or at once."""
+    _, signing = _signed_zone(context.state(), request)
+    propose = partial(propose_roll, context, request)
+    return Compute(propose) if has_slow_roll(signing) else propose()
+
+
+def has_slow_roll(signing: ZoneSigning) -> bool:
+    """Return whether making the next key of a zone may take too long for the event loop."""
+    return signing.keys[-1].algorithm in RSA_ALGORITHMS
+
+
+def propose_roll(context: ApiContext, request: Request) -> Proposal:
+    """Make the new key for a request to replace the present one. Raises ``Problem``."""
     zone, signing = _signed_zone(context.state(), request)
     body = read_model(RollBody, request)
-    algorithm = ALGORITHM_NAMES[signing.keys[0].algorithm]
-    key = _make_key(context, zone, SignBody(algorithm=algorithm), needs_all=False)
+    algorithm = signing.keys[-1].algorithm
+    if body.algorithm:
+        if ALGORITHMS[body.algorithm] == algorithm and signing.step == "signed":
+            hint = f"to replace only the key: qdns dnssec roll {plain(zone)}"
+            raise Problem("conflict", f"{plain(zone)} has the algorithm {body.algorithm} already", hint)
+        algorithm = ALGORITHMS[body.algorithm]
+    with _usable_keyring(context, needs_all=False) as keyring:
+        # The new key signs everything, so it gets the size of the ZSK: that of the KSK would be slower.
+        key = keyring.new_key(zone, algorithm, signing.keys[0].bits)
     return Proposal(RollKey(zone, key, _now_s(context), body.emergency), write_response)
 
 
@@ -177,18 +225,15 @@ def get_keys(context: ApiContext, request: Request) -> Response:
     )
 
 
-def _make_key(context: ApiContext, zone: Name, body: SignBody, *, needs_all: bool = True) -> ZoneKey:
-    """Make a key or import the one of the body. Raises ``Problem``, also if another node could not use it."""
+@contextmanager
+def _usable_keyring(context: ApiContext, *, needs_all: bool = True) -> Iterator[Keyring]:
+    """Yield the keyring for new keys. Raises ``Problem`` if this node or another could not use them."""
     problem = context.cluster.signing_problem(needs_all=needs_all)
     if problem:
         hint = 'start all nodes with the same file: [encryption] secret = "file:secrets/encryption"'
         raise Problem("conflict", problem, hint)
     try:
-        if body.private_key:
-            return context.cluster.keyring.import_key(zone, body.private_key, body.public_key)
-        return context.cluster.keyring.new_key(zone, ALGORITHMS[body.algorithm])
-    except BadKey as error:
-        raise Problem("invalid", f"the key cannot sign {plain(zone)}: {error}") from None
+        yield context.cluster.keyring
     except CannotSign as error:
         raise Problem("conflict", f"this node cannot sign: {error}") from None
 

@@ -1,29 +1,32 @@
 """Signed zones as JSON rows."""
 
-from collections.abc import Mapping, Sequence
-from typing import Annotated, Final
+from collections.abc import Sequence
+from typing import Annotated, Literal
 
 import msgspec
 from msgspec import Struct
 
 from node.api.http.field_types import Index, Timestamp, doc
 from node.api.v1.rows import format_time
-from node.state.apply.signing import zone_for_ds
+from node.state.apply.signing import find_own_rrset, zone_for_ds
 from node.state.state import SigningStep, State, ZoneSigning
-from node.zone.keys import ALGORITHMS, ZoneKey
+from node.zone.key_algorithms import BY_NUMBER
+from node.zone.keys import ZoneKey, key_tag
 from node.zone.name import Name, plain
 from node.zone.rrset import CDS, DNSKEY, DS, rdata_to_text
 from node.zone.zone import Zone
 from raft.status import RaftStatus
-
-ALGORITHM_NAMES: Final[Mapping[int, str]] = {number: name for name, number in ALGORITHMS.items()}
 
 
 class DnssecKey(Struct):
     """A key of a signed zone."""
 
     tag: int
-    algorithm: Annotated[str, msgspec.Meta(extra_json_schema={"enum": list(ALGORITHMS)})]
+    algorithm: Annotated[
+        str, msgspec.Meta(extra_json_schema={"enum": [algorithm.name for algorithm in BY_NUMBER.values()]})
+    ]
+    bits: int
+    role: Annotated[Literal["csk", "ksk", "zsk"], doc("csk signs everything; ksk and zsk are an imported pair")]
     dnskey: str
 
 
@@ -37,6 +40,7 @@ class SignedZone(Struct):
     next_at: Annotated[Timestamp, doc("earliest time of the next step")]
     nsec3: bool
     keys: Annotated[list[DnssecKey], doc("during a roll-over the new one, too")]
+    other_keys: Annotated[list[int], doc("tags of the DNSKEY records of other servers")]
     ds: Annotated[list[str], doc("DS records that the parent zone should have")]
     ds_seen: Annotated[list[int], doc("key tags of the DS records that it has")]
     ds_seen_at: Timestamp
@@ -47,7 +51,7 @@ class SignedZone(Struct):
 
 def signing_row(state: State, zone: Name, warnings: Sequence[str] = ()) -> SignedZone:
     """Show how a zone is signed."""
-    signing = state.signing[zone]
+    signing, others = state.signing[zone], find_own_rrset(state, state.zones[zone], zone, DNSKEY)
     return SignedZone(
         zone=plain(zone),
         step=signing.step,
@@ -55,7 +59,8 @@ def signing_row(state: State, zone: Name, warnings: Sequence[str] = ()) -> Signe
         since_at=format_time(signing.since_s * 1000),
         next_at=format_time(signing.next_s * 1000),
         nsec3=signing.nsec3,
-        keys=[_key_row(key) for key in signing.keys],
+        keys=[_key_row(signing, key) for key in signing.keys],
+        other_keys=[key_tag(dnskey) for dnskey in others.rdatas] if others else [],
         ds=ds_texts(state, zone),
         ds_seen=list(signing.ds_tags),
         ds_seen_at=format_time(signing.ds_s * 1000),
@@ -93,9 +98,14 @@ def _describe(state: State, zone: Zone) -> str:
     return describe_step(signing)
 
 
-def _key_row(key: ZoneKey) -> DnssecKey:
-    name = ALGORITHM_NAMES[key.algorithm]
-    return DnssecKey(tag=key.tag, algorithm=name, dnskey=rdata_to_text(DNSKEY, key.dnskey))
+def _key_row(signing: ZoneSigning, key: ZoneKey) -> DnssecKey:
+    return DnssecKey(
+        tag=key.tag,
+        algorithm=BY_NUMBER[key.algorithm].name,
+        bits=key.bits,
+        role=signing.role_of(key),
+        dnskey=rdata_to_text(DNSKEY, key.dnskey),
+    )
 
 
 def ds_texts(state: State, zone: Name) -> list[str]:
@@ -114,6 +124,22 @@ def ds_texts(state: State, zone: Name) -> list[str]:
     return [rdata_to_text(DS, rdata) for rdata in rdatas if any(rdata)]
 
 
+_KEY_STEPS = {
+    "publish": "resolvers learn it",
+    "replace-ds": "resolvers forget the old DS",
+    "resign": "it signs the zone",
+    "retire": "resolvers forget the old key",
+}
+_ALGORITHM_STEPS = {
+    "add-signatures": "the new key signs the zone, too",
+    "spread-signatures": "resolvers learn the new signatures",
+    "publish": "resolvers learn the new key",
+    "replace-ds": "resolvers forget the old DS",
+    "withdraw-key": "resolvers forget the old key",
+    "resign": "the nodes remove the old signatures",
+}
+
+
 def describe_step(signing: ZoneSigning) -> str:
     """Say what happens now and what a person has to do."""
     match signing.step:
@@ -125,19 +151,18 @@ def describe_step(signing: ZoneSigning) -> str:
             return "signed, but resolvers verify it only when the parent zone has the DS"
         case "signed":
             return "signed, and the parent zone has the DS"
-        case "publish":
-            return "new key, step 1 of 4: resolvers learn it"
-        case "replace-ds" if not signing.next_s:
-            return "new key, step 2 of 4: replace the DS of the parent zone"
-        case "replace-ds":
-            return "new key, step 2 of 4: resolvers forget the old DS"
-        case "resign":
-            return "new key, step 3 of 4: it signs the zone"
-        case "retire":
-            return "new key, step 4 of 4: resolvers forget the old key"
         case "withdraw-ds" if not signing.next_s:
             return "remove the DS of the parent zone; the signatures stay until then"
         case "withdraw-ds":
             return "resolvers forget the DS; then the signatures are removed"
         case "unsign":
             return "the nodes are removing the signatures"
+        case _:
+            return _describe_roll_step(signing)
+
+
+def _describe_roll_step(signing: ZoneSigning) -> str:
+    what, texts = ("algorithm", _ALGORITHM_STEPS) if signing.changes_algorithm else ("key", _KEY_STEPS)
+    is_waiting = signing.step == "replace-ds" and not signing.next_s
+    text = "replace the DS of the parent zone" if is_waiting else texts[signing.step]
+    return f"new {what}, step {list(texts).index(signing.step) + 1} of {len(texts)}: {text}"

@@ -32,6 +32,7 @@ from node.api.http.problem_details import Problem, invalid_body, refusal_problem
 from node.api.http.query_params import read_flag
 from node.api.http.routes import FLAG, Route
 from node.api.v1.bulk import try_commands
+from node.api.v1.imported_keys import without_signatures
 from node.health.selection import SERVICE_TYPES
 from node.state.apply.quotas import find_excess, limits_of, zone_size
 from node.state.apply.signing import find_own_rrset, is_kept, own_rrsets
@@ -41,7 +42,16 @@ from node.state.model.command import ChangeZone, Command, CommitImport, PutZone,
 from node.state.model.command_types import Change, DeleteRRset, PutRRset
 from node.state.model.token_scopes import Need, includes_in_zone
 from node.state.shares import client_of
-from node.state.state import Accepted, Refused, State, is_alias, is_served, is_service, is_signed_elsewhere
+from node.state.state import (
+    Accepted,
+    Refused,
+    State,
+    ZoneSigning,
+    is_alias,
+    is_served,
+    is_service,
+    is_signed_elsewhere,
+)
 from node.zone.check import FINDINGS_MAX, check_zone, iter_signing_findings
 from node.zone.diff import RRsetDifference, iter_diff_lines, zone_differences
 from node.zone.lease import SUBTREE, LeaseKey
@@ -49,7 +59,6 @@ from node.zone.name import Name, iter_ancestors, plain
 from node.zone.rrset import AAAA, ALIAS, GENERATED_TYPES, RRSIG, SOA, A, RRset, served_rrset, type_to_text
 from node.zone.serial import is_newer
 from node.zone.signatures import Finding
-from node.zone.signer import SIGNING_TYPES
 from node.zone.zone import Replacement, Zone, free_gradually, with_served_rrsets
 from node.zone.zone_file import DROPPED_HINT, BadZoneFile, ZoneFileContents, iter_lines, open_text, parse
 from node.zone.zone_file_outline import HEADER_CHARACTERS, find_cloudflare_zone
@@ -68,8 +77,6 @@ TRIED_CHANGES_MAX = 100_000
 """A preview runs an import of up to this number of RRsets on a copy of the State. Freeing a larger copy would stop all threads."""
 
 _UNTRIED = f"warning: more than {TRIED_CHANGES_MAX} RRsets change, too many to try in advance; the import may still be refused"
-
-_SIGNED_HERE = "warning: the file's signatures and keys are left out: this cluster signs the zone"
 
 
 class ImportReport(Struct):
@@ -108,10 +115,8 @@ class ImportPlan:
     differences: list[RRsetDifference]
     records: int
     findings: tuple[str, ...]
-    is_hashed: bool = False
-    """The cluster signs the zone with NSEC3."""
-    is_signed: bool = False
-    """The cluster signs the zone."""
+    signing: ZoneSigning | None = None
+    """How the cluster signs the zone."""
     shadowed: tuple[RRset, ...] = ()
     """The RRsets of the file that are left out, because services have their names."""
 
@@ -152,7 +157,7 @@ class ImportPlan:
     def _weight(self, difference: RRsetDifference) -> int:
         """Return the ``change_weight`` of the larger version: to remove records is work, too."""
         return max(
-            change_weight(PutRRset(rrset), self.zone, is_signed=self.is_signed, is_hashed=self.is_hashed)
+            change_weight(PutRRset(rrset), self.zone, self.signing)
             for rrset in (difference.before, difference.after)
             if rrset is not None
         )
@@ -166,8 +171,7 @@ class ImportPlan:
             changes,
             self.base_serial,
             self.create,
-            is_hashed=self.is_hashed,
-            is_signed=self.is_signed,
+            self.signing,
         )
 
     def commit(self, import_id: str, parts: int) -> CommitImport:
@@ -230,19 +234,13 @@ def plan_file(
     if not contents.rrsets:
         raise Problem("invalid", "there is no record in the file")
     rrsets = contents.rrsets
+    key_warnings: list[str] = []
     if apex in state.signing:
-        rrsets = _without_signatures(rrsets)
+        rrsets, key_warnings = without_signatures(state, apex, rrsets)
     _require_quota(state, apex, sum(len(rrset.rdatas) for rrset in rrsets if rrset.type not in GENERATED_TYPES))
     findings = _findings(contents, rrsets, apex, is_signed_here=apex in state.signing, shows_lines=shows_lines)
     free_gradually(contents.places, _pause)
-    return _plan(state, apex, rrsets, findings)
-
-
-def _without_signatures(rrsets: tuple[RRset, ...]) -> tuple[RRset, ...]:
-    """Return the RRsets of a file for a zone that the cluster signs, without what another signer made."""
-    if not any(rrset.type == RRSIG for rrset in rrsets):
-        return rrsets
-    return tuple(rrset for rrset in rrsets if rrset.type not in SIGNING_TYPES)
+    return _plan(state, apex, rrsets, (*key_warnings, *findings))
 
 
 def _findings(
@@ -255,8 +253,6 @@ def _findings(
 ) -> tuple[str, ...]:
     """Return the warnings of the parser, then the problems of the zone."""
     texts = [f"warning: {warning}" for warning in contents.warnings]
-    if rrsets is not contents.rrsets:
-        texts.append(_SIGNED_HERE)
     now_s = int(time.time())
     checked = check_zone(rrsets, apex, _pause, now_s=now_s, signatures_max=SIGNATURES_MAX)
     if (apex, SOA) not in contents.places:  # unlike for a check of the file, this is no error
@@ -289,7 +285,6 @@ def _plan(state: State, apex: Name, rrsets: tuple[RRset, ...], findings: tuple[s
     findings = (*map(describe_shadowed, shadowed[:FINDINGS_SHOWN_MAX]), *findings)
     records = sum(len(rrset.rdatas) for rrset in rrsets)
     base_serial = None if zone is None else zone.serial
-    is_hashed = apex in state.signing and state.signing[apex].nsec3
     return ImportPlan(
         apex,
         create,
@@ -298,8 +293,7 @@ def _plan(state: State, apex: Name, rrsets: tuple[RRset, ...], findings: tuple[s
         differences,
         records,
         findings,
-        is_hashed,
-        apex in state.signing,
+        state.signing.get(apex),
         shadowed,
     )
 

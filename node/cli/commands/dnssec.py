@@ -106,7 +106,11 @@ def _show(row: Json, out: Printer) -> None:
     out.heading(f"{row['zone']}   {row['text']}")
     out.fields(
         (
-            *(("key", f"{key['tag']}   {key['algorithm']}") for key in row["keys"]),
+            *(
+                ("key", f"{key['tag']}   {key['algorithm']}, {key['bits']} bits, {key['role'].upper()}")
+                for key in row["keys"]
+            ),
+            *(("other key", f"{tag}   of another server") for tag in row["other_keys"]),
             ("denial", "NSEC3" if row["nsec3"] else "NSEC"),
             ("next step", row["next_at"] and f"{until(row['next_at'])}, at {row['next_at'][:16]}Z"),
             *(("wanted DS", text) for text in row["ds"]),
@@ -180,10 +184,19 @@ _EMERGENCY = (
 @click.option(
     "--emergency", is_flag=True, help="Replace a stolen key at once; the zone fails until the DS changes."
 )
+@click.option(
+    "--algorithm",
+    type=click.Choice(["p256", "ed25519"]),
+    is_flag=False,
+    flag_value="p256",
+    help="Change to this algorithm; alone: p256.",
+)
 @yes_option
 @reason_option
 @client_options
-def roll_key(session: Session, zone: str, emergency: bool, yes: bool, reason: str) -> None:
+def roll_key(
+    session: Session, zone: str, emergency: bool, algorithm: str | None, yes: bool, reason: str
+) -> None:
     """Replace the key of a zone.
 
     This takes days and needs one action: replace the DS at the registrar when qdns dnssec status asks for it.
@@ -191,7 +204,10 @@ def roll_key(session: Session, zone: str, emergency: bool, yes: bool, reason: st
     if emergency:
         click.echo(f"warning: {_EMERGENCY}", err=True)
         confirm("replace the key of", zone, yes=yes)
-    reply = session.client.write("POST", f"{_path(zone)}/roll", {"emergency": emergency}, reason=reason)
+    body: Json = {"emergency": emergency}
+    if algorithm:
+        body["algorithm"] = algorithm
+    reply = session.client.write("POST", f"{_path(zone)}/roll", body, reason=reason)
     report(session.out, "started", f"new key of {zone}", reply)
     _show_next(session, f"qdns dnssec status {zone}")
 
@@ -225,28 +241,31 @@ def unsign_zone(session: Session, zone: str, force: bool, yes: bool, reason: str
 @reason_option
 @client_options
 def import_key(session: Session, zone: str, files: tuple[Path, ...], nsec3: bool, reason: str) -> None:
-    """Sign a zone with an existing key.
+    """Sign a zone with existing keys.
 
-    FILE is BIND's K*.private, with K*.key beside it, or a private key in PEM.
+    FILE is BIND's K*.private, the output of pdnsutil export-zone-key, or a PEM file of Knot DNS. Give the KSK, and the
+    ZSK if the zone has one. A signed zone keeps its NSEC or NSEC3 settings.
     """
     # Either of BIND's two files may be given. The other one is then taken from beside it.
-    public = [path for path in files if path.suffix == _PUBLIC_SUFFIX]
-    private = [path for path in files if path not in public] or [public[0].with_suffix(_PRIVATE_SUFFIX)]
-    if len(private) > 1 or len(public) > 1:
-        raise usage(
-            "the nodes sign a zone with one key",
-            "with a KSK and a ZSK: import the KSK",
+    paths = dict.fromkeys(path.with_suffix(_PRIVATE_SUFFIX) if _is_public(path) else path for path in files)
+    keys = []
+    for path in paths:
+        private_key, beside = _read_key(path), path.with_suffix(_PUBLIC_SUFFIX)
+        has_public = path.suffix == _PRIVATE_SUFFIX and beside.exists()
+        keys.append(
+            {
+                "name": path.name,
+                "private_key": private_key,
+                "public_key": _read_key(beside) if has_public else "",
+            }
         )
-    beside = private[0].with_suffix(_PUBLIC_SUFFIX)
-    if not public and private[0].suffix == _PRIVATE_SUFFIX and beside.exists():
-        public = [beside]
-    body = {
-        "private_key": _read_key(private[0]),
-        "public_key": _read_key(public[0]) if public else "",
-        "nsec3": nsec3,
-    }
-    reply = session.client.write("PUT", _path(zone), body, reason=reason)
-    _report_signed(session, f"zone {zone} with {private[0].name}", reply)
+    reply = session.client.write("PUT", _path(zone), {"keys": keys, "nsec3": nsec3}, reason=reason)
+    _report_signed(session, f"zone {zone} with {', '.join(path.name for path in paths)}", reply)
+
+
+def _is_public(path: Path) -> bool:
+    """Return whether this is BIND's K*.key. People also give this suffix to the private keys of other servers."""
+    return path.suffix == _PUBLIC_SUFFIX and "DNSKEY" in _read_key(path)
 
 
 def _read_key(path: Path) -> str:

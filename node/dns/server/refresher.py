@@ -273,7 +273,7 @@ class Refresher:
             )
             self._rates.count(state, _client_of(secondary), 1, time.monotonic())
             return
-        parts = stage_changes(import_id, name, changes, result.if_serial, None, is_hashed=False)
+        parts = stage_changes(import_id, name, changes, result.if_serial, None, signing=None)
         next_parts = await asyncio.to_thread(list, islice(parts, 2))
         # A single part fits into the entry that finishes the refresh. More are staged first, so that the zone
         # still changes in one step.

@@ -346,7 +346,8 @@ def _refresh_services(draft: Draft, fqdns: set[Name]) -> set[Name]:
         refresh_hosts(draft, fqdn)
         new = draft.state.services[fqdn]
         if new.published_index == draft.index:
-            write_steps += _SIGNED_WRITE_STEPS if new.service.zone in draft.state.signing else _WRITE_STEPS
+            signing = draft.state.signing.get(new.service.zone)
+            write_steps += _WRITE_STEPS if signing is None else _SIGNED_WRITE_STEPS * signing.name_weight
         if new.published_index == draft.index or _shares_answers(new) or _shares_answers(old):
             draft.refresh_hints(new.service.zone, fqdn)
             write_steps += _HINT_STEPS * count_followers(draft.state, fqdn)

@@ -339,7 +339,9 @@ def _expiry_weight(draft: Draft, zone: Name, rrset: RRset | None) -> int:
     steps = 4 * comparison_steps(rrset.type, rrset.rdatas) + 2 * len(rrset.rdatas) + 2 * len(rrset.name)
     signing = draft.state.signing.get(zone)
     if signing is not None and rrset.type not in GENERATED_TYPES:
-        steps += _SIGNED_NAME_STEPS * signed_names(rrset.name, zone, is_hashed=signing.nsec3)
+        steps += (
+            _SIGNED_NAME_STEPS * signing.name_weight * signed_names(rrset.name, zone, is_hashed=signing.nsec3)
+        )
     return 1 + steps // _RRSET_STEPS
 
 

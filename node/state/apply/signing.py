@@ -7,6 +7,7 @@ A zone goes through these steps (``ZoneSigning.step``):
 
 - to sign it: signing, signed
 - to replace its key: publish, replace-ds, resign, retire, signed
+- to replace its algorithm: add-signatures, spread-signatures, publish, replace-ds, withdraw-key, resign, signed
 - to stop signing it: withdraw-ds, unsign
 
 Resolvers cache the DNSKEY records, the DS and the signatures separately, so they may combine an old one with a new one.
@@ -19,6 +20,9 @@ Example: key 2 replaces key 1, and the TTLs of the DS and of the longest record 
 2. replace-ds: the CDS names key 2. One day after the leader saw the new DS, no cache has the old one.
 3. resign: key 2 signs all names, which takes as long as the leader needs.
 4. retire: after one day and ``SLACK_S``, no cache has a signature that needs key 1, and its DNSKEY goes.
+
+Strict resolvers want a signature for each algorithm of the DNSKEY records. So a key of another algorithm signs the zone
+before it is published, and the old key still signs after its DNSKEY has gone (RFC 6781 section 4.1.4).
 """
 
 import re
@@ -46,7 +50,8 @@ from node.state.state import (
     parent_zone,
 )
 from node.zone.budget import charge, scan
-from node.zone.keys import BadKey, ZoneKey, key_problem
+from node.zone.key_algorithms import RSASHA1, BadKey
+from node.zone.keys import KSK_FLAGS, ZoneKey, key_problem, key_tag
 from node.zone.name import Name, is_within, to_text
 from node.zone.rrset import (
     AAAA,
@@ -56,6 +61,7 @@ from node.zone.rrset import (
     DS,
     GENERATED_TYPES,
     NS,
+    NSEC3,
     NSEC3PARAM,
     RRSIG,
     A,
@@ -63,11 +69,12 @@ from node.zone.rrset import (
     make_rrset,
 )
 from node.zone.signer import (
+    RECOMMENDED_NSEC3,
     RENEWAL_S,
     SIGNATURES_PER_NAME,
     SPREAD_S,
     VALIDITY_S,
-    Signer,
+    Nsec3Settings,
     covering_steps,
     has_signed,
     hashed_owner,
@@ -76,7 +83,10 @@ from node.zone.signer import (
 from node.zone.zone import Replacement, Zone
 
 SIGNED_NAMES_MAX = 100
-"""Maximum names that one entry signs: about 200 signatures, in 10 ms. No heartbeats are sent meanwhile."""
+"""Maximum names that one entry signs: about 200 signatures, in 10 ms. No heartbeats are sent meanwhile.
+
+With slow keys a name counts as several (``ZoneSigning.name_weight``).
+"""
 DELEGATIONS_MAX = 100
 """Maximum number of delegations to zones of the cluster that are added when the zone above is signed."""
 _KEY_STEPS = 1_000
@@ -88,9 +98,19 @@ SLACK_S = 3600
 DS_TTL_MAX = 7 * 86_400
 UNSIGNED_S_MAX = 86_400
 """Resolvers forget unsigned answers after the longest TTL of the zone. Most keep nothing for more than a day."""
-PASS_STEPS = ("signing", "resign", "unsign")
+PASS_STEPS = ("signing", "add-signatures", "resign", "unsign")
 """The steps that end when the leader has gone through all names."""
-_ROLL_STEPS = ("publish", "replace-ds", "resign", "retire")
+_ROLL_STEPS = (
+    "add-signatures",
+    "spread-signatures",
+    "publish",
+    "replace-ds",
+    "withdraw-key",
+    "resign",
+    "retire",
+)
+_BOTH_ALGORITHMS_STEPS = ("publish", "replace-ds", "withdraw-ds", "unsign")
+"""Steps of an algorithm roll-over from which signing can stop: "withdraw-ds" needs both keys with all signatures."""
 
 
 def own_rrset(state: State, zone: Name, rrset: RRset) -> RRset | None:
@@ -168,14 +188,17 @@ def sign_zone(draft: Draft, command: SignZone) -> Result:
     if error:
         return error
     signing = ZoneSigning(
-        keys=(command.key,),
+        keys=_keys_of(command),
+        has_zsk=command.zsk is not None,
+        is_imported=zone.is_signed,
+        nsec3_settings=_present_nsec3(zone) or RECOMMENDED_NSEC3,
         nsec3=command.nsec3,
         time_s=command.now_s,
         step="signing",
         since_s=command.now_s,
         index=draft.index,
     )
-    if _is_small(zone):
+    if _is_small(zone, signing):
         # A zone that was signed elsewhere left no unsigned answers in caches, so its DS need not wait.
         longest_ttl = 0 if zone.is_signed else max(rrset.ttl for rrset in zone.iter_rrsets())
         signing = _with_first_signatures(signing, longest_ttl)
@@ -186,6 +209,10 @@ def sign_zone(draft: Draft, command: SignZone) -> Result:
     for child in missing:
         draft.delegate(draft.state.zones[child])
     return draft.accepted(draft.state.zones[zone.name].serial)
+
+
+def _keys_of(command: SignZone) -> tuple[ZoneKey, ...]:
+    return (command.key,) if command.zsk is None else (command.zsk, command.key)
 
 
 def _undelegated_zones(state: State, zone: Zone) -> list[Name]:
@@ -218,10 +245,15 @@ def refuse_undelegated(draft: Draft) -> Refused | None:
 
 
 def _signing_refusal(draft: Draft, zone: Zone, command: SignZone) -> Refused | None:
-    error = _key_refusal(draft, zone.name, command.key)
-    if error:
-        return error
-    text = to_text(zone.name)
+    for key in _keys_of(command):
+        if error := _key_refusal(draft, zone.name, key):
+            return error
+    text, zsk = to_text(zone.name), command.zsk
+    if zsk is not None and (zsk.algorithm != command.key.algorithm or zsk.tag == command.key.tag):
+        detail = "the ZSK needs the algorithm of the KSK, and another tag"
+        return draft.refused("invalid", detail, "import only the KSK, which then signs everything")
+    if command.nsec3 and command.key.algorithm == RSASHA1:
+        return draft.refused("invalid", "a key of the algorithm RSASHA1 cannot be used with NSEC3 (RFC 5155)")
     if command.nsec3 and hashed_owner(zone.name, zone.name, 0, b"") is None:
         return draft.refused("invalid", f"{text} is too long a name for NSEC3; use NSEC")
     leased = [key for key in scan(draft.state.leases) if key.zone == zone.name and key.type in UNLEASABLE_TYPES]
@@ -253,7 +285,7 @@ def _with_first_signatures(signing: ZoneSigning, longest_ttl: int) -> ZoneSignin
 def _take_back_unsign(draft: Draft, signing: ZoneSigning, command: SignZone) -> Result:
     """Go on with the present keys: the DS may still name any of them."""
     signing = advanced(signing, command.now_s)
-    if len(signing.keys) > 1:
+    if len(signing.ksks) > 1:
         _enter(draft, command.zone, signing, "publish", KEY_TTL + SLACK_S)
     else:
         _enter(draft, command.zone, signing, "signing")  # it may have been unfinished
@@ -261,9 +293,9 @@ def _take_back_unsign(draft: Draft, signing: ZoneSigning, command: SignZone) -> 
 
 
 def _key_refusal(draft: Draft, zone: Name, key: ZoneKey) -> Refused | None:
-    charge(_KEY_STEPS)
     problem = key_problem(key)
     if problem is None:
+        charge(max(_KEY_STEPS, 3 * key.signature_steps))
         try:
             draft.keyring.signer(zone, key)
         except BadKey as error:
@@ -275,28 +307,53 @@ def _adoption_problem(draft: Draft, zone: Zone, command: SignZone) -> Refused | 
     """Refuse a zone that was signed elsewhere, unless it has the key and the same kind of denial of existence."""
     text = to_text(zone.name)
     keys = zone.get(zone.name, DNSKEY)
-    if keys is None or command.key.dnskey not in keys.rdatas:
+    dnskeys = () if keys is None else keys.rdatas
+    ksk_tags = [str(key_tag(dnskey)) for dnskey in scan(dnskeys, 5) if int.from_bytes(dnskey[:2]) == KSK_FLAGS]
+    wanted = (
+        f"the file of its KSK, which has the tag {' or '.join(ksk_tags[:4])}"
+        if ksk_tags
+        else "the file of its key"
+    )
+    hint = f"give qdns dnssec import {wanted}; without that file, remove the DS and import the zone without signatures"
+    if keys is None or any(key.dnskey not in dnskeys for key in _keys_of(command)):
+        detail = f"{text} is signed elsewhere, and its DNSKEY records do not have this key"
+        return draft.refused("conflict", detail, hint)
+    # BIND signs the DNSKEY records with the ZSK, too, but the DS does not name that key.
+    if ksk_tags and command.key.flags != KSK_FLAGS:
         return draft.refused(
-            "conflict",
-            f"{text} is signed elsewhere, and its DNSKEY records do not have this key",
-            f"qdns dnssec import {text} FILE, or import the zone without signatures",
+            "conflict", f"the key {command.key.tag} is a ZSK, which the DS does not name", hint
         )
     # Anybody can publish a DNSKEY. Without this check the cluster would sign a stranger's key.
     if not has_signed(command.key, keys, zone.get(zone.name, RRSIG)):
-        return draft.refused(
-            "conflict", f"this key has not signed the DNSKEY records of {text}", "import the KSK of the zone"
-        )
-    parameters = zone.get(zone.name, NSEC3PARAM)
-    if parameters is not None and read_parameters(parameters) != (0, b""):
-        return draft.refused(
-            "conflict",
-            f"{text} has NSEC3 with a salt or iterations; use neither (RFC 9276)",
-            "sign it again there",
-        )
-    if (parameters is not None) != command.nsec3:
-        present = "NSEC" if parameters is None else "NSEC3"
-        return draft.refused("conflict", f"{text} has {present} records now; keep them, and change that later")
+        return draft.refused("conflict", f"this key has not signed the DNSKEY records of {text}", hint)
+    again = "let the old server finish that change, then import the zone again"
+    if any(dnskey[3] != command.key.algorithm for dnskey in dnskeys):
+        return draft.refused("conflict", f"{text} has keys of several algorithms, as in a roll-over", again)
+    is_hashed = zone.get(zone.name, NSEC3PARAM) is not None
+    if (is_hashed and (zone.nsec_owners or _present_nsec3(zone) is None)) or (
+        zone.nsec3_owners and not is_hashed
+    ):
+        detail = f"{text} does not have exactly one NSEC or NSEC3 chain, as during a change of its settings"
+        return draft.refused("conflict", detail, again)
+    if is_hashed != command.nsec3:
+        present, option = ("NSEC3", "with") if is_hashed else ("NSEC", "without")
+        detail = f"{text} has {present} records, and keeps them"
+        return draft.refused("conflict", detail, f"import the key {option} --nsec3")
     return None
+
+
+def _present_nsec3(zone: Zone) -> Nsec3Settings | None:
+    """Return the settings of the NSEC3 chain that another signer made; None unless the apex has exactly one."""
+    rrset = zone.get(zone.name, NSEC3PARAM)
+    parameters = read_parameters(rrset)
+    if rrset is None or parameters is None or len(rrset.rdatas) > 1:
+        return None
+    owner = hashed_owner(zone.name, zone.name, *parameters)
+    denial = None if owner is None else zone.get(owner, NSEC3)
+    if denial is None:
+        return None
+    # The flag must stay: without it, a new record would deny the delegations that the chain leaves out.
+    return Nsec3Settings(*parameters, opt_out=bool(denial.rdatas[0][1] & 1))
 
 
 @applies(RollKey)
@@ -313,8 +370,8 @@ def roll_key(draft: Draft, command: RollKey) -> Result:
             "conflict", f"{text} is in the step {signing.step}; wait for its end", f"qdns dnssec status {text}"
         )
     error = _key_refusal(draft, command.zone, command.key)
-    if error is None and command.key.algorithm != signing.keys[0].algorithm:
-        error = draft.refused("conflict", "the new key needs the algorithm of the present one")
+    if error is None and signing.nsec3 and command.key.algorithm == RSASHA1:
+        error = draft.refused("invalid", "a key of the algorithm RSASHA1 cannot be used with NSEC3 (RFC 5155)")
     if error is None and command.key.tag in [key.tag for key in signing.keys]:
         error = draft.refused("conflict", "a present key has the same tag; take another new key")
     if error:
@@ -326,11 +383,16 @@ def roll_key(draft: Draft, command: RollKey) -> Result:
     )
     if command.emergency:
         _enter(draft, command.zone, signing, "resign")
+    elif signing.changes_algorithm:
+        _enter(draft, command.zone, signing, "add-signatures")
     else:
-        # Caches must have the new DNSKEY before a DS names it. The wait for the first DS may still be running, too.
-        wait_s = max(KEY_TTL + SLACK_S, signing.ds_from_s - signing.time_s)
-        _enter(draft, command.zone, signing, "publish", wait_s)
+        _enter(draft, command.zone, signing, "publish", _publishing_s(signing))
     return draft.accepted()
+
+
+def _publishing_s(signing: ZoneSigning) -> int:
+    """Return the seconds until a DS may name a new DNSKEY. The wait for the first DS may still be running, too."""
+    return max(KEY_TTL + SLACK_S, signing.ds_from_s - signing.time_s)
 
 
 @applies(UnsignZone)
@@ -340,6 +402,11 @@ def unsign_zone(draft: Draft, command: UnsignZone) -> Result:
     if signing is None:
         return _refuse_unsigned(draft, command.zone)
     signing = advanced(signing, command.now_s)
+    has_two_algorithms = len({key.algorithm for key in signing.keys}) > 1
+    if has_two_algorithms and not command.force and signing.step not in _BOTH_ALGORITHMS_STEPS:
+        text = to_text(command.zone)
+        detail = f"{text} is changing its algorithm; wait for the end of the step {signing.step}"
+        return draft.refused("conflict", detail, f"qdns dnssec status {text}")
     if command.force:
         _enter(draft, command.zone, signing, "unsign")
     elif signing.step not in ("withdraw-ds", "unsign"):
@@ -353,7 +420,7 @@ def note_ds(draft: Draft, command: NoteDs) -> Result:
     signing = draft.state.signing.get(command.zone)
     if signing is None:
         return _refuse_unsigned(draft, command.zone)
-    tags = {key.tag for key in signing.keys}
+    tags = {key.tag for key in signing.ksks}
     for tag in command.tags:
         if tag not in tags:
             present_tags = ", ".join(map(str, sorted(tags)))
@@ -364,6 +431,8 @@ def note_ds(draft: Draft, command: NoteDs) -> Result:
     next_s = signing.next_s
     if signing.step in ("replace-ds", "withdraw-ds"):
         is_replaced = signing.step == "replace-ds" and signing.ds_key.tag in command.tags
+        if signing.changes_algorithm and len(set(command.tags)) > 1:
+            is_replaced = False  # strict resolvers need a key for each algorithm of the DS records
         is_done = is_replaced or not command.tags
         # A resolver may have fetched the former DS just before it changed, so the wait is the longer of both TTLs.
         # Seeing the same change again does not restart the wait; seeing the former DS again cancels it.
@@ -388,7 +457,7 @@ def note_ds(draft: Draft, command: NoteDs) -> Result:
         else:
             draft.add_event("dnssec.ds_missing", text, "the parent zone has no DS for this zone", zone=text)
     is_old = bool(after.ds_tags) and after.ds_key.tag not in after.ds_tags
-    if is_old and after.step in ("resign", "retire") and not after.emergency:
+    if is_old and after.step in ("withdraw-key", "resign", "retire") and not after.emergency:
         _enter(draft, command.zone, after, "replace-ds")  # the old DS is back, so the old key must stay
     return draft.accepted()
 
@@ -399,11 +468,12 @@ def keep_signatures(draft: Draft, command: KeepSignatures) -> Result:
     signing, zone = draft.state.signing.get(command.zone), draft.state.zones.get(command.zone)
     if signing is None or zone is None:
         return _refuse_unsigned(draft, command.zone)
-    if len(command.names) > SIGNED_NAMES_MAX:
-        return draft.refused("invalid", f"one entry signs at most {SIGNED_NAMES_MAX} names")
     # The leader prepared this command for one step. An operator may have started another step since.
     if command.index != signing.index:
         return draft.refused("conflict", f"{to_text(command.zone)} is in the step {signing.step} meanwhile")
+    names_max = -(-SIGNED_NAMES_MAX // signing.name_weight)
+    if len(command.names) > names_max:
+        return draft.refused("invalid", f"one entry signs at most {names_max} names")
     if signing.is_ahead_of(command.now_s):
         _set_time_back(draft, zone, signing, command.now_s)
         return draft.accepted()
@@ -434,7 +504,7 @@ def keep_signatures(draft: Draft, command: KeepSignatures) -> Result:
 def _set_time_back(draft: Draft, zone: Zone, signing: ZoneSigning, now_s: int) -> None:
     """Sign a small zone, or the apex of a large one, at an earlier time. The leader then goes through all names."""
     draft.update(signing=draft.state.signing.set(zone.name, set_back(signing, now_s, draft.index)))
-    draft.change_zone(zone, [], renewed=_first_names(zone))
+    draft.change_zone(zone, [], renewed=_first_names(zone, signing))
     text = to_text(zone.name)
     sentence = f"the clock went back from {_date(signing.time_s)} to {_date(now_s)}; signatures from the future are replaced"
     draft.add_event("dnssec.time_set_back", text, sentence, zone=text)
@@ -456,15 +526,25 @@ def _following_step(signing: ZoneSigning, command: KeepSignatures) -> tuple[Sign
     If the step itself is None, the cluster stops signing the zone.
     """
     if command.complete and signing.step in PASS_STEPS:
+        if signing.step == "add-signatures":
+            # Caches must have the new signatures of all records before they get the new DNSKEY.
+            return "spread-signatures", command.longest_ttl + SLACK_S
+        if signing.step == "resign" and signing.changes_algorithm:
+            return "signed", 0  # no cache has the old DNSKEY any more
         if signing.step == "resign":
             # Cached signatures of the old key need its DNSKEY until the longest TTL of the zone is over.
             return "retire", 0 if signing.emergency else command.longest_ttl + SLACK_S
         return ("signed" if signing.step == "signing" else None), 0
     if signing.next_s and signing.time_s >= signing.next_s:
+        if signing.step == "spread-signatures":
+            return "publish", _publishing_s(signing)
+        if signing.step == "replace-ds" and signing.changes_algorithm:
+            return "withdraw-key", KEY_TTL + SLACK_S
         following: dict[SigningStep, SigningStep] = {
             "signed": "signed",  # from now on with a DS
             "publish": "replace-ds",
             "replace-ds": "resign",
+            "withdraw-key": "resign",
             "retire": "signed",
             "withdraw-ds": "unsign",
         }
@@ -483,20 +563,24 @@ def _enter(draft: Draft, name: Name, signing: ZoneSigning, step: SigningStep | N
     if step == "signed":
         wait_s = max(0, signing.ds_from_s - signing.time_s)
     # The newest key is the last one. A roll-over ends by dropping all others.
-    keys = signing.keys[-1:] if step == "signed" else signing.keys
+    if step == "signed" and len(signing.ksks) > 1:
+        signing = msgspec.structs.replace(signing, keys=signing.keys[-1:], has_zsk=False, is_imported=False)
     # A ``next_s`` of 0 means that no time ends the step. "retire" needs one even in an emergency, when it has no wait.
     next_s = signing.time_s + wait_s if wait_s or step == "retire" else 0
     after = msgspec.structs.replace(
-        signing, keys=keys, step=step, since_s=signing.time_s, next_s=next_s, index=draft.index
+        signing, step=step, since_s=signing.time_s, next_s=next_s, index=draft.index
     )
     _put(draft, zone, after)
-    if _is_small(zone) and step == "unsign":
+    if _is_small(zone, after) and step == "unsign":
         _enter(draft, name, after, None)
 
 
 _STEP_TEXTS: dict[SigningStep, str] = {
     "signing": "the zone is being signed",
     "signed": "the zone is signed",
+    "add-signatures": "a key of the new algorithm signs the zone, too",
+    "spread-signatures": "the zone has signatures of both algorithms",
+    "withdraw-key": "the key of the old algorithm is no longer published",
     "publish": "the new key is published",
     "replace-ds": "the parent zone must replace the DS",
     "resign": "the new key signs the zone",
@@ -506,9 +590,10 @@ _STEP_TEXTS: dict[SigningStep, str] = {
 }
 
 
-def _is_small(zone: Zone) -> bool:
+def _is_small(zone: Zone, signing: ZoneSigning) -> bool:
     """Return whether one entry can sign the whole zone."""
-    if len(zone.nodes) > SIGNED_NAMES_MAX or zone.rrset_count > SIGNATURES_PER_NAME * SIGNED_NAMES_MAX:
+    names_max = SIGNED_NAMES_MAX // signing.name_weight
+    if len(zone.nodes) > names_max or zone.rrset_count > SIGNATURES_PER_NAME * names_max:
         return False
     charge(2 * zone.rrset_count)
     return sum(_records_weight(node.plain) for node in zone.nodes.values()) <= SIGNED_NAMES_MAX
@@ -521,14 +606,14 @@ def _records_weight(rrsets: tuple[RRset, ...]) -> int:
     )
 
 
-def _first_names(zone: Zone) -> tuple[Name, ...]:
+def _first_names(zone: Zone, signing: ZoneSigning) -> tuple[Name, ...]:
     """Return the names that are signed at once: all of a small zone, the apex of a large one."""
-    return tuple(sorted(zone.nodes)) if _is_small(zone) else (zone.name,)
+    return tuple(sorted(zone.nodes)) if _is_small(zone, signing) else (zone.name,)
 
 
 def _put(draft: Draft, zone: Zone, signing: ZoneSigning) -> None:
     """Store a new step with its records at the apex; sign a small zone, or the apex of a large one."""
-    names = _first_names(zone)
+    names = _first_names(zone, signing)
     former = draft.state.signing.get(zone.name)
     before = {} if former is None else former.own_records(zone.name)
     draft.update(signing=draft.state.signing.set(zone.name, signing))
@@ -542,6 +627,10 @@ def _put(draft: Draft, zone: Zone, signing: ZoneSigning) -> None:
             # Not so at the start: anybody could write keys into the unsigned zone, and the parent zone would keep
             # a DS that the former signer's CDS names.
             others = []
+        if type_ == DNSKEY and former is not None:
+            # A former server's ZSK goes with its algorithm, for which there will be no signatures.
+            gone = {key.algorithm for key in former.keys} - {key.algorithm for key in signing.published_keys}
+            others = [rdata for rdata in others if rdata[3] not in gone]
         rdatas = [*own, *others]
         rrset = make_rrset(zone.name, type_, KEY_TTL, rdatas) if rdatas else None
         changes.append(Replacement(zone.name, type_, rrset))
@@ -615,13 +704,10 @@ def signing_work(state: State, name: Name, now_s: int) -> Iterator[KeepSignature
     when they are applied.
     """
     zone, signing = state.zones[name], state.signing[name]
-    keys = [(key, _refuse_to_sign) for key in signing.keys]
     if signing.is_ahead_of(now_s):
         yield KeepSignatures(name, now_s, signing.index)  # sets the time back; a new pass follows
     signing = advanced(signing, now_s)
-    signer = Signer(
-        name, keys, signing.active, signing.time_s, is_hashed=signing.nsec3, ahead_s=signing.ahead_s
-    )
+    signer, weight = signing.signer_with(name, lambda _: _refuse_to_sign), signing.name_weight
     names: list[Name] = []
     count = 0
     longest_ttl, valid_until_s = 0, now_s + VALIDITY_S - SPREAD_S
@@ -633,7 +719,7 @@ def signing_work(state: State, name: Name, now_s: int) -> Iterator[KeepSignature
             is_done = not any(rrset.type in GENERATED_TYPES for rrset in rrsets)
         if not is_done:
             names.append(owner)
-            count += 1 + len(rrsets) // SIGNATURES_PER_NAME + _records_weight(rrsets)
+            count += weight * (1 + len(rrsets) // SIGNATURES_PER_NAME) + _records_weight(rrsets)
         signatures = zone.get(owner, RRSIG)
         for rdata in () if signatures is None else signatures.rdatas:
             end_s = int.from_bytes(rdata[8:12], "big")  # RFC 4034 section 3.1.5

@@ -21,7 +21,7 @@ from node.state.model.command import (
     ZoneSettings,
 )
 from node.state.model.command_types import Change, DeleteRRset, PutRRset
-from node.state.state import State
+from node.state.state import State, ZoneSigning
 from node.zone.name import Name, iter_ancestors
 from node.zone.rrset import AAAA, ALIAS, CNAME, DNAME, DS, NS, SOA, A, RRset, comparison_steps
 from node.zone.signer import signed_names
@@ -42,18 +42,20 @@ def change_bytes(change: Change) -> int:
     return len(rrset.name) + 4 * len(rrset.comment) + 40 + sum(len(rdata) + 5 for rdata in rrset.rdatas)
 
 
-def change_weight(change: Change, zone: Name, *, is_signed: bool = False, is_hashed: bool = False) -> int:
+def change_weight(change: Change, zone: Name, signing: ZoneSigning | None) -> int:
     """Return the number of plain changes that a change counts as, so that a part stays within any client's budget.
 
     Many records count as more, and so do long names. In a signed zone the name before it is signed again, and with
-    NSEC3 the names above.
+    NSEC3 the names above. Slow keys multiply that.
     """
     target = _target(change)
     steps = 4 * len(target.name)
     if isinstance(target, RRset):
         steps += 3 * comparison_steps(target.type, target.rdatas) + len(target.rdatas)
-    names = signed_names(target.name, zone, is_hashed=is_hashed)
-    return (2 * names if is_signed else names) + steps // _STEPS_PER_CHANGE
+    weight = 1
+    if signing is not None:
+        weight = 2 * signing.name_weight * signed_names(target.name, zone, is_hashed=signing.nsec3)
+    return weight + steps // _STEPS_PER_CHANGE
 
 
 def _target(change: Change) -> DeleteRRset | RRset:
@@ -78,16 +80,14 @@ def stage_changes(
     changes: Iterable[Change],
     if_serial: int | None,
     create: ZoneSettings | None,
-    *,
-    is_hashed: bool,
-    is_signed: bool = False,
+    signing: ZoneSigning | None,
 ) -> Iterator[StageImport]:
     """Yield the commands that stage the changes of a zone, at least one."""
     part: list[Change] = []
     number = part_bytes = part_weight = 0
     for change in _order_ds(changes):
         size = change_bytes(change)
-        weight = change_weight(change, zone, is_signed=is_signed, is_hashed=is_hashed)
+        weight = change_weight(change, zone, signing)
         if part and (part_weight + weight > PART_CHANGES or part_bytes + size > PART_BYTES):
             yield StageImport(id_, zone, number, tuple(part), if_serial, create)
             part, number, part_bytes, part_weight = [], number + 1, 0, 0
@@ -99,10 +99,7 @@ def stage_changes(
 
 def _weight_in(state: State, zone: Name, changes: Iterable[Change]) -> int:
     signing = state.signing.get(zone)
-    is_hashed = signing is not None and signing.nsec3
-    return sum(
-        change_weight(change, zone, is_signed=signing is not None, is_hashed=is_hashed) for change in changes
-    )
+    return sum(change_weight(change, zone, signing) for change in changes)
 
 
 def batch_parts(state: State, parts: Iterable[StageImport]) -> Iterator[BatchCommand]:
@@ -148,17 +145,12 @@ def split_steps(
         create = step.settings if isinstance(step, PutZone) else None
         # The first part is refused if the zone no longer has this serial: the steps were planned for this version.
         serial = present.serial if present is not None else None
-        is_hashed = signing is not None and signing.nsec3
         # While the parts are staged, the services that this change deletes still exist. Records that conflict with
         # them are left out, and written in the last entry, after the deletion.
         changes = _changes(step)
         later = tuple(filter(must_wait, changes))
         ordered = sorted(filterfalse(must_wait, changes), key=_alias_order)
-        staged = list(
-            stage_changes(
-                zone_id, step.zone, ordered, serial, create, is_hashed=is_hashed, is_signed=signing is not None
-            )
-        )
+        staged = list(stage_changes(zone_id, step.zone, ordered, serial, create, signing))
         parts += staged
         commit = CommitImport(step.zone, zone_id, len(staged), _given_serial(step), limited=step.limited)
         if present is None:

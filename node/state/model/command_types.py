@@ -525,7 +525,8 @@ SigningTime = Annotated[int, msgspec.Meta(ge=1_577_836_800, le=4_102_444_800)]
 class SignZone(ZoneCommand, frozen=True):
     """Start to sign a zone, from ``now_s`` (seconds since 1970 UTC) on.
 
-    A zone that another signer signed must have the DNSKEY of this key. Its signatures are replaced one by one.
+    A zone that another signer signed must have the DNSKEY records of these keys. Its signatures are replaced one by
+    one, and it keeps its NSEC3 settings. Without a ``zsk``, ``key`` signs everything.
     """
 
     scope = "records:write"
@@ -537,10 +538,11 @@ class SignZone(ZoneCommand, frozen=True):
     key: ZoneKey
     now_s: SigningTime
     nsec3: bool = False
+    zsk: ZoneKey | None = None
 
 
 class RollKey(ZoneCommand, frozen=True):
-    """Start to replace the key of a zone.
+    """Start to replace the keys of a zone by one key, which may have another algorithm.
 
     ``emergency`` skips the waits: resolvers reject the zone until the parent zone has the new DS.
     """

@@ -121,7 +121,7 @@ def _full_rrsets(count: int) -> list[RRset]:
 
 
 def _import(rrsets: Iterable[RRset]) -> list[Command]:
-    parts = list(stage_changes("import", ZONE, map(PutRRset, rrsets), None, None, is_hashed=False))
+    parts = list(stage_changes("import", ZONE, map(PutRRset, rrsets), None, None, signing=None))
     return [*parts, CommitImport(ZONE, "import", len(parts))]
 
 

@@ -230,7 +230,7 @@ def test_no_private_key_is_in_clear(world: World, tmp_path: Path) -> None:
     """Not in journals, snapshots, logs, backups and bug reports, for a new key and an imported one."""
     nodes, other = world.nodes, from_text("example.net")
     _, public, private = Keyring(bytes(32)).export_key(other, Keyring(bytes(32)).new_key(other))
-    body = {"private_key": private, "public_key": public}
+    body = {"keys": [{"private_key": private, "public_key": public}]}
     for path, content in (("", {"nameservers": ["ns1.example.org"]}), ("/dnssec", body)):
         assert nodes.api("PUT", 1, f"/v1/zones/example.net{path}", json=content).status_code in (200, 201)
     secrets = []

@@ -123,13 +123,17 @@ def key_of(zone: str) -> dict[str, str]:
     ("body", "text"),
     [
         ({"algorithm": "rsa"}, "/algorithm must match"),
-        ({"private_key": "secret"}, "neither a K*.private file"),
-        ({"private_key": rsa_key()}, "no P-256 or Ed25519 key"),
-        (key_of("example.net"), "a key of example.net."),
-        (key_of("example.org") | {"private_key": key_of("example.org")["private_key"]}, "does not fit"),
+        ({"keys": [{"private_key": "secret"}]}, "neither a K*.private file"),
+        ({"keys": [{"private_key": rsa_key()}]}, "PEM does not say its algorithm"),
+        ({"keys": [key_of("example.net")]}, "a key of example.net."),
+        (
+            {"keys": [key_of("example.org") | {"private_key": key_of("example.org")["private_key"]}]},
+            "does not fit",
+        ),
+        ({"keys": [key_of("example.org"), key_of("example.org")]}, "could each be the KSK"),
     ],
 )
-def test_unusable_keys_are_refused(api: Api, body: dict[str, str], text: str) -> None:
+def test_unusable_keys_are_refused(api: Api, body: dict[str, object], text: str) -> None:
     refused = api.put(PATH, json=body)
     assert (422, True) == (refused.status_code, text in refused.json()["detail"]), refused.json()
     assert not api.cluster.state.signing
@@ -172,7 +176,7 @@ def test_a_zone_that_the_configuration_signs_stays_signed(cluster: FakeCluster) 
 
 
 def test_only_administrators_know_private_keys(cluster: FakeCluster) -> None:
-    refused = with_token(cluster, "write").put(PATH, json=key_of("example.org"), headers=bearer())
+    refused = with_token(cluster, "write").put(PATH, json={"keys": [key_of("example.org")]}, headers=bearer())
     assert 403 == refused.status_code
     sign(cluster)
     keys = f"{PATH}/keys"

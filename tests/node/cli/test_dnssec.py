@@ -41,11 +41,15 @@ def test_the_public_key_beside_a_private_one_is_sent(qdns: Qdns, serve: Serve) -
     """The node compares them: a private key alone does not tell its zone."""
     node = serve(ANSWERS)
     Path("K.private").write_text("private")
-    Path("K.key").write_text("public")
+    Path("K.key").write_text("DNSKEY")
     assert 0 == qdns("dnssec", "import", "example.org", "K.private").code
-    assert {"private_key": "private", "public_key": "public", "nsec3": False} == node.writes[-1].body
-    refused = qdns("dnssec", "import", "example.org", "K.private", "other.private")
-    assert (2, True) == (refused.code, "one key" in refused.err)
+    key = {"name": "K.private", "private_key": "private", "public_key": "DNSKEY"}
+    assert {"keys": [key], "nsec3": False} == node.writes[-1].body
+    Path("zsk.key").write_text("of PowerDNS")
+    assert 0 == qdns("dnssec", "import", "example.org", "K.key", "K.private", "zsk.key").code
+    assert [key, {"name": "zsk.key", "private_key": "of PowerDNS", "public_key": ""}] == node.writes[-1].body[
+        "keys"
+    ]
 
 
 @pytest.mark.parametrize("is_seen", [False, True])
@@ -58,7 +62,11 @@ def test_status_says_how_to_go_on_if_the_nodes_cannot_query_the_parent_zone(
 ) -> None:
     row = {"zone": "example.org", "step": step, "text": "", "nsec3": False, "ds": [], "ds_seen": []}
     row |= {"since_at": "2026-01-02T00:00:00.000Z", "next_at": None, "signatures_end_at": None}
-    row |= {"keys": [{"tag": 12345, "algorithm": "p256"}], "ds_seen_at": f"2026-01-0{3 if is_seen else 1}"}
+    row |= {
+        "keys": [{"tag": 12345, "algorithm": "p256", "bits": 256, "role": "csk"}],
+        "other_keys": [],
+        "ds_seen_at": f"2026-01-0{3 if is_seen else 1}",
+    }
     serve({f"GET {PATH}": row})
     assert (command in qdns("dnssec", "status", "example.org").out) is not is_seen
 

@@ -27,10 +27,8 @@ from node.zone.zone import Zone, new_zone
 
 def signer(apex: Name, *, is_hashed: bool) -> Signer:
     """Return a signer of this cluster whose signatures are hashes."""
-    key = ZoneKey(13, bytes(64), b"")
-    return Signer(
-        apex, [(key, lambda data: hashlib.sha512(data).digest())], 0, 1_900_000_000, is_hashed=is_hashed
-    )
+    keys = [(ZoneKey(13, bytes(64), b""), lambda data: hashlib.sha512(data).digest())]
+    return Signer(apex, keys, keys, 1_900_000_000, is_hashed=is_hashed)
 
 
 @dataclass(frozen=True)

@@ -247,7 +247,7 @@ def test_a_node_without_the_secret_cannot_apply() -> None:
         (SignZone(from_text("example.net"), KEY, TIME_S), "there is no zone"),
         (RollKey(ZONE, KEY, TIME_S), "the same tag"),
         (RollKey(ZONE, KEYRING.new_key(from_text("example.net")), TIME_S), "was not made for this zone"),
-        (RollKey(ZONE, msgspec.structs.replace(KEY, algorithm=8), TIME_S), "algorithm 8 is not supported"),
+        (RollKey(ZONE, msgspec.structs.replace(KEY, algorithm=3), TIME_S), "algorithm 3 is not supported"),
         (NoteDs(ZONE, TIME_S, (KEY.tag + 1,), 60), "has no key with the tag"),
         (KeepSignatures(ZONE, 2**32, 3), "`$.command.now_s`"),
         (ChangeZone(ZONE, (PutRRset(rrset("x", "NSEC3PARAM", "1 0 0 -")),)), "such records"),

@@ -52,7 +52,7 @@ def test_import_during_a_pass_starts_it_again(step: str) -> None:
 def test_parts_may_end_between_ns_and_ds() -> None:
     cluster = Cluster()
     for pair in ((PutRRset(SUB_DS), PutRRset(SUB_NS)), (DeleteRRset(SUB, NS), DeleteRRset(SUB, DS))):
-        parts = stage_changes("x", ZONE, (*many(PART_CHANGES - 1), *pair), None, None, is_hashed=False)
+        parts = stage_changes("x", ZONE, (*many(PART_CHANGES - 1), *pair), None, None, signing=None)
         accept(cluster, *parts, CommitImport(ZONE, "x", 2))
     assert SUB not in cluster.zone.nodes
 

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.zone.keys import ED25519, P256
+from node.zone.key_algorithms import ED25519, P256
 from node.zone.name import Name, from_text
 from node.zone.rrset import (
     DNAME,

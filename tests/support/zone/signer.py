@@ -1,6 +1,7 @@
 """A signed zone, its signer, and changes of it."""
 
-from node.zone.keys import P256, Keyring
+from node.zone.key_algorithms import P256
+from node.zone.keys import Keyring
 from node.zone.name import Name, from_text
 from node.zone.rrset import DNAME, DNSKEY, DS, NS, NSEC3PARAM, SOA, TXT, A, RRset, make_rrset, rdata_from_text
 from node.zone.signer import Signer
@@ -27,7 +28,8 @@ def zone_and_signer(*, is_hashed: bool, algorithm: int = P256, time_s: int = TIM
         make_rrset(APEX, DNSKEY, 3600, [key.dnskey]),
         *([make_rrset(APEX, NSEC3PARAM, 0, [b"\x01\x00\x00\x00\x00"])] if is_hashed else []),
     ]
-    signer = Signer(APEX, [(key, KEYRING.signer(APEX, key))], 0, time_s, is_hashed=is_hashed)
+    keys = [(key, KEYRING.signer(APEX, key))]
+    signer = Signer(APEX, keys, keys, time_s, is_hashed=is_hashed)
     return signer.with_changes(new_zone(APEX, rrsets, 1), [], 1, renewed=[APEX]), signer
 
 

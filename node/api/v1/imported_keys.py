@@ -1,0 +1,120 @@
+"""The keys of a zone that moves here: choose its KSK and ZSK, and keep the old server's keys published."""
+
+from collections.abc import Sequence
+from typing import Annotated, NamedTuple
+
+from msgspec import Meta
+
+from node.api.http.problem_details import Problem
+from node.api.http.request_body import Body
+from node.state.apply.signing import find_own_rrset
+from node.state.draft import KEY_TTL
+from node.state.state import State
+from node.zone.key_algorithms import BadKey
+from node.zone.keys import KSK_FLAGS, Keyring, ZoneKey, key_tag
+from node.zone.name import Name, plain
+from node.zone.rrset import DNSKEY, RRSIG, SOA, RRset, make_rrset
+from node.zone.signer import SIGNING_TYPES, has_signed
+from node.zone.zone import Zone
+
+KEY_CHARACTERS_MAX = 10_000
+KEY_FILES_MAX = 12
+
+
+class KeyFile(Body):
+    """A key to import."""
+
+    private_key: Annotated[
+        str, Meta(max_length=KEY_CHARACTERS_MAX, description="BIND's K*.private, a key of PowerDNS, or PEM")
+    ]
+    public_key: Annotated[
+        str, Meta(max_length=KEY_CHARACTERS_MAX, description="BIND's K*.key, to check the private key")
+    ] = ""
+    name: Annotated[str, Meta(max_length=1_000, description="of the file, for messages")] = "the key"
+
+
+class ChosenKeys(NamedTuple):
+    """The imported keys that will sign a zone."""
+
+    ksk: ZoneKey
+    zsk: ZoneKey | None
+    warnings: list[str]
+
+
+def choose_keys(keyring: Keyring, zone: Zone, files: Sequence[KeyFile]) -> ChosenKeys:
+    """Read the files, and choose the keys that sign the zone now. Raises ``Problem`` and ``CannotSign``.
+
+    The directory of a server often has former and future keys, too. Checking RSA keys can take seconds.
+    """
+    published = zone.get(zone.name, DNSKEY) if zone.is_signed else None
+    dnskeys = published.rdatas if published else ()
+    names: dict[ZoneKey, str] = {}
+    for file in files:
+        try:
+            key = keyring.import_key(zone.name, file.private_key, file.public_key, dnskeys)
+        except BadKey as error:
+            raise Problem("invalid", f"{file.name} cannot sign {plain(zone.name)}: {error}") from None
+        names[key] = file.name
+    ksks = [key for key in names if key.flags == KSK_FLAGS and _is_signing(zone, key, DNSKEY)]
+    zsks = [key for key in names if key.flags != KSK_FLAGS and _is_signing(zone, key, SOA)]
+    if len(ksks) > 1:
+        hint = "give only the KSK that the DS of the parent zone names"
+        if not zone.is_signed:
+            hint += ", or first import the signed zone, which shows the role of each key"
+        raise Problem("invalid", f"{' and '.join(names[key] for key in ksks)} could each be the KSK", hint)
+    if not ksks:
+        # Some zones have only a key without the flag of a KSK. In any other zone, applying refuses this key and
+        # names the right one.
+        ksks, zsks = zsks[:1] or [next(iter(names))], []
+    ksk, zsk = ksks[0], zsks[0] if zsks else None
+    warnings = [
+        f"{name} is not imported: the key {key.tag} is not needed to sign {plain(zone.name)}"
+        for key, name in names.items()
+        if key not in (ksk, zsk)
+    ]
+    warnings += [
+        f"the zone has another KSK, {key_tag(dnskey)}; before you switch, check that the parent zone has a DS for {ksk.tag}"
+        for dnskey in dnskeys
+        if int.from_bytes(dnskey[:2]) == KSK_FLAGS and dnskey != ksk.dnskey
+    ]
+    return ChosenKeys(ksk, zsk, warnings)
+
+
+def _is_signing(zone: Zone, key: ZoneKey, type_: int) -> bool:
+    """Return whether the key has signed this RRset of the apex. In an unsigned zone, any key will do."""
+    rrset = zone.get(zone.name, type_)
+    return not zone.is_signed or (rrset is not None and has_signed(key, rrset, zone.get(zone.name, RRSIG)))
+
+
+def without_signatures(
+    state: State, apex: Name, rrsets: tuple[RRset, ...]
+) -> tuple[tuple[RRset, ...], list[str]]:
+    """Return the RRsets of a file for a zone that the cluster signs, without what another signer made, and warnings.
+
+    The keys of the old server stay published: as long as it answers, resolvers need them for its signatures.
+    """
+    signing, zone = state.signing[apex], state.zones[apex]
+    at_apex = {rrset.type: rrset for rrset in rrsets if rrset.name == apex}
+    keys, warnings = at_apex.get(DNSKEY), []
+    if any(rrset.type == RRSIG for rrset in rrsets):
+        rrsets = tuple(rrset for rrset in rrsets if rrset.type not in SIGNING_TYPES)
+        warnings.append("warning: the file's signatures are left out: this cluster signs the zone")
+    elif keys is not None or not signing.is_imported:
+        return rrsets, []
+    present = find_own_rrset(state, zone, apex, DNSKEY)
+    others = set(present.rdatas if present else ())
+    # Only a signature by the zone's own KSK shows that the keys in the file are not a stranger's.
+    if keys is not None and any(
+        has_signed(key, keys, at_apex.get(RRSIG)) for key in signing.published_keys if key in signing.ksks
+    ):
+        if signing.step != "signing":  # until then, the zone has signatures of the present ones
+            others.clear()
+        others |= set(keys.rdatas) - {key.dnskey for key in signing.keys}
+        if signing.has_zsk and signing.keys[0].dnskey not in keys.rdatas:
+            warnings.append(
+                f"warning: the old server no longer publishes the ZSK {signing.keys[0].tag}, which signs the zone here; "
+                "publish it there again, or resolvers that ask both servers reject answers"
+            )
+    elif keys is not None:
+        warnings.append("warning: the file's keys are left out: the zone's key has not signed them")
+    return (*rrsets, make_rrset(apex, DNSKEY, KEY_TTL, sorted(others))) if others else rrsets, warnings

@@ -1,0 +1,113 @@
+"""A zone moves here with the keys of another server, which goes on signing meanwhile."""
+
+from collections.abc import Sequence
+
+import dns.dnssec
+import dns.zone
+import pytest
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+
+from node.state.model.command import Member, Seed
+from tests.node.api.conftest import NOW_MS, Api, FakeCluster
+from tests.support.api.previews import commit
+
+PATH = "/v1/zones/example.org"
+TEXT = "$TTL 300\n@ SOA ns1 host 1 3600 600 604800 60\n@ NS ns1\nns1 A 192.0.2.1\n"
+
+
+class Key:
+    """A key of the old server."""
+
+    def __init__(self, name: str, flags: int) -> None:
+        self.private = ec.generate_private_key(ec.SECP384R1())
+        self.dnskey = dns.dnssec.make_dnskey(self.private.public_key(), 14, flags)
+        self.tag = dns.dnssec.key_id(self.dnskey)
+        pem = self.private.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode()
+        self.file = {"name": name, "private_key": pem}
+
+
+KSK, ZSK, NEXT_ZSK, OTHER_KSK = Key("ksk", 257), Key("zsk", 256), Key("next", 256), Key("other", 257)
+
+
+@pytest.fixture(name="cluster")
+def _cluster() -> FakeCluster:
+    cluster = FakeCluster()
+    cluster.do(Seed((Member("ns1"),), ()))
+    return cluster
+
+
+def import_file(api: Api, keys: Sequence[Key]) -> str:
+    """Import the zone, signed with these keys, and return the findings."""
+    zone = dns.zone.from_text(TEXT, "example.org.", relativize=False)
+    if keys:
+        pairs = [(key.private, key.dnskey) for key in keys]
+        dns.dnssec.sign_zone(zone, keys=pairs, inception=NOW_MS // 1000 - 3600, lifetime=30 * 86_400)
+    imported = api.call("PUT", f"{PATH}/file", content=zone.to_text().encode())
+    assert imported.is_success, imported.text
+    return " ".join(imported.json()["findings"])
+
+
+def move(api: Api, *keys: Key) -> list[str]:
+    import_file(api, (KSK, ZSK))
+    warnings: list[str] = api.put(f"{PATH}/dnssec", json={"keys": [key.file for key in keys]}).json()[
+        "warnings"
+    ]
+    return warnings
+
+
+def test_the_zone_shows_which_file_has_which_key(api: Api) -> None:
+    (warning,) = move(api, NEXT_ZSK, ZSK, KSK)
+    assert warning.startswith("next is not imported")
+    roles = [(ZSK.tag, "zsk"), (KSK.tag, "ksk")]
+    assert [(key["tag"], key["role"]) for key in api.get(f"{PATH}/dnssec").json()["keys"]] == roles
+    cryptokeys = "/api/v1/servers/localhost/zones/example.org./cryptokeys"
+    assert [(key["id"], key["keytype"]) for key in api.get(cryptokeys).json()] == roles
+    assert api.call("DELETE", f"{cryptokeys}/{ZSK.tag}").status_code == 422
+
+
+def test_a_refusal_names_the_key_that_is_needed(api: Api) -> None:
+    import_file(api, (KSK, ZSK))
+    for key, text in ((ZSK, "is a ZSK"), (OTHER_KSK, "do not have this key")):
+        problem = api.put(f"{PATH}/dnssec", json={"keys": [key.file]}).json()
+        assert text in problem["detail"]
+        assert f"the tag {KSK.tag}" in problem["hint"]
+
+
+def test_later_imports_follow_the_keys_of_the_old_server(api: Api) -> None:
+    def other_keys() -> set[int]:
+        return set(api.get(f"{PATH}/dnssec").json()["other_keys"])
+
+    move(api, KSK)
+    import_file(api, (KSK, ZSK))
+    assert other_keys() == {ZSK.tag}
+    import_file(api, (KSK, ZSK, NEXT_ZSK))
+    assert other_keys() == {ZSK.tag, NEXT_ZSK.tag}
+    import_file(api, (KSK, NEXT_ZSK))
+    assert other_keys() == {NEXT_ZSK.tag}
+    import_file(api, ())
+    assert other_keys() == {NEXT_ZSK.tag}
+    assert "keys are left out" in import_file(api, (OTHER_KSK, ZSK))
+    assert other_keys() == {NEXT_ZSK.tag}
+
+
+def test_an_import_warns_if_the_old_server_drops_the_imported_zsk(api: Api) -> None:
+    move(api, KSK, ZSK)
+    assert "no longer publishes" not in import_file(api, (KSK, ZSK))
+    assert f"no longer publishes the ZSK {ZSK.tag}" in import_file(api, (KSK, NEXT_ZSK))
+
+
+def test_the_dashboard_changes_the_algorithm(api: Api) -> None:
+    move(api, KSK, ZSK)
+    page = api.get("/zones/example.org").text
+    assert f"ZSK {ZSK.tag}: p384" in page
+    assert 'value="roll-algorithm"' in page
+    commit(api, "/zones/example.org", "roll example.org --algorithm", dnssec="roll-algorithm")
+    assert api.get(f"{PATH}/dnssec").json()["text"].startswith("new algorithm, step 1 of 6")
+
+
+def test_a_change_to_the_present_algorithm_is_refused(api: Api) -> None:
+    import_file(api, ())
+    api.put(f"{PATH}/dnssec", json={})
+    refused = api.call("POST", f"{PATH}/dnssec/roll", json={"algorithm": "p256"})
+    assert "has the algorithm p256 already" in refused.json()["detail"]

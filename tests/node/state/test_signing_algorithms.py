@@ -1,0 +1,178 @@
+"""Imported keys of all algorithms, their cost, and the change to another algorithm."""
+
+import base64
+from functools import cache
+
+import pytest
+from msgspec.structs import replace
+
+from node.state.apply.signing import SLACK_S, signing_work
+from node.state.draft import KEY_TTL
+from node.state.model.command import ChangeZone
+from node.state.model.command_types import NoteDs, PutRRset, RollKey, SignZone, UnsignZone
+from node.state.state import Accepted, Refused
+from node.zone.key_algorithms import BY_NUMBER, P256, RSASHA1, RSASHA256, BadKey, integer_bytes
+from node.zone.keys import ZSK_FLAGS, Keyring, ZoneKey
+from node.zone.rrset import DNSKEY, RRSIG
+from tests.node.state.conftest import ZONE, rrset
+from tests.support.state.signing import DAY_S, KEY, KEYRING, NEW_KEY, TIME_S, Cluster, findings, many
+
+
+@cache
+def rsa_pair() -> tuple[ZoneKey, ZoneKey]:
+    return KEYRING.new_key(ZONE, RSASHA256), replace(KEYRING.new_key(ZONE, RSASHA256), flags=ZSK_FLAGS)
+
+
+def rsa_cluster(names: int = 3) -> Cluster:
+    """Return a zone with a KSK and a ZSK, and with the DS of the KSK."""
+    ksk, zsk = rsa_pair()
+    cluster = Cluster()
+    cluster.do(ChangeZone(ZONE, many(names)))
+    assert isinstance(cluster.do(SignZone(ZONE, ksk, TIME_S - 2 * DAY_S, zsk=zsk)).result, Accepted)
+    cluster.keep(TIME_S - 2 * DAY_S)
+    cluster.keep(TIME_S)
+    cluster.do(NoteDs(ZONE, TIME_S, (ksk.tag,), DAY_S))
+    return cluster
+
+
+def algorithms(cluster: Cluster) -> tuple[set[int], set[int]]:
+    """Return the algorithms of the DNSKEY records, and those of the signatures of one host."""
+    keys, signatures = (
+        cluster.zone.get(ZONE, DNSKEY),
+        cluster.zone.get(rrset("n0001", "A", "192.0.2.1").name, RRSIG),
+    )
+    assert keys is not None
+    assert signatures is not None
+    return {rdata[3] for rdata in keys.rdatas}, {rdata[2] for rdata in signatures.rdatas}
+
+
+@pytest.mark.parametrize("algorithm", BY_NUMBER)
+def test_all_nodes_make_the_same_valid_signatures(algorithm: int) -> None:
+    key = KEYRING.new_key(ZONE, algorithm)
+    first, second = Cluster(), Cluster(Keyring(b"0123456789abcdef" * 2))
+    for cluster in (first, second):
+        assert isinstance(cluster.do(SignZone(ZONE, key, TIME_S)).result, Accepted)
+    assert first.zone.is_signed
+    assert first.zone.digest == second.zone.digest
+    assert findings(first.zone) == []
+    _, public, private = KEYRING.export_key(ZONE, key)
+    assert KEYRING.import_key(ZONE, private, public) == key
+
+
+def test_entries_with_slow_keys_sign_fewer_names() -> None:
+    cluster = Cluster()
+    cluster.do(ChangeZone(ZONE, many(50)))
+    cluster.do(SignZone(ZONE, rsa_pair()[0], TIME_S))
+    assert cluster.step == "signing"
+    commands = list(filter(None, signing_work(cluster.state, ZONE, TIME_S)))
+    assert max(len(command.names) for command in commands) == 13
+    too_many = replace(commands[0], names=commands[0].names + commands[1].names)
+    assert isinstance(cluster.do(too_many).result, Refused)
+    assert cluster.do(commands[0]).steps > 13 * 2 * 700
+    refused = cluster.do(ChangeZone(ZONE, many(200)[100:])).result
+    assert isinstance(refused, Refused)
+    assert "at most 62 names" in refused.detail
+
+
+@pytest.mark.parametrize("names", [3, 30])
+def test_the_algorithm_changes_in_the_order_of_rfc_6781(names: int) -> None:
+    cluster, old, new = rsa_cluster(names), {RSASHA256}, {P256}
+    cluster.do(RollKey(ZONE, KEY, TIME_S))
+    assert isinstance(cluster.do(UnsignZone(ZONE, TIME_S)).result, Refused)
+
+    def wait_for(step: str) -> int:
+        now_s, former = cluster.state.signing[ZONE].next_s, cluster.step
+        cluster.keep(now_s - 1)
+        assert cluster.step == former
+        cluster.keep(now_s)
+        assert (cluster.step, findings(cluster.zone, now_s)) == (step, [])
+        return now_s
+
+    cluster.keep(TIME_S)
+    assert (cluster.step, algorithms(cluster)) == ("spread-signatures", (old, old | new))
+    assert wait_for("publish") == TIME_S + KEY_TTL + SLACK_S
+    assert algorithms(cluster) == (old | new, old | new)
+    now_s = wait_for("replace-ds")
+    cluster.do(NoteDs(ZONE, now_s, (rsa_pair()[0].tag, KEY.tag), 60))
+    assert not cluster.state.signing[ZONE].next_s, "the old DS must go, too"
+    cluster.do(NoteDs(ZONE, now_s, (KEY.tag,), DAY_S))
+    assert cluster.state.signing[ZONE].has_usable_ds
+    assert wait_for("withdraw-key") == now_s + DAY_S
+    assert algorithms(cluster) == (new, old | new)
+    cluster.keep(wait_for("resign"))
+    assert (cluster.step, algorithms(cluster)) == ("signed", (new, new))
+    assert cluster.state.signing[ZONE].keys == (KEY,)
+
+
+def test_the_old_algorithm_returns_with_its_ds() -> None:
+    cluster = rsa_cluster()
+    cluster.do(RollKey(ZONE, KEY, TIME_S))
+    for day in range(3):
+        cluster.keep(TIME_S + day * DAY_S)
+    cluster.do(NoteDs(ZONE, TIME_S + 2 * DAY_S, (KEY.tag,), 60))
+    cluster.keep(TIME_S + 3 * DAY_S)
+    assert algorithms(cluster)[0] == {P256}
+    cluster.do(NoteDs(ZONE, TIME_S + 3 * DAY_S, (rsa_pair()[0].tag,), 60))
+    assert (cluster.step, algorithms(cluster)[0]) == ("replace-ds", {RSASHA256, P256})
+
+
+def test_an_emergency_interrupts_a_change_of_the_algorithm() -> None:
+    cluster = rsa_cluster()
+    cluster.do(RollKey(ZONE, KEY, TIME_S))
+    cluster.do(RollKey(ZONE, NEW_KEY, TIME_S, emergency=True))
+    for _ in range(2):
+        cluster.keep(TIME_S)
+    assert (cluster.step, algorithms(cluster), findings(cluster.zone)) == ("signed", ({P256}, {P256}), [])
+
+
+def test_one_key_replaces_a_ksk_and_a_zsk() -> None:
+    cluster, new = rsa_cluster(), KEYRING.new_key(ZONE, RSASHA256)
+    cluster.do(RollKey(ZONE, new, TIME_S))
+    assert (cluster.step, cluster.state.signing[ZONE].ds_key) == ("publish", rsa_pair()[0])
+    cluster.keep(TIME_S + DAY_S)
+    cluster.do(NoteDs(ZONE, TIME_S + DAY_S, (new.tag,), 60))
+    for day in (2, 3, 4):
+        cluster.keep(TIME_S + day * DAY_S)
+        assert findings(cluster.zone, TIME_S + day * DAY_S) == []
+    assert cluster.step == "signed"
+    assert [record.rdatas for record in cluster.zone.iter_rrsets() if record.type == DNSKEY] == [(new.dnskey,)]
+
+
+def test_hostile_keys_in_commands_are_refused() -> None:
+    ksk, zsk = rsa_pair()
+    keys = [
+        replace(ksk, public=public) for public in (b"", b"\0", b"\x08", b"\x01\x03" + bytes(256), bytes(9_999))
+    ]
+    keys += [replace(ksk, algorithm=number) for number in (-1, 3, 10, 13, 300)]
+    keys += [replace(ksk, flags=flags) for flags in (-1, 385, 2**20)]
+    keys += [replace(ksk, encrypted=zsk.encrypted), replace(ksk, encrypted=b"")]
+    commands = [SignZone(ZONE, key, TIME_S) for key in keys] + [
+        SignZone(ZONE, ksk, TIME_S, zsk=key) for key in (*keys, KEY, ksk)
+    ]
+    commands.append(SignZone(ZONE, KEYRING.new_key(ZONE, RSASHA1), TIME_S, nsec3=True))
+    cluster = Cluster()
+    cluster.do(ChangeZone(ZONE, (PutRRset(rrset("host", "A", "192.0.2.1")),)))
+    for command in commands:
+        assert isinstance(cluster.do(command).result, Refused), command
+
+
+@pytest.mark.parametrize(
+    ("field", "number", "text"),
+    [
+        ("Modulus", 2**512 - 1, "1024 to 4096 bits"),
+        ("Modulus", 2**20_000 - 1, "1024 to 4096 bits"),
+        ("Modulus", 2**2048 - 1, "do not fit"),
+        ("PublicExponent", 2**3000, "exponent"),
+        ("PublicExponent", 0, "exponent"),
+        ("PublicExponent", 1, "do not fit"),
+        ("PublicExponent", 4, "do not fit"),
+        ("Prime1", 0, "do not fit"),
+        ("Prime1", 1, "do not fit"),
+        ("Label", 1, "hardware security module"),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "",
+)
+def test_hostile_key_files_are_refused(field: str, number: int, text: str) -> None:
+    private = KEYRING.export_key(ZONE, rsa_pair()[0])[2]
+    with pytest.raises(BadKey, match=text):
+        KEYRING.import_key(ZONE, f"{private}{field}: {base64.b64encode(integer_bytes(number)).decode()}\n")

@@ -15,7 +15,7 @@ from dns.rdatatype import DNSKEY, RRSIG
 from node.state.apply.signing import PASS_STEPS
 from node.zone.key_algorithms import P256, RSASHA256
 from tests.live.dnssec.old_servers import TEXT, bind, run
-from tests.live.dnssec.validators import Unbound, missing, write_zone, zone_problems
+from tests.live.dnssec.validators import Unbound, missing, write_zone
 from tests.live.loaded_cluster import Clocks
 from tests.support.netns import Lab, why_not
 from tests.support.nodes import DNS_PORT, Nodes, ask, encryption_table, three_nodes
@@ -175,7 +175,8 @@ def test_no_response_is_bogus(world: World, tmp_path: Path, key_count: int) -> N
         world.check(steps[-1])
         if steps.count(steps[-1]) == 1:
             write_zone(tmp_path / "transferred", world.transfer())
-            run("dnssec-verify", "-z", "-q", "-o", CHILD, str(tmp_path / "transferred"))
+            verify = (*world.clocks.command_prefix(RESOLVER), "dnssec-verify", "-z", "-q", "-o", CHILD)
+            run(*verify, str(tmp_path / "transferred"))
         world.jump(JUMP_S)
     assert list(dict.fromkeys(steps)) == [
         "spread-signatures",
@@ -189,4 +190,3 @@ def test_no_response_is_bogus(world: World, tmp_path: Path, key_count: int) -> N
     assert {key.algorithm for _, _, key in zone.iterate_rdatas(DNSKEY)} == {P256}
     rdatasets = [rdataset for _, rdataset in zone.iterate_rdatasets() if rdataset.rdtype == RRSIG]
     assert {signature.algorithm for rdataset in rdatasets for signature in rdataset} == {P256}
-    assert zone_problems(tmp_path / "transferred", CHILD) == []

@@ -5,6 +5,7 @@ ECDSA follows RFC 6979.
 """
 
 import hashlib
+import os
 from collections.abc import Callable
 from math import lcm
 from typing import Final, NamedTuple
@@ -18,6 +19,7 @@ RSASHA1, RSASHA1_NSEC3, RSASHA256, RSASHA512, P256, P384, ED25519, ED448 = 5, 7,
 RSA_BITS_MIN, RSA_BITS_MAX = 1_024, 4_096
 _NEW_RSA_BITS_MIN: Final = 2_048
 _EXPONENT_BYTES_MAX: Final = 8
+_TRIAL_SIGNATURES: Final = 24
 
 PrivateKey = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey | ed448.Ed448PrivateKey
 Sign = Callable[[bytes], bytes]
@@ -164,10 +166,10 @@ def encode_private(private: PrivateKey) -> bytes:
     return private.private_bytes_raw()
 
 
-def decode_private(algorithm: int, secret: bytes, public: bytes = b"", *, is_trusted: bool) -> PrivateKey:
+def decode_private(algorithm: int, secret: bytes, public: bytes = b"") -> PrivateKey:
     """Return the key of ``encode_private``; only RSA needs ``public``. Raises ``ValueError``.
 
-    The check of an RSA key that is not trusted takes up to 0.3 s.
+    It does not check that the primes of an RSA key are prime: see ``signs_correctly``.
     """
     if algorithm in CURVES:
         return ec.derive_private_key(int.from_bytes(secret), CURVES[algorithm])
@@ -179,10 +181,12 @@ def decode_private(algorithm: int, secret: bytes, public: bytes = b"", *, is_tru
     # Primes of very different sizes would sign several times slower than ``signature_steps`` says.
     if abs(2 * p.bit_length() - numbers.n.bit_length()) > 128 or p < 2 or numbers.n % p:
         raise ValueError("the prime does not fit the modulus")
+    if numbers.e < 3 or numbers.n % 2 == 0:
+        raise ValueError("this is no RSA key")
     q = numbers.n // p
     d = pow(numbers.e, -1, lcm(p - 1, q - 1))
     private = rsa.RSAPrivateNumbers(p, q, d, d % (p - 1), d % (q - 1), pow(q, -1, p), numbers)
-    return private.private_key(unsafe_skip_rsa_key_validation=is_trusted)
+    return private.private_key(unsafe_skip_rsa_key_validation=True)
 
 
 def sign_function(algorithm: int, private: PrivateKey) -> Sign:
@@ -223,3 +227,14 @@ def is_signature(algorithm: int, public: bytes, signature: bytes, data: bytes) -
     except (InvalidSignature, UnsupportedAlgorithm, ValueError):
         return False
     return True
+
+
+def signs_correctly(private: PrivateKey) -> bool:
+    """Return whether an RSA key from a file makes valid signatures; takes up to 0.2 s.
+
+    If a factor is not prime, signatures are wrong, and differ by node. The library's own check would find that, but it
+    stops all threads for 0.3 s. Such a key fails for at least every second text, so some trials find it, too.
+    """
+    sign, public = sign_function(RSASHA256, private), encode_public(private)
+    texts = (os.urandom(16) for _ in range(_TRIAL_SIGNATURES))
+    return all(is_signature(RSASHA256, public, sign(text), text) for text in texts)

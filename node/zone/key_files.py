@@ -6,6 +6,7 @@ nor, for RSA, the algorithm.
 
 import base64
 import re
+from contextlib import suppress
 from typing import Final, NamedTuple, cast
 
 from cryptography.exceptions import UnsupportedAlgorithm
@@ -29,6 +30,7 @@ from node.zone.key_algorithms import (
     encode_rsa_public,
     integer_bytes,
     public_key_problem,
+    signs_correctly,
 )
 from node.zone.name import BadName, Name, from_text, to_text
 
@@ -50,7 +52,7 @@ class PrivateKeyFile(NamedTuple):
 
 
 def read_private_key(text: str) -> PrivateKeyFile:
-    """Read and check a private key, which takes up to 0.3 s for RSA. Raises ``BadKey``."""
+    """Read and check a private key, which takes up to 0.2 s for RSA. Raises ``BadKey``."""
     if "-----BEGIN" not in text:
         return _read_fields(text)
     private = _read_pem(text)
@@ -84,7 +86,7 @@ def _read_gnutls(text: str) -> PrivateKey | None:
     for algorithm, curve_id in _CURVE_IDS.items():
         match = re.search(re.escape(curve_id) + _CURVE_KEY_START, data, re.DOTALL)
         if match is not None:
-            private = decode_private(algorithm, data[match.end() : match.end() + match[1][0]], is_trusted=False)
+            private = decode_private(algorithm, data[match.end() : match.end() + match[1][0]])
             # The file has the public key, too. That proves that the right bytes were taken.
             return private if encode_public(private) in data else None
     return None
@@ -107,7 +109,7 @@ def _read_fields(text: str) -> PrivateKeyFile:
     if algorithm in CURVES and not size - 2 <= len(secret) <= size:
         raise BadKey("its PrivateKey is damaged")
     try:
-        return PrivateKeyFile(decode_private(algorithm, secret, is_trusted=False), algorithm)
+        return PrivateKeyFile(decode_private(algorithm, secret), algorithm)
     except ValueError:
         raise BadKey("its PrivateKey is damaged") from None
 
@@ -123,10 +125,11 @@ def _checked_rsa_key(exponent: int, modulus: int, prime: int) -> PrivateKey:
     public = encode_rsa_public(exponent, modulus)
     if problem := public_key_problem(RSASHA256, public):
         raise BadKey(problem)
-    try:
-        return decode_private(RSASHA256, integer_bytes(prime), public, is_trusted=False)
-    except ValueError:
-        raise BadKey("the numbers of this RSA key do not fit each other") from None
+    with suppress(ValueError):
+        private = decode_private(RSASHA256, integer_bytes(prime), public)
+        if signs_correctly(private):
+            return private
+    raise BadKey("the numbers of this RSA key do not fit each other")
 
 
 def read_dnskey(text: str, zone: Name) -> bytes:

@@ -212,7 +212,7 @@ class Keyring:
         try:
             secret = cipher.decrypt(_NONCE, key.encrypted[_ID_BYTES:], None)
             # Only a node can have encrypted it, and that node has checked it.
-            private = decode_private(key.algorithm, secret, key.public, is_trusted=True)
+            private = decode_private(key.algorithm, secret, key.public)
         except (InvalidTag, ValueError):
             raise BadKey("the key was not made for this zone") from None
         if encode_public(private) != key.public:
@@ -275,9 +275,7 @@ NO_KEYRING = Keyring()
 def _library_problem() -> str:
     """Return why this installation cannot sign, or an empty text: all nodes must make the same bytes."""
     try:
-        signature = sign_function(P256, decode_private(P256, _EXAMPLE_KEY.to_bytes(32), is_trusted=True))(
-            b"sample"
-        )
+        signature = sign_function(P256, decode_private(P256, _EXAMPLE_KEY.to_bytes(32)))(b"sample")
     except (UnsupportedAlgorithm, TypeError):
         signature = b""
     if signature != _EXAMPLE_SIGNATURE:

@@ -176,3 +176,14 @@ def test_hostile_key_files_are_refused(field: str, number: int, text: str) -> No
     private = KEYRING.export_key(ZONE, rsa_pair()[0])[2]
     with pytest.raises(BadKey, match=text):
         KEYRING.import_key(ZONE, f"{private}{field}: {base64.b64encode(integer_bytes(number)).decode()}\n")
+
+
+def test_an_rsa_key_whose_factors_are_not_prime_is_refused() -> None:
+    """Its signatures would differ by node."""
+    p, q = (2**521 - 1) * 101, (2**521 - 3) * 103
+    numbers = {"Modulus": p * q, "PublicExponent": 65_537, "Prime1": p}
+    text = "".join(
+        f"{name}: {base64.b64encode(integer_bytes(number)).decode()}\n" for name, number in numbers.items()
+    )
+    with pytest.raises(BadKey, match="do not fit"):
+        KEYRING.import_key(ZONE, f"Algorithm: 8\n{text}")

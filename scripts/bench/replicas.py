@@ -134,7 +134,7 @@ class WithReplicas(OursHttp):
         """Return when each change was requested, on ``time.monotonic``."""
         sent_at_s = []
         begun_s = time.monotonic()
-        with contextlib.closing(HttpConnection(address_of(leader), self._api)) as client:
+        with contextlib.closing(HttpConnection(address_of(leader), self.api_port)) as client:
             for _ in range(count):
                 sent_at_s.append(time.monotonic())
                 await self._change(client)
@@ -149,7 +149,7 @@ class WithReplicas(OursHttp):
     async def _first_write(self, numbers: list[int]) -> float:
         voter = min(numbers)
         async with asyncio.timeout(CATCH_UP_S):
-            with contextlib.closing(HttpConnection(address_of(voter), self._api)) as client:
+            with contextlib.closing(HttpConnection(address_of(voter), self.api_port)) as client:
                 while True:
                     with contextlib.suppress(RequestFailed):
                         await self._change(client)

@@ -114,6 +114,8 @@ def test_octodns(folder: Path, shell: Shell) -> None:
     assert "192.0.2.1\n" == shell("dig +short www.example.com @127.0.0.1")
     assert "192.0.2.1\n" == shell("dig +short example.com @127.0.0.1")
     assert "No changes were planned" in shell(f"({sync.strip()}) 2>&1")
+    # The next test reads the zone by transfer, and would try to delete the addresses of the ALIAS.
+    shell(ADMIN + "qdns record remove example.com ALIAS www.example.com.")
 
 
 @needs("octodns-sync")

@@ -28,7 +28,18 @@ from node.state.model.command_types import AddRdatas, Change, PutRRset, RemoveRd
 from node.state.model.token_scopes import Need, allows
 from node.state.state import Refused, State, is_read_only, is_service
 from node.zone.name import ROOT, Name, plain
-from node.zone.rrset import AAAA, ALIAS, CNAME, RDATAS_MAX, TTL_MAX, A, RRset, make_rrset, type_to_text
+from node.zone.rrset import (
+    AAAA,
+    ALIAS,
+    CNAME,
+    RDATAS_MAX,
+    TTL_MAX,
+    A,
+    RRset,
+    make_rrset,
+    type_to_text,
+    with_rdatas,
+)
 from node.zone.zone import Zone
 
 MEDIA_TYPE = "application/external.dns.webhook+json;version=1"
@@ -168,8 +179,7 @@ def _read_rrset(state: State, zone: Zone, given: WebhookRRset) -> RRset:
     present = find_own_rrset(state, zone, name, type_)
     if present is None:
         return make_rrset(name, type_, given.ttl or default_ttl(state, zone.name), rdatas)
-    rrset = make_rrset(name, type_, given.ttl or present.ttl, rdatas)
-    return msgspec.structs.replace(rrset, comment=present.comment, disabled=present.disabled)
+    return with_rdatas(present, rdatas, given.ttl or present.ttl)
 
 
 def _row(rrset: RRset) -> Row:

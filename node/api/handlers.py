@@ -26,6 +26,9 @@ import node.api.etcd.writes
 import node.api.external_dns
 import node.api.powerdns.cryptokeys
 import node.api.powerdns.handlers
+import node.api.powerdns.metadata
+import node.api.powerdns.search
+import node.api.powerdns.tsigkeys
 import node.api.v1
 import node.api.v1.openapi
 from node.api.context import ApiContext

@@ -113,6 +113,7 @@ _OTHERS = (
     "zone.primaries_changed",
     "zone.promoted",
     "zone.serial_policy_changed",
+    "zone.metadata_changed",
 )
 NAMES: tuple[str, ...] = tuple(sorted({*_PROBLEMS, *_RESOLVED, *_OTHERS}))
 """All event names."""

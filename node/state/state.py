@@ -16,7 +16,7 @@ from node.health.hosts import LEVELS_MAX, HostState
 from node.health.service import Maintenance, Override, Service, ServiceDefaults, alias_target, is_host_name
 from node.health.verdict import HealthVerdict
 from node.state.model.class_types import ClassMap, ClassRRset, ClassState
-from node.state.model.command import Member
+from node.state.model.command import Member, ZoneMetadata
 from node.state.model.command_types import ApiToken, RecordFailure, Row, SealedTable, Target
 from node.state.model.quota_types import Quota, QuotaKind
 from node.state.model.secondary_types import SecondaryState
@@ -524,6 +524,8 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
     imports: "Map[str, StagedImport]" = Map()
     serial_policies: "Map[Name, Policy]" = Map()
     """Zones with a policy other than ``increment``."""
+    zone_metadata: "Map[Name, ZoneMetadata]" = Map()
+    """Sorted by key; only zones that have some."""
     catalogs: "Map[Name, Row[Catalog]]" = Map()
     """Zones that the cluster generates from its list of zones."""
     secondary_zones: "Map[Name, SecondaryState]" = Map()

@@ -67,6 +67,7 @@ def update_view(view: ZoneView, state: State) -> ZoneView:
         zones=_select(state.zones, zones),
         signing=_select(state.signing, zones),
         serial_policies=_select(state.serial_policies, zones),
+        zone_metadata=_select(state.zone_metadata, zones),
         services=services,
         leases=leases,
         class_rrsets=class_rrsets,

@@ -71,6 +71,8 @@ def _gone(
 
 
 def _is_alike(old: RRset | None, new: RRset, *, is_signed: bool) -> bool:
+    if old is not None and old.written is not None:  # a file has no written form
+        old = msgspec.structs.replace(old, written=new.written)
     if old is not None and old.type == SOA and new.rdatas:
         old, new = soa_with_serial(old, 0), soa_with_serial(new, 0)
     return old == new if is_signed else is_same(old, new)

@@ -72,6 +72,25 @@ class BadRdata(ValueError):
     """The text or bytes are not valid data of the record type; the message says why."""
 
 
+class WrittenComment(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A comment with its author, and its time in seconds since 1970 UTC."""
+
+    content: str
+    account: str
+    modified_at: int
+
+
+class WrittenForm(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """How a client of the PowerDNS API wrote an RRset. It compares that with what it reads; DNS does not use it."""
+
+    texts: tuple[tuple[bytes, str], ...] = ()
+    """Records with their texts, where we would write them differently."""
+    comments: tuple[WrittenComment, ...] = ()
+    """The comments that ``RRset.comment`` was made from."""
+    is_deleted: bool = False
+    """The client deleted it, but a zone needs its SOA and NS records until others replace them."""
+
+
 class RRset(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """All records of one name and type (RFC 2181 section 5): one TTL, each record once, sorted."""
 
@@ -81,6 +100,9 @@ class RRset(msgspec.Struct, frozen=True, array_like=True, gc=False):
     rdatas: tuple[bytes, ...]
     comment: str = ""
     disabled: bool = False
+    disabled_rdatas: tuple[bytes, ...] = ()
+    """Records that are stored beside ``rdatas``, but not served. Empty if the whole RRset is ``disabled``."""
+    written: WrittenForm | None = None
 
     @property
     def is_served(self) -> bool:
@@ -91,6 +113,35 @@ class RRset(msgspec.Struct, frozen=True, array_like=True, gc=False):
 def make_rrset(name: Name, type_: int, ttl: int, rdatas: "tuple[bytes, ...] | list[bytes]") -> RRset:
     """Build an RRset in canonical form: each record once, sorted by bytes."""
     return RRset(name, type_, ttl, unique_rdatas(type_, rdatas))
+
+
+def with_records(rrset: RRset, enabled: Collection[bytes], disabled: Collection[bytes]) -> RRset:
+    """Return the RRset with these records, in canonical form. A record that is in both collections is enabled."""
+    rdatas, others = unique_rdatas(rrset.type, list(enabled)), unique_rdatas(rrset.type, list(disabled))
+    if not rdatas:
+        return msgspec.structs.replace(rrset, rdatas=others, disabled=True, disabled_rdatas=())
+    if others:
+        served = comparable_rdatas(rrset.type, rdatas)
+        others = tuple(rdata for rdata in others if lowercase_names(rrset.type, rdata) not in served)
+    return msgspec.structs.replace(rrset, rdatas=rdatas, disabled=False, disabled_rdatas=others)
+
+
+def with_rdatas(rrset: RRset, rdatas: Collection[bytes], ttl: int) -> RRset:
+    """Return the RRset with other ``rdatas`` and another TTL; its comment and its other disabled records stay."""
+    changed = msgspec.structs.replace(rrset, ttl=ttl, rdatas=unique_rdatas(rrset.type, list(rdatas)))
+    return with_records(changed, rdatas, rrset.disabled_rdatas) if rrset.disabled_rdatas else changed
+
+
+def split_records(rrset: RRset) -> tuple[tuple[bytes, ...], tuple[bytes, ...]]:
+    """Return the enabled and the disabled records."""
+    return ((), rrset.rdatas) if rrset.disabled else (rrset.rdatas, rrset.disabled_rdatas)
+
+
+def unserved_bytes(rrset: RRset) -> int:
+    """Return about how long ``disabled_rdatas`` and ``written`` are."""
+    if not rrset.disabled_rdatas and rrset.written is None:
+        return 0
+    return len(msgspec.msgpack.encode((rrset.disabled_rdatas, rrset.written)))
 
 
 def unique_rdatas(type_: int, rdatas: "tuple[bytes, ...] | list[bytes]") -> tuple[bytes, ...]:
@@ -246,6 +297,8 @@ def rrset_problem(rrset: RRset, *, is_stored: bool = False) -> str | None:
 
     Does not use dnspython: nodes with different versions of it must agree.
     """
+    if rrset.disabled_rdatas and rrset.rdatas:  # they must be valid when they are enabled
+        rrset = make_rrset(rrset.name, rrset.type, rrset.ttl, rrset.rdatas + rrset.disabled_rdatas)
     if len(rrset.rdatas) == 1 and len(rrset.rdatas[0]) == _FIXED_SIZES.get(rrset.type):
         return _ttl_problem(rrset.ttl)  # fast path for addresses
     if not 1 <= rrset.type <= 65_535 or rrset.type == _OPT or 128 <= rrset.type <= 255:  # RFC 6895 section 3.1
@@ -268,7 +321,7 @@ def rrset_problem(rrset: RRset, *, is_stored: bool = False) -> str | None:
 
 def size_problem(rrset: RRset) -> str | None:
     """Return why an RRset has too many records or bytes, or None."""
-    count = len(rrset.rdatas)
+    count = len(rrset.rdatas) + len(rrset.disabled_rdatas)
     if count > RDATAS_MAX:
         return f"an RRset can hold at most {RDATAS_MAX} records, not {count}"
     if count > 1 and rrset.type in (CNAME, DNAME, SOA, ALIAS):

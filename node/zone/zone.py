@@ -21,7 +21,7 @@ from node.zone.lease import LeaseKey
 from node.zone.name import Name, sort_key
 from node.zone.name_sequence import NameSequence
 from node.zone.name_tree import NO_NODE, NO_NSEC3, NameNode, Nodes, Nsec3Tree, TreeEditor, split_trees
-from node.zone.rrset import ALIAS, CNAME, GENERATED_TYPES, MX, NS, NSEC, RRSIG, SOA, SRV, RRset
+from node.zone.rrset import ALIAS, CNAME, GENERATED_TYPES, MX, NS, NSEC, RRSIG, SOA, SRV, RRset, unserved_bytes
 
 T = TypeVar("T")
 
@@ -366,6 +366,9 @@ def _measure(rrsets: list[RRset]) -> tuple[int, int]:
             size += head + len(rdata)
         if rrset.comment:
             size += len(rrset.comment.encode())
+        if rrset.disabled_rdatas or rrset.written:
+            size += unserved_bytes(rrset)
+            records += len(rrset.disabled_rdatas)
         if rrset.type in _REFERRING_TYPES:
             size += REFERENCE_BYTES
         if rrset.type not in GENERATED_TYPES:
@@ -443,6 +446,8 @@ def delta_size(delta: Delta) -> int:
     for rrset in rrsets:
         for rdata in rrset.rdatas:
             size += len(rdata)
+        if rrset.disabled_rdatas or rrset.written:
+            size += unserved_bytes(rrset)
     return max(len(rrsets), size // _HISTORY_BYTES_PER_RRSET)
 
 

@@ -41,8 +41,10 @@ from node.zone.rrset import (
     rdata_error,
     rdata_to_text,
     rrset_problem,
+    split_records,
     type_from_text,
     type_to_text,
+    with_records,
 )
 from node.zone.zone import free_gradually
 from node.zone.zone_file_entries import (
@@ -73,10 +75,12 @@ def iter_lines(rrsets: Iterable[RRset], origin: Name, *, whole_names: bool = Fal
         if rrset.name != owner_name:
             owner_name, owner = rrset.name, relative_text(rrset.name, origin)
         note = f" ; {_one_line(rrset.comment)}" if rrset.comment else ""
-        head = f"{DISABLED if rrset.disabled else ''}{owner} {rrset.ttl} IN {type_to_text(rrset.type)} "
-        yield "".join(
-            f"{head}{rdata_to_text(rrset.type, rdata, data_origin)}{note}\n" for rdata in rrset.rdatas
-        )
+        head = f"{owner} {rrset.ttl} IN {type_to_text(rrset.type)} "
+        lines = []
+        for prefix, rdatas in zip(("", DISABLED), split_records(rrset), strict=True):
+            texts = [rdata_to_text(rrset.type, rdata, data_origin) for rdata in rdatas]
+            lines += [f"{prefix}{head}{text}{note}\n" for text in texts]
+        yield "".join(lines)
 
 
 def _one_line(text: str) -> str:
@@ -300,6 +304,8 @@ class _ZoneFileParser:
         """Number of characters from $GENERATE."""
         self.place = ZoneFilePosition("", 0)
         self.disabled = False
+        self.disabled_beside: dict[RRsetKey, list[bytes]] = {}
+        """The disabled records of RRsets that also have enabled ones."""
         self.owner = origin
         """Owner of the last record, also for lines that begin with a blank."""
         self.block_owner = ""
@@ -503,10 +509,12 @@ class _ZoneFileParser:
             return
         group = self.groups.get((name, type_))
         if group is not None and group.disabled != self.disabled:
-            # The disabled records are the problem, so that an import keeps the others.
+            beside = self.disabled_beside.setdefault((name, type_), [])
             if self.disabled:
-                raise _BadEntry(f"it is disabled here, unlike at {group.place}")
-            self._add_problem(f"it is disabled here, unlike at {self.place}", group.place)
+                beside.append(rdata)
+                return
+            beside += group.rdatas  # the enabled records decide about the TTL
+            comment = comment or group.comment
             group = None
         if group is None:
             self.groups[(name, type_)] = _RecordGroup(ttl, self.place, comment, self.disabled, rdata)
@@ -546,6 +554,15 @@ class _ZoneFileParser:
                 comment = group.comment[:COMMENT_CHARACTERS_MAX]
                 rrset = RRset(name, type_, rrset.ttl, rrset.rdatas, comment, group.disabled)
             error = rrset_problem(rrset)
+            if error is None and (name, type_) in self.disabled_beside:
+                mixed = with_records(rrset, rrset.rdatas, self.disabled_beside[name, type_])
+                if problem := rrset_problem(mixed):  # an import keeps the enabled records
+                    self._add_problem(
+                        f"{to_text(name)} {type_to_text(type_)} with its disabled records: {problem}",
+                        group.place,
+                    )
+                else:
+                    rrset = mixed
             if error is None and type_ == SOA and name != self.zone:
                 error = "an SOA is only allowed at the top"
             if error:

@@ -15,6 +15,7 @@ from node.state.model.command import (
     Command,
     DeleteZone,
     PutService,
+    SetZoneMetadata,
     StageImport,
 )
 from node.state.model.command_base import ZoneCommand
@@ -90,6 +91,8 @@ def required_scopes(command: Command, state: State) -> Iterable[Need]:
         return _record_scopes(command)
     if isinstance(command, DeleteZone) and command.zone in state.secondary_zones:
         return (Need("cluster:admin"),)  # to create it again would promote it
+    if isinstance(command, SetZoneMetadata) and command.zone in state.secondary_zones:
+        return (Need("cluster:admin"),)
     if command.scope is None:
         return ()
     if command.scope == "cluster:admin":  # it cannot be limited to zones

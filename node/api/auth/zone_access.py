@@ -43,8 +43,8 @@ _PATHS = {
     "/v2": "keys/{key...} members members/leader machines stats/self",
     "/external-dns": ". records adjustendpoints",
     "/api": ". v1/servers",
-    "/api/v1/servers/localhost": ". config statistics search-data zones",
-    "/api/v1/servers/localhost/zones/{id}": ". metadata notify rectify export cryptokeys cryptokeys/{key}",
+    "/api/v1/servers/localhost": ". config statistics search-data zones cache/flush",
+    "/api/v1/servers/localhost/zones/{id}": ". metadata metadata/{kind} notify rectify export cryptokeys cryptokeys/{key}",
 }
 
 

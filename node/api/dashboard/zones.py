@@ -238,4 +238,7 @@ def _lines(rrset: RRset | None) -> list[str]:
     note = " (disabled)" if rrset.disabled else ""
     if rrset.comment:
         note += f"  ; {rrset.comment}"
-    return [f"{rrset.ttl} {rdata_to_text(rrset.type, rdata)}{note}" for rdata in rrset.rdatas]
+    lines = [f"{rrset.ttl} {rdata_to_text(rrset.type, rdata)}{note}" for rdata in rrset.rdatas]
+    return lines + [
+        f"{rrset.ttl} {rdata_to_text(rrset.type, rdata)} (disabled)" for rdata in rrset.disabled_rdatas
+    ]

@@ -37,11 +37,11 @@ from node.zone.rrset import (
     SRV,
     BadRdata,
     RRset,
-    make_rrset,
     rdata_from_input,
     rdata_to_text,
     type_from_text,
     type_to_text,
+    with_rdatas,
 )
 
 NOT_FOUND, COMPARE_FAILED, NOT_FILE, NOT_DIR, EXISTS = 100, 101, 102, 104, 105
@@ -330,8 +330,7 @@ def with_members(rrset: RRset, by_key: dict[str, bytes]) -> RRset:
     """Return the RRset with these records and keys; the rest of the comment stays."""
     keys = "".join(f" {key}={_hash(rdata)}" for key, rdata in by_key.items())
     comment = f"{plain_comment(rrset)} [keys{keys}]".lstrip()
-    changed = make_rrset(rrset.name, rrset.type, rrset.ttl, list(by_key.values()))
-    return msgspec.structs.replace(changed, comment=comment, disabled=rrset.disabled)
+    return msgspec.structs.replace(with_rdatas(rrset, by_key.values(), rrset.ttl), comment=comment)
 
 
 def plain_comment(rrset: RRset) -> str:

@@ -1,6 +1,7 @@
 """Keys of signed zones. A zone has one key that signs everything; its ID is the key tag."""
 
-from typing import Annotated
+from collections.abc import Iterator
+from typing import Annotated, Literal
 
 from msgspec import Meta
 from starlette.responses import Response
@@ -11,8 +12,9 @@ from node.api.context import ApiContext
 from node.api.http.http_types import Proposal, Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.request_body import read_model
+from node.api.powerdns.bodies import PowerDnsBody
 from node.api.powerdns.handlers import find_zone, no_content, powerdns_route
-from node.api.powerdns.rows import PowerDnsBody, Row
+from node.api.powerdns.rows import Row
 from node.api.v1.dnssec import KEY_CHARACTERS_MAX, SignBody, export_key, sign, unsign
 from node.api.v1.signed_zones import ds_texts
 from node.state.state import Accepted, State
@@ -33,18 +35,33 @@ _KEYS = "/api/v1/servers/localhost/zones/{id}/cryptokeys"
 _KEY = f"{_KEYS}/{{key}}"
 
 
-class CryptokeyBody(PowerDnsBody):
-    """A new key; whatever its type, it signs everything."""
-
-    algorithm: str | int = "ecdsa256"
-    privatekey: Annotated[str, Meta(max_length=KEY_CHARACTERS_MAX)] = ""
-    content: Annotated[str, Meta(max_length=KEY_CHARACTERS_MAX, description="privatekey of older clients")] = ""
-
-
 class CryptokeyState(PowerDnsBody):
     """Whether a key is in use."""
 
+    echoed = frozenset(
+        {"type", "id", "dnskey", "ds", "cds", "flags", "keytype", "algorithm", "bits", "privatekey"}
+    )
+
     active: bool = True
+    published: bool = True
+
+    def problems(self) -> Iterator[tuple[str, str]]:
+        """Refuse a key that is not in use."""
+        for key, value in (("active", self.active), ("published", self.published)):
+            if not value:
+                yield key, f"the key of a zone is always {key}; delete it to stop signing"
+
+
+class CryptokeyBody(CryptokeyState):
+    """A new key, which signs everything."""
+
+    echoed = frozenset({"type", "id", "dnskey", "ds", "cds", "flags"})
+
+    keytype: Literal["ksk", "csk"] = "csk"
+    bits: Annotated[int, Meta(description="of a new key")] = 0
+    algorithm: str | int = "ecdsa256"
+    privatekey: Annotated[str, Meta(max_length=KEY_CHARACTERS_MAX)] = ""
+    content: Annotated[str, Meta(max_length=KEY_CHARACTERS_MAX, description="privatekey of older clients")] = ""
 
 
 @powerdns_route("GET", _KEYS, "read")
@@ -74,6 +91,8 @@ def post_cryptokey(context: ApiContext, request: Request) -> Proposal:
     body = read_model(CryptokeyBody, request)
     if body.privatekey or body.content:  # a client that knows the key can sign after its token is revoked
         require_scope(request.identity, "cluster:admin")
+    elif body.bits not in (0, 256):
+        raise Problem("invalid", f"a new key has 256 bits, not {body.bits}")
     algorithm = _ALGORITHMS.get(str(body.algorithm).lower())
     if algorithm is None:
         raise Problem(
@@ -92,8 +111,8 @@ def put_cryptokey(context: ApiContext, request: Request) -> Response:
     """PowerDNS: Accept that a key stays active."""
     state = context.state()
     _key(state, find_zone(state, request).name, request)
-    if request.body and not read_model(CryptokeyState, request).active:
-        raise Problem("invalid", "the only key of a zone is always active", "delete it to stop signing")
+    if request.body:
+        read_model(CryptokeyState, request)
     return Response(status_code=204)
 
 

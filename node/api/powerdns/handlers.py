@@ -1,58 +1,41 @@
-"""The routes of the PowerDNS API for servers, zones and search."""
+"""The routes of the PowerDNS API for servers and zones."""
 
 from collections.abc import Collection
-from itertools import islice
 
 from starlette.responses import PlainTextResponse, Response
 
 from node.api.context import ApiContext
 from node.api.http.cancellation import until_cancelled
-from node.api.http.http_types import Proposal, Reply, Request, compute_if_large, json_response
+from node.api.http.http_types import Compute, Proposal, Reply, Request, compute_if_large, json_response
 from node.api.http.json_encoding import JSON, encode
-from node.api.http.names import default_settings, read_name, read_type
+from node.api.http.names import read_name, read_type
 from node.api.http.problem_details import Problem
-from node.api.http.query_params import read_count
 from node.api.http.request_body import read_model
 from node.api.http.routes import Route
 from node.api.name_order import ROWS_PER_OBJECT
-from node.api.powerdns.rows import (
-    SERVER,
-    Row,
-    ZoneCreation,
-    ZonePatch,
-    account_of,
-    build_command,
-    iter_rrset_rows,
-    name_rows,
-    read_rrset,
-    with_account,
-    zone_row,
-)
-from node.api.powerdns.rows import ZoneSettings as PowerDnsSettings
-from node.api.v1.dnssec import SignBody, sign, unsign
+from node.api.powerdns.bodies import ZoneCreation, ZonePatch, ZoneUpdate
+from node.api.powerdns.changes import build_command, read_absolute_name
+from node.api.powerdns.new_zone import creation_steps
+from node.api.powerdns.rows import SERVER, Row, iter_rrset_rows, name_rows
+from node.api.powerdns.zone_settings import changed_settings, read_id, settings_steps, zone_row
 from node.state.apply.signing import own_rrset
 from node.state.model.command import (
     ENTRY_BYTES_MAX,
     BatchCommand,
-    ChangeZone,
+    Command,
     DeleteZone,
     PutZone,
     Step,
-    ZoneSettings,
 )
-from node.state.model.command_types import PutRRset
-from node.state.model.zone_settings import apex_rrsets
+from node.state.model.secondary_types import RequestRefresh
 from node.state.state import Accepted, Refused, State
-from node.util.text import PATTERN_CHARACTERS_MAX, Glob
-from node.zone.name import Name, from_wire, to_text
-from node.zone.rrset import NS, SOA, RRset, type_to_text
-from node.zone.zone import Zone, new_zone, soa_with_serial, sort_names, zone_at
+from node.zone.name import Name, to_text
+from node.zone.rrset import type_to_text
+from node.zone.zone import Zone, new_zone, sort_names, zone_at
 from node.zone.zone_file import format_zone_file
 
 VERSION = "4.9.12"
 """The release that this API imitates; clients depend on it."""
-_PRIMARY_KINDS = ("native", "master", "primary")
-"""All mean the same: configured secondaries get NOTIFY."""
 
 
 def render_powerdns_problem(problem: Problem, _state: State) -> Response:
@@ -89,10 +72,8 @@ def get_server(_context: ApiContext, _request: Request) -> Response:
 
 
 @powerdns_route("GET", "/api/v1/servers/localhost/config", "read")
-@powerdns_route("GET", "/api/v1/servers/localhost/tsigkeys", "read")
-@powerdns_route("GET", "/api/v1/servers/localhost/zones/{id}/metadata", "read")
-def list_empty(_context: ApiContext, _request: Request) -> Response:
-    """PowerDNS: always an empty list."""
+def list_config(_context: ApiContext, _request: Request) -> Response:
+    """PowerDNS: the configuration, which is not shown here."""
     return json_response([])
 
 
@@ -113,7 +94,9 @@ def list_zones(context: ApiContext, request: Request) -> Reply:
         names = [apex] if apex in state.zones else []
 
     def work() -> Response:
-        return json_response([zone_row(state.zones[name]) for name in until_cancelled(sort_names(names))])
+        return json_response(
+            [zone_row(state, state.zones[name]) for name in until_cancelled(sort_names(names))]
+        )
 
     return compute_if_large(ROWS_PER_OBJECT * len(names), work)
 
@@ -124,13 +107,13 @@ def get_zone(context: ApiContext, request: Request) -> Reply:
     state = context.state()
     zone = find_zone(state, request)
     if request.query.get("rrsets", "true") == "false":
-        return json_response(zone_row(zone))
+        return json_response(zone_row(state, zone))
     name = request.query.get("rrset_name")
     if name is not None:
         rows = list(name_rows(state, zone, read_name(name)))
         type_ = request.query.get("rrset_type")
         rows = [row for row in rows if type_ is None or row["type"] == type_to_text(read_type(type_))]
-        return json_response(zone_row(zone) | {"rrsets": rows})
+        return json_response(zone_row(state, zone) | {"rrsets": rows})
     return compute_if_large(zone.rrset_count, lambda: _whole_zone(context, state, zone))
 
 
@@ -138,32 +121,28 @@ def _whole_zone(context: ApiContext, state: State, zone: Zone) -> Response:
     """Encode a zone row by row, so that other threads can run in between."""
     rows = b",".join(encode(row) for row in iter_rrset_rows(state, context.order, zone))
     # The closing brace is cut off, so that ``rrsets`` can be added as the last member.
-    head = encode(zone_row(zone)).rstrip(b"}\n")
+    head = encode(zone_row(state, zone)).rstrip(b"}\n")
     return Response(b'%s,"rrsets":[%s]}\n' % (head, rows), media_type=JSON)
 
 
 @powerdns_route("POST", "/api/v1/servers/localhost/zones", "records:write")
-def post_zone(context: ApiContext, request: Request) -> Proposal:
+def post_zone(context: ApiContext, request: Request) -> Reply:
     """PowerDNS: create a zone."""
     body = read_model(ZoneCreation, request)
-    _require_primary(body.kind)
-    apex = read_name(body.name)
-    rrsets = [
-        read_rrset(context.state(), apex, change, position) for position, change in enumerate(body.rrsets or [])
-    ]
-    for server in body.nameservers or []:
-        if not server.endswith("."):
-            raise Problem("invalid", f"Nameserver is not canonical: '{server}'", "it needs a final dot")
-    settings = _settings(apex, [read_name(server) for server in body.nameservers or []], rrsets)
-    if body.account:  # it is kept in the comment of the SOA, so the zone needs an explicit one
-        if not any(rrset.type == SOA for rrset in rrsets):
-            rrsets.append(soa_with_serial(apex_rrsets(apex, settings)[0], 1))
-        rrsets = [with_account(rrset, body.account) if rrset.type == SOA else rrset for rrset in rrsets]
+    if body.zone:  # a short text can generate many records
+        return Compute(lambda: _propose_zone(context, body))
+    return _propose_zone(context, body)
+
+
+def _propose_zone(context: ApiContext, body: ZoneCreation) -> Proposal:
+    apex = read_absolute_name(body.name)
+    steps = creation_steps(context, apex, body)
+    rrsets = steps[0].rrsets if isinstance(steps[0], PutZone) else ()
 
     def answer(state: State, accepted: Accepted) -> Response:
         present = state.zones.get(apex)  # None: another client has deleted it since
         zone = new_zone(apex, rrsets, accepted.index) if present is None else zone_at(present, accepted.index)
-        row = zone_row(zone) | {"rrsets": list(iter_rrset_rows(state, context.order, zone))}
+        row = zone_row(state, zone) | {"rrsets": list(iter_rrset_rows(state, context.order, zone))}
         return json_response(row, status=201)
 
     def refuse(refused: Refused, _state: State) -> Problem:
@@ -171,10 +150,11 @@ def post_zone(context: ApiContext, request: Request) -> Proposal:
             return Problem("exists", "Conflict")
         return Problem("invalid", refused.detail, refused.hint)
 
-    create = PutZone(apex, settings, tuple(rrsets), if_index=0)
-    if body.dnssec:
-        return Proposal(BatchCommand((create, sign(context, apex, SignBody()))), answer, refuse)
-    return Proposal(create, answer, refuse)
+    return Proposal(_as_command(steps), answer, refuse)
+
+
+def _as_command(steps: list[Step]) -> Command:
+    return BatchCommand(tuple(steps)) if len(steps) > 1 else steps[0]
 
 
 @powerdns_route("PATCH", "/api/v1/servers/localhost/zones/{id}", "records:write")
@@ -183,26 +163,23 @@ def patch_zone(context: ApiContext, request: Request) -> Proposal | Response:
     state = context.state()
     zone = find_zone(state, request)
     body = read_model(ZonePatch, request)
+    for key, value in changed_settings(zone_row(state, zone), body).items():
+        if value:  # Go clients send empty values for what they do not set
+            raise Problem("invalid", f"PATCH changes only rrsets, not {key}", "change settings with PUT")
     command = build_command(state, zone.name, body.rrsets, request.identity)
     return Response(status_code=204) if command is None else Proposal(command, no_content)
 
 
 @powerdns_route("PUT", "/api/v1/servers/localhost/zones/{id}", "records:write")
 def put_zone(context: ApiContext, request: Request) -> Response | Proposal:
-    """PowerDNS: set the account, sign a zone or stop that; other settings are not kept."""
+    """PowerDNS: change the settings of a zone."""
     state = context.state()
     zone = find_zone(state, request)
-    body = read_model(PowerDnsSettings, request) if request.body else PowerDnsSettings()
-    _require_primary(body.kind)
-    steps: list[Step] = []
-    soa = zone.get(zone.name, SOA)
-    if soa is not None and body.account is not None and body.account != account_of(zone):
-        steps.append(ChangeZone(zone.name, (PutRRset(with_account(soa, body.account)),), if_serial=zone.serial))
-    if body.dnssec is not None and body.dnssec != (zone.name in state.signing):
-        steps.append(sign(context, zone.name, SignBody()) if body.dnssec else unsign(context, zone.name))
-    if not steps:
-        return Response(status_code=204)
-    return Proposal(BatchCommand(tuple(steps)) if len(steps) > 1 else steps[0], no_content, can_replan=True)
+    body = read_model(ZoneUpdate, request) if request.body else ZoneUpdate()
+    if body.rrsets:
+        raise Problem("invalid", "PUT changes only settings, not rrsets", "change records with PATCH")
+    steps = settings_steps(context, zone.name, changed_settings(zone_row(state, zone), body))
+    return Proposal(_as_command(steps), no_content) if steps else Response(status_code=204)
 
 
 @powerdns_route("DELETE", "/api/v1/servers/localhost/zones/{id}", "records:write")
@@ -216,6 +193,24 @@ def notify_zone(context: ApiContext, request: Request) -> Response:
     """PowerDNS: tell secondaries, which happens anyway."""
     find_zone(context.state(), request)
     return json_response({"result": "Notification queued"})
+
+
+@powerdns_route("PUT", "/api/v1/servers/localhost/zones/{id}/axfr-retrieve", "cluster:admin")
+def retrieve_zone(context: ApiContext, request: Request) -> Proposal:
+    """PowerDNS: transfer a secondary zone now, whatever its serial."""
+    state = context.state()
+    name = find_zone(state, request).name
+    if name not in state.secondary_zones:
+        raise Problem("invalid", f"{to_text(name)} is not a secondary zone")
+    result = {"result": f"Added retrieval request for '{to_text(name)}'"}
+    return Proposal(RequestRefresh((name,), force=True), lambda _state, _accepted: json_response(result))
+
+
+@powerdns_route("PUT", "/api/v1/servers/localhost/cache/flush", "records:write")
+def flush_cache(_context: ApiContext, request: Request) -> Response:
+    """PowerDNS: drop cached answers. There are none: each change reaches the answers by itself."""
+    read_absolute_name(request.query.get("domain", ""))
+    return json_response({"count": 0, "result": "Flushed cache."})
 
 
 @powerdns_route("PUT", "/api/v1/servers/localhost/zones/{id}/rectify", "records:write")
@@ -239,30 +234,11 @@ def export_zone(context: ApiContext, request: Request) -> Reply:
 
 
 def find_zone(state: State, request: Request) -> Zone:
-    """Return the zone of the path, in which ``=XX`` escapes a character. Raises ``Problem``."""
-    text = request.values["id"]
-    for escape, char in (("=2F", "/"), ("=2E", "."), ("=2f", "/"), ("=2e", ".")):
-        text = text.replace(escape, char)
-    zone = state.zones.get(read_name(text))
+    """Return the zone of the path. Raises ``Problem``."""
+    zone = state.zones.get(read_id(request.values["id"]))
     if zone is None:
         raise Problem("not_found", "Not Found")
     return zone
-
-
-def _require_primary(kind: str | None) -> None:
-    """Refuse secondary and catalog zones. Raises ``Problem``."""
-    if kind is not None and kind.lower() not in _PRIMARY_KINDS:
-        raise Problem("invalid", f"a zone of kind {kind} is not supported", "Native")
-
-
-def _settings(apex: Name, nameservers: list[Name], rrsets: list[RRset]) -> ZoneSettings:
-    defaults = default_settings(apex)
-    names = list(nameservers)
-    if not nameservers:
-        for rrset in rrsets:
-            if (rrset.name, rrset.type) == (apex, NS):
-                names += map(from_wire, rrset.rdatas)
-    return ZoneSettings(nameservers=tuple(names) or defaults.nameservers, contact=defaults.contact)
 
 
 def no_content(_state: State, accepted: Accepted) -> Response:
@@ -280,66 +256,3 @@ def _server() -> Row:
         "config_url": f"{SERVER}/config{{/config_setting}}",
         "zones_url": f"{SERVER}/zones{{/zone}}",
     }
-
-
-_RRSETS_MAX = 100_000
-_CONTENT_CHARACTERS_MAX = 1_024
-"""Only the beginning of a record is searched."""
-_KINDS = ("all", "zone", "record", "comment")
-
-
-@powerdns_route("GET", "/api/v1/servers/localhost/search-data", "read")
-def search(context: ApiContext, request: Request) -> Reply:
-    """PowerDNS: find records."""
-    pattern, kind = request.query.get("q", "").lower(), request.query.get("object_type", "all")
-    if not pattern:
-        raise Problem("invalid", "q is missing: what to look for, with * and ?")
-    if len(pattern) > PATTERN_CHARACTERS_MAX:
-        detail = f"q has {len(pattern)} characters, at most {PATTERN_CHARACTERS_MAX} are possible"
-        raise Problem("invalid", detail, "use a shorter pattern")
-    if kind not in _KINDS:
-        raise Problem("invalid", f"object_type={kind[:20]} is none of {', '.join(_KINDS)}")
-    limit = read_count(request, "max", 100, 1, 1_000)
-    state = context.state()
-    count = sum(zone.rrset_count for zone in state.zones.values())
-    return compute_if_large(
-        count, lambda: json_response(_search_rows(context, state, Glob(pattern), kind, limit))
-    )
-
-
-def _search_rows(context: ApiContext, state: State, pattern: Glob, kind: str, limit: int) -> list[Row]:
-    """Return zones, then records; comments are not searched."""
-    zones = [state.zones[name] for name in sort_names(state.zones)]
-    rows: list[Row] = []
-    if kind in ("all", "zone"):
-        rows += [_zone_row(zone) for zone in zones if pattern.matches(_text(zone).removesuffix("."))]
-    if kind in ("all", "record"):
-        for zone in zones:
-            if len(rows) >= limit:
-                break
-            rows += _records(context, state, zone, pattern, limit - len(rows))
-    return rows[:limit]
-
-
-def _records(context: ApiContext, state: State, zone: Zone, pattern: Glob, limit: int) -> list[Row]:
-    matches: list[Row] = []
-    for row in islice(iter_rrset_rows(state, context.order, zone), _RRSETS_MAX):
-        owner = row["name"].removesuffix(".")
-        matches += [
-            {"object_type": "record", "zone": _text(zone), "zone_id": _text(zone)}
-            | {key: row[key] for key in ("name", "type", "ttl")}
-            | record
-            for record in row["records"]
-            if pattern.matches(owner) or pattern.matches(record["content"][:_CONTENT_CHARACTERS_MAX].lower())
-        ]
-        if len(matches) >= limit:
-            break
-    return matches
-
-
-def _zone_row(zone: Zone) -> Row:
-    return {"object_type": "zone", "name": _text(zone), "zone": _text(zone), "zone_id": _text(zone)}
-
-
-def _text(zone: Zone) -> str:
-    return to_text(zone.name)

@@ -291,7 +291,10 @@ def _defined_row(value: Definition | None) -> Row | None:
 
 def _record_row(rrset: RRset) -> Row:
     rdatas = [rdata_to_text(rrset.type, rdata) for rdata in rrset.rdatas]
-    return {"ttl": rrset.ttl, "rdatas": rdatas, "disabled": rrset.disabled}
+    row: Row = {"ttl": rrset.ttl, "rdatas": rdatas, "disabled": rrset.disabled}
+    if rrset.disabled_rdatas:
+        row["disabled_rdatas"] = [rdata_to_text(rrset.type, rdata) for rdata in rrset.disabled_rdatas]
+    return row
 
 
 @Route(

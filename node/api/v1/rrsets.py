@@ -107,6 +107,7 @@ class RRsetRow(Struct):
     lease_left_s: float | None = None
     record_leases: list[RecordLease] = []
     addresses: Annotated[list[str] | UnsetType, doc("for an ALIAS: the addresses in answers now")] = UNSET
+    disabled_rdatas: Annotated[list[str] | UnsetType, doc("further records, which are not served")] = UNSET
 
 
 def rrset_row(state: State, rrset: RRset, index: int) -> RRsetRow:
@@ -118,6 +119,7 @@ def rrset_row(state: State, rrset: RRset, index: int) -> RRsetRow:
         rdatas=[rdata_to_text(rrset.type, rdata) for rdata in rrset.rdatas],
         comment=rrset.comment,
         disabled=rrset.disabled,
+        disabled_rdatas=[rdata_to_text(rrset.type, rdata) for rdata in rrset.disabled_rdatas] or UNSET,
         managed_by=plain(rrset.name) if rrset.type in SERVICE_TYPES and is_service(state, rrset.name) else None,
         index=index,
     )

@@ -33,9 +33,10 @@ from node.zone.rrset import (
     SOA,
     BadRdata,
     RRset,
-    make_rrset,
     rdata_from_text,
     rdata_to_text,
+    split_records,
+    with_records,
 )
 from node.zone.signer import SIGNING_TYPES
 from node.zone.zone import Zone
@@ -120,14 +121,13 @@ def _copy_template(state: State, text: str, apex: Name) -> tuple[ZoneSettings, t
     def move(name: Name) -> Name:
         return from_text(relative_text(name, template.name), apex)
 
+    def copy_rdata(type_: int, rdata: bytes) -> bytes:
+        record_text = rdata_to_text(type_, rdata, template.name)
+        return rdata_from_text(type_, record_text.replace("{zone}", plain(apex)), apex)
+
     def copy(rrset: RRset) -> RRset:
-        texts = [rdata_to_text(rrset.type, rdata, template.name) for rdata in rrset.rdatas]
-        rdatas = [
-            rdata_from_text(rrset.type, record_text.replace("{zone}", plain(apex)), apex)
-            for record_text in texts
-        ]
-        moved = make_rrset(move(rrset.name), rrset.type, rrset.ttl, rdatas)
-        return replace(moved, comment=rrset.comment, disabled=rrset.disabled)
+        enabled, disabled = ([copy_rdata(rrset.type, rdata) for rdata in part] for part in split_records(rrset))
+        return with_records(replace(rrset, name=move(rrset.name), written=None), enabled, disabled)
 
     try:
         rrsets = tuple(map(copy, _iter_copied(state, template)))

@@ -58,6 +58,8 @@ def note(rrset: Json) -> str:
         parts.append(f"now {' '.join(rrset['addresses']) or 'without addresses'}")
     if rrset.get("disabled"):
         parts.append("disabled")
+    if rrset.get("disabled_rdatas"):
+        parts.append(f"disabled: {', '.join(rrset['disabled_rdatas'])}")
     if rrset.get("lease_s"):
         parts.append(_lease(rrset))
     if rrset.get("comment"):

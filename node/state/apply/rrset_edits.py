@@ -2,7 +2,7 @@
 
 import msgspec
 
-from node.zone.rrset import RRset, charge_comparison, lowercase_names
+from node.zone.rrset import RRset, WrittenForm, charge_comparison, lowercase_names, split_records
 
 
 class RRsetEdit:
@@ -10,9 +10,12 @@ class RRsetEdit:
 
     def __init__(self, present: RRset | None) -> None:
         self._model = present
-        """The RRset that gives the result its name, TTL, comment and state."""
+        """The RRset that gives the result its name, TTL and comment."""
         self._rdatas: dict[bytes, bytes] = {}
         """The records by their form in lower case. A present record keeps the case of its names."""
+        self._disabled: set[bytes] = set()
+        """The keys of the disabled records."""
+        self._texts: dict[bytes, str] = {}
         if present is not None:
             self._take(present)
 
@@ -22,7 +25,7 @@ class RRsetEdit:
         return not self._rdatas
 
     def add(self, given: RRset) -> None:
-        """Add records, and take their TTL."""
+        """Add records, and take their TTL. A disabled record that is added again becomes enabled."""
         if self._model is None or self.is_empty:
             self._model = given
         elif self._model.ttl != given.ttl:
@@ -39,9 +42,28 @@ class RRsetEdit:
         """Return the RRset, or None if it has no records."""
         if self._model is None or self.is_empty:
             return None
-        return msgspec.structs.replace(self._model, rdatas=tuple(sorted(self._rdatas.values())))
+        enabled = tuple(sorted(rdata for key, rdata in self._rdatas.items() if key not in self._disabled))
+        disabled = tuple(sorted(rdata for key, rdata in self._rdatas.items() if key in self._disabled))
+        texts = tuple((rdata, self._texts[rdata]) for rdata in enabled + disabled if rdata in self._texts)
+        comments = self._model.written.comments if self._model.written else ()
+        return msgspec.structs.replace(
+            self._model,
+            rdatas=enabled or disabled,
+            disabled=not enabled,
+            disabled_rdatas=disabled if enabled else (),
+            written=WrittenForm(tuple(sorted(texts)), comments) if texts or comments else None,
+        )
 
     def _take(self, rrset: RRset) -> None:
-        charge_comparison(rrset.type, rrset.rdatas)
-        for rdata in rrset.rdatas:
-            self._rdatas.setdefault(lowercase_names(rrset.type, rdata), rdata)
+        enabled, disabled = split_records(rrset)
+        charge_comparison(rrset.type, enabled + disabled)
+        for rdata in disabled:
+            key = lowercase_names(rrset.type, rdata)
+            self._rdatas.setdefault(key, rdata)
+            self._disabled.add(key)
+        for rdata in enabled:
+            key = lowercase_names(rrset.type, rdata)
+            self._rdatas.setdefault(key, rdata)
+            self._disabled.discard(key)
+        if rrset.written is not None:
+            self._texts.update(rrset.written.texts)

@@ -11,7 +11,8 @@ from node.state.apply import leases
 from node.state.apply.rrset_edits import RRsetEdit
 from node.state.auto_hints import with_hints
 from node.state.draft import Draft, is_own_delegation, services_in
-from node.state.model.command import ChangeZone, DeleteZone, PutZone, ZoneSettings
+from node.state.model.command import ChangeZone, DeleteZone, PutZone, SetZoneMetadata, ZoneSettings
+from node.state.model.command_base import applies
 from node.state.model.command_types import AddRdatas, Change, DeleteRRset, Prerequisite, PutRRset
 from node.state.model.zone_settings import apex_rrsets, settings_index
 from node.state.state import (
@@ -20,6 +21,7 @@ from node.state.state import (
     ServiceState,
     describe_owner,
     is_alias,
+    is_automatic,
     is_read_only,
     is_service,
     parent_zone,
@@ -66,6 +68,7 @@ TYPES_MAX = 100
 """Maximum types of records at one name, as in BIND. In a signed zone each needs its own signature."""
 
 NSEC3_OWNER_BYTES_MAX = 8192
+METADATA_BYTES_MAX = 2048
 
 _SIGNING_TYPES = frozenset({RRSIG, NSEC, NSEC3, NSEC3PARAM})
 
@@ -364,6 +367,8 @@ def delete_zone(draft: Draft, command: DeleteZone) -> Result:
         _undelegate(draft, above, zone, was_signed=was_signed)
     if command.zone in draft.state.serial_policies:
         draft.put_row("serial_policies", command.zone, None)
+    if command.zone in draft.state.zone_metadata:
+        draft.put_row("zone_metadata", command.zone, None)
     text = to_text(command.zone)
     draft.add_event("zone.deleted", text, "the zone and all its records", zone=text)
     return draft.accepted()
@@ -474,7 +479,28 @@ def shadow_problem(draft: Draft, name: Name) -> Refused | None:
     return draft.refused("conflict", f"{describe_owner(draft.state, fqdn)} lives in {to_text(zone)}")
 
 
-def _store_policy(draft: Draft, command: PutZone) -> None:
+@applies(SetZoneMetadata)
+def set_zone_metadata(draft: Draft, command: SetZoneMetadata) -> Result:
+    """Change the metadata of a zone, and its serial policy."""
+    if command.zone not in draft.state.zones:
+        return zone_not_found(draft, command.zone)
+    if command.serial_policy is not None and is_automatic(draft.state, command.zone):
+        return draft.refuse_read_only(command.zone)
+    before = draft.state.zone_metadata.get(command.zone, ())
+    merged = dict(before) | dict(scan(command.metadata))
+    after = tuple(sorted((key, values) for key, values in merged.items() if values))
+    text, size = to_text(command.zone), len(msgspec.msgpack.encode(after))
+    if size > METADATA_BYTES_MAX:
+        return draft.refused("invalid", f"{text} can have {METADATA_BYTES_MAX} bytes of metadata, not {size}")
+    if after != before:
+        draft.put_row("zone_metadata", command.zone, after or None)
+        keys = sorted({key for key, _ in set(before) ^ set(after)})
+        draft.add_event("zone.metadata_changed", text, ", ".join(keys), zone=text)
+    _store_policy(draft, command)
+    return draft.accepted()
+
+
+def _store_policy(draft: Draft, command: PutZone | SetZoneMetadata) -> None:
     policies, policy = draft.state.serial_policies, command.serial_policy
     if policy is None or policies.get(command.zone, "increment") == policy:
         return

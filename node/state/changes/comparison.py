@@ -54,6 +54,7 @@ def compare(
     rows_after = _zone_rows(pieces_after, after.services)
     yield from _compare_zones(rows_before, rows_after)
     yield from _compare_tables("zone", _serial_policies(before), _serial_policies(after), str)
+    yield from _compare_tables("zone", _metadata(before), _metadata(after), str)
     yield from _compare_tables("service", _services(before), _services(after), _service_text)
     if before.service_defaults != after.service_defaults:
         old, new = before.service_defaults, after.service_defaults
@@ -84,6 +85,13 @@ def _compare_tables(
     for name in sorted({*before, *after}):
         if before.get(name) != after.get(name):
             yield _difference(kind, name, before.get(name), after.get(name), describe)
+
+
+def _metadata(state: State) -> dict[str, str]:
+    texts = {}
+    for zone, metadata in state.zone_metadata.items():
+        texts |= {f"{to_text(zone)} metadata {key}": ", ".join(values) for key, values in metadata}
+    return texts
 
 
 def _serial_policies(state: State) -> dict[str, str]:

@@ -11,7 +11,7 @@ from node.state.changes.plan import Plan, PlanBuilder, record_name
 from node.state.state import State, is_read_only, listed_services, why_read_only
 from node.util.text import Glob
 from node.zone.name import Name, plain, sort_key
-from node.zone.rrset import AAAA, DS, NS, SOA, A, RRset, lowercase_names, make_rrset, rdata_to_text
+from node.zone.rrset import AAAA, DS, NS, SOA, A, RRset, lowercase_names, rdata_to_text, with_rdatas
 from node.zone.signer import SIGNING_TYPES
 from node.zone.zone import Zone, sort_names
 
@@ -106,8 +106,7 @@ def _changed(rrset: RRset, old: bytes | None, new: bytes | None, ttl: int | None
     rdatas = rrset.rdatas
     if old is not None and new is not None:
         rdatas = tuple(new if _is_equal(rrset.type, rdata, old) else rdata for rdata in rdatas)
-    merged = make_rrset(rrset.name, rrset.type, rrset.ttl if ttl is None else ttl, rdatas)
-    return msgspec.structs.replace(merged, comment=rrset.comment, disabled=rrset.disabled)
+    return with_rdatas(rrset, rdatas, rrset.ttl if ttl is None else ttl)
 
 
 def _keep_services(builder: PlanBuilder, selected: Selection, is_named: Callable[[Name], bool]) -> None:

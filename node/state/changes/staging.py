@@ -23,7 +23,7 @@ from node.state.model.command import (
 from node.state.model.command_types import Change, DeleteRRset, PutRRset
 from node.state.state import State
 from node.zone.name import Name, iter_ancestors
-from node.zone.rrset import AAAA, ALIAS, CNAME, DNAME, DS, NS, SOA, A, RRset, comparison_steps
+from node.zone.rrset import AAAA, ALIAS, CNAME, DNAME, DS, NS, SOA, A, RRset, comparison_steps, unserved_bytes
 from node.zone.signer import signed_names
 from node.zone.zone import serial_of
 
@@ -39,7 +39,8 @@ def change_bytes(change: Change) -> int:
     if isinstance(change, DeleteRRset):
         return len(change.name) + 20
     rrset = change.rrset
-    return len(rrset.name) + 4 * len(rrset.comment) + 40 + sum(len(rdata) + 5 for rdata in rrset.rdatas)
+    records_bytes = sum(len(rdata) + 5 for rdata in rrset.rdatas) + unserved_bytes(rrset)
+    return len(rrset.name) + 4 * len(rrset.comment) + 40 + records_bytes
 
 
 def change_weight(change: Change, zone: Name, *, is_signed: bool = False, is_hashed: bool = False) -> int:

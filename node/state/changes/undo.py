@@ -48,7 +48,17 @@ from node.state.model.command_types import (
 from node.state.state import AuditEntry, State, listed_services
 from node.util.text import pluralize
 from node.zone.name import Name, plain, sort_key
-from node.zone.rrset import AAAA, ALIAS, GENERATED_TYPES, SOA, A, RRset, make_rrset, type_to_text, written_rrset
+from node.zone.rrset import (
+    AAAA,
+    ALIAS,
+    GENERATED_TYPES,
+    SOA,
+    A,
+    RRset,
+    type_to_text,
+    with_rdatas,
+    written_rrset,
+)
 from node.zone.serial import add
 from node.zone.zone import Zone, serial_of, soa_with_serial
 
@@ -441,5 +451,4 @@ def _undone_rrset(before: RRset | None, after: RRset | None, present: RRset | No
     if not rdatas:
         return present  # the other records were deleted since
     ttl = before.ttl if present.ttl == after.ttl else present.ttl
-    merged = make_rrset(present.name, present.type, ttl, rdatas)
-    return replace(merged, comment=present.comment, disabled=present.disabled)
+    return with_rdatas(present, rdatas, ttl)

@@ -109,6 +109,21 @@ class PutZone(RecordsCommand, frozen=True):
     """How the zone's serials are chosen; None changes nothing."""
 
 
+ZoneMetadata: TypeAlias = tuple[tuple[str, tuple[str, ...]], ...]
+"""Keys with their values. Clients of the PowerDNS API store them with a zone; they change no answer."""
+
+
+class SetZoneMetadata(ZoneCommand, frozen=True):
+    """Set some keys of a zone's metadata; a key without values is deleted."""
+
+    scope = "records:write"
+    is_step = True
+
+    metadata: ZoneMetadata
+    serial_policy: Policy | None = None
+    """As in ``PutZone``."""
+
+
 class DeleteZone(ZoneCommand, frozen=True):
     """Delete a zone with all records; refused if it has a service."""
 

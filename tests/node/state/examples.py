@@ -56,6 +56,7 @@ from node.state.model.command import (
     RequestId,
     RestorePieces,
     Seed,
+    SetZoneMetadata,
     SetFormat,
     SetServiceDefaults,
     StageImport,
@@ -224,6 +225,7 @@ COMMANDS: tuple[Command, ...] = (
         SecondaryZone(ZONE, ("192.0.2.53:853",), "key", "ns.test", is_catalog=True), 8, force=True
     ),
     PromoteZone(ZONE, 9),
+    SetZoneMetadata(ZONE, (("account", ("acme",)),), "date"),
     RequestRefresh((ZONE,), force=True),
     FinishRefresh(ZONE, 9, 1, 2, (PutRRset(_RRSET),), "id", "why"),
     FollowCatalog(ZONE, 9, 1, (WWW,), (b"label",)),

@@ -3,6 +3,7 @@
 A change of a service's RRset changes the endpoints of the service. It cannot be combined with other changes.
 """
 
+import re
 from collections.abc import Sequence
 
 from msgspec.structs import replace
@@ -35,6 +36,7 @@ from node.zone.rrset import (
 )
 
 _CHANGE_TYPES = ("REPLACE", "DELETE", "EXTEND", "PRUNE")
+_USUAL_NAME = re.compile(r"[a-z0-9_/.*-]+")
 _DELETED_COMMENT = "deleted by a client of the PowerDNS API, but served until it is replaced"
 
 
@@ -124,6 +126,8 @@ def _change(state: State, zone: Name, rrset_change: RRsetChange, present: RRset 
     change_type = rrset_change.changetype.upper() or "REPLACE"
     if change_type == "DELETE":
         return DeleteRRset(name, type_)
+    if present is None and not _USUAL_NAME.fullmatch(to_text(name)):  # such as a blank, which is a typo
+        raise Problem("invalid", f"Name '{to_text(name)}' contains unsupported characters")
     if present is not None and present.written is not None and present.written.is_deleted:
         present = None
         change_type = "REPLACE" if change_type == "EXTEND" else change_type

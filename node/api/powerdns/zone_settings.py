@@ -79,7 +79,7 @@ def zone_row(state: State, zone: Zone) -> Row:
     stored = {key: values[0] for key, values in state.zone_metadata.get(zone.name, ()) if values}
     serial = zone.serial if is_loaded(state, zone.name) else 0
     nsec3 = zone.get(zone.name, NSEC3PARAM)
-    row = DEFAULTS | {
+    row: Row = DEFAULTS | {
         "id": zone_id(zone.name),
         "name": to_text(zone.name),
         "type": "Zone",
@@ -182,7 +182,7 @@ def _metadata_steps(zone: Name, changed: Row, *, is_secondary: bool) -> list[Ste
         if policy is None:
             detail = f"soa_edit_api {changed['soa_edit_api']} is not supported"
             raise Problem("invalid", detail, "DEFAULT, INCREASE or EPOCH")
-    values = {key: changed[key] for key in ("account", "soa_edit_api", "api_rectify") if key in changed}
+    values: Row = {key: changed[key] for key in ("account", "soa_edit_api", "api_rectify") if key in changed}
     if "kind" in changed:  # Native and Master mean the same: configured secondaries get NOTIFY
         values["kind"] = "Master" if changed["kind"] == "Master" else ""
     metadata = tuple((key, (str(value),) if value else ()) for key, value in values.items())

@@ -88,7 +88,7 @@ def _compare_tables(
 
 
 def _metadata(state: State) -> dict[str, str]:
-    texts = {}
+    texts: dict[str, str] = {}
     for zone, metadata in state.zone_metadata.items():
         texts |= {f"{to_text(zone)} metadata {key}": ", ".join(values) for key, values in metadata}
     return texts

@@ -133,7 +133,9 @@ def _zones_at(
 
 def _zone_at(now: Zone | None, since: list[Event], index: int) -> Zone | str | None:
     """Return the zone at the index, None if there was none, or why it is unknown."""
-    events = [event for event in since if event.kind not in ("zone.serial_policy_changed", "zone.metadata_changed")]
+    events = [
+        event for event in since if event.kind not in ("zone.serial_policy_changed", "zone.metadata_changed")
+    ]
     if not events:
         return now
     if events[0].kind == "zone.created":

@@ -59,8 +59,7 @@ def test_versions(api: Api) -> None:
     assert "4.9.12" == api.get(SERVER).json()["version"]
     assert [] == api.get(f"{SERVER}/config").json()
     assert "uptime" == api.get(f"{SERVER}/statistics").json()[0]["name"]
-    for part in ("cryptokeys", "metadata"):
-        assert [] == api.get(f"{ZONE_PATH}/{part}").json()
+    assert [] == api.get(f"{ZONE_PATH}/cryptokeys").json()
 
 
 def test_kinds_of_values(api: Api) -> None:
@@ -119,7 +118,7 @@ def test_zone_ids(api: Api) -> None:
 
 
 def test_create_and_delete(api: Api) -> None:
-    """A zone is created with records, once; keys we do not know are let pass; then it is deleted."""
+    """A zone is created with records, once; then it is deleted."""
     body = {
         "name": "example.net.",
         "kind": "MASTER",
@@ -181,8 +180,127 @@ def test_disabled_and_comments(api: Api) -> None:
     patch(api, given)
     rrset = api.get(f"{ZONE_PATH}?rrset_name=a.example.org.").json()["rrsets"][0]
     assert (True, "moving") == (rrset["records"][0]["disabled"], rrset["comments"][0]["content"])
-    given["records"].append({"content": "192.0.2.2", "disabled": False})
-    assert 422 == patch(api, given).status_code
+
+
+def test_one_disabled_record(api: Api) -> None:
+    """It is not served, and survives a zone file and changes of the other records."""
+    name = "a.example.org."
+    given = change("REPLACE", name, "TXT", r'"on\;"')
+    given["records"].append({"content": '"off"', "disabled": True})
+    assert 204 == patch(api, given).status_code
+
+    def stored() -> tuple[Any, ...]:
+        row = api.get(f"/v1/zones/example.org/rrsets/{name}/TXT").json()
+        return row["rdatas"], row["disabled"], row.get("disabled_rdatas")
+
+    assert (['"on;"'], False, ['"off"']) == stored()
+    serial = api.cluster.state.zones[ZONE].serial
+    text = api.get(f"{ZONE_PATH}/export").text
+    assert '; qdns-disabled: a 60 IN TXT "off"' in text
+    assert api.put("/v1/zones/example.org/file", content=text, headers={"Content-Type": "text/dns"}).is_success
+    assert serial == api.cluster.state.zones[ZONE].serial
+    patch(api, change("EXTEND", name, "TXT", '"new"'))
+    assert ['"new"', '"off"', r'"on\;"'] == records(api, name, "TXT")
+    patch(api, change("PRUNE", name, "TXT", '"new"', '"on;"'))
+    assert (['"off"'], True, None) == stored()
+    patch(api, change("EXTEND", name, "TXT", '"token"'))
+    assert (['"token"'], False, ['"off"']) == stored()
+
+
+@pytest.mark.parametrize(
+    ("method", "body", "word"),
+    [
+        ("POST", {"colour": "red"}, "colour"),
+        ("POST", {"catalog": "catalog.example."}, "catalog"),
+        ("POST", {"masters": ["192.0.2.1"]}, "masters"),
+        ("POST", {"presigned": True}, "presigned"),
+        ("POST", {"nsec3param": "1 0 0 -"}, "dnssec"),
+        ("POST", {"dnssec": True, "nsec3param": "1 0 5 ab"}, "nsec3param"),
+        ("POST", {"zone": "www A 192.0.2.300"}, "line 1"),
+        ("POST", {"zone": "$INCLUDE /etc/passwd"}, "INCLUDE"),
+        ("POST", {"zone": "$GENERATE 1-60000 a$ A 192.0.2.1\n$GENERATE 1-60000 b$ A 192.0.2.1"}, "at most"),
+        ("PUT", {"soa_edit": "EPOCH"}, "soa_edit"),
+        ("PUT", {"soa_edit_api": "OTHER"}, "soa_edit_api"),
+        ("PUT", {"master_tsig_key_ids": ["key."]}, "--transfer"),
+        ("PUT", {"name": "other.example."}, "renamed"),
+        ("PUT", {"rrsets": [change("DELETE", "a.example.org.", "A")]}, "PATCH"),
+        ("PATCH", {"account": "acme", "rrsets": []}, "PUT"),
+        ("PATCH", {"rrsets": [change("REPLACE", "a.example.org.", "A", records=[{"content": "192.0.2.1", "set-ptr": True}])]}, "set-ptr"),
+        ("PATCH", {"rrsets": [change("REPLACE", "www.example.org.", "A", records=[{"content": "192.0.2.10", "disabled": True}])]}, "drain"),
+    ],
+)  # fmt: skip
+def test_fields_without_effect_are_refused(api: Api, method: str, body: dict[str, Any], word: str) -> None:
+    index = api.cluster.state.index
+    if method == "POST":
+        refused = api.call(method, f"{SERVER}/zones", json={"name": "new.example.", **body})
+    else:
+        refused = api.call(method, ZONE_PATH, json=body)
+    assert (422, index) == (refused.status_code, api.cluster.state.index)
+    assert word in refused.json()["error"]
+
+
+def test_zone_can_be_sent_back(api: Api) -> None:
+    zone, index = api.get(f"{ZONE_PATH}?rrsets=false").json(), api.cluster.state.index
+    assert (204, index) == (api.put(ZONE_PATH, json=zone).status_code, api.cluster.state.index)
+
+
+def test_soa_edit_api_is_the_serial_policy(api: Api) -> None:
+    api.put(ZONE_PATH, json={"soa_edit_api": "EPOCH"})
+    patch(api, change("REPLACE", "a.example.org.", "A", "192.0.2.1"))
+    assert api.cluster.now_ms // 1000 == api.get(ZONE_PATH).json()["serial"]
+
+
+def test_nsec3(api: Api) -> None:
+    body = {"name": "new.example.", "nameservers": ["ns.example."], "dnssec": True, "nsec3param": "1 0 0 -"}
+    assert "1 0 0 -" == api.call("POST", f"{SERVER}/zones", json=body).json()["nsec3param"]
+
+
+@pytest.mark.parametrize(
+    ("type_", "content"), [("NS", "ns.example.net."), ("SOA", "a.example. b.example. 99 1 2 3 4")]
+)
+def test_delete_then_replace_at_the_apex(api: Api, type_: str, content: str) -> None:
+    """Between the two requests of Terraform, DNS still has the records."""
+    assert 204 == patch(api, change("DELETE", "example.org.", type_)).status_code
+    assert [] == records(api, "example.org.", type_)
+    assert (
+        "served until it is replaced"
+        in api.get(f"/v1/zones/example.org/rrsets/example.org/{type_}").json()["comment"]
+    )
+    assert 204 == patch(api, change("REPLACE", "example.org.", type_, content)).status_code
+    assert [content] == records(api, "example.org.", type_)
+    assert "" == api.get(f"/v1/zones/example.org/rrsets/example.org/{type_}").json()["comment"]
+
+
+def test_metadata_is_limited_and_ends_with_its_zone(api: Api) -> None:
+    path = f"{SERVER}/zones/new.example."
+    api.call("POST", f"{SERVER}/zones", json={"name": "new.example."})
+    assert 200 == api.put(f"{path}/metadata/X-A", json={"metadata": ["a" * 1500]}).status_code
+    assert "bytes of metadata" in api.put(f"{path}/metadata/X-B", json={"metadata": ["b" * 1500]}).text
+    assert "allow_transfer" in api.put(f"{path}/metadata/ALLOW-AXFR-FROM", json={"metadata": ["::/0"]}).text
+    api.call("DELETE", path)
+    assert NEW not in api.cluster.state.zone_metadata
+
+
+def test_token_of_one_zone_gains_nothing(cluster: FakeCluster) -> None:
+    Api(cluster).call("POST", f"{SERVER}/zones", json={"name": "other.example."})
+    scopes = ("write zone=example.org", "write zone=new.example")
+    api = Api(
+        cluster, tokens=(Token("own", hashlib.sha256(b"qdns_own").hexdigest(), scopes),), trusted_loopback=False
+    )
+    secondary = {"kind": "Slave", "masters": ["192.0.2.1"], "slave_tsig_key_ids": ["key."]}
+    for status, method, path, body in (
+        (200, "PUT", f"{ZONE_PATH}/metadata/X-A", {"metadata": ["a"]}),
+        (200, "PUT", f"{SERVER}/cache/flush?domain=example.org.", None),
+        (404, "PUT", f"{SERVER}/zones/other.example./metadata/X-A", {"metadata": ["a"]}),
+        (404, "GET", f"{SERVER}/zones/other.example./metadata", None),
+        (403, "GET", f"{SERVER}/tsigkeys", None),
+        (403, "GET", f"{SERVER}/tsigkeys/key.", None),
+        (403, "POST", f"{SERVER}/tsigkeys", {"name": "key", "algorithm": "hmac-sha256"}),
+        (403, "POST", f"{SERVER}/zones", secondary | {"name": "new.example."}),
+        (403, "PUT", ZONE_PATH, secondary),
+        (403, "PUT", f"{ZONE_PATH}/axfr-retrieve", None),
+    ):
+        assert status == api.call(method, path, json=body, headers={"X-API-Key": "qdns_own"}).status_code, path
 
 
 def test_rrset_of_service(api: Api) -> None:
@@ -232,7 +350,8 @@ def test_change_service(cluster: FakeCluster) -> None:
 @pytest.mark.parametrize(
     ("fields", "status"),
     [
-        ({"changetype": "REPLACE", "comments": [{"content": "ours"}]}, 204),
+        ({"changetype": "REPLACE", "comments": [{"content": "ours"}]}, 422),
+        ({"changetype": "REPLACE", "comments": []}, 204),
         ({"changetype": "UPDATE", "records": [{"content": "192.0.2.99"}]}, 422),
     ],
 )
@@ -263,6 +382,13 @@ def test_search(api: Api) -> None:
         (each["name"], each["type"], each["zone_id"]) for each in found
     ]
     assert 422 == api.get(f"{SERVER}/search-data").status_code
+
+
+def test_search_reads_a_large_zone_to_its_end(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    row = {"name": "a.example.org.", "type": "A", "ttl": 1, "records": [], "comments": []}
+    last = row | {"records": [{"content": "192.0.2.7", "disabled": False}]}
+    monkeypatch.setattr("node.api.powerdns.search.iter_rrset_rows", lambda *_: [row] * 100_001 + [last])
+    assert ["192.0.2.7"] == [match["content"] for match in api.get(f"{SERVER}/search-data?q=192.0.2.7").json()]
 
 
 def test_search_is_bounded(api: Api) -> None:
@@ -304,7 +430,7 @@ OCTODNS_ORG = """
   - {ttl: 5, type: NS, values: [ns1.example.org.]}
   - {type: CAA, value: {flags: 0, tag: issue, value: ca.example.net}}
   - {type: MX, values: [{exchange: mail.example.org., preference: 10}]}
-  - {type: TXT, values: ['v=spf1 -all', 'a b']}
+  - {type: TXT, values: ['v=spf1 -all', 'a b', 'v=DMARC1\\; p=none']}
 _sip._tcp: {type: SRV, values: [{port: 5060, priority: 1, target: sip.example.org., weight: 2}]}
 a: {type: A, values: [192.0.2.1, 192.0.2.2]}
 svc: {type: HTTPS, values: [{svcparams: {alpn: [h2]}, svcpriority: 1, targetname: .}]}

@@ -9,8 +9,10 @@ import pytest
 
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import PutRRset
+from node.state.model.secondary_types import FinishRefresh
+from node.state.model.zone_settings import apex_rrsets
 from node.zone.name import from_text
-from tests.node.api.conftest import ZONE, Api
+from tests.node.api.conftest import SETTINGS, ZONE, Api
 from tests.support.state.records import record
 
 SERVER = "/api/v1/servers/localhost"
@@ -154,13 +156,43 @@ def test_terraform(api: Api) -> None:
     ask(api, "GET", path, status=404)
 
 
-@pytest.mark.parametrize("kind", ["Slave", "SECONDARY", "Consumer", "Producer"])
-def test_secondary_zones(api: Api, kind: str) -> None:
+@pytest.mark.parametrize("kind", ["Consumer", "Producer"])
+def test_catalog_zones(api: Api, kind: str) -> None:
     """A zone that another server would fill is refused rather than made as an empty one of ours."""
     body = {"name": "there.test.", "kind": kind, "masters": ["192.0.2.1"], "nameservers": []}
     assert f"kind {kind}" in ask(api, "POST", ZONES, body, 422)["error"]
     assert "error" in ask(api, "PUT", f"{ZONES}/example.org.", {"kind": kind}, 422)
     assert from_text("there.test") not in api.cluster.state.zones
+
+
+def test_secondary_zone(api: Api) -> None:
+    """It is a secondary zone of the cluster, until its kind changes."""
+    name, path = from_text("there.test"), f"{ZONES}/there.test."
+    body = {
+        "name": "there.test.",
+        "kind": "Slave",
+        "masters": ["192.0.2.1"],
+        "account": "admin",
+        "soa_edit_api": "",
+    }
+    assert body.items() <= ask(api, "POST", ZONES, body, 201).items()
+    assert ("192.0.2.1:53",) == api.cluster.state.secondary_zones[name].spec.primaries
+    ask(api, "PUT", f"{path}/axfr-retrieve")
+    assert api.cluster.state.secondary_zones[name].forced
+    ask(
+        api,
+        "PATCH",
+        path,
+        {"rrsets": [row("a.there.test.", "A", "192.0.2.7") | {"changetype": "REPLACE"}]},
+        422,
+    )
+    records = tuple(map(PutRRset, apex_rrsets(name, SETTINGS)))
+    api.cluster.do(
+        FinishRefresh(name, api.cluster.state.index, api.cluster.state.zones[name].serial, 5, records)
+    )
+    ask(api, "PUT", path, {"kind": "Master", "masters": []}, 204)
+    assert ("Master", "admin") == tuple(ask(api, "GET", path)[key] for key in ("kind", "account"))
+    assert name not in api.cluster.state.secondary_zones
 
 
 # --- PowerDNS-Admin --------------------------------------------------------------------------------
@@ -243,7 +275,7 @@ def test_powerdns_admin_accounts(api: Api) -> None:
 def test_powerdns_admin_template_without_name_servers(api: Api) -> None:
     ask(api, "POST", ZONES, {"name": "pda.test.", "nameservers": []}, 201)
     save(api, "pda.test", [row("web.pda.test.", "A", "192.0.2.7")])
-    assert {"SOA", "NS", "A"} == {each["type"] for each in page(api, "pda.test")}
+    assert {"SOA", "A"} == {each["type"] for each in page(api, "pda.test")}
 
 
 @pytest.mark.parametrize("missing", ["records", "comments"])
@@ -252,7 +284,7 @@ def test_replace_keeps_what_is_not_sent(api: Api, missing: str) -> None:
     after = row("web.example.org.", "A", "192.0.2.8", comment="new")
     del after[missing]
     for each in (before, after):
-        ask(api, "PATCH", f"{ZONES}/example.org.", {"rrsets": [each]}, 204)
+        ask(api, "PATCH", f"{ZONES}/example.org.", {"rrsets": [each | {"changetype": "REPLACE"}]}, 204)
     assert before | after in page(api, "example.org")
 
 
@@ -297,10 +329,10 @@ def test_powerdns_admin_reads(api: Api) -> None:
     )
     found = ask(api, "GET", f"{SERVER}/search-data?object_type=all&q=*example.org*")
     kinds = {each["object_type"] for each in found}
-    assert {"zone", "record"} == kinds
+    assert {"zone", "record", "comment"} == kinds
     for each in found:
         assert {"object_type", "name", "zone_id"} <= set(each)
-        assert each["object_type"] == "zone" or {"type", "content", "ttl", "disabled", "zone"} <= set(each)
+        assert each["object_type"] != "record" or {"type", "content", "ttl", "disabled", "zone"} <= set(each)
     only = ask(api, "GET", f"{SERVER}/search-data?object_type=zone&q=*example.org*")
     assert [("zone", "example.org.")] == [(each["object_type"], each["name"]) for each in only]
     assert {"record"} == {

@@ -279,6 +279,7 @@ HISTORY: tuple[Command, ...] = (
     PutUser("alice", ("write",)),
     AddUserToken("alice", ApiToken("0a1b", b"\x02" * 32, (), 5_000)),
     AddUserToken("alice", ApiToken("laptop", b"\x03" * 32, ("read",))),
+    SetZoneMetadata(ZONE, (("account", ("acme",)),)),
     SignZone(ZONE, _ZONE_KEY, 1_700_000_000),
     *_CLASSES,
     SetServiceDefaults(ServiceDefaults(fall=5)),

@@ -313,7 +313,15 @@ def test_all_fields_of_state_are_handled() -> None:
     }
     not_restored |= {"receivers", "evaluate_from", "older_events", "token_sessions", "stale_services"}
     of_cluster = {"seeded", "members", "restoring", "restored"}
-    restored = {"zones", "serial_policies", "zone_metadata", "catalogs", "secondary_zones", "services", "service_defaults"}
+    restored = {
+        "zones",
+        "serial_policies",
+        "zone_metadata",
+        "catalogs",
+        "secondary_zones",
+        "services",
+        "service_defaults",
+    }
     restored |= {"classes", "class_maps", "class_rrsets", "quotas", "usage", "watchers"}
     restored |= {
         "targets",

@@ -27,7 +27,7 @@ from node.zone.catalog import Catalog
 from node.zone.keys import Keyring, ZoneKey
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, iter_ancestors, to_text
-from node.zone.rrset import CDNSKEY, CDS, DNSKEY, NS, NSEC3PARAM
+from node.zone.rrset import AAAA, CDNSKEY, CDS, DNSKEY, NS, NSEC3PARAM, A
 from node.zone.serial import Policy
 from node.zone.signer import Signer
 from node.zone.zone import Zone
@@ -535,6 +535,8 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
     """What zones use of each limit of their quota besides their own records; never 0. Snapshots do not have it."""
     watchers: "Map[Watch, Map[Name, None]]" = Map()
     """The services whose host names a change can affect. Snapshots do not have it."""
+    service_ancestors: "Map[tuple[Name, Name], int]" = Map()
+    """The number of services below a name, by zone and name; never 0, and not for the apex. Snapshots do not have it."""
     stale_services: "Map[Name, int]" = Map()
     """Services that have yet to follow a change, with the index of the entry that had no time left for them."""
     node_requests: ResultCache = ResultCache()
@@ -757,6 +759,12 @@ def zone_above(state: State, name: Name) -> Zone | None:
     return next(
         (state.zones[above] for above in iter_ancestors(name) if above != name and above in state.zones), None
     )
+
+
+def count_rrsets(state: State, zone: Zone) -> int:
+    """Return the number of a zone's RRsets without the addresses that its ALIAS records have written."""
+    names = () if zone.name in state.secondary_zones else zone.aliases
+    return zone.rrset_count - sum(zone.get(name, type_) is not None for name in names for type_ in (A, AAAA))
 
 
 def is_alias(state: State, name: Name) -> bool:

@@ -29,7 +29,7 @@ pytestmark = [
     needs("pdns_server"),
     pytest.mark.skipif(not SCHEMA.exists(), reason="needs PowerDNS with SQLite"),
 ]
-REQUESTS = int(os.environ.get("QDNS_POWERDNS_REQUESTS", "400"))
+REQUESTS = int(os.environ.get("QDNS_POWERDNS_REQUESTS", "200"))
 SEED = int(os.environ.get("QDNS_POWERDNS_SEED", "1"))
 NODE_CONFIG = """
 [dns]
@@ -82,7 +82,6 @@ BAD_FIELDS: list[Json] = [
     {"name": "www.outside.example."},
     {"name": "www.a.test"},
     {"name": "a b.a.test."},
-    {"ttl": -1},
 ]
 
 

@@ -14,8 +14,10 @@ from node.util.egress import EgressPolicy
 from node.zone.name import from_text
 from tests.node.api.conftest import Api, FakeCluster
 from tests.node.state.conftest import ZONE, rrset
+from tests.support.api import forms
 from tests.support.api.authentication import bearer, with_token
 from tests.support.probe.resolvers import StubResolver
+from tests.support.state.quotas import quota
 
 SHOP = from_text("shop.example.org")
 RRSETS = "/v1/zones/example.org/rrsets"
@@ -69,6 +71,7 @@ def test_a_token_for_one_name(cluster: FakeCluster) -> None:
 
 def test_a_large_import_of_a_limited_client_is_refused(cluster: FakeCluster) -> None:
     api = with_token(cluster, "records:write zone=example.org", "read zone=example.org")
+    cluster.do(quota(aliases=2_000))
 
     def put(count: int) -> Any:
         lines = ["@ 60 NS ns.example.net.", *(f"h{number} 60 ALIAS www" for number in range(count))]
@@ -89,6 +92,17 @@ def test_it_is_no_service(api: Api) -> None:
 
 def test_dashboard(api: Api) -> None:
     assert "now 198.51.100.1" in api.get("/zones/example.org").text
+
+
+def test_the_dashboard_warns_of_a_target_without_addresses(api: Api) -> None:
+    api.context.prober.lookups.resolver = StubResolver()
+    fields = {"name": "new", "type": "ALIAS", "rdatas": "typo.example.net.", "ttl": "60", "step": "commit"}
+    location = forms.send(api, "/zones/example.org", **fields).headers["Location"]
+    warning = "new.example.org: typo.example.net has no address"
+    assert warning in api.get(location).text
+    for forged in (location[:-2], f"{location}x"):
+        page = api.get(forged)
+        assert (200, False) == (page.status_code, warning in page.text)
 
 
 def test_powerdns(api: Api) -> None:
@@ -116,8 +130,34 @@ def test_external_dns(api: Api) -> None:
     assert [address] == rows()
 
 
+@pytest.mark.parametrize(
+    ("name", "type_", "target"),
+    [("shop", "A", "192.0.2.1"), ("shop", "CNAME", "cdn.example.net"), ("new", "ALIAS", "192.0.2.1")],
+)
+def test_external_dns_is_not_blocked_by_one_name(api: Api, name: str, type_: str, target: str) -> None:
+    wrong = {"dnsName": f"{name}.example.org", "recordType": type_, "targets": [target]}
+    right = {"dnsName": "app.example.org", "recordType": "A", "targets": ["192.0.2.2"]}
+    adjusted = api.call("POST", "/external-dns/adjustendpoints", json=[wrong, right]).json()
+    assert 204 == api.call("POST", "/external-dns/records", json={"create": adjusted}).status_code
+    assert ["192.0.2.2"] == api.get(f"{RRSETS}/app.example.org/A").json()["rdatas"]
+    assert {SHOP} == set(api.cluster.state.zones[ZONE].aliases)
+
+
+def test_external_dns_does_not_exit_for_a_target_without_addresses(api: Api) -> None:
+    api.context.prober.lookups.resolver = StubResolver()
+    alias = {"dnsName": "shop.example.org", "recordType": "ALIAS", "targets": ["typo.example.net"]}
+    response = api.call("POST", "/external-dns/records", json={"updateNew": [alias]})
+    assert (503, True) == (response.status_code, "would be lost" in response.text)
+
+
 @pytest.mark.parametrize("key", ["?recursive=true", "/ALIAS", "/A"])
 def test_etcd_cannot_delete_it(api: Api, key: str) -> None:
     assert 400 <= api.call("DELETE", f"/v2/keys/helix/org/example/shop{key}").status_code < 500
     assert is_alias(api.cluster.state, SHOP)
     assert ["198.51.100.1"] == api.get(f"{RRSETS}/shop.example.org/ALIAS").json()["addresses"]
+
+
+def test_its_addresses_do_not_count_as_rrsets(api: Api) -> None:
+    count = len(api.get(RRSETS).json()["items"])
+    assert count == api.get("/v1/zones/example.org").json()["rrsets"]
+    assert [count] == [zone["rrsets"] for zone in api.get("/v1/status").json()["zones"]]

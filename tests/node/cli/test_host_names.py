@@ -7,6 +7,7 @@ import pytest
 from node.api.monitoring.host_problems import PENDING_MS_MAX, SPREAD_MS_MAX, find_host_problems
 from node.api.v1.service_rows import service_row
 from node.state.model.command import AddressReport, ReportAddresses
+from node.state.model.command_types import WithdrawnVote, WithdrawVotes
 from node.state.state import Accepted, ZoneView, entry_time_ms
 from node.state.zone_view import update_view
 from node.zone.name import from_text
@@ -145,3 +146,47 @@ def test_form_creates_a_service_without_a_check(cluster: FakeCluster) -> None:
     preview = send(api, "/new-service", fqdn=NAME, endpoints=f"{LB} 192.0.2.10", healthcheck="none")
     assert 303 == api.call("POST", "/new-service", data=hidden(preview)).status_code
     assert [LB] == list(cluster.state.services[FQDN].hosts)
+
+
+@pytest.mark.parametrize(("addresses", "is_frozen"), [("192.0.2.7", True), ("", False)])
+def test_resolver_outage_freezes_only_a_name_with_addresses(
+    run_commands: RunCommands, cluster: FakeCluster, addresses: str, is_frozen: bool
+) -> None:
+    run_commands(f"service create {NAME} {LB} 192.0.2.10 --check tcp://{{}}:443")
+    report(cluster, ns1=addresses, ns2=addresses)
+    cluster.vote(LB, False, fqdn=FQDN)
+    for node in ("ns1", "ns2", "ns3"):
+        cluster.do(WithdrawVotes(node, (WithdrawnVote(FQDN, LB, "no result of a lookup"),)))
+    assert 3 == len(dict(cluster.state.services[FQDN].endpoints)[LB].withdrawn_votes)
+    (status,) = run_commands("status")
+    assert is_frozen == ("failover is frozen" in status.out)
+
+
+@pytest.mark.parametrize("option", ["--answer cname", "--mode active-standby", "--max-answers 1"])
+def test_list_counts_standbys(run_commands: RunCommands, cluster: FakeCluster, option: str) -> None:
+    run_commands(f"service create {NAME} a.cdn.example b.cdn.example {option} --check tcp://{{}}:443")
+    for host in ("a.cdn.example", "b.cdn.example"):
+        report(cluster, host, ns1="192.0.2.7", ns2="192.0.2.7")
+        cluster.vote(host, True, fqdn=FQDN)
+    (listed,) = run_commands("service list")
+    (line,) = (line for line in listed.out.splitlines() if NAME in line)
+    assert ("1 up" in line, "1 standby" in line) == (True, True)
+
+
+@pytest.mark.parametrize("verb", ["set", "add"])
+def test_hints_without_effect_give_a_warning(run_commands: RunCommands, verb: str) -> None:
+    _, weighted, plain = run_commands(
+        f"service create {NAME} 192.0.2.1 192.0.2.2 --selection weighted --check none",
+        f"record {verb} {NAME} HTTPS 1 . ipv4hint=auto",
+        f"record {verb} www.example.org HTTPS 1 . ipv4hint=auto",
+    )
+    assert f"warning: {NAME} HTTPS: its automatic hints are left out" in weighted.err
+    assert (0, 0, "") == (weighted.code, plain.code, plain.err)
+
+
+def test_pages_of_a_name_without_an_address(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    run_commands(f"service create {NAME} {LB} --check tcp://{{}}:443")
+    report(cluster, ns1="", ns2="")
+    page, form = (text(Api(cluster).get(f"/services/{NAME}{path}").text) for path in ("", "/edit"))
+    assert ("✕ no address" in page, "last verdict" in page) == (True, False)
+    assert ("as a CNAME, not its addresses" in form, "see host names" in form) == (True, False)

@@ -36,8 +36,10 @@ from node.state.model.command_types import (
     SetOverrides,
     Target,
 )
+from node.state.model.quota_types import DEFAULTS
 from node.state.model.secondary_types import FinishRefresh, PromoteZone, SecondaryZone
 from node.state.state import Accepted, Refused, is_alias
+from node.zone.budget import LIMITED_STEPS_MAX
 from node.zone.check import check_zone
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
@@ -48,6 +50,7 @@ from tests.node.dns.zones import ask, lines, query
 from tests.node.state.conftest import SETTINGS, WWW, ZONE, Cluster, rrset, service
 from tests.support.state import signing
 from tests.support.state.commands import accept, refusal, restored, undo_last
+from tests.support.state.hosts import ORG, HostCluster
 from tests.support.state.quotas import quota
 
 SHOP = from_text("shop", ZONE)
@@ -133,6 +136,21 @@ def test_quota(aliased: Cluster) -> None:
     assert "3 aliases" in refusal(aliased, change(PutRRset(rrset("b", "ALIAS", "www"))))
 
 
+def test_the_default_quota_keeps_entries_short() -> None:
+    def add(count: int) -> ChangeZone:
+        changes = (
+            PutRRset(rrset(f"a{number}", "ALIAS", f"lb{number}.example.net.")) for number in range(count)
+        )
+        return ChangeZone(ORG, tuple(changes))
+
+    cluster, allowed = HostCluster(), DEFAULTS["zone"]["aliases"]
+    refused = cluster.try_(add(allowed + 1))
+    assert f"its quota is {allowed}" in refused.result.detail
+    assert 4 * refused.steps < cluster.do(add(allowed)).steps < 1.5 * LIMITED_STEPS_MAX
+    cluster.do(DeleteZone(ORG), tenant=(ORG,))
+    assert not cluster.state.services
+
+
 def test_undo(cluster: Cluster) -> None:
     accept(cluster, DeleteService(WWW), change(PutRRset(STATIC)), change(DeleteRRset(SHOP, A), PutRRset(TO_LB)))
     undo_last(cluster)
@@ -186,6 +204,15 @@ def test_an_import_that_writes_an_alias_again_keeps_its_addresses(aliased: Clust
         CommitImport(ZONE, "id", 2),
     )
     assert ["198.51.100.1", "2001:db8::1"] == addresses(aliased)
+
+
+def test_an_import_takes_the_same_steps_after_a_snapshot(aliased: Cluster) -> None:
+    accept(aliased, StageImport("id", ZONE, 0, (PutRRset(rrset("new", "TXT", "x")),)))
+    loaded = snapshot.load(snapshot.dump(aliased.state))
+    applied = aliased.do(CommitImport(ZONE, "id", 1))
+    assert applied.result.changed
+    aliased.state = loaded
+    assert applied.steps == aliased.do(CommitImport(ZONE, "id", 1)).steps
 
 
 def test_an_import_ends_with_its_zone(aliased: Cluster) -> None:

@@ -29,6 +29,7 @@ from node.util.http_client import ConnectionPool, HttpError, Limits, fetch
 from node.zone import name as names
 from node.zone.name import Name
 from node.zone.rrset import (
+    ALIAS,
     BESIDE_CNAME,
     CNAME,
     DNAME,
@@ -168,17 +169,16 @@ def _check_empty_names(
 def _add_disabled(
     zone: SourceZoneBuilder, apex: Name, disabled: list[StoredRecord], served: list[StoredRecord]
 ) -> None:
-    """Add the disabled records that conflict with no others. Only a whole RRset can be disabled here."""
+    """Add the disabled records that conflict with no others."""
     types_at: dict[Name, set[int]] = defaultdict(set)
     for record in served:
         types_at[record.name].add(record.type)
     ttls: dict[tuple[Name, int], int] = {}
     for record in disabled:
         types = types_at[record.name]
-        is_further = (record.name, record.type) in ttls and record.type not in (CNAME, DNAME)
         all_types = types | {record.type}
         has_cname_conflict = CNAME in all_types and not all_types <= {CNAME, *BESIDE_CNAME}
-        is_taken = record.type == SOA or (record.type in types and not is_further)
+        is_taken = record.type == SOA or (record.type in types and record.type in (CNAME, DNAME, ALIAS))
         if is_taken or has_cname_conflict or not names.is_within(record.name, apex):
             zone.notes.append("disabled records that conflict with others are left out")
             continue

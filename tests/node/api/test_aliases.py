@@ -113,7 +113,12 @@ def test_powerdns(api: Api) -> None:
     assert [("ALIAS", "lb.example.net.")] == rows()
     changes = [
         {"name": "shop.example.org.", "type": "ALIAS", "changetype": "DELETE"},
-        {"name": "shop.example.org.", "type": "A", "ttl": 60, "records": [{"content": "192.0.2.1"}]},
+        {
+            "name": "shop.example.org.",
+            "type": "A",
+            "changetype": "REPLACE",
+            "records": [{"content": "192.0.2.1"}],
+        },
     ]
     assert 204 == api.call("PATCH", POWERDNS, json={"rrsets": changes}).status_code
     assert [("A", "192.0.2.1")] == rows()

@@ -260,12 +260,11 @@ def test_cut_technitium_zone_is_not_imported() -> None:
 
 
 @pytest.mark.parametrize("order", [1, -1])
-def test_partly_disabled_rrset_keeps_the_enabled_records(order: int) -> None:
+def test_partly_disabled_rrset(order: int) -> None:
     records = ["; qdns-disabled: www 5 A 192.0.2.1\n", "www 60 A 192.0.2.2\n"]
     Path("example.org.zone").write_text(ZONE + "".join(records[::order]))
-    preview, told = read("example.org.zone")
-    assert "www 60 IN A 192.0.2.2" in preview.files["example.org"].splitlines()
-    assert "it is disabled here" in told
+    lines = read("example.org.zone")[0].files["example.org"].splitlines()
+    assert {"www 60 IN A 192.0.2.2", "; qdns-disabled: www 60 IN A 192.0.2.1"} <= set(lines)
 
 
 def test_folder_with_other_files(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -292,10 +292,11 @@ def test_first_comment_of_rrset_is_kept():
     assert ["first", "", "slow"] == [rrset.comment for rrset in parse(text, ORIGIN, 5).rrsets]
 
 
-def test_partly_disabled_rrset_is_rejected():
-    assert [(2, "it is disabled here, unlike at line 1")] == problems_of(
-        "w A 192.0.2.1\n; qdns-disabled: w A 192.0.2.2\n"
-    )
+def test_partly_disabled_rrset():
+    text = "$ORIGIN example.com.\nw 5 IN A 192.0.2.1\n; qdns-disabled: w 5 IN A 192.0.2.2\n"
+    assert ["w.example.com. 5 A 192.0.2.1"] == records_of(text)
+    assert text == format_zone_file(parse(text, ORIGIN, 5).rrsets, ORIGIN)
+    assert "only one CNAME" in problems_of("w CNAME a\n; qdns-disabled: w CNAME b\n")[0][1]
 
 
 @given(st.text(st.sampled_from('aw@ \t\n\r;"()$\\.0123456789AMXTINCLUDEORG{}'), max_size=120))

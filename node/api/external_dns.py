@@ -20,8 +20,9 @@ from node.api.http.names import closest_zone, default_ttl, read_name, read_rdata
 from node.api.http.problem_details import Problem, problem_response
 from node.api.http.request_body import Body, read_model
 from node.api.http.routes import Route
+from node.api.powerdns.contents import record_content
 from node.api.powerdns.handlers import no_content
-from node.api.powerdns.rows import Row, record_content
+from node.api.powerdns.rows import Row
 from node.state.apply.aliases import alias_service
 from node.state.apply.signing import find_own_rrset, own_rrset, own_rrsets
 from node.state.model.command import ENTRY_BYTES_MAX, BatchCommand, ChangeZone

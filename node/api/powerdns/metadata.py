@@ -66,7 +66,7 @@ def post_metadata(context: ApiContext, request: Request) -> Proposal:
     body = read_model(MetadataBody, request)
     _require_custom(body.kind)
     values = tuple(dict.fromkeys(_metadata_of(state, zone).get(body.kind, []) + body.metadata))
-    response = json_response(_row(body.kind, body.metadata), status=201)
+    response = json_response(_row(body.kind, list(values)), status=201)
     return Proposal(SetZoneMetadata(zone.name, ((body.kind, values),)), lambda _state, _accepted: response)
 
 

@@ -235,12 +235,9 @@ class Generator:
         )
 
     def tsig(self, _zone: str) -> Call:
-        name = self.chance.choice(["one", "two.example"])
-        body = {
-            "name": name,
-            "algorithm": self.chance.choice(["hmac-sha256", "hmac-sha512"]),
-            "key": BASE64[:44],
-        }
+        """The algorithm stays: PowerDNS would keep the old key beside the new one."""
+        name, algorithm = self.chance.choice([("one", "hmac-sha256"), ("two.example", "hmac-sha512")])
+        body = {"name": name, "algorithm": algorithm, "key": self.chance.choice([BASE64[:44], BASE64[:88]])}
         path = f"/tsigkeys/{name}."
         calls = [Call("POST", "/tsigkeys", body), Call("GET", "/tsigkeys"), Call("PUT", path, body)]
         return self.chance.choice([*calls, Call("DELETE", path)])

@@ -20,8 +20,9 @@ from node.api.http.names import closest_zone, default_ttl, read_name, read_rdata
 from node.api.http.problem_details import Problem, problem_response
 from node.api.http.request_body import Body, read_model
 from node.api.http.routes import Route
+from node.api.powerdns.contents import record_content
 from node.api.powerdns.handlers import no_content
-from node.api.powerdns.rows import Row, record_content
+from node.api.powerdns.rows import Row
 from node.state.apply.aliases import alias_service
 from node.state.apply.signing import find_own_rrset, own_rrset, own_rrsets
 from node.state.model.command import ENTRY_BYTES_MAX, BatchCommand, ChangeZone
@@ -29,7 +30,18 @@ from node.state.model.command_types import AddRdatas, PutRRset, RemoveRdatas
 from node.state.model.token_scopes import Need, allows
 from node.state.state import Refused, State, is_read_only, is_service
 from node.zone.name import ROOT, Name, plain
-from node.zone.rrset import AAAA, ALIAS, CNAME, RDATAS_MAX, TTL_MAX, A, RRset, make_rrset, type_to_text
+from node.zone.rrset import (
+    AAAA,
+    ALIAS,
+    CNAME,
+    RDATAS_MAX,
+    TTL_MAX,
+    A,
+    RRset,
+    make_rrset,
+    type_to_text,
+    with_rdatas,
+)
 from node.zone.zone import Zone
 
 MEDIA_TYPE = "application/external.dns.webhook+json;version=1"
@@ -199,8 +211,7 @@ def _read_rrset(state: State, zone: Zone, given: WebhookRRset) -> RRset:
     present = find_own_rrset(state, zone, name, type_)
     if present is None:
         return make_rrset(name, type_, given.ttl or default_ttl(state, zone.name), rdatas)
-    rrset = make_rrset(name, type_, given.ttl or present.ttl, rdatas)
-    return msgspec.structs.replace(rrset, comment=present.comment, disabled=present.disabled)
+    return with_rdatas(present, rdatas, given.ttl or present.ttl)
 
 
 def _row(rrset: RRset) -> Row:

@@ -66,6 +66,24 @@ def test_tsig_key(cluster: FakeCluster) -> None:
     assert ({}, {}) == (second.dns.settings.respond.keys, second.pusher.settings.tsig)
 
 
+def test_powerdns_tsigkeys(cluster: FakeCluster) -> None:
+    """A generated secret is shown once and works. A new secret keeps the key's permissions."""
+    node, path = Node(cluster), "/api/v1/servers/localhost/tsigkeys"
+    api = node.api(cluster)
+    secret = api.call("POST", path, json={"name": "new", "algorithm": "hmac-sha256"}).json()["key"]
+    assert base64.b64decode(secret) == node.dns.settings.respond.keys[from_text("new")].secret
+    assert "" == api.get(f"{path}/new.").json()["key"]
+    assert not any(secret.encode() in encode(entry) for entry in cluster.entries)
+    api.put("/v1/tsig/dyn", json=KEY)
+    assert 200 == api.put(f"{path}/dyn.", json={"key": secret}).status_code
+    assert base64.b64decode(secret) == node.dns.settings.respond.keys[from_text("dyn")].secret
+    rows = api.get("/v1/tsig").json()["items"]
+    assert [(KEY["grant"], True), ([], False)] == [(row["grant"], row["transfer"]) for row in rows]
+    zone = {"name": "far.test.", "kind": "Slave", "masters": ["192.0.2.1"], "slave_tsig_key_ids": ["new."]}
+    assert zone.items() <= api.call("POST", "/api/v1/servers/localhost/zones", json=zone).json().items()
+    assert "uses this key" in api.call("DELETE", f"{path}/new.").text
+
+
 def test_log_has_no_digest_of_secrets(cluster: FakeCluster) -> None:
     """It could be guessed. This also applies to a batch."""
     api = Node(cluster).api(cluster)

@@ -36,6 +36,7 @@ class Bytes(Protocol):
     def __getitem__(self, part: slice, /) -> bytes: ...
 
 
+@lru_cache(maxsize=8_192)  # an import checks the same networks for each of its zones
 def canonical_network(text: str) -> str:
     """Return the canonical text of a network, or of a single address as one. Raises ``ValueError``."""
     try:

@@ -54,6 +54,7 @@ class ServicePlanner:
         self._state = state
         self._builder = PlanBuilder(state, raise_if_cancelled)
         self._classes: dict[str, ClientClass] = {}
+        self._read_classes: dict[str, ClientClass] = {}
         self._services: dict[Name, list[Service]] = {}
         self._class_rrsets: dict[Name, dict[ClassRRsetKey, RRset]] = {}
         for fqdn, stored in state.services.items():
@@ -104,7 +105,7 @@ class ServicePlanner:
         first_step, first_difference = len(builder.steps), len(builder.differences)
         try:
             for table in classes:
-                self._plan_class(read_data(ClientClass, table), plan)
+                self._plan_class(self._read_class(table), plan)
             self._refuse_stale_networks([table["name"] for table in classes])
             obsolete = self.find_obsolete(apex, services)
             for fqdn in sorted(obsolete):
@@ -119,9 +120,19 @@ class ServicePlanner:
         for difference in builder.differences[first_difference:]:
             line = f"{_SIGNS[difference.change]} {difference.kind} {difference.name}"
             plan.lines.append(f"{line}: {difference.text}" if difference.text else line)
+        if plan.classes and not plan.lines:  # only the first zone that needs a class lists its changes
+            plan.lines.append("~ its client classes change")
         return plan
 
+    def _read_class(self, table: dict[str, Any]) -> ClientClass:
+        """Read each table once: hundreds of zones may repeat a class with hundreds of networks."""
+        key = repr(table)
+        if key not in self._read_classes:
+            self._read_classes[key] = read_data(ClientClass, table)
+        return self._read_classes[key]
+
     def _plan_class(self, wanted: ClientClass, plan: ServicePlan) -> None:
+        is_first_use = wanted.name not in self._classes
         if self._classes.setdefault(wanted.name, wanted) != wanted:
             raise Problem("invalid", f"another zone defines the class {wanted.name} differently")
         present = CLASS.find(self._state, wanted.name)
@@ -131,6 +142,7 @@ class ServicePlanner:
             )
         if wanted != present:
             plan.classes.append(wanted)
+        if wanted != present and is_first_use:
             for difference in CLASS.differences(kinds.Change(CLASS, wanted.name, present, wanted)):
                 self._builder.append(difference)
 

@@ -10,10 +10,11 @@ import shlex
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
+from functools import cached_property
+from typing import Any
 
 from node.cli.sources.gdnsd.syntax import BadConfiguration, ConfigurationFiles, Value
 from node.cli.sources.source import Loss
-from node.state.model.class_types import ClientClass
 
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 Datacenters = tuple[str, ...]
@@ -66,8 +67,8 @@ def read_map(name: str, settings: Value, files: ConfigurationFiles) -> GeoMap:
         continent_default = geo_map.continents[continent] = _read_area(geo_map, area, geo_map.default)
         for country, part in _parts_of(area).items():
             geo_map.countries[continent, country] = _read_area(geo_map, part, continent_default)
-            for region, value in _parts_of(part).items():
-                geo_map.losses.append(Loss(_TOO_FINE, value.place, f"{region} in {country}"))
+            if regions := _parts_of(part):
+                geo_map.losses.append(Loss(_TOO_FINE, part.place, f"{country}: {' '.join(regions)}"))
     geo_map.has_database = bool(geo_map.continents)
     nets = settings.get("nets", {})
     if isinstance(nets.content, str):
@@ -124,12 +125,13 @@ class ClientClasses:
         prefix = f"{map_name}-" if len(self.maps) > 1 else ""
         return f"{prefix}{datacenter}{'-next' if skips_first else ''}"
 
-    def classes(self) -> list[ClientClass]:
-        """Return the classes."""
-        return [
-            ClientClass(_class_name(sites), tuple(networks), sites)
+    @cached_property
+    def tables(self) -> dict[str, dict[str, Any]]:
+        """The classes in the form of ``[[classes]]``, by name."""
+        return {
+            _class_name(sites): {"name": _class_name(sites), "networks": networks, "sites": list(sites)}
             for sites, networks in self._networks.items()
-        ]
+        }
 
     def notes(self) -> Iterator[str]:
         """Yield the commands that load the countries and continents."""

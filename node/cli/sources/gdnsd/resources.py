@@ -94,6 +94,8 @@ class Plugins:
         self._plugins = configuration.get("plugins", {})
         self._service_types = configuration.get("service_types", {})
         self._files = files
+        self._resources: dict[str, Resource] = {}
+        """By ``plugin!name``. Hundreds of zones may use the same resource."""
 
     @cached_property
     def client_classes(self) -> ClientClasses:
@@ -106,10 +108,12 @@ class Plugins:
 
     def read(self, reference: str, place: str) -> Resource:
         """Return the resource ``plugin!name``. Raises ``BadConfiguration``."""
-        resource = Resource()
-        plugin, _, name = reference.partition("!")
-        resource.pools = self._read_named(resource, plugin, name, place, 0)
-        return resource
+        if reference not in self._resources:
+            resource = Resource()
+            plugin, _, name = reference.partition("!")
+            resource.pools = self._read_named(resource, plugin, name, place, 0)
+            self._resources[reference] = resource
+        return self._resources[reference]
 
     def _settings(self, plugin: str, name: str, place: str) -> Value:
         """Return the settings of a resource with those that it inherits."""

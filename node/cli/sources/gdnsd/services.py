@@ -9,7 +9,6 @@ from node.cli.sources.gdnsd.syntax import BadConfiguration
 from node.cli.sources.gdnsd.zone_file import DynamicRecord
 from node.cli.sources.source import Loss, SourceService, SourceZoneBuilder
 from node.health.service import canonical_endpoint, is_host_name
-from node.util.fields import to_data
 from node.zone import name as names
 
 _BAD_RESOURCE = "gdnsd would not load this resource"
@@ -50,7 +49,7 @@ def add_dynamic_records(zone: SourceZoneBuilder, records: list[DynamicRecord], p
                 if not record.allows_cname:
                     zone.losses.append(Loss(_BAD_RESOURCE, record.place, f"{reference}: a CNAME needs DYNC"))
         if any(pool.site for pool in pools) and not zone.classes:
-            zone.classes = {spec.name: to_data(spec) for spec in plugins.client_classes.classes()}
+            zone.classes = dict(plugins.client_classes.tables)
             zone.notes += [_ECS, *plugins.client_classes.notes()]
         _add_resource(zone, users, _without_unused(pools))
     zone.losses = list(dict.fromkeys(zone.losses))

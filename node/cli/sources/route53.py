@@ -11,8 +11,8 @@ import msgspec
 from node.cli.errors import usage
 from node.cli.sources import geography, policies, providers
 from node.cli.sources.policies import HealthCheck, Inexact, Policy, RecordSet
-from node.cli.sources.route53_checks import CheckConfig, translate_check
-from node.cli.sources.source import Loss, SourceZone, SourceZoneBuilder, file_line, plain_name
+from node.cli.sources.route53_checks import translate_check
+from node.cli.sources.source import CheckConfig, Loss, SourceZone, SourceZoneBuilder, file_line, plain_name
 from node.zone.zone_file_entries import comment_of, iter_entries, without_comments
 
 _HINT = "aws route53 list-resource-record-sets --hosted-zone-id ID > zone.json"

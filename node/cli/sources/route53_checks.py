@@ -7,27 +7,12 @@ import msgspec
 
 from node.cli.errors import os_reason, usage
 from node.cli.sources.policies import HealthCheck, Inexact, Table
-from node.cli.sources.source import plain_name, read_text
+from node.cli.sources.source import CheckConfig, plain_name, read_text
 
 _HINT = "aws route53 list-health-checks > checks.json"
 _SCHEMES = {"HTTP": "http", "HTTP_STR_MATCH": "http", "HTTPS": "https", "HTTPS_STR_MATCH": "https"}
 _TIMEOUT = "6s"
 """Route 53 waits 4 seconds for the connection, and 2 for the response."""
-
-
-class CheckConfig(msgspec.Struct, rename="pascal"):
-    """The settings of a check, with the defaults of Route 53."""
-
-    type: str
-    address: str = msgspec.field(default="", name="IPAddress")
-    host: str = msgspec.field(default="", name="FullyQualifiedDomainName")
-    port: int = 0
-    resource_path: str = "/"
-    search_string: str = ""
-    request_interval: int = 30
-    failure_threshold: int = 3
-    inverted: bool = False
-    disabled: bool = False
 
 
 class _Check(msgspec.Struct, rename="pascal"):

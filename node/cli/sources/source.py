@@ -11,15 +11,14 @@ import stat
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
+
+import msgspec
 
 from node.cli.errors import os_reason, usage
 from node.cli.zone_files import FILE_BYTES_MAX, resolve_links
 from node.zone.zone_file import Dialect, Include, ProblemKind, ZoneFilePosition, open_text
 from node.zone.zone_file_entries import IncludeLimit, TooManyIncludes
-
-if TYPE_CHECKING:
-    from node.cli.sources.route53_checks import CheckConfig
 
 SIGNED = "signed there: move the key, too, before you switch"
 """Note of a signed zone; left out if the cluster signs the zone."""
@@ -149,6 +148,21 @@ class Skipped:
 Found = Iterator[SourceZone | Skipped]
 
 
+class CheckConfig(msgspec.Struct, rename="pascal"):
+    """The settings of a health check of Route 53, with its defaults."""
+
+    type: str
+    address: str = msgspec.field(default="", name="IPAddress")
+    host: str = msgspec.field(default="", name="FullyQualifiedDomainName")
+    port: int = 0
+    resource_path: str = "/"
+    search_string: str = ""
+    request_interval: int = 30
+    failure_threshold: int = 3
+    inverted: bool = False
+    disabled: bool = False
+
+
 @dataclass(frozen=True, slots=True)
 class SourceOptions:
     """Options of ``qdns import`` for readers."""
@@ -160,7 +174,7 @@ class SourceOptions:
     """The zones to read, in lower case without final dots; empty for all."""
     key: Path | None = None
     """File with a TSIG key, or with the API key of PowerDNS."""
-    health_checks: "Mapping[str, CheckConfig]" = field(default_factory=dict)
+    health_checks: Mapping[str, CheckConfig] = field(default_factory=dict)
     """The health checks of Route 53, by ID."""
 
     def wants(self, zone: str) -> bool:

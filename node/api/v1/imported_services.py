@@ -6,6 +6,7 @@ back into records, but does not delete what an operator has created.
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from graphlib import CycleError, TopologicalSorter
 from typing import Any
 
 from msgspec.structs import replace
@@ -15,7 +16,7 @@ from node.api.http.cancellation import raise_if_cancelled
 from node.api.http.problem_details import Problem
 from node.api.v1.services import read_service, refuse_conflicts
 from node.health.check import describe_check
-from node.health.service import Service
+from node.health.service import Service, host_names
 from node.state import kinds
 from node.state.apply.classes import CLASS, iter_class_rrsets
 from node.state.changes.plan import PlanBuilder, TooManyDifferences
@@ -24,8 +25,8 @@ from node.state.model.class_types import ClassRRsetKey, ClientClass
 from node.state.model.command import PutService, Step
 from node.state.state import State, is_service
 from node.zone.diff import RRsetDifference
-from node.zone.name import Name, plain
-from node.zone.rrset import RRset
+from node.zone.name import Name, from_text, plain
+from node.zone.rrset import ALIAS, RRset
 from node.zone.zone_file import BadZoneFile, parse
 
 MARK = "imported"
@@ -97,7 +98,11 @@ class ServicePlanner:
         classes: Sequence[dict[str, Any]],
         class_files: Mapping[str, str],
     ) -> ServicePlan:
-        """Plan one zone. ``records`` are the changes at the names of obsolete services."""
+        """Plan one zone. ``records`` are the changes that must wait for those of the services.
+
+        Each name is written after its targets. Otherwise it would start without addresses, and one entry updates
+        only some hundreds of such names.
+        """
         builder, plan = self._builder, ServicePlan()
         first_step, first_difference = len(builder.steps), len(builder.differences)
         try:
@@ -106,9 +111,12 @@ class ServicePlanner:
             obsolete = self.find_obsolete(apex, services)
             for fqdn in sorted(obsolete):
                 builder.add_change(kinds.Change(SERVICE, fqdn, SERVICE.find(self._state, fqdn), None))
-            builder.change_records(apex, [(change.before, change.after) for change in records])
-            for service in services.values():
+            aliases = [change for change in records if change.after and change.after.type == ALIAS]
+            others = [change for change in records if not change.after or change.after.type != ALIAS]
+            builder.change_records(apex, [(change.before, change.after) for change in others])
+            for service in _sort_targets_first(services):
                 self._plan_service(service, is_deleted=service.fqdn in obsolete)
+            builder.change_records(apex, [(change.before, change.after) for change in aliases])
             self._plan_class_rrsets(apex, class_files)
         except TooManyDifferences as error:
             raise Problem("invalid", f"{error} in services and classes: import fewer zones at once") from None
@@ -150,6 +158,16 @@ class ServicePlanner:
         for key, rrset in wanted.items():
             if present.get(key) != rrset:
                 self._builder.change_class_rrset(key, present.get(key), rrset)
+
+
+def _sort_targets_first(services: Mapping[Name, Service]) -> list[Service]:
+    targets = {fqdn: [*map(from_text, host_names(service))] for fqdn, service in services.items()}
+    try:
+        return [services[name] for name in TopologicalSorter(targets).static_order() if name in services]
+    except CycleError as error:
+        raise Problem(
+            "invalid", f"the services {', '.join(map(plain, error.args[1][1:]))} form a loop"
+        ) from None
 
 
 def _iter_class_rrsets(apex: Name, class_files: Mapping[str, str]) -> Iterator[tuple[ClassRRsetKey, RRset]]:

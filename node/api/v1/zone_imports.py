@@ -32,7 +32,7 @@ from node.state.model.command import BatchCommand, StageImport, Step
 from node.state.state import Refused, State
 from node.zone.diff import RRsetDifference
 from node.zone.name import Name, plain
-from node.zone.rrset import type_to_text
+from node.zone.rrset import ALIAS, type_to_text
 
 LINE_BYTES_MAX = 64 * 1024 * 1024
 DIFF_LINES_MAX = 10_000
@@ -186,13 +186,22 @@ def _add_services(planner: ServicePlanner, plan: ImportPlan, given: ZoneFile) ->
     """Plan the services and classes of a zone. Raises ``Problem``."""
     services = planner.read_services(plan.zone, given.services)
     obsolete = planner.find_obsolete(plan.zone, services)
-    # While a service exists, no records can be staged at its name. They follow its deletion, in the same entry.
-    later = [difference for difference in plan.differences if difference.place[0] in obsolete]
+
+    def must_wait(difference: RRsetDifference) -> bool:
+        # While a service exists, no records can be staged at its name. They follow its deletion, in the same entry.
+        if difference.place[0] in obsolete:
+            return True
+        if difference.after is None or difference.after.type != ALIAS:
+            return False
+        target = difference.after.rdatas[0].lower()
+        return target in services or target in obsolete
+
+    later = list(filter(must_wait, plan.differences))
     later += [RRsetDifference(None, rrset) for rrset in plan.shadowed if rrset.name in obsolete]
     reported = set(map(zone_files.describe_shadowed, plan.shadowed))
     plan = replace(
         plan,
-        differences=[difference for difference in plan.differences if difference.place[0] not in obsolete],
+        differences=[difference for difference in plan.differences if not must_wait(difference)],
         shadowed=tuple(rrset for rrset in plan.shadowed if rrset.name not in obsolete),
         findings=tuple(finding for finding in plan.findings if finding not in reported),
     )

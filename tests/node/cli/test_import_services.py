@@ -66,6 +66,19 @@ def test_records_become_services_and_back(
         assert ("TXT" in text) == bool(answer(cluster, "www.shop.test", TXT))
 
 
+def test_many_names_start_with_addresses(
+    source: Source, run_commands: RunCommands, cluster: FakeCluster
+) -> None:
+    """One entry updates only some hundreds of names whose targets come after them."""
+    numbers = range(400)
+    tables = [service(f"pool{number}.shop.test", fqdn=f"top{number}.shop.test") for number in numbers]
+    tables += [service("192.0.2.1", fqdn=f"pool{number}.shop.test") for number in numbers]
+    source("".join(f"alias{number} ALIAS top{number}\n" for number in numbers), *tables)
+    (done,) = run_commands(IMPORT)
+    assert (0, False) == (done.code, "warning" in done.err), done.err
+    assert all(["192.0.2.1"] == answer(cluster, f"alias{number}.shop.test") for number in numbers)
+
+
 def test_refused_service_leaves_nothing(
     source: Source, run_commands: RunCommands, cluster: FakeCluster
 ) -> None:

@@ -31,6 +31,7 @@ _BOTH_FAMILIES = (
     "an alias for only A or only AAAA becomes an ALIAS, which also answers the other type if its target has it"
 )
 _COPIED = "an alias becomes a copy of its target's records, and does not follow later changes of them"
+_DELEGATED = "aliases and policies at or below a delegation are left out, as they are never answered"
 _POOLS = "services at new names such as _pool1.NAME hold parts of a routing policy"
 _LATENCY = "latency is not measured: clients get the region on the nearest continent"
 _HOST_HEADER = "health checks without a domain name send the name of the record as Host, not the address"
@@ -132,6 +133,12 @@ class _Translator:
 
     def add_all(self) -> None:
         for group in self._groups.values():
+            is_computed = group[0].type == "ALIAS" or (
+                group[0].type != "NS" and not all(map(_is_static, group))
+            )
+            if is_computed and self._is_delegated(group[0].name):
+                self._zone.notes.append(_DELEGATED)
+                continue
             try:
                 self._add_group(group)
             except Inexact as error:
@@ -141,6 +148,13 @@ class _Translator:
                     # If the operator accepts the loss, a standby must not get a share of the traffic.
                     if record_set.weight and not record_set.is_secondary:
                         self._add_records(record_set)
+
+    def _is_delegated(self, name: str) -> bool:
+        while name != self._zone.name and self._is_inside(name):
+            if (name, "NS") in self._groups:
+                return True
+            name = name.partition(".")[2]
+        return False
 
     def _add_loss(self, kind: str, record_set: RecordSet, reason: str) -> None:
         self._zone.losses.append(

@@ -165,6 +165,12 @@ def test_aliases_keep_their_type(run_commands: RunCommands, cluster: FakeCluster
     assert 500 == cluster.state.zones[apex].aliases[apex].ttl
 
 
+def test_alias_at_a_delegation(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    write_route53(rows("www", "ns.example.net", type_="NS"), alias("www", "lb.example.net"))
+    assert "at or below a delegation" in import_twice(run_commands, ROUTE53)
+    assert (["ns.example.net."], False) == (answer(cluster, type_="NS"), WWW in cluster.state.services)
+
+
 def load_maps(run_commands: RunCommands, preview: str) -> None:
     """Run the commands that the preview prints."""
     networks = {"198.51.100.0/25": "DE,EU", "198.51.100.128/25": "FR,EU", "203.0.113.0/24": "BR,SA"}

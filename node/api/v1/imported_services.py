@@ -165,6 +165,8 @@ class ServicePlanner:
         present = None if is_deleted else SERVICE.find(self._state, service.fqdn)
         if present is None:
             addresses = " ".join(endpoint.address for endpoint in service.endpoints)
+            if service.fallback:
+                addresses += f", fallback {' '.join(service.fallback)}"
             text = f"{addresses}; {service.mode}, check {describe_check(service.check)}"
             self._builder.add(SERVICE.label, plain(service.fqdn), None, service, text)
             self._builder.steps.append(PutService(service, 0))

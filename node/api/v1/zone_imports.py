@@ -31,7 +31,7 @@ from node.state.changes.staging import batch_parts
 from node.state.model.command import BatchCommand, StageImport, Step
 from node.state.state import Refused, State
 from node.zone.diff import RRsetDifference
-from node.zone.name import Name, plain
+from node.zone.name import Name, plain, to_text
 from node.zone.rrset import ALIAS, type_to_text
 
 LINE_BYTES_MAX = 64 * 1024 * 1024
@@ -199,11 +199,17 @@ def _add_services(planner: ServicePlanner, plan: ImportPlan, given: ZoneFile) ->
     later = list(filter(must_wait, plan.differences))
     later += [RRsetDifference(None, rrset) for rrset in plan.shadowed if rrset.name in obsolete]
     reported = set(map(zone_files.describe_shadowed, plan.shadowed))
+    # The check of the file alone does not know that services answer for some targets.
+    unfounded = tuple(
+        f" {to_text(fqdn)} {problem}" for fqdn in services for problem in ("does not exist", "has no address")
+    )
     plan = replace(
         plan,
         differences=[difference for difference in plan.differences if not must_wait(difference)],
         shadowed=tuple(rrset for rrset in plan.shadowed if rrset.name not in obsolete),
-        findings=tuple(finding for finding in plan.findings if finding not in reported),
+        findings=tuple(
+            finding for finding in plan.findings if finding not in reported and not finding.endswith(unfounded)
+        ),
     )
     return _ZonePlan(plan, planner.plan(plan.zone, services, later, given.classes, given.class_files))
 

@@ -85,6 +85,7 @@ def test_failover(run_commands: RunCommands, cluster: FakeCluster, check: str, b
         alias("", "www.shop.test"),
     )
     preview = import_twice(run_commands, ROUTE53)
+    assert "does not exist" not in preview
     assert ("verify = false" in preview, "firewalls" in preview) == (True, True)
     for down, expected in (((), ONE), ((ONE,), TWO), ((ONE, TWO), both_down), ((TWO,), ONE)):
         assert [expected] == answer(cluster, down=down) == answer(cluster, "", down=down), down

@@ -23,7 +23,6 @@ _IGNORED_HEALTH = (
 _SHARED_ADDRESS = "an endpoint has one site: it stays in its first datacenter"
 _THRESHOLD = "up_thresh counts weights for each family, but fail_open is one share of the endpoints"
 _ECS = "gdnsd uses the client's subnet for geoip by default: set [dns] client_subnet = true"
-_FIREWALL = "all nodes probe the endpoints: admit them in firewalls"
 
 
 def add_dynamic_records(zone: SourceZoneBuilder, records: list[DynamicRecord], plugins: Plugins) -> None:
@@ -130,8 +129,6 @@ def _service_settings(zone: SourceZoneBuilder, pools: list[Pool]) -> dict[str, A
     """Return the keys of the service, except its name and TTLs."""
     monitor = next((pool.monitor for pool in pools if pool.monitor.probes), pools[0].monitor)
     settings = monitor.settings()
-    if monitor.probes:
-        zone.notes.append(_FIREWALL)
     last_priority = max(pool.priority for pool in pools)
     last = [pool for pool in pools if pool.priority == last_priority]
     has_fallback = (

@@ -129,7 +129,16 @@ def with_records(rrset: RRset, enabled: Collection[bytes], disabled: Collection[
 def with_rdatas(rrset: RRset, rdatas: Collection[bytes], ttl: int) -> RRset:
     """Return the RRset with other ``rdatas`` and another TTL; its comment and its other disabled records stay."""
     changed = msgspec.structs.replace(rrset, ttl=ttl, rdatas=unique_rdatas(rrset.type, list(rdatas)))
+    if changed.rdatas != rrset.rdatas:
+        changed = without_deletion(changed)
     return with_records(changed, rdatas, rrset.disabled_rdatas) if rrset.disabled_rdatas else changed
+
+
+def without_deletion(rrset: RRset) -> RRset:
+    """Return the RRset without the mark ``WrittenForm.is_deleted``, and without the comment that explains it."""
+    if rrset.written is None or not rrset.written.is_deleted:
+        return rrset
+    return msgspec.structs.replace(rrset, comment="", written=None)
 
 
 def split_records(rrset: RRset) -> tuple[tuple[bytes, ...], tuple[bytes, ...]]:

@@ -2,14 +2,21 @@
 
 import msgspec
 
-from node.zone.rrset import RRset, WrittenForm, charge_comparison, lowercase_names, split_records
+from node.zone.rrset import (
+    RRset,
+    WrittenForm,
+    charge_comparison,
+    lowercase_names,
+    split_records,
+    without_deletion,
+)
 
 
 class RRsetEdit:
     """An RRset while records are added and removed. Each change costs only as much as its own records."""
 
     def __init__(self, present: RRset | None) -> None:
-        self._model = present
+        self._model = present and without_deletion(present)
         """The RRset that gives the result its name, TTL and comment."""
         self._rdatas: dict[bytes, bytes] = {}
         """The records by their form in lower case. A present record keeps the case of its names."""

@@ -55,6 +55,7 @@ from node.zone.rrset import (
     size_problem,
     type_to_text,
     unique_rdatas,
+    with_rdatas,
 )
 from node.zone.serial import is_newer
 from node.zone.zone import Replacement, Zone, new_zone, serial_of, soa_with_serial
@@ -521,7 +522,7 @@ def _settings_changes(zone: Zone, settings: ZoneSettings) -> Iterator[Replacemen
         after = soa_with_serial(rrset, zone.serial) if rrset.type == SOA else rrset
         if present is not None:
             ttl = present.ttl if is_same_ttl else after.ttl
-            after = msgspec.structs.replace(after, ttl=ttl, comment=present.comment)
+            after = with_rdatas(present, after.rdatas, ttl)
         if not is_same(present, after):
             yield Replacement(rrset.name, rrset.type, after)
 

@@ -29,7 +29,7 @@ pytestmark = [
     needs("pdns_server"),
     pytest.mark.skipif(not SCHEMA.exists(), reason="needs PowerDNS with SQLite"),
 ]
-REQUESTS = int(os.environ.get("QDNS_POWERDNS_REQUESTS", "200"))
+REQUESTS = int(os.environ.get("QDNS_POWERDNS_REQUESTS", "300"))
 SEED = int(os.environ.get("QDNS_POWERDNS_SEED", "1"))
 NODE_CONFIG = """
 [dns]
@@ -116,7 +116,7 @@ class Generator:
         zone = self.chance.choice(ZONES)
         if zone not in self.zones and self.chance.random() < 0.8:
             return self.create(zone)
-        weights = {self.patch: 24, self.cname: 3, self.apex: 2, self.settings: 3, self.metadata: 3, self.create: 1,
+        weights = {self.patch: 24, self.cname: 3, self.apex: 2, self.soa: 1, self.delegation: 2, self.settings: 3, self.metadata: 3, self.create: 1,
                    self.delete: 1, self.tsig: 3, self.secondary: 3, self.other: 3}  # fmt: skip
         return self.chance.choices(list(weights), list(weights.values()))[0](zone)
 
@@ -193,6 +193,32 @@ class Generator:
             "PATCH", path_of(zone), {"rrsets": self.chance.choice([[delete], [put], [delete, put]])}, zone
         )
 
+    def soa(self, zone: str) -> Call:
+        content = f"{self.chance.choice('ab')}.example.net. john\\.doe.example.net. 7 3600 600 604800 60"
+        put = {
+            "name": zone,
+            "type": "SOA",
+            "ttl": 900,
+            "changetype": "REPLACE",
+            "records": [{"content": content}],
+        }
+        delete = {"name": zone, "type": "SOA", "changetype": "DELETE"}
+        elsewhere = put | {"name": f"www.{zone}"}
+        return Call(
+            "PATCH", path_of(zone), {"rrsets": self.chance.choice([[put], [delete, put], [elsewhere]])}, zone
+        )
+
+    def delegation(self, zone: str) -> Call:
+        servers = [{"content": "ns1.example.net."}, {"content": "ns2.example.net.", "disabled": True}]
+        records = {"NS": servers, "DS": [{"content": f"1 13 4 {HEX[:96]}"}], "A": [{"content": "192.0.2.5"}]}
+        key = {
+            "name": f"sub.{zone}",
+            "ttl": 60,
+            "changetype": self.chance.choice(["REPLACE", "REPLACE", "DELETE"]),
+        }
+        rrsets = [key | {"type": type_, "records": contents} for type_, contents in records.items()]
+        return Call("PATCH", path_of(zone), {"rrsets": rrsets}, zone)
+
     def zone_settings(self) -> Json:
         return self.some({"account": ["", "acme"], "soa_edit_api": ["DEFAULT", "INCREASE", "EPOCH", ""],
                           "api_rectify": [True], "masters": [[]], "dnsssec": [False], "url": [""]})  # fmt: skip
@@ -255,6 +281,7 @@ class Generator:
             [
                 Call("PUT", f"/cache/flush?domain={zone}"),
                 Call("PUT", "/cache/flush"),
+                Call("GET", f"{path_of(zone)}?rrsets=false"),
                 Call("PUT", f"{path_of(zone)}/axfr-retrieve"),
                 *[Call("GET", f"/search-data?q={pattern}&max=1000")] * 3,
             ]
@@ -329,6 +356,7 @@ def _ours(tmp_path: Path) -> Iterator[Server]:
         yield server
 
 
+@pytest.mark.timeout(180 + REQUESTS // 2)
 def test_generated_requests(theirs: Server, ours: Server) -> None:
     generator = Generator(SEED)
     statuses = Counter[int]()

@@ -14,7 +14,7 @@ import pytest
 from node.api.context import Token
 from node.api.server import ApiServer
 from node.health.service import Endpoint
-from node.state.model.command import ChangeZone, Command, DeleteZone, PutEndpoint
+from node.state.model.command import ChangeZone, Command, DeleteZone, PutEndpoint, PutZone, ZoneSettings
 from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
 from node.zone.rrset import make_rrset
@@ -269,6 +269,13 @@ def test_delete_then_replace_at_the_apex(api: Api, type_: str, content: str) -> 
     assert 204 == patch(api, change("REPLACE", "example.org.", type_, content)).status_code
     assert [content] == records(api, "example.org.", type_)
     assert "" == api.get(f"/v1/zones/example.org/rrsets/example.org/{type_}").json()["comment"]
+
+
+def test_name_servers_from_another_interface_end_the_deletion(api: Api) -> None:
+    patch(api, change("DELETE", "example.org.", "NS"))
+    api.cluster.do(PutZone(ZONE, ZoneSettings((NEW,), NEW)))
+    (row,) = api.get(f"{ZONE_PATH}?rrset_name=example.org.&rrset_type=NS").json()["rrsets"]
+    assert ("new.example.", []) == (row["records"][0]["content"], row["comments"])
 
 
 def test_metadata_is_limited_and_ends_with_its_zone(api: Api) -> None:

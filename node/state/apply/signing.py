@@ -51,7 +51,7 @@ from node.state.state import (
 )
 from node.zone.budget import charge, scan
 from node.zone.key_algorithms import RSASHA1, BadKey
-from node.zone.keys import KSK_FLAGS, ZoneKey, key_problem, key_tag
+from node.zone.keys import KSK_FLAGS, ZoneKey, is_ds_of, key_problem, key_tag
 from node.zone.name import Name, is_within, to_text
 from node.zone.rrset import (
     AAAA,
@@ -199,9 +199,7 @@ def sign_zone(draft: Draft, command: SignZone) -> Result:
         index=draft.index,
     )
     if _is_small(zone, signing):
-        # A zone that was signed elsewhere left no unsigned answers in caches, so its DS need not wait.
-        longest_ttl = 0 if zone.is_signed else max(rrset.ttl for rrset in zone.iter_rrsets())
-        signing = _with_first_signatures(signing, longest_ttl)
+        signing = _with_first_signatures(signing, max(rrset.ttl for rrset in zone.iter_rrsets()))
         signing = msgspec.structs.replace(signing, valid_until_s=command.now_s + VALIDITY_S - SPREAD_S)
         _enter(draft, command.zone, signing, "signed")
     else:
@@ -279,7 +277,9 @@ def _find_stray_denial(zone: Zone) -> Name | None:
 
 def _with_first_signatures(signing: ZoneSigning, longest_ttl: int) -> ZoneSigning:
     """Delay the DS until unsigned answers have left the caches: with a DS, resolvers would reject them."""
-    return msgspec.structs.replace(signing, ds_from_s=signing.time_s + min(longest_ttl, UNSIGNED_S_MAX))
+    # A zone that was signed elsewhere left no unsigned answers in caches, so its DS need not wait.
+    wait_s = 0 if signing.is_imported else min(longest_ttl, UNSIGNED_S_MAX)
+    return msgspec.structs.replace(signing, ds_from_s=signing.time_s + wait_s)
 
 
 def _take_back_unsign(draft: Draft, signing: ZoneSigning, command: SignZone) -> Result:
@@ -668,7 +668,10 @@ def _update_parent(draft: Draft, name: Name) -> None:
         return
     ds, present = signing.ds_key.ds(name), zone.get(name, DS)
     has_ds = signing.wants_ds and signing.time_s >= signing.ds_from_s
-    if signing.step not in ("withdraw-ds", "unsign") and present is not None and ds in present.rdatas:
+    is_named = present is not None and any(
+        is_ds_of(name, signing.ds_key.dnskey, rdata) for rdata in scan(present.rdatas, 5)
+    )
+    if signing.step not in ("withdraw-ds", "unsign") and is_named:
         has_ds = True  # the zone was signed elsewhere before
     rrset = make_rrset(name, DS, KEY_TTL, [ds]) if has_ds else None
     draft.change_zone(zone, [Replacement(name, DS, rrset)])

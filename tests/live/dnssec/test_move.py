@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from node.zone.key_algorithms import P256, RSASHA1, RSASHA512
+from node.zone.key_algorithms import P384, RSASHA1, RSASHA512
 from tests.live.conftest import Shell
 from tests.live.dnssec.old_servers import ZONE, SignedZone, bind, knot, powerdns, run
 from tests.live.dnssec.validators import delv, missing, write_anchor
@@ -17,7 +17,7 @@ pytestmark = [
 ]
 
 
-@pytest.mark.parametrize(("sign", "algorithm"), [(bind, RSASHA1), (knot, P256), (powerdns, RSASHA512)])
+@pytest.mark.parametrize(("sign", "algorithm"), [(bind, RSASHA1), (knot, P384), (powerdns, RSASHA512)])
 def test_a_zone_moves_with_its_keys(
     sign: Callable[[Path, int], SignedZone], algorithm: int, shell: Shell, tmp_path: Path
 ) -> None:

@@ -97,6 +97,14 @@ def test_an_import_warns_if_the_old_server_drops_the_imported_zsk(api: Api) -> N
     assert f"no longer publishes the ZSK {ZSK.tag}" in import_file(api, (KSK, NEXT_ZSK))
 
 
+def test_a_large_import_is_split_by_the_cost_of_the_key(api: Api) -> None:
+    """One entry can sign only 125 names with P-384."""
+    move(api, KSK, ZSK)
+    hosts = "".join(f"h{number} A 192.0.2.1\n" for number in range(200))
+    imported = api.call("PUT", f"{PATH}/file", content=(TEXT + hosts).encode())
+    assert (imported.status_code, imported.json().get("rrsets_added")) == (200, 200)
+
+
 def test_the_dashboard_changes_the_algorithm(api: Api) -> None:
     move(api, KSK, ZSK)
     page = api.get("/zones/example.org").text

@@ -340,3 +340,22 @@ def test_slow_parent_does_not_delay_the_ds_of_other_zones() -> None:
     run_virtually(main)
     assert sorted(quick) == sorted(zone for zone in asked if zone in quick)
     assert len(quick) + DS_QUERIES_PER_PARENT_MAX == len(asked)
+
+
+def test_the_old_algorithm_stays_while_any_ds_has_it() -> None:
+    scene = Scene()
+    old, new = scene.sign().keys[0], KEYRING.new_key(ZONE, 15)
+    scene.ds = frozenset({old.ds(ZONE)})
+    scene.do(RollKey(ZONE, new, scene.now_s))
+    for other in (old, KEYRING.new_key(ZONE)):
+        for _ in range(4):
+            scene.run(DAY_S)
+        assert "replace-ds" == scene.state.signing[ZONE].step
+        scene.ds = frozenset({new.ds(ZONE), other.ds(ZONE)})
+    for _ in range(3):
+        scene.run(DAY_S)
+    assert "replace-ds" == scene.state.signing[ZONE].step
+    scene.ds = frozenset({new.ds(ZONE)})
+    for _ in range(5):
+        scene.run(DAY_S)
+    assert (new,) == scene.state.signing[ZONE].keys

@@ -39,6 +39,7 @@ class Elsewhere:
     iterations: int | None = None
     salt: bytes = b""
     has_opt_out: bool = False
+    signature_bytes: int = 64
 
     def sign(self, zone: Zone) -> Zone:
         """Return the zone, signed."""
@@ -90,7 +91,7 @@ class Elsewhere:
         found: dict[Name, list[bytes]] = {}
         for rrset in rrsets:
             for key in range(self.keys if rrset.type != SOA or self.keys < 3 else 1):
-                digest = hashlib.sha512(repr(rrset).encode() + bytes((key,))).digest()
+                digest = hashlib.shake_128(repr(rrset).encode() + bytes((key,))).digest(self.signature_bytes)
                 rdata = rrset.type.to_bytes(2, "big") + bytes((8, key)) + bytes(14) + apex + digest
                 found.setdefault(rrset.name, []).append(rdata)
         return (make_rrset(name, RRSIG, 60, rdatas) for name, rdatas in found.items())

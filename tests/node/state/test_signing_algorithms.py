@@ -1,6 +1,7 @@
 """Imported keys of all algorithms, their cost, and the change to another algorithm."""
 
 import base64
+import hashlib
 from functools import cache
 
 import pytest
@@ -8,13 +9,15 @@ from msgspec.structs import replace
 
 from node.state.apply.signing import SLACK_S, signing_work
 from node.state.draft import KEY_TTL
-from node.state.model.command import ChangeZone
+from node.state.model.command import ChangeZone, PutZone
 from node.state.model.command_types import NoteDs, PutRRset, RollKey, SignZone, UnsignZone
 from node.state.state import Accepted, Refused
 from node.zone.key_algorithms import BY_NUMBER, P256, RSASHA1, RSASHA256, BadKey, integer_bytes
 from node.zone.keys import ZSK_FLAGS, Keyring, ZoneKey
-from node.zone.rrset import DNSKEY, RRSIG
-from tests.node.state.conftest import ZONE, rrset
+from node.zone.name import from_text
+from node.zone.rrset import DNSKEY, DS, RRSIG
+from tests.node.state.conftest import SETTINGS, ZONE, rrset
+from tests.support.state.restore import restore
 from tests.support.state.signing import DAY_S, KEY, KEYRING, NEW_KEY, TIME_S, Cluster, findings, many
 
 
@@ -136,6 +139,29 @@ def test_one_key_replaces_a_ksk_and_a_zsk() -> None:
         assert findings(cluster.zone, TIME_S + day * DAY_S) == []
     assert cluster.step == "signed"
     assert [record.rdatas for record in cluster.zone.iter_rrsets() if record.type == DNSKEY] == [(new.dnskey,)]
+
+
+def test_a_restore_goes_on_with_a_change_of_the_algorithm() -> None:
+    cluster = rsa_cluster()
+    cluster.do(RollKey(ZONE, KEY, TIME_S))
+    cluster.keep(TIME_S)
+    restored = restore(cluster.state, keyring=KEYRING).state
+    before, after = cluster.state.signing[ZONE], restored.signing[ZONE]
+    assert (after.step, after.ksks, after.active_keys) == ("spread-signatures", before.ksks, before.active_keys)
+    assert findings(restored.zones[ZONE]) == []
+
+
+def test_the_parent_keeps_a_ds_with_another_digest_while_the_zone_is_signed() -> None:
+    cluster, child = Cluster(), from_text("sub", ZONE)
+    key = KEYRING.new_key(child, RSASHA256)
+    ds = f"{key.tag} 8 4 {hashlib.sha384(child + key.dnskey).hexdigest()}"
+    cluster.do(
+        ChangeZone(ZONE, (PutRRset(rrset("sub", "NS", "ns.example.net.")), PutRRset(rrset("sub", "DS", ds))))
+    )
+    cluster.do(PutZone(child, SETTINGS))
+    assert isinstance(cluster.do(SignZone(child, key, TIME_S)).result, Accepted)
+    assert cluster.state.signing[child].ds_tags == (key.tag,)
+    assert cluster.zone.get(child, DS) is not None
 
 
 def test_hostile_keys_in_commands_are_refused() -> None:

@@ -45,6 +45,8 @@ STYLES = {
     "nsec": Elsewhere(),
     "two-keys": Elsewhere(keys=2),
     "large": Elsewhere(keys=9),
+    "rsa-4096": Elsewhere(signature_bytes=512),
+    "rsa-2048-salt": Elsewhere(iterations=50, salt=bytes(32), signature_bytes=256),
     "nsec3": Elsewhere(iterations=0),
     "nsec3-opt-out": Elsewhere(iterations=2, salt=b"\xaa\0\1", has_opt_out=True, keys=3),
 }

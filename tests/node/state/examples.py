@@ -58,6 +58,7 @@ from node.state.model.command import (
     Seed,
     SetFormat,
     SetServiceDefaults,
+    SetZoneMetadata,
     StageImport,
     StartRestore,
     ZoneSettings,
@@ -224,6 +225,7 @@ COMMANDS: tuple[Command, ...] = (
         SecondaryZone(ZONE, ("192.0.2.53:853",), "key", "ns.test", is_catalog=True), 8, force=True
     ),
     PromoteZone(ZONE, 9),
+    SetZoneMetadata(ZONE, (("account", ("acme",)),), "date"),
     RequestRefresh((ZONE,), force=True),
     FinishRefresh(ZONE, 9, 1, 2, (PutRRset(_RRSET),), "id", "why"),
     FollowCatalog(ZONE, 9, 1, (WWW,), (b"label",)),
@@ -277,6 +279,7 @@ HISTORY: tuple[Command, ...] = (
     PutUser("alice", ("write",)),
     AddUserToken("alice", ApiToken("0a1b", b"\x02" * 32, (), 5_000)),
     AddUserToken("alice", ApiToken("laptop", b"\x03" * 32, ("read",))),
+    SetZoneMetadata(ZONE, (("account", ("acme",)),)),
     SignZone(ZONE, _ZONE_KEY, 1_700_000_000),
     *_CLASSES,
     SetServiceDefaults(ServiceDefaults(fall=5)),

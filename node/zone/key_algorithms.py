@@ -5,7 +5,6 @@ ECDSA follows RFC 6979.
 """
 
 import hashlib
-import os
 from collections.abc import Callable
 from math import lcm
 from typing import Final, NamedTuple
@@ -14,6 +13,7 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, padding, rsa
 from cryptography.hazmat.primitives.asymmetric.utils import Prehashed, encode_dss_signature
+from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 
 RSASHA1, RSASHA1_NSEC3, RSASHA256, RSASHA512, P256, P384, ED25519, ED448 = 5, 7, 8, 10, 13, 14, 15, 16
 RSA_BITS_MIN, RSA_BITS_MAX = 1_024, 4_096
@@ -236,5 +236,5 @@ def signs_correctly(private: PrivateKey) -> bool:
     stops all threads for 0.3 s. Such a key fails for at least every second text, so some trials find it, too.
     """
     sign, public = sign_function(RSASHA256, private), encode_public(private)
-    texts = (os.urandom(16) for _ in range(_TRIAL_SIGNATURES))
+    texts = (ChaCha20Poly1305.generate_key() for _ in range(_TRIAL_SIGNATURES))  # random bytes
     return all(is_signature(RSASHA256, public, sign(text), text) for text in texts)

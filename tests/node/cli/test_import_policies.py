@@ -85,6 +85,7 @@ def test_failover(run_commands: RunCommands, cluster: FakeCluster, check: str, b
         alias("", "www.shop.test"),
     )
     preview = import_twice(run_commands, ROUTE53)
+    assert "does not exist" not in preview
     assert ("verify = false" in preview, "firewalls" in preview) == (True, True)
     for down, expected in (((), ONE), ((ONE,), TWO), ((ONE, TWO), both_down), ((TWO,), ONE)):
         assert [expected] == answer(cluster, down=down) == answer(cluster, "", down=down), down
@@ -163,6 +164,12 @@ def test_aliases_keep_their_type(run_commands: RunCommands, cluster: FakeCluster
     assert ([ONE], ["2001:db8::1"]) == (answer(cluster, ""), answer(cluster, "", "AAAA"))
     apex = from_text("shop.test")
     assert 500 == cluster.state.zones[apex].aliases[apex].ttl
+
+
+def test_alias_at_a_delegation(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    write_route53(rows("www", "ns.example.net", type_="NS"), alias("www", "lb.example.net"))
+    assert "at or below a delegation" in import_twice(run_commands, ROUTE53)
+    assert (["ns.example.net."], False) == (answer(cluster, type_="NS"), WWW in cluster.state.services)
 
 
 def load_maps(run_commands: RunCommands, preview: str) -> None:

@@ -130,6 +130,7 @@ class _Translator:
         """The record sets by name and type; those of A and AAAA are together, under A."""
         for record_set in record_sets:
             self._groups.setdefault(_key(record_set.name, record_set.type), []).append(record_set)
+        self._names = {name for name, _ in self._groups}
 
     def add_all(self) -> None:
         for group in self._groups.values():
@@ -191,6 +192,13 @@ class _Translator:
             raise Inexact("records of this type cannot depend on a policy, or on a name outside the zone")
         is_dynamic = any(record_set.policy == "dynamic" for record_set in record_sets)
         tables = _merge_dynamic(record_sets) if is_dynamic else self._services(record_sets)
+        for pool in tables[1:]:
+            if pool["fqdn"] in self._names:
+                raise Inexact(f"it needs the name {pool['fqdn']} for a service, but that has records")
+            addresses = [endpoint["address"] for endpoint in pool["endpoints"]]
+            ipv6_count = sum(":" in address for address in addresses)
+            if max(ipv6_count, len(addresses) - ipv6_count) > FAMILY_ADDRESSES_MAX:
+                raise Inexact(f"one of its record sets has more than {FAMILY_ADDRESSES_MAX} addresses")
         self._zone.services += [SourceService(table, group[0].place) for table in tables]
         if len(tables) > 1:
             self._zone.notes.append(_POOLS)
@@ -209,6 +217,8 @@ class _Translator:
         for _ in range(_ALIASES_MAX):
             if not self._is_inside(current.alias):
                 return [replace(current, policy="simple")]
+            if self._is_delegated(current.alias):
+                raise Inexact(f"its target {current.alias} is at or below a delegation")
             group = self._groups.get(_key(current.alias, alias.type), [])
             targets = [record_set for record_set in group if record_set.type == alias.type]
             if not targets:
@@ -235,7 +245,7 @@ class _Translator:
                 "*" not in first.alias
                 and self._has_same_families(first.name, first.alias)
                 and len({target.ttl for target in targets}) == 1
-                and all(len(target.values) <= FAMILY_ADDRESSES_MAX for target in targets)
+                and _fits_host_name(targets)
             )
             if not is_exact:
                 return False
@@ -333,13 +343,21 @@ class _Translator:
         if targets[0].policy not in ("failover", "multivalue"):
             raise Inexact(f"the policy of its target {alias.alias} would not choose among its records")
         has_health = any(target.check or target.evaluates_target for target in targets)
-        if alias.check is not None or (has_health and not alias.evaluates_target):
+        if alias.check is not None or (has_health and not self._evaluates_chain(alias)):
             raise Inexact(f"only the checks of its target {alias.alias} could decide about its health")
         if has_health and any(target.is_secondary and not target.check for target in targets):
             # That secondary becomes a fallback, with which a service counts as down.
             raise Inexact(f"the secondary of its target {alias.alias} needs a health check")
         if not self._has_same_families(alias.name, alias.alias):
             raise Inexact(f"its target {alias.alias} has other types of addresses")
+        if not _fits_host_name(targets):
+            raise Inexact(f"its target {alias.alias} has more than {FAMILY_ADDRESSES_MAX} addresses")
+
+    def _evaluates_chain(self, alias: RecordSet) -> bool:
+        """Return whether an alias with a valid target, and each simple alias behind it, has EvaluateTargetHealth."""
+        group = self._groups.get(_key(alias.alias, alias.type), [])
+        links = [link for link in group if link.type == alias.type and _is_simple(link) and link.alias]
+        return alias.evaluates_target and all(map(self._evaluates_chain, links[:1]))
 
     def _set_check(self, member: _Member, check: HealthCheck) -> None:
         host, address = check.host, check.address
@@ -386,6 +404,15 @@ def _is_simple(record_set: RecordSet) -> bool:
 def _is_static(record_set: RecordSet) -> bool:
     is_always_answered = _is_simple(record_set) or (record_set.policy == "multivalue" and not record_set.check)
     return is_always_answered and not record_set.alias
+
+
+def _fits_host_name(record_sets: Sequence[RecordSet]) -> bool:
+    """Return whether an ALIAS or an endpoint that points at these record sets gets all their addresses."""
+    return all(
+        sum(len(record_set.values) for record_set in record_sets if record_set.type == type_)
+        <= FAMILY_ADDRESSES_MAX
+        for type_ in _FAMILIES
+    )
 
 
 def read_endpoints(values: Iterable[str]) -> list[str]:
@@ -435,7 +462,9 @@ def _flat_service(service: Table, members: list[_Member]) -> Table | None:
     standbys = [member for member in members if member.source.is_secondary]
     primaries = [member for member in members if not member.source.is_secondary]
     is_always_up = not any(member.check or member.is_service for member in standbys)
-    if standbys and is_always_up and primaries and primaries[0].check:
+    # A family without a secondary would have no answer while it is down, and one without a primary never has any.
+    is_paired = {member.source.type for member in standbys} == {member.source.type for member in primaries}
+    if is_paired and is_always_up and primaries[0].check:
         # A secondary without a check is answered whenever the primary is down, which is what a fallback does.
         fallback = [address for member in standbys for address in member.addresses]
         service, members = service | {"fallback": fallback, "min_up": 0}, primaries

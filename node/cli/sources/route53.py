@@ -128,6 +128,8 @@ def _convert(
     target = given.alias_target
     if target is None and (given.ttl is None or not given.resource_records):
         raise usage(f"{place}: {given.name} {given.type} has no TTL or no records", _HINT)
+    if target is not None and not target.name.strip("."):
+        raise usage(f"{place}: the alias {given.name} {given.type} has no target", _HINT)
     policy, site = _read_policy(given, fields)
     return RecordSet(
         _decimal_escapes(given.name),

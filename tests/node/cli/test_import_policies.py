@@ -311,3 +311,59 @@ def test_apex_alias(run_commands: RunCommands, cluster: FakeCluster, file: str, 
     assert stored is not None
     assert (ttl, (from_text("lb.cloudfront.net"),)) == (stored.ttl, stored.rdatas)
     assert (None, False) == (zone.get(apex, CNAME), is_service(cluster.state, apex))
+
+
+SIX = "2001:db8::1"
+MANY = [f"192.0.2.{number}" for number in range(10, 30)]
+FAILOVER = [rows("www", ONE, check="one", **PRIMARY), rows("www", TWO, **SECONDARY)]
+
+
+@pytest.mark.parametrize(
+    ("record_sets", "reason"),
+    [
+        ([*FAILOVER, rows("www", SIX, type_="AAAA", check="one", **PRIMARY)], "differ in their health checks"),
+        ([*FAILOVER, rows("www", SIX, type_="AAAA", **SECONDARY)], "differ in their health checks"),
+        ([FAILOVER[0], rows("www", SIX, type_="AAAA", **SECONDARY)], "differ in their health checks"),
+        ([rows("www", *MANY, Weight=1), rows("www", ONE, Weight=1)], "more than 16"),
+        (
+            [alias("www", "a.shop.test", **PRIMARY), *(rows("a", ip, MultiValueAnswer=True) for ip in MANY)],
+            "more than 16",
+        ),
+        (
+            [
+                rows("www", ONE, TWO, Weight=1),
+                rows("www", THREE, Weight=1),
+                rows("_pool1.www", '"a"', type_="TXT"),
+            ],
+            "_pool1.www.shop.test",
+        ),
+        ([alias("www", "a.shop.test"), rows("a", ONE), rows("a", "ns.example.net", type_="NS")], "delegation"),
+        (
+            [
+                alias("www", "a.shop.test", evaluate=True, **PRIMARY),
+                rows("www", TWO, **SECONDARY),
+                alias("a", "b.shop.test"),
+                rows("b", ONE, check="one", MultiValueAnswer=True),
+            ],
+            "only the checks of its target",
+        ),
+    ],
+)
+def test_policies_that_would_answer_differently(
+    run_commands: RunCommands, record_sets: list[dict[str, Any]], reason: str
+) -> None:
+    write_route53(*record_sets)
+    (result,) = run_commands(f"{ROUTE53} --yes")
+    assert (3, True, True) == (result.code, reason in result.out, "! refused" in result.out), result
+
+
+def test_alias_without_target(run_commands: RunCommands) -> None:
+    write_route53(alias("www", ""))
+    (result,) = run_commands(f"{ROUTE53} --yes")
+    assert (True, True) == (result.code != 0, "has no target" in result.out + result.err), result
+
+
+def test_alias_for_many_values(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    write_route53(alias("www", "a.shop.test"), *(rows("a", ip, MultiValueAnswer=True) for ip in MANY))
+    import_twice(run_commands, ROUTE53)
+    assert MANY == answer(cluster)

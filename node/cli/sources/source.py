@@ -297,8 +297,27 @@ def under(root: Path | None, name: str) -> Path:
     return Path(name) if root is None else root / name.lstrip("/")
 
 
+_MATCHES_MAX = 200_000
+
+
 def find_included(pattern: Path) -> list[Path]:
-    """Return the files that a pattern in a configuration includes. A plain path is returned even if it is missing."""
+    """Return the files that a pattern in a configuration includes. A plain path is returned even if it is missing.
+
+    Raises ``Failure`` if the pattern matches too much.
+    """
     if not any(character in str(pattern) for character in "*?[") or pattern.exists():
         return [pattern]
-    return sorted(Path(path) for path in glob.glob(str(pattern)))  # noqa: PTH207 - it leaves out hidden files
+    if "\0" in str(pattern):
+        return []
+    # Level by level, because each "*/../" multiplies the folders to list, also if nothing matches in the end.
+    paths, count = [Path(pattern.anchor)], 0
+    for part in pattern.relative_to(pattern.anchor).parts:
+        matches: list[Path] = []
+        for folder in paths:
+            names = glob.glob(part, root_dir=folder)  # noqa: PTH207 - it leaves out hidden files
+            matches += (folder / name for name in names)
+            count += 1 + len(names)
+            if count > _MATCHES_MAX:
+                raise usage(f"{pattern} matches too many files and folders", "include a narrower pattern")
+        paths = matches
+    return sorted(paths)

@@ -147,3 +147,23 @@ def test_class_of_an_earlier_import_does_not_keep_its_clients(run_commands: RunC
     assert 3 == refused.code
     (remedy,) = re.findall(r"qdns (class set \S+ --no-networks)", refused.out)
     assert [0, 0] == [result.code for result in run_commands(remedy, "import old --yes")]
+
+
+def test_many_addresses_get_no_alias() -> None:
+    """An ALIAS has at most 16 addresses."""
+    addresses = ", ".join(f"a{number} => 192.0.2.{number}" for number in range(17))
+    zone = read(
+        f"multifo => {{ r => {{ service_types => t, {addresses} }} }}", "a DYNA multifo!r\nb DYNA multifo!r"
+    )
+    assert ["a.a.test", "b.a.test"] == [service.table["fqdn"] for service in zone.services]
+
+
+def test_file_name_with_nul() -> None:
+    zone = read(geoip(r'nets => "a\000b"'), "www DYNA geoip!r")
+    assert "NUL" in zone.losses[0].detail
+
+
+def test_include_pattern_that_multiplies() -> None:
+    write({f"old/{number}/file": "" for number in range(9)})
+    with pytest.raises(Failure, match="too many"):
+        read("$include{" + "*/../" * 12 + "none}", "")

@@ -4,9 +4,11 @@ Every plugin ends in pools. ``simplefo`` and ``metafo`` give them priorities, an
 """
 
 import math
+from bisect import bisect_left
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from functools import cached_property
+from itertools import accumulate
 
 from node.cli.sources.gdnsd.maps import ClientClasses, GeoMap, read_map, without_first
 from node.cli.sources.gdnsd.monitors import Monitor, read_monitor
@@ -65,9 +67,8 @@ class Pool:
         """Return how many of the heaviest, and how many of the lightest endpoints keep the pool up."""
         weights = sorted(self.weights.values())
         needed = math.ceil(self.up_share * sum(weights))
-        counts = range(1, len(weights) + 1)
-        heaviest = next(count for count in counts if sum(weights[-count:]) >= needed)
-        return heaviest, next(count for count in counts if sum(weights[:count]) >= needed)
+        heaviest = bisect_left(list(accumulate(reversed(weights))), needed) + 1
+        return heaviest, bisect_left(list(accumulate(weights)), needed) + 1
 
 
 def family_of(endpoint: str) -> str:

@@ -1,6 +1,6 @@
 """The DYNA and DYNC records of a zone as plain records, services and ALIAS records."""
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from dataclasses import replace
 from typing import Any
 
@@ -8,6 +8,7 @@ from node.cli.sources.gdnsd.resources import Plugins, Pool, UnknownPlugin, famil
 from node.cli.sources.gdnsd.syntax import BadConfiguration
 from node.cli.sources.gdnsd.zone_file import DynamicRecord
 from node.cli.sources.source import Loss, SourceService, SourceZoneBuilder
+from node.health.hosts import FAMILY_ADDRESSES_MAX
 from node.health.service import canonical_endpoint, is_host_name
 from node.zone import name as names
 
@@ -92,8 +93,10 @@ def _add_resource(zone: SourceZoneBuilder, records: list[DynamicRecord], pools: 
                 _add_record(zone, record, _healthy_ttl(record, pools), f"{family_of(endpoint)} {data}")
         return
     settings = _service_settings(zone, pools)
-    # An ALIAS would flatten a CNAME, and it cannot point to a wildcard.
-    targets = [] if "answer" in settings else [record for record in records if _can_be_target(record)]
+    # An ALIAS would flatten a CNAME, it has only some addresses of many, and it cannot point to a wildcard.
+    counts = Counter(pool.family for pool in pools for _ in pool.weights)
+    allows_alias = "answer" not in settings and max(counts.values()) <= FAMILY_ADDRESSES_MAX
+    targets = [record for record in records if allows_alias and _can_be_target(record)]
     target = max(targets, key=lambda record: _healthy_ttl(record, pools), default=None)
     for record in records:
         ttl = _healthy_ttl(record, pools)

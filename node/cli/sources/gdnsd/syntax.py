@@ -102,6 +102,8 @@ class ConfigurationFiles:
 
     def parse(self, path: Path, place: str, depth: int = 0) -> Value:
         """Parse a file that is named at ``place``. Raises ``BadConfiguration``, and ``Failure`` if includes multiply."""
+        if "\0" in str(path):
+            raise BadConfiguration(place, "a file name cannot contain a NUL character")
         try:
             text = self.server_files.read_configuration(path)
         except OSError as error:
@@ -201,8 +203,6 @@ class _Parser:
         _check_depth(place, depth)
         name = self._expect(_STRING)
         self._expect("}")
-        if "\0" in name:
-            raise BadConfiguration(place, "a file name cannot contain a NUL character")
         pattern = self._files.locate(name, self._path.parent)
         paths = find_included(pattern / "*" if pattern.is_dir() else pattern)
         if not paths and not pattern.is_dir():
